@@ -5,12 +5,15 @@
 //! [`CONNECTION_REPLY_BYTES_MAX`] bytes wait to be read by the client, nothing more is taken from
 //! it. A client that is silent, or has sent half a request, holds no buffer but those bytes.
 
+mod buffer;
+
 use std::collections::VecDeque;
 use std::io;
 use std::sync::Arc;
 
-use bytes::BytesMut;
+use bytes::Buf as _;
 
+use self::buffer::Buffer;
 use super::patience::Sight;
 use crate::api::{Fault, Reply, Request, Tokens};
 use crate::limits::{
@@ -29,15 +32,15 @@ const REQUESTS_FIRST: usize = 32;
 const ENCODED_BYTES: usize = 64 * 1024;
 /// When a read may be asked again that found no memory for its answer, in milliseconds.
 const PRESSED_RETRY_MS: u32 = 1_000;
-/// A buffer that holds nothing is given back when it is larger than this.
-const IDLE_BUFFER_BYTES: usize = 1_024;
+/// Bytes that answers begin with where several are due: those of a usual pipeline need not move.
+const PIPELINE_BYTES: usize = 4 * 1024;
 
 /// The state of one connection, without its socket.
 #[derive(Debug)]
 pub(crate) struct Client {
     codec: wire::Connection,
-    incoming: BytesMut,
-    outgoing: BytesMut,
+    incoming: Buffer,
+    outgoing: Buffer,
     calls: VecDeque<Waiting>,
     /// Number of the oldest call that waits.
     first_call: u64,
@@ -119,8 +122,8 @@ impl Client {
     ) -> Self {
         Self {
             codec: wire::Connection::new(value_bytes_max).with_tokens(tokens),
-            incoming: BytesMut::new(),
-            outgoing: BytesMut::new(),
+            incoming: Buffer::default(),
+            outgoing: Buffer::default(),
             calls: VecDeque::new(),
             first_call: 0,
             asked: 0,
@@ -157,7 +160,7 @@ impl Client {
     /// Bytes that arrived.
     pub(crate) fn on_bytes(&mut self, bytes: &[u8]) {
         self.heard_bytes += bytes.len() as u64;
-        self.incoming.extend_from_slice(bytes);
+        self.incoming.edit().extend_from_slice(bytes);
     }
 
     /// The client will send nothing more: what it asked is still answered.
@@ -204,7 +207,7 @@ impl Client {
         self.closing = true;
         let is_free = self.calls.is_empty() && self.outgoing.is_empty();
         if is_free {
-            self.codec.put_farewell(text, &mut self.outgoing);
+            self.codec.put_farewell(text, self.outgoing.edit());
         }
         is_free
     }
@@ -239,7 +242,7 @@ impl Client {
     /// that are expected.
     pub(crate) fn kept_bytes(&self) -> usize {
         let expected = self.requests.len() * self.known_reply_bytes;
-        self.incoming.capacity() + self.outgoing.capacity() + self.held_bytes + expected
+        self.incoming.kept_bytes() + self.outgoing.kept_bytes() + self.held_bytes + expected
     }
 
     /// The reply to a request, at the time of `unix_ms`. Replies to unknown requests are those to
@@ -290,16 +293,14 @@ impl Client {
                 break;
             }
             let came_bytes = self.incoming.len();
-            let Some(call) = self.codec.decode(now, &mut self.incoming) else { break };
+            let Some(call) = self.codec.decode(now, self.incoming.edit()) else { break };
             self.closing = call.closes();
             // What needs no shard is answered with what was sent, which waits here until then.
             let held_bytes = if call.is_ready() { came_bytes - self.incoming.len() } else { 0 };
             self.held_bytes += held_bytes;
             self.calls.push_back(Waiting { call, held_bytes });
         }
-        if self.incoming.is_empty() && self.incoming.capacity() > IDLE_BUFFER_BYTES {
-            self.incoming = BytesMut::new();
-        }
+        self.incoming.trim();
     }
 
     /// Whether [`Client::advance`] can go on where a bound stopped it, without another reply.
@@ -341,16 +342,14 @@ impl Client {
                 Ok(0) => return Err(io::ErrorKind::WriteZero.into()),
                 Ok(written) => {
                     self.told_bytes += written as u64;
-                    drop(self.outgoing.split_to(written));
+                    self.outgoing.edit().advance(written);
                 }
-                Err(error) if error.kind() == io::ErrorKind::WouldBlock => return Ok(()),
+                Err(error) if error.kind() == io::ErrorKind::WouldBlock => break,
                 Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
                 Err(error) => return Err(error),
             }
         }
-        if self.outgoing.capacity() > IDLE_BUFFER_BYTES {
-            self.outgoing = BytesMut::new();
-        }
+        self.outgoing.trim();
         Ok(())
     }
 
@@ -378,11 +377,14 @@ impl Client {
 
     fn encode(&mut self, facts: &Facts<'_>) {
         while self.can_encode() {
+            if self.outgoing.is_empty() && self.calls.len() > 1 {
+                self.outgoing.edit().reserve(PIPELINE_BYTES);
+            }
             let waiting = self.calls.pop_front().expect("the front is there");
             self.first_call += 1;
             self.asked = self.asked.saturating_sub(1);
             self.held_bytes -= waiting.held_bytes;
-            self.codec.encode(waiting.call, facts, &mut self.outgoing);
+            self.codec.encode(waiting.call, facts, self.outgoing.edit());
         }
     }
 
@@ -405,7 +407,7 @@ impl Client {
     /// Whether it must not wait for memory, because it keeps some until its oldest call ends, for
     /// that one or for those behind it: what that one still needs is refused instead.
     fn is_in_its_own_way(&self) -> bool {
-        self.asked == 0 && (self.held_bytes > 0 || self.incoming.capacity() > PRESSED_READ_BYTES)
+        self.asked == 0 && (self.held_bytes > 0 || self.incoming.kept_bytes() > PRESSED_READ_BYTES)
     }
 
     /// Pulls requests out of the calls in their order, so that a pipelined read comes after the

@@ -409,3 +409,29 @@ fn a_call_of_several_pages_does_not_wait_for_what_those_behind_it_keep() {
     assert!(heard.contains("overloaded"), "{heard} {:?}", desk.asked.len());
     assert_eq!(desk.client.held_bytes, 0);
 }
+
+/// Five hundred idle connections that had each written a large value kept 500 MB, and were counted
+/// with next to nothing.
+#[test]
+fn a_large_request_does_not_stay_in_memory_with_its_connection() {
+    for behind in ["", "*"] {
+        let mut desk = Desk::new(0);
+        let value = "x".repeat(100_000);
+        desk.say(&format!("*3\r\n$3\r\nSET\r\n$1\r\nk\r\n$100000\r\n{value}\r\n{behind}"));
+        let Some((_, Op::Put { key, value, .. })) = desk.asked.pop() else { panic!("no put") };
+        drop(key);
+        assert!(value.is_unique(), "with {behind:?} behind it");
+        assert_eq!(&*desk.client.incoming, behind.as_bytes());
+    }
+}
+
+#[test]
+fn a_large_answer_counts_until_its_memory_is_given_back() {
+    let mut desk = Desk::new(0);
+    desk.say(&format!("*2\r\n$4\r\nECHO\r\n$100000\r\n{}\r\n", "x".repeat(100_000)));
+    desk.hear(50_000);
+    assert!(desk.client.kept_bytes() > 100_000);
+    assert!(desk.hear(usize::MAX).ends_with("x\r\n"));
+    assert_eq!(desk.client.kept_bytes(), 0);
+    assert!(!desk.client.outgoing.edit().try_reclaim(1));
+}
