@@ -1,5 +1,6 @@
 //! Peerage: a key-value store of equals. The map of the crate is in ARCHITECTURE.md.
 
+mod ahead;
 pub mod api;
 pub mod causality;
 pub mod cli;

@@ -7,6 +7,9 @@
 
 use std::collections::VecDeque;
 
+use smallvec::SmallVec;
+
+use crate::ahead::{self, AT_ONCE, FORESEEN_MIN};
 use crate::api::{BucketChange, Cause, Reply};
 use crate::causality::{Dot, NodeId, PartitionClock};
 use crate::hash::{BucketId, Key, PartitionId, Token};
@@ -16,9 +19,7 @@ use crate::shard::{
     Batch, Divergence, HintsHeld, IndexEntry, Input, Late, Lookup, Message, Output, Seq, Shard,
     Table, Ticket,
 };
-use crate::store::{
-    DiskDone, DiskError, FORESEEN_MIN, LogBatch, LogNote, ReadId, ReadRequest, Store,
-};
+use crate::store::{DiskDone, DiskError, LogBatch, LogNote, ReadId, ReadRequest, Store};
 use crate::time::{Mono, Now};
 
 /// Records that the jobs of a shard look at in one turn: about half a millisecond, so that a long
@@ -155,9 +156,11 @@ impl Worker {
     /// The same ahead of a turn, which must follow: only that hands to the log what was put.
     pub fn step_ahead(&mut self, now: Now, inputs: &mut VecDeque<Input>, turn: &mut Turn) {
         if inputs.len() >= FORESEEN_MIN {
-            let keys = inputs.iter().filter_map(Input::key);
-            self.store.foresee(keys.clone());
-            self.shard.foresee(keys.map(|(token, _)| token));
+            let keys: SmallVec<[_; AT_ONCE]> = inputs.iter().filter_map(Input::key).collect();
+            for keys in keys.chunks(AT_ONCE) {
+                self.shard.foresee(keys);
+                self.store.foresee(keys);
+            }
         }
         let due = self.shard.deadline().is_some_and(|deadline| deadline <= now.mono);
         let tick = (due || self.store.has_found_damage()).then_some(Input::Tick);
@@ -366,6 +369,7 @@ impl<T> HeldBack<T> {
 impl Promised {
     /// The reply, which may leave.
     fn kept(self) -> (Ticket, Box<Reply>) {
+        ahead::fetch(&*self.reply);
         (self.ticket, self.reply)
     }
 }

@@ -11,6 +11,7 @@ use std::ops::RangeInclusive;
 use serde::{Deserialize, Serialize};
 
 use super::{Actor, Dot, VersionVector};
+use crate::ahead;
 use crate::hash::Fingerprint;
 use crate::planted::{Bug, planted};
 
@@ -54,6 +55,11 @@ impl PartitionClock {
             reach.set(word, bits);
         }
         reach.normalize();
+    }
+
+    /// It is about to be looked at.
+    pub(crate) fn foresee(&self) {
+        ahead::fetch(&*self.0);
     }
 
     /// Whether `dot` is known.

@@ -32,7 +32,6 @@ mod table;
 mod tests;
 
 use std::collections::{BTreeMap, VecDeque};
-use std::hint::black_box;
 use std::sync::Arc;
 
 use rand::rngs::Xoshiro256PlusPlus;
@@ -45,6 +44,7 @@ pub use message::Message;
 pub use recent::REFUSED_BUCKET;
 pub use table::{Batch, Group, IndexEntry, Lookup, Record, Records, Seq, Stamp, Table};
 
+use crate::ahead;
 use crate::api::{BucketChange, Fault, Op, Reply, Request, RequestId};
 use crate::causality::{NodeId, PartitionClock};
 use crate::cluster::{Layout, View};
@@ -336,15 +336,17 @@ impl Shard {
         }
     }
 
-    /// These keys are about to be asked for: fetches what is known of their partitions.
-    pub fn foresee(&self, tokens: impl Iterator<Item = Token>) {
+    /// These keys are about to be read, where it says so, or written: fetches what that needs of
+    /// their partitions.
+    pub(crate) fn foresee(&self, keys: &[(Token, bool)]) {
         let Some(layout) = self.layout() else { return };
-        let glance = |token: Token| {
-            let partition = token.partition(layout.partitions);
-            let first = layout.row(partition).first().map_or(0, |node| node.0[0]);
-            self.partitions.glance(partition) ^ u64::from(first)
-        };
-        black_box(tokens.map(glance).fold(0, |all, one| all ^ one));
+        let partition = |(token, _): &(Token, bool)| token.partition(layout.partitions);
+        for id in keys.iter().map(partition) {
+            self.partitions.foresee(id);
+            ahead::fetch(layout.row(id));
+        }
+        let written = keys.iter().filter(|(_, is_read)| !is_read).map(partition);
+        written.filter_map(|id| self.partitions.owned(id)).for_each(|it| it.clock().foresee());
     }
 
     /// Takes one input and appends to `out` what follows from it.

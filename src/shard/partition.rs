@@ -181,12 +181,6 @@ impl Partition {
         }
     }
 
-    /// Reads something wherever what a write needs lies in memory.
-    pub(super) fn glance(&self) -> u64 {
-        let epoch = self.actor.map_or(0, |actor| self.clock.base_of(actor));
-        epoch ^ self.newest.0 ^ self.minted
-    }
-
     /// Which partition it is a replica of.
     pub(super) fn id(&self) -> PartitionId {
         self.id

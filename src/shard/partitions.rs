@@ -11,6 +11,7 @@ use super::expiring::Expiring;
 use super::partition::Partition;
 use super::recent::Named;
 use super::table::{Batch, Group, Record, Records, Seq, Table};
+use crate::ahead;
 use crate::causality::{Actor, PartitionClock};
 use crate::hash::{Key, PartitionId, Token};
 
@@ -68,9 +69,9 @@ impl Partitions {
         if self.is_of_this_shard(id) { self.slots.get(self.slot(id))?.as_ref() } else { None }
     }
 
-    /// Reads something of a partition, wherever what a write needs of it lies.
-    pub(super) fn glance(&self, id: PartitionId) -> u64 {
-        self.owned(id).map_or(0, Partition::glance)
+    /// A partition is about to be looked at.
+    pub(super) fn foresee(&self, id: PartitionId) {
+        self.slots.get(self.slot(id)).into_iter().for_each(ahead::fetch);
     }
 
     /// All partitions that are owned here.

@@ -19,9 +19,8 @@ impl Row {
     /// The row of these nodes.
     pub(super) fn new(nodes: &[NodeId]) -> Self {
         assert!(nodes.len() <= ROW_MAX, "a row has at most {ROW_MAX} nodes");
-        let mut row = Self { nodes: [NodeId::default(); ROW_MAX], len: nodes.len() };
-        row.nodes[..nodes.len()].copy_from_slice(nodes);
-        row
+        let node = |index: usize| nodes.get(index).copied().unwrap_or_default();
+        Self { nodes: std::array::from_fn(node), len: nodes.len() }
     }
 }
 

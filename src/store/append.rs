@@ -191,7 +191,7 @@ impl Log {
         match step {
             Step::Writing(group) => {
                 self.append.unsynced_since.get_or_insert(now.mono);
-                self.note_written(&group);
+                self.note_written(now, &group);
                 match self.config.durability {
                     // Whoever hears of a vote counts on it: it must never be taken back.
                     Durability::Interval | Durability::Os if self.has_control(&group) => {
@@ -400,10 +400,11 @@ impl Log {
         DiskOp::Write { file: FileName::Segment(number), offset, parts }
     }
 
-    fn note_written(&mut self, group: &Group) {
+    fn note_written(&mut self, now: Now, group: &Group) {
         let held = self.segments.get_mut(&group.segment).expect("the active segment is known");
         self.status.appended_bytes += group.end - held.end;
         held.end = group.end;
+        held.filled = now.mono;
         held.live += group.live;
         held.forgets += group.forgets;
         self.next_lsn = group.next_lsn;

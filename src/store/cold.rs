@@ -13,12 +13,15 @@ use super::border::Move;
 use super::codec::to_u64;
 use super::commit::{CommitDraft, commit_bytes, name_bytes};
 use super::filter::Filter;
+use super::log::Held;
+use super::pace::SLICE_BYTES;
 use super::place::Place;
 use super::record::{Header, Kind, Placing, seal};
 use super::segment::{SEGMENT_HEADER_BYTES, Segment};
 use super::stamps::decode_stamped;
-use super::upkeep::SLICE_BYTES;
+use crate::ahead;
 use crate::hash::{BucketId, PartitionId, Token};
+use crate::time::Mono;
 
 /// Records of one group of a cold segment, and of what a shard is told at once.
 pub(super) const GROUP_RECORDS: usize = 1_024;
@@ -150,10 +153,29 @@ impl Output {
         due
     }
 
-    /// The bytes of the next group.
-    pub(super) fn write_group(&mut self, kept: &[Kept], shards: u16) -> Bytes {
+    /// The next groups, until they have so many bytes.
+    pub(super) fn write(&mut self, kept: &[Kept], shards: u16, bytes: usize) -> Vec<Bytes> {
+        let (end, mut groups) = (self.at + to_u64(bytes), Vec::new());
+        while !self.is_written() && self.at < end {
+            groups.push(self.write_group(kept, shards));
+        }
+        groups
+    }
+
+    /// What the log knows of it once it is whole. What nobody points to any more, shards will say.
+    pub(super) fn held(&self, kept: &[Kept], filled: Mono) -> Held {
+        let bytes = |kept: &Kept| to_u64(kept.bytes.len());
+        let live = self.at - to_u64(SEGMENT_HEADER_BYTES);
+        let commits = live - kept.iter().map(bytes).sum::<u64>();
+        let kept_forgets = kept.iter().filter(|kept| kept.kind == Kind::Forget).map(bytes).sum();
+        Held { end: self.at, live, kept_forgets, commits, filled, ..Held::new(self.segment) }
+    }
+
+    fn write_group(&mut self, kept: &[Kept], shards: u16) -> Bytes {
         let group = self.groups[self.written].clone();
-        let mut out = BytesMut::new();
+        // They lie in memory in the order in which they were read.
+        kept[group.clone()].iter().for_each(|kept| ahead::fetch(&*kept.bytes));
+        let mut out = BytesMut::with_capacity(SLICE_BYTES + SLICE_BYTES / 2);
         let mut commit = CommitDraft::default();
         let mut starts_group = true;
         for kept in &kept[group] {

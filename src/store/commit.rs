@@ -45,7 +45,8 @@ pub(super) struct Commit {
 /// The Commit of a group that is being laid out.
 #[derive(Debug, Default)]
 pub(super) struct CommitDraft {
-    crc_of_crcs: u32,
+    /// The checksums of the records: they are summed at once.
+    crcs: BytesMut,
     names: BytesMut,
 }
 
@@ -95,12 +96,13 @@ impl Name {
 impl CommitDraft {
     /// The Commit of a group of which this was counted.
     pub(super) fn with_room(tally: &Tally) -> Self {
-        Self { names: BytesMut::with_capacity(tally.name_bytes), ..Self::default() }
+        let crcs = BytesMut::with_capacity(tally.records * size_of::<u32>());
+        Self { crcs, names: BytesMut::with_capacity(tally.name_bytes) }
     }
 
     /// Names the next record of the group, which is sealed.
     pub(super) fn add(&mut self, header: &Header, record: &[u8]) {
-        self.crc_of_crcs = crc_of_crcs(self.crc_of_crcs, header.crc);
+        self.crcs.put_u32_le(header.crc);
         let gained = gained(header, record);
         self.names.put_u64_le(header.lsn);
         self.names.put_u64_le(header.token.0);
@@ -113,7 +115,7 @@ impl CommitDraft {
     pub(super) fn encode(&self, out: &mut BytesMut) -> usize {
         out.reserve(commit_bytes(self.names.len()));
         encode(out, Header::new(Kind::Commit, PartitionId(0)), |out| {
-            out.put_u32_le(self.crc_of_crcs);
+            out.put_u32_le(crc32c::crc32c(&self.crcs));
             out.extend_from_slice(&self.names);
         })
     }
@@ -136,11 +138,6 @@ fn gained<'a>(header: &Header, record: &'a [u8]) -> &'a [u8] {
     }
     let rest = &record[key_range(header).end..];
     &rest[..dots_bytes(rest).expect("the store wrote this record")]
-}
-
-/// The checksum of one more checksum.
-fn crc_of_crcs(sum: u32, crc: u32) -> u32 {
-    crc32c::crc32c_append(sum, &crc.to_le_bytes())
 }
 
 /// What a verified Commit says.

@@ -28,12 +28,13 @@ use super::codec::{to_u64, to_usize};
 use super::cold::{GROUP_RECORDS, Kept, Output, take_older_deletes};
 use super::disk::{DiskDone, DiskError, DiskOp, FileName};
 use super::log::{Held, Log};
+use super::pace::SLICE_BYTES;
 use super::place::Place;
 use super::record::{Clocks, HEADER_BYTES, Header, Kind, encode_clock, verify};
 use super::remains::{Newest, Rest};
 use super::segment::SEGMENT_HEADER_BYTES;
 use super::stamps::{self, Stamped, decode_stamp, decode_stamped};
-use super::upkeep::{FileStep, SLICE_BYTES, SPARSE_BYTES};
+use super::upkeep::FileStep;
 use crate::hash::{Key, PartitionId, Token};
 use crate::marks::sometimes;
 use crate::planted::{Bug, planted};
@@ -48,7 +49,9 @@ const DEAD_PERCENT_FULL: u64 = 10;
 const SMALL_SHARE: u64 = 4;
 /// ... and so many small ones are made into one.
 const SMALL_SEGMENTS: usize = 4;
-/// As many records as a full slice usually has.
+/// Bytes that are read at least where few records in them may still count: ...
+const SPARSE_BYTES: usize = 256 * 1024;
+/// ... as many as a full slice usually has.
 const SPARSE_RECORDS: u32 = 256;
 /// Segments of one compaction.
 const VICTIMS_MAX: usize = 32;
@@ -137,6 +140,7 @@ impl Log {
         let Compaction { step, kept, .. } = compaction;
         match step {
             Step::Read { at, bytes } => {
+                *bytes = self.pace.slice_bytes().max(*bytes);
                 let length = u32::try_from(*bytes).expect("a slice is shorter than 4 GiB");
                 Some(DiskOp::Read { file: FileName::Segment(victim), offset: *at, length })
             }
@@ -145,11 +149,13 @@ impl Log {
                 let from = FileName::Prepared(segment.number);
                 let to = FileName::Segment(segment.number);
                 let header = || segment.encode_header(node, now.unix_ms).into();
-                Some(step.operation(from, to, segment.bytes, header))
+                // To set room aside is to write the file twice.
+                Some(step.operation(from, to, if self.full { segment.bytes } else { 0 }, header))
             }
             Step::Fill(output) => {
                 let offset = output.at;
-                let parts = vec![output.write_group(kept, self.config.shards)];
+                let parts = output.write(kept, self.config.shards, self.pace.slice_bytes());
+                self.pace.pay(output.at - offset);
                 let file = FileName::Prepared(output.segment.number);
                 Some(DiskOp::Write { file, offset, parts })
             }
@@ -170,6 +176,7 @@ impl Log {
         let idle = Step::Asking { next: None, asked: BTreeMap::new() };
         match (std::mem::replace(&mut compaction.step, idle), result) {
             (Step::Read { at, bytes: wanted }, Ok(DiskDone::Bytes(bytes))) => {
+                self.pace.pay(to_u64(bytes.len()));
                 self.on_slice(compaction, at, wanted, &bytes);
             }
             (Step::Read { .. }, _) => self.give_up(&compaction),
@@ -192,7 +199,7 @@ impl Log {
             (Step::Create(output, step), Ok(_)) => {
                 match step.next() {
                     Some(next) => compaction.step = Step::Create(output, next),
-                    None => compaction.step = self.publish(&mut compaction, output),
+                    None => compaction.step = self.publish(now, &mut compaction, output),
                 }
                 self.upkeep.compaction = Some(compaction);
             }
@@ -579,26 +586,11 @@ impl Log {
     }
 
     /// The new segment is whole and has its name: the shards swap their places.
-    fn publish(&mut self, compaction: &mut Compaction, output: Output) -> Step {
+    fn publish(&mut self, now: Now, compaction: &mut Compaction, output: Output) -> Step {
         let segment = output.segment;
         compaction.written = Some(segment.number);
         self.status.moved_bytes += segment.bytes;
-        let forgets = compaction.kept.iter().filter(|kept| kept.kind == Kind::Forget);
-        // What nobody points to any more, the shards will say; Commits count as live until then.
-        self.segments.insert(
-            segment.number,
-            Held {
-                segment,
-                end: output.at,
-                live: output.at - to_u64(SEGMENT_HEADER_BYTES),
-                forgets: 0,
-                kept_forgets: forgets.map(|kept| to_u64(kept.bytes.len())).sum(),
-                damaged: false,
-                listed: false,
-                spare: false,
-                sidecar: false,
-            },
-        );
+        self.segments.insert(segment.number, output.held(&compaction.kept, now.mono));
         self.note_stamps(segment.number, &compaction.kept);
         self.filters.insert(segment.number, output.filter);
         let note = NewSegment { number: segment.number, seed: segment.seed() };
@@ -672,6 +664,11 @@ impl Compaction {
         if let Some(stamped) = stamp {
             stamps::keep(&mut self.stamps, *stamped);
         }
+    }
+
+    /// Whether it cannot go on before something is appended.
+    pub(super) fn waits_for_writes(&self) -> bool {
+        matches!(self.step, Step::Settling { .. } | Step::Proving(_))
     }
 
     /// The new segment, as long as MANIFEST must not list it.

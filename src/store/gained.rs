@@ -5,6 +5,7 @@
 
 use std::ops::RangeInclusive;
 
+use super::record::Clocks;
 use crate::causality::{Actor, Dot};
 use crate::hash::PartitionId;
 
@@ -24,8 +25,26 @@ struct Run {
 }
 
 impl Gained {
+    /// Takes in what a record says that the clock of its partition gains.
+    pub(super) fn fold(&mut self, clocks: &mut Clocks, partition: PartitionId, dots: &[Dot]) {
+        if dots.is_empty() {
+            // A compaction notes how far it has come of this partition too.
+            clocks.entry(partition).or_default();
+        }
+        for (actor, events) in dots.iter().filter_map(|&dot| self.add(partition, dot)) {
+            clocks.entry(partition).or_default().add_run(actor, events);
+        }
+    }
+
+    /// Brings the clocks up to date.
+    pub(super) fn settle(&mut self, clocks: &mut Clocks) {
+        for (partition, (actor, events)) in self.drain() {
+            clocks.entry(partition).or_default().add_run(actor, events);
+        }
+    }
+
     /// Takes in an event. Returns those that it does not follow: they go into the clock now.
-    pub(super) fn add(
+    fn add(
         &mut self,
         partition: PartitionId,
         Dot { actor, seq }: Dot,
@@ -46,9 +65,7 @@ impl Gained {
     }
 
     /// Takes out all events.
-    pub(super) fn drain(
-        &mut self,
-    ) -> impl Iterator<Item = (PartitionId, (Actor, RangeInclusive<u64>))> {
+    fn drain(&mut self) -> impl Iterator<Item = (PartitionId, (Actor, RangeInclusive<u64>))> {
         let partitions = || (0..=u16::MAX).map(PartitionId);
         let runs = self.0.iter_mut().flat_map(move |runs| partitions().zip(runs.drain(..)));
         runs.filter_map(|(partition, run)| Some((partition, run.events()?)))

@@ -82,6 +82,8 @@ pub(super) struct Yield {
     pub(super) shards: Vec<RecoveredShard>,
     /// Bytes of each segment that are the newest of their key, slot or partition.
     pub(super) live: BTreeMap<u32, u64>,
+    /// Those of them that are Commits and Forgets of a cold segment.
+    pub(super) overhead: BTreeMap<u32, u64>,
     /// Tokens of the writes in each segment.
     pub(super) tokens: BTreeMap<u32, Vec<Token>>,
     /// Bytes of the Forgets in each segment.
@@ -119,6 +121,7 @@ impl Harvest {
                 self.lose(&Name::of(&record.header));
             }
         }
+        summary.settle();
         self.absorb(segment, summary);
         for region in &contents.regions {
             self.report(segment, region.clone(), "does not verify");
@@ -236,7 +239,7 @@ impl Harvest {
 
     /// Adds everything up.
     pub(super) fn finish(mut self, seeds: &BTreeMap<u32, Seed>, config: &LogConfig) -> Yield {
-        let mut live = std::mem::take(&mut self.overhead);
+        let mut live = self.overhead.clone();
         let mut shards = Vec::new();
         let drafts = std::mem::take(&mut self.drafts);
         let clocks = std::mem::take(&mut self.clocks);
@@ -285,8 +288,8 @@ impl Harvest {
                 self.damage.partitions.push(*partition);
             }
         }
-        let Self { tokens, forgets, control, clock_records, damage, .. } = self;
-        Yield { shards, live, tokens, forgets, control, clock_records, damage }
+        let Self { overhead, tokens, forgets, control, clock_records, damage, .. } = self;
+        Yield { shards, live, overhead, tokens, forgets, control, clock_records, damage }
     }
 
     /// The index of one shard, and how many live keys it has.

@@ -12,7 +12,6 @@ use bytes::{Bytes, BytesMut};
 use rand::SeedableRng as _;
 use rand::rngs::Xoshiro256PlusPlus;
 
-use super::ahead;
 use super::append::{Append, Proof};
 use super::border::{
     Answer, Event, LogBatch, LogConfig, LogError, LogNote, LogPut, LogStatus, Recovered,
@@ -22,6 +21,7 @@ use super::commit::Tally;
 use super::disk::{Disk, DiskDone, DiskError, DiskOp, FileName, IoId};
 use super::filter::Filter;
 use super::harvest::Control;
+use super::pace::Pace;
 use super::place::Place;
 use super::queue::{Put, Queue};
 use super::record::{Seed, encode_control};
@@ -30,12 +30,17 @@ use super::remains::Remains;
 use super::segment::{SEGMENT_HEADER_BYTES, Segment};
 use super::stamps::Ages;
 use super::upkeep::Upkeep;
+use crate::ahead;
 use crate::cluster::ControlRecord;
 use crate::config::Durability;
 use crate::hash::{PartitionId, Token};
 use crate::marks::sometimes;
 use crate::shard::{Seq, ShardId};
 use crate::time::{Mono, Now};
+
+/// What is left is known of segments of so many times the memory of the store: that takes a
+/// sixteenth of it.
+const REMAINS_TIMES: usize = 4;
 
 /// The log of one node.
 #[derive(Debug)]
@@ -45,6 +50,7 @@ pub struct Log {
     pub(super) queue: Queue,
     pub(super) append: Append,
     pub(super) upkeep: Upkeep,
+    pub(super) pace: Pace,
     /// Every segment file that holds records or is about to.
     pub(super) segments: BTreeMap<u32, Held>,
     /// The segment that is appended to.
@@ -101,7 +107,6 @@ pub(super) enum Owner {
 }
 
 /// A segment file.
-#[expect(clippy::struct_excessive_bools, reason = "each holds or not, whatever the others say")]
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Held {
     /// Which one.
@@ -114,17 +119,38 @@ pub(super) struct Held {
     pub(super) forgets: u64,
     /// ... and of those that had to when they were copied. They count as live.
     pub(super) kept_forgets: u64,
+    /// Bytes of the Commits of a cold segment. They count as live: a copy would have them too.
+    pub(super) commits: u64,
+    /// When its last record was written; the start, if that was before.
+    pub(super) filled: Mono,
     /// Something in it is damaged: it stays as it is.
     pub(super) damaged: bool,
     /// MANIFEST lists it durably.
     pub(super) listed: bool,
     /// It holds no record yet.
     pub(super) spare: bool,
-    /// Its sidecar says what it says.
-    pub(super) sidecar: bool,
+    /// Bytes of its sidecar, if it has one that says what it says.
+    pub(super) sidecar: Option<u64>,
 }
 
 impl Held {
+    /// A file without records that nothing lists.
+    pub(super) fn new(segment: Segment) -> Self {
+        Self {
+            segment,
+            end: to_u64(SEGMENT_HEADER_BYTES),
+            live: 0,
+            forgets: 0,
+            kept_forgets: 0,
+            commits: 0,
+            filled: Mono::default(),
+            damaged: false,
+            listed: false,
+            spare: false,
+            sidecar: None,
+        }
+    }
+
     /// Its number.
     pub(super) fn number(&self) -> u32 {
         self.segment.number
@@ -152,11 +178,15 @@ impl Log {
             queue: Queue::new(writers),
             append: Append::default(),
             upkeep: Upkeep::default(),
+            pace: Pace::default(),
             segments: BTreeMap::new(),
             active: None,
             active_tokens: Vec::new(),
             filters: BTreeMap::new(),
-            remains: Remains::new(config.memory_bytes, config.segment_bytes),
+            remains: Remains::new(
+                config.memory_bytes.saturating_mul(REMAINS_TIMES),
+                config.segment_bytes,
+            ),
             last_number: 0,
             next_lsn: 1,
             announced_lsn: 1,
@@ -291,7 +321,8 @@ impl Log {
     /// 100 = somebody waits for it, or space gets scarce until it is there, or no write waits for
     /// the disk meanwhile.
     pub fn need_percent(&self) -> u8 {
-        if self.upkeep.is_urgent() || self.config.durability == Durability::Os {
+        if self.upkeep.is_urgent() || self.pace.pressed || self.config.durability == Durability::Os
+        {
             return 100;
         }
         let active = self.active.and_then(|number| self.segments.get(&number));
@@ -304,7 +335,7 @@ impl Log {
         let segments = self.segments.values();
         let sealed = segments.clone().filter(|held| self.is_sealed(held));
         LogStatus {
-            sidecars_due: to_u64(sealed.filter(|held| !held.sidecar).count()),
+            sidecars_due: to_u64(sealed.filter(|held| held.sidecar.is_none()).count()),
             is_compacting: self.upkeep.compaction.is_some(),
             segments: to_u64(self.segments.len()),
             file_bytes: segments.clone().map(|held| held.segment.bytes).sum(),
@@ -369,6 +400,7 @@ impl Log {
                 segment.next = next_lsn;
             }
             let forgets = found.forgets.get(&segment.number).copied().unwrap_or(0);
+            let overhead = found.overhead.get(&segment.number).copied().unwrap_or(0);
             let kept_forgets = if segment.cold { forgets } else { 0 };
             self.segments.insert(
                 segment.number,
@@ -378,10 +410,12 @@ impl Log {
                     live: found.live.get(&segment.number).copied().unwrap_or(0),
                     forgets: forgets - kept_forgets,
                     kept_forgets,
+                    commits: overhead.saturating_sub(kept_forgets),
+                    filled: Mono::default(),
                     damaged: recalled.damaged || (spare && !recalled.appendable),
                     listed: true,
                     spare,
-                    sidecar: recalled.has_sidecar,
+                    sidecar: recalled.sidecar,
                 },
             );
         }

@@ -40,7 +40,6 @@
 //! in the order in which they came; what that returns is `Input::Durable`. A note or an answer may
 //! leave something for the log or a reader even if it returns nothing: a turn follows each.
 
-mod ahead;
 mod append;
 mod border;
 mod cache;
@@ -55,6 +54,7 @@ mod harvest;
 mod index;
 pub mod inspect;
 mod log;
+mod pace;
 mod place;
 mod queue;
 mod record;
@@ -69,7 +69,6 @@ mod table;
 mod tail;
 mod upkeep;
 
-pub(crate) use ahead::FORESEEN_MIN;
 pub use border::{
     Damage, DamagedRegion, Event, LogBatch, LogConfig, LogError, LogNote, LogStatus, ReadId,
     ReadRequest, Recovered, RecoveredShard,

@@ -94,7 +94,6 @@ struct Scanned {
 }
 
 /// A segment that was read and understood.
-#[expect(clippy::struct_excessive_bools, reason = "each holds or not, whatever the others say")]
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Recalled {
     /// Which one.
@@ -107,8 +106,8 @@ pub(super) struct Recalled {
     pub(super) appendable: bool,
     /// Nobody knows how much is missing at its end.
     pub(super) open_ended: bool,
-    /// Whether its sidecar says what it says.
-    pub(super) has_sidecar: bool,
+    /// Bytes of its sidecar, if it has one that says what it says.
+    pub(super) sidecar: Option<u64>,
 }
 
 /// What a recovery found.
@@ -335,7 +334,7 @@ impl Recovery {
             damaged: true,
             appendable: false,
             open_ended: true,
-            has_sidecar: false,
+            sidecar: None,
         });
         self.next_segment();
     }
@@ -366,7 +365,7 @@ impl Recovery {
             damaged: false,
             appendable: false,
             open_ended: false,
-            has_sidecar: true,
+            sidecar: self.files.get(&FileName::Sidecar(segment.number)).copied(),
         });
         self.next_segment();
     }
@@ -562,7 +561,7 @@ impl Recovery {
             damaged: damaged || !contents.regions.is_empty(),
             appendable: contents.appendable && !damaged && !cut_short,
             open_ended,
-            has_sidecar: false,
+            sidecar: None,
         });
     }
 
@@ -572,7 +571,7 @@ impl Recovery {
         let believed: BTreeSet<u32> = self
             .segments
             .iter()
-            .filter(|recalled| recalled.has_sidecar)
+            .filter(|recalled| recalled.sidecar.is_some())
             .map(|recalled| recalled.segment.number)
             .collect();
         let is_stray = |file: &FileName| match file {

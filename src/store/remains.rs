@@ -6,12 +6,11 @@
 //! be read once more.
 
 use std::collections::BTreeMap;
-use std::slice;
 
-use super::ahead;
 use super::codec::{to_u64, to_usize};
 use super::place::Place;
 use super::record::{Header, Kind};
+use crate::ahead;
 use crate::hash::PartitionId;
 
 /// Records begin at multiples of it.
@@ -77,9 +76,9 @@ impl Remains {
     pub(super) fn foresee(&self, places: &[Place]) {
         let words = places.iter().filter_map(|place| {
             let rest = self.segments.get(&place.segment()?)?;
-            rest.left.get(unit(place.offset()).0).map(slice::from_ref)
+            rest.left.get(unit(place.offset()).0)
         });
-        ahead::fetch(words, |&word| word);
+        words.for_each(ahead::fetch);
     }
 
     /// Nothing points to the record at a place any more.

@@ -13,10 +13,11 @@ use bytes::{BufMut, Bytes, BytesMut};
 use serde::{Deserialize, Serialize};
 
 use super::codec::{array_at, to_u64, to_usize};
+use super::gained::Gained;
 use super::harvest::Control;
 use super::place::{Place, SEGMENT_BYTES_MAX};
 use super::record::{
-    Clocks, HEADER_BYTES, Header, Kind, decode_clock, decode_control, decode_write, fold,
+    Clocks, HEADER_BYTES, Header, Kind, decode_clock, decode_control, decode_write,
 };
 use super::segment::{FORMAT, SEGMENT_HEADER_BYTES, Segment};
 use super::stamps::decode_stamp;
@@ -75,6 +76,8 @@ pub(super) struct Summary {
     pub(super) drafts: Vec<Draft>,
     /// What they say of clocks.
     pub(super) clocks: Clocks,
+    /// What the clocks lack until they are [settled](Self::settle).
+    gained: Gained,
     /// The newest control record of each slot.
     pub(super) control: BTreeMap<u8, Control>,
     /// The newest clock record of each partition: when, and where.
@@ -175,6 +178,11 @@ impl Summary {
         Some(())
     }
 
+    /// Brings the clocks up to date, after the last record.
+    pub(super) fn settle(&mut self) {
+        self.gained.settle(&mut self.clocks);
+    }
+
     fn add_key(
         &mut self,
         segment: &Segment,
@@ -204,7 +212,7 @@ impl Summary {
             let holds = state == State::Bare;
             self.refused.push((record.partition, record.key.clone(), header.lsn, holds));
         }
-        fold(&mut self.clocks, record.partition, &record.dots);
+        self.gained.fold(&mut self.clocks, record.partition, &record.dots);
         self.drafts.push(Draft {
             token: header.token,
             lsn: header.lsn,
@@ -299,6 +307,7 @@ impl SidecarBuilder {
     /// The file, when the records end at `end`.
     pub(super) fn finish(mut self, end: u64) -> Bytes {
         let entries = (self.bytes.len() - HEAD_BYTES) / ENTRY_BYTES;
+        self.summary.settle();
         let summary = self.summary;
         let rest = Rest {
             end,

@@ -15,10 +15,10 @@ use super::border::{DamagedRegion, Event, LogError, LogNote, Rotten};
 use super::codec::to_u64;
 use super::disk::{DiskDone, DiskError, DiskOp, FileName, may_read_again};
 use super::log::{Held, Log};
+use super::pace::SLICE_BYTES;
 use super::record::{HEADER_BYTES, Header, verify};
 use super::segment::SEGMENT_HEADER_BYTES;
 use super::summary::SidecarBuilder;
-use super::upkeep::SLICE_BYTES;
 use crate::marks::sometimes;
 use crate::planted::{Bug, planted};
 use crate::time::{Mono, Now};
@@ -49,7 +49,9 @@ enum Step {
         contents: Bytes,
         at: usize,
     },
-    Sync,
+    Sync {
+        bytes: u64,
+    },
 }
 
 /// When the scrub goes on.
@@ -63,7 +65,7 @@ pub(super) struct Scrub {
 
 impl Log {
     /// Whether a survey goes on, after beginning one for a segment without a sidecar.
-    pub(super) fn sidecar_is_due(&mut self) -> bool {
+    pub(super) fn sidecar_is_due(&mut self, now: Now) -> bool {
         if self.full {
             return false;
         }
@@ -71,12 +73,16 @@ impl Log {
             return true;
         }
         // One that is compacted next would not need it for long.
-        let lacks = |held: &Held| !held.sidecar && !held.damaged && !self.is_mostly_dead(held);
+        let lacks =
+            |held: &Held| held.sidecar.is_none() && !held.damaged && !self.is_mostly_dead(held);
         let wants = |held: &&Held| self.is_sealed(held) && lacks(held);
         let newest = self
             .active
             .filter(|_| planted(Bug::CheckpointNewerThanLog) && self.append.is_writing());
-        let number = self.segments.values().find(wants).map(Held::number).or(newest);
+        let next = self.segments.values().filter(wants).min_by_key(|held| held.filled);
+        let waits = next.map(|held| self.sidecar_at(held)).filter(|at| *at > now.mono);
+        let number = next.filter(|_| waits.is_none()).map(Held::number).or(newest);
+        self.upkeep.sidecar_due = waits;
         if let Some(held) = number.and_then(|number| self.segments.get(&number)) {
             let builder = SidecarBuilder::new(self.config.node, held.segment);
             self.upkeep.survey = Some(Survey::new(held.number(), Some(builder)));
@@ -114,26 +120,31 @@ impl Log {
         next.is_some()
     }
 
-    /// When the scrub begins its next round.
+    /// When the scrub begins its next round. It lets a compaction end first, which would have to
+    /// keep its slow pace.
     pub(super) fn scrub_deadline(&self) -> Option<Mono> {
-        self.upkeep.scrub.due.filter(|_| self.upkeep.survey.is_none())
+        let is_next = self.upkeep.survey.is_none() && self.upkeep.compaction.is_none();
+        self.upkeep.scrub.due.filter(|_| is_next)
     }
 
     /// The next operation of the survey.
-    pub(super) fn survey_operation(&self) -> Option<DiskOp> {
-        let survey = self.upkeep.survey.as_ref()?;
+    pub(super) fn survey_operation(&mut self) -> Option<DiskOp> {
+        let survey = self.upkeep.survey.as_mut()?;
         let file = FileName::Sidecar(survey.segment);
-        Some(match &survey.step {
+        Some(match &mut survey.step {
             Step::Read { at, bytes, .. } => {
+                if survey.sidecar.is_some() {
+                    *bytes = self.pace.slice_bytes().max(*bytes);
+                }
                 let length = u32::try_from(*bytes).expect("a slice is shorter than 4 GiB");
                 DiskOp::Read { file: FileName::Segment(survey.segment), offset: *at, length }
             }
             Step::Create(_) => DiskOp::Create { file, bytes: 0 },
             Step::Write { contents, at } => {
-                let end = contents.len().min(at + SLICE_BYTES);
+                let end = contents.len().min(*at + self.pace.slice_bytes());
                 DiskOp::Write { file, offset: to_u64(*at), parts: vec![contents.slice(*at..end)] }
             }
-            Step::Sync => DiskOp::Sync { file },
+            Step::Sync { .. } => DiskOp::Sync { file },
         })
     }
 
@@ -151,7 +162,7 @@ impl Log {
             }
             return Ok(());
         };
-        let step = std::mem::replace(&mut survey.step, Step::Sync);
+        let step = std::mem::replace(&mut survey.step, Step::Sync { bytes: 0 });
         match (step, result) {
             (Step::Read { at, bytes: wanted, failed }, result) => {
                 let bytes = match result {
@@ -186,14 +197,16 @@ impl Log {
             }
             (Step::Create(contents), Ok(_)) => survey.step = Step::Write { contents, at: 0 },
             (Step::Write { contents, at }, Ok(_)) => {
-                let at = at + SLICE_BYTES;
-                if at < contents.len() {
-                    survey.step = Step::Write { contents, at };
-                }
+                let at = at + self.pace.slice_bytes();
+                survey.step = if at < contents.len() {
+                    Step::Write { contents, at }
+                } else {
+                    Step::Sync { bytes: to_u64(contents.len()) }
+                };
             }
-            (Step::Sync, Ok(_)) => {
+            (Step::Sync { bytes }, Ok(_)) => {
                 let held = self.segments.get_mut(&survey.segment).expect("it was found above");
-                held.sidecar = true;
+                held.sidecar = Some(bytes);
                 self.status.sidecars += 1;
                 return Ok(());
             }
@@ -260,10 +273,10 @@ impl Survey {
                 let failed = if is_short { failed + 1 } else { 0 };
                 return Some(Step::Read { at: offset, bytes: SLICE_BYTES, failed });
             }
-            let rest = bytes.slice(at.min(bytes.len())..);
-            if let Some(header) = verify(&rest, held.segment.seed(), offset) {
+            let rest = bytes.get(at..).unwrap_or_default();
+            if let Some(header) = verify(rest, held.segment.seed(), offset) {
                 self.end_hole(offset);
-                let record = rest.slice(..header.bytes());
+                let record = bytes.slice(at..at + header.bytes());
                 if let Some(builder) = &mut self.sidecar
                     && builder.add(&header, &record, offset).is_none()
                 {
@@ -273,7 +286,7 @@ impl Survey {
                 failed = 0;
                 continue;
             }
-            let whole = Header::decode(&rest).map_or(HEADER_BYTES, |header| header.bytes());
+            let whole = Header::decode(rest).map_or(HEADER_BYTES, |header| header.bytes());
             let goes_on = rest.len() < whole && offset + to_u64(whole) <= held.end;
             if goes_on && !is_short {
                 let bytes = whole.max(SLICE_BYTES);
@@ -303,7 +316,7 @@ impl Step {
             Self::Read { .. } => "reading",
             Self::Create(_) => "creating",
             Self::Write { .. } => "writing",
-            Self::Sync => "syncing",
+            Self::Sync { .. } => "syncing",
         }
     }
 }

@@ -8,8 +8,8 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use bytes::{Bytes, BytesMut};
+use smallvec::SmallVec;
 
-use super::ahead::{self, FORESEEN_MIN};
 use super::border::{
     Answer, Ask, Liveness, LogBatch, LogNote, LogPut, Move, NewSegment, Placed, ReadId,
     ReadRequest, Rotten,
@@ -25,6 +25,7 @@ use super::record::{
     Clocks, Header, Kind, Seed, decode_object, encode_clock, encode_write, key_range, verify,
 };
 use super::tail::Tail;
+use crate::ahead::{self, AT_ONCE, FORESEEN_MIN};
 use crate::api::Cause;
 use crate::causality::{Dot, Object, PartitionClock};
 use crate::hash::{BucketId, Key, PartitionId, Token};
@@ -36,8 +37,6 @@ use crate::shard::{Batch, IndexEntry, Lookup, REFUSED_BUCKET, Record, Seq, Table
 #[derive(Debug, Default)]
 pub struct Store {
     index: Index,
-    /// Where the key was seen whose event was asked for last: a write of it mostly follows.
-    seen: Spot,
     /// Keys with siblings.
     counts: BTreeMap<(PartitionId, BucketId), u64>,
     /// Puts that are not durable yet, oldest first.
@@ -137,11 +136,6 @@ pub(super) struct TableParts {
     pub(super) damaged: Vec<Token>,
 }
 
-/// Bytes of a record that are fetched before it is read: all of it, where its value is short.
-const FORESEEN_BYTES: usize = 192;
-/// Records of which a compaction is told at once whether they live: their entries are fetched
-/// together.
-const ASKED_TOGETHER: usize = 64;
 /// Bytes of puts up to which the next one of the turn goes into the log with them, as one: the log
 /// has less to count then.
 const JOINT_BYTES_MAX: usize = 16 * 1024;
@@ -213,7 +207,7 @@ impl Store {
             }
             LogNote::Ask(ask) => self.on_ask(&ask),
             LogNote::Rotten(rotten) => self.on_rotten(&rotten),
-            LogNote::Moved(moves) => self.on_moved(&moves),
+            LogNote::Moved(moves) => moves.chunks(AT_ONCE).for_each(|moves| self.on_moved(moves)),
             LogNote::Release { segment } => {
                 self.releasing.push(segment);
                 self.answer_releases();
@@ -254,16 +248,13 @@ impl Store {
         Some(reading.token)
     }
 
-    /// These keys are about to be asked for, and where it says so, read: enough of them that it
-    /// pays to look ahead.
-    pub fn foresee(&self, keys: impl Iterator<Item = (Token, bool)> + Clone) {
-        self.index.foresee(keys.clone().map(|(token, _)| token));
-        let records = keys.filter(|&(_, is_read)| is_read).filter_map(|(token, _)| {
-            let entry = self.index.find(token).first()?;
-            let (bytes, at) = self.tail.find(entry.place)?;
-            Some(&bytes[at..bytes.len().min(at + FORESEEN_BYTES)])
-        });
-        ahead::fetch(records, |&byte| u64::from(byte));
+    /// These keys are about to be asked for, and where it says so, read: [`AT_ONCE`] at most.
+    pub(crate) fn foresee(&mut self, keys: &[(Token, bool)]) {
+        self.index.foresee(keys.iter().map(|(token, _)| *token));
+        let read = keys.iter().filter(|(_, is_read)| *is_read);
+        let entries = read.filter_map(|(token, _)| self.index.find(*token).first());
+        let places: SmallVec<[Place; AT_ONCE]> = entries.map(|entry| entry.place).collect();
+        self.tail.foresee(&places);
     }
 
     /// Number of keys, those without siblings included.
@@ -285,14 +276,29 @@ impl Store {
         for piece in placed.pieces {
             self.tail.push(piece);
         }
-        if placed.places.len() >= FORESEEN_MIN {
-            let written = self.pending.iter().take(placed.places.len());
-            self.index.foresee_seen(written.filter_map(|pending| match &pending.what {
-                Written::Record(record) => Some((record.key.token, pending.spot)),
-                Written::Clock(_) => None,
-            }));
+        for places in placed.places.chunks(AT_ONCE) {
+            if places.len() >= FORESEEN_MIN {
+                self.foresee_pending(places.len());
+            }
+            self.place(places);
         }
-        for place in placed.places {
+        placed.upto
+    }
+
+    /// So many of the oldest pending records are about to be placed.
+    fn foresee_pending(&self, count: usize) {
+        let records = self.pending.iter().take(count).filter_map(|pending| match &pending.what {
+            Written::Record(record) => Some((&**record, pending.spot)),
+            Written::Clock(_) => None,
+        });
+        records.clone().for_each(|(record, _)| ahead::fetch(record));
+        records.clone().for_each(|(record, _)| ahead::fetch(&*record.object.entries));
+        self.index.foresee_seen(records.map(|(record, spot)| (record.key.token, spot)));
+    }
+
+    /// The oldest pending records are durable there.
+    fn place(&mut self, places: &[Place]) {
+        for &place in places {
             let pending = self.pending.pop_front().expect("the log places what it was handed");
             let old = Place::pending(self.pending_first);
             self.pending_first += 1;
@@ -304,15 +310,7 @@ impl Store {
                     continue;
                 }
             };
-            if record.dots.is_empty() {
-                // A compaction notes how far it has come of this partition too.
-                self.clocks.entry(pending.partition).or_default();
-            }
-            for &dot in &record.dots {
-                if let Some((actor, events)) = self.gained.add(pending.partition, dot) {
-                    self.clocks.entry(pending.partition).or_default().add_run(actor, events);
-                }
-            }
+            self.gained.fold(&mut self.clocks, pending.partition, &record.dots);
             let token = record.key.token;
             if record.object.is_void() {
                 sometimes!("the metadata of a delete vanished");
@@ -324,19 +322,11 @@ impl Store {
                 self.free(place);
             }
         }
-        placed.upto
-    }
-
-    /// Brings the clocks up to date.
-    fn settle_clocks(&mut self) {
-        for (partition, (actor, events)) in self.gained.drain() {
-            self.clocks.entry(partition).or_default().add_run(actor, events);
-        }
     }
 
     fn on_ask(&mut self, ask: &Ask) {
-        let liveness = |&(token, place, mark): &(Token, Place, Option<u64>)| {
-            let entries = self.index.find(token);
+        let liveness = |index: &Index, &(token, place, mark): &(Token, Place, Option<u64>)| {
+            let entries = index.find(token);
             if entries.iter().any(|entry| entry.place == place) {
                 Liveness::Live
             } else if entries.iter().any(|entry| Some(entry.mark()) == mark) {
@@ -346,12 +336,12 @@ impl Store {
             }
         };
         let mut records = Vec::with_capacity(ask.records.len());
-        for asked in ask.records.chunks(ASKED_TOGETHER) {
+        for asked in ask.records.chunks(AT_ONCE) {
             self.index.foresee(asked.iter().map(|(token, ..)| *token));
-            records.extend(asked.iter().map(liveness));
+            records.extend(asked.iter().map(|asked| liveness(&self.index, asked)));
         }
         if !ask.partitions.is_empty() {
-            self.settle_clocks();
+            self.gained.settle(&mut self.clocks);
         }
         let clock_of = |&partition: &PartitionId| {
             self.clocks.get(&partition).map(|clock| (partition, clock.clone()))
@@ -361,8 +351,9 @@ impl Store {
     }
 
     fn on_moved(&mut self, moves: &[Move]) {
+        self.index.foresee(moves.iter().map(|moved| moved.token));
         for &Move { token, from, to } in moves {
-            if self.index.change(token, from, Spot::default(), |entry| entry.place = to) {
+            if self.index.change(token, from, self.index.seen(token), |entry| entry.place = to) {
                 if let Some(record) = self.cache.find(from).cloned() {
                     self.cache.remove(from);
                     self.cache.insert(to, record);
@@ -517,7 +508,7 @@ impl Store {
         }
         // The note of a refused request lies beside its key and says nothing of it.
         let makes_good = key.bucket != REFUSED_BUCKET;
-        let (replaced, spot) = self.index.put(entry, self.seen, makes_good);
+        let (replaced, spot) = self.index.put(entry, self.index.seen(key.token), makes_good);
         if let Some(old) = replaced {
             self.free(old.place);
         }
@@ -572,8 +563,7 @@ impl Table for Store {
     }
 
     fn plain_event(&mut self, key: &Key) -> Option<Dot> {
-        let (entry, spot) = self.index.only(key.token)?;
-        self.seen = spot;
+        let entry = self.index.only(key.token)?;
         let dot = self.index.event(entry).filter(|_| !entry.is_damaged())?;
         (entry.mark() == key.mark).then_some(dot)
     }

@@ -9,20 +9,26 @@ use std::collections::VecDeque;
 
 use bytes::{Bytes, BytesMut};
 
-use super::codec::to_usize;
-use super::index::{guess, seek};
+use super::codec::{to_u64, to_usize};
 use super::place::Place;
+use crate::ahead;
 
 /// Bytes that a piece takes besides its records.
 const OVERHEAD_BYTES: usize = 128;
+
+/// Bytes of a segment of which it is noted where their pieces begin.
+const PAGE_BYTES: u64 = 8 * 1024;
 
 /// Records that were written last.
 #[derive(Debug, Default)]
 pub(super) struct Tail {
     /// In the order of the log.
     pieces: VecDeque<Piece>,
-    /// Where each of them begins, side by side for a quick search.
-    starts: VecDeque<Place>,
+    /// Pieces that went: the number of the oldest one.
+    gone: usize,
+    /// For each of their segments, and each page of it, the number of the first piece that ends
+    /// behind the beginning of that page.
+    pages: VecDeque<(u32, Vec<usize>)>,
     bytes: usize,
     bytes_max: usize,
     /// Memory of the last piece that went.
@@ -40,6 +46,12 @@ pub(super) struct Piece {
     pub(super) bytes: Bytes,
 }
 
+impl Piece {
+    fn end(&self) -> u64 {
+        self.offset + to_u64(self.bytes.len())
+    }
+}
+
 impl Tail {
     /// Keeps the last `bytes_max` bytes.
     pub(super) fn new(bytes_max: usize) -> Self {
@@ -49,11 +61,16 @@ impl Tail {
     /// Takes in what was written next.
     pub(super) fn push(&mut self, piece: Piece) {
         self.bytes += piece.bytes.len() + OVERHEAD_BYTES;
-        self.starts.push_back(Place::new(piece.segment, piece.offset, 0));
+        if self.pages.back().is_none_or(|(segment, _)| *segment != piece.segment) {
+            self.pages.push_back((piece.segment, Vec::new()));
+        }
+        let (_, pages) = self.pages.back_mut().expect("it was pushed where there was none");
+        pages.resize(to_usize(piece.end().div_ceil(PAGE_BYTES)), self.gone + self.pieces.len());
         self.pieces.push_back(piece);
         while self.bytes > self.bytes_max {
             let oldest = self.pieces.pop_front().expect("what is counted is there");
-            self.starts.pop_front();
+            self.gone += 1;
+            self.pages.pop_front_if(|(segment, _)| *segment != oldest.segment);
             self.bytes -= oldest.bytes.len() + OVERHEAD_BYTES;
             // Unless a reply or another shard still has a part of it.
             if let Ok(mut room) = oldest.bytes.try_into_mut() {
@@ -74,24 +91,28 @@ impl Tail {
 
     /// The piece that holds the record at `place`, and where in it that begins, if it is there.
     pub(super) fn find(&self, place: Place) -> Option<(&Bytes, usize)> {
-        let piece = self.pieces.get(self.behind(place).checked_sub(1)?)?;
-        let is_here = place.segment() == Some(piece.segment);
-        let at = is_here.then(|| to_usize(place.offset() - piece.offset))?;
-        (at < piece.bytes.len()).then_some((&piece.bytes, at))
+        let mut near = (self.first_near(place)?..).map_while(|index| self.pieces.get(index));
+        let is_here = |piece: &&Piece| place.segment() == Some(piece.segment);
+        let piece = near.find(|it| !is_here(it) || place.offset() < it.end()).filter(is_here)?;
+        Some((&piece.bytes, to_usize(place.offset().checked_sub(piece.offset)?)))
     }
 
-    /// The number of pieces that begin at or before a place. They are of about one length, so it
-    /// is known nearly without a search, but where a segment ended among them.
-    fn behind(&self, place: Place) -> usize {
-        let (older, newer) = self.starts.as_slices();
-        let is_newer = newer.first().is_some_and(|start| *start <= place);
-        let (starts, before) = if is_newer { (newer, older.len()) } else { (older, 0) };
-        let [Place(first), .., Place(last)] = *starts else {
-            return before + starts.partition_point(|start| *start <= place);
-        };
-        let whole = last - first;
-        let near = guess(place.0.saturating_sub(first).min(whole), whole, starts.len());
-        before + seek(starts, near, |start| *start <= place)
+    /// The records at these places are about to be read.
+    pub(super) fn foresee(&self, places: &[Place]) {
+        let near = places.iter().filter_map(|&place| self.pieces.get(self.first_near(place)?));
+        near.for_each(ahead::fetch);
+        for &place in places {
+            if let Some((bytes, at)) = self.find(place) {
+                ahead::fetch(&bytes[at..bytes.len().min(at + to_usize(place.read_bytes()))]);
+            }
+        }
+    }
+
+    /// Which of the pieces is the first that may hold a place.
+    fn first_near(&self, place: Place) -> Option<usize> {
+        let (_, pages) =
+            self.pages.iter().find(|(segment, _)| place.segment() == Some(*segment))?;
+        Some(pages.get(to_usize(place.offset() / PAGE_BYTES))?.saturating_sub(self.gone))
     }
 
     /// Bytes of memory.

@@ -11,29 +11,15 @@ use super::codec::to_u64;
 use super::compact::Compaction;
 use super::disk::{DiskDone, DiskError, DiskOp, FileName};
 use super::log::{Held, Log};
+use super::pace::SLICE_BYTES;
 use super::place::{SEGMENT_BYTES_MAX, SEGMENT_MAX};
-use super::segment::{SEGMENT_HEADER_BYTES, Segment, encode_manifest};
+use super::segment::{Segment, encode_manifest};
 use super::survey::{Scrub, Survey};
 use crate::limits::RESERVE_SEGMENTS;
 use crate::marks::sometimes;
 use crate::planted::{Bug, planted};
 use crate::time::{Mono, Now};
 
-/// Bytes that one step of a compaction or a survey reads or writes: writes of clients wait for no
-/// more than what is done with these, which takes well under a millisecond.
-pub(super) const SLICE_BYTES: usize = 64 * 1024;
-/// So many bytes are read instead where few records in them may still count.
-pub(super) const SPARSE_BYTES: usize = 256 * 1024;
-/// After each such step nothing of the kind is done for so many times the time that it took, ...
-const REST_TIMES: u64 = 3;
-/// ... but not for longer than this, in milliseconds.
-const REST_MS_MAX: u64 = 50;
-/// Segments that are filled, kept ready, read and written at a time.
-const PRESSED_SEGMENTS: u64 = 4;
-/// Those of them that are there while no compaction is needed, and one more.
-const CROWDED_SEGMENTS: u64 = 3;
-/// Bytes that the scrub reads in a second at most.
-const SCRUB_BYTES_A_SECOND: u64 = 5 * 1024 * 1024;
 /// Files are made in whole pages.
 const PAGE_BYTES: u64 = 4096;
 /// Time between two looks at the free space, and before another try when there was none, in
@@ -90,13 +76,9 @@ pub(super) struct Upkeep {
     /// When one may begin that waits for calm, if nothing is written until then.
     pub(super) calm_due: Option<Mono>,
     pub(super) survey: Option<Survey>,
+    /// When a sidecar is begun that waits.
+    pub(super) sidecar_due: Option<Mono>,
     pub(super) scrub: Scrub,
-    /// When the step under way of a compaction or a survey was begun.
-    begun: Mono,
-    /// Until when there is none.
-    rests_until: Option<Mono>,
-    /// Space was scarce after the last such step.
-    pressed: bool,
 }
 
 /// What is under way.
@@ -176,7 +158,7 @@ impl Upkeep {
 
     /// Whether somebody waits for what is under way.
     pub(super) fn is_urgent(&self) -> bool {
-        self.wanted > 0 || self.pressed
+        self.wanted > 0
     }
 
     /// A group needs a segment of `bytes` bytes.
@@ -285,8 +267,8 @@ impl Log {
     /// When the upkeep has something to do though nothing happens.
     pub(super) fn upkeep_deadline(&self) -> Option<Mono> {
         let space = self.looks_at_space().then_some(self.upkeep.space_due);
-        let next = self.upkeep.calm_due.into_iter().chain(self.scrub_deadline()).min();
-        let job = self.upkeep.rests_until.or(next);
+        let next = [self.upkeep.calm_due, self.upkeep.sidecar_due, self.scrub_deadline()];
+        let job = self.pace.rests_until.or(next.into_iter().flatten().min());
         // A job waits for room too.
         let job = job.map(|at| self.upkeep.retry_at.map_or(at, |retry_at| at.max(retry_at)));
         [space, self.upkeep.retry_at, self.upkeep.prepare_at, job].into_iter().flatten().min()
@@ -295,53 +277,6 @@ impl Log {
     /// Whether the free space is watched: it may have changed.
     fn looks_at_space(&self) -> bool {
         self.full || self.status.groups != self.upkeep.groups_at_look
-    }
-
-    /// After a step of a compaction or a survey, the disk is left to those who wait for it; unless
-    /// space gets scarce. The scrub of `scrubbed` bytes takes its time in any case.
-    fn rest(&mut self, now: Now, scrubbed: usize) {
-        let took_us = now.mono.0.saturating_sub(self.upkeep.begun.0);
-        self.upkeep.pressed = self.is_pressed();
-        let rest_us = if self.upkeep.pressed { 0 } else { took_us * REST_TIMES };
-        let scrub_us = to_u64(scrubbed) * 1_000_000 / SCRUB_BYTES_A_SECOND;
-        let rest_us = rest_us.min(REST_MS_MAX * 1_000).max(scrub_us);
-        self.upkeep.rests_until = (rest_us > 0).then_some(Mono(now.mono.0 + rest_us));
-    }
-
-    /// Whether dead records take more room than they should: as much as live ones, beside what is
-    /// being filled, kept ready and compacted.
-    fn is_pressed(&self) -> bool {
-        let (used, live) = self.used_and_live();
-        self.full || used > 2 * live + PRESSED_SEGMENTS * self.config.segment_bytes
-    }
-
-    /// Until when a compaction waits, whatever there is for it; `None` = it does not.
-    ///
-    /// While keys are written again, more of the old segments dies every moment, and less is left
-    /// to be moved. So there is none before half of the room is used that dead records may take.
-    pub(super) fn calm_due(&self, now: Now) -> Option<Mono> {
-        let due = self.append.last_put.plus_ms(self.config.calm_ms);
-        (due > now.mono && self.crowding_bytes() == 0 && !self.full).then_some(due)
-    }
-
-    /// Bytes that a compaction should make free. Where keys are written again, that is no more than
-    /// it must: what it leaves alone goes on dying.
-    pub(super) fn wanted_bytes(&self, now: Now) -> u64 {
-        let is_calm = self.append.last_put.plus_ms(self.config.calm_ms) <= now.mono;
-        if is_calm || self.full { u64::MAX } else { self.crowding_bytes() }
-    }
-
-    /// By how much dead records take more than half of the room that they may take.
-    fn crowding_bytes(&self) -> u64 {
-        let (used, live) = self.used_and_live();
-        used.saturating_sub(live + live / 2 + CROWDED_SEGMENTS * self.config.segment_bytes)
-    }
-
-    /// Bytes of all segments, and of what is live in them.
-    fn used_and_live(&self) -> (u64, u64) {
-        let segments = self.segments.values();
-        let used = segments.clone().map(|held| held.segment.bytes).sum();
-        (used, segments.map(|held| held.live).sum())
     }
 
     /// A compaction made so many bytes free. What deletes hid may have gone with them: when it is
@@ -362,7 +297,7 @@ impl Log {
 
     /// A segment is given up: it is removed as soon as MANIFEST lists it no more.
     pub(super) fn doom(&mut self, number: u32) {
-        if self.segments.remove(&number).is_some_and(|held| held.sidecar) {
+        if self.segments.remove(&number).is_some_and(|held| held.sidecar.is_some()) {
             self.upkeep.remove(FileName::Sidecar(number));
         }
         self.filters.remove(&number);
@@ -405,12 +340,7 @@ impl Log {
         if self.upkeep.dirty && !self.upkeep.manifest_waits {
             return self.begin_manifest();
         }
-        self.upkeep.prepare_at.take_if(|at| *at <= now.mono);
-        if self.upkeep.prepare_at.is_none()
-            && let Some(task) = self.begin_prepare()
-        {
-            return task;
-        }
+        // Before the next segment: under a heavy load there is always one to be prepared.
         if let Some(file) = self.upkeep.removable.pop_front() {
             self.upkeep.names_unsynced = true;
             self.upkeep.freed = true;
@@ -418,6 +348,12 @@ impl Log {
         }
         if self.upkeep.names_unsynced {
             return Task::SyncDir;
+        }
+        self.upkeep.prepare_at.take_if(|at| *at <= now.mono);
+        if self.upkeep.prepare_at.is_none()
+            && let Some(task) = self.begin_prepare()
+        {
+            return task;
         }
         let looks = self.looks_at_space() || self.upkeep.retry_at.is_some();
         if looks && self.upkeep.space_due <= now.mono {
@@ -428,23 +364,25 @@ impl Log {
         self.choose_job(now)
     }
 
-    /// Sidecars first: there is one to make for each segment, and starts wait for them. The scrub
-    /// comes last: it has no end.
+    /// Sidecars first, for starts wait for them; unless space gets scarce. The scrub comes last: it
+    /// has no end.
     fn choose_job(&mut self, now: Now) -> Task {
-        if self.upkeep.rests_until.is_some_and(|at| at > now.mono) || !self.upkeep.may_try(now) {
+        if self.pace.rests_until.is_some_and(|at| at > now.mono) || !self.upkeep.may_try(now) {
             return Task::None;
         }
-        self.upkeep.rests_until = None;
-        let task = if self.sidecar_is_due() {
+        (self.pace.rests_until, self.upkeep.sidecar_due) = (None, None);
+        let task = if self.is_pressed() && self.compaction_has_work(now) {
+            Task::Compact
+        } else if self.sidecar_is_due(now) {
             Task::Survey
         } else if self.compaction_has_work(now) {
             Task::Compact
-        } else if self.scrub_is_due(now) {
+        } else if self.upkeep.compaction.is_none() && self.scrub_is_due(now) {
             Task::Survey
         } else {
-            Task::None
+            return Task::None;
         };
-        self.upkeep.begun = now.mono;
+        self.pace.begin_step(now, self.status.appended_bytes);
         task
     }
 
@@ -488,7 +426,7 @@ impl Log {
             self.upkeep.wanted = 0;
             return None;
         }
-        if self.room_is_for_compaction() {
+        if self.room_is_for_compaction() || self.is_outrun() {
             return None;
         }
         let bytes = self.prepared_bytes();
@@ -508,20 +446,8 @@ impl Log {
     }
 
     fn on_prepared(&mut self, segment: Segment, now: Now) {
-        self.segments.insert(
-            segment.number,
-            Held {
-                segment,
-                end: to_u64(SEGMENT_HEADER_BYTES),
-                live: 0,
-                forgets: 0,
-                kept_forgets: 0,
-                damaged: false,
-                listed: false,
-                spare: true,
-                sidecar: false,
-            },
-        );
+        self.segments.insert(segment.number, Held { spare: true, ..Held::new(segment) });
+        self.pace.owe(segment.bytes);
         self.upkeep.dirty = true;
         self.upkeep.space_due = now.mono;
     }

@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # Keys are overwritten at random on a file system of limited size, for a given time; then the node
 # is killed and started again. Shows three figures and fails where one is beyond its bound:
-#   space    most bytes of the log, at most live bytes / 0.5 and the segments under way
+#   space    most bytes of the log, all files counted, at most live bytes / 0.5 (segments of 16 MiB)
 #   p99      of the writes, at most ten times their median; beside it the same of a file to which
 #            the disk alone appends, for on a busy machine that is more than ten already
 #   restart  from the start of the process to the first read, less than 3 s
@@ -51,8 +51,8 @@ import socket
 import sys
 import time
 
-PORT, KEYS, SECONDS, FOLDER, SEGMENT = sys.argv[1:]
-PORT, KEYS, SECONDS, SEGMENT = int(PORT), int(KEYS), float(SECONDS), int(SEGMENT)
+PORT, KEYS, SECONDS, FOLDER = sys.argv[1:]
+PORT, KEYS, SECONDS = int(PORT), int(KEYS), float(SECONDS)
 WRITERS = 4
 
 
@@ -148,17 +148,18 @@ for worker in run(fill, ()):
     if worker.exitcode:
         sys.exit("the node could not be filled")
 print(f"{KEYS:,} keys in {time.monotonic() - begun:.0f} s", flush=True)
+# Later the node counts more: what a compaction has copied, and the Commits of that.
+live = int(info()["storage_live_bytes"])
 spans = multiprocessing.Queue()
 disk_spans = multiprocessing.Queue()
 disk = multiprocessing.Process(target=beside, args=(disk_spans,))
 disk.start()
 workers = run(overwrite, (spans,))
 end = time.monotonic() + SECONDS
-worst_moments = []
+held = 0
 while time.monotonic() < end:
-    time.sleep(min(2.0, max(0.0, end - time.monotonic())))
-    held, live = log_bytes(), int(info()["storage_live_bytes"])
-    worst_moments = [max([*worst_moments, (held - 2 * live, held, live)])]
+    time.sleep(0.1)
+    held = max(held, log_bytes())
 results = [spans.get() for _ in workers]
 of_disk = disk_spans.get()
 for worker in [*workers, disk]:
@@ -182,12 +183,11 @@ def percentile(share):
 p50, p99, worst = percentile(0.5), percentile(0.99), max(counts)
 facts = info()
 appended, moved = int(facts["storage_appended_bytes"]), int(facts["storage_moved_bytes"])
-_, held, live = worst_moments[0]
 refused = sum(part[1] for part in results)
 print(f"{total:,} overwrites, {total / SECONDS:,.0f} a second, {refused} refused")
 print(f"segments compacted: {facts['storage_segments_compacted']}, write amplification "
       f"{(appended + moved) / appended:.2f}")
-print(f"space: {held / 1e6:,.0f} MB of log, {live / 1e6:,.0f} MB live at the worst moment: "
+print(f"space: {held / 1e6:,.0f} MB of log at the worst moment, {live / 1e6:,.0f} MB live: "
       f"live / {live / held:.2f}")
 print(f"p99: {p99:,} us, median {p50:,} us, worst {worst:,} us: {p99 / p50:.1f} x the median")
 disk_p50, disk_p99 = (of_disk[int(len(of_disk) * share)] for share in (0.5, 0.99))
@@ -195,15 +195,15 @@ print(f"the disk alone: p99 {disk_p99:,} us, median {disk_p50:,} us: {disk_p99 /
 wrong = []
 if refused:
     wrong.append("writes were refused")
-if held > 2 * live + 5 * SEGMENT:
-    wrong.append("the log takes more than live / 0.5 and five segments")
+if held > 2 * live:
+    wrong.append("the log takes more than live / 0.5")
 if p99 > 10 * p50:
     wrong.append("the p99 is more than ten times the median")
 print("; ".join(wrong) or "within bounds", flush=True)
 sys.exit(bool(wrong))
 PY
 status=0
-python3 "$work/load.py" "${port[0]}" "$keys" "$seconds" "$data/n1/log" "$segment" || status=1
+python3 "$work/load.py" "${port[0]}" "$keys" "$seconds" "$data/n1/log" || status=1
 
 kill_node n1
 begun=$(date +%s%N)

@@ -6,7 +6,8 @@ use crate::scan::{has_word, is_ident, paths_after};
 use crate::source::File;
 
 /// Modules whose behaviour is a function of their inputs: no clock, chance, socket, file or thread.
-pub(crate) const PURE: [&str; 13] = [
+pub(crate) const PURE: [&str; 14] = [
+    "ahead",
     "planted",
     "limits",
     "marks",
@@ -23,13 +24,14 @@ pub(crate) const PURE: [&str; 13] = [
 ];
 
 /// Which module may import which (path prefixes). Whatever is absent here is forbidden.
-const LAYERS: [(&str, &[&str]); 20] = [
+const LAYERS: [(&str, &[&str]); 21] = [
+    ("ahead", &[]),
     ("limits", &[]),
     ("planted", &[]),
     ("marks", &[]),
     ("hash", &["limits"]),
     ("time", &["limits"]),
-    ("causality", &["limits", "planted", "hash", "time"]),
+    ("causality", &["ahead", "limits", "planted", "hash", "time"]),
     ("api", &["limits", "hash", "time", "causality"]),
     ("config", VALUES),
     // The number of a put is the one word that the control plane shares with the data plane.
@@ -37,11 +39,15 @@ const LAYERS: [(&str, &[&str]); 20] = [
         "cluster",
         &["limits", "planted", SOMETIMES, "hash", "time", "causality", "api", "shard::Seq"],
     ),
-    ("shard", &["limits", "planted", SOMETIMES, "hash", "time", "causality", "api", "cluster"]),
+    (
+        "shard",
+        &["ahead", "limits", "planted", SOMETIMES, "hash", "time", "causality", "api", "cluster"],
+    ),
     ("search", &["limits", "hash", "time", "causality", "api"]),
     (
         "store",
         &[
+            "ahead",
             "limits",
             "planted",
             "hash",
@@ -58,6 +64,7 @@ const LAYERS: [(&str, &[&str]); 20] = [
     (
         "turn",
         &[
+            "ahead",
             "limits",
             "planted",
             SOMETIMES,
@@ -125,8 +132,9 @@ const ANY_BELOW_SHELL: &str = "values";
 const SOMETIMES: &str = "marks::sometimes";
 
 /// Which modules may name which crate; a crate that is absent here may be named nowhere.
-const CRATES: [(&str, &[&str]); 26] = [
+const CRATES: [(&str, &[&str]); 27] = [
     ("base64", &["wire", SHELLS]),
+    ("branches", &["ahead"]),
     ("bytes", &["hash", "causality", "api", "cluster", "shard", "store", "turn", "wire", SHELLS]),
     ("clap", &["cli", "config"]),
     ("clap_complete", &["cli"]),
@@ -159,7 +167,7 @@ const CRATES: [(&str, &[&str]); 26] = [
     ),
     ("serde_json", &["wire", SHELLS]),
     ("sha2", &["hash", "causality", "cluster", "shard", "store", "wire", SHELLS]),
-    ("smallvec", &["causality", "cluster", "shard", "store"]),
+    ("smallvec", &["turn", "causality", "cluster", "shard", "store"]),
     ("tempfile", &[]),
     (
         "thiserror",

@@ -7,6 +7,7 @@ mod faults;
 mod model;
 mod names;
 mod node;
+mod pace;
 mod reads;
 mod requests;
 mod rot;

@@ -11,11 +11,10 @@
 //! Entries of one token never lie in two buckets. Source: ours, after Bitcask's keydir.
 
 use std::ops::Range;
-use std::slice;
 
-use super::ahead;
 use super::codec::{to_u64, to_usize};
 use super::place::Place;
+use crate::ahead::{self, AT_ONCE};
 use crate::causality::{Actor, Dot};
 use crate::hash::Token;
 use crate::shard::IndexEntry;
@@ -39,6 +38,9 @@ const ABOUT_BYTES: usize = 37;
 /// Places around a guess that are looked at together. Guesses within a bucket are off by less than
 /// half of that in seven of eight cases.
 const AROUND: usize = 8;
+
+/// Tokens of which it is remembered where they were seen: few of one turn push another out.
+const SEEN: usize = 512;
 
 /// Flags in the two low bits of a mark.
 const LIVE: u64 = 1;
@@ -80,12 +82,21 @@ pub(super) struct Spot {
 /// The keys of one shard.
 #[derive(Debug)]
 pub(super) struct Index {
-    /// For each region its buckets in order. The first begins with the region; one that never held
-    /// an entry has none.
-    regions: Box<[Vec<Bucket>]>,
+    regions: Box<[Region]>,
+    /// Where tokens were seen lately, by their last bits.
+    seen: Box<[Spot; SEEN]>,
     entries: usize,
     /// Who minted the events. One actor for each start of a node that wrote here.
     actors: Vec<Actor>,
+}
+
+/// A part of the ring.
+#[derive(Clone, Debug, Default)]
+struct Region {
+    /// In order. The first begins with the region; one that never held an entry has none.
+    buckets: Vec<Bucket>,
+    /// Where each of them begins, side by side for a quick search.
+    starts: Vec<u64>,
 }
 
 /// The entries of a range of tokens.
@@ -146,19 +157,20 @@ impl Default for Index {
 impl Index {
     /// The index of these entries, sorted by token.
     pub(super) fn from_sorted(entries: &[Entry]) -> Self {
-        let mut regions = vec![Vec::new(); 1 << REGION_BITS];
+        let mut regions = vec![Region::default(); 1 << REGION_BITS];
         for entries in entries.chunk_by(|one, next| region(one.token) == region(next.token)) {
             let mut rest = entries;
             let mut lowest = region_start(entries[0].token);
             while !rest.is_empty() {
                 let cut = token_boundary(rest, BUCKET_ENTRIES_BUILT.min(rest.len()));
                 let (bucket, others) = rest.split_at(cut);
-                regions[region(bucket[0].token)].push(Bucket::of(lowest, bucket.to_vec()));
+                regions[region(bucket[0].token)].insert(Bucket::of(lowest, bucket.to_vec()));
                 lowest = others.first().map_or(0, |next| next.token.0);
                 rest = others;
             }
         }
-        Self { regions: regions.into(), entries: entries.len(), actors: Vec::new() }
+        let seen = Box::new([Spot::default(); SEEN]);
+        Self { regions: regions.into(), seen, entries: entries.len(), actors: Vec::new() }
     }
 
     /// The same entry, of a plain value that this event wrote.
@@ -192,58 +204,79 @@ impl Index {
 
     /// All entries of a token.
     pub(super) fn find(&self, token: Token) -> &[Entry] {
-        let Some(bucket) = self.bucket(token) else { return &[] };
-        &bucket.entries[bucket.run_of(token)]
+        self.search(token).0
     }
 
-    /// The entry of a token that has but one, and where it is.
-    pub(super) fn only(&self, token: Token) -> Option<(Entry, Spot)> {
-        let buckets = &self.regions[region(token)];
-        let position = position(buckets, token);
-        let bucket = buckets.get(position)?;
+    /// The entry of a token that has but one. A put of it mostly follows.
+    pub(super) fn only(&mut self, token: Token) -> Option<Entry> {
+        let (&[entry], spot) = self.search(token) else { return None };
+        self.seen[seen_at(token)] = spot;
+        Some(entry)
+    }
+
+    /// All entries of a token, and where they begin.
+    fn search(&self, token: Token) -> (&[Entry], Spot) {
+        let (region, seen) = (&self.regions[region(token)], self.seen[seen_at(token)]);
+        if let Some(Bucket { entries, .. }) = region.buckets.get(seen.bucket) {
+            let has = |at: usize| entries.get(at).is_some_and(|entry| entry.token == token);
+            if has(seen.entry) && !has(seen.entry.wrapping_sub(1)) && !has(seen.entry + 1) {
+                return (&entries[seen.entry..=seen.entry], seen);
+            }
+        }
+        let position = region.position(token);
+        let Some(bucket) = region.buckets.get(position) else { return (&[], seen) };
         let run = bucket.run_of(token);
-        let &[entry] = &bucket.entries[run.clone()] else { return None };
-        Some((entry, Spot { bucket: position, entry: run.start }))
+        (&bucket.entries[run.clone()], Spot { bucket: position, entry: run.start })
     }
 
-    /// Fetches the entries of tokens that are about to be looked for.
-    pub(super) fn foresee(&self, tokens: impl Iterator<Item = Token> + Clone) {
-        let buckets = tokens.clone().filter_map(|token| {
-            let buckets = &self.regions[region(token)];
-            buckets.get(near(buckets, token)).map(slice::from_ref)
-        });
-        ahead::fetch(buckets, |bucket| bucket.lowest);
-        let near = tokens.filter_map(|token| {
-            let bucket = self.bucket(token)?;
-            Some(&bucket.entries[around(bucket.guess(token), bucket.entries.len())])
-        });
-        ahead::fetch(near, |entry| entry.token.0);
+    /// Searches side by side for tokens that are about to be looked for, [`AT_ONCE`] at most.
+    pub(super) fn foresee(&mut self, tokens: impl Iterator<Item = Token> + Clone) {
+        let Self { regions, seen, .. } = self;
+        let searches = tokens.map(|token| (token, &regions[region(token)]));
+        let mut spots = [Spot::default(); AT_ONCE];
+        searches.clone().for_each(|(_, region)| ahead::fetch(region));
+        for (token, region) in searches.clone() {
+            region.starts.get(region.guess(token)).into_iter().for_each(ahead::fetch);
+        }
+        for ((token, region), spot) in searches.clone().zip(&mut spots) {
+            spot.bucket = region.position(token);
+            region.buckets.get(spot.bucket).into_iter().for_each(ahead::fetch);
+        }
+        for ((token, region), spot) in searches.clone().zip(&mut spots) {
+            let Some(bucket) = region.buckets.get(spot.bucket) else { continue };
+            spot.entry = bucket.guess(token);
+            ahead::fetch(&bucket.entries[around(spot.entry, bucket.entries.len())]);
+        }
+        for ((token, region), spot) in searches.zip(spots) {
+            let Some(bucket) = region.buckets.get(spot.bucket) else { continue };
+            let entry = seek(&bucket.entries, spot.entry, |entry| entry.token < token);
+            seen[seen_at(token)] = Spot { entry, ..spot };
+        }
     }
 
     /// Fetches the entries of tokens that were seen there.
-    pub(super) fn foresee_seen(&self, seen: impl Iterator<Item = (Token, Spot)>) {
-        let entries = seen.filter_map(|(token, seen)| {
-            let bucket = self.regions[region(token)].get(seen.bucket)?;
-            bucket.entries.get(seen.entry).map(slice::from_ref)
+    pub(super) fn foresee_seen(&self, seen: impl Iterator<Item = (Token, Spot)> + Clone) {
+        let buckets = seen.filter_map(|(token, seen)| {
+            Some((self.regions[region(token)].buckets.get(seen.bucket)?, seen.entry))
         });
-        ahead::fetch(entries, |entry| entry.token.0);
-    }
-
-    /// The bucket of a token.
-    fn bucket(&self, token: Token) -> Option<&Bucket> {
-        let buckets = &self.regions[region(token)];
-        buckets.get(position(buckets, token))
+        buckets.clone().for_each(|(bucket, _)| ahead::fetch(bucket));
+        buckets.filter_map(|(bucket, entry)| bucket.entries.get(entry)).for_each(ahead::fetch);
     }
 
     fn bucket_mut(&mut self, token: Token) -> Option<&mut Bucket> {
-        let buckets = &mut self.regions[region(token)];
-        let position = position(buckets, token);
-        buckets.get_mut(position)
+        let region = &mut self.regions[region(token)];
+        let position = region.position(token);
+        region.buckets.get_mut(position)
+    }
+
+    /// Where a token may have been seen lately.
+    pub(super) fn seen(&self, token: Token) -> Spot {
+        self.seen[seen_at(token)]
     }
 
     /// What lies where an entry of a token was seen.
     fn at(&mut self, token: Token, seen: Spot) -> Option<&mut Entry> {
-        self.regions[region(token)].get_mut(seen.bucket)?.entries.get_mut(seen.entry)
+        self.regions[region(token)].buckets.get_mut(seen.bucket)?.entries.get_mut(seen.entry)
     }
 
     /// Puts an entry in place of the one of the same key, or, if it `makes_good` a loss, of a lost
@@ -260,12 +293,12 @@ impl Index {
         if let Some(old) = self.at(entry.token, seen).filter(|old| same(old)) {
             return (Some(std::mem::replace(old, entry)), seen);
         }
-        let buckets = &mut self.regions[region(entry.token)];
-        if buckets.is_empty() {
-            buckets.push(Bucket::of(region_start(entry.token), Vec::new()));
+        let region = &mut self.regions[region(entry.token)];
+        if region.buckets.is_empty() {
+            region.insert(Bucket::of(region_start(entry.token), Vec::new()));
         }
-        let position = position(buckets, entry.token);
-        let bucket = &mut buckets[position];
+        let position = region.position(entry.token);
+        let bucket = &mut region.buckets[position];
         let run = bucket.run_of(entry.token);
         bucket.highest = bucket.highest.max(entry.token.0);
         let bucket = &mut bucket.entries;
@@ -285,7 +318,7 @@ impl Index {
         let is_large = bucket.len() > BUCKET_ENTRIES_MAX;
         self.entries += 1;
         if is_large {
-            self.split(entry.token);
+            region.split(entry.token);
         }
         (None, Spot { bucket: position, entry: run.end })
     }
@@ -313,7 +346,8 @@ impl Index {
     /// Changes entries, wherever they are; `change` says of each whether it did. Returns how many
     /// it changed.
     pub(super) fn change_all(&mut self, mut change: impl FnMut(&mut Entry) -> bool) -> usize {
-        let entries = self.regions.iter_mut().flatten().flat_map(|bucket| &mut bucket.entries);
+        let buckets = self.regions.iter_mut().flat_map(|region| &mut region.buckets);
+        let entries = buckets.flat_map(|bucket| &mut bucket.entries);
         entries.filter_map(|entry| change(entry).then_some(())).count()
     }
 
@@ -330,7 +364,7 @@ impl Index {
         let is_small = bucket.len() < BUCKET_ENTRIES_MIN;
         self.entries -= 1;
         if is_small {
-            self.join(token);
+            self.regions[region(token)].join(token);
         }
         Some(removed)
     }
@@ -340,9 +374,9 @@ impl Index {
     pub(super) fn page(&self, from: Token, to: Token, max: usize, out: &mut Vec<IndexEntry>) {
         let (first, others) = self.regions[region(from)..].split_at(1);
         let end = out.len() + max;
-        let entries = first[0][position(&first[0], from).min(first[0].len())..]
+        let entries = first[0].buckets[first[0].position(from)..]
             .iter()
-            .chain(others.iter().flatten())
+            .chain(others.iter().flat_map(|region| &region.buckets))
             .flat_map(|bucket| &bucket.entries)
             .skip_while(|entry| entry.token < from)
             .take_while(|entry| entry.token <= to);
@@ -363,18 +397,38 @@ impl Index {
     /// Bytes of memory that the entries and their buckets take.
     #[cfg(test)]
     fn memory_bytes(&self) -> usize {
-        let lists =
-            self.regions.iter().map(|it| size_of_val(it) + it.capacity() * size_of::<Bucket>());
-        let buckets = self.regions.iter().flatten();
+        let lists = self.regions.iter().map(|it| {
+            size_of_val(it) + it.buckets.capacity() * (size_of::<Bucket>() + size_of::<u64>())
+        });
+        let buckets = self.regions.iter().flat_map(|region| &region.buckets);
         let entries = buckets.map(|bucket| bucket.entries.capacity() * size_of::<Entry>());
         lists.chain(entries).sum()
+    }
+}
+
+impl Region {
+    /// Which of its buckets holds a token: the last one that begins at or below it.
+    fn position(&self, token: Token) -> usize {
+        seek(&self.starts, self.guess(token), |&start| start <= token.0).saturating_sub(1)
+    }
+
+    /// About which of them that is.
+    fn guess(&self, token: Token) -> usize {
+        // The part of the region in front of the token, in 32 bits, times their number.
+        let part = token.0 << REGION_BITS >> 32;
+        to_usize((part * to_u64(self.starts.len())) >> 32)
+    }
+
+    fn insert(&mut self, bucket: Bucket) {
+        let position = self.starts.partition_point(|&start| start < bucket.lowest);
+        self.starts.insert(position, bucket.lowest);
+        self.buckets.insert(position, bucket);
     }
 
     /// Cuts the bucket of a token in two.
     fn split(&mut self, token: Token) {
-        let buckets = &mut self.regions[region(token)];
-        let position = position(buckets, token);
-        let bucket = &mut buckets[position];
+        let position = self.position(token);
+        let bucket = &mut self.buckets[position];
         let entries = &mut bucket.entries;
         let cut = token_boundary(entries, entries.len() / 2);
         if cut == entries.len() {
@@ -385,19 +439,19 @@ impl Index {
         entries.shrink_to(entries.len().next_multiple_of(BUCKET_GROWTH));
         let lowest = upper.first().expect("the cut lies within the bucket").token.0;
         bucket.highest = lowest - 1;
-        buckets.insert(position + 1, Bucket::of(lowest, upper));
+        self.insert(Bucket::of(lowest, upper));
     }
 
     /// Joins the bucket of a token with the next one if both fit one with room to grow.
     fn join(&mut self, token: Token) {
-        let buckets = &mut self.regions[region(token)];
-        let position = position(buckets, token);
-        let Some([bucket, next]) = buckets.get(position..position + 2) else { return };
+        let position = self.position(token);
+        let Some([bucket, next]) = self.buckets.get(position..position + 2) else { return };
         if bucket.entries.len() + next.entries.len() > BUCKET_ENTRIES_BUILT {
             return;
         }
-        let next = buckets.remove(position + 1);
-        let bucket = &mut buckets[position];
+        self.starts.remove(position + 1);
+        let next = self.buckets.remove(position + 1);
+        let bucket = &mut self.buckets[position];
         bucket.highest = next.highest;
         bucket.entries.reserve_exact(next.entries.len().next_multiple_of(BUCKET_GROWTH));
         bucket.entries.extend(next.entries);
@@ -425,30 +479,32 @@ impl Bucket {
     }
 }
 
-/// Which of the buckets of its region holds a token: the last one that begins at or below it.
-fn position(buckets: &[Bucket], token: Token) -> usize {
-    let near = near(buckets, token);
-    seek(buckets, near, |bucket| bucket.lowest <= token.0).saturating_sub(1)
-}
-
-/// About which of the buckets of its region holds a token.
-fn near(buckets: &[Bucket], token: Token) -> usize {
-    // The part of the region in front of the token, in 32 bits, times their number.
-    let part = token.0 << REGION_BITS >> 32;
-    to_usize((part * to_u64(buckets.len())) >> 32)
+/// Where it is remembered where a token was seen.
+fn seen_at(token: Token) -> usize {
+    to_usize(token.0 % to_u64(SEEN))
 }
 
 /// The first position of which `is_below` is false; it is so of all that follow. `near` = where
 /// that may be.
 ///
 /// What lies around it is counted, not searched: a processor cannot foretell where a search ends.
-pub(super) fn seek<T>(sorted: &[T], near: usize, is_below: impl Fn(&T) -> bool) -> usize {
+fn seek<T>(sorted: &[T], near: usize, is_below: impl Fn(&T) -> bool) -> usize {
+    let Some(last) = sorted.len().checked_sub(1) else { return 0 };
     let Range { start, end } = around(near, sorted.len());
-    match sorted[start..end].iter().filter(|one| is_below(one)).count() {
-        0 => sorted[..start].partition_point(is_below),
-        below if start + below == end => end + sorted[end..].partition_point(is_below),
-        below => start + below,
-    }
+    // Always as many, the last one again where there are fewer: that takes no loop.
+    let below = (0..AROUND).filter(|at| is_below(&sorted[last.min(start + at)])).count();
+    let found = end.min(start + below);
+    let rest = if found == start && start > 0 {
+        // Mostly it is close by, and what lies far off is not in the cache.
+        let close = start.saturating_sub(AROUND / 2);
+        if is_below(&sorted[close]) { close..start } else { 0..close }
+    } else if found == end && end <= last {
+        let close = last.min(end + AROUND / 2);
+        if is_below(&sorted[close]) { close..sorted.len() } else { end..close }
+    } else {
+        return found;
+    };
+    rest.start + sorted[rest].partition_point(is_below)
 }
 
 /// The places around a guess, of so many.
@@ -468,7 +524,7 @@ fn region_start(token: Token) -> u64 {
 }
 
 /// `count * part / whole` for `part <= whole`, about: less than `count` places off.
-pub(super) fn guess(part: u64, whole: u64, count: usize) -> usize {
+fn guess(part: u64, whole: u64, count: usize) -> usize {
     // The first 16 bits say it well enough, and a processor divides short numbers much faster.
     let shift = 48_u32.saturating_sub(whole.leading_zeros());
     let places = u64::try_from(count).unwrap_or(u64::from(u32::MAX)).min(u64::from(u32::MAX));
@@ -488,165 +544,4 @@ fn token_boundary(entries: &[Entry], wanted: usize) -> usize {
 }
 
 #[cfg(test)]
-mod tests {
-    use std::collections::BTreeMap;
-
-    use super::*;
-
-    fn entry(token: u64, mark: u64) -> Entry {
-        Entry::new(Token(token), mark << 2, Place::pending(token ^ mark), true)
-    }
-
-    /// Numbers that are spread and the same in every run.
-    fn spread(number: u64) -> u64 {
-        number
-            .wrapping_mul(0x9e37_79b9_7f4a_7c15)
-            .rotate_left(31)
-            .wrapping_mul(0xbf58_476d_1ce4_e5b9)
-    }
-
-    fn check(index: &Index) {
-        let mut total = 0;
-        let buckets = || index.regions.iter().flatten();
-        let mut bounds = buckets().skip(1).map(|bucket| bucket.lowest).chain([u64::MAX]);
-        for Bucket { lowest, highest, entries } in buckets() {
-            let next = bounds.next().expect("a bound per bucket");
-            assert!(*highest < next || next == u64::MAX);
-            assert!(entries.is_sorted_by_key(|entry| entry.token));
-            assert!(entries.iter().all(|entry| (lowest..=highest).contains(&&entry.token.0)));
-            total += entries.len();
-        }
-        assert_eq!(total, index.len());
-    }
-
-    #[test]
-    fn an_index_behaves_like_a_sorted_map() {
-        // All tokens in one region, a few in most, and all regions but a few empty.
-        for apart in [1, u64::MAX / 700, 1 << 45] {
-            behaves_like_a_sorted_map(apart);
-        }
-    }
-
-    fn behaves_like_a_sorted_map(apart: u64) {
-        let mut index = Index::default();
-        let mut model = BTreeMap::new();
-        let (mut spots, mut last) = (BTreeMap::new(), Spot::default());
-        for step in 0..20_000_u64 {
-            let token = spread(step) % 700 * apart;
-            let mark = spread(step) / 700 % 3;
-            let key = (token, mark << 2);
-            let place = Place::pending(step);
-            if spread(step ^ 0xff).is_multiple_of(3) {
-                let expected = model.remove(&key);
-                let old = expected.unwrap_or(Place::pending(u64::MAX));
-                assert_eq!(index.remove(Token(token), old).map(|entry| entry.place), expected);
-            } else {
-                // Sometimes it is still there, sometimes something else is.
-                let seen = spots.insert(key, last).unwrap_or(last);
-                let put = Entry::new(Token(token), mark << 2, Place::pending(!step), true);
-                let (old, spot) = index.put(put, seen, true);
-                assert_eq!(old.map(|entry| entry.place), model.insert(key, place));
-                assert!(index.change(put.token, put.place, spot, |entry| entry.place = place));
-                assert!(!index.change(put.token, put.place, spot, |_| unreachable!()));
-                spots.insert(key, spot);
-                last = spot;
-            }
-        }
-        check(&index);
-        let (from, to) = (100 * apart, 600 * apart);
-        let mut found = Vec::new();
-        index.page(Token(from), Token(to), usize::MAX / 2, &mut found);
-        let within = model.range((from, 0)..=(to, u64::MAX));
-        let mut expected: Vec<_> = within.map(|(key, place)| (key.0, place.0)).collect();
-        let mut found: Vec<_> = found.iter().map(|entry| (entry.token.0, entry.place)).collect();
-        expected.sort_unstable();
-        found.sort_unstable();
-        assert_eq!(found, expected);
-    }
-
-    #[test]
-    fn a_search_finds_where_a_token_begins_however_tokens_are_spread() {
-        let even = |index: u64| index * (u64::MAX / 64);
-        let close = |index: u64| u64::MAX / 2 + index / 3;
-        let skewed = |index: u64| 1_u64.rotate_left(u32::try_from(index).unwrap()) - 1;
-        for tokens in [even as fn(u64) -> u64, close, skewed] {
-            for count in [0, 1, 2, 3, 17, 64] {
-                let entries: Vec<Entry> = (0..count).map(|index| entry(tokens(index), 1)).collect();
-                let near =
-                    |entry: &Entry| [-1, 0, 1].map(|by| entry.token.0.wrapping_add_signed(by));
-                let searched: Vec<u64> = entries.iter().flat_map(near).collect();
-                let bucket = Bucket::of(0, entries);
-                for token in searched.into_iter().chain([0, 1, u64::MAX / 3, u64::MAX]) {
-                    let expected = bucket.entries.partition_point(|entry| entry.token.0 < token);
-                    assert_eq!(bucket.run_of(Token(token)).start, expected, "{token} of {count}");
-                }
-            }
-        }
-    }
-
-    #[test]
-    fn a_key_takes_about_37_bytes() {
-        let mut index = Index::default();
-        for number in 0..200_000 {
-            index.put(entry(spread(number), number), Spot::default(), true);
-        }
-        check(&index);
-        let per_key = index.memory_bytes() / index.len();
-        assert!(per_key <= 37, "{per_key} bytes a key");
-        let mut entries: Vec<Entry> =
-            index.regions.iter().flatten().flat_map(|bucket| &bucket.entries).copied().collect();
-        entries.sort_unstable_by_key(|entry| entry.token);
-        let built = Index::from_sorted(&entries);
-        check(&built);
-        assert!(built.memory_bytes() / built.len() <= 37);
-    }
-
-    #[test]
-    fn an_entry_names_the_event_of_its_value_or_none() {
-        let mut index = Index::default();
-        let plain = entry(1, 1);
-        assert_eq!(index.event(plain), None);
-        for actor in [7, 8, 7].map(Actor) {
-            for seq in [1, (1 << SEQ_BITS) - 1] {
-                let dot = Dot { actor, seq };
-                let named = index.with_event(plain, dot);
-                assert_eq!(index.event(named), Some(dot));
-                assert_eq!((named.mark(), named.place), (plain.mark(), plain.place));
-            }
-        }
-        assert_eq!(index.actors.len(), 2);
-        let late = Dot { actor: Actor(7), seq: 1 << SEQ_BITS };
-        assert_eq!(index.with_event(plain, late), plain);
-        index.actors = (0..u64::from(u16::MAX)).map(Actor).collect();
-        let one_too_many = Dot { actor: Actor(u64::MAX), seq: 1 };
-        assert_eq!(index.with_event(plain, one_too_many), plain);
-    }
-
-    #[test]
-    fn keys_of_one_token_stay_together_even_when_there_are_many() {
-        let mut index = Index::default();
-        for mark in 0..200 {
-            index.put(entry(7, mark), Spot::default(), true);
-            index.put(entry(mark * 1_000, mark), Spot::default(), true);
-        }
-        check(&index);
-        assert_eq!(index.find(Token(7)).len(), 200);
-        let mut page = Vec::new();
-        index.page(Token(1), Token::MAX, 5, &mut page);
-        assert_eq!(page.len(), 200);
-        page.clear();
-        index.page(Token(8), Token(3_000), 2, &mut page);
-        let tokens: Vec<u64> = page.iter().map(|entry| entry.token.0).collect();
-        assert_eq!(tokens, [1_000, 2_000]);
-    }
-
-    #[test]
-    fn a_put_replaces_a_lost_entry_of_its_token() {
-        let mut index = Index::default();
-        index.put(Entry::lost(Token(5)), Spot::default(), true);
-        assert!(index.find(Token(5))[0].is_damaged());
-        assert_eq!(index.put(entry(5, 2), Spot::default(), false).0, None, "it lies beside it");
-        assert!(index.put(entry(5, 1), Spot::default(), true).0.is_some_and(Entry::is_lost));
-        assert_eq!(index.len(), 2);
-    }
-}
+mod tests;

@@ -1,0 +1,100 @@
+//! The upkeep beside clients that write as fast as the log lets them.
+
+use super::disk::MemoryDisk;
+use super::node::{Node, config};
+use crate::hash::Key;
+use crate::shard::Table as _;
+use crate::store::LogConfig;
+
+const SEGMENT_BYTES: u64 = 128 * 1024;
+const CALM_MS: u64 = 10_000;
+
+fn start() -> Node {
+    let settings = LogConfig { calm_ms: CALM_MS, ..config(1, SEGMENT_BYTES) };
+    Node::start(settings, MemoryDisk::default(), 0)
+}
+
+fn put(node: &mut Node, number: usize) {
+    node.put(&Key::plain(format!("key {number}")), Some(&[7; 4_000]));
+}
+
+/// One turn, in which so many bytes wait for the log. Returns whether anything happened.
+fn flood(node: &mut Node, keys: usize, bytes: usize) -> bool {
+    while node.stores[0].undurable_bytes() < bytes {
+        let number = node.draw(keys);
+        put(node, number);
+    }
+    node.turn()
+}
+
+/// There was always a segment to be prepared or a sidecar to be made, and these came first: a
+/// million keys took five times their bytes, and more with every second.
+#[test]
+fn the_log_does_not_outgrow_its_compaction() {
+    const KEYS: usize = 300;
+    let mut node = start();
+    while node.log.status().appended_bytes < 200 * SEGMENT_BYTES {
+        assert!(flood(&mut node, KEYS, 60_000), "writes wait for nothing");
+        let bytes: usize =
+            node.disk.file_names().into_iter().map(|file| node.disk.bytes(file).len()).sum();
+        let most = 2 * 4_100 * KEYS as u64 + 12 * SEGMENT_BYTES;
+        assert!(bytes as u64 <= most, "{bytes} of {most}: {:?}", node.log.status());
+    }
+    assert_eq!(node.restart().scan().len(), KEYS);
+}
+
+#[test]
+fn writes_go_on_while_much_that_was_deleted_is_compacted() {
+    let mut node = start();
+    for number in 0..3_000 {
+        put(&mut node, number);
+        node.settle();
+    }
+    let segments = node.log.status().segments;
+    for number in (0..3_000).filter(|number| number % 4 > 0) {
+        node.put(&Key::plain(format!("key {number}")), None);
+    }
+    let before = node.log.status().appended_bytes;
+    while node.log.status().appended_bytes < before + 6 * SEGMENT_BYTES {
+        assert!(flood(&mut node, 10, 60_000), "writes wait for nothing");
+    }
+    let status = node.log.status();
+    assert!((1..segments / 2).contains(&status.compactions), "{segments}: {status:?}");
+}
+
+#[test]
+fn steps_grow_with_what_is_appended_between_them() {
+    let longest = |waiting_bytes| {
+        let mut node = Node::start(config(1, 16 * SEGMENT_BYTES), MemoryDisk::default(), 0);
+        let mut longest = 0;
+        while node.log.status().sidecars == 0 {
+            let before = node.log.status().surveyed_bytes;
+            flood(&mut node, 1_000_000, waiting_bytes);
+            longest = longest.max(node.log.status().surveyed_bytes - before);
+        }
+        longest
+    };
+    assert!(longest(1) < 256 * 1024);
+    assert!(longest(100_000) > 256 * 1024);
+}
+
+#[test]
+fn a_sidecar_waits_for_calm_but_not_for_ever() {
+    for (is_calm, seconds) in [(true, 10), (false, 20)] {
+        let mut node = start();
+        for number in 0..35 {
+            put(&mut node, number);
+            node.settle();
+        }
+        for second in 0..seconds {
+            assert_eq!(node.log.status().sidecars_due, 1, "after {second} s");
+            let due = node.now.mono.plus_ms((seconds - second) * 1_000);
+            assert!(node.log.deadline().is_some_and(|at| at <= due));
+            if !is_calm {
+                put(&mut node, 100);
+            }
+            node.pass(1_000);
+        }
+        assert_eq!(node.log.status().sidecars_due, 0);
+    }
+}

@@ -1,0 +1,37 @@
+#!/usr/bin/env bash
+# What the number of keys costs in long use. Two nodes are overwritten in turn, with values of 100
+# bytes: one has a thousand keys, one a million, which do not fit its caches. Both have taken four
+# million writes before, so that they compact. All of their processor time counts, that between the
+# turns too; with a million keys it may be 1.2 times that with a thousand.
+#
+#   tests/show/flat.sh [PIPELINE [FLAG...]]      pipeline 1; flags go to both nodes
+set -euo pipefail
+. "$(dirname "$0")/lib.sh"
+
+pipeline=${1:-1}
+keys=(1000 1000000)
+turns=40
+writes=40000 # of one turn; those of all turns fill five segments
+need redis-benchmark redis-tools
+
+overwrite() { # NODE PIPELINE WRITES
+    redis-benchmark -p "${port[$1]}" -r "${keys[$1]}" -P "$2" -n "$3" -t set -d 100 --csv \
+        >"$work/load.log" 2>&1 || fail "$(cat "$work/load.log")"
+}
+spent_ns() { awk '{ sum += $1 } END { printf "%.0f", sum }' "/proc/${pids[n$1]}"/task/*/schedstat; }
+
+mapfile -t port < <(free_ports 4)
+for node in 0 1; do
+    start "n$node" "${port[node]}" "${port[node + 2]}" --memory-bytes $((256 << 20)) "${@:2}"
+    wait_ready "${port[node]}"
+    overwrite "$node" 16 4000000
+done
+before=("$(spent_ns 0)" "$(spent_ns 1)")
+for _ in $(seq "$turns"); do
+    for node in 0 1; do overwrite "$node" "$pipeline" "$writes"; done
+done
+few=$((($(spent_ns 0) - before[0]) / turns / writes))
+many=$((($(spent_ns 1) - before[1]) / turns / writes))
+said="a write takes $few ns with a thousand keys, $many ns with a million: $((100 * many / few)) %"
+[ $((10 * many)) -le $((12 * few)) ] || fail "$said"
+verdict PASS "$said"
