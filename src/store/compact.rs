@@ -43,6 +43,8 @@ use crate::time::Now;
 
 /// Share of dead bytes, in percent, from which a segment is worth it.
 const DEAD_PERCENT: u64 = 40;
+/// The same where room is wanted: with sidecars, 40 would let the log pass twice its live bytes.
+const DEAD_PERCENT_CROWDED: u64 = 30;
 /// The same while the disk is full.
 const DEAD_PERCENT_FULL: u64 = 10;
 /// A cold segment shorter than one part in this many of a full one is small; ...
@@ -149,8 +151,8 @@ impl Log {
                 let from = FileName::Prepared(segment.number);
                 let to = FileName::Segment(segment.number);
                 let header = || segment.encode_header(node, now.unix_ms).into();
-                // To set room aside is to write the file twice.
-                Some(step.operation(from, to, if self.full { segment.bytes } else { 0 }, header))
+                // In its whole length: XFS gives a file that grows up to twice the room.
+                Some(step.operation(from, to, segment.bytes, header))
             }
             Step::Fill(output) => {
                 let offset = output.at;
@@ -312,7 +314,9 @@ impl Log {
         let many = sealed.iter().filter(|held| is_small(held)).count() >= SMALL_SEGMENTS;
         let merge = many && !self.full;
         let is_merged = |held: &Held| merge && is_small(held);
-        sealed.retain(|held| self.is_mostly_dead(held) || is_merged(held));
+        let makes_room =
+            |held: &Held| wanted < u64::MAX && dead_percent(held) >= DEAD_PERCENT_CROWDED;
+        sealed.retain(|held| self.is_mostly_dead(held) || makes_room(held) || is_merged(held));
         sealed.sort_by_key(|held| std::cmp::Reverse((is_merged(held), dead_percent(held))));
         let stays = |held: &Held| held.live + held.forgets;
         let (stays_max, mut victims) = (self.compaction_bytes_max(), Vec::new());
