@@ -132,8 +132,8 @@ impl Log {
         let survey = self.upkeep.survey.as_mut()?;
         let file = FileName::Sidecar(survey.segment);
         Some(match &mut survey.step {
-            Step::Read { at, bytes, .. } => {
-                if survey.sidecar.is_some() {
+            Step::Read { at, bytes, failed } => {
+                if survey.sidecar.is_some() && *failed == 0 {
                     *bytes = self.pace.slice_bytes().max(*bytes);
                 }
                 let length = u32::try_from(*bytes).expect("a slice is shorter than 4 GiB");
@@ -170,7 +170,8 @@ impl Log {
                     // What cannot be read is a hole: zeros never verify.
                     Ok(_) | Err(_) if !may_read_again(failed + 1) => vec![0; wanted].into(),
                     Ok(DiskDone::Done | DiskDone::Files(_) | DiskDone::Space { .. }) | Err(_) => {
-                        survey.step = Step::Read { at, bytes: wanted, failed: failed + 1 };
+                        // A short one: all of it counts as damaged if it goes on failing.
+                        survey.step = Step::Read { at, bytes: SLICE_BYTES, failed: failed + 1 };
                         self.upkeep.survey = Some(survey);
                         return Ok(());
                     }

@@ -160,6 +160,29 @@ mod tests {
     }
 
     #[test]
+    fn pieces_are_found_whether_they_share_a_page_or_take_several() {
+        let mut tail = Tail::new(60_000);
+        let mut places = Vec::new();
+        for segment in 1..=4 {
+            let mut offset = 64;
+            for length in [40, 8_040, 20_000, 80, 80, 8_192] {
+                tail.push(Piece { segment, offset, bytes: vec![0; length].into() });
+                offset += to_u64(length) + 48;
+            }
+            places.extend((0..=offset).step_by(8).map(|offset| Place::new(segment, offset, 8)));
+            for &place in &places {
+                let holds = |piece: &&Piece| {
+                    place.segment() == Some(piece.segment)
+                        && (piece.offset..piece.end()).contains(&place.offset())
+                };
+                let expected = tail.pieces.iter().find(holds).map(|piece| piece.bytes.as_ptr());
+                assert_eq!(tail.find(place).map(|(bytes, _)| bytes.as_ptr()), expected);
+            }
+        }
+        assert_eq!(tail.pages.len(), 2);
+    }
+
+    #[test]
     fn what_is_written_next_takes_the_memory_of_the_oldest_piece() {
         let mut tail = Tail::new(16 + OVERHEAD_BYTES);
         let push = |tail: &mut Tail, offset| {

@@ -39,6 +39,8 @@ pub(super) struct MemoryDisk {
     fault: Option<(u32, DiskError)>,
     /// Whether it says that names are stored, and does not store them.
     pub(super) lies_of_names: bool,
+    /// A byte of a file with which every read fails.
+    pub(super) unreadable: Option<(FileName, u64)>,
 }
 
 impl Disk for MemoryDisk {
@@ -223,6 +225,10 @@ impl MemoryDisk {
                 self.file(file)?.write(usize::try_from(offset).unwrap(), &bytes);
             }
             DiskOp::Read { file, offset, length } => {
+                let read = offset..offset + u64::from(length);
+                if self.unreadable.is_some_and(|(name, at)| name == file && read.contains(&at)) {
+                    return Err(DiskError::Failed(String::from("a sector is dead")));
+                }
                 let cache = &self.file(file)?.cache;
                 let start = usize::try_from(offset).unwrap().min(cache.len());
                 let end = cache.len().min(start + length as usize);

@@ -4,7 +4,7 @@ use super::disk::MemoryDisk;
 use super::node::{Node, config};
 use crate::hash::Key;
 use crate::shard::Table as _;
-use crate::store::LogConfig;
+use crate::store::{FileName, LogConfig};
 
 const SEGMENT_BYTES: u64 = 128 * 1024;
 const CALM_MS: u64 = 10_000;
@@ -97,4 +97,16 @@ fn a_sidecar_waits_for_calm_but_not_for_ever() {
         }
         assert_eq!(node.log.status().sidecars_due, 0);
     }
+}
+
+#[test]
+fn a_byte_that_cannot_be_read_does_not_cost_all_records_of_a_long_step() {
+    let mut node = Node::start(config(1, 32 * SEGMENT_BYTES), MemoryDisk::default(), 0);
+    node.disk.unreadable = Some((FileName::Segment(1), 24 * SEGMENT_BYTES));
+    while node.stores[0].damaged_reads() == 0 {
+        assert_eq!(node.log.status().sidecars, 0);
+        flood(&mut node, 1_000_000, 200_000);
+    }
+    let damaged = node.stores[0].damaged_reads();
+    assert!(damaged <= 17, "{damaged} records are more than 64 KiB");
 }
