@@ -25,7 +25,7 @@ pub use cause::{Cause, Fate, Version};
 pub use expiry::{ENDS, EXPIRY_MS_MAX, Expiry, OnlyIf, TTL_WORDS};
 pub use fault::{Fault, Outcome};
 pub use merge::Merge;
-pub use request_id::{RequestId, SEVERAL_KEYS, may_have_more_keys, print_of_part};
+pub use request_id::{Attempt, RequestId, SEVERAL_KEYS, may_have_more_keys, print_of_part};
 pub use session::{IN_SESSION, Session};
 pub use verify::{Compared, Standing, VERIFIED_MAX, Verified};
 
@@ -71,6 +71,8 @@ pub struct Request {
     pub left_ms: u32,
     /// Given by the client; `None` lets the coordinator make one where it needs one.
     pub request_id: Option<RequestId>,
+    /// Whether another try of it may have been carried out.
+    pub attempt: Attempt,
     /// Whether the reply to a write of one key shows what it replaced; to an [`Op::Expire`], the
     /// value.
     pub previous: bool,
@@ -413,6 +415,7 @@ impl Request {
             w: None,
             left_ms,
             request_id: None,
+            attempt: Attempt::First,
             previous: false,
             context: true,
             session: None,

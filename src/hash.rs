@@ -88,6 +88,12 @@ impl Fingerprint {
     }
 }
 
+/// Two words as one, so that pairs which count up, each by itself, do not meet; `low` itself where
+/// `high` is 0. Source: Knuth's multiplicative hashing.
+pub fn fold(high: u64, low: u64) -> u64 {
+    high.wrapping_mul(0x9e37_79b9_7f4a_7c15) ^ low
+}
+
 /// Low bits of a token that its cursor leaves out. 53 are left, which stay whole also where a
 /// client keeps every number as a float.
 const CURSOR_CUT_BITS: u32 = 11;

@@ -39,6 +39,10 @@ pub const FRAME_BYTES_MAX: usize = 128 * 1024 * 1024;
 pub const CONTEXT_BYTES_MAX: usize = 16 * 1024;
 /// What a session may have seen: one entry for each actor of each partition that it read.
 pub const SESSION_ENTRIES_MAX: usize = 32 * 1024;
+/// Notes of retries beyond which the leader of a key adds none.
+pub const RETRY_NOTES_MAX: usize = 256;
+/// Notes of retries of which a replica of a partition finds out at a time whether they may go.
+pub const RETRY_NOTES_WATCHED_MAX: usize = 512;
 /// Losers that a key keeps in a bucket whose view is the winner.
 pub const LOSERS_MAX: usize = 8;
 /// Bytes of losers that a key keeps in such a bucket.

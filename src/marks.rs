@@ -37,6 +37,10 @@ pub const NAMES: &[&str] = &[
     "the token of a stale reader was merged",
     "a retry met its own earlier try",
     "a retry was answered from memory",
+    "a retry found that its value had come and gone",
+    "a slow leader was told that another one had been asked too",
+    "a try that was left behind met its deletion",
+    "the note of a retry was settled",
     "an id came a second time for another request",
     "a request was remembered through a restart",
     "a member could not say that a write never was",
@@ -161,15 +165,16 @@ pub const NAMES: &[&str] = &[
     "a frame was refused by its checksum",
 ];
 
-const _: () = assert!(NAMES.len() <= 128, "a set of marks is a word of 128 bits");
+/// A bit for each mark.
+type Words = [u64; NAMES.len().div_ceil(64)];
 
 /// A set of marks.
 #[derive(Clone, Copy, Default, PartialEq, Eq)]
-pub struct Marks(u128);
+pub struct Marks(Words);
 
 thread_local! {
     /// The marks that this thread has hit since [`take`].
-    static HIT: Cell<u128> = const { Cell::new(0) };
+    static HIT: Cell<Words> = const { Cell::new([0; _]) };
 }
 
 /// Hits the mark of this name where `holds`; without a second argument, always.
@@ -187,12 +192,14 @@ pub(crate) use sometimes;
 
 /// The marks that this thread has hit since the last call, which begins a new set.
 pub fn take() -> Marks {
-    Marks(HIT.replace(0))
+    Marks(HIT.take())
 }
 
 #[inline]
 pub(crate) fn hit(place: usize) {
-    HIT.set(HIT.get() | 1 << place);
+    let mut words = HIT.get();
+    words[place / 64] |= 1 << (place % 64);
+    HIT.set(words);
 }
 
 /// The place of a mark in [`NAMES`]; evaluated by the compiler.
@@ -227,7 +234,7 @@ impl Marks {
     }
 
     fn names(self, wanted: bool) -> impl Iterator<Item = &'static str> {
-        let is_wanted = move |place: usize| (self.0 >> place & 1 == 1) == wanted;
+        let is_wanted = move |place: usize| (self.0[place / 64] >> (place % 64) & 1 == 1) == wanted;
         NAMES.iter().enumerate().filter(move |(place, _)| is_wanted(*place)).map(|(_, name)| *name)
     }
 }
@@ -236,7 +243,7 @@ impl BitOr for Marks {
     type Output = Self;
 
     fn bitor(self, other: Self) -> Self {
-        Self(self.0 | other.0)
+        Self(std::array::from_fn(|word| self.0[word] | other.0[word]))
     }
 }
 

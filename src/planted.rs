@@ -73,6 +73,9 @@ bugs! {
     /// A deletion is about what its leader holds, not about what a majority does: a value that has
     /// not come there yet outlives it. T2.
     DeletedUnheard = "deleted-unheard",
+    /// A retry leaves no note with its key: a try on a member that is cut off outlives the deletion
+    /// of the other one. T2.
+    RetryNotNoted = "retry-not-noted",
     /// A leader does not remember which requests it has carried out: a retry writes once more. A1.
     RetryMakesASibling = "retry-makes-a-sibling",
     /// A leader that waits in vain for replicas says that nothing was applied, though it wrote the

@@ -29,10 +29,12 @@ pub enum Cause {
     Expiry,
     /// A node outside the row had kept it as a hint.
     Hint,
+    /// The values are the same: a retry was noted, or what is known of the key was needed no more.
+    Notes,
 }
 
 impl Cause {
-    const ALL: [Self; 8] = [
+    const ALL: [Self; 9] = [
         Self::Unsaid,
         Self::Led,
         Self::Write,
@@ -41,6 +43,7 @@ impl Cause {
         Self::Comparison,
         Self::Expiry,
         Self::Hint,
+        Self::Notes,
     ];
 
     /// Its number.
@@ -64,6 +67,7 @@ impl Cause {
             Self::Comparison => "comparison",
             Self::Expiry => "expiry",
             Self::Hint => "hint",
+            Self::Notes => "notes",
         }
     }
 }

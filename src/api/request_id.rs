@@ -9,13 +9,22 @@ use std::fmt;
 use serde::{Deserialize, Serialize};
 
 use super::{Expiry, Op};
-use crate::hash::{Fingerprint, Key};
+use crate::hash::{Fingerprint, Key, fold};
 
 /// The name that a client, or the coordinator in its place, gives to one operation.
 #[derive(
     Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize,
 )]
 pub struct RequestId(pub u128);
+
+/// What the sender of a write knows of other tries of it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Attempt {
+    /// There was none, and none will follow if this one is acknowledged.
+    First,
+    /// There may be others, so its leader notes the retry with the key.
+    Again,
+}
 
 /// How ids that a node made begin.
 const OF_NODE: u128 = 0xffff << 112;
@@ -78,8 +87,8 @@ impl RequestId {
         if self.0 == 0 {
             return 0;
         }
-        let [high, low] = [self.0 >> 64, self.0 & u128::from(u64::MAX)];
-        u64::try_from(high ^ low).expect("half of 128 bits is 64 bits").max(1)
+        let half = |bits: u128| u64::try_from(bits).expect("half of 128 bits is 64 bits");
+        fold(half(self.0 >> 64), half(self.0 & u128::from(u64::MAX))).max(1)
     }
 
     fn is_version(self, version: u128) -> bool {
@@ -205,7 +214,9 @@ mod tests {
         assert!(!RequestId(0).is_given());
         assert_eq!(RequestId(7 << 64).unix_ms(), None);
         assert_eq!(RequestId(0).mark(), 0);
-        assert_eq!(RequestId(5 << 64 | 5).mark(), 1);
+        assert_eq!(RequestId(5 << 64 | u128::from(fold(5, 0))).mark(), 1);
+        // As where one half numbers the clients and the other one their requests.
+        assert_ne!(RequestId(1 << 64 | 2).mark(), RequestId(2 << 64 | 1).mark());
     }
 
     #[test]

@@ -201,6 +201,11 @@ impl fmt::Debug for Dot {
 
 impl fmt::Debug for VersionVector {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_map().entries(self.iter()).finish()
+        let events = self.iter().filter(|&(actor, seq)| !Dot { actor, seq }.is_note());
+        f.debug_map().entries(events).finish()?;
+        self.notes().try_for_each(|note| {
+            let state = if note.seq == super::retry::DELETED { "deleted" } else { "retried" };
+            write!(f, " {state} {:x}", note.actor.0)
+        })
     }
 }

@@ -11,6 +11,7 @@ mod clock;
 mod context;
 mod dot;
 mod object;
+mod retry;
 mod session;
 
 pub use clock::PartitionClock;

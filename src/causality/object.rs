@@ -9,6 +9,7 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use super::{Dot, PartitionClock, VersionVector};
+use crate::limits::RETRY_NOTES_MAX;
 use crate::planted::{Bug, planted};
 use crate::time::Hlc;
 
@@ -127,14 +128,15 @@ impl Object {
         self.entries.iter().map(|entry| entry.dot)
     }
 
-    /// The least context that covers every sibling.
+    /// The least context that covers every sibling, with the notes of retries.
     pub fn cover(&self) -> VersionVector {
-        self.dots().collect()
+        self.dots().chain(self.ctx.notes().take(RETRY_NOTES_MAX)).collect()
     }
 
     /// The plain vector clock of this object, for display: its context joined with its dots.
     pub fn vector_clock(&self) -> VersionVector {
         let mut clock = self.ctx.clone();
+        clock.drop_notes(|_| true);
         self.dots().for_each(|dot| clock.raise_to(dot));
         clock
     }
@@ -180,6 +182,7 @@ pub fn strip(mut object: Object, clock: &PartitionClock) -> Object {
 /// A sibling stays if both have it, or if the side that lacks it has never heard of it. Siblings
 /// that are tries of one request stay too, and are left out when they are shown: if one replica
 /// dropped a try where another never held both, their clocks would be equal and their objects not.
+/// They all go where a note says that their request is deleted (`retry.rs`).
 #[must_use]
 pub fn merge(left: &Object, right: &Object) -> Object {
     let mut entries = Vec::with_capacity(left.entries.len().max(right.entries.len()));
@@ -204,6 +207,7 @@ pub fn merge(left: &Object, right: &Object) -> Object {
     }
     let mut ctx = left.ctx.clone();
     ctx.join(&right.ctx);
+    entries.retain(|entry| !ctx.deletes(entry));
     Object { entries, ctx }
 }
 

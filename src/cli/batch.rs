@@ -50,7 +50,7 @@ impl Bulk {
     pub(crate) fn run(&self) -> Result<(), Failure> {
         let values = Values::from_flag(self.json_values);
         let lines = read_batch(record::open(&self.file)?, values)?;
-        let call = self.level.apply(Call::bulk_set(&lines)).request_id(self.id.id()?);
+        let call = self.id.apply(self.level.apply(Call::bulk_set(&lines)))?;
         let call = if self.isolated { call.text("require", "isolated") } else { call };
         let answer = self.client.client()?.call(&call)?;
         let count = answer.number("count").unwrap_or_default();

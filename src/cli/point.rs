@@ -188,7 +188,7 @@ impl Set {
         let value = argument::value(self.value.as_ref(), self.value_file.as_ref(), self.base64)?;
         let call = with_context(Call::set(&key, &value), self.context.as_deref());
         let call = self.ttl.iter().fold(call, |call, seconds| call.json("ttl", seconds));
-        let call = call.request_id(self.id.id()?);
+        let call = self.id.apply(call)?;
         let answer = self.client.client()?.call(&self.level.apply(call))?;
         show_written(&[(key, "stored", answer)], self.client.output)
     }

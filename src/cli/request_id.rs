@@ -7,6 +7,7 @@ use clap::Args;
 use super::failure::Failure;
 use super::secret;
 use crate::api::RequestId;
+use crate::client::Call;
 
 /// The id of a write.
 #[derive(Args, Debug)]
@@ -27,6 +28,12 @@ impl IdFlag {
     /// The id that was given, or a new one.
     pub(crate) fn id(&self) -> Result<RequestId, Failure> {
         self.request_id.map_or_else(new_id, Ok)
+    }
+
+    /// A write under that id; a new one has had no try before.
+    pub(crate) fn apply(&self, call: Call) -> Result<Call, Failure> {
+        let call = call.request_id(self.id()?);
+        Ok(if self.request_id.is_none() { call.first_try() } else { call })
     }
 }
 

@@ -14,6 +14,7 @@ pub struct Call {
     text: String,
     kind: Kind,
     id: Option<RequestId>,
+    pub(super) is_first_try: bool,
     in_session: bool,
 }
 
@@ -127,7 +128,13 @@ impl Call {
 
     fn new(command: &str, kind: Kind) -> Self {
         let in_session = IN_SESSION.contains(&command);
-        Self { text: format!("{{\"cmd\":\"{command}\""), kind, id: None, in_session }
+        Self {
+            text: format!("{{\"cmd\":\"{command}\""),
+            kind,
+            id: None,
+            is_first_try: false,
+            in_session,
+        }
     }
 
     /// Whether it takes part in a session: it reads or writes keys by their names.
@@ -145,6 +152,13 @@ impl Call {
     #[must_use]
     pub fn request_id(self, id: RequestId) -> Self {
         Self { id: Some(id), ..self.text("request_id", &id.to_string()) }
+    }
+
+    /// Says that its id is new, which spares the nodes the note of a retry. The client takes that
+    /// back when it tries another node; whoever sends the write again later must leave it out.
+    #[must_use]
+    pub fn first_try(self) -> Self {
+        Self { is_first_try: true, ..self }
     }
 
     /// Its id, if it has one.

@@ -145,11 +145,11 @@ impl Client {
     /// The answer to `call`, from the first node that does it. A read that found no such key is an
     /// answer, told by [`Answer::is_not_found`].
     pub async fn call(&mut self, call: &Call) -> Result<Answer, Error> {
-        let line = self.line(call);
         let mut reasons = Vec::new();
         let mut unknown = None;
         for step in 0..self.nodes.len() {
             let index = (self.first + step) % self.nodes.len();
+            let line = self.line(call, unknown.is_some());
             match self.attempt(index, &line, call.kind()).await {
                 Attempt::Done(answer) => {
                     self.first = index;
@@ -185,7 +185,7 @@ impl Client {
                 return calls.iter().map(|_| Err(Error::Refused(refused.clone()))).collect();
             }
         };
-        let lines: String = calls.iter().map(|call| self.line(call)).collect();
+        let lines: String = calls.iter().map(|call| self.line(call, false)).collect();
         let mut answers = Vec::with_capacity(calls.len());
         let patience = self.patience();
         let done = connection.exchange(lines.as_bytes(), calls.len(), patience, &mut answers).await;
@@ -206,8 +206,11 @@ impl Client {
     }
 
     /// `call` as it is sent, with the time that it may take and what this client has seen.
-    fn line(&self, call: &Call) -> String {
+    fn line(&self, call: &Call, is_retry: bool) -> String {
         let mut call = call.clone();
+        if call.is_first_try && !is_retry {
+            call = call.json("first_try", "true");
+        }
         if let Some(timeout) = self.timeout {
             let ms = u64::try_from(timeout.as_millis()).unwrap_or(u64::MAX);
             call = call.number("timeout_ms", ms);

@@ -85,6 +85,16 @@ fn a_write_that_has_an_id_goes_to_the_next_node_when_its_reply_is_lost() {
 }
 
 #[test]
+fn only_the_first_try_says_that_it_is_one() {
+    let (first, lost) = node(&[&[]]);
+    let (second, asked) = node(&[&[WRITTEN]]);
+    let call = Call::set(b"k", b"v").request_id(RequestId(0x1234)).first_try();
+    run(async { Client::new([first, second]).call(&call).await }).unwrap();
+    assert!(lost.join().unwrap()[0].contains("\"first_try\":true"));
+    assert!(!asked.join().unwrap()[0].contains("first_try"));
+}
+
+#[test]
 fn what_a_later_try_is_refused_says_nothing_of_the_first() {
     let (first, _) = node(&[&[]]);
     let (second, _) = node(&[&[TOO_LONG]]);

@@ -19,7 +19,7 @@ use crate::limits::REPLICAS_MAX;
 use crate::marks::sometimes;
 
 /// Members of a row, one bit each: the first has the lowest.
-type Members = u8;
+pub(super) type Members = u8;
 
 /// Rounds of anti-entropy, of half a second, for which a write that was passed on is remembered.
 const PASSED_ON_ROUNDS: u32 = 120;
@@ -29,7 +29,7 @@ const PASSED_ON_ROUNDS: u32 = 120;
 pub(super) struct DotLog {
     events: VecDeque<Event>,
     /// The other members of the row; where there are none, nothing is kept.
-    others: Members,
+    pub(super) others: Members,
     /// Most events that are kept.
     max: usize,
     /// Members that may lack events which are not named here: those from before the start, and what
@@ -152,7 +152,8 @@ impl DotLog {
     }
 }
 
-fn bit(member: usize) -> Members {
+/// The member of this number in its row.
+pub(super) fn bit(member: usize) -> Members {
     const { assert!(REPLICAS_MAX as u32 <= Members::BITS) };
     1 << member
 }

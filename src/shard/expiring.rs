@@ -130,8 +130,16 @@ impl Shard {
             let owned = self.partitions.owned(partition).expect("it is owned, see above");
             let until_ms = turn.now.unix_ms.saturating_sub(EXPIRED_KEPT_MS);
             match owned.tidied(key.clone(), &object, until_ms) {
+                // A full disk has no room to write a value again for the sake of its context.
+                Some(record)
+                    if turn.table.is_full()
+                        && record.removed.is_empty()
+                        && !object.entries.is_empty() =>
+                {
+                    self.purge_later(turn, token);
+                }
                 Some(record) => records.push(Box::new(record)),
-                None => self.keep_looking(partition, &key, &object),
+                None => self.keep_looking(turn.now.mono, partition, &key, &object),
             }
         }
         if !records.is_empty() {
@@ -141,8 +149,11 @@ impl Shard {
     }
 
     /// Nothing of a record can go yet.
-    fn keep_looking(&mut self, partition: PartitionId, key: &Key, object: &Object) {
+    fn keep_looking(&mut self, now: Mono, partition: PartitionId, key: &Key, object: &Object) {
         self.partitions.expiring.note(key.token, object);
+        if object.ctx.has_notes() {
+            self.syncs.wake(now);
+        }
         if let Some(owned) = self.partitions.owned_mut(partition) {
             owned.note_residue(key, object);
         }

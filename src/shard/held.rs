@@ -22,8 +22,8 @@ use super::recent::Named;
 use super::replica::REPLICATED_BYTES_MAX;
 use super::table::{Group, Lookup, Record, Records};
 use super::{Seq, Shard, Table, Turn, coordinator};
-use crate::api::{BatchKind, Cause, Fault, Item};
-use crate::causality::{Dots, Entry, NodeId, Object, VersionVector};
+use crate::api::{BatchKind, Fault, Item};
+use crate::causality::{Entry, NodeId, Object, VersionVector};
 use crate::hash::{Key, PartitionId, Token};
 use crate::limits::{SHARDS_MAX, UNDURABLE_BYTES_MAX};
 use crate::marks::sometimes;
@@ -85,7 +85,7 @@ impl Shard {
         }
         let is_owed = matches!(&work, HoldWork::Put { kind, .. } if kind.is_owed());
         let mut left: Vec<Change> = match work {
-            HoldWork::Put { rid, given, kind, items } => items
+            HoldWork::Put { rid, given, attempt, kind, items } => items
                 .into_iter()
                 .map(|(partition, Item { key, value, expiry })| {
                     let (seen, hlc) = match kind {
@@ -106,6 +106,7 @@ impl Shard {
                         hlc,
                         rid,
                         named,
+                        attempt,
                         done,
                         keeps_value,
                         keeps_losers,
@@ -168,7 +169,10 @@ impl Shard {
                 }
                 write.done = self.done(token, write.named);
             }
-            change.leave_out_what_goes(&mut stored);
+            let owned = self.partitions.owned(change.partition()).expect("it was checked as owned");
+            if !matches!(&change, Change::Put(_, write) if owned.has_noted(write, &stored)) {
+                change.leave_out_what_goes(&mut stored);
+            }
             part.taken.push((change, stored));
         }
         let address = part.address;
@@ -250,7 +254,7 @@ impl Shard {
                         let item = owned.item(&record);
                         (Some(*record), item)
                     }
-                    Made::Nothing(item) => (None, *item),
+                    Made::Nothing(item, noted) => (noted.map(|record| *record), *item),
                 };
                 (record, Some((partition, item)))
             }
@@ -262,11 +266,7 @@ impl Shard {
                 (self.absorb(turn.now.mono, partition, Some(stored.clone()), item), None)
             }
         };
-        let stands = || {
-            let object = stored.clone();
-            let (dots, removed) = (Dots::new(), Dots::new());
-            Record { key, partition, object, dots, removed, stamp: None, cause: Cause::Unsaid }
-        };
+        let stands = || Record::without_event(key, partition, stored.clone());
         (record.ok_or_else(stands), item)
     }
 
@@ -419,7 +419,7 @@ impl Change {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::api::{Expiry, RequestId};
+    use crate::api::{Attempt, Expiry, RequestId};
     use crate::causality::{Actor, Dot, Entry};
     use crate::shard::table::Stamp;
     use crate::time::Hlc;
@@ -443,6 +443,7 @@ mod tests {
                 hlc,
                 rid,
                 named,
+                attempt: Attempt::First,
                 done,
                 keeps_value,
                 keeps_losers,

@@ -4,7 +4,9 @@ use serde::{Deserialize, Serialize};
 
 use super::ShardId;
 use super::table::Stamp;
-use crate::api::{BatchKind, Cause, Fault, Holding, Item, Reply, Request, RequestId, Scan};
+use crate::api::{
+    Attempt, BatchKind, Cause, Fault, Holding, Item, Reply, Request, RequestId, Scan,
+};
 use crate::causality::{Dot, NodeId, Object, PartitionClock};
 use crate::hash::{BucketId, Key, PartitionId, Token};
 
@@ -384,6 +386,8 @@ pub enum HoldWork {
         rid: u64,
         /// The id of the request, where the client gave one.
         given: Option<RequestId>,
+        /// Whether another leader may have carried it out too.
+        attempt: Attempt,
         /// Whose they are. Parts of a logged batch are owed, whatever else came under its id.
         kind: BatchKind,
         /// What is written, and where it lies.

@@ -25,6 +25,7 @@ mod partition;
 mod partitions;
 mod recent;
 mod replica;
+mod retries;
 mod row;
 mod sync;
 mod table;

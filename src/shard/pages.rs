@@ -16,7 +16,7 @@ use super::partition::Partition;
 use super::table::{IndexEntry, Lookup};
 use super::{HINT_BUCKET, REFUSED_BUCKET, Seq, Shard, Table, Turn};
 use crate::api::Scan;
-use crate::causality::{NodeId, Object, PartitionClock, VersionVector};
+use crate::causality::{Entry, NodeId, Object, PartitionClock, VersionVector};
 use crate::hash::{Key, PartitionId, Token};
 use crate::limits::{PAGE_BYTES_MAX, PAGE_KEYS_MAX};
 use crate::time::Mono;
@@ -444,7 +444,7 @@ impl Filter {
             object.ctx = VersionVector::new();
         }
         if !self.scan.values {
-            object.entries.iter_mut().for_each(|entry| entry.payload.clear());
+            object.entries.iter_mut().for_each(Entry::leave_out_value);
         }
         object
     }

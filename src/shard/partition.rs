@@ -4,25 +4,25 @@
 //! (I1), so clocks are folds over the log. A dot is minted once: the actor is new at every start,
 //! and the number only grows (I2).
 
-use std::collections::{BTreeMap, BTreeSet};
+mod write;
 
-use bytes::Bytes;
+use std::collections::{BTreeMap, BTreeSet};
 
 use super::dot_log::DotLog;
 use super::message::{ReplicaItem, Witness};
-use super::recent::{Named, REFUSED_BUCKET};
+use super::recent::REFUSED_BUCKET;
+use super::retries::Retries;
 use super::sync::Comparison;
-use super::table::{Record, Seq, Stamp};
-use crate::api::{Cause, Expiry};
+use super::table::{Record, Seq};
+use crate::api::Cause;
 use crate::causality::{
     Actor, Dot, Dots, Entry, Object, PartitionClock, VersionVector, fill, fill_from_siblings,
-    merge, put, strip,
+    merge, strip,
 };
 use crate::hash::{Key, PartitionId, Token};
-use crate::limits::{LOSER_AGE_MS_MAX, LOSER_BYTES_MAX, LOSERS_MAX};
 use crate::marks::sometimes;
 use crate::planted::{Bug, planted};
-use crate::time::Hlc;
+pub(super) use write::{Made, Minted, Seen, Write};
 
 /// Whether a replica may answer for its partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -50,6 +50,8 @@ pub(super) struct Partition {
     adopted: Seq,
     /// What the other members of the row may lack.
     pub(super) log: DotLog,
+    /// Which notes of retries may go.
+    pub(super) retries: Retries,
     /// Set while its keys are compared with those of other members.
     pub(super) comparison: Option<Box<Comparison>>,
     /// Tokens of deleted keys of which a context is left, by an event that it names: superfluous
@@ -57,109 +59,6 @@ pub(super) struct Partition {
     residue: BTreeMap<Actor, BTreeSet<(u64, Token)>>,
     /// While it is being rebuilt: tokens of keys that were put since the loss.
     renewed: BTreeSet<Token>,
-}
-
-/// What the writer of a key has seen of it.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) enum Seen {
-    /// All that its leader holds.
-    All,
-    /// One sibling and no other.
-    Only(Dot),
-    /// These siblings and no others.
-    These(Dots),
-    /// Everything up to here.
-    Upto(VersionVector),
-}
-
-/// A write that its leader is about to make.
-#[derive(Clone, Debug)]
-pub(super) struct Write {
-    /// Which key.
-    pub key: Key,
-    /// The new value; `None` = a delete.
-    pub value: Option<Bytes>,
-    /// When it ends.
-    pub expiry: Expiry,
-    /// What it replaces.
-    pub seen: Seen,
-    /// When, for display.
-    pub hlc: Hlc,
-    /// The mark of its request; 0 = none.
-    pub rid: u64,
-    /// The id of its request, where that may come a second time.
-    pub named: Option<Named>,
-    /// What an earlier try of it became, as far as this replica remembers.
-    pub done: Option<Stamp>,
-    /// Whether only the end of the value changes, so that a retry may show it.
-    pub keeps_value: bool,
-    /// Whether losers stay, however many and old they are.
-    pub keeps_losers: bool,
-}
-
-/// A write that was made.
-#[derive(Clone, Debug)]
-pub(super) struct Minted {
-    /// What it made.
-    pub made: Made,
-    /// The event.
-    pub dot: Dot,
-    /// Whether there was a live value before.
-    pub existed: bool,
-    /// The winner among the values that it replaced.
-    pub previous: Option<Bytes>,
-    /// What the writer knew exactly, see [`Minted::seen`].
-    known: VersionVector,
-    /// Siblings that are left.
-    pub siblings: usize,
-    /// Losers that went because there were too many, or they were too old.
-    pub dropped: usize,
-}
-
-/// What a write made.
-#[derive(Clone, Debug)]
-pub(super) enum Made {
-    /// A change: its one record, as it must be put. [`Partition::item`] says what the other members
-    /// must merge.
-    Change(Box<Record>),
-    /// Nothing, for its request had been done already: this is what the others must merge.
-    Nothing(Box<ReplicaItem>),
-}
-
-impl Minted {
-    /// What the writer may claim to have seen after its write: what it knew, and its own event, as
-    /// long as that does not cover a sibling that it was never shown.
-    pub(super) fn seen(&self) -> VersionVector {
-        let object = match &self.made {
-            Made::Change(record) => &record.object,
-            Made::Nothing(item) => &item.object,
-        };
-        let mut seen = self.known.clone();
-        seen.raise_to(self.dot);
-        let is_unseen = |other: Dot| seen.covers(other) && !self.known.covers(other);
-        let claims_unseen = object.dots().any(|other| other != self.dot && is_unseen(other));
-        if claims_unseen { self.known.clone() } else { seen }
-    }
-
-    /// What is to be remembered of its request.
-    pub(super) fn stamp(&self) -> Option<Stamp> {
-        match &self.made {
-            Made::Change(record) => record.stamp,
-            Made::Nothing(item) => item.stamp,
-        }
-    }
-}
-
-impl Seen {
-    /// Whether a write that has seen this replaces a sibling.
-    pub(super) fn replaces(&self, entry: &Entry) -> bool {
-        match self {
-            Self::All => true,
-            Self::Only(dot) => entry.dot == *dot,
-            Self::These(dots) => dots.contains(&entry.dot),
-            Self::Upto(known) => known.covers(entry.dot),
-        }
-    }
 }
 
 impl Partition {
@@ -175,6 +74,7 @@ impl Partition {
             newest: Seq(0),
             adopted: Seq(0),
             log,
+            retries: Retries::default(),
             comparison: None,
             residue: BTreeMap::new(),
             renewed: BTreeSet::new(),
@@ -325,60 +225,14 @@ impl Partition {
         self.newest = seq;
     }
 
-    /// Makes a write: the clock has its dot when this returns, so its record must be put in the
-    /// same step.
-    pub(super) fn mint(&mut self, stored: Object, write: Write, unix_ms: u64) -> Minted {
-        assert!(self.is_ready(), "only a Ready replica leads a write");
+    /// A new event, which the clock has from now on: its record must be put in the same step.
+    fn next_dot(&mut self) -> Dot {
         let actor = self.actor.expect("nothing is minted before the epoch of the start is durable");
-        // What the clock says would be stripped again before the record is put.
-        let held = self.compared(write.key.token, fill_from_siblings(stored));
-        if let Some(stamp) = write.done {
-            sometimes!("a retry was answered from memory");
-            return Self::repeated(fill(held, &self.clock), write, stamp.dot, Some(stamp));
-        }
-        if let Some(dot) = twin(&held, &write) {
-            sometimes!("a retry met its own earlier try");
-            let existed = shown_count(&held) > 1;
-            let stamp = write.named.map(|named| stamp_of(named, dot, existed, unix_ms));
-            return Self::repeated(fill(held, &self.clock), write, dot, stamp);
-        }
         self.minted += 1;
         let dot = Dot { actor, seq: self.minted };
         assert!(!self.clock.contains(dot), "a dot is minted once");
-        let Write { key, value, expiry, seen, hlc, rid, named, keeps_losers, .. } = write;
-        let is_live = |entry: &&Entry| !entry.is_over(unix_ms);
-        let existed = held.entries.iter().any(|entry| is_live(&entry));
-        let stamp = named.map(|named| stamp_of(named, dot, existed, unix_ms));
-        let previous = replaced(&held, &seen, unix_ms);
-        let shown = held.winner().filter(is_live);
-        let expiry_ms = expiry.at_leader(unix_ms, shown);
-        // What is over before it begins leaves nothing behind but its event.
-        let register = |payload| Entry { expiry_ms, rid, ..Entry::register(dot, hlc, payload) };
-        let entry = value.map(register).filter(|entry| !entry.is_over(unix_ms));
-        let by_token = matches!(&seen, Seen::Upto(known) if !known.is_empty());
-        let (held, known, mut gone) = apart(held, seen);
-        let (held, dropped) = if keeps_losers {
-            (held, Vec::new())
-        } else {
-            without_losers(held, &known, entry.as_ref(), unix_ms)
-        };
-        let dropped_count = dropped.len();
-        let made = put(held, dot, &known, entry);
-        for dot in dropped.into_iter().chain(made.gone) {
-            gone.push(dot);
-        }
-        gone.sort_unstable();
         self.clock.add(dot);
-        let siblings = shown_count(&made.object);
-        sometimes!("a write left three siblings or more", siblings >= 3);
-        sometimes!("a loser was dropped at the cap", dropped_count > 0);
-        sometimes!("the token of a stale reader was merged", by_token && siblings >= 2);
-        let object = strip(made.object, &self.clock);
-        let (partition, dots, cause) = (self.id, Dots::from([dot]), Cause::Led);
-        let record = Record { key, partition, object, dots, removed: gone, stamp, cause };
-        let made = Made::Change(Box::new(record));
-        let dropped = dropped_count;
-        Minted { made, dot, existed, previous, known, siblings, dropped }
+        dot
     }
 
     /// What the other members must merge of a change, in the step that made it. The events that it
@@ -389,19 +243,6 @@ impl Partition {
         let dots = dots.to_vec();
         let object = self.filled(record.key.token, record.object.clone());
         ReplicaItem { key: record.key.clone(), object, dots, stamp: record.stamp }
-    }
-
-    /// The answer to a request that this replica has done, or has been told of, before.
-    fn repeated(held: Object, write: Write, dot: Dot, stamp: Option<Stamp>) -> Minted {
-        let own = held.entries.iter().find(|entry| write.keeps_value && entry.dot == dot);
-        let previous = own.map(|entry| entry.payload.clone());
-        let siblings = shown_count(&held);
-        let existed = stamp.map_or(siblings > 1, |stamp| stamp.existed);
-        let known = VersionVector::new();
-        // Whoever merges this object knows the event, or what came after it.
-        let item = ReplicaItem { key: write.key, object: held, dots: vec![dot], stamp };
-        let (made, dropped) = (Made::Nothing(Box::new(item)), 0);
-        Minted { made, dot, existed, previous, known, siblings, dropped }
     }
 
     /// Merges what another replica sent. `None` = there is no news in it, for object and clock.
@@ -425,8 +266,14 @@ impl Partition {
             None if planted(Bug::HealedByClock) => self.filled(key.token, Object::default()),
             None => Object::default(),
         };
-        let merged =
+        let mut merged =
             if planted(Bug::ReplicaOverwrites) { object.clone() } else { merge(&held, &object) };
+        if object.ctx.has_notes() {
+            let new = merged.entries.iter().filter(|entry| !held.ctx.covers(entry.dot));
+            let noted = new.filter_map(Entry::name).filter(|&name| object.ctx.get(name) != 0);
+            noted.for_each(|name| self.retries.unsettle(key.token, name));
+        }
+        self.retries.strip(key.token, &mut merged.ctx);
         dots.extend(object.dots());
         dots.retain(|&dot| !self.clock.contains(dot));
         dots.sort_unstable();
@@ -454,6 +301,12 @@ impl Partition {
                 self.minted = self.minted.max(dot.seq);
             }
         }
+        if drops_a_try(&held, &object, &dots) && self.is_ready() && self.actor.is_some() {
+            sometimes!("a try that was left behind met its deletion");
+            // Others may have let go of the note, and keep the try: an event makes them hear of it.
+            dots.push(self.next_dot());
+            dots.sort_unstable();
+        }
         let object = match self.state {
             State::Ready => strip(merged, &self.clock),
             State::Rebuilding => merged,
@@ -472,6 +325,7 @@ impl Partition {
         let removed: Dots = stored.entries.iter().filter(is_over).map(|entry| entry.dot).collect();
         let mut left = self.filled(key.token, stored.clone());
         left.hide_expired(unix_ms);
+        self.retries.strip(key.token, &mut left.ctx);
         assert!(removed.iter().all(|&dot| left.ctx.covers(dot)), "what goes stays covered");
         let object = strip(left, &self.clock);
         if removed.is_empty() && object.ctx.len() >= stored.ctx.len() {
@@ -482,27 +336,32 @@ impl Partition {
             "a sibling stayed when another was over",
             !removed.is_empty() && !object.entries.is_empty()
         );
-        let (dots, stamp, cause) = (Dots::new(), None, Cause::Expiry);
-        Some(Record { key, partition: self.id, object, dots, removed, stamp, cause })
+        let cause = if removed.is_empty() { Cause::Notes } else { Cause::Expiry };
+        Some(Record { removed, cause, ..Record::without_event(key, self.id, object) })
     }
 
     /// A record is stored: notes whether it is what is left of a deleted key. A key that lives
     /// loses its superfluous context when it is written again.
     pub(super) fn note_residue(&mut self, key: &Key, object: &Object) {
+        self.retries.watch(key.token, &object.ctx);
         if !object.entries.is_empty() || key.bucket == REFUSED_BUCKET {
             return;
         }
-        if let Some((actor, seq)) = object.ctx.iter().next() {
+        if let Some((actor, seq)) =
+            object.ctx.iter().find(|&(actor, seq)| !Dot { actor, seq }.is_note())
+        {
             self.residue.entry(actor).or_default().insert((seq, key.token));
         }
     }
 
-    /// The tokens of deleted keys of which less may be needed by now: the clock has caught up.
+    /// A round has passed. The tokens of keys of which less may be needed by now: the clock has
+    /// caught up, or notes of retries are settled.
     pub(super) fn take_residue(&mut self) -> Vec<Token> {
-        let mut settled = Vec::new();
         if !self.is_ready() || self.comparison.is_some() {
-            return settled;
+            return Vec::new();
         }
+        let mut settled = self.retries.on_round(&self.clock, self.log.others);
+        sometimes!("the note of a retry was settled", !settled.is_empty());
         let clock = &self.clock;
         self.residue.retain(|&actor, waiting| {
             let base = clock.base_of(actor);
@@ -527,90 +386,14 @@ impl Partition {
     }
 }
 
-fn stamp_of(named: Named, dot: Dot, existed: bool, at_ms: u64) -> Stamp {
-    Stamp { id: named.id, at_ms, dot, print: named.print, existed, owed: named.owed }
-}
-
-/// The live sibling that the request of this write made earlier, here or at another leader.
-fn twin(held: &Object, write: &Write) -> Option<Dot> {
-    if write.rid == 0 || write.keeps_value || planted(Bug::RetryMakesASibling) {
-        return None;
+/// Whether a note takes a try away where what is `held` meets what was `sent` with these `new`
+/// events, and the deletion is none of them.
+fn drops_a_try(held: &Object, sent: &Object, new: &[Dot]) -> bool {
+    if new.is_empty() {
+        held.entries.iter().any(|entry| sent.ctx.deletes(entry))
+    } else {
+        sent.entries.iter().any(|entry| held.ctx.deletes(entry) && new.contains(&entry.dot))
     }
-    let value = write.value.as_ref()?;
-    held.entries
-        .iter()
-        .find(|entry| entry.rid == write.rid && entry.payload == *value)
-        .map(|entry| entry.dot)
-}
-
-/// The winner among the values that a writer replaces who has seen this much.
-fn replaced(held: &Object, seen: &Seen, unix_ms: u64) -> Option<Bytes> {
-    let goes = |entry: &&Entry| seen.replaces(entry) && !entry.is_over(unix_ms);
-    let live = held.entries.iter().filter(goes);
-    let winner = live.max_by_key(|entry| (entry.hlc, entry.dot));
-    winner.map(|entry| entry.payload.clone())
-}
-
-/// Takes out what the writer has seen as far as it is known exactly; the rest is a vector.
-///
-/// A vector claims every earlier event of its actors. That is right for a reader who was shown all
-/// siblings, and wrong for one who was shown the winner only: the loser that the same actor minted
-/// just before would go with it, though nobody saw it.
-fn apart(mut held: Object, seen: Seen) -> (Object, VersionVector, Dots) {
-    match seen {
-        Seen::Upto(known) => (held, known, Dots::new()),
-        Seen::All | Seen::Only(_) | Seen::These(_) => {
-            let replaced = |entry: &Entry| seen.replaces(entry);
-            let gone = held.entries.iter().filter(|entry| replaced(entry)).map(|entry| entry.dot);
-            let gone = gone.collect();
-            held.entries.retain(|entry| !replaced(entry));
-            (held, VersionVector::new(), gone)
-        }
-    }
-}
-
-/// Drops the oldest losers that would stay after this write and are too many, too large, or too
-/// old. The context covers them (entries always lie inside it), so they do not come back.
-fn without_losers(
-    mut held: Object,
-    known: &VersionVector,
-    entry: Option<&Entry>,
-    unix_ms: u64,
-) -> (Object, Vec<Dot>) {
-    let mut staying: Vec<(Hlc, Dot, usize)> = held
-        .entries
-        .iter()
-        .filter(|sibling| !known.covers(sibling.dot))
-        .map(|sibling| (sibling.hlc, sibling.dot, sibling.payload.len()))
-        .collect();
-    if staying.is_empty() {
-        return (held, Vec::new());
-    }
-    staying.sort_unstable();
-    // The winner is no loser: the new value, or the newest of what a delete leaves.
-    let newest = staying.last().map(|&(hlc, dot, _)| (hlc, dot));
-    if entry.is_none_or(|entry| newest.is_some_and(|newest| newest > (entry.hlc, entry.dot))) {
-        staying.pop();
-    }
-    let mut bytes: usize = staying.iter().map(|loser| loser.2).sum();
-    let mut count = staying.len();
-    let mut dropped = Vec::new();
-    for (hlc, dot, length) in staying {
-        let is_old = unix_ms.saturating_sub(hlc.unix_ms()) > LOSER_AGE_MS_MAX;
-        if count <= LOSERS_MAX && bytes <= LOSER_BYTES_MAX && !is_old {
-            break;
-        }
-        count -= 1;
-        bytes -= length;
-        dropped.push(dot);
-    }
-    held.entries.retain(|sibling| !dropped.contains(&sibling.dot));
-    (held, dropped)
-}
-
-/// Number of siblings that a reader is shown.
-fn shown_count(object: &Object) -> usize {
-    if object.entries.len() < 2 { object.entries.len() } else { object.shown().len() }
 }
 
 /// The dots of `before` that `after` does not hold.

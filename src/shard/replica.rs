@@ -10,7 +10,7 @@ use super::message::{Message, Nack, ReadAnswer, Recollection, ReplicaItem, Witne
 use super::parked::Waiting;
 use super::{Lookup, Record, Records, Seq, Shard, Table, Turn};
 use crate::api::{Cause, Holding, Reply};
-use crate::causality::{Dot, NodeId, Object, PartitionClock};
+use crate::causality::{Dot, Entry, NodeId, Object, PartitionClock};
 use crate::hash::{Key, PartitionId};
 use crate::limits::UNDURABLE_BYTES_MAX;
 use crate::marks::sometimes;
@@ -209,7 +209,7 @@ impl Shard {
             return Local::Answer(ReadAnswer::Object(stored), rests_on);
         }
         if full_up_to == 0 {
-            stored.entries.iter_mut().for_each(|entry| entry.payload.clear());
+            stored.entries.iter_mut().for_each(Entry::leave_out_value);
         }
         let bytes: usize = stored.entries.iter().map(|entry| entry.payload.len()).sum();
         let answer = if u32::try_from(bytes).is_ok_and(|bytes| bytes <= full_up_to) {

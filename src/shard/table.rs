@@ -119,6 +119,14 @@ pub struct Record {
     pub cause: Cause,
 }
 
+impl Record {
+    /// What a key holds, put again though no event has changed it.
+    pub(super) fn without_event(key: Key, partition: PartitionId, object: Object) -> Self {
+        let (dots, removed) = (Dots::new(), Dots::new());
+        Self { key, partition, object, dots, removed, stamp: None, cause: Cause::Unsaid }
+    }
+}
+
 /// What became of a request that its client gave an id.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(try_from = "StampParts", into = "StampParts")]

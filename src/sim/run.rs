@@ -29,6 +29,8 @@ const FINISHING_US: u64 = 60_000_000;
 const HANDOFF_US: u64 = 30_000_000;
 /// Longer than any request may take.
 const STRAGGLERS_US: u64 = 5_000_000;
+/// Time in which the notes of retries are settled.
+const NOTES_US: u64 = 10_000_000;
 /// The bucket that a mended cluster is asked for.
 const LAST_BUCKET: &str = "last";
 /// Time between two looks at a condition that is waited for.
@@ -245,6 +247,8 @@ impl World {
         self.await_equality();
         self.excuse_what_is_being_rebuilt();
         // Twice: the first reading repairs, the second must find what the first one showed.
+        // Records are written again when their notes go: until then the cluster is not at rest.
+        self.run_until(self.noted_us.map_or(0, |at_us| at_us + NOTES_US).max(self.now_us));
         for round in 0..2 {
             self.verdicts.clear();
             let end_us = self.now_us + SETTLING_US;

@@ -85,6 +85,10 @@ impl World {
             stored.extend(events.filter(|event| self.ledger.is_new(place, *event)));
             self.check_dropped(place, record);
             self.check_hint(place, record);
+            if record.object.ctx.has_notes() {
+                self.noted_us = Some(self.now_us);
+                self.history.noted(&record.key, record.object.ctx.notes().count());
+            }
             let is_over = |dot: &&Dot| self.history.is_over(&record.key, **dot);
             let over = record.removed.iter().filter(is_over);
             dropped.extend(over.map(|&dot| (record.partition, dot)));

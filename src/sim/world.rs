@@ -80,6 +80,8 @@ pub struct World {
     pub(super) hinted: Hinted,
     /// What nodes put that was not durable when last heard of.
     pub(super) undurable: BTreeMap<PutId, Undurable>,
+    /// When a record with notes of retries was put last.
+    pub(super) noted_us: Option<u64>,
     /// What acceptors have told others that they promise.
     pub(super) promises: Promises,
     /// What nodes have agreed on.
@@ -233,6 +235,7 @@ impl World {
             verdicts: BTreeMap::new(),
             retries: Retries::default(),
             undurable: BTreeMap::new(),
+            noted_us: None,
             hinted: Hinted::new(),
             promises: Promises::default(),
             layouts: Layouts::default(),

@@ -230,7 +230,8 @@ pub struct RecoveredShard {
     /// Which requests the newest records carry out, the oldest first.
     pub stamps: Vec<(Token, Stamp)>,
     /// When something of a token ends or ended, in milliseconds since the Unix epoch: the earliest
-    /// that any of its records says, each token once; 0 for what is left of a deleted key.
+    /// that any of its records says, each token once; 0 for what is left of a deleted key, and for
+    /// notes of retries.
     pub expiring: Vec<(Token, u64)>,
     /// Notes of requests that are not led here, as keys of their bucket.
     pub refused: Vec<Key>,

@@ -82,7 +82,7 @@ pub(super) struct Summary {
     pub(super) control: BTreeMap<u8, Control>,
     /// The newest clock record of each partition: when, and where.
     pub(super) clock_records: BTreeMap<PartitionId, (u64, Place)>,
-    /// Keys with a value that ends, and when the first does.
+    /// Keys with a value that ends, and when the first does; 0 for those with notes of retries.
     pub(super) expiring: Vec<(PartitionId, Token, u64)>,
     /// Requests that records carry out, with number and token of the record.
     pub(super) stamps: Vec<(PartitionId, u64, Token, Stamp)>,
@@ -202,7 +202,7 @@ impl Summary {
             self.overhead += place.read_bytes();
         }
         let ends = entries.iter().map(|entry| entry.expiry_ms).filter(|&ms| ms != 0);
-        if let Some(expiry_ms) = ends.min() {
+        if let Some(expiry_ms) = record.object.ctx.has_notes().then_some(0).or(ends.min()) {
             self.expiring.push((record.partition, header.token, expiry_ms));
         }
         if let Some(stamp) = record.stamp {

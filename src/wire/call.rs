@@ -10,7 +10,7 @@ use bytes::Bytes;
 
 use super::witness::{self, Asked};
 use super::{json, resp};
-use crate::api::{Fault, Op, Page, Read, Reply, Request, RequestId, Scan};
+use crate::api::{Attempt, Fault, Op, Page, Read, Reply, Request, RequestId, Scan};
 use crate::causality::Entry;
 use crate::hash::{Key, Token};
 use crate::limits::{ANSWER_BYTES_MAX, PAGE_KEYS_MAX};
@@ -129,14 +129,14 @@ impl Call {
     }
 
     /// Gives its writes this id.
-    pub(super) fn name(&mut self, id: RequestId) {
+    pub(super) fn name(&mut self, id: RequestId, attempt: Attempt) {
         let requests = match &mut self.work {
             Work::One(One::Asks(request)) => std::slice::from_mut(&mut **request),
             Work::Many(many) => many.requests.as_mut_slice(),
             Work::None | Work::One(One::Waits | One::Has(_)) | Work::Walk(_) => &mut [],
         };
         for request in requests.iter_mut().filter(|request| request.op.is_write()) {
-            request.request_id = Some(id);
+            (request.request_id, request.attempt) = (Some(id), attempt);
         }
     }
 

@@ -139,7 +139,7 @@ const CRATES: [(&str, &[&str]); 27] = [
     ("clap", &["cli", "config"]),
     ("clap_complete", &["cli"]),
     ("comfy-table", &["cli"]),
-    ("crc32c", &["store", "wire"]),
+    ("crc32c", &["causality", "store", "wire"]),
     ("hdrhistogram", &["load", "cli"]),
     ("indicatif", &["cli"]),
     ("itoa", &["wire"]),

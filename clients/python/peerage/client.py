@@ -394,8 +394,8 @@ class BaseClient(Generic[T]):
     def _ask(self, command: str, **fields: object) -> Reply:
         replicas = "w" if command in READS else "r"
         common = {name: given for name, given in self._common.items() if name != replicas}
-        if command in NAMED and self._retry_writes:
-            fields["request_id"] = fields.get("request_id") or new_request_id()
+        if command in NAMED and self._retry_writes and not fields.get("request_id"):
+            fields.update(request_id=new_request_id(), first_try=True)
         given = _present({**common, **fields})
         deadline = Deadline(self._patience.timeout)
         if self._session is None or command not in IN_SESSION:

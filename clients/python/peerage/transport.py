@@ -123,7 +123,9 @@ class Transport:
             except PeerageError as error:
                 failures.append(error)
                 is_open = isinstance(error, OutcomeUnknownError) and request.may_repeat
-                if not error.may_retry and not is_open:
+                if is_open:
+                    request = request.again()
+                elif not error.may_retry:
                     raise _most_telling(failures, self.addresses) from error
             self._move_on()
         raise _most_telling(failures, self.addresses)

@@ -112,6 +112,11 @@ class Request:
         """Whether it walks through all keys, and may need all the time that there is."""
         return self.command == "COUNT" and not self.fields.keys().isdisjoint(FILTERS)
 
+    def again(self) -> Request:
+        """The same request after a try that may have been carried out."""
+        fields = {name: given for name, given in self.fields.items() if name != "first_try"}
+        return Request(self.command, fields)
+
     def line(self, timeout_ms: int) -> bytes:
         """The request as it is sent to a node that has ``timeout_ms`` to answer it."""
         fields = {"cmd": self.command, **self.fields, "timeout_ms": timeout_ms}

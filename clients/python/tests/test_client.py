@@ -37,6 +37,7 @@ class Base(unittest.TestCase):
             self.assertGreater(request.pop("timeout_ms"), 0)
             is_write = request["cmd"] in {"SET", "DELETE", "BULK_SET", "EXPIRE", "PERSIST"}
             self.assertEqual(request.pop("request_id", None) is not None, is_write)
+            self.assertEqual(request.pop("first_try", False), is_write)
         return node.asked
 
 

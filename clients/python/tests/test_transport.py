@@ -83,6 +83,8 @@ class Writes(Base):
             patience = SILENCE_SECONDS if stunt is SILENCE else 20
             self.assertTrue(self.client(first, second, patience=patience).set("a", "1"))
             self.assertEqual(first.asked[0]["request_id"], second.asked[0]["request_id"])
+            self.assertTrue(first.asked[0]["first_try"])
+            self.assertNotIn("first_try", second.asked[0])
             self.assertEqual(second.asked[0]["value"], "1")
 
     def test_each_write_has_an_id_of_its_own(self):

@@ -186,7 +186,7 @@ impl Shard {
         elsewhere: Option<(Place, Request, Vec<NodeId>)>,
     ) -> Result<(), Fault> {
         // What has no id yet comes no second time.
-        let given = request.request_id;
+        let Request { request_id: given, attempt, .. } = request;
         let request_id = given.unwrap_or_else(|| self.new_request_id(turn.now));
         let Op::Batch { items, kind } = request.op else {
             unreachable!("the caller matched a batch")
@@ -202,7 +202,7 @@ impl Shard {
         let parts = self.parts(
             items,
             |(partition, _)| *partition,
-            |items| HoldWork::Put { rid, given, kind, items },
+            |items| HoldWork::Put { rid, given, attempt, kind, items },
         );
         let elsewhere = elsewhere.map(|(place, mut request, nodes)| {
             request.request_id = Some(request_id);

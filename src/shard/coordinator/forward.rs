@@ -2,7 +2,8 @@
 //!
 //! All are asked under one request id: a slow one that has heard of the event of another when it
 //! comes to it writes nothing, and what two of them make shows once. From the moment at which one
-//! may have minted, no failure is a refusal any more.
+//! may have minted, no failure is a refusal any more, and only an answer to a question that says
+//! so counts: its leader has noted the retry (`causality/retry.rs`).
 
 use super::super::batch_log::BATCH_LOG_BUCKET;
 use super::super::message::Message;
@@ -10,7 +11,7 @@ use super::super::operations::OperationId;
 use super::super::{Origin, Seq, Shard, Table, Turn};
 use super::put::may_succeed_elsewhere;
 use super::{Machine, Place, left_ms, unavailable};
-use crate::api::{Fault, Op, Outcome, Reply, Request};
+use crate::api::{Attempt, Fault, Op, Outcome, Reply, Request};
 use crate::causality::NodeId;
 use crate::marks::sometimes;
 use crate::time::Mono;
@@ -36,7 +37,9 @@ pub(in super::super) struct Forwarding {
 struct Asked {
     node: NodeId,
     sent: Mono,
-    /// What it said that changed nothing; `None` = no answer yet, and it may have written.
+    /// What it was told of other tries.
+    attempt: Attempt,
+    /// What it said that was not the last word; `None` = no answer yet, and it may have written.
     answer: Option<Reply>,
 }
 
@@ -86,6 +89,18 @@ impl Forwarding {
             shard.latency.note_write(from, asked.sent, turn.now.mono);
         }
         match reply {
+            // It was slow, and the next one may be cut off with a try of its own by now.
+            Reply::Written(_) | Reply::BatchWritten { .. }
+                if asked.attempt != self.request.attempt =>
+            {
+                asked.answer = Some(reply);
+                if !self.is_waiting() {
+                    return self.give_up(shard, turn);
+                }
+                sometimes!("a slow leader was told that another one had been asked too");
+                self.left.push(from);
+                self.ask_next(shard, turn)
+            }
             Reply::Fault(ref fault) if fault.outcome() == Outcome::Refused => {
                 if !may_succeed_elsewhere(fault) {
                     self.left.clear();
@@ -166,12 +181,15 @@ impl Forwarding {
                 continue;
             }
             sometimes!("a forwarded write was retried by another leader", !self.asked.is_empty());
+            if self.is_waiting() && !matches!(self.request.op, Op::Delete { .. }) {
+                self.request.attempt = Attempt::Again;
+            }
             let mut request = self.request.clone();
             request.left_ms = left_ms(now, self.deadline);
             let call = shard.operations.call(self.id, self.asked.len());
             let message = Message::Forward { call, partition: self.place.partition, request };
             shard.send(turn, Seq(0), node, message);
-            self.asked.push(Asked { node, sent: now, answer: None });
+            self.asked.push(Asked { node, sent: now, attempt: self.request.attempt, answer: None });
             // A batch is long, so a slow answer says nothing; it goes to the next one only when
             // its leader cannot be reached. A second leader would show what the first has left.
             self.next_ask = if self.is_batch() || self.is_log() || self.request.takes() {
@@ -198,7 +216,7 @@ impl Forwarding {
         self.asked.iter().any(|asked| asked.answer.is_none())
     }
 
-    /// Nobody led the write, as far as is known.
+    /// Nobody else is asked: answers with what was said last, unless somebody wrote or may have.
     fn give_up<T: Table>(
         mut self: Box<Self>,
         shard: &mut Shard,
@@ -210,12 +228,15 @@ impl Forwarding {
             .filter(|asked| asked.answer.is_none())
             .map(|asked| shard.name(asked.node))
             .collect();
+        let answers = self.asked.drain(..).filter_map(|asked| asked.answer);
+        let is_written = |it: &Reply| matches!(it, Reply::Written(_) | Reply::BatchWritten { .. });
+        let answer = answers.max_by_key(is_written);
         let reply = if !silent.is_empty() {
             sometimes!("a forwarded write got no answer in time");
             let detail = format!("{} led it and did not answer in time", silent.join(", "));
             let request_id = self.request.request_id.expect("forwarded requests have ids");
             Reply::Fault(Fault::OutcomeUnknown { request_id, detail })
-        } else if let Some(answer) = self.asked.pop().and_then(|asked| asked.answer) {
+        } else if let Some(answer) = answer {
             answer
         } else {
             // Those that could be reached when the write came are gone since.

@@ -19,7 +19,7 @@ use super::super::{Origin, Row, Seq, Shard, Table, Turn};
 use super::batch::check_for_doubles;
 use super::{Machine, Place, left_ms};
 use crate::api::{
-    BatchKind, Expiry, Fault, Item, Level, Op, Outcome, Read, Reply, Request, RequestId,
+    Attempt, BatchKind, Expiry, Fault, Item, Level, Op, Outcome, Read, Reply, Request, RequestId,
     WriteContext,
 };
 use crate::causality::{Dot, NodeId};
@@ -175,11 +175,12 @@ impl Shard {
             members.sort_unstable();
             groups.entry(members).or_insert((place, Vec::new())).1.push(item.clone());
         }
-        let Request { level, r, w, left_ms, request_id, ref session, .. } = *request;
+        let Request { level, r, w, left_ms, request_id, attempt, ref session, .. } = *request;
         let part = |(place, items)| {
             let op = Op::Batch { items, kind };
             let session = session.clone();
-            let request = Request { level, r, w, left_ms, request_id, session, ..Request::new(op) };
+            let request =
+                Request { level, r, w, left_ms, request_id, attempt, session, ..Request::new(op) };
             Part { place, request, step: Step::Asked }
         };
         Ok(groups.into_values().map(part).collect())
@@ -310,7 +311,8 @@ impl Logged {
             let BatchLog { request_id, items } = log;
             let kind = BatchKind::Finish(entry.hlc);
             let op = Op::Batch { items, kind };
-            let request = Request { request_id: Some(request_id), ..self.about_log(turn, op) };
+            let (request_id, attempt) = (Some(request_id), Attempt::Again);
+            let request = Request { request_id, attempt, ..self.about_log(turn, op) };
             self.parts.extend(shard.parts_of(&request, kind).ok()?);
         }
         Some(self.write_parts(shard, turn))
@@ -335,6 +337,7 @@ impl Logged {
         let part = &mut self.parts[index];
         part.step = Step::Asked;
         let (place, mut request) = (part.place, part.request.clone());
+        part.request.attempt = Attempt::Again;
         request.left_ms = left_ms(turn.now.mono, self.deadline);
         self.ask(shard, turn, FIRST_PART + index, place, request);
     }

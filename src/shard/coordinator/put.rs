@@ -244,9 +244,20 @@ impl Shard {
         let (rid, expiry) = (request_id.mark(), request.op.expiry());
         let hlc = dated(self.clock.tick(turn.now), request, &stored);
         let (key, value) = take_parts(&mut request.op);
-        let keeps_value = false;
-        let write =
-            Write { key, value, expiry, seen, hlc, rid, named, done, keeps_value, keeps_losers };
+        let (attempt, keeps_value) = (request.attempt, false);
+        let write = Write {
+            key,
+            value,
+            expiry,
+            seen,
+            hlc,
+            rid,
+            named,
+            attempt,
+            done,
+            keeps_value,
+            keeps_losers,
+        };
         let Request { level, left_ms, previous, context, .. } = *request;
         let goal = Goal { origin, place, request_id, needed, level, left_ms, previous, context };
         if let Op::Expire { only_if, .. } = request.op {
@@ -349,8 +360,7 @@ impl Shard {
         held_since: Seq,
     ) {
         let Goal { origin, place, request_id, needed, level, left_ms, previous, context } = goal;
-        let is_repeated = matches!(minted.made, Made::Nothing(_));
-        if previous && is_repeated && minted.previous.is_none() {
+        if previous && minted.is_repeated && minted.previous.is_none() {
             let detail = String::from(
                 "an earlier try of it was applied, and what that replaced is not known any more",
             );
@@ -375,7 +385,11 @@ impl Shard {
                 let item = others.clone().next().map(|_| Box::new(owned.item(&record)));
                 (self.partitions.store(turn.table, [record].into(), None), item)
             }
-            Made::Nothing(item) => (held_since, Some(item)),
+            Made::Nothing(item, Some(noted)) if !turn.table.is_full() => {
+                (self.partitions.store(turn.table, [noted].into(), None), Some(item))
+            }
+            // On a full disk the note of the retry is left to the others.
+            Made::Nothing(item, _) => (held_since, Some(item)),
         };
         let id = self.operations.open();
         for (question, node) in others.clone().enumerate() {

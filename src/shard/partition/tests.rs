@@ -1,7 +1,11 @@
 //! What one replica makes of writes, of what others send, and of damage.
 
+use bytes::Bytes;
+
 use super::*;
+use crate::api::{Attempt, Expiry};
 use crate::causality::{NodeId, NodeTag};
+use crate::time::Hlc;
 
 /// A replica whose record of a key had rotted was healed by a read. It filled the empty object
 /// with its clock, which knew the event of the value, so the merge took the value for deleted
@@ -18,6 +22,7 @@ fn a_damaged_record_is_healed_and_deletes_nothing() {
         hlc: Hlc(1),
         rid: 0,
         named: None,
+        attempt: Attempt::First,
         done: None,
         keeps_value: false,
         keeps_losers: false,
@@ -78,7 +83,8 @@ fn write(value: &'static str, expiry: Expiry) -> Write {
     let (key, value) = (Key::plain("k"), Some(Bytes::from_static(value.as_bytes())));
     let (seen, hlc) = (Seen::All, Hlc(1));
     let (rid, named, done, keeps_value, keeps_losers) = (0, None, None, false, false);
-    Write { key, value, expiry, seen, hlc, rid, named, done, keeps_value, keeps_losers }
+    let attempt = Attempt::First;
+    Write { key, value, expiry, seen, hlc, rid, named, attempt, done, keeps_value, keeps_losers }
 }
 
 fn record(minted: &Minted) -> &Record {
@@ -159,7 +165,7 @@ fn a_repeated_write_still_takes_away_what_the_first_try_replaced() {
     let retried = Write { rid: 7, ..write("new", Expiry::Never) };
     let minted = second.mint(held, retried.clone(), 0);
     let again = second.mint(stored(&minted), retried, 0);
-    let Made::Nothing(item) = again.made else { panic!("it was done already") };
+    let Made::Nothing(item, _) = again.made else { panic!("it was done already") };
     let merged = third.absorb(Some(at_third), *item, false).expect("it is new");
     assert_eq!(merged.object.entries, stored(&minted).entries);
 }

@@ -212,7 +212,8 @@ impl Shard {
         self.partitions.tidy();
         let is_unsaid = self.say_digests(turn);
         let different = self.different(turn.now.mono);
-        self.syncs.is_awake = is_unsaid || !different.is_empty();
+        let has_notes = self.partitions.iter().any(|owned| owned.retries.wants_round());
+        self.syncs.is_awake = is_unsaid || has_notes || !different.is_empty();
         self.measure(turn.now.mono);
         self.syncs.next_round = turn.now.mono.plus_ms(ROUND_MS);
         let mut due: Vec<(Option<Mono>, Pair)> = different
@@ -372,10 +373,10 @@ impl Shard {
             let Some(row) = self.row(owned.id()) else { continue };
             // Nobody needs them where a node is alone.
             let events = LazyCell::new(|| owned.clock().events());
-            for &node in row.iter().filter(|&&node| Some(node) != me) {
+            for (member, &node) in row.iter().enumerate().filter(|it| Some(*it.1) != me) {
                 let pair = (owned.id(), node);
                 let standing = self.syncs.pairs.entry(pair).or_default();
-                if standing.equal != Some(*events) {
+                if standing.equal != Some(*events) || owned.retries.awaits(member) {
                     standing.due.get_or_insert(now.plus_ms(GOSSIP_MS));
                     different.push(pair);
                 }
@@ -479,6 +480,7 @@ impl Shard {
             return self.syncs.wake(turn.now.mono);
         };
         let owned = self.partitions.owned_mut(partition).expect("it is owned, see above");
+        owned.retries.on_clock(member, theirs);
         let they_lack = theirs.lacks(owned.clock());
         if they_lack == 0 && we_lack == 0 {
             return self.on_equal(turn.now, pair);

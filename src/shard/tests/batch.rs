@@ -8,7 +8,7 @@ use rand::RngExt;
 use super::super::message::{CallId, HoldWork};
 use super::super::{Input, Message, ShardId, Ticket};
 use super::world::{Faults, World, get, node_id, put};
-use crate::api::{BatchKind, Fault, Item, Level, Op, Reply, Request, WriteContext};
+use crate::api::{Attempt, BatchKind, Fault, Item, Level, Op, Reply, Request, WriteContext};
 use crate::hash::Key;
 use crate::limits::{BATCH_BYTES_MAX, BATCHES_BYTES_MAX};
 use crate::time::Mono;
@@ -334,7 +334,13 @@ fn hold(world: &World, key: &Key) -> Message {
         call,
         partition,
         batch: call.0,
-        work: HoldWork::Put { rid: 1, given: None, kind: BatchKind::Any, items },
+        work: HoldWork::Put {
+            rid: 1,
+            given: None,
+            attempt: Attempt::First,
+            kind: BatchKind::Any,
+            items,
+        },
     }
 }
 

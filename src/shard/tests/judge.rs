@@ -149,7 +149,10 @@ impl World {
                 Reply::Fault(_) => Fate::Unknown,
                 other => panic!("{other:?} does not answer a batch"),
             };
-            let dot = self.oracle.dot_of(value);
+            let copies = |&dot: &Dot| {
+                (0..self.nodes.len()).filter(|&node| self.is_durable_at(node, key, dot)).count()
+            };
+            let dot = self.oracle.dots_of(value).max_by_key(copies);
             if let (Fate::Acknowledged { .. }, Some(dot)) = (fate, dot) {
                 self.check_durable(key, request, dot, 0);
             }

@@ -7,6 +7,7 @@ mod buckets;
 mod expire;
 mod hints;
 mod judge;
+mod left_behind;
 mod levels;
 mod logged;
 mod oracle;

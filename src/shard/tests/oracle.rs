@@ -98,10 +98,10 @@ impl Oracle {
         }
     }
 
-    /// An event that wrote `value`.
-    pub(in super::super) fn dot_of(&self, value: &Bytes) -> Option<Dot> {
-        let mut events = self.events.iter();
-        events.find(|(_, minted)| minted.value.as_ref() == Some(value)).map(|((_, dot), _)| *dot)
+    /// The events that wrote a value: one for each try.
+    pub(in super::super) fn dots_of(&self, value: &Bytes) -> impl Iterator<Item = Dot> {
+        let tries = self.events.iter().filter(move |(_, it)| it.value.as_ref() == Some(value));
+        tries.map(|((_, dot), _)| *dot)
     }
 
     /// A client was told.

@@ -4,33 +4,33 @@ use super::super::message::CallId;
 use super::super::{Input, Message};
 use super::world::{Faults, World, delete, get, node_id, put};
 use crate::api::{
-    BatchKind, Fault, Item, Known, Level, Op, Read, Reply, Request, RequestId, WriteContext,
-    Written,
+    BatchKind, Fault, Item, Known, Op, Read, Reply, Request, RequestId, WriteContext, Written,
 };
 use crate::hash::Key;
 
-const CALM: Faults = Faults { lost: 0, doubled: 0, delay_us: 200, sync_us: 200, cold: 0 };
+pub(super) const CALM: Faults =
+    Faults { lost: 0, doubled: 0, delay_us: 200, sync_us: 200, cold: 0 };
 
 /// Three nodes that hold every key.
-fn three_nodes() -> World {
+pub(super) fn three_nodes() -> World {
     World::new(1, 3, 1, 3, 1, CALM)
 }
 
-fn with_id(id: u128, request: Request) -> Request {
+pub(super) fn with_id(id: u128, request: Request) -> Request {
     Request { request_id: Some(RequestId(id)), ..request }
 }
 
-fn written(reply: Reply) -> Written {
+pub(super) fn written(reply: Reply) -> Written {
     let Reply::Written(written) = reply else { panic!("{reply:?}") };
     written
 }
 
-fn values(reply: Reply) -> Vec<Vec<u8>> {
+pub(super) fn values(reply: Reply) -> Vec<Vec<u8>> {
     let Reply::Read(Read { siblings, .. }) = reply else { panic!("{reply:?}") };
     siblings.into_iter().map(|entry| entry.payload.to_vec()).collect()
 }
 
-fn code(reply: Reply) -> &'static str {
+pub(super) fn code(reply: Reply) -> &'static str {
     let Reply::Fault(fault) = reply else { panic!("{reply:?}") };
     assert_ne!(fault, Fault::TimedOut);
     fault.code()
@@ -292,28 +292,6 @@ fn a_request_that_waited_in_a_node_which_stood_still_is_not_done_again() {
         world.run_until(world.now.mono.plus_ms(300));
         world.heal();
         assert!(values(world.call(row[2], get(&key))).is_empty(), "{is_passed_on} {others_answer}");
-    }
-}
-
-/// The limit that docs/consistency.md tells of as "A try that was left behind", and the way around
-/// it. Found by random seed 430.
-#[test]
-fn a_try_that_was_left_behind_outlives_a_deletion_that_has_not_asked_its_member() {
-    for (level, left) in [(Level::Quorum, 1), (Level::All, 0)] {
-        let mut world = three_nodes();
-        let key = Key::plain("k");
-        let request = with_id(7, put(&key, "v", WriteContext::Known));
-        world.cut = [(0, 1), (0, 2)].into();
-        assert_eq!(code(world.call(0, request.clone())), "outcome_unknown");
-        world.publish();
-        written(world.call(1, request));
-        if level == Level::All {
-            world.cut.clear();
-            world.publish();
-        }
-        written(world.call(1, Request { level, ..delete(&key) }));
-        world.heal();
-        assert_eq!(values(world.call(2, get(&key))).len(), left, "{level:?}");
     }
 }
 

@@ -140,6 +140,10 @@ struct Facts {
     replaced: Dots,
     /// Whatever some delete of the key may have known of.
     deleted: Dots,
+    /// The same at the last delete: what has only come to its end takes no other try away.
+    named: Dots,
+    /// Whether it has had as many notes of retries as a key takes.
+    was_crowded: bool,
     /// Events that are over by some clock.
     over: Dots,
     /// What forged tokens of writes of the key cover.
@@ -304,6 +308,7 @@ impl History {
             facts.by_value.entry(value.clone()).or_default().insert(dot);
         } else {
             facts.deleted.extend(past.iter().chain(&copies).chain(&perhaps));
+            facts.named.join(&facts.deleted);
         }
         let minted = Minted {
             key: key.clone(),
@@ -482,7 +487,7 @@ impl History {
         let is_known = |dot: &Dot| {
             shown.contains(dot)
                 || events.iter().any(|event| event.knew_a_copy(*dot))
-                || facts.deleted.contains(dot)
+                || self.is_deleted(partition, facts, *dot)
                 || self.is_forfeit(partition, facts, *dot)
         };
         let is_before = |at: Option<u64>| at.is_some_and(|at| at < began_us);
@@ -501,7 +506,12 @@ impl History {
         let Some(facts) = self.keys.get(key) else { return };
         let known = self.known_of(partition, facts);
         let replacers = |dot: Dot| {
-            let events = known.iter().filter(move |(_, event)| event.past.contains(&dot));
+            // A token says what its reader was shown, not what that had replaced.
+            let is_forgotten = self.is_past_of_forgotten(partition, facts, dot);
+            let knows = move |event: &Minted| {
+                event.past.contains(&dot) && !(is_forgotten && event.hearsay.contains(&dot))
+            };
+            let events = known.iter().filter(move |(_, event)| knows(event));
             events.map(|(replacer, _)| *replacer)
         };
         let live: Dots = values
@@ -633,7 +643,7 @@ impl History {
         let knows = |other: &Dot| {
             self.events.get(&(partition, *other)).is_some_and(|event| event.may_know(dot))
         };
-        facts.deleted.contains(&dot)
+        self.is_deleted(partition, facts, dot)
             || self.is_forfeit(partition, facts, dot)
             || live.iter().any(knows)
     }

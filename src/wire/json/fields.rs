@@ -37,6 +37,7 @@ pub(super) enum Field {
     Require,
     Encoding,
     RequestId,
+    FirstTry,
     TimeoutMs,
     Limit,
     Cursor,
@@ -59,7 +60,7 @@ pub(super) enum Field {
 }
 
 /// Fields in the order of their slots, with their names.
-const FIELDS: [(Field, &str); 33] = [
+const FIELDS: [(Field, &str); 34] = [
     (Field::Cmd, "cmd"),
     (Field::Key, "key"),
     (Field::Value, "value"),
@@ -74,6 +75,7 @@ const FIELDS: [(Field, &str); 33] = [
     (Field::Require, "require"),
     (Field::Encoding, "encoding"),
     (Field::RequestId, "request_id"),
+    (Field::FirstTry, "first_try"),
     (Field::TimeoutMs, "timeout_ms"),
     (Field::Limit, "limit"),
     (Field::Cursor, "cursor"),

@@ -8,8 +8,8 @@ use super::fields::{self, Field, Fields, bad};
 use super::reply::{Answer, Body};
 use super::text;
 use crate::api::{
-    BatchKind, BucketChange, Concurrent, ENDS, Expiry, Fault, IN_SESSION, Item, Merge, OnlyIf, Op,
-    Request, Role, Scan, Session, VERIFIED_MAX, WriteContext,
+    Attempt, BatchKind, BucketChange, Concurrent, ENDS, Expiry, Fault, IN_SESSION, Item, Merge,
+    OnlyIf, Op, Request, Role, Scan, Session, VERIFIED_MAX, WriteContext,
 };
 use crate::causality::{SessionPart, SessionToken};
 use crate::hash::{BucketId, Key};
@@ -498,6 +498,9 @@ impl<'a> Parser<'a> {
         request.w = self.fields.small(Field::W)?;
         request.left_ms = self.fields.timeout_ms()?.unwrap_or(request.left_ms);
         request.request_id = self.fields.request_id()?;
+        if request.request_id.is_some() && !self.fields.flag(Field::FirstTry)? {
+            request.attempt = Attempt::Again;
+        }
         request.session = self.part(request.op.key());
         Ok(request)
     }

@@ -12,8 +12,8 @@ use rand::{RngExt, SeedableRng};
 
 use super::*;
 use crate::api::{
-    BatchKind, Cause, Expiry, Fault, Holding, Item, Level, OnlyIf, Op, Reply, Request, RequestId,
-    Scan, WriteContext, Written,
+    Attempt, BatchKind, Cause, Expiry, Fault, Holding, Item, Level, OnlyIf, Op, Reply, Request,
+    RequestId, Scan, WriteContext, Written,
 };
 use crate::causality::{Actor, Dot, Entry, NodeId, Object, PartitionClock, VersionVector};
 use crate::cluster::message::Ballot;
@@ -180,6 +180,10 @@ impl Draw {
         }
     }
 
+    fn attempt(&mut self) -> Attempt {
+        if self.flag() { Attempt::Again } else { Attempt::First }
+    }
+
     fn request(&mut self) -> Request {
         Request {
             op: self.op(),
@@ -189,6 +193,7 @@ impl Draw {
             w: self.maybe(|draw| draw.0.random()),
             left_ms: self.small(),
             request_id: self.maybe(|draw| RequestId(draw.0.random())),
+            attempt: self.attempt(),
             previous: self.flag(),
             context: true,
             session: self.maybe(|_| Box::default()),
@@ -279,7 +284,7 @@ impl Draw {
             let items = items.collect();
             let given = self.maybe(|draw| RequestId(draw.0.random()));
             let (rid, kind) = (self.number(), self.batch_kind());
-            HoldWork::Put { rid, given, kind, items }
+            HoldWork::Put { rid, given, attempt: self.attempt(), kind, items }
         } else {
             HoldWork::Merge(self.list(Self::placed_item))
         }

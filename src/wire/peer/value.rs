@@ -24,8 +24,8 @@ use bytes::{BufMut, BytesMut};
 use super::reader::{Reader, put_bytes, put_length, put_list, put_varint};
 use super::{Header, kind, take_postcard};
 use crate::api::{
-    BatchKind, Cause, Expiry, Item, Level, OnlyIf, Op, Reply, Request, RequestId, WriteContext,
-    Written,
+    Attempt, BatchKind, Cause, Expiry, Item, Level, OnlyIf, Op, Reply, Request, RequestId,
+    WriteContext, Written,
 };
 use crate::causality::{Actor, Dot, Entry, Object, VersionVector};
 use crate::hash::{BucketId, Key, PartitionId, Token};
@@ -47,6 +47,7 @@ const EXPIRY_AT: u8 = 3;
 const REQUEST_PREVIOUS: u8 = 16;
 /// Its client carries a session, which wants to know the events of a batch.
 const REQUEST_SESSION: u8 = 32;
+const REQUEST_AGAIN: u8 = 64;
 const OP_PUT: u8 = 0;
 const OP_DELETE: u8 = 1;
 const OP_BATCH: u8 = 2;
@@ -207,7 +208,8 @@ fn put_request(out: &mut BytesMut, request: &Request) {
             | flag(request.request_id.is_some(), REQUEST_ID)
             | flag(request.op.expiry() != Expiry::Never, REQUEST_EXPIRY)
             | flag(request.previous, REQUEST_PREVIOUS)
-            | flag(request.session.is_some(), REQUEST_SESSION),
+            | flag(request.session.is_some(), REQUEST_SESSION)
+            | flag(request.attempt == Attempt::Again, REQUEST_AGAIN),
     );
     out.put_u8(number_of_level(request.level));
     out.put_slice(request.r.as_slice());
@@ -265,7 +267,7 @@ fn take_request(reader: &mut Reader, left_ms: u32) -> Option<Request> {
     let flags = reader.u8()?;
     let known =
         REQUEST_R | REQUEST_W | REQUEST_ID | REQUEST_EXPIRY | REQUEST_PREVIOUS | REQUEST_SESSION;
-    if flags & !known != 0 {
+    if flags & !(known | REQUEST_AGAIN) != 0 {
         return None;
     }
     let level = level_of(reader.u8()?)?;
@@ -306,11 +308,12 @@ fn take_request(reader: &mut Reader, left_ms: u32) -> Option<Request> {
     if op.expiry() != expiry {
         return None;
     }
-    let (previous, context) = (flags & REQUEST_PREVIOUS != 0, true);
+    let previous = flags & REQUEST_PREVIOUS != 0;
     // What the session has seen concerns reads, and only writes are forwarded.
     let session = (flags & REQUEST_SESSION != 0).then(Box::default);
-    let by_policy = false;
-    Some(Request { op, level, by_policy, r, w, left_ms, request_id, previous, context, session })
+    let attempt = if flags & REQUEST_AGAIN == 0 { Attempt::First } else { Attempt::Again };
+    let plain = Request::new(op);
+    Some(Request { level, r, w, left_ms, request_id, attempt, previous, session, ..plain })
 }
 
 fn take_only_if(reader: &mut Reader) -> Option<OnlyIf> {

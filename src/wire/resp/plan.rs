@@ -8,7 +8,7 @@ use super::commands::{self, Command, Group, Verb, Verdict};
 use super::expiry::{self, Moment};
 use super::{Version, cluster, describe, node, own};
 use crate::api::{
-    Access, BatchKind, Expiry, Fault, Item, Op, Request, RequestId, Role, Scan, Session,
+    Access, Attempt, BatchKind, Expiry, Fault, Item, Op, Request, RequestId, Role, Scan, Session,
     WriteContext,
 };
 use crate::hash::{Key, Token};
@@ -39,7 +39,7 @@ pub(super) struct Client {
     pub(super) library: Bytes,
     pub(super) library_version: Bytes,
     /// The id of the next command, if that writes.
-    pub(super) next_id: Option<RequestId>,
+    pub(super) next_id: Option<(RequestId, Attempt)>,
 }
 
 /// Why a command is answered with an error.
@@ -77,8 +77,8 @@ impl Planner {
         let id = self.client.next_id.take();
         match self.try_plan(arguments, session, now) {
             Ok(mut call) => {
-                if let Some(id) = id {
-                    call.name(id);
+                if let Some((id, attempt)) = id {
+                    call.name(id, attempt);
                 }
                 call
             }
@@ -431,7 +431,7 @@ impl Planner {
             Verb::Info => Body::Info(arguments.bytes_from(1).collect()),
             Verb::Config => node::config(command, arguments)?,
             Verb::KvId => {
-                self.client.next_id = Some(request_id(arguments, 1)?);
+                self.client.next_id = Some((request_id(arguments, 1)?, attempt(arguments)?));
                 Body::Done
             }
             Verb::Get
@@ -515,6 +515,15 @@ pub(super) fn request_id(arguments: Arguments<'_>, index: usize) -> Result<Reque
         let text = "the request id must be 32 hexadecimal digits, not all zero".to_string();
         Refusal::Fault(Fault::BadRequest { text })
     })
+}
+
+/// What `KV.ID` says of other tries.
+fn attempt(arguments: Arguments<'_>) -> Result<Attempt, Refusal> {
+    match arguments.len() {
+        2 => Ok(Attempt::Again),
+        3 if arguments.is(2, "first") => Ok(Attempt::First),
+        _ => Err(syntax_error()),
+    }
 }
 
 /// Refuses what the token of the client does not reach. Four commands are for those without one.

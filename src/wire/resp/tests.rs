@@ -313,6 +313,18 @@ fn words_that_do_not_fit_are_errors_and_the_connection_stays() {
 }
 
 #[test]
+fn a_write_with_an_id_is_a_retry_unless_it_says_that_it_is_the_first_try() {
+    use crate::api::Attempt::{Again, First};
+    let (mut world, id) = (World::new(), "01977a53-4b7c-7def-8123-456789abcdef");
+    for (words, attempt) in [(&["KV.ID", id][..], Again), (&["KV.ID", id, "FIRST"], First)] {
+        world.say(&command(words));
+        world.say(&command(&["SET", "a", "1"]));
+        assert_eq!(world.node().requests.last().unwrap().attempt, attempt);
+    }
+    assert!(world.say(&command(&["KV.ID", id, "SECOND"])).starts_with("-ERR syntax"));
+}
+
+#[test]
 fn an_id_names_the_next_write_and_no_other() {
     let mut world = World::new();
     let id = "01977a53-4b7c-7def-8123-456789abcdef";

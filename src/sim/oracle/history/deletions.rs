@@ -3,14 +3,16 @@
 //! A deletion without a context is about whatever is there, also what its leader has not heard of
 //! yet. The other invariants speak of what a leader knew, and would not miss it.
 //!
-//! Not judged, because it does not hold: a write that two leaders have carried out. One of the
-//! tries may lie on a member that is cut off (docs/consistency.md, "A try that was left behind").
+//! A deletion that knew of one try of a request may take the others away too, and must once the
+//! request was acknowledged (docs/consistency.md, "A try that was left behind"). The limit that
+//! is told there, of notes a key, excuses a value that was tried twice; that is counted.
 
 use bytes::Bytes;
 
-use super::{Claim, Facts, History, Reader, Write};
+use super::{Claim, Dots, Facts, History, Reader, Write};
 use crate::causality::Dot;
 use crate::hash::{Key, PartitionId};
+use crate::limits::RETRY_NOTES_MAX;
 
 const GONE: &str = "T2 what is deleted is gone";
 
@@ -36,18 +38,40 @@ impl History {
                 |value: &&Bytes| self.is_older(partition, facts, value, deletion.began_us);
             values.iter().find(is_back)
         });
-        if let Some(value) = back {
+        let is_retried = |value| facts.by_value.get(value).is_some_and(|tries| tries.len() > 1);
+        if facts.was_crowded && back.is_some_and(is_retried) {
+            self.excused.insert(key.clone());
+        } else if let Some(value) = back {
             let text = format!("{} was shown after it had been deleted", value.escape_ascii());
             self.violate(GONE, key, text);
         }
     }
 
-    /// Whether a value was written once and acknowledged before this time, and never since.
+    /// A key was put with so many notes of retries.
+    pub(in crate::sim) fn noted(&mut self, key: &Key, notes: usize) {
+        if let Some(facts) = self.keys.get_mut(key) {
+            facts.was_crowded |= notes >= RETRY_NOTES_MAX;
+        }
+    }
+
+    /// Whether some deletion may have known of an event; or of another try of it, or of what had
+    /// replaced it.
+    pub(super) fn is_deleted(&self, partition: PartitionId, facts: &Facts, dot: Dot) -> bool {
+        let knows = |other: &Dot| {
+            *other == dot
+                || self.events.get(&(partition, *other)).is_some_and(|it| it.may_know(dot))
+        };
+        let is_named = |tries: &&Dots| tries.iter().any(|one| facts.named.contains(one));
+        let retried = facts.by_value.values().filter(|tries| tries.len() > 1);
+        facts.deleted.contains(&dot) || retried.filter(is_named).flatten().any(knows)
+    }
+
+    /// Whether a value was written and acknowledged before this time, and never since.
     fn is_older(&self, partition: PartitionId, facts: &Facts, value: &Bytes, than_us: u64) -> bool {
         let is_older = |dot: &Dot| {
             let event = self.events.get(&(partition, *dot)).filter(|it| it.at_us < than_us);
             let write = event.and_then(|event| self.writes.get(&event.write?));
-            write.is_some_and(|write| write.dots.len() == 1 && is_firm(write, than_us))
+            write.is_some_and(|write| is_firm(write, than_us))
         };
         facts.by_value.get(value).is_some_and(|dots| dots.iter().all(is_older))
     }

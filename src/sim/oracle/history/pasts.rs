@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use super::{Claim, Dots, Fate, History, Mint, Minted, Seen};
+use super::{Claim, Dots, Facts, Fate, History, Mint, Minted, Seen};
 use crate::causality::{Dot, VersionVector};
 use crate::hash::{Key, PartitionId};
 
@@ -54,6 +54,17 @@ impl History {
             event.past.difference(past).chain(event.copies.difference(past)).copied()
         });
         known.collect()
+    }
+
+    /// Whether an event was replaced by one of which nobody knows that any more.
+    pub(super) fn is_past_of_forgotten(
+        &self,
+        partition: PartitionId,
+        facts: &Facts,
+        dot: Dot,
+    ) -> bool {
+        let mut events = facts.dots.iter().filter_map(|it| self.events.get(&(partition, *it)));
+        events.any(|event| event.past_is_forgotten && event.past.contains(&dot))
     }
 
     /// What the deletes of a key that are not answered yet say that they have seen.

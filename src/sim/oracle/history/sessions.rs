@@ -63,7 +63,7 @@ impl History {
             shown.contains(dot)
                 || !is_only(dot)
                 || shown.iter().filter_map(event).any(|event| event.knew_a_copy(*dot))
-                || facts.deleted.contains(dot)
+                || self.is_deleted(partition, facts, *dot)
                 || self.is_forfeit(partition, facts, *dot)
         };
         let is_disputed = |dot: &Dot| who_know(dot).iter().all(|event| event.past_is_disputed);

@@ -69,7 +69,8 @@ impl History {
     /// A write of a value that was firm by then, and of which no delete knows.
     fn stays(&self, home: PartitionId, facts: &Facts, since_us: u64) -> Option<(WriteId, &Dots)> {
         let writes = facts.writes.iter().filter_map(|id| Some((*id, self.writes.get(id)?)));
-        let is_gone = |dot: &Dot| facts.deleted.contains(dot) || self.is_forfeit(home, facts, *dot);
+        let is_gone =
+            |dot: &Dot| self.is_deleted(home, facts, *dot) || self.is_forfeit(home, facts, *dot);
         writes.map(|(id, write)| (id, write.firm_since_us, &write.dots)).find_map(
             |(id, firm_since_us, dots)| {
                 let stays = firm_since_us.is_some_and(|at| at < since_us)

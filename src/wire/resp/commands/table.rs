@@ -219,8 +219,8 @@ pub static TABLE: &[Command] = &[
     served("kv.get", Verb::KvGet, -2, Group::Read)
         .keys(1, 1, 1)
         .says("key [LEVEL level] [R replicas]", "the context of a key and all of its siblings"),
-    served("kv.id", Verb::KvId, 2, Group::Connection)
-        .says("id", "names the next write, so that it is done once however often it is sent"),
+    served("kv.id", Verb::KvId, -2, Group::Connection)
+        .says("id [FIRST]", "names the next write: it is done once however often it is sent"),
     served("kv.outcome", Verb::KvOutcome, 3, Group::Read)
         .keys(2, 2, 1)
         .says("id key", "whether a write of this id was applied: applied, not_applied, unknown"),

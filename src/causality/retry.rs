@@ -1,0 +1,169 @@
+//! Notes of retries: how a deletion reaches a try that nobody who took part in it has heard of.
+//!
+//! Two leaders that carry out one request mint two dots, and one of them may be cut off with its
+//! own. No context of the other side can cover that dot. But both values have one *name*, made of
+//! the request and the value; so a retry notes the name in the context of its key, and a deletion
+//! marks the note. A value whose name is marked goes wherever the two meet.
+//!
+//! A note is a dot: the name is its actor, which has two events, `RETRIED` and then `DELETED`. So
+//! notes are joined, stored and sent as every context is, and no clock ever covers one. When they
+//! may go is said in `shard/retries.rs`.
+//!
+//! Only a deletion marks. If every write did, two requests that were carried out in one order here
+//! and in the other one there would each take the other away, and leave nothing. Source: ours.
+
+use super::{Actor, Dot, Dots, Entry, Object, VersionVector};
+use crate::hash::fold;
+use crate::limits::RETRY_NOTES_MAX;
+
+/// Numbers that no actor which mints will ever reach.
+const RETRIED: u64 = 0xffff_ffff_0000_0001;
+pub(super) const DELETED: u64 = RETRIED + 1;
+
+impl Actor {
+    /// The name that all tries have of the request with this mark, which writes this value.
+    pub fn of_tries(rid: u64, payload: &[u8]) -> Self {
+        Self(fold(crc32c::crc32c(payload).into(), rid))
+    }
+}
+
+impl Dot {
+    /// Whether it is the note of a retry, and no event.
+    pub fn is_note(self) -> bool {
+        (RETRIED..=DELETED).contains(&self.seq)
+    }
+}
+
+impl Entry {
+    /// The name that it shares with the other tries of its request, if there can be any.
+    pub fn name(&self) -> Option<Actor> {
+        (self.rid != 0).then(|| Actor::of_tries(self.rid, &self.payload))
+    }
+
+    /// Leaves out the value and keeps the name: the checksum of no bytes is 0.
+    pub fn leave_out_value(&mut self) {
+        self.rid = self.name().map_or(0, |name| name.0);
+        self.payload.clear();
+    }
+}
+
+impl VersionVector {
+    /// Its notes of retries.
+    pub fn notes(&self) -> impl Iterator<Item = Dot> + '_ {
+        self.iter().map(|(actor, seq)| Dot { actor, seq }).filter(|dot| dot.is_note())
+    }
+
+    /// Whether it has any; nearly always not, and then no name need be computed.
+    pub fn has_notes(&self) -> bool {
+        self.notes().next().is_some()
+    }
+
+    /// Leaves out the notes for which `goes` holds.
+    pub fn drop_notes(&mut self, goes: impl Fn(Dot) -> bool) {
+        self.retain(|actor, seq| {
+            let dot = Dot { actor, seq };
+            !(dot.is_note() && goes(dot))
+        });
+    }
+
+    /// Notes that there may be other tries of this name, unless there are too many notes.
+    pub fn note_retry(&mut self, name: Actor) {
+        if self.notes().count() < RETRY_NOTES_MAX {
+            self.raise(name, RETRIED);
+        }
+    }
+
+    /// Whether a sibling is a try of a request whose value is deleted.
+    pub fn deletes(&self, entry: &Entry) -> bool {
+        self.has_notes() && entry.name().is_some_and(|name| self.get(name) == DELETED)
+    }
+}
+
+impl Object {
+    /// A deletion is about to take away the siblings that it has `seen`: marks their notes and
+    /// those of its `token`, or all where no sibling will be left. Returns the tries that went.
+    pub fn delete_tries(&mut self, seen: impl Fn(&Entry) -> bool, token: &VersionVector) -> Dots {
+        token.notes().for_each(|note| self.ctx.note_retry(note.actor));
+        if !self.ctx.has_notes() {
+            return Dots::new();
+        }
+        let of_seen = self.entries.iter().filter(|entry| seen(entry)).filter_map(Entry::name);
+        let names: Vec<Actor> = of_seen.chain(token.notes().map(|note| note.actor)).collect();
+        let leaves_nothing = self.entries.iter().all(seen);
+        for Dot { actor: name, .. } in self.ctx.clone().notes() {
+            if leaves_nothing || names.contains(&name) {
+                self.ctx.raise(name, DELETED);
+            }
+        }
+        let gone = self.entries.extract_if(.., |entry| self.ctx.deletes(entry));
+        gone.map(|entry| entry.dot).collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use bytes::Bytes;
+
+    use super::*;
+    use crate::causality::{merge, put};
+    use crate::time::Hlc;
+
+    /// `held` after this leader has replaced all of it by a retry of the request `rid`.
+    fn retried(held: &Object, leader: u64, rid: u64, value: &'static str) -> Object {
+        let dot = Dot { actor: Actor(leader), seq: held.ctx.get(Actor(leader)) + 1 };
+        let entry = Entry { rid, ..Entry::register(dot, Hlc(1), Bytes::from(value)) };
+        let mut object = put(held.clone(), dot, &held.dots().collect(), Some(entry)).object;
+        object.ctx.note_retry(Actor::of_tries(rid, value.as_bytes()));
+        object
+    }
+
+    fn deleted(mut held: Object) -> Object {
+        held.delete_tries(|_| true, &VersionVector::new());
+        held
+    }
+
+    #[test]
+    fn a_deletion_takes_all_tries_away_in_whatever_order_they_meet() {
+        let [one, other] = [1, 2].map(|leader| retried(&Object::default(), leader, 5, "v"));
+        let gone = deleted(other.clone());
+        let tries_first = merge(&merge(&one, &other), &gone);
+        assert_eq!(tries_first, merge(&merge(&gone, &one), &other));
+        assert_eq!(tries_first.entries, []);
+    }
+
+    #[test]
+    fn another_request_stays_and_another_value_under_the_same_id_also_where_it_is_left_out() {
+        let gone = deleted(retried(&Object::default(), 1, 5, "v"));
+        for (rid, value, left) in [(5, "v", 0), (6, "v", 1), (5, "w", 1), (5, "", 1)] {
+            let mut other = retried(&Object::default(), 2, rid, value);
+            assert_eq!(merge(&gone, &other).entries.len(), left, "{rid} {value}");
+            other.entries.iter_mut().for_each(Entry::leave_out_value);
+            assert_eq!(merge(&gone, &other).entries.len(), left, "{rid} {value}, left out");
+        }
+    }
+
+    #[test]
+    fn two_requests_in_both_orders_stay_though_deletions_came_that_had_seen_neither() {
+        let mut here = retried(&retried(&Object::default(), 1, 5, "v"), 1, 6, "w");
+        let mut there = retried(&retried(&Object::default(), 2, 6, "w"), 2, 5, "v");
+        for side in [&mut here, &mut there] {
+            side.delete_tries(|_| false, &VersionVector::new());
+        }
+        assert_eq!(merge(&here, &there).entries.len(), 2);
+    }
+
+    #[test]
+    fn a_token_tells_a_leader_of_a_retry_that_it_has_missed() {
+        let [one, read] = [1, 2].map(|leader| retried(&Object::default(), leader, 5, "v"));
+        let mut at_leader = Object::default();
+        at_leader.delete_tries(|_| false, &read.cover());
+        assert_eq!(merge(&at_leader, &one).entries, []);
+    }
+
+    #[test]
+    fn a_key_takes_only_so_many_notes_and_shows_none_in_its_clock() {
+        let object = (1..1_000).fold(Object::default(), |held, rid| retried(&held, 1, rid, "v"));
+        assert_eq!(object.ctx.notes().count(), RETRY_NOTES_MAX);
+        assert_eq!(object.vector_clock().len(), 1);
+    }
+}

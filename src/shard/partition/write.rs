@@ -1,0 +1,351 @@
+//! A write at its leader: what it replaces, the event that it becomes, and what a retry makes.
+
+use bytes::Bytes;
+
+use super::Partition;
+use crate::api::{Attempt, Cause, Expiry};
+use crate::causality::{
+    Actor, Dot, Dots, Entry, Object, VersionVector, fill, fill_from_siblings, put, strip,
+};
+use crate::hash::Key;
+use crate::limits::{LOSER_AGE_MS_MAX, LOSER_BYTES_MAX, LOSERS_MAX};
+use crate::marks::sometimes;
+use crate::planted::{Bug, planted};
+use crate::shard::message::ReplicaItem;
+use crate::shard::recent::Named;
+use crate::shard::table::{Record, Stamp};
+use crate::time::Hlc;
+
+/// What the writer of a key has seen of it.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(in crate::shard) enum Seen {
+    /// All that its leader holds.
+    All,
+    /// One sibling and no other.
+    Only(Dot),
+    /// These siblings and no others.
+    These(Dots),
+    /// Everything up to here.
+    Upto(VersionVector),
+}
+
+/// A write that its leader is about to make.
+#[derive(Clone, Debug)]
+pub(in crate::shard) struct Write {
+    /// Which key.
+    pub key: Key,
+    /// The new value; `None` = a delete.
+    pub value: Option<Bytes>,
+    /// When it ends.
+    pub expiry: Expiry,
+    /// What it replaces.
+    pub seen: Seen,
+    /// When, for display.
+    pub hlc: Hlc,
+    /// The mark of its request; 0 = none.
+    pub rid: u64,
+    /// The id of its request, where that may come a second time.
+    pub named: Option<Named>,
+    /// Whether another leader may have carried it out too.
+    pub attempt: Attempt,
+    /// What an earlier try of it became, as far as this replica remembers.
+    pub done: Option<Stamp>,
+    /// Whether only the end of the value changes, so that a retry may show it.
+    pub keeps_value: bool,
+    /// Whether losers stay, however many and old they are.
+    pub keeps_losers: bool,
+}
+
+/// A write that was made.
+#[derive(Clone, Debug)]
+pub(in crate::shard) struct Minted {
+    /// What it made.
+    pub made: Made,
+    /// The event.
+    pub dot: Dot,
+    /// Whether an earlier try had carried its request out.
+    pub is_repeated: bool,
+    /// Whether there was a live value before.
+    pub existed: bool,
+    /// The winner among the values that it replaced.
+    pub previous: Option<Bytes>,
+    /// What the writer knew exactly, see [`Minted::seen`].
+    known: VersionVector,
+    /// Siblings that are left.
+    pub siblings: usize,
+    /// Losers that went because there were too many, or they were too old.
+    pub dropped: usize,
+}
+
+/// What a write made.
+#[derive(Clone, Debug)]
+pub(in crate::shard) enum Made {
+    /// A change: its one record, as it must be put. [`Partition::item`] says what the other members
+    /// must merge.
+    Change(Box<Record>),
+    /// No event, for its request had been done already: what the others must merge, and the record
+    /// to be put where the note of the retry is new.
+    Nothing(Box<ReplicaItem>, Option<Box<Record>>),
+}
+
+impl Minted {
+    /// What the writer may claim to have seen after its write: what it knew, and its own event, as
+    /// long as that does not cover a sibling that it was never shown.
+    pub(in crate::shard) fn seen(&self) -> VersionVector {
+        let object = match &self.made {
+            Made::Change(record) => &record.object,
+            Made::Nothing(item, _) => &item.object,
+        };
+        let mut seen = self.known.clone();
+        seen.raise_to(self.dot);
+        let is_unseen = |other: Dot| seen.covers(other) && !self.known.covers(other);
+        let claims_unseen = object.dots().any(|other| other != self.dot && is_unseen(other));
+        if claims_unseen {
+            return self.known.clone();
+        }
+        let own = object.entries.iter().find(|entry| entry.dot == self.dot);
+        if let Some(name) = own.filter(|_| object.ctx.has_notes()).and_then(Entry::name) {
+            seen.raise(name, object.ctx.get(name));
+        }
+        seen
+    }
+
+    /// What is to be remembered of its request.
+    pub(in crate::shard) fn stamp(&self) -> Option<Stamp> {
+        match &self.made {
+            Made::Change(record) => record.stamp,
+            Made::Nothing(item, _) => item.stamp,
+        }
+    }
+}
+
+impl Write {
+    /// The name that its value has at every try.
+    fn name(&self) -> Option<Actor> {
+        self.value.as_ref().filter(|_| self.rid != 0).map(|value| Actor::of_tries(self.rid, value))
+    }
+}
+
+impl Seen {
+    /// Whether a write that has seen this replaces a sibling.
+    pub(in crate::shard) fn replaces(&self, entry: &Entry) -> bool {
+        match self {
+            Self::All => true,
+            Self::Only(dot) => entry.dot == *dot,
+            Self::These(dots) => dots.contains(&entry.dot),
+            Self::Upto(known) => known.covers(entry.dot),
+        }
+    }
+
+    /// Takes the notes of retries out of a token: they are for a deletion alone.
+    fn take_notes(&mut self) -> VersionVector {
+        let Self::Upto(known) = self else { return VersionVector::new() };
+        let notes = known.notes().collect();
+        known.drop_notes(|_| true);
+        notes
+    }
+}
+
+impl Partition {
+    /// Makes a write: the clock has its dot when this returns, so its record must be put in the
+    /// same step.
+    pub(in crate::shard) fn mint(
+        &mut self,
+        stored: Object,
+        mut write: Write,
+        unix_ms: u64,
+    ) -> Minted {
+        assert!(self.is_ready(), "only a Ready replica leads a write");
+        // What the clock says would be stripped again before the record is put.
+        let mut held = self.compared(write.key.token, fill_from_siblings(stored));
+        if let Some(stamp) = write.done {
+            sometimes!("a retry was answered from memory");
+            return self.repeated(held, write, stamp.dot, Some(stamp));
+        }
+        if let Some(dot) = twin(&held, &write) {
+            sometimes!("a retry met its own earlier try");
+            let existed = shown_count(&held) > 1;
+            let stamp = write.named.map(|named| stamp_of(named, dot, existed, unix_ms));
+            return self.repeated(held, write, dot, stamp);
+        }
+        let is_repeated = self.has_noted(&write, &held);
+        if is_repeated {
+            sometimes!("a retry found that its value had come and gone");
+            // Its answer must name an event: one that writes and replaces nothing.
+            (write.value, write.seen, write.keeps_losers) = (None, Seen::These(Dots::new()), true);
+        }
+        self.retries.strip(write.key.token, &mut held.ctx);
+        self.note_retry(&mut held, &write, || write.name());
+        let of_token = write.seen.take_notes();
+        let dot = self.next_dot();
+        let Write { key, value, expiry, seen, hlc, rid, named, keeps_losers, .. } = write;
+        let is_live = |entry: &&Entry| !entry.is_over(unix_ms);
+        let existed = held.entries.iter().any(|entry| is_live(&entry));
+        let stamp = named.map(|named| stamp_of(named, dot, existed, unix_ms));
+        let previous = replaced(&held, &seen, unix_ms);
+        let shown = held.winner().filter(is_live);
+        let expiry_ms = expiry.at_leader(unix_ms, shown);
+        // What is over before it begins leaves nothing behind but its event.
+        let register = |payload| Entry { expiry_ms, rid, ..Entry::register(dot, hlc, payload) };
+        let entry = value.map(register).filter(|entry| !entry.is_over(unix_ms));
+        let by_token = matches!(&seen, Seen::Upto(known) if !known.is_empty());
+        let tries = (entry.is_none() && !is_repeated)
+            .then(|| held.delete_tries(|entry| seen.replaces(entry), &of_token));
+        let (held, known, mut gone) = apart(held, seen);
+        let (held, dropped) = if keeps_losers {
+            (held, Vec::new())
+        } else {
+            without_losers(held, &known, entry.as_ref(), unix_ms)
+        };
+        let dropped_count = dropped.len();
+        let made = put(held, dot, &known, entry);
+        for dot in dropped.into_iter().chain(made.gone).chain(tries.into_iter().flatten()) {
+            gone.push(dot);
+        }
+        gone.sort_unstable();
+        let siblings = shown_count(&made.object);
+        sometimes!("a write left three siblings or more", siblings >= 3);
+        sometimes!("a loser was dropped at the cap", dropped_count > 0);
+        sometimes!("the token of a stale reader was merged", by_token && siblings >= 2);
+        let object = strip(made.object, &self.clock);
+        let (partition, dots, cause) = (self.id, Dots::from([dot]), Cause::Led);
+        let record = Record { key, partition, object, dots, removed: gone, stamp, cause };
+        let made = Made::Change(Box::new(record));
+        let dropped = dropped_count;
+        Minted { made, dot, is_repeated, existed, previous, known, siblings, dropped }
+    }
+
+    /// Whether another try of a write was carried out: a note of its key says so, or did a moment
+    /// ago. This replica may never have been told its id, as where a read has repaired it.
+    pub(in crate::shard) fn has_noted(&self, write: &Write, held: &Object) -> bool {
+        let mut notes = held.ctx.notes().chain(self.retries.of(write.key.token)).peekable();
+        !write.keeps_value
+            && notes.peek().is_some()
+            && write.name().is_some_and(|name| notes.any(|note| note.actor == name))
+    }
+
+    /// Notes the name of a write of which another member may hold a try that nobody knows of.
+    fn note_retry(&mut self, held: &mut Object, write: &Write, name: impl Fn() -> Option<Actor>) {
+        let may_hide = write.attempt == Attempt::Again && write.named.is_some();
+        if may_hide
+            && self.log.others != 0
+            && !planted(Bug::RetryNotNoted)
+            && let Some(name) = name()
+        {
+            held.ctx.note_retry(name);
+            self.retries.unsettle(write.key.token, name);
+        }
+    }
+
+    /// The answer to a request that this replica has done, or has been told of, before.
+    fn repeated(
+        &mut self,
+        mut held: Object,
+        write: Write,
+        dot: Dot,
+        stamp: Option<Stamp>,
+    ) -> Minted {
+        let own = held.entries.iter().find(|entry| write.keeps_value && entry.dot == dot).cloned();
+        let before = held.ctx.len();
+        self.note_retry(&mut held, &write, || write.name().or_else(|| own.as_ref()?.name()));
+        let noted = (held.ctx.len() > before).then(|| {
+            let object = strip(held.clone(), &self.clock);
+            let record = Record::without_event(write.key.clone(), self.id, object);
+            Box::new(Record { cause: Cause::Notes, ..record })
+        });
+        let (held, previous) = (fill(held, &self.clock), own.map(|entry| entry.payload));
+        let siblings = shown_count(&held);
+        let existed = stamp.map_or(siblings > 1, |stamp| stamp.existed);
+        let known = VersionVector::new();
+        // Whoever merges this object knows the event, or what came after it.
+        let item = ReplicaItem { key: write.key, object: held, dots: vec![dot], stamp };
+        let (made, dropped) = (Made::Nothing(Box::new(item), noted), 0);
+        Minted { made, dot, is_repeated: true, existed, previous, known, siblings, dropped }
+    }
+}
+
+fn stamp_of(named: Named, dot: Dot, existed: bool, at_ms: u64) -> Stamp {
+    Stamp { id: named.id, at_ms, dot, print: named.print, existed, owed: named.owed }
+}
+
+/// The live sibling that the request of this write made earlier, here or at another leader.
+fn twin(held: &Object, write: &Write) -> Option<Dot> {
+    if write.rid == 0 || write.keeps_value || planted(Bug::RetryMakesASibling) {
+        return None;
+    }
+    let value = write.value.as_ref()?;
+    held.entries
+        .iter()
+        .find(|entry| entry.rid == write.rid && entry.payload == *value)
+        .map(|entry| entry.dot)
+}
+
+/// The winner among the values that a writer replaces who has seen this much.
+fn replaced(held: &Object, seen: &Seen, unix_ms: u64) -> Option<Bytes> {
+    let goes = |entry: &&Entry| seen.replaces(entry) && !entry.is_over(unix_ms);
+    let live = held.entries.iter().filter(goes);
+    let winner = live.max_by_key(|entry| (entry.hlc, entry.dot));
+    winner.map(|entry| entry.payload.clone())
+}
+
+/// Takes out what the writer has seen as far as it is known exactly; the rest is a vector.
+///
+/// A vector claims every earlier event of its actors. That is right for a reader who was shown all
+/// siblings, and wrong for one who was shown the winner only: the loser that the same actor minted
+/// just before would go with it, though nobody saw it.
+fn apart(mut held: Object, seen: Seen) -> (Object, VersionVector, Dots) {
+    match seen {
+        Seen::Upto(known) => (held, known, Dots::new()),
+        Seen::All | Seen::Only(_) | Seen::These(_) => {
+            let replaced = |entry: &Entry| seen.replaces(entry);
+            let gone = held.entries.iter().filter(|entry| replaced(entry)).map(|entry| entry.dot);
+            let gone = gone.collect();
+            held.entries.retain(|entry| !replaced(entry));
+            (held, VersionVector::new(), gone)
+        }
+    }
+}
+
+/// Drops the oldest losers that would stay after this write and are too many, too large, or too
+/// old. The context covers them (entries always lie inside it), so they do not come back.
+fn without_losers(
+    mut held: Object,
+    known: &VersionVector,
+    entry: Option<&Entry>,
+    unix_ms: u64,
+) -> (Object, Vec<Dot>) {
+    let mut staying: Vec<(Hlc, Dot, usize)> = held
+        .entries
+        .iter()
+        .filter(|sibling| !known.covers(sibling.dot))
+        .map(|sibling| (sibling.hlc, sibling.dot, sibling.payload.len()))
+        .collect();
+    if staying.is_empty() {
+        return (held, Vec::new());
+    }
+    staying.sort_unstable();
+    // The winner is no loser: the new value, or the newest of what a delete leaves.
+    let newest = staying.last().map(|&(hlc, dot, _)| (hlc, dot));
+    if entry.is_none_or(|entry| newest.is_some_and(|newest| newest > (entry.hlc, entry.dot))) {
+        staying.pop();
+    }
+    let mut bytes: usize = staying.iter().map(|loser| loser.2).sum();
+    let mut count = staying.len();
+    let mut dropped = Vec::new();
+    for (hlc, dot, length) in staying {
+        let is_old = unix_ms.saturating_sub(hlc.unix_ms()) > LOSER_AGE_MS_MAX;
+        if count <= LOSERS_MAX && bytes <= LOSER_BYTES_MAX && !is_old {
+            break;
+        }
+        count -= 1;
+        bytes -= length;
+        dropped.push(dot);
+    }
+    held.entries.retain(|sibling| !dropped.contains(&sibling.dot));
+    (held, dropped)
+}
+
+/// Number of siblings that a reader is shown.
+fn shown_count(object: &Object) -> usize {
+    if object.entries.len() < 2 { object.entries.len() } else { object.shown().len() }
+}

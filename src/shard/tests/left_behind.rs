@@ -1,0 +1,185 @@
+//! A member is cut off with a try of a write, and the next try is acknowledged and then deleted.
+//! The first one came back when the cut healed. Found by random seed 430.
+
+use super::super::{Lookup, Table};
+use super::requests::{CALM, code, three_nodes, values, with_id, written};
+use super::world::{World, delete, expire, get, put};
+use crate::api::{
+    Attempt, BatchKind, Expiry, Item, Level, OnlyIf, Op, Reply, Request, WriteContext,
+};
+use crate::causality::Object;
+use crate::hash::Key;
+
+fn key() -> Key {
+    Key::plain("k")
+}
+
+fn set(value: &'static str) -> Request {
+    put(&key(), value, WriteContext::Known)
+}
+
+fn batch(value: &'static str) -> Request {
+    let items = vec![Item { key: key(), value: value.into(), expiry: Expiry::Never }];
+    Request::new(Op::Batch { items, kind: BatchKind::Any })
+}
+
+fn again(request: Request) -> Request {
+    Request { attempt: Attempt::Again, ..request }
+}
+
+/// The first of three nodes is cut off with the first try; the reply to the second one.
+fn left_behind(request: Request) -> (World, Reply) {
+    let (mut world, request) = (three_nodes(), with_id(7, request));
+    world.cut = [(0, 1), (0, 2)].into();
+    assert_eq!(code(world.call(0, request.clone())), "outcome_unknown");
+    world.publish();
+    let reply = world.call(1, again(request));
+    (world, reply)
+}
+
+fn held(world: &mut World, node: usize) -> Object {
+    match world.table(node, &key()).get(&key()).0 {
+        Lookup::Found(object) => object,
+        Lookup::Absent => Object::default(),
+        other @ (Lookup::Cold | Lookup::Unknown) => panic!("{other:?}"),
+    }
+}
+
+/// Once the world has healed, every member holds just these values, though nobody has read them.
+fn ends_with(world: &mut World, expected: &[&str]) {
+    world.heal();
+    for node in world.place(&key()).1 {
+        let held: Vec<_> = held(world, node).entries.into_iter().map(|it| it.payload).collect();
+        assert_eq!(held, expected, "node {node}");
+    }
+}
+
+#[test]
+fn it_goes_with_the_deletion_of_the_other_try_and_then_nothing_is_left_of_the_key() {
+    for request in [set("v"), batch("v")] {
+        let (mut world, _) = left_behind(request);
+        written(world.call(2, delete(&key())));
+        ends_with(&mut world, &[]);
+        assert!((0..3).all(|node| held(&mut world, node).is_void()));
+    }
+}
+
+#[test]
+fn also_after_other_writes_a_year_and_restarts_and_already_for_the_first_reader() {
+    let (mut world, _) = left_behind(set("v"));
+    for request in [set("w"), delete(&key())] {
+        written(world.call(2, request));
+        world.run_until(world.now.mono.plus_ms(183 * 24 * 3_600_000));
+        for node in 0..3 {
+            world.crash(node);
+            world.restart(node);
+        }
+    }
+    world.cut.clear();
+    world.publish();
+    assert!(values(world.call(0, get(&key()))).is_empty());
+    ends_with(&mut world, &[]);
+}
+
+#[test]
+fn the_context_of_the_retry_deletes_it_and_leaves_what_was_written_beside_it() {
+    let (mut world, reply) = left_behind(set("v"));
+    let beside = put(&key(), "beside", WriteContext::Token("".into()));
+    written(world.call(0, Request { level: Level::One, ..beside }));
+    let context = WriteContext::Token(written(reply).context);
+    let deletion = Request::new(Op::Delete { key: key(), context });
+    written(world.call(0, Request { level: Level::One, ..deletion }));
+    ends_with(&mut world, &["beside"]);
+}
+
+#[test]
+fn it_may_be_the_second_try_of_a_coordinator_whose_first_leader_was_only_slow() {
+    let mut world = World::new(1, 4, 1, 3, 1, CALM);
+    let (_, row) = world.place(&key());
+    let outside = (0..4).find(|node| !row.contains(node)).unwrap();
+    world.cut = [row[0], row[2]].map(|other| (other.min(row[1]), other.max(row[1]))).into();
+    world.faults.sync_us = 900_000;
+    let ticket = world.ask(outside, 0, Request { level: Level::Quorum, ..set("v") });
+    while held(&mut world, row[1]).is_void() {
+        assert!(world.step_once());
+    }
+    // The third member is not asked to lead.
+    world.cut.insert((outside.min(row[2]), outside.max(row[2])));
+    world.faults.sync_us = CALM.sync_us;
+    world.run_until(world.now.mono.plus_ms(2_000));
+    written(world.replies[&ticket].clone());
+    world.publish();
+    written(world.call(row[0], delete(&key())));
+    ends_with(&mut world, &[]);
+}
+
+/// Found by random seed 78: a leader did not know the id, and undid the write that had come after.
+#[test]
+fn a_try_that_comes_when_its_value_is_gone_writes_and_replaces_nothing() {
+    for (request, next) in [(set("v"), delete(&key())), (batch("v"), set("w"))] {
+        let mut world = three_nodes();
+        world.crash(0);
+        world.publish();
+        world.call(1, again(with_id(7, request.clone())));
+        written(world.call(2, next));
+        // Its id is forgotten.
+        world.run_until(world.now.mono.plus_ms(3_600_000));
+        written(world.call(2, set("later")));
+        assert!(!matches!(world.call(2, again(with_id(7, request))), Reply::Fault(_)));
+        ends_with(&mut world, &["later"]);
+    }
+}
+
+/// Found by random seed 137: one replica dropped the try, the others kept it, and their clocks were
+/// equal.
+#[test]
+fn replicas_become_equal_where_one_of_them_has_let_go_of_the_note() {
+    let mut world = three_nodes();
+    world.call(1, again(with_id(7, batch("v"))));
+    written(world.call(2, Request { level: Level::All, ..delete(&key()) }));
+    // Only the one in the middle hears all others.
+    world.cut = [(0, 2)].into();
+    world.publish();
+    world.run_until(world.now.mono.plus_ms(3_600_000));
+    assert!(held(&mut world, 2).ctx.has_notes() && held(&mut world, 1).is_void());
+    world.call(1, again(with_id(7, batch("v"))));
+    ends_with(&mut world, &[]);
+}
+
+#[test]
+fn a_note_goes_though_all_members_write_its_key_all_the_time() {
+    let mut world = three_nodes();
+    written(world.call(0, again(with_id(7, set("v")))));
+    assert!(held(&mut world, 0).ctx.has_notes());
+    for turn in 0..600 {
+        written(world.call(turn % 3, put(&key(), turn.to_string(), WriteContext::Known)));
+        world.run_until(world.now.mono.plus_ms(50));
+    }
+    assert!((0..3).all(|node| !held(&mut world, node).ctx.has_notes()));
+}
+
+#[test]
+fn a_note_goes_though_all_members_were_restarted() {
+    let mut world = three_nodes();
+    written(world.call(0, again(with_id(7, set("v")))));
+    (0..3).for_each(|node| world.crash(node));
+    ends_with(&mut world, &["v"]);
+    assert!((0..3).all(|node| !held(&mut world, node).ctx.has_notes()));
+}
+
+#[test]
+fn a_value_whose_note_has_just_been_settled_is_noted_anew_when_it_gets_another_end() {
+    let mut world = three_nodes();
+    written(world.call(0, again(with_id(7, set("v")))));
+    world.run_until(world.now.mono.plus_ms(20_000));
+    assert!(!held(&mut world, 2).ctx.has_notes());
+    let renewal = with_id(8, expire(&key(), Expiry::After(3_600_000), OnlyIf::default()));
+    world.cut = [(0, 1), (0, 2)].into();
+    world.publish();
+    written(world.call(0, Request { level: Level::One, ..renewal.clone() }));
+    written(world.call(1, again(renewal)));
+    written(world.call(2, delete(&key())));
+    world.cut.clear();
+    world.publish();
+    assert!(values(world.call(0, get(&key()))).is_empty());
+}
