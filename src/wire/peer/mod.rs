@@ -43,6 +43,8 @@ use reader::Reader;
 const HEADER_BYTES: usize = 28;
 /// Bytes before the part that length and checksum speak of.
 const PREFIX_BYTES: usize = 8;
+/// The memory of a longer frame is not used for the next ones.
+const LONG_BYTES: usize = 1024 * 1024;
 
 /// Longest frame before a link is up: a refusal. A greeting is shorter.
 const GREETING_BYTES_MAX: usize = HEADER_BYTES + 1 + 255 + greeting::REFUSAL_BYTES_MAX;
@@ -211,6 +213,10 @@ fn take_body(
     }
     buffer.advance(PREFIX_BYTES);
     let mut body = buffer.split_to(length).freeze();
+    if length > LONG_BYTES.max(buffer.len()) {
+        // What is left, be it nothing, would keep the memory of this frame as long as the link.
+        *buffer = BytesMut::from(&buffer[..]);
+    }
     if crc32c::crc32c(&body) != checksum {
         sometimes!("a frame was refused by its checksum");
         return Err(FrameError::Checksum);

@@ -643,3 +643,16 @@ fn fixed_greeting() -> Greeting {
     };
     Greeting::new(Link::Data(1), hello)
 }
+
+#[test]
+fn a_link_does_not_keep_the_memory_of_its_longest_frame() {
+    let (key, value) = (Key::plain("k"), Bytes::from(vec![7; 2 * LONG_BYTES]));
+    let put = Op::Put { key, value, context: WriteContext::Known, expiry: Expiry::Never };
+    let (call, partition, request) = (CallId(1), PartitionId(1), Box::new(Request::new(put)));
+    let mut received = BytesMut::new();
+    encode(&Frame::Shard(Message::Forward { call, partition, request }), &mut received).unwrap();
+    received.extend_from_slice(b"next");
+    assert!(decode(&mut received).unwrap().is_some());
+    assert_eq!(&received[..], b"next");
+    assert!(!received.try_reclaim(LONG_BYTES));
+}
