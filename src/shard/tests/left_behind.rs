@@ -5,7 +5,7 @@ use super::super::{Lookup, Table};
 use super::requests::{CALM, code, three_nodes, values, with_id, written};
 use super::world::{World, delete, expire, get, put};
 use crate::api::{
-    Attempt, BatchKind, Expiry, Item, Level, OnlyIf, Op, Reply, Request, WriteContext,
+    Attempt, BatchKind, Expiry, Item, Level, OnlyIf, Op, Reply, Request, RequestId, WriteContext,
 };
 use crate::causality::Object;
 use crate::hash::Key;
@@ -25,6 +25,18 @@ fn batch(value: &'static str) -> Request {
 
 fn again(request: Request) -> Request {
     Request { attempt: Attempt::Again, ..request }
+}
+
+/// A retry under an id that a node has made, which no disk remembers.
+fn passed_on(request: Request) -> Request {
+    Request { request_id: Some(RequestId::of_node(1_700_000_000_000, 7)), ..again(request) }
+}
+
+fn restart(world: &mut World, nodes: &[usize]) {
+    for &node in nodes {
+        world.crash(node);
+        world.restart(node);
+    }
 }
 
 /// The first of three nodes is cut off with the first try; the reply to the second one.
@@ -70,10 +82,7 @@ fn also_after_other_writes_a_year_and_restarts_and_already_for_the_first_reader(
     for request in [set("w"), delete(&key())] {
         written(world.call(2, request));
         world.run_until(world.now.mono.plus_ms(183 * 24 * 3_600_000));
-        for node in 0..3 {
-            world.crash(node);
-            world.restart(node);
-        }
+        restart(&mut world, &[0, 1, 2]);
     }
     world.cut.clear();
     world.publish();
@@ -120,12 +129,11 @@ fn a_try_that_comes_when_its_value_is_gone_writes_and_replaces_nothing() {
         let mut world = three_nodes();
         world.crash(0);
         world.publish();
-        world.call(1, again(with_id(7, request.clone())));
+        world.call(1, passed_on(request.clone()));
         written(world.call(2, next));
-        // Its id is forgotten.
-        world.run_until(world.now.mono.plus_ms(3_600_000));
+        restart(&mut world, &[1, 2]);
         written(world.call(2, set("later")));
-        assert!(!matches!(world.call(2, again(with_id(7, request))), Reply::Fault(_)));
+        assert!(!matches!(world.call(2, passed_on(request)), Reply::Fault(_)));
         ends_with(&mut world, &["later"]);
     }
 }
@@ -135,14 +143,15 @@ fn a_try_that_comes_when_its_value_is_gone_writes_and_replaces_nothing() {
 #[test]
 fn replicas_become_equal_where_one_of_them_has_let_go_of_the_note() {
     let mut world = three_nodes();
-    world.call(1, again(with_id(7, batch("v"))));
+    world.call(1, passed_on(batch("v")));
     written(world.call(2, Request { level: Level::All, ..delete(&key()) }));
     // Only the one in the middle hears all others.
     world.cut = [(0, 2)].into();
     world.publish();
     world.run_until(world.now.mono.plus_ms(3_600_000));
     assert!(held(&mut world, 2).ctx.has_notes() && held(&mut world, 1).is_void());
-    world.call(1, again(with_id(7, batch("v"))));
+    restart(&mut world, &[1]);
+    world.call(1, passed_on(batch("v")));
     ends_with(&mut world, &[]);
 }
 
