@@ -26,6 +26,10 @@ const PIECE_BYTES: u64 = 64 * 1024;
 /// Bytes of zeros in one part of a write.
 const ZEROS: &[u8] = &[0; 64 * 1024];
 
+/// The number, which no file has, under which is listed whatever a lost MANIFEST may have listed
+/// beside what was found.
+const UNLISTED: u32 = 0;
+
 /// A recovery under way.
 #[derive(Debug)]
 pub(super) struct Recovery {
@@ -307,7 +311,8 @@ impl Recovery {
             return;
         };
         let Some(&length) = self.files.get(&FileName::Segment(segment.number)) else {
-            return self.on_missing(segment);
+            self.on_missing(segment);
+            return self.next_segment();
         };
         let is_full = segment.next != 0 && length == segment.bytes;
         let has_sidecar = self.files.contains_key(&FileName::Sidecar(segment.number));
@@ -322,7 +327,11 @@ impl Recovery {
     /// A segment is gone. It stays listed: what else would tell the next start that the replicas of
     /// this node may not be whole again yet?
     fn on_missing(&mut self, mut segment: Segment) {
-        self.harvest.report(&segment, 0..segment.bytes, "the file is missing");
+        let reason = match segment.number {
+            UNLISTED => "stands for what may have gone unnoticed when MANIFEST was lost",
+            _ => "the file is missing",
+        };
+        self.harvest.report(&segment, 0..segment.bytes, reason);
         self.harvest.damage.unnamed = true;
         if !segment.cold && segment.first == 0 {
             // It may have been used since MANIFEST was written.
@@ -336,7 +345,6 @@ impl Recovery {
             open_ended: true,
             sidecar: None,
         });
-        self.next_segment();
     }
 
     /// Goes by a sidecar if it proves itself, else by its segment.
@@ -515,15 +523,28 @@ impl Recovery {
     fn on_manifest_lost(&mut self) {
         let blank = self.harvest.records == 0 && self.harvest.damage.is_none();
         if blank && !self.files.contains_key(&FileName::Manifest) {
-            self.segments.clear();
-        } else {
-            self.harvest.damage.regions.push(DamagedRegion {
-                file: FileName::Manifest,
-                offset: 0,
-                length: self.files.get(&FileName::Manifest).copied().unwrap_or(0),
-                reason: "is missing or does not verify; every segment found was read instead",
-            });
+            return self.segments.clear();
         }
+        self.harvest.damage.regions.push(DamagedRegion {
+            file: FileName::Manifest,
+            offset: 0,
+            length: self.files.get(&FileName::Manifest).copied().unwrap_or(0),
+            reason: "is missing or does not verify; every segment found was read instead",
+        });
+        if self.harvest.damage.unnamed || !self.is_gapless() {
+            let least_lsn = u64::MAX;
+            self.on_missing(Segment { cold: true, least_lsn, ..Segment::unknown(UNLISTED) });
+        }
+    }
+
+    /// Whether files and records are numbered from 1 without a gap. Only MANIFEST tells the gaps
+    /// that a compaction made from those of a lost file, or of the lost end of one.
+    fn is_gapless(&self) -> bool {
+        let mut follows = 1;
+        (1..).zip(&self.segments).all(|(number, Recalled { segment, .. })| {
+            let first = std::mem::replace(&mut follows, segment.next);
+            !segment.cold && (segment.number, segment.first) == (number, first)
+        })
     }
 
     fn understand(&mut self, scanned: Scanned, expected: Expected) {

@@ -336,6 +336,10 @@ impl Log {
             self.upkeep.retry_at = None;
             self.upkeep.manifest_waits = false;
         }
+        // First, or writes are refused for as long as short segments keep a slow disk busy.
+        if self.full && self.upkeep.space_due <= now.mono {
+            return self.look_at_space(now);
+        }
         // It is short, and what it lists no more can be removed: it does not wait for room.
         if self.upkeep.dirty && !self.upkeep.manifest_waits {
             return self.begin_manifest();
@@ -357,11 +361,15 @@ impl Log {
         }
         let looks = self.looks_at_space() || self.upkeep.retry_at.is_some();
         if looks && self.upkeep.space_due <= now.mono {
-            self.upkeep.space_due = now.mono.plus_ms(SPACE_MS);
-            self.upkeep.groups_at_look = self.status.groups;
-            return Task::Space;
+            return self.look_at_space(now);
         }
         self.choose_job(now)
+    }
+
+    fn look_at_space(&mut self, now: Now) -> Task {
+        self.upkeep.space_due = now.mono.plus_ms(SPACE_MS);
+        self.upkeep.groups_at_look = self.status.groups;
+        Task::Space
     }
 
     /// Sidecars first, for starts wait for them; unless space gets scarce. The scrub comes last: it

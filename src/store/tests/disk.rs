@@ -66,6 +66,11 @@ impl MemoryDisk {
         self.fault = Some((nth, error));
     }
 
+    /// Somebody has made room.
+    pub(super) fn enlarge(&mut self) {
+        self.capacity = None;
+    }
+
     /// Nothing fails any more.
     pub(super) fn mend(&mut self) {
         self.fault = None;

@@ -133,6 +133,26 @@ fn a_full_disk_refuses_values_keeps_reads_and_deletes_and_recovers_by_itself() {
     }
 }
 
+/// Seeds 3297 and 3537: there was always a segment to prepare or to list, and no time for a look.
+#[test]
+fn a_slow_disk_that_is_kept_busy_is_soon_known_to_have_room_again() {
+    let mut node =
+        Node::start(config(1, SEGMENT_BYTES), MemoryDisk::of_bytes(8 * SEGMENT_BYTES), 0);
+    let mut keys = (0..1_000).map(key);
+    while !node.stores[0].is_full() {
+        node.put(&keys.next().unwrap(), Some(&[1; 500]));
+        node.pass(20);
+    }
+    node.disk.enlarge();
+    // What other replicas send is stored all the same. An operation takes 50 ms.
+    for key in keys.take(40) {
+        node.put(&key, Some(&[1; 3_000]));
+        node.now.mono = node.now.mono.plus_ms(50);
+        node.turn();
+    }
+    assert!(!node.stores[0].is_full());
+}
+
 #[test]
 fn a_disk_too_small_for_one_segment_is_refused() {
     let disk = MemoryDisk::of_bytes(SEGMENT_BYTES - 1);
@@ -192,6 +212,42 @@ fn lost_files_are_reported() {
     without.lose_file(FileName::Segment(1));
     let node = Node::start(config(1, SEGMENT_BYTES), without, 1);
     assert!(node.damage.unnamed);
+}
+
+/// Seed 3092: MANIFEST rotted, and so did the last group of a full segment. The node went on with an
+/// older value and a clock that covered the newer one, which a read then took from all replicas.
+#[test]
+fn what_is_lost_together_with_manifest_is_reported_at_every_start() {
+    let losses: [fn(&mut MemoryDisk, FileName); 3] = [
+        MemoryDisk::lose_file,
+        |disk, file| disk.damage(file, |bytes| bytes[0] ^= 1),
+        |disk, file| {
+            disk.damage(file, |bytes| {
+                let last = bytes.windows(5).rposition(|found| found == b"value");
+                bytes[last.unwrap()..].fill(0);
+            });
+        },
+    ];
+    for (writes, is_compacted) in [(20, false), (90, true)] {
+        let mut node = Node::start(config(1, SEGMENT_BYTES), MemoryDisk::default(), 0);
+        write(&mut node, writes);
+        assert_eq!(node.log.status().compactions > 0, is_compacted);
+        let is_segment = |file: &FileName| matches!(file, FileName::Segment(_));
+        let oldest = node.disk.file_names().into_iter().find(is_segment).unwrap();
+        for (loss, lose) in losses.iter().enumerate() {
+            let mut disk = node.disk.clone();
+            disk.lose_file(FileName::Manifest);
+            lose(&mut disk, oldest);
+            let mut node = Node::start(node.config.clone(), disk, 1);
+            for start in 1..=3 {
+                assert!(node.damage.unnamed, "{writes} writes, loss {loss}, start {start}");
+                write(&mut node, 60);
+                node.pass(120_000);
+                assert_eq!(node.fatal, None);
+                node = node.restart();
+            }
+        }
+    }
 }
 
 /// A value that was deleted, and whose own record is damaged: only the Commit says that its event
