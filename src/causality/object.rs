@@ -61,6 +61,18 @@ impl Entry {
         self.expiry_ms != 0 && self.expiry_ms <= unix_ms
     }
 
+    /// What tells its value from an equal one: the mark of its request, or else of its event. Who
+    /// changes its end writes under this mark, so two leaders that do so at once leave one value.
+    pub fn mark(&self) -> u64 {
+        let Dot { actor, seq } = self.dot;
+        if self.rid == 0 { (actor.0 ^ seq.rotate_left(32)).max(1) } else { self.rid }
+    }
+
+    /// Whether both are one value: tries of one request, or one is the other with another end.
+    fn is_copy_of(&self, other: &Self) -> bool {
+        self.is_try_of(other.mark(), &other.payload) || other.is_try_of(self.mark(), &self.payload)
+    }
+
     /// Whether it was written by the request `rid` with the value `payload`.
     fn is_try_of(&self, rid: u64, payload: &Bytes) -> bool {
         rid != 0 && self.rid == rid && self.payload == *payload
@@ -97,13 +109,13 @@ impl Object {
     }
 
     /// What a reader is shown: the winner, then the losers in the same order. Of siblings that
-    /// are tries of one request only the last is among them.
+    /// are copies of one value only the last is among them.
     pub fn shown(&self) -> Vec<&Entry> {
         let mut shown: Vec<&Entry> = self.entries.iter().collect();
         shown.sort_unstable_by_key(|entry| Reverse((entry.hlc, entry.dot)));
         let mut index = 0;
         while let Some((entry, later)) = shown.get(index).zip(shown.get(..index)) {
-            if later.iter().any(|other| other.is_try_of(entry.rid, &entry.payload)) {
+            if later.iter().any(|other| other.is_copy_of(entry)) {
                 shown.remove(index);
             } else {
                 index += 1;
@@ -319,6 +331,20 @@ mod tests {
         let other = Entry { rid: 6, ..a_try(dot(A, 2)) };
         let other = put(first, dot(A, 2), &nothing, Some(other));
         assert_eq!(other.object.shown().len(), 2, "an equal value of another request is a sibling");
+    }
+
+    /// Seed 3647: a leader changed the end of a value that was written at level `one`, and forgot
+    /// by damage that it had replaced it.
+    #[test]
+    fn a_value_without_a_request_is_shown_once_beside_itself_with_another_end() {
+        for (writer, renewer) in [(A, B), (B, A)] {
+            let written = Entry::register(dot(writer, 1), Hlc(1), Bytes::from_static(b"v"));
+            for (rid, shown) in [(written.mark(), 1), (0, 2), (5, 2)] {
+                let other = Entry { dot: dot(renewer, 1), rid, expiry_ms: 9, ..written.clone() };
+                let of = |entry| Object { entries: vec![entry], ..Object::default() };
+                assert_eq!(merge(&of(written.clone()), &of(other)).shown().len(), shown, "{rid}");
+            }
+        }
     }
 
     #[test]

@@ -9,7 +9,7 @@ use super::super::partition::{Seen, Write};
 use super::super::{Late, Seq, Shard, Table, Turn};
 use super::put::Goal;
 use crate::api::{Expiry, OnlyIf, Reply};
-use crate::causality::{Dot, Entry, Object};
+use crate::causality::{Entry, Object};
 use crate::marks::sometimes;
 
 impl Shard {
@@ -39,22 +39,15 @@ impl Shard {
             };
             sometimes!("a value got another end");
             write.value = Some(renewed.payload.clone());
-            (write.hlc, write.rid) = (renewed.hlc, mark_of(renewed));
+            (write.hlc, write.rid) = (renewed.hlc, renewed.mark());
             write.expiry = if expiry_ms == 0 { Expiry::Never } else { Expiry::At(expiry_ms) };
             let is_deletion = (1..=unix_ms).contains(&expiry_ms);
             if write.keeps_losers && !is_deletion {
                 // All that are copies of this one, and nothing that was written beside it.
-                let copies = stored.entries.iter().filter(|entry| mark_of(entry) == write.rid);
+                let copies = stored.entries.iter().filter(|entry| entry.mark() == write.rid);
                 write.seen = Seen::These(copies.map(|entry| entry.dot).collect());
             }
         }
         self.write(turn, goal, write, stored, held_since);
     }
-}
-
-/// What tells the value of an entry from an equal one: the mark of its request, or else of its
-/// event. Two leaders that change its end at once so leave one value.
-fn mark_of(entry: &Entry) -> u64 {
-    let Dot { actor, seq } = entry.dot;
-    if entry.rid == 0 { (actor.0 ^ seq.rotate_left(32)).max(1) } else { entry.rid }
 }
