@@ -87,8 +87,8 @@ impl World {
             self.check_hint(place, record);
             if record.object.ctx.has_notes() {
                 self.noted_us = Some(self.now_us);
-                self.history.noted(&record.key, record.object.ctx.notes().count());
             }
+            self.history.put(&record.key, &record.object);
             let is_over = |dot: &&Dot| self.history.is_over(&record.key, **dot);
             let over = record.removed.iter().filter(is_over);
             dropped.extend(over.map(|&dot| (record.partition, dot)));

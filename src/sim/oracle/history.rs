@@ -29,7 +29,7 @@ use bytes::Bytes;
 use self::pasts::join_shown;
 use super::super::network::Place;
 use crate::api::RequestId;
-use crate::causality::{Dot, VersionVector};
+use crate::causality::{Dot, Entry, VersionVector};
 use crate::hash::{Key, PartitionId};
 use crate::shard::BATCH_LOG_BUCKET;
 
@@ -142,6 +142,10 @@ struct Facts {
     deleted: Dots,
     /// The same at the last delete: what has only come to its end takes no other try away.
     named: Dots,
+    /// Every sibling that a replica has put, ...
+    entries: BTreeMap<Dot, Entry>,
+    /// ... and every note of a retry.
+    notes: VersionVector,
     /// Whether it has had as many notes of retries as a key takes.
     was_crowded: bool,
     /// Events that are over by some clock.

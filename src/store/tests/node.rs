@@ -33,6 +33,8 @@ pub(super) struct Node {
     /// What the start found of requests: what each became, and notes of those that are not led.
     pub(super) stamps: Vec<(Token, Stamp)>,
     pub(super) refused: Vec<Key>,
+    /// Keys that the start found to want a look, and when.
+    pub(super) expiring: Vec<(Token, u64)>,
     pub(super) recovered_lsn: u64,
     /// For each shard, and then the control plane, the newest durable put.
     pub(super) durable: Vec<Seq>,
@@ -91,6 +93,7 @@ impl Node {
             damage: Damage::default(),
             stamps: Vec::new(),
             refused: Vec::new(),
+            expiring: Vec::new(),
             recovered_lsn: 0,
             durable: vec![Seq(0); writers],
             notices: Vec::new(),
@@ -173,6 +176,7 @@ impl Node {
                     self.clocks.extend(shard.clocks);
                     self.stamps.extend(shard.stamps);
                     self.refused.extend(shard.refused);
+                    self.expiring.extend(shard.expiring);
                     self.stores.push(shard.store);
                 }
             }

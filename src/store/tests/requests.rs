@@ -3,6 +3,7 @@
 use super::disk::MemoryDisk;
 use super::node::{Node, config};
 use crate::api::RequestId;
+use crate::causality::Actor;
 use crate::hash::Key;
 use crate::limits::REQUEST_MEMORY_MS;
 use crate::marks;
@@ -125,4 +126,18 @@ fn a_note_that_a_request_is_not_led_goes_through_a_sidecar_and_a_restart() {
     churn(&mut node, 3);
     let node = node.restart();
     assert_eq!(node.refused, [stays]);
+}
+
+#[test]
+fn a_start_finds_a_live_key_with_the_note_of_a_retry_wherever_its_record_lies() {
+    let mut node = Node::start(config(1, SEGMENT_BYTES), MemoryDisk::default(), 0);
+    let key = Key::plain("retried");
+    let mut record = node.record(&key, Some(b"a value"));
+    record.object.ctx.note_retry(Actor::of_tries(9, b"a value"));
+    node.put_records(vec![record]);
+    for _ in 0..3 {
+        node = node.restart();
+        assert_eq!(node.expiring, [(key.token, 0)]);
+        churn(&mut node, 3);
+    }
 }

@@ -544,3 +544,15 @@ fn info_status_and_ring_are_answered_before_there_is_a_cluster() {
     let ring = world.say("{\"cmd\":\"RING\"}\n");
     assert_eq!(ring, "{\"ok\":true,\"epoch\":0,\"partitions\":0,\"arcs\":[]}\n");
 }
+
+#[test]
+fn a_write_with_an_id_is_a_retry_unless_it_says_that_it_is_the_first_try() {
+    use crate::api::Attempt::{Again, First};
+    let (mut world, id) = (World::new(), "01977a53-4b7c-7def-8123-456789abcdef");
+    let tries = [("", Again), (r#","first_try":true"#, First), (r#","first_try":false"#, Again)];
+    for (field, attempt) in tries {
+        let line = format!(r#"{{"cmd":"SET","key":"k","value":1,"request_id":"{id}"{field}}}"#);
+        world.say(&format!("{line}\n"));
+        assert_eq!(world.node().requests.last().unwrap().attempt, attempt, "{line}");
+    }
+}

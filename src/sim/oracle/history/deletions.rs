@@ -10,7 +10,7 @@
 use bytes::Bytes;
 
 use super::{Claim, Dots, Facts, History, Reader, Write};
-use crate::causality::Dot;
+use crate::causality::{Dot, Object};
 use crate::hash::{Key, PartitionId};
 use crate::limits::RETRY_NOTES_MAX;
 
@@ -47,15 +47,18 @@ impl History {
         }
     }
 
-    /// A key was put with so many notes of retries.
-    pub(in crate::sim) fn noted(&mut self, key: &Key, notes: usize) {
-        if let Some(facts) = self.keys.get_mut(key) {
-            facts.was_crowded |= notes >= RETRY_NOTES_MAX;
+    /// A replica has put this, perhaps with notes of retries.
+    pub(in crate::sim) fn put(&mut self, key: &Key, object: &Object) {
+        let Some(facts) = self.keys.get_mut(key) else { return };
+        facts.was_crowded |= object.ctx.notes().count() >= RETRY_NOTES_MAX;
+        object.ctx.notes().for_each(|note| facts.notes.raise_to(note));
+        for entry in &object.entries {
+            facts.entries.entry(entry.dot).or_insert_with(|| entry.clone());
         }
     }
 
-    /// Whether some deletion may have known of an event; or of another try of it, or of what had
-    /// replaced it.
+    /// Whether some deletion may have known of an event; or knew of another try of it, or of what
+    /// had replaced it, and has said so in a note.
     pub(super) fn is_deleted(&self, partition: PartitionId, facts: &Facts, dot: Dot) -> bool {
         let knows = |other: &Dot| {
             *other == dot
@@ -63,7 +66,10 @@ impl History {
         };
         let is_named = |tries: &&Dots| tries.iter().any(|one| facts.named.contains(one));
         let retried = facts.by_value.values().filter(|tries| tries.len() > 1);
-        facts.deleted.contains(&dot) || retried.filter(is_named).flatten().any(knows)
+        let is_marked =
+            |one: &&Dot| facts.entries.get(one).is_some_and(|it| facts.notes.deletes(it));
+        let mut taken = retried.filter(is_named).flatten().filter(is_marked);
+        facts.deleted.contains(&dot) || taken.any(knows)
     }
 
     /// Whether a value was written and acknowledged before this time, and never since.

@@ -1,7 +1,8 @@
 //! Each promise is found broken where it is, and nowhere else.
 
 use super::*;
-use crate::causality::Actor;
+use crate::causality::{Actor, Object};
+use crate::time::Hlc;
 
 const HOME: PartitionId = PartitionId(0);
 
@@ -298,4 +299,42 @@ fn a_value_that_outlives_its_deletion_is_found() {
     assert!(shown(31, false, 20, false).is_empty(), "one member may not know yet");
     assert!(shown(31, true, 9, false).is_empty(), "the write was under way");
     assert!(shown(31, true, 20, true).is_empty(), "somebody has lost something");
+}
+
+/// Write 3 is tried twice. One try replaces write 2, and a deletion knows only of the other.
+#[test]
+fn a_deletion_excuses_what_another_try_had_replaced_only_by_its_note() {
+    for is_noted in [true, false] {
+        let (mut history, key) = two_writes(&[], Claim::Known);
+        let tried = value(3);
+        for (dot, value, replaced) in [
+            (dot(2, 2), Some(&tried), &[dot(2, 1)][..]),
+            (dot(3, 1), Some(&tried), &[]),
+            (dot(3, 2), None, &[dot(3, 1)]),
+        ] {
+            history.minted(Mint {
+                place: 0,
+                partition: HOME,
+                dot,
+                key: &key,
+                value,
+                expiry_ms: 0,
+                replaced,
+                at_the_cap: false,
+                request: None,
+                write: None,
+            });
+            let entry = Entry { rid: 5, ..Entry::register(dot, Hlc(1), tried.clone()) };
+            let mut object = Object { entries: vec![entry], ..Object::default() };
+            if is_noted {
+                object.ctx.note_retry(Actor::of_tries(5, &tried));
+            }
+            if value.is_none() {
+                object.delete_tries(|_| true, &VersionVector::new());
+            }
+            history.put(&key, &object);
+        }
+        history.settled(HOME, &key, &[value(1)]);
+        assert_eq!(history.violations().is_empty(), is_noted);
+    }
 }
