@@ -63,7 +63,8 @@ pub(super) struct Recovery {
 #[derive(Debug)]
 enum Step {
     List,
-    Manifest,
+    /// It did not verify so often.
+    Manifest(u8),
     Sidecar(Segment),
     Segment(Reading),
     Rewrite,
@@ -157,7 +158,7 @@ impl Recovery {
     pub(super) fn operation(&self) -> Option<DiskOp> {
         Some(match &self.step {
             Step::List => DiskOp::List,
-            Step::Manifest => {
+            Step::Manifest(_) => {
                 let length = self.files.get(&FileName::Manifest).copied().unwrap_or(0);
                 let length = u32::try_from(length).unwrap_or(u32::MAX);
                 DiskOp::Read { file: FileName::Manifest, offset: 0, length }
@@ -198,12 +199,14 @@ impl Recovery {
             (Step::List, Ok(DiskDone::Files(files))) => {
                 self.files = files.into_iter().collect();
                 if self.files.contains_key(&FileName::Manifest) {
-                    self.step = Step::Manifest;
+                    self.step = Step::Manifest(0);
                 } else {
                     self.without_manifest();
                 }
             }
-            (Step::Manifest, Ok(DiskDone::Bytes(bytes))) => self.on_manifest(&bytes)?,
+            (Step::Manifest(failed), Ok(DiskDone::Bytes(read))) => {
+                self.on_manifest(&read, failed)?;
+            }
             (Step::Rewrite, Ok(_)) => {
                 sometimes!("the last group was written once more");
                 self.tails.pop_front();
@@ -268,7 +271,7 @@ impl Recovery {
         let torn = || self.torn.front().map_or(String::new(), |torn| torn.0.to_string());
         match step {
             Step::List => ("listing", "the data directory".to_owned()),
-            Step::Manifest => ("reading", FileName::Manifest.to_string()),
+            Step::Manifest(_) => ("reading", FileName::Manifest.to_string()),
             Step::Sidecar(segment) => ("reading", FileName::Sidecar(segment.number).to_string()),
             Step::Segment(reading) => ("reading", reading.file().to_string()),
             Step::Rewrite => ("writing", "the last group of the log".to_owned()),
@@ -283,14 +286,15 @@ impl Recovery {
         }
     }
 
-    fn on_manifest(&mut self, bytes: &Bytes) -> Result<(), LogError> {
-        let Some(segments) = decode_manifest(bytes, self.config.node)? else {
-            self.without_manifest();
-            return Ok(());
-        };
-        self.manifest = true;
-        self.waiting = segments.into();
-        self.next_segment();
+    fn on_manifest(&mut self, bytes: &Bytes, failed: u8) -> Result<(), LogError> {
+        match decode_manifest(bytes, self.config.node)? {
+            Some(segments) => {
+                (self.manifest, self.waiting) = (true, segments.into());
+                self.next_segment();
+            }
+            None if may_read_again(failed + 1) => self.step = Step::Manifest(failed + 1),
+            None => self.without_manifest(),
+        }
         Ok(())
     }
 

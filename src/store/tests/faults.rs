@@ -250,6 +250,20 @@ fn what_is_lost_together_with_manifest_is_reported_at_every_start() {
     }
 }
 
+/// Seed 4131: one bit that was misread made a node rebuild its replicas at every start.
+#[test]
+fn a_manifest_that_is_misread_once_is_no_damage() {
+    let mut node = Node::start(config(1, SEGMENT_BYTES), MemoryDisk::default(), 0);
+    write(&mut node, 90);
+    let mut node = Node::begin(node.config, node.disk, 1);
+    node.turn();
+    node.disk.damage(FileName::Manifest, |bytes| bytes[40] ^= 1);
+    node.turn();
+    node.disk.damage(FileName::Manifest, |bytes| bytes[40] ^= 1);
+    node.settle();
+    assert!(node.damage.is_none(), "{:?}", node.damage);
+}
+
 /// A value that was deleted, and whose own record is damaged: only the Commit says that its event
 /// was known. With a clock that forgot it, another replica would bring the value back (seed 566 of
 /// the random simulations), and contexts of other keys would say too little (seed 50685).
