@@ -41,8 +41,7 @@ pub(crate) struct Outcome {
 impl Outcome {
     pub(crate) fn run(&self) -> Result<(), Failure> {
         let key = argument::bytes(&self.key, self.base64)?;
-        let call = Call::read("OUTCOME").bytes(&[("key", &key)]);
-        let answer = self.client.client()?.call(&call.text("request_id", &self.id.to_string()))?;
+        let answer = self.client.client()?.call(&Call::outcome(self.id, &key))?;
         self.show(key, &answer)
     }
 

@@ -1,13 +1,10 @@
 //! Ids of writes: `--request-id`, and those that commands make.
 
-use std::time::{SystemTime, UNIX_EPOCH};
-
 use clap::Args;
 
 use super::failure::Failure;
-use super::secret;
 use crate::api::RequestId;
-use crate::client::Call;
+use crate::client::{Call, new_request_id};
 
 /// The id of a write.
 #[derive(Args, Debug)]
@@ -27,7 +24,8 @@ pub(super) fn parse(text: &str) -> Result<RequestId, String> {
 impl IdFlag {
     /// The id that was given, or a new one.
     pub(crate) fn id(&self) -> Result<RequestId, Failure> {
-        self.request_id.map_or_else(new_id, Ok)
+        let id = self.request_id.map_or_else(new_request_id, Ok);
+        id.map_err(|error| Failure::Failed(error.to_string()))
     }
 
     /// A write under that id; a new one has had no try before.
@@ -35,14 +33,4 @@ impl IdFlag {
         let call = call.request_id(self.id()?);
         Ok(if self.request_id.is_none() { call.first_try() } else { call })
     }
-}
-
-/// An id that nobody else has.
-#[expect(clippy::disallowed_methods, reason = "an id says when its client made it")]
-fn new_id() -> Result<RequestId, Failure> {
-    let random = secret::random()?;
-    let random = random.first_chunk().copied().expect("a secret is longer than an id");
-    let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-    let unix_ms = u64::try_from(now.as_millis()).unwrap_or_default();
-    Ok(RequestId::of_time(unix_ms, u128::from_le_bytes(random)))
 }

@@ -147,6 +147,11 @@ impl Call {
         self.kind
     }
 
+    /// OUTCOME of the write of a key that had this id.
+    pub fn outcome(id: RequestId, key: &[u8]) -> Self {
+        Self::read("OUTCOME").bytes(&[("key", key)]).text("request_id", &id.to_string())
+    }
+
     /// Under this id, which must be that of no other write: nodes carry it out once, however often
     /// it is sent.
     #[must_use]

@@ -24,7 +24,7 @@
 //! Invariant: a write is sent to a second node only if the first one certainly did not apply it:
 //! it could not be reached, or it refused. Otherwise the outcome is [`Error::Unknown`], and only
 //! the caller can say whether writing it twice does harm. A read goes on to the next node whenever
-//! one does not answer, and so does a write that has an id ([`Call::request_id`]), because nodes
+//! one does not answer, and so does a write that has an id ([`Request::id`]), because nodes
 //! carry such a write out once. Nothing is sent behind the back of the caller, and no time is slept
 //! away: when all nodes refuse for a moment, [`Error::retry_after_ms`] says how long.
 //!
@@ -38,6 +38,7 @@ mod answer;
 mod call;
 mod connection;
 mod error;
+mod id;
 pub(crate) mod json;
 mod request;
 mod scan;
@@ -46,10 +47,11 @@ mod tests;
 
 use std::time::Duration;
 
-pub use crate::api::{Level, RequestId};
+pub use crate::api::{Known, Level, RequestId};
 pub use answer::Answer;
 pub use call::{Call, Item, Kind};
 pub use error::{Error, Reason, Refused, Unknown};
+pub use id::new_request_id;
 pub use request::{Context, Deleted, Request, Siblings, Written};
 pub use scan::{Page, Record, Scan};
 

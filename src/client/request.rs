@@ -9,7 +9,10 @@ use std::time::Duration;
 
 use serde_json::value::RawValue;
 
-use super::{Answer, Call, Client, Error, Item, Kind, Level, Reason, Refused, Scan, Unknown};
+use super::{
+    Answer, Call, Client, Error, Item, Kind, Known, Level, Reason, Refused, RequestId, Scan,
+    Unknown,
+};
 
 /// A request that is sent when it is awaited.
 #[must_use = "a request is sent when it is awaited"]
@@ -97,6 +100,17 @@ impl Client {
         Request::new(self, Call::bulk_set(items), count)
     }
 
+    /// What became of the write that had this [id](Request::id); `key` is one of those that it was
+    /// to write. Every replica is asked, and after [`Known::NotApplied`] none takes the write.
+    pub fn outcome(&mut self, id: RequestId, key: impl AsRef<[u8]>) -> Request<'_, Known> {
+        Request::new(self, Call::outcome(id, key.as_ref()), |answer| {
+            let is_said = |known: &Known| answer.text("outcome").as_deref() == Some(known.name());
+            let said =
+                [Known::Applied, Known::NotApplied, Known::Unknown].into_iter().find(is_said);
+            said.ok_or_else(|| String::from("it has no outcome"))
+        })
+    }
+
     /// The number of keys in the whole cluster.
     pub fn count(&mut self) -> Request<'_, u64> {
         Request::new(self, Call::read("COUNT"), count)
@@ -122,6 +136,31 @@ impl<'a, T> Request<'a, T> {
     /// The number of replicas that must take part, in place of that of the level.
     pub fn replicas(mut self, number: u8) -> Self {
         self.call = self.call.replicas(number);
+        self
+    }
+
+    /// A write under an id of its own, which goes on to the next node where one does not answer.
+    /// It may be sent again later with the same id, and [`Client::outcome`] says what became of it.
+    ///
+    /// ```no_run
+    /// # use peerage::client::{Client, Error, new_request_id};
+    /// # async fn example(mut client: Client) -> Result<(), Box<dyn std::error::Error>> {
+    /// let id = new_request_id()?;
+    /// match client.set("order:7", "paid").id(id).first_try().await {
+    ///     Err(Error::Unknown(_)) => println!("{:?}", client.outcome(id, "order:7").await?),
+    ///     written => println!("on {} nodes", written?.acks),
+    /// }
+    /// # Ok(())
+    /// # }
+    /// ```
+    pub fn id(mut self, id: RequestId) -> Self {
+        self.call = self.call.request_id(id);
+        self
+    }
+
+    /// Says that its id was never sent before; see [`Call::first_try`].
+    pub fn first_try(mut self) -> Self {
+        self.call = self.call.first_try();
         self
     }
 }

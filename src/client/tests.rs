@@ -95,6 +95,29 @@ fn only_the_first_try_says_that_it_is_one() {
 }
 
 #[test]
+fn a_typed_write_is_retried_under_its_id_and_its_outcome_is_read() {
+    const APPLIED: &str = r#"{"ok":true,"outcome":"applied"}"#;
+    const NOT_APPLIED: &str = r#"{"ok":true,"outcome":"not_applied"}"#;
+    const UNKNOWN: &str = r#"{"ok":true,"outcome":"unknown"}"#;
+    let (first, lost) = node(&[&[]]);
+    let (second, asked) = node(&[&[WRITTEN, APPLIED, NOT_APPLIED, UNKNOWN, WRITTEN]]);
+    let (mut client, id) = (Client::new([first, second]), new_request_id().unwrap());
+    assert_ne!(id, new_request_id().unwrap());
+    run(async {
+        assert_eq!(client.set("k", "v").id(id).first_try().await.unwrap().acks, 3);
+        for known in [Known::Applied, Known::NotApplied, Known::Unknown] {
+            assert_eq!(client.outcome(id, "k").await, Ok(known));
+        }
+        assert!(client.outcome(id, "k").await.is_err());
+    });
+    let lines = [lost, asked].map(|node| node.join().unwrap()).concat();
+    for (number, line) in lines.iter().enumerate() {
+        assert!(line.contains(&format!(r#""request_id":"{id}""#)), "{line}");
+        assert_eq!(line.contains("first_try"), number == 0, "{line}");
+    }
+}
+
+#[test]
 fn what_a_later_try_is_refused_says_nothing_of_the_first() {
     let (first, _) = node(&[&[]]);
     let (second, _) = node(&[&[TOO_LONG]]);
