@@ -70,10 +70,8 @@ impl Files {
     pub(crate) fn perform(&self, op: DiskOp) -> DiskResult {
         match op {
             DiskOp::List => self.list(),
-            DiskOp::Create { file, bytes } => {
-                self.forget(file);
-                self.create(&self.path(file), bytes).map_err(|error| self.failure(file, &error))
-            }
+            DiskOp::Create { file, bytes } => self.create(file, bytes, |new| self.zero(new, bytes)),
+            DiskOp::Reserve { file, bytes } => self.create(file, bytes, |new| new.set_len(bytes)),
             DiskOp::Write { file, offset, parts } => self
                 .handle(file)
                 .and_then(|handle| write_all_at(&handle, offset, &parts))
@@ -117,32 +115,41 @@ impl Files {
         (read == buffer.len()).then(|| buffer.into())
     }
 
-    /// Makes a file of zeros, whole and synced.
-    fn create(&self, path: &Path, bytes: u64) -> io::Result<DiskDone> {
-        let file = options().create(true).truncate(true).open(path)?;
-        let write = || -> io::Result<()> {
-            reserve(&file, bytes)?;
-            let (mut offset, mut piece) = (0, ZEROS_BYTES);
-            while offset < bytes {
-                let part = usize::try_from(bytes - offset).map_or(piece, |rest| rest.min(piece));
-                write_zeros(&file, offset, part)?;
-                // What is left to the system it writes in one go, and then a sync of the log waits.
-                file.sync_data()?;
-                offset += part as u64;
-                let may_rest = offset < bytes && self.need.rest(offset, bytes);
-                piece = if may_rest { ZEROS_BYTES } else { ZEROS_BYTES_MAX };
-            }
-            file.sync_all()
-        };
-        match write() {
-            Ok(()) => Ok(DiskDone::Done),
-            Err(error) => {
-                // Half a file is of no use and takes the room that is missing. If it cannot go, the
-                // store finds it at the next start.
-                let _ = std::fs::remove_file(path);
-                Err(error)
-            }
+    /// Makes a file with room for so many bytes, which `fill` gives its length, and syncs it.
+    fn create(
+        &self,
+        file: FileName,
+        bytes: u64,
+        fill: impl Fn(&File) -> io::Result<()>,
+    ) -> DiskResult {
+        self.forget(file);
+        let path = self.path(file);
+        let made = options().create(true).truncate(true).open(&path).and_then(|new| {
+            reserve(&new, bytes)?;
+            fill(&new)?;
+            new.sync_all()
+        });
+        if made.is_err() {
+            // Half a file is of no use and takes the room that is missing. If it cannot go, the
+            // store finds it at the next start.
+            let _ = std::fs::remove_file(&path);
         }
+        made.map(|()| DiskDone::Done).map_err(|error| failure(&path, &error))
+    }
+
+    /// Writes so many zeros, as fast as the file is needed.
+    fn zero(&self, file: &File, bytes: u64) -> io::Result<()> {
+        let (mut offset, mut piece) = (0, ZEROS_BYTES);
+        while offset < bytes {
+            let part = usize::try_from(bytes - offset).map_or(piece, |rest| rest.min(piece));
+            write_zeros(file, offset, part)?;
+            // What is left to the system it writes in one go, and then a sync of the log waits.
+            file.sync_data()?;
+            offset += part as u64;
+            let may_rest = offset < bytes && self.need.rest(offset, bytes);
+            piece = if may_rest { ZEROS_BYTES } else { ZEROS_BYTES_MAX };
+        }
+        Ok(())
     }
 
     fn list(&self) -> DiskResult {
@@ -232,7 +239,7 @@ fn reserve(file: &File, bytes: u64) -> io::Result<()> {
 
     match fallocate(file, FallocateFlags::empty(), 0, bytes) {
         Err(error @ (Errno::NOSPC | Errno::DQUOT)) => Err(error.into()),
-        // Not every file system can; the zeros that follow take the room as well.
+        // Not every file system can; what is written then takes the room.
         Ok(()) | Err(_) => Ok(()),
     }
 }
@@ -351,6 +358,18 @@ mod tests {
         assert_eq!(files.perform(end).unwrap(), DiskDone::Bytes(b"\0\0"[..].into()));
         let listed = files.perform(DiskOp::List).unwrap();
         assert_eq!(listed, DiskDone::Files(vec![(segment, 3_000_000)]));
+    }
+
+    #[test]
+    fn a_reserved_file_has_its_length_and_nothing_of_the_one_that_it_replaces() {
+        let (_folder, files) = files();
+        let file = FileName::Prepared(7);
+        for bytes in [9_000, 5_000] {
+            files.perform(DiskOp::Reserve { file, bytes: bytes as u64 }).unwrap();
+            let all = files.perform(DiskOp::Read { file, offset: 0, length: 10_000 });
+            assert_eq!(all.unwrap(), DiskDone::Bytes(vec![0; bytes].into()));
+            files.perform(DiskOp::Write { file, offset: 0, parts: vec!["old".into()] }).unwrap();
+        }
     }
 
     /// At full speed half of the syncs of the log took 2 ms meanwhile, and 0.2 ms without.

@@ -41,6 +41,7 @@ impl Injection {
             DiskOp::Write { file, .. } if self.skipped == Some(*file) => Some(DiskDone::Done),
             DiskOp::List
             | DiskOp::Create { .. }
+            | DiskOp::Reserve { .. }
             | DiskOp::Write { .. }
             | DiskOp::Read { .. }
             | DiskOp::Sync { .. }

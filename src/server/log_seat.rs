@@ -74,6 +74,7 @@ impl Disk for LogDisk {
             }
             DiskOp::List
             | DiskOp::Create { .. }
+            | DiskOp::Reserve { .. }
             | DiskOp::Read { .. }
             | DiskOp::Rename { .. }
             | DiskOp::Remove { .. }

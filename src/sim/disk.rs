@@ -161,6 +161,7 @@ impl SimDisk {
                 Ok(DiskDone::Done)
             }
             DiskOp::Create { .. }
+            | DiskOp::Reserve { .. }
             | DiskOp::List
             | DiskOp::Rename { .. }
             | DiskOp::Remove { .. }
@@ -169,7 +170,7 @@ impl SimDisk {
             {
                 Err(failed())
             }
-            DiskOp::Create { file, bytes } => {
+            DiskOp::Create { file, bytes } | DiskOp::Reserve { file, bytes } => {
                 if strikes(rng, self.faults.open_error) {
                     return Err(DiskError::Failed(String::from("too many open files")));
                 }

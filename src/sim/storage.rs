@@ -25,7 +25,9 @@ enum Change {
 impl Change {
     fn of(op: &DiskOp) -> Self {
         match op {
-            DiskOp::Create { file, .. } | DiskOp::Remove { file } => Self::Gone(*file),
+            DiskOp::Create { file, .. }
+            | DiskOp::Reserve { file, .. }
+            | DiskOp::Remove { file } => Self::Gone(*file),
             DiskOp::Write { file, offset, parts } => {
                 let length: usize = parts.iter().map(Bytes::len).sum();
                 Self::Written(*file, *offset..*offset + length as u64)

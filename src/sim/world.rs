@@ -682,6 +682,7 @@ fn stores(op: &DiskOp) -> Option<&'static str> {
         DiskOp::SyncDir => Some("the sync of its directory"),
         DiskOp::List
         | DiskOp::Create { .. }
+        | DiskOp::Reserve { .. }
         | DiskOp::Read { .. }
         | DiskOp::Rename { .. }
         | DiskOp::Remove { .. }

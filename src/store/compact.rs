@@ -146,12 +146,16 @@ impl Log {
                 let length = u32::try_from(*bytes).expect("a slice is shorter than 4 GiB");
                 Some(DiskOp::Read { file: FileName::Segment(victim), offset: *at, length })
             }
+            // In its whole length: XFS gives a file that grows up to twice the room.
+            Step::Create(Output { segment, .. }, FileStep::Create) => {
+                let file = FileName::Prepared(segment.number);
+                Some(DiskOp::Reserve { file, bytes: segment.bytes })
+            }
             Step::Create(output, step) => {
                 let segment = output.segment;
                 let from = FileName::Prepared(segment.number);
                 let to = FileName::Segment(segment.number);
                 let header = || segment.encode_header(node, now.unix_ms).into();
-                // In its whole length: XFS gives a file that grows up to twice the room.
                 Some(step.operation(from, to, segment.bytes, header))
             }
             Step::Fill(output) => {

@@ -49,6 +49,14 @@ pub enum DiskOp {
         /// Its length.
         bytes: u64,
     },
+    /// The same for a file that is written once, from end to end: its room is set aside where the
+    /// system can do that, and it reads as zeros that nobody has to write.
+    Reserve {
+        /// Its name; an existing one is replaced.
+        file: FileName,
+        /// Its length.
+        bytes: u64,
+    },
     /// Writes `parts` one after the other from `offset`; grows the file where it must.
     Write {
         /// Which file.

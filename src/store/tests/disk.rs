@@ -216,7 +216,7 @@ impl MemoryDisk {
                 let files = self.names.iter().map(|(name, index)| (*name, length(index)));
                 return Ok(DiskDone::Files(files.collect()));
             }
-            DiskOp::Create { file, bytes } => {
+            DiskOp::Create { file, bytes } | DiskOp::Reserve { file, bytes } => {
                 if self.capacity.is_some_and(|capacity| self.used() + bytes > capacity) {
                     return Err(DiskError::Full);
                 }
@@ -265,7 +265,9 @@ impl MemoryDisk {
 
     fn strike(&mut self, op: &DiskOp) -> Option<DiskError> {
         let (left, error) = self.fault.as_mut()?;
-        if *error == DiskError::Full && !matches!(op, DiskOp::Create { .. }) {
+        if *error == DiskError::Full
+            && !matches!(op, DiskOp::Create { .. } | DiskOp::Reserve { .. })
+        {
             return None;
         }
         if *left > 0 {
