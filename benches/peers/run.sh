@@ -2,6 +2,7 @@
 # Compares Peerage with Redis and etcd on this machine: benches/peers/run.sh [--nodes 3] [...]
 # Uses redis-server and etcd where they are installed; on Debian it unpacks those that are not into
 # target/peers, without installing or starting anything. `run.sh --help` lists the arguments.
+# PEERAGE names another binary than that of this build, as for the scripts of tests/show.
 set -euo pipefail
 cd "$(dirname "$0")/../.."
 

@@ -78,7 +78,10 @@ impl System {
     /// The program, where this machine has it.
     pub(crate) fn program(self) -> Option<PathBuf> {
         let name = match self.program {
-            Program::Peerage => return Some(PathBuf::from(env!("CARGO_BIN_EXE_peerage"))),
+            Program::Peerage => {
+                let built = || env!("CARGO_BIN_EXE_peerage").into();
+                return Some(std::env::var_os("PEERAGE").unwrap_or_else(built).into());
+            }
             Program::Redis => "redis-server",
             Program::Etcd => "etcd",
         };

@@ -1,0 +1,59 @@
+#!/usr/bin/env bash
+# Builds the binary for production, target/dist/peerage, guided by a profile: a first build counts
+# the branches that it takes under load, and the second one is laid out and inlined by these counts.
+# It takes three to four times as long as `cargo build --release`; docs/benchmarks.md says what it
+# gains. Needs python3 and `rustup component add llvm-tools`.
+set -euo pipefail
+cd "$(dirname "$0")/.."
+
+host=$(rustc --print host-tuple)
+profdata=$(rustc --print sysroot)/lib/rustlib/$host/bin/llvm-profdata
+if [ ! -x "$profdata" ]; then
+    echo "nothing was built: llvm-profdata is missing; \`rustup component add llvm-tools\`" >&2
+    exit 1
+fi
+out=$PWD/target/dist
+PEERAGE=$out/$host/release/peerage
+. tests/show/lib.sh
+
+step() { echo "== $* ($SECONDS s)" >&2; }
+
+build() { # FLAGS; with a target named, build scripts are compiled without them
+    RUSTFLAGS="${RUSTFLAGS:-} $1" cargo build --release --locked --quiet --target "$host" \
+        --target-dir "$out"
+}
+
+load() { # FLAG...; what the generator counts is left out
+    LLVM_PROFILE_FILE=$work/generator.profraw "$PEERAGE" bench throughput \
+        "${ports[@]/#/--addr=127.0.0.1:}" "$@" >"$work/load" 2>&1 || fail "$(cat "$work/load")"
+}
+
+train() { # NODES DURABILITY KEYS
+    step "load: $1 node(s), durability $2"
+    local data=$work/data pid
+    # Short segments, so that there are compactions.
+    start_ring "$1" --durability "$2" --segment-bytes $((16 << 20))
+    load --sizes "$3"
+    load --sizes "$3" --pipeline 16 --operations get,set
+    # Only a process that ends in order writes its counts.
+    kill "${pids[@]}"
+    for pid in "${pids[@]}"; do wait "$pid"; done
+    pids=()
+    rm -r "$data"
+}
+
+step "the build that counts"
+# Both builds have the same settings of Cargo: these enter the names under which counts are found.
+build "-Cprofile-generate -Cdebuginfo=0"
+export LLVM_PROFILE_FILE=$work/counts/%p.profraw
+train 1 os 200000
+train 1 always 10000
+train 3 always 10000
+step "faults: what never ran would be compiled to be short, not fast"
+"$PEERAGE" sim run --seeds 10 --jobs 1 >/dev/null
+"$profdata" merge --output "$out/peerage.profdata" "$work/counts"
+
+step "the build by these counts"
+build "-Cprofile-use=$out/peerage.profdata"
+install "$PEERAGE" "$out/peerage"
+step "done: target/dist/peerage"
