@@ -59,7 +59,7 @@ impl Budget {
                 // a log that lost both is a torn tail for everybody.
                 FileName::Segment(_) if self.unread.contains(&place) => false,
                 FileName::Segment(_) => spares(ledger, place, places, (file, bytes)),
-                // It is rebuilt from the headers of the segments.
+                // It holds its list twice, and the segments have headers.
                 FileName::Manifest | FileName::ManifestNew => true,
                 FileName::Prepared(_) | FileName::Sidecar(_) => false,
             };

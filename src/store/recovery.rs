@@ -16,7 +16,7 @@ use super::codec::{to_u64, to_usize};
 use super::disk::{DiskDone, DiskError, DiskOp, FileName, may_read_again};
 use super::harvest::Harvest;
 use super::scan::{self, Contents, Expected, Found};
-use super::segment::{SEGMENT_HEADER_BYTES, Segment, decode_manifest};
+use super::segment::{SEGMENT_HEADER_BYTES, Segment, decode_manifest, has_all_copies};
 use super::summary::Summary;
 use crate::marks::sometimes;
 use crate::planted::{Bug, planted};
@@ -287,13 +287,18 @@ impl Recovery {
     }
 
     fn on_manifest(&mut self, bytes: &Bytes, failed: u8) -> Result<(), LogError> {
-        match decode_manifest(bytes, self.config.node)? {
-            Some(segments) => {
-                (self.manifest, self.waiting) = (true, segments.into());
-                self.next_segment();
+        let listed = decode_manifest(bytes, self.config.node)?;
+        let is_whole = listed.is_some() && has_all_copies(bytes);
+        if !is_whole && may_read_again(failed + 1) {
+            self.step = Step::Manifest(failed + 1);
+        } else if let Some(segments) = listed {
+            if !is_whole {
+                self.report_manifest("one copy of its list does not verify; the other was read");
             }
-            None if may_read_again(failed + 1) => self.step = Step::Manifest(failed + 1),
-            None => self.without_manifest(),
+            (self.manifest, self.waiting) = (true, segments.into());
+            self.next_segment();
+        } else {
+            self.without_manifest();
         }
         Ok(())
     }
@@ -529,16 +534,17 @@ impl Recovery {
         if blank && !self.files.contains_key(&FileName::Manifest) {
             return self.segments.clear();
         }
-        self.harvest.damage.regions.push(DamagedRegion {
-            file: FileName::Manifest,
-            offset: 0,
-            length: self.files.get(&FileName::Manifest).copied().unwrap_or(0),
-            reason: "is missing or does not verify; every segment found was read instead",
-        });
+        self.report_manifest("is missing or does not verify; every segment found was read instead");
         if self.harvest.damage.unnamed || !self.is_gapless() {
             let least_lsn = u64::MAX;
             self.on_missing(Segment { cold: true, least_lsn, ..Segment::unknown(UNLISTED) });
         }
+    }
+
+    fn report_manifest(&mut self, reason: &'static str) {
+        let file = FileName::Manifest;
+        let length = self.files.get(&file).copied().unwrap_or(0);
+        self.harvest.damage.regions.push(DamagedRegion { file, offset: 0, length, reason });
     }
 
     /// Whether files and records are numbered from 1 without a gap. Only MANIFEST tells the gaps

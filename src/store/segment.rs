@@ -25,6 +25,8 @@ const MANIFEST_HEAD_BYTES: usize = 32;
 const MANIFEST_ENTRY_BYTES: usize = 48;
 /// Flag of segments that a compaction wrote.
 const COLD: u16 = 1;
+/// Flag of a list that stands twice in MANIFEST.
+const TWICE: u16 = 1;
 
 /// A segment as MANIFEST lists it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -114,12 +116,12 @@ impl Segment {
     }
 }
 
-/// The contents of MANIFEST.
+/// The contents of MANIFEST: the list twice, for nothing else says what the log consists of.
 pub(super) fn encode_manifest(node: NodeId, segments: &[&Segment]) -> Vec<u8> {
     let mut bytes = Vec::new();
     bytes.put_slice(&MANIFEST_MAGIC);
     bytes.put_u16_le(FORMAT);
-    bytes.put_u16_le(0);
+    bytes.put_u16_le(TWICE);
     let count = u32::try_from(segments.len()).expect("segment numbers are 24 bits long");
     bytes.put_u32_le(count);
     bytes.put_slice(&node.0);
@@ -133,10 +135,24 @@ pub(super) fn encode_manifest(node: NodeId, segments: &[&Segment]) -> Vec<u8> {
         bytes.put_u64_le(segment.least_lsn);
     }
     bytes.put_u32_le(crc32c::crc32c(&bytes));
-    bytes
+    bytes.repeat(2)
 }
 
-/// The segments that a MANIFEST lists; `None` if it is damaged.
+/// Whether a MANIFEST that [can be decoded](decode_manifest) has all copies of its list.
+pub(super) fn has_all_copies(bytes: &[u8]) -> bool {
+    let (first, second) = bytes.split_at(bytes.len() / 2);
+    let flags = checked(bytes).and_then(|list| array_at(list, 10)).map(u16::from_le_bytes);
+    first == second || flags.is_some_and(|flags| flags & TWICE == 0)
+}
+
+/// A list without its checksum, if that holds.
+fn checked(list: &[u8]) -> Option<&[u8]> {
+    let (body, crc) = list.split_last_chunk::<4>()?;
+    let holds = crc32c::crc32c(body) == u32::from_le_bytes(*crc);
+    (holds && body.starts_with(&MANIFEST_MAGIC)).then_some(body)
+}
+
+/// The segments that a MANIFEST lists; `None` if no copy of the list is whole.
 ///
 /// # Errors
 /// When it is whole, but of another node or of another format.
@@ -144,10 +160,8 @@ pub(super) fn decode_manifest(
     bytes: &[u8],
     node: NodeId,
 ) -> Result<Option<Vec<Segment>>, LogError> {
-    let Some((body, crc)) = bytes.split_last_chunk::<4>() else { return Ok(None) };
-    if !body.starts_with(&MANIFEST_MAGIC) || crc32c::crc32c(body) != u32::from_le_bytes(*crc) {
-        return Ok(None);
-    }
+    let (first, second) = bytes.split_at(bytes.len() / 2);
+    let Some(body) = [bytes, first, second].into_iter().find_map(checked) else { return Ok(None) };
     check_origin(FileName::Manifest, body, node)?;
     let Some((head, entries)) = body.split_at_checked(MANIFEST_HEAD_BYTES) else { return Ok(None) };
     let (entries, rest) = entries.as_chunks::<MANIFEST_ENTRY_BYTES>();

@@ -250,6 +250,30 @@ fn what_is_lost_together_with_manifest_is_reported_at_every_start() {
     }
 }
 
+#[test]
+fn one_copy_of_the_list_will_do_and_was_all_that_earlier_versions_wrote() {
+    let mut node = Node::start(config(1, SEGMENT_BYTES), MemoryDisk::default(), 0);
+    write(&mut node, 90);
+    let half = node.disk.bytes(FileName::Manifest).len() / 2;
+    let reported = |change: &dyn Fn(&mut Vec<u8>)| {
+        let mut disk = node.disk.clone();
+        disk.damage(FileName::Manifest, change);
+        let node = Node::start(node.config.clone(), disk, 1);
+        let damage = node.damage.clone();
+        assert!(!damage.unnamed && node.restart().damage.is_none(), "{damage:?}");
+        damage.regions.len()
+    };
+    assert_eq!(reported(&|bytes| bytes[..half].fill(0)), 1);
+    assert_eq!(reported(&|bytes| bytes[half..].fill(0)), 1);
+    assert_eq!(reported(&|bytes| bytes.truncate(half)), 1);
+    let as_earlier = |bytes: &mut Vec<u8>| {
+        bytes.truncate(half - 4);
+        bytes[10] = 0;
+        bytes.extend(crc32c::crc32c(bytes).to_le_bytes());
+    };
+    assert_eq!(reported(&as_earlier), 0);
+}
+
 /// Seed 4131: one bit that was misread made a node rebuild its replicas at every start.
 #[test]
 fn a_manifest_that_is_misread_once_is_no_damage() {
