@@ -214,7 +214,7 @@ fn lost_files_are_reported() {
     assert!(node.damage.unnamed);
 }
 
-/// Seed 3092: MANIFEST rotted, and so did the last group of a full segment. The node went on with an
+/// Seed 3092: MANIFEST rotted, as did the last group of a full segment. The node went on with an
 /// older value and a clock that covered the newer one, which a read then took from all replicas.
 #[test]
 fn what_is_lost_together_with_manifest_is_reported_at_every_start() {
