@@ -140,7 +140,8 @@ impl<'a, T> Request<'a, T> {
     }
 
     /// A write under an id of its own, which goes on to the next node where one does not answer.
-    /// It may be sent again later with the same id, and [`Client::outcome`] says what became of it.
+    /// While nodes remember the id, ten minutes as a rule, it may be sent again, without
+    /// `first_try`, and [`Client::outcome`] may tell what became of it.
     ///
     /// ```no_run
     /// # use peerage::client::{Client, Error, new_request_id};
