@@ -5,7 +5,9 @@
 //!
 //! Clients that are answered together come back together. If the first of them were synced alone,
 //! the others would wait for that, and two halves would take turns with twice the syncs. So after a
-//! group the thread waits for nearly as many puts again, but not for long.
+//! group the thread waits for nearly as many puts as the largest ones of late had, but not for
+//! long. The last group alone would not do: where a node leads some writes and is sent others,
+//! large and small ones take turns.
 //!
 //! Where a write is acknowledged before it is synced, to hand it over costs more than the write: a
 //! wake-up each way. So a shard then drives the log itself, if nobody else does and nothing waits.
@@ -23,15 +25,20 @@ use super::log_seat::{LogDisk, LogSeat};
 use super::shared::Shared;
 use crate::cluster::ControlRecord;
 use crate::config::Durability;
+use crate::hash::PartitionId;
 use crate::shard::{Seq, ShardId};
 use crate::store::{DiskOp, Event, IoId, Log, LogBatch, LogConfig, LogError, Recovered};
 
-/// The next group is begun when this part of the last one has come, in percent: some clients may
-/// have gone, and a steady stream must not make groups grow by itself.
+/// The next group is begun when this part of the largest ones has come, in percent: some clients
+/// may have gone, and a steady stream must not make groups grow by itself.
 const GATHERED_PERCENT: usize = 90;
+/// What a large group still counts after each later one, in percent.
+const REMEMBERED_PERCENT: usize = 97;
 /// How long others are waited for, at most: so many times as long as the last group took, ...
 const GATHERING_TIMES: u32 = 2;
-/// ... and no longer than clients in the same data centre need to come back.
+/// ... and so many more for each other replica, through whose log they come back, ...
+const GATHERING_TIMES_A_REPLICA: u32 = 3;
+/// ... but no longer than clients in the same data centre need to come back.
 const GATHERING_MAX: Duration = Duration::from_millis(1);
 
 /// What waits for the log thread.
@@ -54,6 +61,13 @@ struct Waiting {
     wanted: usize,
     /// The thread is to look, whether there are letters or not.
     is_rung: bool,
+}
+
+/// How many puts the next group is worth waiting for.
+#[derive(Debug, Default)]
+struct Expected {
+    /// Puts of the largest groups of late, in hundredths.
+    largest: usize,
 }
 
 #[derive(Debug)]
@@ -83,6 +97,15 @@ impl Waiting {
     fn take(&mut self, letters: &mut Vec<LogMail>) -> usize {
         letters.append(&mut self.letters);
         std::mem::take(&mut self.puts)
+    }
+}
+
+impl Expected {
+    /// Takes note of a group of so many puts, and returns those of the next. Nobody is waited for
+    /// after a single one: it may be of the only client.
+    fn after(&mut self, puts: usize) -> usize {
+        self.largest = (100 * puts).max(self.largest * REMEMBERED_PERCENT / 100);
+        if puts > 1 { self.largest * GATHERED_PERCENT / 10_000 } else { 0 }
     }
 }
 
@@ -237,7 +260,7 @@ impl OpenLog {
 /// Serves the log until the node ends. Blocks.
 pub(crate) fn run(shared: &Arc<Shared>, open: OpenLog, elsewhere: Sender<(IoId, DiskOp)>) {
     *shared.log.seat() = Some(LogSeat::new(open.log, open.disk, elsewhere));
-    let mut letters = Vec::new();
+    let (mut letters, mut expected) = (Vec::new(), Expected::default());
     while !shared.has_ended() {
         let began = shared.clock.mono();
         let (puts, patience) = {
@@ -249,14 +272,22 @@ pub(crate) fn run(shared: &Arc<Shared>, open: OpenLog, elsewhere: Sender<(IoId, 
             }
             (puts, seat.patience(shared.clock))
         };
-        let expected = puts * GATHERED_PERCENT / 100;
+        let expected = expected.after(puts);
         if expected > 1 && shared.config.durability == Durability::Always {
             let took = Duration::from_micros(shared.clock.mono().0 - began.0);
-            shared.log.gather(expected, (took * GATHERING_TIMES).min(GATHERING_MAX));
+            let times = GATHERING_TIMES + GATHERING_TIMES_A_REPLICA * other_replicas(shared);
+            shared.log.gather(expected, (took * times).min(GATHERING_MAX));
         }
         shared.log.wait(shared, patience);
     }
     shared.log.close();
+}
+
+/// Members of a row but one.
+fn other_replicas(shared: &Shared) -> u32 {
+    let view = shared.view.borrow();
+    let row = view.layout.as_ref().map_or(1, |layout| layout.row(PartitionId(0)).len());
+    u32::try_from(row.saturating_sub(1)).expect("rows are short")
 }
 
 /// Does the slow work of the log until the node ends. Blocks.
@@ -295,6 +326,16 @@ mod tests {
         let rings: Vec<bool> = [2, 0, 1, 1].map(|puts| waiting.add(letter(), puts)).into();
         assert_eq!(rings, [false, false, true, false]);
         assert_eq!(waiting.take(&mut Vec::new()), 4);
+    }
+
+    /// By the last group alone, a small one was followed by one that did not wait, and three nodes
+    /// made twice the syncs.
+    #[test]
+    fn a_large_group_is_expected_again_after_a_small_one_but_not_for_ever() {
+        let mut expected = Expected::default();
+        assert_eq!([40, 10, 40, 1].map(|puts| expected.after(puts)), [36, 34, 36, 0]);
+        let later: Vec<usize> = (0..100).map(|_| expected.after(10)).collect();
+        assert_eq!(later.last(), Some(&9));
     }
 
     /// A node that refused its cluster took half a minute to end: it waited for a log thread that
