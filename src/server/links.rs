@@ -300,10 +300,6 @@ async fn read(
     mut received: BytesMut,
 ) -> String {
     let mut post = Post::new(shared, link);
-    let patience = match link.lane {
-        peer::Link::Control => CONTROL_SILENCE_MAX,
-        peer::Link::Data(_) => Duration::MAX,
-    };
     loop {
         loop {
             let before = received.len();
@@ -324,7 +320,12 @@ async fn read(
         if received.capacity() - received.len() < READ_BYTES / 4 {
             received.reserve(READ_BYTES);
         }
-        match timeout(patience, reader.read_buf(&mut received)).await {
+        let read = reader.read_buf(&mut received);
+        let read = match link.lane {
+            peer::Link::Control => timeout(CONTROL_SILENCE_MAX, read).await,
+            peer::Link::Data(_) => Ok(read.await),
+        };
+        match read {
             Ok(Ok(0)) => return String::from("closed by the other side"),
             Ok(Ok(_)) => {}
             Ok(Err(error)) => return error.to_string(),
@@ -374,7 +375,9 @@ impl<'a> Post<'a> {
             if !letters.is_empty() {
                 mailbox.room(INBOX_BYTES_MAX).await;
                 let weight = std::mem::take(weight);
-                mailbox.post(Mail::Messages(std::mem::take(letters)), weight);
+                // The next read brings about as many.
+                let letters = std::mem::replace(letters, Vec::with_capacity(letters.len()));
+                mailbox.post(Mail::Messages(letters), weight);
             }
         }
     }

@@ -5,7 +5,7 @@
 //! first is silent. From the moment at which a leader may have minted, no failure is a refusal any
 //! more: the outcome is unknown, and its key must be read first.
 
-use std::mem;
+use std::{iter, mem};
 
 use bytes::Bytes;
 
@@ -382,22 +382,27 @@ impl Shard {
         let (rests_on, item) = match minted.made {
             Made::Change(record) => {
                 let owned = self.partitions.owned(place.partition).expect("it minted this");
-                let item = others.clone().next().map(|_| Box::new(owned.item(&record)));
+                let item = others.clone().next().map(|_| owned.item(&record));
                 (self.partitions.store(turn.table, [record].into(), None), item)
             }
             Made::Nothing(item, Some(noted)) if !turn.table.is_full() => {
-                (self.partitions.store(turn.table, [noted].into(), None), Some(item))
+                (self.partitions.store(turn.table, [noted].into(), None), Some(*item))
             }
             // On a full disk the note of the retry is left to the others.
-            Made::Nothing(item, _) => (held_since, Some(item)),
+            Made::Nothing(item, _) => (held_since, Some(*item)),
         };
         let id = self.operations.open();
-        for (question, node) in others.clone().enumerate() {
+        let may_fall_back = needed > 1 && level == Level::Sloppy && self.has_fallbacks(&place.row);
+        let (count, kept) =
+            (others.clone().count(), item.as_ref().filter(|_| may_fall_back).cloned());
+        // The last member is sent the item itself.
+        let copies = item.into_iter().flat_map(|item| iter::repeat_n(item, count));
+        for ((question, node), item) in others.clone().enumerate().zip(copies) {
             let message = Message::Replicate {
                 call: self.operations.call(id, question),
                 partition: place.partition,
                 left_ms,
-                items: item.as_deref().cloned().into_iter().collect(),
+                items: vec![item],
                 repair: false,
                 cause: Cause::Write,
             };
@@ -410,10 +415,7 @@ impl Shard {
             return self.answer_by(turn, origin, reply, (deadline, Late::Unknown(request_id)));
         }
         let members: Vec<_> = others.map(|node| (node, Ack::Waiting)).collect();
-        let may_fall_back = level == Level::Sloppy && self.has_fallbacks(&place.row);
-        let fallbacks = item
-            .filter(|_| may_fall_back)
-            .map(|item| Fallbacks::new(id, place, *item, members.len(), turn.now.mono));
+        let fallbacks = kept.map(|item| Fallbacks::new(id, place, item, count, turn.now.mono));
         let machine =
             Leading { origin, request_id, needed, deadline, rests_on, written, members, fallbacks };
         // Who cannot be reached is not waited for, where somebody else may take its place.
