@@ -61,7 +61,7 @@ pub struct Config {
     pub partitions: u16,
     /// Longest value in bytes, up to 16 MiB.
     pub value_bytes_max: usize,
-    /// Bytes of one log segment.
+    /// Bytes to which log segments grow with the store.
     pub segment_bytes: u64,
     /// Bytes a second that the node sends to others that missed something, 64 KiB or more.
     pub sync_bytes_per_s: u64,

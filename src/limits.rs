@@ -212,8 +212,10 @@ pub const PARTITIONS_MAX: u16 = 16_384;
 /// Nodes of one cluster.
 pub const NODES_MAX: usize = 1_000;
 
-/// Bytes of one log segment unless `--segment-bytes` says otherwise.
+/// Bytes to which log segments grow with the store, unless `--segment-bytes` says otherwise.
 pub const SEGMENT_BYTES: u64 = 64 * 1024 * 1024;
+/// Bytes of the segments of a small store, unless that says less.
+pub const SEGMENT_BYTES_FIRST: u64 = 8 * 1024 * 1024;
 /// Least bytes of a segment: shorter ones would be all headers and syncs of the folder.
 pub const SEGMENT_BYTES_MIN: u64 = 1024 * 1024;
 /// Most bytes of a segment: places in it are counted in 28 bits of 8 bytes each, and a start

@@ -25,7 +25,8 @@ pub struct LogConfig {
     pub node: NodeId,
     /// Number of shards; a partition belongs to shard `partition % shards`.
     pub shards: u16,
-    /// Bytes of a segment. A sync group that is longer gets a segment of its own length.
+    /// Bytes to which segments grow with the store. A sync group that is longer than the next one
+    /// gets a segment of its own length.
     pub segment_bytes: u64,
     /// When a put counts as durable.
     pub durability: Durability,

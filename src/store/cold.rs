@@ -40,6 +40,18 @@ pub(super) struct Kept {
     /// `None` = it is new.
     pub(super) from: Option<Place>,
     pub(super) bytes: Bytes,
+    /// Bytes of its name in a Commit: counted while the record is in the cache of the processor.
+    name_bytes: usize,
+}
+
+/// Gives records one piece of memory of their own: a few live ones must not hold all that was read
+/// of a dead segment.
+pub(super) fn detach(kept: &mut [Kept]) {
+    let mut copy = BytesMut::with_capacity(kept.iter().map(|kept| kept.bytes.len()).sum());
+    for kept in kept {
+        copy.extend_from_slice(&kept.bytes);
+        kept.bytes = copy.split().freeze();
+    }
 }
 
 /// Takes out each delete of a key that has a newer one here: that hides whatever this one does.
@@ -62,6 +74,21 @@ pub(super) fn take_older_deletes(kept: &mut Vec<Kept>) -> Vec<Kept> {
 }
 
 impl Kept {
+    /// A record that was read at a place, and is known to be whole.
+    pub(super) fn read(header: &Header, from: Place, bytes: Bytes) -> Self {
+        let Header { partition, token, lsn, kind, .. } = *header;
+        let name_bytes = name_bytes(header, &bytes);
+        Self { partition, token, lsn, kind, from: Some(from), bytes, name_bytes }
+    }
+
+    /// A record that was just encoded, and is to have this number.
+    pub(super) fn made(lsn: u64, bytes: BytesMut) -> Self {
+        let header = Header::decode(&bytes).expect("the store wrote this header");
+        let Header { partition, token, kind, .. } = header;
+        let name_bytes = name_bytes(&header, &bytes);
+        Self { partition, token, lsn, kind, from: None, bytes: bytes.freeze(), name_bytes }
+    }
+
     /// Bucket and bytes of its key.
     fn key(&self) -> (BucketId, Bytes) {
         let header = Header::decode(&self.bytes).expect("it was read from a segment");
@@ -92,14 +119,6 @@ pub(super) struct Output {
     pub(super) clocks: Vec<(PartitionId, u64, Place)>,
 }
 
-impl Kept {
-    /// The same with bytes of its own: a few live records must not hold all that was read of a
-    /// dead segment.
-    pub(super) fn detached(self) -> Self {
-        Self { bytes: Bytes::copy_from_slice(&self.bytes), ..self }
-    }
-}
-
 impl Output {
     /// A new segment for these records, in groups.
     pub(super) fn new(number: u32, salt: u32, kept: &[Kept], next_lsn: u64) -> Self {
@@ -108,8 +127,7 @@ impl Output {
         let mut start = 0;
         let (mut bytes, mut names) = (0, 0);
         for (index, record) in kept.iter().enumerate() {
-            let header = Header::decode(&record.bytes).expect("it was read from a segment");
-            names += name_bytes(&header, &record.bytes);
+            names += record.name_bytes;
             bytes += record.bytes.len();
             let full = bytes >= SLICE_BYTES || index + 1 - start >= GROUP_RECORDS;
             if full || index + 1 == kept.len() {

@@ -25,7 +25,7 @@ use bytes::{Bytes, BytesMut};
 use super::append::Said;
 use super::border::{Ask, Event, Liveness, LogError, LogNote, NewSegment};
 use super::codec::{to_u64, to_usize};
-use super::cold::{GROUP_RECORDS, Kept, Output, take_older_deletes};
+use super::cold::{GROUP_RECORDS, Kept, Output, detach, take_older_deletes};
 use super::disk::{DiskDone, DiskError, DiskOp, FileName};
 use super::log::{Held, Log};
 use super::pace::SLICE_BYTES;
@@ -35,7 +35,7 @@ use super::remains::{Newest, Rest};
 use super::segment::SEGMENT_HEADER_BYTES;
 use super::stamps::{self, Stamped, decode_stamp, decode_stamped};
 use super::upkeep::FileStep;
-use crate::hash::{Key, PartitionId, Token};
+use crate::hash::{Key, PartitionId};
 use crate::marks::sometimes;
 use crate::planted::{Bug, planted};
 use crate::shard::{Seq, ShardId};
@@ -238,7 +238,7 @@ impl Log {
         compaction.clocks.extend(clocks);
         let next = *next;
         let answered = asked.remove(&shard).unwrap_or_default();
-        let done = asked.is_empty();
+        let (done, before) = (asked.is_empty(), compaction.kept.len());
         for (index, (candidate, liveness)) in answered.into_iter().zip(records).enumerate() {
             let kept = candidate.kept;
             let keep = match (kept.kind, liveness) {
@@ -250,11 +250,12 @@ impl Log {
             if keep {
                 let is_delete = kept.kind == Kind::Forget;
                 sometimes!("a compaction kept a delete that still matters", is_delete);
-                compaction.kept.push(kept.detached());
+                compaction.kept.push(kept);
                 continue;
             }
             compaction.drop_record(kept.partition, kept.lsn, candidate.stamp);
         }
+        detach(&mut compaction.kept[before..]);
         if done {
             compaction.step = self.after_slice(&mut compaction, next, SLICE_BYTES, BTreeMap::new());
         }
@@ -310,7 +311,8 @@ impl Log {
         if !self.upkeep.is_tidy() {
             return Vec::new();
         }
-        let small = self.config.segment_bytes / SMALL_SHARE;
+        let whole = self.space().segment_bytes();
+        let small = whole / SMALL_SHARE;
         let is_small = |held: &Held| held.segment.cold && held.segment.bytes < small;
         let mut sealed: Vec<&Held> =
             self.segments.values().filter(|held| self.is_sealed(held) && !held.damaged).collect();
@@ -329,7 +331,7 @@ impl Log {
             if victims.len() == VICTIMS_MAX || (free >= wanted && !is_merged(held)) {
                 break;
             }
-            if staying + stays(held) <= stays_max.min(self.config.segment_bytes) {
+            if staying + stays(held) <= stays_max.min(whole) {
                 staying += stays(held);
                 free += held.segment.bytes.saturating_sub(held.live);
                 victims.push(held.number());
@@ -411,18 +413,10 @@ impl Log {
         place: Place,
         asked: &mut BTreeMap<usize, Vec<Candidate>>,
     ) -> Option<()> {
-        let kept = Kept {
-            partition: header.partition,
-            token: header.token,
-            lsn: header.lsn,
-            kind: header.kind,
-            from: Some(place),
-            bytes,
-        };
         match header.kind {
             Kind::Write | Kind::Forget => {
                 let shard = usize::from(header.partition.0 % self.config.shards);
-                let (key, stamp) = decode_stamped(header, &kept.bytes)?;
+                let (key, stamp) = decode_stamped(header, &bytes)?;
                 let stamp = stamp.and_then(|stamp| self.stamped(header, stamp)).map(Box::new);
                 let rest = self.remains.of(compaction.victim());
                 let is_dead = rest.is_some_and(|rest| !rest.has(place.offset()));
@@ -434,6 +428,7 @@ impl Log {
                 // Only of a delete it matters whether its key was written again.
                 let mark_of = |key| Key::at(header.token, header.bucket, key).mark;
                 let mark = (header.kind == Kind::Forget).then(|| mark_of(key));
+                let kept = Kept::read(header, place, bytes);
                 asked.entry(shard).or_default().push(Candidate { kept, mark, stamp });
             }
             Kind::ClockAdopt => {
@@ -447,11 +442,11 @@ impl Log {
             Kind::Control => {
                 let newest = self.control.get(&header.slot);
                 if newest.is_some_and(|control| control.place == place) {
-                    compaction.kept.push(kept.detached());
+                    compaction.kept.push(Kept::read(header, place, Bytes::copy_from_slice(&bytes)));
                 }
             }
             Kind::Stamp => {
-                if let Some(stamped) = self.stamped(header, decode_stamp(header, &kept.bytes)?) {
+                if let Some(stamped) = self.stamped(header, decode_stamp(header, &bytes)?) {
                     stamps::keep(&mut compaction.stamps, stamped);
                 }
             }
@@ -569,9 +564,7 @@ impl Log {
         for (partition, clock) in std::mem::take(&mut compaction.clocks) {
             let mut bytes = BytesMut::new();
             encode_clock(&mut bytes, partition, &clock);
-            let bytes = bytes.freeze();
-            let kind = Kind::ClockAdopt;
-            compaction.kept.push(Kept { partition, token: Token(0), lsn, kind, from: None, bytes });
+            compaction.kept.push(Kept::made(lsn, bytes));
         }
         compaction.kept.extend(std::mem::take(&mut compaction.stamps).into_iter().map(Kept::from));
         if compaction.kept.is_empty() {

@@ -183,10 +183,7 @@ impl Log {
             active: None,
             active_tokens: Vec::new(),
             filters: BTreeMap::new(),
-            remains: Remains::new(
-                config.memory_bytes.saturating_mul(REMAINS_TIMES),
-                config.segment_bytes,
-            ),
+            remains: Remains::new(config.memory_bytes.saturating_mul(REMAINS_TIMES)),
             last_number: 0,
             next_lsn: 1,
             announced_lsn: 1,

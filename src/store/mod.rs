@@ -62,6 +62,7 @@ mod recovery;
 mod remains;
 mod scan;
 mod segment;
+mod space;
 mod stamps;
 mod summary;
 mod survey;

@@ -24,12 +24,8 @@ const REST_TIMES: u64 = 3;
 const REST_MS_MAX: u64 = 50;
 /// Bytes that the scrub reads in a second at most.
 const SCRUB_BYTES_A_SECOND: u64 = 5 * 1024 * 1024;
-/// Segments that are filled, kept ready, read and written at a time.
-const PRESSED_SEGMENTS: u64 = 4;
-/// Those of them that are there while no compaction is needed, and one more.
-const CROWDED_SEGMENTS: u64 = 3;
 /// A sidecar waits for calm at most so many times as long as calm takes, ...
-const SIDECAR_CALMS: u64 = 2;
+const SIDECAR_CALMS: u64 = 6;
 /// ... and not at all where a start would have to read more than so many bytes of full segments.
 const UNSURVEYED_BYTES_MAX: u64 = 384 * 1024 * 1024;
 
@@ -87,11 +83,9 @@ impl Log {
         self.pace.rests_until = (rest_us > 0).then_some(Mono(now.mono.0 + rest_us));
     }
 
-    /// Whether dead records take more room than they should: as much as live ones, beside what is
-    /// being filled, kept ready and compacted.
+    /// Whether compactions come before everything else.
     pub(super) fn is_pressed(&self) -> bool {
-        let (used, live) = (self.sum(|held| held.segment.bytes), self.sum(|held| held.live));
-        self.full || used > 2 * live + PRESSED_SEGMENTS * self.config.segment_bytes
+        self.full || self.space().is_scarce()
     }
 
     /// Whether the log grows faster than it is compacted, so that the next segment has to wait.
@@ -111,20 +105,25 @@ impl Log {
     /// to be moved. So there is none before most of the room is used that dead records may take.
     pub(super) fn calm_due(&self, now: Now) -> Option<Mono> {
         let due = self.calm_at();
-        (due > now.mono && self.crowding_bytes() == 0 && !self.full).then_some(due)
+        (due > now.mono && self.space().crowding_bytes() == 0 && !self.full).then_some(due)
     }
 
     /// Bytes that a compaction should make free. Where keys are written again, that is no more than
     /// it must: what it leaves alone goes on dying.
     pub(super) fn wanted_bytes(&self, now: Now) -> u64 {
-        if self.calm_at() <= now.mono || self.full { u64::MAX } else { self.crowding_bytes() }
+        if self.calm_at() <= now.mono || self.full {
+            u64::MAX
+        } else {
+            self.space().crowding_bytes()
+        }
     }
 
     /// When a full segment gets its sidecar. Where keys are written again fast, most of it is dead
     /// by then, and it needs none.
     pub(super) fn sidecar_at(&self, held: &Held) -> Mono {
-        let lacks = |held: &Held| self.is_sealed(held) && held.sidecar.is_none();
-        if self.sum(|held| if lacks(held) { held.end } else { 0 }) > UNSURVEYED_BYTES_MAX {
+        let lacks = |held: &&Held| self.is_sealed(held) && held.sidecar.is_none();
+        let unsurveyed: u64 = self.segments.values().filter(lacks).map(|held| held.end).sum();
+        if unsurveyed > UNSURVEYED_BYTES_MAX {
             return held.filled;
         }
         self.calm_at().min(held.filled.plus_ms(SIDECAR_CALMS * self.config.calm_ms))
@@ -133,19 +132,5 @@ impl Log {
     /// When it is calm, if nothing is written until then.
     fn calm_at(&self) -> Mono {
         self.append.last_put.plus_ms(self.config.calm_ms)
-    }
-
-    /// By how much segments and sidecars take more room than they should when a compaction begins,
-    /// if they are to stay within twice the live records until it ends.
-    fn crowding_bytes(&self) -> u64 {
-        let used = self.sum(|held| held.segment.bytes + held.sidecar.unwrap_or(0));
-        let live = self.sum(|held| held.live.saturating_sub(held.commits));
-        let under_way = CROWDED_SEGMENTS * self.config.segment_bytes;
-        used.saturating_sub(live + live / 2 + under_way.max(live / 4))
-    }
-
-    /// A sum over all segments.
-    fn sum(&self, bytes: impl Fn(&Held) -> u64) -> u64 {
-        self.segments.values().map(bytes).sum()
     }
 }

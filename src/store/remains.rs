@@ -20,13 +20,15 @@ const UNIT_BYTES: u64 = 8;
 #[derive(Debug)]
 pub(super) struct Remains {
     segments: BTreeMap<u32, Rest>,
-    /// Segments of which it is known; others are read from end to end.
-    segments_max: usize,
+    /// Bytes of the segments of which it is known; others are read from end to end.
+    bytes_max: u64,
 }
 
 /// What is left of a segment.
 #[derive(Debug, Default)]
 pub(super) struct Rest {
+    /// The length of the segment.
+    bytes: u64,
     /// A bit for each unit: whether a record begins there that nothing has replaced.
     left: Vec<u64>,
     /// The newest record of each partition.
@@ -40,17 +42,17 @@ pub(super) struct Rest {
 pub(super) struct Newest(Vec<u64>);
 
 impl Remains {
-    /// Of no segment yet, and of as many as fit so many bytes.
-    pub(super) fn new(bytes_max: usize, segment_bytes: u64) -> Self {
-        let segments_max = to_usize(to_u64(bytes_max) / segment_bytes).max(1);
-        Self { segments: BTreeMap::new(), segments_max }
+    /// Of no segment yet, and of as many as fit so many bytes; one in any case.
+    pub(super) fn new(bytes_max: usize) -> Self {
+        Self { segments: BTreeMap::new(), bytes_max: to_u64(bytes_max) }
     }
 
     /// A segment of so many bytes is about to be filled.
     pub(super) fn begin(&mut self, segment: u32, bytes: u64) {
-        if self.segments.len() < self.segments_max {
+        let known: u64 = self.segments.values().map(|rest| rest.bytes).sum();
+        if known == 0 || known + bytes <= self.bytes_max {
             let left = vec![0; unit(bytes).0 + 1];
-            self.segments.insert(segment, Rest { left, ..Rest::default() });
+            self.segments.insert(segment, Rest { bytes, left, ..Rest::default() });
         }
     }
 
@@ -181,7 +183,7 @@ mod tests {
 
     #[test]
     fn what_nothing_has_replaced_is_found_in_order() {
-        let mut remains = Remains::new(100, 50);
+        let mut remains = Remains::new(100);
         remains.begin(3, 10_000);
         remains.add(3, 64, &headers(&[48, 600, 40, 40, 8_000, 40]), false);
         assert_eq!(walk(remains.of(3).unwrap()), [64, 112, 712, 752, 792, 8_792]);
@@ -200,7 +202,7 @@ mod tests {
 
     #[test]
     fn of_too_many_segments_nothing_is_known_of_the_last() {
-        let mut remains = Remains::new(100, 50);
+        let mut remains = Remains::new(100);
         (1..=3).for_each(|segment| remains.begin(segment, 50));
         let known = |remains: &Remains| [1, 2, 3].map(|segment| remains.of(segment).is_some());
         assert_eq!(known(&remains), [true, true, false]);

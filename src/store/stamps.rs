@@ -117,8 +117,7 @@ impl From<Stamped> for Kept {
         let mut header = Header::new(Kind::Stamp, partition);
         header.token = token;
         encode(&mut bytes, header, |out| put_stamp(out, &stamp));
-        let bytes = bytes.freeze();
-        Self { partition, token, lsn, kind: Kind::Stamp, from: None, bytes }
+        Self::made(lsn, bytes)
     }
 }
 

@@ -419,7 +419,7 @@ impl Log {
     /// much as what waits needs, and what proves it.
     fn prepared_bytes(&self) -> u64 {
         let Upkeep { wanted, free, .. } = self.upkeep;
-        let whole = self.config.segment_bytes;
+        let whole = self.space().segment_bytes();
         let sizes = [whole.max(wanted), wanted + whole / SHORT_SHARE, wanted + 2 * PAGE_BYTES];
         let [whole, short, least] = sizes.map(|bytes| bytes.next_multiple_of(PAGE_BYTES));
         let fits = |bytes: &u64| !self.full || *bytes <= free;

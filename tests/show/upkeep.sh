@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # Keys are overwritten at random on a file system of limited size, for a given time; then the node
 # is killed and started again. Shows three figures and fails where one is beyond its bound:
-#   space    most bytes of the log, all files counted, at most live bytes / 0.5 (segments of 16 MiB)
+#   space    most bytes of the log, all files counted, at most live bytes / 0.5
 #   p99      of the writes, at most ten times their median; beside it the same of a file to which
 #            the disk alone appends, for on a busy machine that is more than ten already
 #   restart  from the start of the process to the first read, less than 3 s
@@ -15,7 +15,6 @@ set -euo pipefail
 seconds=${1:-120}
 [ "${PEERAGE_FULL:-0}" = 1 ] && seconds=${1:-3600}
 keys=${2:-1000000}
-segment=$((16 * 1024 * 1024))
 device=
 need python3 python3
 
@@ -39,7 +38,7 @@ if ! limited_disk 2>"$work/mount.log"; then
 fi
 data=$work/disk
 mapfile -t port < <(free_ports 2)
-start n1 "${port[0]}" "${port[1]}" --segment-bytes "$segment"
+start n1 "${port[0]}" "${port[1]}"
 wait_ready "${port[0]}"
 
 cat >"$work/load.py" <<'PY'
@@ -207,7 +206,7 @@ python3 "$work/load.py" "${port[0]}" "$keys" "$seconds" "$data/n1/log" || status
 
 kill_node n1
 begun=$(date +%s%N)
-start n1 "${port[0]}" "${port[1]}" --segment-bytes "$segment"
+start n1 "${port[0]}" "${port[1]}"
 until ask "${port[0]}" '{"cmd":"GET","key":"key:000000007"}' 2>/dev/null | grep -q '"value"'; do
     if [ $((($(date +%s%N) - begun) / 1000000000)) -ge 60 ]; then
         cat "$work/n1.log"

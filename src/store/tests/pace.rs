@@ -80,7 +80,7 @@ fn steps_grow_with_what_is_appended_between_them() {
 
 #[test]
 fn a_sidecar_waits_for_calm_but_not_for_ever() {
-    for (is_calm, seconds) in [(true, 10), (false, 20)] {
+    for (is_calm, seconds) in [(true, 10), (false, 60)] {
         let mut node = start();
         for number in 0..35 {
             put(&mut node, number);
@@ -91,7 +91,7 @@ fn a_sidecar_waits_for_calm_but_not_for_ever() {
             let due = node.now.mono.plus_ms((seconds - second) * 1_000);
             assert!(node.log.deadline().is_some_and(|at| at <= due));
             if !is_calm {
-                put(&mut node, 100);
+                node.put(&Key::plain("busy"), Some(b"short"));
             }
             node.pass(1_000);
         }
