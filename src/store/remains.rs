@@ -209,5 +209,8 @@ mod tests {
         remains.forget(1);
         remains.begin(3, 50);
         assert_eq!(known(&remains), [false, true, true]);
+        remains.forget(2);
+        (1..=2).for_each(|segment| remains.begin(segment, 25));
+        assert_eq!(known(&remains), [true; 3], "bytes count, not segments");
     }
 }

@@ -3,6 +3,7 @@
 use super::disk::MemoryDisk;
 use super::node::{Node, config};
 use crate::hash::Key;
+use crate::limits::SEGMENT_BYTES_FIRST;
 use crate::shard::Table as _;
 use crate::store::{FileName, LogConfig};
 
@@ -41,6 +42,22 @@ fn the_log_does_not_outgrow_its_compaction() {
         assert!(bytes as u64 <= most, "{bytes} of {most}: {:?}", node.log.status());
     }
     assert_eq!(node.restart().scan().len(), KEYS);
+}
+
+#[test]
+fn segments_begin_short_and_get_long_where_few_keys_are_written_again() {
+    let settings = LogConfig { calm_ms: CALM_MS, ..config(1, 2 * SEGMENT_BYTES_FIRST) };
+    let mut node = Node::start(settings, MemoryDisk::default(), 0);
+    let lengths = |node: &Node| -> Vec<u64> {
+        node.log.segments.values().map(|held| held.segment.bytes / SEGMENT_BYTES_FIRST).collect()
+    };
+    let (key, value) = (Key::plain("again"), vec![7; 1_000_000]);
+    while node.log.status().appended_bytes < 3 * SEGMENT_BYTES_FIRST {
+        node.put(&key, Some(&value));
+        node.settle();
+    }
+    assert_eq!(lengths(&node), [1, 1, 1, 1, 2]);
+    assert_eq!(node.restart().scan().len(), 1);
 }
 
 #[test]
