@@ -329,7 +329,7 @@ mod tests {
     }
 
     /// By the last group alone, a small one was followed by one that did not wait, and three nodes
-    /// made twice the syncs.
+    /// made half as many syncs more.
     #[test]
     fn a_large_group_is_expected_again_after_a_small_one_but_not_for_ever() {
         let mut expected = Expected::default();
