@@ -3,7 +3,8 @@
 # is killed and started again. Shows three figures and fails where one is beyond its bound:
 #   space    most bytes of the log, all files counted, at most live bytes / 0.5
 #   p99      of the writes, at most ten times their median; beside it the same of a file to which
-#            the disk alone appends, for on a busy machine that is more than ten already
+#            the disk alone appends, for on a busy machine that is more than ten already; and that of
+#            each tenth of the time, which tells a disturbance from what the node does in long use
 #   restart  from the start of the process to the first read, less than 3 s
 #
 #   tests/show/upkeep.sh [SECONDS [KEYS]]      120 s and 1,000,000 keys; PEERAGE_FULL=1: one hour
@@ -43,6 +44,7 @@ wait_ready "${port[0]}"
 
 cat >"$work/load.py" <<'PY'
 """Fills PORT with KEYS keys, then overwrites them for SECONDS from a few processes."""
+import collections
 import multiprocessing
 import os
 import random
@@ -53,6 +55,7 @@ import time
 PORT, KEYS, SECONDS, FOLDER = sys.argv[1:]
 PORT, KEYS, SECONDS = int(PORT), int(KEYS), float(SECONDS)
 WRITERS = 4
+PERIODS = 10
 
 
 def connect():
@@ -83,7 +86,7 @@ def overwrite(part, spans):
     random.seed(part)
     link = connect()
     end = time.monotonic() + SECONDS
-    counts, refused = {}, 0
+    counts, refused = [collections.Counter() for _ in range(PERIODS)], 0
     while True:
         begun = time.monotonic()
         if begun >= end:
@@ -94,7 +97,7 @@ def overwrite(part, spans):
         # Classes of 5 %, so that an hour fits the memory.
         width = max(1, took // 20)
         took -= took % width
-        counts[took] = counts.get(took, 0) + 1
+        counts[max(0, PERIODS - 1 - int((end - begun) / SECONDS * PERIODS))][took] += 1
         refused += reply != b"+OK\r\n"
     spans.put((counts, refused))
 
@@ -163,23 +166,21 @@ results = [spans.get() for _ in workers]
 of_disk = disk_spans.get()
 for worker in [*workers, disk]:
     worker.join()
-counts = {}
-for part, _ in results:
-    for took, count in part.items():
-        counts[took] = counts.get(took, 0) + count
+periods = [sum(parts, collections.Counter()) for parts in zip(*(part[0] for part in results))]
+counts = sum(periods, collections.Counter())
 total = sum(counts.values())
 
 
-def percentile(share):
-    left = share * total
+def percentile(counts, share):
+    left = share * sum(counts.values())
     for took in sorted(counts):
         left -= counts[took]
         if left <= 0:
             return took
-    return max(counts)
+    return max(counts, default=0)
 
 
-p50, p99, worst = percentile(0.5), percentile(0.99), max(counts)
+p50, p99, worst = percentile(counts, 0.5), percentile(counts, 0.99), max(counts)
 facts = info()
 appended, moved = int(facts["storage_appended_bytes"]), int(facts["storage_moved_bytes"])
 refused = sum(part[1] for part in results)
@@ -189,6 +190,7 @@ print(f"segments compacted: {facts['storage_segments_compacted']}, write amplifi
 print(f"space: {held / 1e6:,.0f} MB of log at the worst moment, {live / 1e6:,.0f} MB live: "
       f"live / {live / held:.2f}")
 print(f"p99: {p99:,} us, median {p50:,} us, worst {worst:,} us: {p99 / p50:.1f} x the median")
+print("p99 of each tenth, us:", *(percentile(period, 0.99) for period in periods))
 disk_p50, disk_p99 = (of_disk[int(len(of_disk) * share)] for share in (0.5, 0.99))
 print(f"the disk alone: p99 {disk_p99:,} us, median {disk_p50:,} us: {disk_p99 / disk_p50:.1f} x")
 wrong = []
