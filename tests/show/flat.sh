@@ -11,7 +11,7 @@ set -euo pipefail
 pipeline=${1:-1}
 keys=(1000 1000000)
 turns=40
-writes=40000 # of one turn; those of all turns fill five segments
+writes=40000 # of one turn; those of all turns are some 340 MB of log
 need redis-benchmark redis-tools
 
 overwrite() { # NODE PIPELINE WRITES
