@@ -1,8 +1,8 @@
 //! The log with its disk, as whoever holds it drives it: the log thread, or a shard.
 //!
 //! What clients wait for is done at once; slow work on other files (segments being prepared,
-//! compaction) goes to a thread of its own. Invariant: a shard never waits for a sync here; one
-//! that is due is left to the log thread.
+//! compaction) goes to a thread of its own. Invariant: a shard waits for no sync here but one that
+//! its replies wait for; any other that is due is left to the log thread.
 
 use std::collections::VecDeque;
 use std::sync::PoisonError;
@@ -16,6 +16,7 @@ use super::files::{DiskResult, Files};
 use super::log_thread::LogMail;
 use super::shard_thread::Mail;
 use super::shared::Shared;
+use crate::config::Durability;
 use crate::shard::ShardId;
 use crate::store::{Disk, DiskOp, Event, FileName, IoId, Log, LogBatch};
 use crate::time::Mono;
@@ -31,10 +32,8 @@ pub(super) struct LogDisk {
     pub(super) done: VecDeque<(IoId, DiskResult)>,
     /// Where everything else goes; `None` = it is done at once too.
     elsewhere: Option<Sender<(IoId, DiskOp)>>,
-    /// Who drives the log now must not wait for a sync.
-    leaves_syncs: bool,
-    /// The syncs that were left.
-    left: Vec<(IoId, DiskOp)>,
+    /// Syncs that are due, and wait for somebody who may wait for them.
+    syncs: Vec<(IoId, DiskOp)>,
 }
 
 /// The log and its disk, which one thread at a time drives.
@@ -55,13 +54,21 @@ pub(super) struct LogSeat {
 impl LogDisk {
     /// A disk that does everything at once.
     pub(super) fn new(files: Files) -> Self {
-        let (done, left) = (VecDeque::new(), Vec::new());
-        Self { files, done, elsewhere: None, leaves_syncs: false, left }
+        Self { files, done: VecDeque::new(), elsewhere: None, syncs: Vec::new() }
     }
 
     /// Its files.
     pub(super) fn files(&self) -> Files {
         self.files.clone()
+    }
+
+    /// Does the syncs that are due.
+    fn sync(&mut self, shared: &Shared) {
+        for (id, sync) in self.syncs.drain(..) {
+            let began = shared.clock.mono();
+            self.done.push_back((id, self.files.perform(sync)));
+            shared.log.note_sync(shared.clock.mono().0 - began.0);
+        }
     }
 }
 
@@ -86,9 +93,7 @@ impl Disk for LogDisk {
                 // The other thread is gone only when the node has ended.
                 let _ = elsewhere.send((id, op));
             }
-            Some(_) if self.leaves_syncs && matches!(op, DiskOp::Sync { .. }) => {
-                self.left.push((id, op));
-            }
+            Some(_) if matches!(op, DiskOp::Sync { .. }) => self.syncs.push((id, op)),
             Some(_) | None => self.done.push_back((id, self.files.perform(op))),
         }
     }
@@ -105,9 +110,7 @@ impl LogSeat {
     /// Gives the log what came for it, the oldest first, and does what can be done now, syncs too.
     /// Returns whether the node goes on.
     pub(super) fn drive(&mut self, shared: &Shared, letters: &mut Vec<LogMail>) -> bool {
-        for (id, sync) in self.disk.left.drain(..) {
-            self.disk.done.push_back((id, self.disk.files.perform(sync)));
-        }
+        self.disk.sync(shared);
         for letter in letters.drain(..) {
             match letter {
                 LogMail::Batch(from, batch) => self.log.hand(from, batch),
@@ -120,7 +123,7 @@ impl LogSeat {
                 LogMail::Finish(sender) => self.finishing.push(sender),
             }
         }
-        let goes_on = self.advance(shared);
+        let goes_on = self.advance(shared, true);
         self.show(shared, self.log.is_idle());
         if self.log.is_at_rest() {
             for sender in self.finishing.drain(..) {
@@ -134,17 +137,15 @@ impl LogSeat {
     /// it does not know of.
     pub(super) fn drive_for(&mut self, shared: &Shared, shard: ShardId, batch: LogBatch) -> bool {
         self.log.hand(shard, batch);
-        self.disk.leaves_syncs = true;
         // A node that cannot go on says so to all of its threads.
-        self.advance(shared);
+        self.advance(shared, shared.config.durability == Durability::Always);
         self.show(shared, false);
-        self.disk.leaves_syncs = false;
         let due = self.log.deadline();
         let is_sooner = due.is_some_and(|at| self.next_look.is_none_or(|look| at < look));
         if is_sooner {
             self.next_look = due;
         }
-        is_sooner || !self.disk.left.is_empty() || !self.finishing.is_empty()
+        is_sooner || !self.disk.syncs.is_empty() || !self.finishing.is_empty()
     }
 
     /// For how long the log thread may sleep; `None` = until its bell rings.
@@ -167,8 +168,8 @@ impl LogSeat {
         }
     }
 
-    /// Does what can be done at once, and hands out what follows from it.
-    fn advance(&mut self, shared: &Shared) -> bool {
+    /// Does what can be done at once, with the syncs or without, and hands out what follows.
+    fn advance(&mut self, shared: &Shared, may_sync: bool) -> bool {
         loop {
             if !self.finishing.is_empty() {
                 // Who stops in order leaves nothing to the memory of the system.
@@ -177,6 +178,9 @@ impl LogSeat {
             self.log.pump(shared.clock.now(), &mut self.disk);
             if !deliver(shared, &mut self.log) {
                 return false;
+            }
+            if may_sync {
+                self.disk.sync(shared);
             }
             let Some((id, result)) = self.disk.done.pop_front() else { break };
             self.log.on_io(shared.clock.now(), id, result);

@@ -11,9 +11,10 @@
 //!
 //! Where a write is acknowledged before it is synced, to hand it over costs more than the write: a
 //! wake-up each way. So a shard then drives the log itself, if nobody else does and nothing waits.
+//! Elsewhere it does so only where it [may wait for the sync](super::self_sync).
 //! Invariant: only who holds the log takes letters, so the batches of a shard keep their order.
 
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::mpsc::{self, Receiver, Sender};
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -48,6 +49,8 @@ pub(crate) struct LogQueue {
     bell: Condvar,
     /// The thread has ended: nobody reads what is posted. Read and set under the lock.
     is_closed: AtomicBool,
+    /// How long the last sync of the log took, in microseconds.
+    sync_us: AtomicU64,
     /// The log, while its thread runs. Locked before `waiting` where both are.
     seat: Mutex<Option<LogSeat>>,
 }
@@ -110,9 +113,9 @@ impl Expected {
 }
 
 impl LogQueue {
-    /// The puts of one turn of a shard.
-    pub(crate) fn put(&self, shared: &Shared, shard: ShardId, batch: LogBatch) {
-        let may_write = shared.config.durability != Durability::Always;
+    /// The puts of one turn of a shard, which may wait for their sync or not.
+    pub(crate) fn put(&self, shared: &Shared, shard: ShardId, batch: LogBatch, may_sync: bool) {
+        let may_write = may_sync || shared.config.durability != Durability::Always;
         let left = if may_write { self.write(shared, shard, batch) } else { Some(batch) };
         if let Some(batch) = left {
             self.post(LogMail::Batch(shard, batch));
@@ -131,6 +134,16 @@ impl LogQueue {
             self.wake();
         }
         None
+    }
+
+    /// How long the last sync of the log took, in microseconds.
+    pub(crate) fn sync_us(&self) -> u64 {
+        self.sync_us.load(Ordering::Relaxed)
+    }
+
+    /// Takes note of how long a sync took.
+    pub(super) fn note_sync(&self, took_us: u64) {
+        self.sync_us.store(took_us, Ordering::Relaxed);
     }
 
     /// Records of the control plane, in order.

@@ -28,6 +28,8 @@ mod node;
 mod origin;
 mod patience;
 mod readers;
+mod seats;
+mod self_sync;
 mod shard_thread;
 mod shared;
 mod strangers;

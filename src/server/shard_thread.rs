@@ -31,6 +31,8 @@ use super::guests::Place;
 use super::links::{self, Seat as LinkSeat};
 use super::patience::Watch;
 use super::readers::bytes_of;
+use super::seats::Seats;
+use super::self_sync::{Occasion, SelfSync};
 use super::shared::{Shared, Stage};
 use super::sweep::sweep;
 use super::time_slice;
@@ -93,6 +95,7 @@ pub(super) struct Shell {
     /// of all threads may.
     kept: Cell<usize>,
     kept_part: usize,
+    self_sync: SelfSync,
 }
 
 /// One client.
@@ -133,13 +136,6 @@ enum Due {
     At(Option<Mono>),
 }
 
-/// The clients of this thread by number. A free seat remembers its next request number.
-#[derive(Default)]
-struct Seats {
-    seats: Vec<(Option<Rc<Guest>>, u32)>,
-    free: Vec<u32>,
-}
-
 /// Runs one shard until the node ends. Blocks.
 pub(crate) fn run(shared: &Arc<Shared>, id: ShardId, worker: Worker) -> io::Result<()> {
     time_slice::shorten();
@@ -157,6 +153,7 @@ pub(crate) fn run(shared: &Arc<Shared>, id: ShardId, worker: Worker) -> io::Resu
         scratch: RefCell::new(vec![0; READ_BYTES].into()),
         kept: Cell::new(0),
         kept_part: shared.memory.budget.clients / 2 / shared.shards.len(),
+        self_sync: SelfSync::default(),
     });
     let ended = Arc::clone(shared);
     LocalSet::new().block_on(&runtime, async {
@@ -305,7 +302,10 @@ impl Shell {
     }
 
     /// Puts a request into the inbox; returns whether there is room for another one.
-    fn submit(&self, seat: u32, number: u32, request: Box<Request>) -> bool {
+    fn submit(&self, now: Mono, seat: u32, number: u32, request: Box<Request>) -> bool {
+        if !request.op.is_write() {
+            self.self_sync.on_read(now);
+        }
         let ticket = Ticket(u64::from(seat) << 32 | u64::from(number));
         let input = Input::Client { ticket, request };
         let before = self.inbox_bytes.get();
@@ -338,7 +338,10 @@ impl Shell {
     /// Hands out what a turn made.
     fn deliver(&self, now: Now, turn: &mut Turn) {
         if let Some(batch) = turn.batch.take() {
-            self.shared.log.put(&self.shared, self.id, batch);
+            let others = self.shared.shards.len() - 1 + self.view.borrow().members.len();
+            let (bytes, sync_us) = (batch.bytes(), self.shared.log.sync_us());
+            let may_sync = self.self_sync.allows(now.mono, Occasion { others, bytes, sync_us });
+            self.shared.log.put(&self.shared, self.id, batch, may_sync);
         }
         self.send(&mut turn.messages);
         if !turn.digests.is_empty() {
@@ -477,7 +480,8 @@ impl Shell {
             guest.is_held_back.set(true);
         }
         for round in 1.. {
-            client.advance(now.mono, &facts, |number, request| self.submit(seat, number, request));
+            let submit = |number, request| self.submit(now.mono, seat, number, request);
+            client.advance(now.mono, &facts, submit);
             let failures = client.take_failures();
             if failures > 0 {
                 shared.failures.add(guest.place.origin, failures, now.mono);
@@ -660,35 +664,6 @@ impl Guest {
     /// Has what has gathered read soon. Returns whether bytes did gather.
     pub(super) fn hear(&self) -> bool {
         self.unheard.gathers() && self.unheard.end(self.writer.as_ref()).is_ok()
-    }
-}
-
-impl Seats {
-    fn count(&self) -> u32 {
-        u32::try_from(self.seats.len()).expect("the number of clients is bounded")
-    }
-
-    fn guest(&self, seat: u32) -> Option<Rc<Guest>> {
-        let index = usize::try_from(seat).ok()?;
-        self.seats.get(index).and_then(|(guest, _)| guest.clone())
-    }
-
-    /// A free seat, and the number of its next request.
-    fn take(&mut self) -> (u32, u32) {
-        let seat = self.free.pop().unwrap_or_else(|| {
-            self.seats.push((None, 0));
-            self.count() - 1
-        });
-        (seat, self.seats[seat as usize].1)
-    }
-
-    fn put(&mut self, seat: u32, guest: Rc<Guest>) {
-        self.seats[seat as usize].0 = Some(guest);
-    }
-
-    fn leave(&mut self, seat: u32, next_request: u32) {
-        self.seats[seat as usize] = (None, next_request);
-        self.free.push(seat);
     }
 }
 

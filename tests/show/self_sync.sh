@@ -1,0 +1,42 @@
+#!/usr/bin/env bash
+# Which thread waits for the disk, by a trace of system calls: the only shard of a lone node while
+# it is asked for nothing but writes; the log thread beside reads, other shards, or a slow disk.
+# The first needs a disk that syncs in less than a millisecond.
+set -euo pipefail
+. "$(dirname "$0")/lib.sh"
+need strace strace
+need redis-cli redis-tools
+
+writes=100
+
+# Sets `synced` to the number of syncs that a shard has waited for.
+trace() { # SHARDS COMMAND-BEFORE-EACH-WRITE [FLAG-OF-STRACE...]
+    local port
+    mapfile -t port < <(free_ports 2)
+    strace -f -qq --decode-pids=comm -o "$work/trace" -e trace=fdatasync "${@:3}" \
+        "$PEERAGE" serve --data-dir "$work/n1" --port "${port[0]}" --cluster-port "${port[1]}" \
+        --shards "$1" --segment-bytes $((4 << 20)) >"$work/n1.log" 2>&1 </dev/null &
+    pids[strace]=$!
+    wait_ready "${port[0]}"
+    # To see that it is ready was a read.
+    sleep 0.2
+    seq -f "$2"$'\nSET key-%g value' "$writes" | redis-cli -p "${port[0]}" >"$work/replies"
+    [ "$(grep -c OK "$work/replies")" = "$writes" ] || fail "$(sort -u "$work/replies")"
+    # strace passes the signal of its death on to nobody: stop the node itself.
+    kill -TERM "$(pgrep -P "${pids[strace]}")"
+    wait "${pids[strace]}"
+    unset "pids[strace]"
+    rm -r "$work/n1"
+    synced=$(grep -c '<shard-.*fdatasync(' "$work/trace" || true)
+}
+
+trace 1 PING
+[ "$synced" -gt $((writes / 2)) ] || fail "the shard synced only $synced of $writes writes"
+said="the shard synced $synced of $writes writes"
+trace 1 "GET key-1"
+[ "$synced" = 0 ] || fail "a shard waited for $synced syncs beside reads"
+trace 2 PING
+[ "$synced" = 0 ] || fail "a shard waited for $synced syncs beside another one"
+trace 1 PING -e inject=fdatasync:delay_exit=5ms
+[ "$synced" = 0 ] || fail "a shard waited for $synced syncs of a slow disk"
+verdict PASS "$said; none beside reads, beside another shard, or on a slow disk"
