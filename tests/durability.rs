@@ -17,17 +17,23 @@ use serde_json::json;
 
 #[test]
 fn a_node_killed_again_and_again_loses_nothing_that_it_acknowledged() {
-    kill_loop(1, rounds(4, 50));
+    kill_loop(1, 2, rounds(4, 50));
+}
+
+/// The only shard of a lone node does not wait for the log thread, but syncs by itself.
+#[test]
+fn a_node_of_one_shard_killed_again_and_again_loses_nothing_either() {
+    kill_loop(1, 1, rounds(4, 50));
 }
 
 #[test]
 fn three_nodes_killed_one_by_one_and_all_at_once_lose_nothing_acknowledged() {
-    kill_loop(3, rounds(4, 50));
+    kill_loop(3, 2, rounds(4, 50));
 }
 
 #[test]
 fn five_nodes_killed_one_by_one_and_all_at_once_leave_no_half_of_a_bulk() {
-    kill_loop(5, rounds(3, 50));
+    kill_loop(5, 2, rounds(3, 50));
 }
 
 /// The coordinator of a bulk over several groups dies a moment after it was asked, a little later
@@ -62,16 +68,25 @@ fn others_finish_the_bulk_of_a_coordinator_that_stays_away() {
     println!("PASS {rounds} coordinators killed: {whole} bulks whole, the others never were");
 }
 
+/// Writers and bulkers. An only shard is first left to forget the reads of the last check: the load
+/// is over so soon that the log thread would do all of its syncs.
+fn start_load(ledger: &Arc<Mutex<Ledger>>, ports: &[u16], shards: usize) -> Load {
+    if shards == 1 {
+        common::let_pass(Duration::from_millis(150));
+    }
+    Load::start(ledger, ports, 6, 2)
+}
+
 /// Kills under load, every second time all nodes at once, and reads everything back each time.
-fn kill_loop(size: usize, kills: usize) {
+/// Where a node has several shards, a bulk spans them.
+fn kill_loop(size: usize, shards: usize, kills: usize) {
     let mut random = generator();
-    // Two shards, so that a bulk spans them.
-    let mut nodes = Node::cluster(size, &["--shards", "2"]);
+    let mut nodes = Node::cluster(size, &["--shards", &shards.to_string()]);
     let ports: Vec<u16> = nodes.iter().map(|node| node.port).collect();
     let ledger = Arc::new(Mutex::new(Ledger::default()));
     let mut wrong = Vec::new();
     for kill in 0..kills {
-        let load = Load::start(&ledger, &ports, 6, 2);
+        let load = start_load(&ledger, &ports, shards);
         load.wait_acked(200 + random.random_range(0..100), 5);
         let victims = if kill % 2 == 1 { 0..size } else { kill / 2 % size..kill / 2 % size + 1 };
         for victim in victims.clone() {
@@ -115,20 +130,20 @@ fn a_loss_of_power_takes_nothing_that_was_acknowledged() {
         println!("skipped: PEERAGE_FULL=1 cuts the power of a real disk, which needs root");
         return;
     }
-    for size in [1, 3] {
-        power_loss_loop(size, 10);
+    for (size, shards) in [(1, 1), (1, 2), (3, 2)] {
+        power_loss_loop(size, shards, 10);
     }
 }
 
 /// All nodes lie on one disk, which loses its power under load again and again.
-fn power_loss_loop(size: usize, losses: usize) {
+fn power_loss_loop(size: usize, shards: usize, losses: usize) {
     let disk = PoweredDisk::mount().unwrap_or_else(|why| panic!("no disk to cut: {why}"));
     let mut nodes = Node::several(size);
     let ports: Vec<u16> = nodes.iter().map(|node| node.port).collect();
     let seeds: Vec<u16> = nodes.iter().map(|node| node.cluster_port).collect();
     for (index, node) in nodes.iter_mut().enumerate() {
         node.data = disk.path().join(&node.name);
-        node.options(&["--segment-bytes", "8388608", "--shards", "2"]);
+        node.options(&["--segment-bytes", "8388608", "--shards", &shards.to_string()]);
         if size > 1 {
             node.seed(seeds[(index + 1) % size]);
         }
@@ -139,7 +154,7 @@ fn power_loss_loop(size: usize, losses: usize) {
         for node in &nodes {
             node.wait_ready();
         }
-        let load = Load::start(&ledger, &ports, 6, 2);
+        let load = start_load(&ledger, &ports, shards);
         load.wait_acked(200, 5);
         disk.cut_power();
         for node in &mut nodes {
