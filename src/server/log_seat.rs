@@ -1,8 +1,9 @@
 //! The log with its disk, as whoever holds it drives it: the log thread, or a shard.
 //!
 //! What clients wait for is done at once; slow work on other files (segments being prepared,
-//! compaction) goes to a thread of its own. Invariant: a shard waits for no sync here but one that
-//! its replies wait for; any other that is due is left to the log thread.
+//! compaction) goes to a thread of its own. Where replies do not wait for syncs, a shard does not
+//! either: it leaves them to the log thread. Elsewhere it comes only if it
+//! [may wait](super::self_sync), and then does all that are due.
 
 use std::collections::VecDeque;
 use std::sync::PoisonError;

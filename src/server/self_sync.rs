@@ -5,7 +5,8 @@
 //! serves nobody. So it does that only while all whom it could serve wait for the same disk: it is
 //! the only shard of a node that is alone, and has been asked for nothing but writes for a while.
 //!
-//! The price: the first read after such a while waits for one sync, however long that takes.
+//! The price: the first read after such a while waits for the syncs of one turn, however long they
+//! take.
 
 use std::cell::Cell;
 

@@ -1,21 +1,22 @@
 #!/usr/bin/env bash
 # Which thread waits for the disk, by a trace of system calls: the only shard of a lone node while
-# it is asked for nothing but writes; the log thread beside reads, other shards, or a slow disk.
-# The first needs a disk that syncs in less than a millisecond.
+# it is asked for nothing but writes; the log thread beside reads, other shards or nodes, or a slow
+# disk. The first needs a disk that syncs in less than a millisecond.
 set -euo pipefail
 . "$(dirname "$0")/lib.sh"
 need strace strace
 need redis-cli redis-tools
 
 writes=100
+mapfile -t port < <(free_ports 4)
+seed=()
 
 # Sets `synced` to the number of syncs that a shard has waited for.
 trace() { # SHARDS COMMAND-BEFORE-EACH-WRITE [FLAG-OF-STRACE...]
-    local port
-    mapfile -t port < <(free_ports 2)
     strace -f -qq --decode-pids=comm -o "$work/trace" -e trace=fdatasync "${@:3}" \
         "$PEERAGE" serve --data-dir "$work/n1" --port "${port[0]}" --cluster-port "${port[1]}" \
-        --shards "$1" --segment-bytes $((4 << 20)) >"$work/n1.log" 2>&1 </dev/null &
+        --shards "$1" --segment-bytes $((4 << 20)) "${seed[@]}" \
+        >"$work/n1.log" 2>&1 </dev/null &
     pids[strace]=$!
     wait_ready "${port[0]}"
     # To see that it is ready was a read.
@@ -39,4 +40,8 @@ trace 2 PING
 [ "$synced" = 0 ] || fail "a shard waited for $synced syncs beside another one"
 trace 1 PING -e inject=fdatasync:delay_exit=5ms
 [ "$synced" = 0 ] || fail "a shard waited for $synced syncs of a slow disk"
-verdict PASS "$said; none beside reads, beside another shard, or on a slow disk"
+seed=(--seed "127.0.0.1:${port[3]}")
+start n2 "${port[2]}" "${port[3]}" --seed "127.0.0.1:${port[1]}"
+trace 1 PING
+[ "$synced" = 0 ] || fail "a shard waited for $synced syncs beside another node"
+verdict PASS "$said; none beside reads, another shard or node, or on a slow disk"
