@@ -1,0 +1,98 @@
+#!/usr/bin/env bash
+# Five nodes, and kill -9 of the coordinator after each step of a logged batch. A step is what can
+# be seen of a process from outside: it sends, writes to its log, or syncs. strace kills it where it
+# is about to do so for the first time, the second time, and so on, until the batch gets through.
+# Every round begins with the same data and has the same request, so the steps are the same too.
+# The batch must be whole or absent within 15 s, and whole if it was acknowledged, whether its
+# coordinator stays away or comes back at once. It takes some ten minutes, nearly all of it waiting.
+set -euo pipefail
+. "$(dirname "$0")/lib.sh"
+need strace strace
+need redis-cli redis-tools
+
+within=15
+options=(--shards 1 --segment-bytes $((1 << 20)))
+mapfile -t keys < <(seq -f 'key-%g' 12)
+declare -A seen=()
+
+bulk() { # bulk VALUE REQUEST-ID: through the coordinator
+    local items
+    items=$(printf '{"key":"%s","value":"'"$1"'"},' "${keys[@]}")
+    ask "${ports[0]}" "{\"cmd\":\"BULK_SET\",\"request_id\":\"$2\",\"items\":[${items%,}]}" 2>&1
+}
+
+look() { # look INDEX: sets `shown` to none, half or all, by what this node reads of the new values
+    local values
+    values=$(redis-cli -p "${ports[$1]}" MGET "${keys[@]}" | sort -u | xargs)
+    case $values in
+        old) shown=none ;;
+        "new old") shown=half ;;
+        new) shown=all ;;
+        *) fail "$round: acknowledged values are not read: $values" ;;
+    esac
+}
+
+settle() { # settle INDEX: sets `shown` to what the batch has come to
+    local end=$((${EPOCHREALTIME/./} + within * 1000000))
+    look "$1"
+    while [ "$shown" != all ] && [ "${EPOCHREALTIME/./}" -lt $((end - 500000)) ]; do
+        sleep 0.2
+        look "$1"
+    done
+    [ "$shown" != half ] || fail "$round: half a batch after $within s"
+}
+
+kill_all() { for node in "${!pids[@]}"; do kill_node "$node"; done 2>/dev/null; }
+
+# Sets `is_through` where the batch was over before the coordinator came to that call.
+play() { # play away|back THREAD CALL COUNT
+    round="$2 before $3 $4, $1"
+    rm -rf "$data" && cp -a "$work/before" "$data"
+    for index in 0 1 2 3 4; do restart_node "$index" "${options[@]}"; done
+    for index in 0 1 2 3 4; do wait_ready "${ports[index]}"; done
+    # What replicas say to one another after a start is no step of the batch.
+    sleep 1.5
+    local thread reply at_once
+    thread=$(basename "$(dirname "$(grep -lx "$2" "/proc/${pids[n1]}"/task/*/comm)")")
+    strace -qq -o "$work/trace" -p "$thread" -e trace="$3" -e inject="$3:signal=KILL:when=$4" &
+    pids[strace]=$!
+    until grep -q '^TracerPid:.[1-9]' "/proc/$thread/status"; do sleep 0.01; done
+    reply=$(bulk new 0000000000000000000000000000beef)
+    [ -z "$reply" ] || is_through=yes
+    [[ -z $reply || $reply == *'"ok":true'* ]] || fail "$round: $reply"
+    kill -9 "${pids[n1]}" 2>/dev/null || true
+    wait "${pids[n1]}" "${pids[strace]}" 2>/dev/null || true
+    unset "pids[n1]" "pids[strace]"
+    look 1
+    at_once=$shown
+    [[ -z $reply || $shown == all ]] || fail "$round: acknowledged, and $shown of it is there"
+    [ "$1" = away ] || restart_node 0 "${options[@]}"
+    settle 1
+    [[ $at_once == none || $shown == all ]] || fail "$round: what was read is gone"
+    local story="$at_once, then $shown${reply:+, acknowledged}"
+    seen[$story]=$((${seen[$story]:-0} + 1))
+    echo "$round: $story"
+    kill_all
+}
+
+data=$work/data
+start_ring 5 "${options[@]}"
+reply=$(bulk old 0000000000000000000000000000cafe)
+[[ $reply == *'"isolated":false'* ]] || fail "the batch is not a logged one: $reply"
+sleep 2
+kill_all
+mv "$data" "$work/before"
+
+for fate in away back; do
+    for step in "shard-0 writev" "shard-0 sendto" "log pwritev" "log fdatasync"; do
+        is_through=""
+        for ((count = 1; ${#is_through} == 0; count++)); do play "$fate" $step "$count"; done
+    done
+done
+said=""
+for story in "none, then none" "none, then all" "half, then all" "all, then all" \
+    "all, then all, acknowledged"; do
+    [ -n "${seen[$story]:-}" ] || fail "no kill left this behind: $story"
+    said+="; $story: ${seen[$story]}"
+done
+verdict PASS "no half, nothing acknowledged lost$said"
