@@ -17,6 +17,7 @@ use super::log::{Held, Log};
 use super::place::Place;
 use super::queue::Put;
 use super::record::{Header, Kind, Placing, encode_noop, seal};
+use super::remains::Rest;
 use super::segment::SEGMENT_HEADER_BYTES;
 use super::tail::Piece;
 use crate::config::Durability;
@@ -340,7 +341,7 @@ impl Log {
         self.upkeep.is_behind_a_gap = false;
         let note = NewSegment { number, seed: held.segment.seed() };
         self.active = Some(number);
-        self.remains.begin(number, bytes);
+        self.remains.begin(number, Rest::new(bytes));
         self.upkeep.dirty = true;
         self.notify_all(&LogNote::Segment(note));
         true

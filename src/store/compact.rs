@@ -5,8 +5,8 @@
 //! steps are chosen so that a crash between any two of them leaves either the old file or the new
 //! one in MANIFEST, and whichever it is holds everything:
 //!
-//! 1. read the segments in slices, but only what [may still count](super::remains) where that is
-//!    known, and ask each shard which records its index points to;
+//! 1. read the segments in slices: only [what is left](super::remains) where that is known, else
+//!    all, and ask each shard which records its index points to;
 //! 2. write those, sorted by partition and token, to a cold segment, sync it, name it;
 //! 3. each shard swaps the places that still point to an old segment, and answers when no read is
 //!    under way there;
@@ -25,8 +25,9 @@ use bytes::{Bytes, BytesMut};
 use super::append::Said;
 use super::border::{Ask, Event, Liveness, LogError, LogNote, NewSegment};
 use super::codec::{to_u64, to_usize};
-use super::cold::{GROUP_RECORDS, Kept, Output, detach, take_older_deletes};
+use super::cold::{GROUP_RECORDS, Output};
 use super::disk::{DiskDone, DiskError, DiskOp, FileName};
+use super::kept::Keep;
 use super::log::{Held, Log};
 use super::pace::SLICE_BYTES;
 use super::place::Place;
@@ -41,22 +42,10 @@ use crate::planted::{Bug, planted};
 use crate::shard::{Seq, ShardId};
 use crate::time::Now;
 
-/// Share of dead bytes, in percent, from which a segment is worth it.
-const DEAD_PERCENT: u64 = 40;
-/// The same where room is wanted: with sidecars, 40 would let the log pass twice its live bytes.
-const DEAD_PERCENT_CROWDED: u64 = 30;
-/// The same while the disk is full.
-const DEAD_PERCENT_FULL: u64 = 10;
-/// A cold segment shorter than one part in this many of a full one is small; ...
-const SMALL_SHARE: u64 = 4;
-/// ... and so many small ones are made into one.
-const SMALL_SEGMENTS: usize = 4;
 /// Bytes that are read at least where few records in them may still count: ...
 const SPARSE_BYTES: usize = 256 * 1024;
 /// ... as many as a full slice usually has.
 const SPARSE_RECORDS: u32 = 256;
-/// Segments of one compaction.
-const VICTIMS_MAX: usize = 32;
 
 /// A compaction under way.
 #[derive(Debug)]
@@ -65,7 +54,9 @@ pub(super) struct Compaction {
     /// Which of them is being read.
     reading: usize,
     step: Step,
-    kept: Vec<Kept>,
+    keep: Keep,
+    /// No record of a request that has an id has a higher number; `None` = there is none.
+    stamped_lsn: Option<u64>,
     /// What the dropped records said of clocks.
     dropped: Newest,
     clocks: Clocks,
@@ -107,7 +98,9 @@ enum Step {
 /// A record of which it is asked whether it is live.
 #[derive(Debug)]
 struct Candidate {
-    kept: Kept,
+    header: Header,
+    place: Place,
+    bytes: Bytes,
     /// The mark of its key, where it says that there is none any more.
     mark: Option<u64>,
     /// Few have one.
@@ -126,9 +119,7 @@ impl Log {
             if victims.is_empty() {
                 return false;
             }
-            let mut compaction = Compaction::new(victims);
-            compaction.step = self.begin_compaction(&mut compaction);
-            self.upkeep.compaction = Some(compaction);
+            self.upkeep.compaction = Some(self.begin_compaction(victims));
         }
         let step = self.upkeep.compaction.as_ref().map(|compaction| &compaction.step);
         matches!(step, Some(Step::Read { .. } | Step::Create(..) | Step::Fill(_)))
@@ -139,7 +130,7 @@ impl Log {
         let node = self.config.node;
         let compaction = self.upkeep.compaction.as_mut()?;
         let victim = compaction.victim();
-        let Compaction { step, kept, .. } = compaction;
+        let Compaction { step, keep, .. } = compaction;
         match step {
             Step::Read { at, bytes } => {
                 *bytes = self.pace.slice_bytes().max(*bytes);
@@ -160,7 +151,7 @@ impl Log {
             }
             Step::Fill(output) => {
                 let offset = output.at;
-                let parts = output.write(kept, self.config.shards, self.pace.slice_bytes());
+                let parts = output.write(keep, self.config.shards, self.pace.slice_bytes());
                 self.pace.pay(output.at - offset);
                 let file = FileName::Prepared(output.segment.number);
                 Some(DiskOp::Write { file, offset, parts })
@@ -238,24 +229,23 @@ impl Log {
         compaction.clocks.extend(clocks);
         let next = *next;
         let answered = asked.remove(&shard).unwrap_or_default();
-        let (done, before) = (asked.is_empty(), compaction.kept.len());
-        for (index, (candidate, liveness)) in answered.into_iter().zip(records).enumerate() {
-            let kept = candidate.kept;
-            let keep = match (kept.kind, liveness) {
-                (Kind::Write, Liveness::Live) => index > 0 || !planted(Bug::CompactionDropsLive),
-                (Kind::Forget, Liveness::Unknown) => self.may_matter(&compaction.victims, &kept),
+        let done = asked.is_empty();
+        for (candidate, liveness) in answered.into_iter().zip(records) {
+            let Candidate { header, place, bytes, stamp, .. } = candidate;
+            let stays = match (header.kind, liveness) {
+                (Kind::Write, Liveness::Live) => true,
+                (Kind::Forget, Liveness::Unknown) => self.may_matter(&compaction.victims, &header),
                 (_, Liveness::Live | Liveness::Replaced | Liveness::Unknown) => false,
             };
-            sometimes!("a compaction dropped a dead record", !keep);
-            if keep {
-                let is_delete = kept.kind == Kind::Forget;
+            sometimes!("a compaction dropped a dead record", !stays);
+            if stays {
+                let is_delete = header.kind == Kind::Forget;
                 sometimes!("a compaction kept a delete that still matters", is_delete);
-                compaction.kept.push(kept);
-                continue;
+                compaction.keep.copy(&header, place, &bytes);
+            } else {
+                compaction.drop_record(&header, stamp);
             }
-            compaction.drop_record(kept.partition, kept.lsn, candidate.stamp);
         }
-        detach(&mut compaction.kept[before..]);
         if done {
             compaction.step = self.after_slice(&mut compaction, next, SLICE_BYTES, BTreeMap::new());
         }
@@ -304,62 +294,13 @@ impl Log {
         }
     }
 
-    /// The segments that are worth it: small ones when there are many, and those with the largest
-    /// share of dead bytes until `wanted` are free, as long as what may have to stay of them fits
-    /// one segment, and the disk.
-    pub(super) fn victims(&self, wanted: u64) -> Vec<u32> {
-        if !self.upkeep.is_tidy() {
-            return Vec::new();
-        }
-        let whole = self.space().segment_bytes();
-        let small = whole / SMALL_SHARE;
-        let is_small = |held: &Held| held.segment.cold && held.segment.bytes < small;
-        let mut sealed: Vec<&Held> =
-            self.segments.values().filter(|held| self.is_sealed(held) && !held.damaged).collect();
-        // On a full disk only what makes room: what fits may be as small again.
-        let many = sealed.iter().filter(|held| is_small(held)).count() >= SMALL_SEGMENTS;
-        let merge = many && !self.full;
-        let is_merged = |held: &Held| merge && is_small(held);
-        let makes_room =
-            |held: &Held| wanted < u64::MAX && dead_percent(held) >= DEAD_PERCENT_CROWDED;
-        sealed.retain(|held| self.is_mostly_dead(held) || makes_room(held) || is_merged(held));
-        sealed.sort_by_key(|held| std::cmp::Reverse((is_merged(held), dead_percent(held))));
-        let stays = |held: &Held| held.live + held.forgets;
-        let (stays_max, mut victims) = (self.compaction_bytes_max(), Vec::new());
-        let (mut staying, mut free) = (0, 0);
-        for held in &sealed {
-            if victims.len() == VICTIMS_MAX || (free >= wanted && !is_merged(held)) {
-                break;
-            }
-            if staying + stays(held) <= stays_max.min(whole) {
-                staying += stays(held);
-                free += held.segment.bytes.saturating_sub(held.live);
-                victims.push(held.number());
-            } else if !self.full {
-                break;
-            }
-        }
-        // One that is longer than a segment goes alone.
-        if victims.is_empty() {
-            let alone = sealed.iter().find(|held| stays(held) <= stays_max);
-            victims.extend(alone.map(|held| held.number()));
-        }
-        victims
-    }
-
-    /// Whether so much of a full segment is dead that it is worth a compaction by itself.
-    pub(super) fn is_mostly_dead(&self, held: &Held) -> bool {
-        let worth = if self.full { DEAD_PERCENT_FULL } else { DEAD_PERCENT };
-        dead_percent(held) >= worth
-    }
-
     /// Whether a clock record says what a record with this number says of its partition.
     fn clock_covers(&self, partition: PartitionId, lsn: u64) -> bool {
         self.clock_records.get(&partition).is_some_and(|newest| lsn <= newest.0)
     }
 
     /// Whether a Forget may still hide an older record of its key in another segment.
-    fn may_matter(&self, victims: &[u32], forget: &Kept) -> bool {
+    fn may_matter(&self, victims: &[u32], forget: &Header) -> bool {
         let may_hold = |held: &Held| {
             let filter = self.filters.get(&held.number()).filter(|_| !held.damaged);
             filter.is_none_or(|filter| filter.may_hold(forget.token))
@@ -374,6 +315,7 @@ impl Log {
     fn on_slice(&mut self, mut compaction: Compaction, from: u64, wanted: usize, bytes: &Bytes) {
         let Some(held) = self.segments.get(&compaction.victim()).copied() else { return };
         let mut asked: BTreeMap<usize, Vec<Candidate>> = BTreeMap::new();
+        let remains = self.remains.of(held.number());
         let mut next = Some(from);
         while let Some(offset) = next {
             let at = to_usize(offset - from);
@@ -393,10 +335,16 @@ impl Log {
                 self.upkeep.compaction = Some(compaction);
                 return;
             };
-            let record = bytes.slice(at..at + header.bytes());
-            let place = Place::new(held.number(), offset, to_u64(record.len()));
-            if self.sort_out(&mut compaction, &header, record, place, &mut asked).is_none() {
-                return self.give_up(&compaction);
+            let place = Place::new(held.number(), offset, header.length.into());
+            let record = &rest[..header.bytes()];
+            let is_left = remains.map(|remains| remains.has(offset));
+            if header.kind == Kind::Write && is_left == Some(true) {
+                compaction.keep.copy(&header, place, record);
+            } else {
+                let record = bytes.slice_ref(record);
+                if self.sort_out(&mut compaction, header, record, place, &mut asked).is_none() {
+                    return self.give_up(&compaction);
+                }
             }
             next = self.next_to_read(&held, offset + to_u64(header.bytes()));
         }
@@ -404,11 +352,11 @@ impl Log {
         self.upkeep.compaction = Some(compaction);
     }
 
-    /// Decides of a record, or asks its shard.
+    /// Decides of a record that is no value known to be left, or asks its shard.
     fn sort_out(
         &self,
         compaction: &mut Compaction,
-        header: &Header,
+        header: Header,
         bytes: Bytes,
         place: Place,
         asked: &mut BTreeMap<usize, Vec<Candidate>>,
@@ -416,20 +364,20 @@ impl Log {
         match header.kind {
             Kind::Write | Kind::Forget => {
                 let shard = usize::from(header.partition.0 % self.config.shards);
-                let (key, stamp) = decode_stamped(header, &bytes)?;
-                let stamp = stamp.and_then(|stamp| self.stamped(header, stamp)).map(Box::new);
-                let rest = self.remains.of(compaction.victim());
-                let is_dead = rest.is_some_and(|rest| !rest.has(place.offset()));
-                if header.kind == Kind::Write && is_dead {
+                let (key, stamp) = decode_stamped(&header, &bytes)?;
+                let stamp = stamp.and_then(|stamp| self.stamped(&header, stamp)).map(Box::new);
+                if header.kind == Kind::Write && self.remains.of(compaction.victim()).is_some() {
                     sometimes!("a compaction knew that a record was dead");
-                    compaction.drop_record(header.partition, header.lsn, stamp);
+                    compaction.drop_record(&header, stamp);
                     return Some(());
                 }
                 // Only of a delete it matters whether its key was written again.
                 let mark_of = |key| Key::at(header.token, header.bucket, key).mark;
                 let mark = (header.kind == Kind::Forget).then(|| mark_of(key));
-                let kept = Kept::read(header, place, bytes);
-                asked.entry(shard).or_default().push(Candidate { kept, mark, stamp });
+                let stamped_lsn = stamp.is_some().then_some(header.lsn);
+                compaction.stamped_lsn = compaction.stamped_lsn.max(stamped_lsn);
+                let candidate = Candidate { header, place, bytes, mark, stamp };
+                asked.entry(shard).or_default().push(candidate);
             }
             Kind::ClockAdopt => {
                 // The newest one of a compaction says what every older one says; one that was put
@@ -442,11 +390,11 @@ impl Log {
             Kind::Control => {
                 let newest = self.control.get(&header.slot);
                 if newest.is_some_and(|control| control.place == place) {
-                    compaction.kept.push(Kept::read(header, place, Bytes::copy_from_slice(&bytes)));
+                    compaction.keep.copy(&header, place, &bytes);
                 }
             }
             Kind::Stamp => {
-                if let Some(stamped) = self.stamped(header, decode_stamp(header, &bytes)?) {
+                if let Some(stamped) = self.stamped(&header, decode_stamp(&header, &bytes)?) {
                     stamps::keep(&mut compaction.stamps, stamped);
                 }
             }
@@ -455,14 +403,21 @@ impl Log {
         Some(())
     }
 
-    /// The first step of a compaction. Where a segment was filled since the start, most of what it
-    /// drops is known already.
-    fn begin_compaction(&mut self, compaction: &mut Compaction) -> Step {
+    /// A compaction of these segments. It first asks every shard about nothing: what is left of a
+    /// segment is live only once all that was freed has come, which it does before an answer. Else
+    /// a value might be copied whose delete is dropped.
+    fn begin_compaction(&mut self, victims: Vec<u32>) -> Compaction {
+        let held = victims.iter().filter_map(|victim| self.segments.get(victim));
+        let keep = Keep::with_room(held.map(|held| held.live + held.forgets).sum());
+        let mut compaction = Compaction::new(victims, keep);
         for rest in compaction.victims.iter().filter_map(|victim| self.remains.of(*victim)) {
             compaction.dropped.join(&rest.newest);
+            compaction.stamped_lsn = compaction.stamped_lsn.max(rest.stamped_lsn);
         }
         let next = self.first_to_read(compaction.victim());
-        self.after_slice(compaction, next, SLICE_BYTES, BTreeMap::new())
+        let asked = (0..usize::from(self.config.shards)).map(|shard| (shard, Vec::new())).collect();
+        compaction.step = self.after_slice(&mut compaction, next, SLICE_BYTES, asked);
+        compaction
     }
 
     fn first_to_read(&self, victim: u32) -> Option<u64> {
@@ -492,10 +447,7 @@ impl Log {
     ) -> Step {
         if !asked.is_empty() {
             for (shard, candidates) in &asked {
-                let of = |candidate: &Candidate| {
-                    let place = candidate.kept.from.expect("it was read from a place");
-                    (candidate.kept.token, place, candidate.mark)
-                };
+                let of = |it: &Candidate| (it.header.token, it.place, it.mark);
                 let records = candidates.iter().map(of).collect();
                 self.ask(*shard, Ask { records, partitions: Vec::new() });
             }
@@ -511,11 +463,10 @@ impl Log {
             }
         }
         if compaction.clocks_lsn.is_none() {
-            for delete in take_older_deletes(&mut compaction.kept) {
-                let header = Header::decode(&delete.bytes).expect("it was read from a segment");
-                let stamp = decode_stamped(&header, &delete.bytes).and_then(|(_, stamp)| stamp);
+            for (header, bytes) in compaction.keep.take_older_deletes() {
+                let stamp = decode_stamped(&header, &bytes).and_then(|(_, stamp)| stamp);
                 let stamp = stamp.and_then(|stamp| self.stamped(&header, stamp)).map(Box::new);
-                compaction.drop_record(delete.partition, delete.lsn, stamp);
+                compaction.drop_record(&header, stamp);
             }
             if let Some(asking) = self.ask_clocks(compaction) {
                 return asking;
@@ -560,21 +511,25 @@ impl Log {
 
     /// Everything is known: lays out the new segment.
     fn plan(&mut self, compaction: &mut Compaction) -> Step {
+        let Compaction { keep, clocks, stamps, .. } = compaction;
+        if planted(Bug::CompactionDropsLive)
+            && let Some(first) = keep.records.iter().position(|kept| kept.kind == Kind::Write)
+        {
+            keep.records.remove(first);
+        }
         let lsn = compaction.clocks_lsn.map_or(0, |lsn| lsn - 1);
-        for (partition, clock) in std::mem::take(&mut compaction.clocks) {
+        for (partition, clock) in std::mem::take(clocks) {
             let mut bytes = BytesMut::new();
             encode_clock(&mut bytes, partition, &clock);
-            compaction.kept.push(Kept::made(lsn, bytes));
+            keep.add(lsn, &bytes);
         }
-        compaction.kept.extend(std::mem::take(&mut compaction.stamps).into_iter().map(Kept::from));
-        if compaction.kept.is_empty() {
+        for stamped in std::mem::take(stamps) {
+            keep.add(stamped.lsn, &stamped.encode());
+        }
+        if keep.records.is_empty() {
             return self.release(&compaction.victims);
         }
-        // What is of no key comes first, then keys in the order of the ring.
-        compaction.kept.sort_unstable_by_key(|kept| {
-            let is_key = kept.kind.is_of_key();
-            (is_key, kept.partition, kept.token, kept.lsn)
-        });
+        keep.sort();
         let number = match self.new_number() {
             Ok(number) => number,
             Err(error) => {
@@ -583,16 +538,19 @@ impl Log {
             }
         };
         let salt = self.new_salt();
-        Step::Create(Output::new(number, salt, &compaction.kept, self.next_lsn), FileStep::Create)
+        Step::Create(Output::new(number, salt, &keep.records, self.next_lsn), FileStep::Create)
     }
 
     /// The new segment is whole and has its name: the shards swap their places.
-    fn publish(&mut self, now: Now, compaction: &mut Compaction, output: Output) -> Step {
+    fn publish(&mut self, now: Now, compaction: &mut Compaction, mut output: Output) -> Step {
         let segment = output.segment;
         compaction.written = Some(segment.number);
         self.status.moved_bytes += segment.bytes;
-        self.segments.insert(segment.number, output.held(&compaction.kept, now.mono));
-        self.note_stamps(segment.number, &compaction.kept);
+        let kept = std::mem::take(&mut compaction.keep).records;
+        self.segments.insert(segment.number, output.held(&kept, now.mono));
+        self.note_stamps(segment.number, &kept);
+        output.rest.stamped_lsn = compaction.stamped_lsn;
+        self.remains.begin(segment.number, output.rest);
         self.filters.insert(segment.number, output.filter);
         let note = NewSegment { number: segment.number, seed: segment.seed() };
         self.notify_all(&LogNote::Segment(note));
@@ -638,19 +596,14 @@ impl Log {
     }
 }
 
-/// Share of dead bytes of a segment.
-fn dead_percent(held: &Held) -> u64 {
-    let (used, dead) = held.used_and_dead();
-    (dead * 100).checked_div(used).unwrap_or(100)
-}
-
 impl Compaction {
-    fn new(victims: Vec<u32>) -> Self {
+    fn new(victims: Vec<u32>, keep: Keep) -> Self {
         Self {
             victims,
             reading: 0,
             step: Step::Asking { next: None, asked: BTreeMap::new() },
-            kept: Vec::new(),
+            keep,
+            stamped_lsn: None,
             dropped: Newest::default(),
             clocks: Clocks::new(),
             stamps: Vec::new(),
@@ -660,8 +613,8 @@ impl Compaction {
     }
 
     /// What a dead record said of its partition and of its request stays.
-    fn drop_record(&mut self, partition: PartitionId, lsn: u64, stamp: Option<Box<Stamped>>) {
-        self.dropped.note(partition, lsn);
+    fn drop_record(&mut self, header: &Header, stamp: Option<Box<Stamped>>) {
+        self.dropped.note(header.partition, header.lsn);
         if let Some(stamped) = stamp {
             stamps::keep(&mut self.stamps, *stamped);
         }

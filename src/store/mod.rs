@@ -53,6 +53,7 @@ mod gained;
 mod harvest;
 mod index;
 pub mod inspect;
+mod kept;
 mod log;
 mod pace;
 mod place;
@@ -69,6 +70,7 @@ mod survey;
 mod table;
 mod tail;
 mod upkeep;
+mod victims;
 
 pub use border::{
     Damage, DamagedRegion, Event, LogBatch, LogConfig, LogError, LogNote, LogStatus, ReadId,

@@ -1,9 +1,10 @@
-//! What is left of the segments that were filled since the start.
+//! What is left of the segments that were filled or compacted into since the start.
 //!
 //! Where keys are written again and again, most of an old segment is dead. So a compaction does not
-//! read it from end to end: it goes from one record that may still count to the next. What the
-//! others said of clocks is known here too; only those of requests that are still remembered must
-//! be read once more.
+//! read it from end to end: it goes from one record that may still count to the next, and copies a
+//! value that is left without asking the index. What the others said of clocks is known here too;
+//! only those of requests that are still remembered must be read once more.
+//! Invariant: a shard frees every record that its index lets go of.
 
 use std::collections::BTreeMap;
 
@@ -47,12 +48,11 @@ impl Remains {
         Self { segments: BTreeMap::new(), bytes_max: to_u64(bytes_max) }
     }
 
-    /// A segment of so many bytes is about to be filled.
-    pub(super) fn begin(&mut self, segment: u32, bytes: u64) {
+    /// Takes note of a segment that is about to be filled, or that a compaction has written.
+    pub(super) fn begin(&mut self, segment: u32, rest: Rest) {
         let known: u64 = self.segments.values().map(|rest| rest.bytes).sum();
-        if known == 0 || known + bytes <= self.bytes_max {
-            let left = vec![0; unit(bytes).0 + 1];
-            self.segments.insert(segment, Rest { bytes, left, ..Rest::default() });
+        if known == 0 || known + rest.bytes <= self.bytes_max {
+            self.segments.insert(segment, rest);
         }
     }
 
@@ -97,7 +97,13 @@ impl Remains {
 }
 
 impl Rest {
-    fn add(&mut self, header: &Header, offset: u64) {
+    /// Of a segment of so many bytes that holds nothing yet.
+    pub(super) fn new(bytes: u64) -> Self {
+        Self { bytes, left: vec![0; unit(bytes).0 + 1], ..Self::default() }
+    }
+
+    /// A record goes into the segment.
+    pub(super) fn add(&mut self, header: &Header, offset: u64) {
         match header.kind {
             Kind::Commit | Kind::Noop => return,
             Kind::Write | Kind::Forget | Kind::ClockAdopt => {
@@ -184,7 +190,7 @@ mod tests {
     #[test]
     fn what_nothing_has_replaced_is_found_in_order() {
         let mut remains = Remains::new(100);
-        remains.begin(3, 10_000);
+        remains.begin(3, Rest::new(10_000));
         remains.add(3, 64, &headers(&[48, 600, 40, 40, 8_000, 40]), false);
         assert_eq!(walk(remains.of(3).unwrap()), [64, 112, 712, 752, 792, 8_792]);
         for offset in [64, 712, 792] {
@@ -203,14 +209,14 @@ mod tests {
     #[test]
     fn of_too_many_segments_nothing_is_known_of_the_last() {
         let mut remains = Remains::new(100);
-        (1..=3).for_each(|segment| remains.begin(segment, 50));
+        (1..=3).for_each(|segment| remains.begin(segment, Rest::new(50)));
         let known = |remains: &Remains| [1, 2, 3].map(|segment| remains.of(segment).is_some());
         assert_eq!(known(&remains), [true, true, false]);
         remains.forget(1);
-        remains.begin(3, 50);
+        remains.begin(3, Rest::new(50));
         assert_eq!(known(&remains), [false, true, true]);
         remains.forget(2);
-        (1..=2).for_each(|segment| remains.begin(segment, 25));
+        (1..=2).for_each(|segment| remains.begin(segment, Rest::new(25)));
         assert_eq!(known(&remains), [true; 3], "bytes count, not segments");
     }
 }

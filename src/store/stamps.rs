@@ -10,8 +10,8 @@ use std::collections::{BTreeMap, VecDeque};
 
 use bytes::{BufMut as _, Bytes, BytesMut};
 
-use super::codec::{Reader, put_dot, to_u64};
-use super::cold::Kept;
+use super::codec::{Reader, put_dot};
+use super::kept::Kept;
 use super::log::Log;
 use super::record::{HEADER_BYTES, Header, Kind, body_end, encode, skip_object};
 use crate::api::RequestId;
@@ -93,7 +93,7 @@ impl Log {
         let stamps = kept.iter().filter(|kept| kept.kind == Kind::Stamp);
         for kept in stamps {
             let (bytes, highest) = self.ages.stamps.entry(segment).or_default();
-            *bytes += to_u64(kept.bytes.len());
+            *bytes += u64::from(kept.length);
             *highest = (*highest).max(kept.lsn);
         }
     }
@@ -110,14 +110,13 @@ pub(super) fn keep(stamps: &mut Vec<Stamped>, stamped: Stamped) {
     }
 }
 
-impl From<Stamped> for Kept {
-    fn from(stamped: Stamped) -> Self {
-        let Stamped { lsn, partition, token, stamp } = stamped;
+impl Stamped {
+    /// Its record, not sealed yet.
+    pub(super) fn encode(&self) -> BytesMut {
         let mut bytes = BytesMut::new();
-        let mut header = Header::new(Kind::Stamp, partition);
-        header.token = token;
-        encode(&mut bytes, header, |out| put_stamp(out, &stamp));
-        Self::made(lsn, bytes)
+        let header = Header { token: self.token, ..Header::new(Kind::Stamp, self.partition) };
+        encode(&mut bytes, header, |out| put_stamp(out, &self.stamp));
+        bytes
     }
 }
 

@@ -4,7 +4,7 @@ use super::disk::MemoryDisk;
 use super::node::{Node, config, partition_of};
 use crate::config::Durability;
 use crate::hash::Key;
-use crate::shard::{Lookup, Table as _};
+use crate::shard::{Lookup, ShardId, Table as _};
 use crate::store::segment::decode_manifest;
 use crate::store::{DiskDone, DiskOp, FileName, LogConfig};
 
@@ -12,6 +12,11 @@ const SEGMENT_BYTES: u64 = 4096;
 
 fn filler(number: usize) -> Key {
     Key::plain(format!("filler {}", number % 3))
+}
+
+fn key_of_shard(shard: u16) -> Key {
+    let mut keys = (0..).map(|number| Key::plain(format!("key {number}")));
+    keys.find(|key| partition_of(key).0 % 2 == shard).unwrap()
 }
 
 /// Writes until so many segments were compacted.
@@ -62,11 +67,7 @@ fn while_keys_are_written_no_more_is_compacted_than_room_asks_for() {
 #[test]
 fn a_record_stays_until_what_replaced_it_is_durable() {
     let mut node = Node::start(config(2, SEGMENT_BYTES), MemoryDisk::default(), 0);
-    let of_shard = |shard: u16| {
-        let mut keys = (0..).map(|number| Key::plain(format!("key {number}")));
-        keys.find(|key| partition_of(key).0 % 2 == shard).unwrap()
-    };
-    let (kept, other) = (of_shard(0), of_shard(1));
+    let (kept, other) = (key_of_shard(0), key_of_shard(1));
     node.put(&kept, Some(b"acknowledged"));
     // The rest of the first segment dies, so that it is worth a compaction.
     for number in 0..40 {
@@ -88,6 +89,27 @@ fn a_record_stays_until_what_replaced_it_is_durable() {
     let mut node = node.crash(true);
     assert!(node.damage.is_none());
     assert_eq!(node.value(&kept), Ok(Some(b"acknowledged".to_vec())));
+}
+
+/// A value that is deleted before it is durable is freed only when its shard hears where it lies. A
+/// compaction that did not wait for that would copy the value and drop the delete.
+#[test]
+fn a_deleted_value_is_not_copied_though_its_shard_is_late_to_say_so() {
+    let mut node = Node::start(config(2, SEGMENT_BYTES), MemoryDisk::default(), 0);
+    let (deleted, other) = (key_of_shard(0), key_of_shard(1));
+    node.put(&deleted, Some(b"must not return"));
+    node.put(&deleted, None);
+    node.log.hand(ShardId(0), node.stores[0].take_batch().unwrap());
+    node.late_shard = Some(0);
+    while !node.log.status().is_compacting {
+        node.put(&other, Some(&[7; 150]));
+        node.settle();
+    }
+    node.late_shard = None;
+    churn(&mut node, 1);
+    let mut node = node.restart();
+    assert!(!node.disk.file_names().contains(&FileName::Segment(1)), "it is compacted");
+    assert_eq!(node.value(&deleted), Ok(None));
 }
 
 /// A compaction leaves out what the last record has replaced. A sector that dies then takes that

@@ -42,6 +42,8 @@ pub(super) struct Node {
     /// How much it said is stored.
     pub(super) stored: u64,
     pub(super) fatal: Option<LogError>,
+    /// A shard whose batches and answers do not come through.
+    pub(super) late_shard: Option<usize>,
     /// Reads that tables have asked for and nobody has carried out.
     reads: Vec<(usize, ReadRequest)>,
     pub(super) now: Now,
@@ -99,6 +101,7 @@ impl Node {
             notices: Vec::new(),
             stored: 0,
             fatal: None,
+            late_shard: None,
             reads: Vec::new(),
             now: Now { mono: Mono(1), unix_ms: 1 },
             rng: Xoshiro256PlusPlus::seed_from_u64(seed),
@@ -144,7 +147,9 @@ impl Node {
     /// One round of what a shell does. Returns whether anything happened.
     pub(super) fn turn(&mut self) -> bool {
         for (shard, store) in self.stores.iter_mut().enumerate() {
-            if let Some(batch) = store.take_batch() {
+            if self.late_shard != Some(shard)
+                && let Some(batch) = store.take_batch()
+            {
                 self.log.hand(ShardId(u16::try_from(shard).unwrap()), batch);
             }
         }

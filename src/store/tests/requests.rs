@@ -61,6 +61,25 @@ fn a_request_is_known_after_a_restart_though_its_record_was_compacted_away() {
     }
 }
 
+/// Of a cold segment too, a compaction passes over what is dead, unless a stamp may be among it.
+#[test]
+fn a_request_is_known_though_its_record_died_after_it_was_moved() {
+    for is_moved_after_a_start in [false, true] {
+        let mut node = Node::start(config(1, SEGMENT_BYTES), MemoryDisk::default(), 0);
+        let key = Key::plain("named");
+        let stamp = put_named(&mut node, &key, 9);
+        if is_moved_after_a_start {
+            node = node.restart();
+        }
+        churn(&mut node, 1);
+        let cold = node.log.segments.values().find(|held| held.segment.cold).unwrap().number();
+        node.put(&key, Some(b"another value"));
+        churn(&mut node, 6);
+        assert!(!node.disk.file_names().contains(&FileName::Segment(cold)), "it is compacted");
+        assert_eq!(node.restart().stamps, [(key.token, stamp)]);
+    }
+}
+
 #[test]
 fn a_request_whose_memory_is_over_is_kept_no_longer() {
     let (mut node, ..) = compacted();
