@@ -337,7 +337,7 @@ impl Cluster {
         if begins > next {
             let text = format!("layouts {next} to {} are no longer kept anywhere", begins - 1);
             out.notices.push((Severity::Info, text));
-            self.chain.forget();
+            self.chain.forget(&self.journal);
         }
         for layout in chain {
             self.adopt_next(layout, out);
@@ -408,7 +408,7 @@ impl Cluster {
         let seq = self.journal.remember_layout(layout, out);
         self.acceptor = AcceptorRecord::of(layout.epoch + 1);
         self.attempts = Attempts { round: self.attempts.round, ..Attempts::default() };
-        self.chain.append(Arc::clone(layout), seq);
+        self.chain.append(Arc::clone(layout), seq, &self.journal);
         self.facts.retain(|node| layout.roles.contains_key(&node));
         self.suspicions.retain(|node| layout.roles.contains_key(&node));
         self.amnesia.retain(|node| layout.roles.contains_key(&node));

@@ -2,6 +2,7 @@
 
 use super::world::{World, settings};
 use crate::api::{BucketChange, Level};
+use crate::cluster::journal::CHAIN_LINKS_MAX;
 use crate::hash::BucketId;
 
 fn standing(seed: u64, count: usize) -> World {
@@ -57,4 +58,29 @@ fn a_change_that_nobody_waits_for_any_more_is_dropped() {
     world.run_ms(20_000);
     assert_eq!(level_of(&world, 0, "late"), None);
     assert_eq!(world.layout(0).unwrap().epoch, world.layout(1).unwrap().epoch);
+}
+
+/// It dropped its last stored layout for newer ones, and passed for unborn until one of those was
+/// on its disk: it refused clients, and a batch that it led ended the process (random seed 312).
+#[test]
+fn a_member_that_missed_as_many_layouts_as_are_kept_or_more_has_one_all_the_time() {
+    for missed in [CHAIN_LINKS_MAX, CHAIN_LINKS_MAX + 8] {
+        let mut world = standing(1, 3);
+        world.cut(0, 1);
+        world.cut(0, 2);
+        world.run_ms(5_000);
+        for number in 0..missed {
+            world.change(1, create(&format!("b{number}")), 5_000);
+            world.run_ms(2_000);
+        }
+        let epoch = |world: &World, node| world.layout(node).expect("it is a member").epoch;
+        assert_eq!(epoch(&world, 1), epoch(&world, 0) + missed);
+        world.sync_us_max = 500_000;
+        world.heal();
+        let end = world.now_ms() + 60_000;
+        while epoch(&world, 0) < epoch(&world, 1) {
+            assert!(world.now_ms() < end, "{}", world.describe());
+            world.run_ms(1);
+        }
+    }
 }
