@@ -2,9 +2,10 @@
 # Five nodes, and kill -9 of the coordinator after each step of a logged batch. A step is what can
 # be seen of a process from outside: it sends, writes to its log, or syncs. strace kills it where it
 # is about to do so for the first time, the second time, and so on, until the batch gets through.
-# Every round begins with the same data and has the same request, so the steps are the same too.
+# Every round has the same data and the same request, so steps differ only as answers race; and the
+# kills must have left every stage behind, from nothing logged to acknowledged.
 # The batch must be whole or absent within 15 s, and whole if it was acknowledged, whether its
-# coordinator stays away or comes back at once. It takes some ten minutes, nearly all of it waiting.
+# coordinator stays away or comes back at once. It takes some minutes, nearly all of it waiting.
 set -euo pipefail
 . "$(dirname "$0")/lib.sh"
 need strace strace
@@ -21,9 +22,9 @@ bulk() { # bulk VALUE REQUEST-ID: through the coordinator
     ask "${ports[0]}" "{\"cmd\":\"BULK_SET\",\"request_id\":\"$2\",\"items\":[${items%,}]}" 2>&1
 }
 
-look() { # look INDEX: sets `shown` to none, half or all, by what this node reads of the new values
+look() { # sets `shown` to none, half or all, by what another node reads of the new values
     local values
-    values=$(redis-cli -p "${ports[$1]}" MGET "${keys[@]}" | sort -u | xargs)
+    values=$(redis-cli -p "${ports[1]}" MGET "${keys[@]}" | sort -u | xargs)
     case $values in
         old) shown=none ;;
         "new old") shown=half ;;
@@ -32,12 +33,12 @@ look() { # look INDEX: sets `shown` to none, half or all, by what this node read
     esac
 }
 
-settle() { # settle INDEX: sets `shown` to what the batch has come to
-    local end=$((${EPOCHREALTIME/./} + within * 1000000))
-    look "$1"
+settle() { # settle SINCE-US: sets `shown` to what the batch has come to
+    local end=$(($1 + within * 1000000))
+    look
     while [ "$shown" != all ] && [ "${EPOCHREALTIME/./}" -lt $((end - 500000)) ]; do
         sleep 0.2
-        look "$1"
+        look
     done
     [ "$shown" != half ] || fail "$round: half a batch after $within s"
 }
@@ -52,22 +53,27 @@ play() { # play away|back THREAD CALL COUNT
     for index in 0 1 2 3 4; do wait_ready "${ports[index]}"; done
     # What replicas say to one another after a start is no step of the batch.
     sleep 1.5
-    local thread reply at_once
+    local thread since reply at_once
     thread=$(basename "$(dirname "$(grep -lx "$2" "/proc/${pids[n1]}"/task/*/comm)")")
     strace -qq -o "$work/trace" -p "$thread" -e trace="$3" -e inject="$3:signal=KILL:when=$4" &
     pids[strace]=$!
-    until grep -q '^TracerPid:.[1-9]' "/proc/$thread/status"; do sleep 0.01; done
+    until grep -q '^TracerPid:.[1-9]' "/proc/$thread/status"; do
+        kill -0 "${pids[strace]}" || fail "strace may not attach to a process here"
+        sleep 0.01
+    done
+    since=${EPOCHREALTIME/./}
     reply=$(bulk new 0000000000000000000000000000beef)
     [ -z "$reply" ] || is_through=yes
     [[ -z $reply || $reply == *'"ok":true'* ]] || fail "$round: $reply"
     kill -9 "${pids[n1]}" 2>/dev/null || true
     wait "${pids[n1]}" "${pids[strace]}" 2>/dev/null || true
     unset "pids[n1]" "pids[strace]"
-    look 1
+    [ -n "$reply" ] || [ "$(grep -c "^$3(" "$work/trace")" = "$4" ] || fail "$round: it hung"
+    look
     at_once=$shown
     [[ -z $reply || $shown == all ]] || fail "$round: acknowledged, and $shown of it is there"
     [ "$1" = away ] || restart_node 0 "${options[@]}"
-    settle 1
+    settle "$since"
     [[ $at_once == none || $shown == all ]] || fail "$round: what was read is gone"
     local story="$at_once, then $shown${reply:+, acknowledged}"
     seen[$story]=$((${seen[$story]:-0} + 1))
