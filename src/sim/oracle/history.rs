@@ -113,6 +113,8 @@ pub struct History {
     excused: BTreeSet<Key>,
     /// Events that end, by the time at which they do, until a clock has reached it.
     ends: BTreeMap<u64, Vec<Event>>,
+    /// The latest that any clock shows.
+    unix_ms: u64,
     /// Whether every row has one member, so that batches are isolated from the first read on.
     pub(in crate::sim) rows_are_single: bool,
     /// Writes that have an id, under which they may come again.
@@ -150,6 +152,8 @@ struct Facts {
     was_crowded: bool,
     /// Events that are over by some clock.
     over: Dots,
+    /// Requests of which a leader made no value, and the latest that any clock showed then.
+    valueless: BTreeMap<RequestId, u64>,
     /// What forged tokens of writes of the key cover.
     forged: VersionVector,
 }
@@ -334,7 +338,7 @@ impl History {
         if let Some(request) = mint.request.filter(|_| mint.value.is_none()) {
             self.end_at_once(mint.key, dot, request);
         }
-        self.end_again((partition, dot));
+        self.end_again((partition, dot), mint.request);
     }
 
     /// A disk has stored this event.

@@ -17,6 +17,7 @@ const E1: &str = "E1 nothing is shown after its time";
 impl History {
     /// The latest that any clock shows now.
     pub fn note_time(&mut self, unix_ms: u64) {
+        self.unix_ms = unix_ms;
         while let Some(entry) = self.ends.first_entry().filter(|entry| *entry.key() <= unix_ms) {
             for event in entry.remove() {
                 self.end(event);
@@ -56,8 +57,8 @@ impl History {
     }
 
     /// A value was made once more: where it was over before, and its maker did not know, it still
-    /// is.
-    pub(super) fn end_again(&mut self, event: Event) {
+    /// is. So it is where it was over for the leader of an earlier try, which made a delete of it.
+    pub(super) fn end_again(&mut self, event: Event, request: Option<RequestId>) {
         let Some(minted) = self.events.get(&event) else { return };
         if minted.expiry_ms != 0 {
             self.ends.entry(minted.expiry_ms).or_default().push(event);
@@ -66,7 +67,9 @@ impl History {
         let copies = facts.zip(minted.value.as_ref()).and_then(|(f, value)| f.by_value.get(value));
         let is_over = |dot: &Dot| facts.is_some_and(|facts| facts.over.contains(dot));
         let mut unknown = copies.into_iter().flatten().filter(|dot| !minted.past.contains(dot));
-        if unknown.any(is_over) {
+        let tried_ms = facts.zip(request).and_then(|(facts, id)| facts.valueless.get(&id));
+        let was_over = tried_ms.is_some_and(|&ms| (1..=ms).contains(&minted.expiry_ms));
+        if was_over || unknown.any(is_over) {
             self.end(event);
         }
     }
@@ -75,6 +78,7 @@ impl History {
     /// left of that try is a delete.
     pub(super) fn end_at_once(&mut self, key: &Key, dot: Dot, request: RequestId) {
         let Some(facts) = self.keys.get_mut(key) else { return };
+        facts.valueless.insert(request, self.unix_ms);
         for id in &facts.writes {
             let Some(write) = self.writes.get_mut(id) else { continue };
             if self.named.get(id) == Some(&request) && !write.dots.is_empty() {
@@ -215,6 +219,36 @@ mod tests {
         assert_eq!(found(&history), [""; 0], "one of its tries lives on");
         history.check_living(HOME, &key, &values[1..], 900, None);
         assert_eq!(found(&history), [E1]);
+    }
+
+    /// The leader of the first try had a fast clock, which was right again when another one made
+    /// the value; the delete took that away (`expiry_under_clock_skew.toml`, seed 665).
+    #[test]
+    fn a_try_is_over_where_an_earlier_one_was_before_it_was_written() {
+        for (expiry_ms, request, is_over) in
+            [(500, 9, true), (501, 9, false), (0, 9, false), (500, 8, false)]
+        {
+            let (mut history, key, values) = history();
+            let delete = Mint {
+                place: 0,
+                partition: HOME,
+                dot: Dot { actor: Actor(2), seq: 1 },
+                key: &key,
+                value: None,
+                expiry_ms: 0,
+                replaced: &[],
+                at_the_cap: false,
+                request: Some(RequestId(9)),
+                write: None,
+            };
+            let (dot, request) = (Dot { actor: Actor(3), seq: 1 }, Some(RequestId(request)));
+            let again = Mint { dot, value: Some(&values[0]), expiry_ms, request, ..delete };
+            history.note_time(500);
+            history.minted(delete);
+            history.note_time(200);
+            history.minted(again);
+            assert_eq!(history.is_over(&key, dot), is_over, "{expiry_ms} {request:?}");
+        }
     }
 
     #[test]
