@@ -1,6 +1,5 @@
 //! Peerage: a key-value store of equals. The map of the crate is in ARCHITECTURE.md.
 
-mod ahead;
 pub mod api;
 pub mod causality;
 pub mod cli;
@@ -12,6 +11,8 @@ pub mod limits;
 pub mod load;
 pub mod marks;
 pub mod planted;
+mod prefetch;
+mod seq;
 pub mod server;
 pub mod shard;
 pub mod sim;

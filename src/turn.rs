@@ -9,12 +9,12 @@ use std::collections::VecDeque;
 
 use smallvec::SmallVec;
 
-use crate::ahead::{self, AT_ONCE, FORESEEN_MIN};
 use crate::api::{BucketChange, Cause, Reply};
 use crate::causality::{Dot, NodeId, PartitionClock};
 use crate::hash::{BucketId, Key, PartitionId, Token};
 use crate::marks::sometimes;
 use crate::planted::{Bug, planted};
+use crate::prefetch::{self, AT_ONCE, FORESEEN_MIN};
 use crate::shard::{
     Batch, Divergence, HintsHeld, IndexEntry, Input, Late, Lookup, Message, Output, Seq, Shard,
     Table, Ticket,
@@ -158,8 +158,8 @@ impl Worker {
         if inputs.len() >= FORESEEN_MIN {
             let keys: SmallVec<[_; AT_ONCE]> = inputs.iter().filter_map(Input::key).collect();
             for keys in keys.chunks(AT_ONCE) {
-                self.shard.foresee(keys);
-                self.store.foresee(keys);
+                self.shard.prefetch(keys);
+                self.store.prefetch(keys);
             }
         }
         let due = self.shard.deadline().is_some_and(|deadline| deadline <= now.mono);
@@ -369,7 +369,7 @@ impl<T> HeldBack<T> {
 impl Promised {
     /// The reply, which may leave.
     fn kept(self) -> (Ticket, Box<Reply>) {
-        ahead::fetch(&*self.reply);
+        prefetch::fetch(&*self.reply);
         (self.ticket, self.reply)
     }
 }

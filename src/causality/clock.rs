@@ -11,9 +11,9 @@ use std::ops::RangeInclusive;
 use serde::{Deserialize, Serialize};
 
 use super::{Actor, Dot, VersionVector};
-use crate::ahead;
 use crate::hash::Fingerprint;
 use crate::planted::{Bug, planted};
+use crate::prefetch;
 
 /// A bitmapped version vector.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -58,8 +58,8 @@ impl PartitionClock {
     }
 
     /// It is about to be looked at.
-    pub(crate) fn foresee(&self) {
-        ahead::fetch(&*self.0);
+    pub(crate) fn prefetch(&self) {
+        prefetch::fetch(&*self.0);
     }
 
     /// Whether `dot` is known.

@@ -7,7 +7,7 @@
 //!
 //! A note is a dot: the name is its actor, which has two events, `RETRIED` and then `DELETED`. So
 //! notes are joined, stored and sent as every context is, and no clock ever covers one. When they
-//! may go is said in `shard/retries.rs`.
+//! may go is said in `shard/dedup/retry_markers.rs`.
 //!
 //! Only a deletion marks. If every write did, two requests that were carried out in one order here
 //! and in the other one there would each take the other away, and leave nothing. Source: ours.

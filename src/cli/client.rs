@@ -101,7 +101,7 @@ pub(crate) fn parse_addr(text: &str) -> Result<String, String> {
 impl ClientFlags {
     /// The client that these flags describe.
     pub(crate) fn client(&self) -> Result<Client, Failure> {
-        let token = super::token::to_show(self.token_file.as_deref())?;
+        let token = super::admin::token::to_show(self.token_file.as_deref())?;
         let mut client = Client::new(&self.addr, self.timeout_ms)?;
         if let Some(bucket) = &self.bucket {
             client.library = client.library.with_bucket(bucket);

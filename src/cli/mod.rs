@@ -4,37 +4,18 @@
 //! that others lack. Results go to stdout, everything else to stderr. Exit codes: 0 done, 1 the
 //! operation failed, 2 bad usage, 3 it is not known whether a write was applied.
 
-mod argument;
-mod batch;
+mod admin;
 mod bench;
-mod bucket;
 mod client;
-mod client_settings;
 mod completions;
+mod data;
 mod dev;
-mod export;
 mod failure;
-mod import;
-mod inspect;
-mod later;
-mod outcome;
 mod output;
-mod pages;
-mod pipeline;
-mod point;
-mod policy;
-mod progress;
-mod record;
-mod request_id;
-mod scan;
 mod scratch;
-mod secret;
 mod serve;
-mod settings;
 mod sim;
-mod text;
-mod token;
-mod verify;
+mod unsupported;
 
 use std::ffi::OsString;
 use std::io::{self, IsTerminal};
@@ -83,41 +64,41 @@ enum Command {
     /// Run a whole cluster in this process, with a prompt to break and heal it
     Dev(dev::Dev),
     /// Read a key
-    Get(point::Get),
+    Get(data::keys::Get),
     /// Write a key
-    Set(point::Set),
+    Set(data::keys::Set),
     /// Delete keys
-    Del(point::Del),
+    Del(data::keys::Del),
     /// Read several keys
-    Mget(point::Mget),
+    Mget(data::keys::Mget),
     /// Write many keys at once, all or nothing
-    Bulk(batch::Bulk),
+    Bulk(data::bulk::Bulk),
     /// List keys
-    Scan(scan::Scan),
+    Scan(data::scan::Scan),
     /// Write JSON lines into the cluster
-    Import(import::Import),
+    Import(data::import::Import),
     /// Write the keys and values of the cluster as JSON lines
-    Export(export::Export),
+    Export(data::export::Export),
     /// Show the cluster as a node sees it
-    Status(inspect::Status),
+    Status(admin::status::Status),
     /// Show who owns which part of the ring
-    Ring(inspect::Ring),
+    Ring(admin::status::Ring),
     /// Show where a key lies and what each replica holds of it
-    Explain(inspect::Explain),
+    Explain(admin::status::Explain),
     /// Tell whether all replicas are equal, and who is behind
-    Verify(verify::Verify),
+    Verify(admin::verify::Verify),
     /// Tell what became of a write
-    Outcome(outcome::Outcome),
+    Outcome(data::outcome::Outcome),
     /// List keys with several concurrent values
-    Conflicts(inspect::Conflicts),
+    Conflicts(admin::status::Conflicts),
     /// Make, change and list buckets: named sets of keys with a policy each
-    Bucket(bucket::BucketCommand),
+    Bucket(admin::bucket::BucketCommand),
     /// Say how concurrent values are brought together, by what their keys begin with
-    Policy(policy::PolicyCommand),
+    Policy(admin::policy::PolicyCommand),
     /// Make a secret for the nodes of a cluster
-    Secret(secret::SecretCommand),
+    Secret(admin::secret::SecretCommand),
     /// Make and list the tokens of clients
-    Token(token::TokenCommand),
+    Token(admin::token::TokenCommand),
     /// Measure speed, and what is left after kill -9
     Bench(bench::Bench),
     /// Run whole clusters in virtual time, with everything going wrong that can
@@ -129,7 +110,7 @@ enum Command {
 /// Runs the command line of this process, and gives its exit code.
 pub fn main() -> ExitCode {
     let args: Vec<OsString> = std::env::args_os().collect();
-    if let Some(refusal) = later::refusal(&args) {
+    if let Some(refusal) = unsupported::refusal(&args) {
         return refusal.report();
     }
     let cli = match Cli::try_parse_from(args) {
@@ -190,8 +171,8 @@ const OWN_VARIABLES: [&str; 6] = [
     "PEERAGE_FULL",
     "PEERAGE_KEEP",
     "PEERAGE_TEST_SEED",
-    secret::VARIABLE,
-    token::VARIABLE,
+    admin::secret::VARIABLE,
+    admin::token::VARIABLE,
 ];
 
 /// A misspelt variable would be a setting that is silently not made.

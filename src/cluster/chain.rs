@@ -10,7 +10,7 @@ use std::sync::Arc;
 use super::Layout;
 use super::journal::{CHAIN_LINKS_MAX, Journal};
 use super::layout::LayoutHash;
-use crate::shard::Seq;
+use crate::seq::Seq;
 
 /// One adopted layout.
 #[derive(Clone, Debug)]

@@ -13,7 +13,7 @@ use super::{Cluster, ClusterId, Layout, Message, Output, Refusal, Role, Severity
 use crate::causality::NodeId;
 use crate::marks::sometimes;
 use crate::planted::{Bug, planted};
-use crate::shard::Seq;
+use crate::seq::Seq;
 use crate::time::Mono;
 
 /// Time that the first attempt at a decision may take, in milliseconds: two round trips, each with

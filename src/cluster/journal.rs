@@ -14,7 +14,7 @@ use super::amnesia::Healing;
 use super::message::{Ballot, Refusal, Remembered};
 use super::{ClusterId, ControlRecord, Layout, Output};
 use crate::causality::NodeId;
-use crate::shard::Seq;
+use crate::seq::Seq;
 
 /// Layouts of the chain that a node keeps: who was away for more changes than that is bridged.
 /// Fewer in tests, so that they reach the bound.

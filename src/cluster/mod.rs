@@ -48,7 +48,7 @@ use crate::api::BucketChange;
 use crate::causality::NodeId;
 use crate::hash::PartitionId;
 use crate::marks::sometimes;
-use crate::shard::Seq;
+use crate::seq::Seq;
 use crate::time::{Mono, Now};
 use amnesia::Amnesia;
 use buckets::Wishes;

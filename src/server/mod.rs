@@ -4,45 +4,23 @@
 //! its data directory; several of them can live in one process. The shell carries bytes and values
 //! and holds no protocol decisions.
 
-mod bug;
 mod client;
-mod clock;
-mod control;
-mod descriptors;
-mod directory;
-mod entry;
+mod data_dir;
 mod exposure;
-mod files;
-mod greeting;
-mod guests;
-mod identity;
-mod injection;
-mod link_control;
-mod links;
-mod log_seat;
-mod log_thread;
-mod mailbox;
+mod fault_injection;
 mod memory;
 mod metrics;
 mod node;
-mod origin;
-mod patience;
-mod readers;
-mod seats;
-mod self_sync;
-mod shard_thread;
+mod os;
+mod panic;
+mod peer;
 mod shared;
-mod strangers;
-mod sweep;
 #[cfg(test)]
 mod tests;
-mod time_slice;
-mod turned_away;
-mod unheard;
-mod unsent;
+mod threads;
 
-pub use directory::DirectoryError;
-pub use identity::IdentityError;
-pub use link_control::LinkControl;
+pub use data_dir::DirectoryError;
+pub use data_dir::identity::IdentityError;
 pub use metrics::{Counter, Metrics};
 pub use node::{Failure, Node, NodeOptions, StartError};
+pub use peer::link_control::LinkControl;

@@ -17,24 +17,27 @@ use thiserror::Error;
 use tokio::net::TcpSocket;
 use tokio::sync::watch;
 
-use super::bug;
-use super::clock::Clock;
-use super::control::{self, Sockets};
-use super::directory::{Directory, DirectoryError};
+use super::client::admission::{Admission, Bounds};
+use super::client::per_address::Failures;
+use super::data_dir::files::Files;
+use super::data_dir::{Directory, DirectoryError};
 use super::exposure::{Exposure, advertised_host};
-use super::files::Files;
-use super::guests::{Bounds, Guests};
-use super::injection::Injection;
-use super::link_control::LinkControl;
-use super::links::Peers;
-use super::log_thread::{self, LogQueue, OpenLog};
-use super::mailbox::Mailbox;
+use super::fault_injection::Injection;
 use super::memory::{Budget, Memory};
 use super::metrics::Metrics;
-use super::origin::Failures;
-use super::readers::{self, READERS, Readers};
-use super::shard_thread;
+use super::os::clock::Clock;
+use super::panic;
+use super::peer::link_control::LinkControl;
+use super::peer::links::Peers;
 use super::shared::{Shared, Stage};
+use super::threads;
+use super::threads::control;
+use super::threads::control::Sockets;
+use super::threads::log;
+use super::threads::log::{LogQueue, OpenLog};
+use super::threads::mailbox::Mailbox;
+use super::threads::readers;
+use super::threads::readers::{READERS, Readers};
 use crate::api::Tokens;
 use crate::causality::NodeId;
 use crate::cluster::{Cluster, GOSSIP_MS_DEFAULT, Phase, Recall, Secret, Settings, View};
@@ -263,9 +266,9 @@ impl Node {
         let files = log.files();
         let injection = Injection::new(random()?);
         self.spawn("log-files", move |shared| {
-            log_thread::run_elsewhere(shared, &files, &work, injection);
+            log::run_elsewhere(shared, &files, &work, injection);
         })?;
-        self.spawn("log", move |shared| log_thread::run(shared, log, elsewhere))
+        self.spawn("log", move |shared| log::run(shared, log, elsewhere))
     }
 
     fn start_shards(&mut self, found: Recovered) -> Result<(), StartError> {
@@ -291,7 +294,7 @@ impl Node {
             let config = ShardConfig { shard, shards, seed, sync, recovered, hint_bytes };
             let worker = Worker::new(Shard::new(config), store);
             self.spawn(&format!("shard-{index}"), move |shared| {
-                if let Err(error) = shard_thread::run(shared, shard, worker) {
+                if let Err(error) = threads::shard::run(shared, shard, worker) {
                     shared.fail(Failure::no_runtime(&error));
                 }
             })?;
@@ -325,7 +328,7 @@ impl Node {
         let name = format!("the thread {what}");
         let thread = std::thread::Builder::new()
             .name(what.to_owned())
-            .spawn(move || bug::guard(&shared, &name, body))
+            .spawn(move || panic::guard(&shared, &name, body))
             .map_err(|source| StartError::System { what: "thread", source })?;
         self.threads.push(thread);
         Ok(())
@@ -561,7 +564,7 @@ fn share(
         members: BTreeMap::new(),
     };
     let exposure = exposure(&config, &options);
-    let guests = Guests::new(Bounds::of(&config));
+    let guests = Admission::new(Bounds::of(&config));
     let memory = Memory::new(Budget::of(&config), shards);
     Shared {
         host: addresses.host.clone(),

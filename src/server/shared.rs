@@ -5,19 +5,19 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use tokio::sync::watch;
 
-use super::clock::Clock;
-use super::control::ControlMail;
+use super::client::admission::Admission;
+use super::client::per_address::Failures;
+use super::data_dir::identity::Identity;
 use super::exposure::Exposure;
-use super::guests::Guests;
-use super::identity::Identity;
-use super::links::Peers;
-use super::log_thread::LogQueue;
-use super::mailbox::Mailbox;
 use super::memory::Memory;
 use super::metrics::Metrics;
-use super::origin::Failures;
-use super::readers::Readers;
-use super::shard_thread::Mail;
+use super::os::clock::Clock;
+use super::peer::links::Peers;
+use super::threads::control::ControlMail;
+use super::threads::log::LogQueue;
+use super::threads::mailbox::Mailbox;
+use super::threads::readers::Readers;
+use super::threads::shard::Mail;
 use super::{Failure, LinkControl};
 use crate::api::Tokens;
 use crate::cluster::{Secret, View};
@@ -62,7 +62,7 @@ pub(crate) struct Shared {
     pub(crate) failure: watch::Sender<Option<Failure>>,
     pub(crate) view: watch::Sender<Arc<View>>,
     pub(crate) metrics: Metrics,
-    pub(crate) guests: Guests,
+    pub(crate) guests: Admission,
     /// Writes that asked for faults since the last derived file was begun.
     pub(crate) debug_writes: AtomicU64,
     /// The `seq` of the last write that a client was told.

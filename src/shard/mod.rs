@@ -7,67 +7,65 @@
 //! A handler reads everything that it needs before it changes anything. Where a record is cold, or
 //! a batch holds a key, the input is parked as it came and runs again from the start.
 
-mod batch_log;
+mod admin;
+mod anti_entropy;
+mod batch;
 mod coordinator;
-mod dot_log;
-mod expiring;
-mod forwards;
-mod glob;
-mod held;
+mod dedup;
+mod dispatch;
 mod hints;
-mod latency;
 pub mod message;
-mod operations;
 mod ownership;
-mod pages;
-mod parked;
 mod partition;
-mod partitions;
-mod recent;
+mod read;
 mod replica;
-mod retries;
-mod row;
-mod sync;
+mod replica_set;
 mod table;
 #[cfg(test)]
 mod tests;
+mod write;
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use rand::rngs::Xoshiro256PlusPlus;
 use rand::{RngExt, SeedableRng};
 use serde::{Deserialize, Serialize};
 
-pub use batch_log::BATCH_LOG_BUCKET;
+pub use batch::log::BATCH_LOG_BUCKET;
+pub use dedup::requests::REFUSED_BUCKET;
 pub use hints::{HINT_BUCKET, HintBytes, HintsHeld, hinted};
 pub use message::Message;
-pub use recent::REFUSED_BUCKET;
-pub use table::{Batch, Group, IndexEntry, Lookup, Record, Records, Seq, Stamp, Table};
+pub use table::{Batch, Group, IndexEntry, Lookup, Record, Records, Stamp, Table};
 
-use crate::ahead;
+pub use crate::seq::Seq;
+
 use crate::api::{BucketChange, Fault, Op, Reply, Request, RequestId};
 use crate::causality::{NodeId, PartitionClock};
 use crate::cluster::{Layout, View};
 use crate::hash::{Key, PartitionId, Token};
 use crate::limits::{PASSED_ON_REMEMBERED, REQUESTS_REMEMBERED, SHARDS_MAX};
 use crate::marks::sometimes;
+use crate::prefetch;
 use crate::time::{Hlc, HlcClock, Mono, Now};
-use batch_log::BatchLogs;
-use coordinator::Inquiry;
-use forwards::Forwards;
-use held::{Address, Held};
+use anti_entropy::AntiEntropy;
+pub use anti_entropy::{Divergence, SyncConfig};
+use batch::Batches;
+use batch::locks::Address;
+use dedup::Dedup;
+use dedup::forwards::Forwards;
+use dedup::outcome::Inquiry;
+use dedup::requests::RequestTable;
+use dispatch::latency::Latency;
+use dispatch::loopback::Loopback;
+use dispatch::operations::Operations;
+use dispatch::parked::{Queue, WaitQueues};
 use hints::{Hints, Offer};
-use latency::Latency;
 use message::{CallId, Nack, Route};
-use operations::Operations;
-use pages::Pages;
-use parked::Parked;
-use partitions::Partitions;
-use recent::Recent;
-use row::{ROW_MAX, Row};
-use sync::Syncs;
-pub use sync::{Divergence, SyncConfig};
+use ownership::Ownership;
+use partition::owned::Partitions;
+use replica::range_read::Pages;
+use replica_set::{REPLICA_SET_MAX, ReplicaSet};
 
 /// Names one client request between shell and shard; each gets exactly one reply.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -234,46 +232,26 @@ pub struct Counters {
 pub struct Shard {
     id: ShardId,
     view: Option<Arc<View>>,
-    recovered: BTreeMap<PartitionId, PartitionClock>,
-    rebuilding: bool,
-    /// The loss after which partitions are being rebuilt, and whether that is done.
-    loss: Option<(u32, bool)>,
+    ownership: Ownership,
     partitions: Partitions,
     clock: HlcClock,
     random: Xoshiro256PlusPlus,
-    durable: Seq,
     operations: Operations,
-    parked: Parked,
-    /// Requests of clients behind one for another end, which has to ask other members first. Only
-    /// these wait: the members ask one another.
-    behind: Parked,
-    held: Held,
-    batch_logs: BatchLogs,
-    /// Partitions of which the logs of batches were not read since the start.
-    unrecalled: Vec<PartitionId>,
-    recent: Recent,
-    /// Tokens that were let go, each with those whose inputs are to be run in this step.
-    freed: VecDeque<(Token, Line)>,
+    queues: WaitQueues,
+    batches: Batches,
+    dedup: Dedup,
     pages: Pages,
-    /// Messages of this shard to itself, to be handled in this step.
-    inner: VecDeque<(Seq, Message)>,
-    /// Those that rest on a put that is not durable yet, and an order among equals.
-    resting: BTreeMap<(Seq, u64), Message>,
-    rested: u64,
-    forwards: Forwards,
+    loopback: Loopback,
     latency: Latency,
-    syncs: Syncs,
+    anti_entropy: AntiEntropy,
     hints: Hints,
     counters: Counters,
     /// Requests of clients for keys of which this node holds no copy, since somebody looked.
     detours: u64,
 }
 
-/// Which inputs wait: [`Shard::parked`] or [`Shard::behind`].
-type Line = fn(&mut Shard) -> &mut Parked;
-
 /// The world of one step, handed to every handler.
-struct Turn<'a, T> {
+struct StepContext<'a, T> {
     now: Now,
     table: &'a mut T,
     out: &'a mut Output,
@@ -300,7 +278,7 @@ impl Shard {
         assert!(shards <= SHARDS_MAX, "a node has at most {SHARDS_MAX} shards");
         let [lasting, passed_on] =
             [REQUESTS_REMEMBERED, PASSED_ON_REMEMBERED].map(|all| all / usize::from(shards));
-        let recent = Recent::new(lasting, passed_on, &mut recovered);
+        let requests = RequestTable::new(lasting, passed_on, &mut recovered);
         let mut random = Xoshiro256PlusPlus::seed_from_u64(seed);
         let mut partitions = Partitions::new(shard.0, shards);
         for (token, expiry_ms) in recovered.expiring {
@@ -309,28 +287,18 @@ impl Shard {
         Self {
             id: shard,
             view: None,
-            recovered: recovered.clocks,
-            rebuilding: recovered.rebuilding,
-            loss: None,
+            ownership: Ownership::new(recovered.clocks, recovered.rebuilding),
             partitions,
             clock: HlcClock::default(),
-            durable: Seq(0),
             operations: Operations::new(shard, random.random()),
             random,
-            parked: Parked::default(),
-            behind: Parked::default(),
-            held: Held::default(),
-            batch_logs: BatchLogs::default(),
-            unrecalled: Vec::new(),
-            recent,
-            freed: VecDeque::new(),
+            queues: WaitQueues::default(),
+            batches: Batches::default(),
+            dedup: Dedup { requests, forwards: Forwards::default() },
             pages: Pages::default(),
-            inner: VecDeque::new(),
-            resting: BTreeMap::new(),
-            rested: 0,
-            forwards: Forwards::default(),
+            loopback: Loopback::default(),
             latency: Latency::default(),
-            syncs: Syncs::new(sync, shards),
+            anti_entropy: AntiEntropy::new(sync, shards),
             hints: Hints::new(hint_bytes.0 / u64::from(shards)),
             counters: Counters::default(),
             detours: 0,
@@ -339,33 +307,33 @@ impl Shard {
 
     /// These keys are about to be read, where it says so, or written: fetches what that needs of
     /// their partitions.
-    pub(crate) fn foresee(&self, keys: &[(Token, bool)]) {
+    pub(crate) fn prefetch(&self, keys: &[(Token, bool)]) {
         let Some(layout) = self.layout() else { return };
         let partition = |(token, _): &(Token, bool)| token.partition(layout.partitions);
         for id in keys.iter().map(partition) {
-            self.partitions.foresee(id);
-            ahead::fetch(layout.row(id));
+            self.partitions.prefetch(id);
+            prefetch::fetch(layout.row(id));
         }
         let written = keys.iter().filter(|(_, is_read)| !is_read).map(partition);
-        written.filter_map(|id| self.partitions.owned(id)).for_each(|it| it.clock().foresee());
+        written.filter_map(|id| self.partitions.owned(id)).for_each(|it| it.clock().prefetch());
     }
 
     /// Takes one input and appends to `out` what follows from it.
     pub fn step<T: Table>(&mut self, now: Now, input: Input, table: &mut T, out: &mut Output) {
-        let mut turn = Turn { now, table, out };
+        let mut step = StepContext { now, table, out };
         match input {
-            Input::Tick => self.on_tick(&mut turn),
-            Input::Client { ticket, request } => self.on_client(&mut turn, ticket, request),
-            Input::Peer { from, message } => self.on_peer(&mut turn, from, message),
-            Input::Fetched { token } => self.on_fetched(&mut turn, token),
-            Input::Durable { upto } => self.on_durable(upto),
-            Input::View(view) => self.on_view(&mut turn, view),
+            Input::Tick => self.on_tick(&mut step),
+            Input::Client { ticket, request } => self.on_client(&mut step, ticket, request),
+            Input::Peer { from, message } => self.on_peer(&mut step, from, message),
+            Input::Fetched { token } => self.on_fetched(&mut step, token),
+            Input::Durable { upto } => self.loopback.on_durable(upto),
+            Input::View(view) => self.on_view(&mut step, view),
             Input::Digests { node, digests } => self.on_digests(now, node, &digests),
         }
-        self.on_inner(&mut turn);
-        self.note_found(&mut turn);
+        self.run_loopback(&mut step);
+        self.note_found(&mut step);
         if self.partitions.take_news() {
-            self.syncs.wake(now.mono);
+            self.anti_entropy.wake(now.mono);
         }
     }
 
@@ -373,11 +341,11 @@ impl Shard {
     pub fn deadline(&self) -> Option<Mono> {
         let due = [
             self.operations.deadline(),
-            self.parked.deadline(),
-            self.behind.deadline(),
-            self.batch_logs.deadline(),
+            self.queues.parked.deadline(),
+            self.queues.behind.deadline(),
+            self.batches.logs.deadline(),
             self.partitions.expiring.deadline(),
-            self.syncs.deadline(),
+            self.anti_entropy.deadline(),
             self.hints.deadline(),
         ];
         due.into_iter().flatten().min()
@@ -390,9 +358,9 @@ impl Shard {
 
     /// Does a slice of the jobs: at most `units` records.
     pub fn work<T: Table>(&mut self, now: Now, table: &mut T, out: &mut Output, units: u32) {
-        let mut turn = Turn { now, table, out };
-        self.work_on_pages(&mut turn, units);
-        self.on_inner(&mut turn);
+        let mut step = StepContext { now, table, out };
+        self.work_on_pages(&mut step, units);
+        self.run_loopback(&mut step);
     }
 
     /// What it counted since it started.
@@ -402,51 +370,58 @@ impl Shard {
 
     /// Logged batches that this shard holds the log of: under way, or to be finished.
     pub fn logged_batches(&self) -> usize {
-        self.batch_logs.len()
+        self.batches.logs.len()
     }
 
     /// Operations and jobs that are not done yet, and inputs that wait for a key.
     pub fn waiting(&self) -> (usize, usize) {
-        let jobs = self.pages.len() + self.held.len();
-        (self.operations.len() + jobs, self.parked.len() + self.behind.len())
+        let jobs = self.pages.len() + self.batches.locks.len();
+        (self.operations.len() + jobs, self.queues.parked.len() + self.queues.behind.len())
     }
 
-    fn on_tick<T: Table>(&mut self, turn: &mut Turn<'_, T>) {
-        let now = turn.now.mono;
-        while let Some(waiting) = self.parked.take_due(now).or_else(|| self.behind.take_due(now)) {
+    fn on_tick<T: Table>(&mut self, step: &mut StepContext<'_, T>) {
+        let now = step.now.mono;
+        while let Some(waiting) =
+            self.queues.parked.take_due(now).or_else(|| self.queues.behind.take_due(now))
+        {
             sometimes!("a parked input died with its deadline");
-            self.refuse_waiting(turn, waiting, Nack::Expired);
+            self.refuse_waiting(step, waiting, Nack::Expired);
         }
-        while let Some((id, machine)) = self.operations.take_due(turn.now.mono) {
-            self.on_timer(turn, id, machine);
+        while let Some((id, operation)) = self.operations.take_due(step.now.mono) {
+            self.on_timer(step, id, operation);
         }
-        self.finish_batches(turn);
-        self.purge(turn);
-        self.sync_on_time(turn);
-        self.hand_off_on_time(turn);
+        self.finish_batches(step);
+        self.purge(step);
+        self.sync_on_time(step);
+        self.hand_off_on_time(step);
     }
 
-    fn on_peer<T: Table>(&mut self, turn: &mut Turn<'_, T>, from: NodeId, message: Message) {
+    fn on_peer<T: Table>(&mut self, step: &mut StepContext<'_, T>, from: NodeId, message: Message) {
         if let Message::Forward { call, .. } = &message
-            && !self.forwards.is_news(from, *call)
+            && !self.dedup.forwards.is_news(from, *call)
         {
             sometimes!("a repeated forward was ignored");
             return;
         }
-        self.on_message(turn, from, message);
+        self.on_message(step, from, message);
     }
 
     /// Hands a message, which may have been parked meanwhile, to the one who knows what to do.
-    fn on_message<T: Table>(&mut self, turn: &mut Turn<'_, T>, from: NodeId, message: Message) {
+    fn on_message<T: Table>(
+        &mut self,
+        step: &mut StepContext<'_, T>,
+        from: NodeId,
+        message: Message,
+    ) {
         if message.left_ms() == Some(0) {
-            return self.refuse_message(turn, from, &message, Nack::Expired);
+            return self.refuse_message(step, from, &message, Nack::Expired);
         }
         match message {
             Message::Forward { call, partition, request } => {
-                self.on_forward(turn, from, call, partition, request);
+                self.on_forward(step, from, call, partition, request);
             }
-            Message::Replicate { .. } => self.on_replicate(turn, from, message),
-            Message::Read { .. } => self.on_read(turn, from, message),
+            Message::Replicate { .. } => self.on_replicate(step, from, message),
+            Message::Read { .. } => self.on_read(step, from, message),
             Message::ForwardReply { call, .. }
             | Message::ReplicateAck { call, .. }
             | Message::ReadReply { call, .. }
@@ -456,88 +431,71 @@ impl Shard {
             | Message::VerifyReply { call, .. }
             | Message::OutcomeReply { call, .. }
             | Message::Held { call, .. }
-            | Message::Applied { call, .. } => self.on_answer(turn, from, call, message),
+            | Message::Applied { call, .. } => self.on_answer(step, from, call, message),
             Message::ReplicateBatch { call, left_ms, items, .. } => {
-                self.on_replicate_batch(turn, from, call, left_ms, items);
+                self.on_replicate_batch(step, from, call, left_ms, items);
             }
             Message::Hold { call, partition, batch, work } => {
-                self.on_hold(turn, from, Address { call, partition, batch }, work);
+                self.on_hold(step, from, Address { call, partition, batch }, work);
             }
             Message::Apply { call, batch, parts, .. } => {
-                self.on_apply(turn, from, call, batch, parts);
+                self.on_apply(step, from, call, batch, parts);
             }
             Message::Release { batch, .. } => self.on_release(from, batch),
-            Message::Page { .. } => self.on_page(turn, from, message),
+            Message::Page { .. } => self.on_page(step, from, message),
             Message::Count { call, partition, bucket } => {
-                self.on_count(turn, from, call, partition, bucket);
+                self.on_count(step, from, call, partition, bucket);
             }
             Message::Outcome { call, partition, key, id, deny, left_ms } => {
                 let inquiry = Inquiry { call, partition, key, id, deny, left_ms };
-                self.on_outcome(turn, from, inquiry);
+                self.on_outcome(step, from, inquiry);
             }
             Message::Explain { call, partition, key } => {
-                self.on_explain(turn, from, call, partition, key);
+                self.on_explain(step, from, call, partition, key);
             }
-            Message::Verify { call, partition } => self.on_verify(turn, from, call, partition),
+            Message::Verify { call, partition } => self.on_verify(step, from, call, partition),
             Message::ClockSummary { partition, clock, wants_answer } => {
-                self.on_clock_summary(turn, from, partition, clock.as_ref(), wants_answer);
+                self.on_clock_summary(step, from, partition, clock.as_ref(), wants_answer);
             }
-            Message::CompareKeys { partition } => self.on_compare_keys(turn, from, partition),
+            Message::CompareKeys { partition } => self.on_compare_keys(step, from, partition),
             Message::Hint { call, partition, left_ms, target, item } => {
-                self.on_hint(turn, from, Offer { call, partition, left_ms, target, item });
+                self.on_hint(step, from, Offer { call, partition, left_ms, target, item });
             }
         }
     }
 
-    fn on_fetched<T: Table>(&mut self, turn: &mut Turn<'_, T>, token: Token) {
-        self.read_fetched(turn, token);
-        if self.parked.fetched(token) {
+    fn on_fetched<T: Table>(&mut self, step: &mut StepContext<'_, T>, token: Token) {
+        self.read_fetched(step, token);
+        if self.queues.parked.fetched(token) {
             sometimes!("a cold record came and its inputs went on");
-            self.run_again(turn, token, |shard| &mut shard.parked);
+            self.run_again(step, token, Queue::Record);
         }
-        self.purge_fetched(turn, token);
-        self.recall_fetched(turn, token);
-        self.hand_off_fetched(turn, token);
-    }
-
-    fn on_durable(&mut self, upto: Seq) {
-        self.durable = self.durable.max(upto);
-        let later = self.resting.split_off(&(Seq(self.durable.0 + 1), 0));
-        let ready = std::mem::replace(&mut self.resting, later);
-        self.inner.extend(ready.into_iter().map(|((seq, _), message)| (seq, message)));
+        self.purge_fetched(step, token);
+        self.recall_fetched(step, token);
+        self.hand_off_fetched(step, token);
     }
 
     /// Handles what this shard sent to itself, as far as it is durable, and what waited for keys
     /// that a batch let go.
-    fn on_inner<T: Table>(&mut self, turn: &mut Turn<'_, T>) {
+    fn run_loopback<T: Table>(&mut self, step: &mut StepContext<'_, T>) {
         loop {
-            if let Some((token, line)) = self.freed.pop_front() {
-                self.run_again(turn, token, line);
-            } else if let Some((seq, message)) = self.inner.pop_front() {
-                self.on_own(turn, seq, message);
+            if let Some((token, queue)) = self.queues.freed.pop_front() {
+                self.run_again(step, token, queue);
+            } else if let Some(message) = self.loopback.pop() {
+                let me = self.me().expect("a shard that sends to itself knows its name");
+                self.on_message(step, me, message);
             } else {
                 break;
             }
         }
-        self.note_batch_logs(turn);
-    }
-
-    fn on_own<T: Table>(&mut self, turn: &mut Turn<'_, T>, seq: Seq, message: Message) {
-        if seq > self.durable {
-            sometimes!("a message to oneself waited for the disk");
-            self.rested += 1;
-            self.resting.insert((seq, self.rested), message);
-        } else {
-            let me = self.me().expect("a shard that sends to itself knows its name");
-            self.on_message(turn, me, message);
-        }
+        self.note_batch_logs(step);
     }
 
     /// Sends to a shard: of another node, another one of this node, or this one itself.
     fn send<T: Table>(
         &mut self,
-        turn: &mut Turn<'_, T>,
-        rests_on: Seq,
+        step: &mut StepContext<'_, T>,
+        depends_on: Seq,
         to: NodeId,
         message: Message,
     ) {
@@ -546,33 +504,38 @@ impl Shard {
             Route::Shard(shard) => shard.0,
         };
         if Some(to) == self.me() && shard == self.id.0 {
-            self.inner.push_back((rests_on, message));
+            self.loopback.push(depends_on, message);
         } else {
             sometimes!("a message crossed to another shard of its node", Some(to) == self.me());
-            turn.out.messages.push((rests_on, to, message));
+            step.out.messages.push((depends_on, to, message));
         }
     }
 
     /// Sends to a shard of this node.
-    fn send_home<T: Table>(&mut self, turn: &mut Turn<'_, T>, rests_on: Seq, message: Message) {
+    fn send_home<T: Table>(
+        &mut self,
+        step: &mut StepContext<'_, T>,
+        depends_on: Seq,
+        message: Message,
+    ) {
         let me = self.me().expect("a shard that has work to do knows its node");
-        self.send(turn, rests_on, me, message);
+        self.send(step, depends_on, me, message);
     }
 
     /// Answers whoever waits.
     fn answer<T: Table>(
         &mut self,
-        turn: &mut Turn<'_, T>,
+        step: &mut StepContext<'_, T>,
         origin: Origin,
-        rests_on: Seq,
+        depends_on: Seq,
         reply: Reply,
     ) {
         // It is moved many times on its way.
         let reply = Box::new(reply);
         match origin {
-            Origin::Client(ticket) => turn.out.replies.push((rests_on, ticket, reply)),
+            Origin::Client(ticket) => step.out.replies.push((depends_on, ticket, reply)),
             Origin::Peer { node, call } => {
-                self.send(turn, rests_on, node, Message::ForwardReply { call, reply });
+                self.send(step, depends_on, node, Message::ForwardReply { call, reply });
             }
         }
     }
@@ -581,17 +544,17 @@ impl Shard {
     /// that forwarded the request has a deadline of its own.
     fn answer_by<T: Table>(
         &mut self,
-        turn: &mut Turn<'_, T>,
+        step: &mut StepContext<'_, T>,
         origin: Origin,
-        (rests_on, reply): (Seq, Reply),
+        (depends_on, reply): (Seq, Reply),
         (deadline, late): (Mono, Late),
     ) {
         if let Origin::Client(ticket) = origin
-            && rests_on > Seq(0)
+            && depends_on > Seq(0)
         {
-            turn.out.late.push((ticket, deadline, late));
+            step.out.late.push((ticket, deadline, late));
         }
-        self.answer(turn, origin, rests_on, reply);
+        self.answer(step, origin, depends_on, reply);
     }
 
     fn me(&self) -> Option<NodeId> {
@@ -608,8 +571,8 @@ impl Shard {
     }
 
     /// The row of a partition; `None` where no layout is known or the partition lies outside it.
-    fn row(&self, id: PartitionId) -> Option<Row> {
-        Some(Row::new(self.layout()?.table.get(usize::from(id.0))?))
+    fn replica_set(&self, id: PartitionId) -> Option<ReplicaSet> {
+        Some(ReplicaSet::new(self.layout()?.table.get(usize::from(id.0))?))
     }
 
     /// What people call a node.

@@ -6,10 +6,7 @@ use smallvec::SmallVec;
 use crate::api::{Cause, RequestId};
 use crate::causality::{Dot, Dots, Object, PartitionClock};
 use crate::hash::{BucketId, Key, PartitionId, Token};
-
-/// The number of a put of one shard, from 1. 0 = rests on nothing that is not durable.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct Seq(pub u64);
+use crate::seq::Seq;
 
 /// Storage of one shard: reads what was put at once, and says later when it is durable.
 pub trait Table {

@@ -81,8 +81,8 @@ use bytes::Bytes;
 use rand::RngExt as _;
 use rand::rngs::Xoshiro256PlusPlus;
 
-use super::options::Options;
 use super::run::{Outcome, run_with};
+use super::scenario::options::Options;
 use super::scenario::{Context, Operation, Request, Scenario};
 use super::world::{Happening, World};
 use crate::api::Level;

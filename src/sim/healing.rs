@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 
-use super::options::Options;
+use super::scenario::options::Options;
 use super::scenario::{Context, Operation, Request, Scenario};
 use super::world::World;
 use crate::api::Level;

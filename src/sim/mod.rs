@@ -21,60 +21,35 @@
 //! Times are virtual, in microseconds; nodes have places from 0, and people call them n1, n2 and so
 //! on.
 
-mod agenda;
 pub mod application;
-mod budget;
-mod chance;
-mod claims;
 mod clients;
-mod clock;
-mod disk;
-mod door;
-mod ends;
-mod facts;
 mod faults;
-mod file;
 #[cfg(test)]
 mod healing;
-mod ledger;
-mod links;
-mod liveness;
-mod log_seat;
-mod looks;
-mod machine;
-mod network;
-mod options;
 pub mod oracle;
-mod process;
-mod questions;
 pub mod report;
-mod retries;
 mod run;
 mod scenario;
-mod sessions;
 mod shrink;
 #[cfg(test)]
 mod siblings;
-mod storage;
 pub mod strength;
 mod trace;
-mod watch;
-mod workload;
 mod world;
 
-pub use disk::{Damage, DiskFaults, Instead, SECTOR_BYTES, SimDisk, Unsynced};
-pub use facts::{Facts, Parcel, Told};
 pub use faults::{
     Area, Astray, CATALOGUE, ClientFault, Death, DiskFault, Dying, Fault, Kind, LinkFault, Names,
     NodeFault, Part, Rotting, Shape,
 };
-pub use file::Complaint;
-pub use network::{Copy, Network, NetworkFaults, Place};
-pub use options::Options;
 pub use run::{Outcome, run};
+pub use scenario::file::Complaint;
+pub use scenario::options::Options;
 pub use scenario::{
     Action, Answered, Context, Expectation, Forgery, ONLY_IF, Operation, Request, Scenario, Step,
 };
 pub use shrink::{Progress, Shrunk, shrink};
+pub use trace::payload::{Facts, Parcel, Told};
 pub use trace::{EventId, Lane, MARK_EVENTS, Trace, TraceEvent};
+pub use world::disk::{Damage, DiskFaults, Instead, SECTOR_BYTES, SimDisk, Unsynced};
+pub use world::network::{Copy, Network, NetworkFaults, Place};
 pub use world::{Tally, World};

@@ -10,12 +10,12 @@ use bytes::Bytes;
 
 use super::application::Driver;
 use super::clients::{Client, SCENARIO};
-use super::machine::Machine;
-use super::network::Place;
 use super::oracle::Violation;
-use super::process::Process;
 use super::scenario::{Action, Answered, Expectation, Scenario, Step};
 use super::trace::Trace;
+use super::world::host::Machine;
+use super::world::network::Place;
+use super::world::process::Process;
 use super::world::{Tally, World};
 use crate::hash::Key;
 use crate::marks::{self, Marks};

@@ -14,13 +14,13 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 
 use bytes::Bytes;
 
-use super::disk::DiskFaults;
 use super::faults::Fault;
-use super::network::{NetworkFaults, Place};
-use super::options::Options;
 use super::oracle::Violation;
 use super::run::{break_promise, run};
+use super::scenario::options::Options;
 use super::scenario::{Action, Context, Operation, Request, Scenario, Step};
+use super::world::disk::DiskFaults;
+use super::world::network::{NetworkFaults, Place};
 use crate::api::Level;
 use crate::hash::Key;
 
@@ -542,8 +542,8 @@ fn within(step: Step, nodes: usize) -> Option<Step> {
 
 #[cfg(test)]
 mod tests {
-    use super::super::scenario::Expectation;
     use super::*;
+    use crate::sim::scenario::Expectation;
 
     fn set(at_us: u64, name: &str, number: usize) -> Step {
         let key = Key::plain(name.to_owned());

@@ -5,8 +5,8 @@ use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 
 use super::application::{Answer, Application, Draws, Driver, End, Next, Question};
-use super::options::Options;
 use super::run::live;
+use super::scenario::options::Options;
 use super::scenario::{Operation, Request, Scenario};
 use super::world::World;
 use crate::api::Level;

@@ -5,12 +5,12 @@ use std::ops::Range;
 
 use bytes::{Bytes, BytesMut};
 
-use super::codec::to_u64;
-use super::record::{
+use super::format::codec::to_u64;
+use super::format::record::{
     HEADER_BYTES, Header, Kind, Seed, decode_clock, decode_write, encode_write, verify,
 };
-use super::segment::{SEGMENT_HEADER_BYTES, Segment};
-use super::stamps::decode_stamp;
+use super::format::segment::{SEGMENT_HEADER_BYTES, Segment};
+use super::log::compaction::request_ids::decode_stamp;
 use crate::causality::{NodeId, PartitionClock};
 use crate::hash::PartitionId;
 use crate::shard::{Record, Stamp};

@@ -40,45 +40,20 @@
 //! in the order in which they came; what that returns is `Input::Durable`. A note or an answer may
 //! leave something for the log or a reader even if it returns nothing: a turn follows each.
 
-mod append;
-mod border;
-mod cache;
-mod codec;
-mod cold;
-mod commit;
-mod compact;
 pub mod disk;
-mod filter;
-mod gained;
-mod harvest;
-mod index;
+mod format;
 pub mod inspect;
-mod kept;
 mod log;
-mod pace;
-mod place;
-mod queue;
-mod record;
+mod messages;
 mod recovery;
-mod remains;
-mod scan;
-mod segment;
-mod space;
-mod stamps;
-mod summary;
-mod survey;
 mod table;
-mod tail;
-mod upkeep;
-mod victims;
+#[cfg(test)]
+mod tests;
 
-pub use border::{
+pub use disk::{Disk, DiskDone, DiskError, DiskOp, FileName, IoId};
+pub use log::Log;
+pub use messages::{
     Damage, DamagedRegion, Event, LogBatch, LogConfig, LogError, LogNote, LogStatus, ReadId,
     ReadRequest, Recovered, RecoveredShard,
 };
-pub use disk::{Disk, DiskDone, DiskError, DiskOp, FileName, IoId};
-pub use log::Log;
 pub use table::Store;
-
-#[cfg(test)]
-mod tests;

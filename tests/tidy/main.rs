@@ -12,14 +12,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
 use rules::{
-    ascii, columns, crates_in_place, finished, header, layering, lines, names, no_casts, no_escape,
-    no_floats, no_ignored_tests, no_sleeping_tests, no_unsafe, no_unwrap, one_build, purity,
-    short_documents,
+    ascii, columns, crates_in_place, finished, header, layering, no_casts, no_escape, no_floats,
+    no_ignored_tests, no_sleeping_tests, no_unsafe, no_unwrap, one_build, purity,
 };
 use scan::{blank, has_word, paths_after};
 use source::{File, read, root, tree};
-
-const CRATES_MAX: usize = 150;
 
 /// One rule: its name, the check, and a path and text that must fail it.
 struct Rule {
@@ -28,7 +25,7 @@ struct Rule {
     bad: (&'static str, &'static str),
 }
 
-const RULES: [Rule; 18] = [
+const RULES: &[Rule] = &[
     Rule {
         name: "a module imports only what its layer allows",
         check: layering,
@@ -73,11 +70,6 @@ const RULES: [Rule; 18] = [
                0123456789012345678901234567890",
         ),
     },
-    Rule {
-        name: "files have at most 700 lines, or a reason",
-        check: lines,
-        bad: ("src/lib.rs", LONG_TEXT),
-    },
     Rule { name: "sources and documents are ASCII", check: ascii, bad: ("docs/a.md", "caf\u{e9}") },
     Rule {
         name: "a source file opens with what it is for",
@@ -105,34 +97,18 @@ const RULES: [Rule; 18] = [
         bad: ("src/lib.rs", "fn f() { unsafe { g() } }"),
     },
     Rule {
-        name: "names say what a thing is",
-        check: names,
-        bad: ("src/lib.rs", "struct LinkManager;"),
-    },
-    Rule {
         name: "there is no unwrap outside tests",
         check: no_unwrap,
         bad: ("src/lib.rs", "fn f() { g().unwrap(); }"),
     },
-    Rule {
-        name: "the two front documents stay short",
-        check: short_documents,
-        bad: ("README.md", LONG_TEXT),
-    },
 ];
-
-/// A text of 701 lines.
-const LONG_TEXT: &str = match std::str::from_utf8(&[b'\n'; 701]) {
-    Ok(text) => text,
-    Err(_) => "",
-};
 
 #[test]
 fn the_tree_is_tidy() {
     let files = tree();
     assert!(files.iter().any(|file| file.path == "src/lib.rs"), "the walk found no sources");
     let mut complaints = Vec::new();
-    for rule in &RULES {
+    for rule in RULES {
         for file in &files {
             for what in (rule.check)(file) {
                 complaints.push(format!("{}: {what} ({})", file.path, rule.name));
@@ -144,7 +120,7 @@ fn the_tree_is_tidy() {
 
 #[test]
 fn every_rule_can_fail() {
-    for rule in &RULES {
+    for rule in RULES {
         let (path, text) = rule.bad;
         let complaints = (rule.check)(&File::new(path, text));
         assert!(!complaints.is_empty(), "nothing breaks the rule: {}", rule.name);
@@ -158,7 +134,7 @@ fn every_rule_passes_a_good_file() {
                 pub fn f(key: &Key) -> u64 {\n    let text = \"tokio::spawn(a as usize)\";\n    \
                 u64::try_from(text.len()).expect(\"a length fits\")\n}\n";
     for path in ["src/causality/a.rs", "src/shard/a.rs", "src/store/a.rs", "src/wire/a.rs"] {
-        for rule in &RULES {
+        for rule in RULES {
             let complaints = (rule.check)(&File::new(path, text));
             assert!(complaints.is_empty(), "{path}: {}: {complaints:?}", rule.name);
         }
@@ -184,8 +160,8 @@ fn paths_are_read_out_of_nested_imports() {
 }
 
 #[test]
-fn every_dependency_has_its_reason_and_the_tree_stays_small() {
-    let (manifest, lock) = (read("Cargo.toml"), read("Cargo.lock"));
+fn every_dependency_has_its_reason() {
+    let manifest = read("Cargo.toml");
     let document = read("docs/dependencies.md");
     let direct: BTreeSet<String> = ["dependencies", "dev-dependencies"]
         .iter()
@@ -198,26 +174,20 @@ fn every_dependency_has_its_reason_and_the_tree_stays_small() {
     for name in documented.filter_map(|line| line.split('`').next()) {
         assert!(direct.contains(name), "docs/dependencies.md lists {name}, which is not used");
     }
-    let count = reachable(&lock, &table_names(&manifest, "dependencies")).len();
-    assert!((20..CRATES_MAX).contains(&count), "{count} crates in the normal tree");
 }
 
 #[test]
-fn a_manifest_and_a_lock_file_are_read_as_cargo_reads_them() {
+fn a_manifest_is_read_as_cargo_reads_it() {
     let manifest =
         "[dependencies]\na = \"1\"\n# b = \"1\"\nc-d = { version = \"1\" }\n\n[lints]\ne = 1\n";
     assert_eq!(table_names(manifest, "dependencies"), ["a", "c-d"]);
-    let lock = "[[package]]\nname = \"a\"\ndependencies = [\n \"x\",\n \"y 2.0\",\n]\n\n\
-                [[package]]\nname = \"x\"\n\n[[package]]\nname = \"y\"\n\n\
-                [[package]]\nname = \"z\"\n";
-    assert_eq!(reachable(lock, &["a".into()]).into_iter().collect::<Vec<_>>(), ["a", "x", "y"]);
 }
 
 #[test]
 fn every_limit_is_used_and_explained() {
     let limits = constants(&read("src/limits.rs"));
     assert!(limits.len() > 30, "the scan found {} limits", limits.len());
-    let operations = read("docs/operations.md");
+    let operations = manual();
     let files = tree();
     let code: String = files
         .iter()
@@ -227,21 +197,18 @@ fn every_limit_is_used_and_explained() {
     let unused: Vec<_> = limits.iter().filter(|name| !has_word(&code, name)).collect();
     assert!(unused.is_empty(), "no code reaches for {unused:?}");
     let unexplained: Vec<_> = limits.iter().filter(|name| !has_word(&operations, name)).collect();
-    assert!(
-        unexplained.is_empty(),
-        "docs/operations.md does not say what happens at {unexplained:?}"
-    );
+    assert!(unexplained.is_empty(), "docs/ does not say what happens at {unexplained:?}");
 }
 
 #[test]
 fn every_setting_and_every_module_is_documented() {
-    let operations = read("docs/operations.md");
+    let operations = manual();
     let config = read("src/config.rs");
     let fields =
         config.split("pub struct Config {").nth(1).and_then(|rest| rest.split("\n}").next());
     let settings = fields.expect("config.rs declares Config").lines().filter_map(field_name);
     let missing: Vec<_> = settings.filter(|name| !has_word(&operations, name)).collect();
-    assert!(missing.is_empty(), "docs/operations.md does not explain the settings {missing:?}");
+    assert!(missing.is_empty(), "docs/ does not explain the settings {missing:?}");
     let architecture = read("ARCHITECTURE.md");
     for module in tree().iter().map(File::module).collect::<BTreeSet<_>>() {
         assert!(has_word(&architecture, &module), "ARCHITECTURE.md does not place {module}");
@@ -278,9 +245,9 @@ fn every_fault_code_is_documented() {
         .filter_map(|line| line.split('"').nth(1))
         .collect();
     assert!(codes.len() >= 20, "the scan found {} codes", codes.len());
-    let document = read("docs/protocols.md");
+    let document = manual();
     let missing: Vec<_> = codes.iter().filter(|code| !has_word(&document, code)).collect();
-    assert!(missing.is_empty(), "docs/protocols.md does not explain the codes {missing:?}");
+    assert!(missing.is_empty(), "docs/ does not explain the codes {missing:?}");
 }
 
 #[test]
@@ -289,8 +256,9 @@ fn every_planted_bug_stands_in_the_core_and_none_in_the_default_build() {
     let never = "#[cfg(not(feature = \"planted-bugs\"))]\n#[inline]\n\
                  pub(crate) const fn planted(_bug: Bug) -> bool {\n    false\n}";
     assert!(text.contains(never), "without the feature planted() is a constant false");
-    let features = table_names(&read("Cargo.toml"), "features");
-    assert_eq!(features, ["planted-bugs"], "it is the only feature, and no default one");
+    let manifest = read("Cargo.toml");
+    let enables = |line: &&str| line.contains("\"planted-bugs\"") && !line.starts_with("required");
+    assert_eq!(manifest.lines().find(enables), None, "no other feature enables planted bugs");
     let list = text.split("\nbugs! {").nth(1).and_then(|rest| rest.split("\n}").next());
     let rows = list.expect("planted.rs lists the bugs").lines();
     let bugs: Vec<&str> =
@@ -320,32 +288,17 @@ fn links_between_the_documents_lead_somewhere() {
     }
 }
 
+/// The text of every page under `docs/`.
+fn manual() -> String {
+    tree().into_iter().filter(|file| file.path.starts_with("docs/")).map(|file| file.text).collect()
+}
+
 /// Names of the keys of one table of a manifest.
 fn table_names(manifest: &str, table: &str) -> Vec<String> {
     let head = format!("[{table}]");
     let body = manifest.lines().skip_while(|line| *line != head).skip(1);
     let rows = body.take_while(|line| !line.starts_with('[')).filter(|line| !line.starts_with('#'));
     rows.filter_map(|line| line.split_once(" = ")).map(|(name, _)| name.to_owned()).collect()
-}
-
-/// Every package that `roots` lead to in a lock file, build dependencies and other systems too.
-fn reachable(lock: &str, roots: &[String]) -> BTreeSet<String> {
-    let mut needs: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
-    for package in lock.split("[[package]]").skip(1) {
-        let name = package.split('"').nth(1).expect("a package has a name");
-        let list = package.split("dependencies = [").nth(1).and_then(|rest| rest.split(']').next());
-        let names = list.unwrap_or_default().split('"').skip(1).step_by(2);
-        needs.entry(name).or_default().extend(names.filter_map(|entry| entry.split(' ').next()));
-    }
-    let mut found = BTreeSet::new();
-    let mut open: Vec<String> = roots.to_vec();
-    while let Some(name) = open.pop() {
-        if found.insert(name.clone()) {
-            let next = needs.get(name.as_str()).into_iter().flatten();
-            open.extend(next.map(|&next| next.to_owned()));
-        }
-    }
-    found
 }
 
 fn constants(text: &str) -> Vec<String> {

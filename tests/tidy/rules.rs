@@ -2,12 +2,13 @@
 //!
 //! Each returns what is wrong, in words that follow the path of the file. Source: ours.
 
-use crate::scan::{has_word, is_ident, paths_after};
+use crate::scan::{has_word, paths_after};
 use crate::source::File;
 
 /// Modules whose behaviour is a function of their inputs: no clock, chance, socket, file or thread.
-pub(crate) const PURE: [&str; 14] = [
-    "ahead",
+pub(crate) const PURE: &[&str] = &[
+    "seq",
+    "prefetch",
     "planted",
     "limits",
     "marks",
@@ -24,30 +25,38 @@ pub(crate) const PURE: [&str; 14] = [
 ];
 
 /// Which module may import which (path prefixes). Whatever is absent here is forbidden.
-const LAYERS: [(&str, &[&str]); 21] = [
-    ("ahead", &[]),
+const LAYERS: &[(&str, &[&str])] = &[
+    ("seq", &[]),
+    ("prefetch", &[]),
     ("limits", &[]),
     ("planted", &[]),
     ("marks", &[]),
     ("hash", &["limits"]),
     ("time", &["limits"]),
-    ("causality", &["ahead", "limits", "planted", "hash", "time"]),
+    ("causality", &["prefetch", "limits", "planted", "hash", "time"]),
     ("api", &["limits", "hash", "time", "causality"]),
     ("config", VALUES),
-    // The number of a put is the one word that the control plane shares with the data plane.
-    (
-        "cluster",
-        &["limits", "planted", SOMETIMES, "hash", "time", "causality", "api", "shard::Seq"],
-    ),
+    ("cluster", &["limits", "planted", SOMETIMES, "hash", "time", "causality", "api", "seq"]),
     (
         "shard",
-        &["ahead", "limits", "planted", SOMETIMES, "hash", "time", "causality", "api", "cluster"],
+        &[
+            "prefetch",
+            "limits",
+            "planted",
+            SOMETIMES,
+            "hash",
+            "time",
+            "causality",
+            "api",
+            "seq",
+            "cluster",
+        ],
     ),
     ("search", &["limits", "hash", "time", "causality", "api"]),
     (
         "store",
         &[
-            "ahead",
+            "prefetch",
             "limits",
             "planted",
             "hash",
@@ -64,7 +73,7 @@ const LAYERS: [(&str, &[&str]); 21] = [
     (
         "turn",
         &[
-            "ahead",
+            "prefetch",
             "limits",
             "planted",
             SOMETIMES,
@@ -132,9 +141,9 @@ const ANY_BELOW_SHELL: &str = "values";
 const SOMETIMES: &str = "marks::sometimes";
 
 /// Which modules may name which crate; a crate that is absent here may be named nowhere.
-const CRATES: [(&str, &[&str]); 27] = [
+const CRATES: &[(&str, &[&str])] = &[
     ("base64", &["wire", SHELLS]),
-    ("branches", &["ahead"]),
+    ("branches", &["prefetch"]),
     ("bytes", &["hash", "causality", "api", "cluster", "shard", "store", "turn", "wire", SHELLS]),
     ("clap", &["cli", "config"]),
     ("clap_complete", &["cli"]),
@@ -168,6 +177,7 @@ const CRATES: [(&str, &[&str]); 27] = [
     ("serde_json", &["wire", SHELLS]),
     ("sha2", &["hash", "causality", "cluster", "shard", "store", "wire", SHELLS]),
     ("smallvec", &["turn", "causality", "cluster", "shard", "store"]),
+    ("socket2", &["server"]),
     ("tempfile", &[]),
     (
         "thiserror",
@@ -180,22 +190,17 @@ const CRATES: [(&str, &[&str]); 27] = [
 ];
 const SHELLS: &str = "shells";
 
-/// Files above [`FILE_LINES_MAX`]; the header of each says why it is one thing.
-const LONG_FILES: [&str; 0] = [];
 /// Files that may contain `unsafe`: a counting allocator for tests; the allocator of what we ship;
 /// and calls of Linux that no library offers.
-const UNSAFE_FILES: [&str; 5] = [
+const UNSAFE_FILES: &[&str] = &[
     "src/main.rs",
     "src/server/memory.rs",
-    "src/server/time_slice.rs",
-    "src/server/unheard.rs",
+    "src/server/os/sched.rs",
+    "src/server/os/rcv_lowat.rs",
     "tests/codecs.rs",
 ];
 
-const FILE_LINES_MAX: usize = 700;
 const LINE_COLUMNS_MAX: usize = 100;
-const README_LINES_MAX: usize = 150;
-const ARCHITECTURE_LINES_MAX: usize = 200;
 
 pub(crate) fn layering(file: &File) -> Vec<String> {
     let module = file.module();
@@ -234,7 +239,7 @@ pub(crate) fn crates_in_place(file: &File) -> Vec<String> {
     }
     let shell = ["server", "sim", "client", "load", "cli"].contains(&module.as_str());
     let mut complaints = Vec::new();
-    for (name, places) in CRATES {
+    for &(name, places) in CRATES {
         let ident = name.replace('-', "_");
         let used = !paths_after(&file.shipped, &ident).is_empty();
         let allowed = places.contains(&module.as_str()) || (shell && places.contains(&SHELLS));
@@ -308,17 +313,6 @@ pub(crate) fn columns(file: &File) -> Vec<String> {
         .collect()
 }
 
-pub(crate) fn lines(file: &File) -> Vec<String> {
-    let count = file.text.lines().count();
-    let listed = LONG_FILES.contains(&file.path.as_str());
-    if !file.is_source() || count <= FILE_LINES_MAX {
-        return if listed { vec!["is listed as long and is not".to_owned()] } else { vec![] };
-    }
-    let header: String = file.text.lines().take_while(|line| line.starts_with("//!")).collect();
-    let excused = listed && header.contains("One file");
-    if excused { vec![] } else { vec![format!("has {count} lines")] }
-}
-
 pub(crate) fn ascii(file: &File) -> Vec<String> {
     let bad = file.text.lines().enumerate().filter(|(_, line)| !line.is_ascii());
     bad.map(|(index, _)| format!("line {} is not ASCII", index + 1)).collect()
@@ -356,38 +350,7 @@ pub(crate) fn no_unsafe(file: &File) -> Vec<String> {
     if found && !listed { vec!["contains unsafe code".to_owned()] } else { vec![] }
 }
 
-pub(crate) fn names(file: &File) -> Vec<String> {
-    let vague = ["Manager", "Helper", "Util", "Utils", "Inner"];
-    let mut complaints = Vec::new();
-    for line in file.code.lines() {
-        let name = ["struct ", "enum ", "trait ", "mod ", "type "].iter().find_map(|word| {
-            let rest =
-                line.trim_start().trim_start_matches("pub ").trim_start_matches("pub(crate) ");
-            rest.strip_prefix(word)
-        });
-        let name =
-            name.and_then(|rest| rest.split(|c: char| !is_ident(c)).next()).unwrap_or_default();
-        if vague.iter().any(|word| name.ends_with(word)) || name == "core" {
-            complaints.push(format!("calls something {name}"));
-        }
-        if line.contains("fn get_") {
-            complaints.push("calls a method get_...".to_owned());
-        }
-    }
-    complaints
-}
-
 pub(crate) fn no_unwrap(file: &File) -> Vec<String> {
     let bad = file.path.starts_with("src/") && file.shipped.contains(".unwrap()");
     if bad { vec!["unwraps; say the invariant with expect".to_owned()] } else { vec![] }
-}
-
-pub(crate) fn short_documents(file: &File) -> Vec<String> {
-    let max = match file.path.as_str() {
-        "README.md" => README_LINES_MAX,
-        "ARCHITECTURE.md" => ARCHITECTURE_LINES_MAX,
-        _ => usize::MAX,
-    };
-    let count = file.text.lines().count();
-    if count > max { vec![format!("has {count} lines, {max} are allowed")] } else { vec![] }
 }

@@ -14,12 +14,12 @@ use clap::Args;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep_until};
 
-use super::fate::{Fate, Verdict};
+use super::key_model::{Fate, Verdict};
 use super::machine;
 use super::nodes::{NodeFlags, Nodes};
 use crate::cli::failure::Failure;
+use crate::cli::output::progress::Progress;
 use crate::cli::output::{Cell, Format, Printer};
-use crate::cli::progress::Progress;
 use crate::client::{Answer, Call, Client, Error, Level};
 
 /// Keys, or batches, of one writer.

@@ -5,7 +5,7 @@
 //! figure to compare is what an operation costs the nodes, not how many there were in a second.
 
 mod durability;
-mod fate;
+mod key_model;
 mod machine;
 mod nodes;
 mod throughput;

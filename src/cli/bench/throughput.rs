@@ -11,8 +11,8 @@ use super::machine;
 use super::nodes::{NodeFlags, Nodes};
 use crate::cli::client::parse_addr;
 use crate::cli::failure::Failure;
+use crate::cli::output::progress::Progress;
 use crate::cli::output::{Cell, Format, Printer};
-use crate::cli::progress::Progress;
 use crate::load::{self, Count, Json, Mix, Plan, Resp, Tally, Wire};
 
 /// Requests that a fill sends at once.

@@ -10,10 +10,10 @@ use rustyline::DefaultEditor;
 use rustyline::error::ReadlineError;
 
 use super::cluster::Cluster;
+use crate::cli::admin::status;
 use crate::cli::failure::Failure;
-use crate::cli::inspect;
+use crate::cli::output::text;
 use crate::cli::serve;
-use crate::cli::text;
 use crate::client::Call;
 
 /// What stands before each command.
@@ -195,7 +195,7 @@ fn access(cluster: &mut Cluster, node: Option<usize>, verb: Verb) -> Result<Stri
         }
         Verb::Explain(keys) => {
             for key in keys {
-                lines.push_str(&inspect::explained(&mut client, key.as_bytes())?);
+                lines.push_str(&status::explained(&mut client, key.as_bytes())?);
             }
         }
     }

@@ -4,8 +4,8 @@ use std::io;
 
 use clap::Args;
 
-use super::super::failure::Failure;
-use super::super::output::{Cell, Format, Printer};
+use crate::cli::failure::Failure;
+use crate::cli::output::{Cell, Format, Printer};
 use crate::planted::Bug;
 use crate::sim::{Area, CATALOGUE, Context, Kind};
 

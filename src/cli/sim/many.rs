@@ -8,12 +8,13 @@ use std::ops::Range;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, mpsc};
 
-use super::super::failure::Failure;
-use super::super::progress::Progress;
-use super::super::serve::{self, StopSignals};
 use super::source::{self, Source};
 use super::summary::{Ran, Summary};
 use super::verdict;
+use crate::cli::failure::Failure;
+use crate::cli::output::progress::Progress;
+use crate::cli::serve;
+use crate::cli::serve::StopSignals;
 
 /// Seeds that broke a promise and are told at once; of more, only the number is told.
 const TOLD_MAX: usize = 10;

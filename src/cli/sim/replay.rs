@@ -4,10 +4,10 @@ use std::path::{Path, PathBuf};
 
 use clap::Args;
 
-use super::super::failure::Failure;
 use super::run::print;
 use super::source::{self, SourceFlags};
 use super::verdict;
+use crate::cli::failure::Failure;
 use crate::sim::{Lane, Outcome, TraceEvent};
 
 /// Arguments of `sim replay`.

@@ -5,10 +5,10 @@ use std::ops::Range;
 
 use clap::{Args, ValueEnum};
 
-use super::super::failure::Failure;
 use super::many::Out;
 use super::source::{self, Source, SourceFlags};
 use super::{many, verdict};
+use crate::cli::failure::Failure;
 
 /// Seeds of a run that names none.
 const SEEDS_DEFAULT: u64 = 100;

@@ -8,11 +8,11 @@ use std::sync::atomic::Ordering;
 use clap::Args;
 use indicatif::HumanCount;
 
-use super::super::failure::Failure;
-use super::super::progress::Progress;
 use super::many;
 use super::run::print;
 use super::source::{self, Source, SourceFlags};
+use crate::cli::failure::Failure;
+use crate::cli::output::progress::Progress;
 use crate::sim::{self, Scenario, Shrunk};
 
 /// Where scenarios are kept that were found by chance.

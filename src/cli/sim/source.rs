@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 
 use clap::Args;
 
-use super::super::failure::Failure;
+use crate::cli::failure::Failure;
 use crate::planted::{self, Bug};
 use crate::sim::{self, Outcome, Scenario};
 

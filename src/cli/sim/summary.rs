@@ -7,8 +7,8 @@ use std::time::Duration;
 use indicatif::{HumanCount, HumanDuration};
 use serde_json::json;
 
-use super::super::failure::Failure;
 use super::source::{Ending, Source};
+use crate::cli::failure::Failure;
 use crate::marks::Marks;
 use crate::sim::{Action, Tally};
 

@@ -7,8 +7,8 @@ use clap::Args;
 use indicatif::HumanCount;
 use serde_json::json;
 
-use super::super::failure::Failure;
 use super::source::Source;
+use crate::cli::failure::Failure;
 use crate::sim::{Outcome, Scenario, report};
 
 /// Violations that are shown; the first ones tell, the others follow from them.

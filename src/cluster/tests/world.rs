@@ -18,7 +18,7 @@ use super::super::{
 use crate::api::BucketChange;
 use crate::causality::{Actor, NodeId};
 use crate::hash::PartitionId;
-use crate::shard::Seq;
+use crate::seq::Seq;
 use crate::time::{Mono, Now};
 use std::sync::Arc;
 
@@ -520,7 +520,7 @@ impl World {
         }
         let records = state.records;
         state.durable = state.durable.max(seq);
-        let (ready, held) = state.held.drain(..).partition(|(rests_on, _, _)| *rests_on <= seq);
+        let (ready, held) = state.held.drain(..).partition(|(depends_on, _, _)| *depends_on <= seq);
         state.held = held;
         let ready: Vec<(Seq, NodeId, Message)> = ready;
         for (_, to, message) in ready {

@@ -4,19 +4,19 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
 
-use super::super::coordinator::Machine;
-use super::super::message::{Message, Nack};
-use super::super::operations::OperationId;
-use super::super::partitions::Partitions;
-use super::super::sync::{MESSAGE_BYTES, bytes_of};
-use super::super::{Lookup, Seq, Shard, Table, Turn};
-use super::{AGAIN_MS, Hint, Pace, parse, record};
+use super::{AGAIN_MS, Hint, RateLimit, parse, record};
 use crate::api::Cause;
 use crate::causality::{NodeId, Object};
 use crate::hash::{Key, Token};
 use crate::limits::WRITE_TIMEOUT_MS;
 use crate::marks::sometimes;
 use crate::planted::{Bug, planted};
+use crate::shard::anti_entropy::{MESSAGE_BYTES, bytes_of};
+use crate::shard::dispatch::Operation;
+use crate::shard::dispatch::operations::OperationId;
+use crate::shard::message::{Message, Nack};
+use crate::shard::partition::owned::Partitions;
+use crate::shard::{Lookup, Seq, Shard, StepContext, Table};
 use crate::time::Mono;
 
 /// Questions that are under way at a time, but for those of the last hint.
@@ -28,7 +28,7 @@ const PAUSE_MS: u64 = 1;
 
 /// The hints of one member on their way to all of their rows.
 #[derive(Debug)]
-pub(in super::super) struct Handoff {
+pub(in crate::shard) struct Handoff {
     id: OperationId,
     target: NodeId,
     /// The last hint that was looked at; they go in the order of their names.
@@ -62,8 +62,8 @@ struct Sent {
 
 impl Shard {
     /// Begins to hand off what may be wanted by somebody who can be reached.
-    pub(in super::super) fn hand_off_on_time<T: Table>(&mut self, turn: &mut Turn<'_, T>) {
-        if self.hints.next_look.is_none_or(|at| at > turn.now.mono) {
+    pub(in crate::shard) fn hand_off_on_time<T: Table>(&mut self, step: &mut StepContext<'_, T>) {
+        if self.hints.next_look.is_none_or(|at| at > step.now.mono) {
             return;
         }
         self.hints.next_look = None;
@@ -73,7 +73,7 @@ impl Shard {
             if target.hints.is_empty() || target.handoff.is_some() {
                 continue;
             }
-            if target.again <= turn.now.mono {
+            if target.again <= step.now.mono {
                 due.push(node);
             } else if target.again < NOT_BY_ITSELF {
                 later = Some(later.map_or(target.again, |at: Mono| at.min(target.again)));
@@ -83,11 +83,11 @@ impl Shard {
             self.hints.look_at(at);
         }
         for target in due {
-            self.begin_handoff(turn, target);
+            self.begin_handoff(step, target);
         }
     }
 
-    fn begin_handoff<T: Table>(&mut self, turn: &mut Turn<'_, T>, target: NodeId) {
+    fn begin_handoff<T: Table>(&mut self, step: &mut StepContext<'_, T>, target: NodeId) {
         let id = self.operations.open();
         let entry = self.hints.targets.entry(target).or_default();
         (entry.handoff, entry.again) = (Some(id), NOT_BY_ITSELF);
@@ -102,39 +102,44 @@ impl Shard {
             questions: 0,
             is_closing: false,
             is_cut_short: false,
-            deadline: turn.now.mono,
+            deadline: step.now.mono,
             next: None,
         };
-        let machine = handoff.progress(self, turn).map(Machine::Handoff);
-        self.wait(id, machine);
+        let operation = handoff.progress(self, step).map(Operation::Handoff);
+        self.wait(id, operation);
     }
 
     /// A record is in memory in this very step, perhaps that of a hint which is to be sent.
-    pub(in super::super) fn hand_off_fetched<T: Table>(
+    pub(in crate::shard) fn hand_off_fetched<T: Table>(
         &mut self,
-        turn: &mut Turn<'_, T>,
+        step: &mut StepContext<'_, T>,
         token: Token,
     ) {
         let handoffs = self.hints.targets.values().filter_map(|target| target.handoff);
         for id in handoffs.collect::<Vec<_>>() {
-            let machine = match self.operations.take(id) {
-                Some(Machine::Handoff(handoff)) => {
-                    handoff.on_fetched(self, turn, token).map(Machine::Handoff)
+            let operation = match self.operations.take(id) {
+                Some(Operation::Handoff(handoff)) => {
+                    handoff.on_fetched(self, step, token).map(Operation::Handoff)
                 }
                 other => other,
             };
-            self.wait(id, machine);
+            self.wait(id, operation);
         }
     }
 
     /// A member has all of a hint as it was at `seq`. Once every member has, it goes, unless it
     /// says more by now.
-    fn on_delivered<T: Table>(&mut self, turn: &mut Turn<'_, T>, target: NodeId, sent: &Sent) {
+    fn on_delivered<T: Table>(
+        &mut self,
+        step: &mut StepContext<'_, T>,
+        target: NodeId,
+        sent: &Sent,
+    ) {
         let Some(layout) = self.layout() else { return };
         let partition = sent.name.token.partition(layout.partitions);
-        let row = layout.row(partition);
-        let member = row.iter().position(|&node| node == sent.node);
-        let everybody = (1_u16 << row.len()) - 1;
+        let replica_set = layout.row(partition);
+        let member = replica_set.iter().position(|&node| node == sent.node);
+        let everybody = (1_u16 << replica_set.len()) - 1;
         let Some(entry) = self.hints.targets.get_mut(&target) else { return };
         let kept = entry.hints.get_mut(&sent.name).filter(|kept| kept.seq == sent.seq);
         let (Some(kept), Some(member)) = (kept, member) else { return };
@@ -143,9 +148,9 @@ impl Shard {
             return;
         }
         entry.delivered += 1;
-        entry.pace.note(turn.now.mono);
+        entry.pace.note(step.now.mono);
         let gone = record(&sent.name, partition, Object::default());
-        Partitions::store_hint(turn.table, gone);
+        Partitions::store_hint(step.table, gone);
         self.hints.forget(target, &sent.name);
     }
 }
@@ -155,28 +160,28 @@ const NOT_BY_ITSELF: Mono = Mono(u64::MAX);
 
 impl Handoff {
     /// When it wants to be woken.
-    pub(in super::super) fn wake(&self) -> Mono {
+    pub(in crate::shard) fn wake(&self) -> Mono {
         self.next.map_or(self.deadline, |next| next.min(self.deadline))
     }
 
     /// A member has a hint on stable storage, or says why not.
-    pub(in super::super) fn on_ack<T: Table>(
+    pub(in crate::shard) fn on_ack<T: Table>(
         mut self,
         shard: &mut Shard,
-        turn: &mut Turn<'_, T>,
-        (question, from): (usize, NodeId),
+        step: &mut StepContext<'_, T>,
+        (request_index, from): (usize, NodeId),
         refusal: Option<Nack>,
     ) -> Option<Self> {
-        if self.sent.get(&question).is_none_or(|sent| sent.node != from) {
+        if self.sent.get(&request_index).is_none_or(|sent| sent.node != from) {
             return Some(self);
         }
-        let Some(sent) = self.sent.remove(&question) else { return Some(self) };
+        let Some(sent) = self.sent.remove(&request_index) else { return Some(self) };
         match refusal {
             None => {
                 let has_more = self.sent.values().any(|other| *other == sent);
                 let was_refused = self.refused.contains(&(sent.name.clone(), from));
                 if !has_more && !was_refused {
-                    shard.on_delivered(turn, self.target, &sent);
+                    shard.on_delivered(step, self.target, &sent);
                 }
             }
             // Another member makes good what is damaged there; then it takes this too.
@@ -189,38 +194,38 @@ impl Handoff {
                 self.closed.insert(from);
             }
         }
-        self.progress(shard, turn)
+        self.progress(shard, step)
     }
 
     /// More may be sent, or members are silent.
-    pub(in super::super) fn on_timer<T: Table>(
+    pub(in crate::shard) fn on_timer<T: Table>(
         mut self,
         shard: &mut Shard,
-        turn: &mut Turn<'_, T>,
+        step: &mut StepContext<'_, T>,
     ) -> Option<Self> {
-        if turn.now.mono >= self.deadline {
+        if step.now.mono >= self.deadline {
             let silent = std::mem::take(&mut self.sent).into_values();
             self.refused.extend(silent.map(|sent| (sent.name, sent.node)));
             self.reading.clear();
             (self.is_closing, self.is_cut_short) = (true, true);
         }
-        self.advance(shard, turn)
+        self.advance(shard, step)
     }
 
     /// Other nodes can be reached now than before.
-    pub(in super::super) fn on_reach<T: Table>(
+    pub(in crate::shard) fn on_reach<T: Table>(
         mut self,
         shard: &mut Shard,
-        turn: &mut Turn<'_, T>,
+        step: &mut StepContext<'_, T>,
     ) -> Option<Self> {
         self.sent.retain(|_, sent| shard.reaches(sent.node));
-        self.advance(shard, turn)
+        self.advance(shard, step)
     }
 
     fn on_fetched<T: Table>(
         mut self,
         shard: &mut Shard,
-        turn: &mut Turn<'_, T>,
+        step: &mut StepContext<'_, T>,
         token: Token,
     ) -> Option<Self> {
         let names: Vec<Key> = self.reading.extract_if(.., |name| name.token == token).collect();
@@ -228,34 +233,42 @@ impl Handoff {
             return Some(self);
         }
         for name in names {
-            self.send(shard, turn, name);
+            self.send(shard, step, name);
         }
-        self.progress(shard, turn)
+        self.progress(shard, step)
     }
 
     /// Something came back: there is time for more.
-    fn progress<T: Table>(mut self, shard: &mut Shard, turn: &mut Turn<'_, T>) -> Option<Self> {
-        self.deadline = turn.now.mono.plus_ms(2 * u64::from(WRITE_TIMEOUT_MS));
-        self.advance(shard, turn)
+    fn progress<T: Table>(
+        mut self,
+        shard: &mut Shard,
+        step: &mut StepContext<'_, T>,
+    ) -> Option<Self> {
+        self.deadline = step.now.mono.plus_ms(2 * u64::from(WRITE_TIMEOUT_MS));
+        self.advance(shard, step)
     }
 
-    fn advance<T: Table>(mut self, shard: &mut Shard, turn: &mut Turn<'_, T>) -> Option<Self> {
+    fn advance<T: Table>(
+        mut self,
+        shard: &mut Shard,
+        step: &mut StepContext<'_, T>,
+    ) -> Option<Self> {
         self.next = None;
         let mut looks = 0;
         while !self.is_closing && self.reading.len() + self.sent.len() < WINDOW {
-            let pause = (looks == LOOKS_MAX).then(|| turn.now.mono.plus_ms(PAUSE_MS));
-            self.next = pause.or_else(|| shard.syncs.pace.wait(turn.now.mono));
+            let pause = (looks == LOOKS_MAX).then(|| step.now.mono.plus_ms(PAUSE_MS));
+            self.next = pause.or_else(|| shard.anti_entropy.pace.wait(step.now.mono));
             if self.next.is_some() {
                 return Some(self);
             }
             looks += 1;
             match self.next_name(shard) {
-                Some(name) => self.send(shard, turn, name),
+                Some(name) => self.send(shard, step, name),
                 None => self.is_closing = true,
             }
         }
         if self.is_closing && self.reading.is_empty() && self.sent.is_empty() {
-            self.end(shard, turn);
+            self.end(shard, step);
             return None;
         }
         Some(self)
@@ -271,7 +284,7 @@ impl Handoff {
     }
 
     /// Sends a hint as it is now to those members of its row who can be reached and lack it.
-    fn send<T: Table>(&mut self, shard: &mut Shard, turn: &mut Turn<'_, T>, name: Key) {
+    fn send<T: Table>(&mut self, shard: &mut Shard, step: &mut StepContext<'_, T>, name: Key) {
         let kept = shard.hints.kept(self.target, &name);
         let (Some((_, key)), Some(kept), Some(layout)) = (parse(&name), kept, shard.layout())
         else {
@@ -281,12 +294,12 @@ impl Handoff {
         let lacks = |&(member, node): &(usize, NodeId)| {
             kept.told & 1 << member == 0 && shard.reaches(node) && !self.closed.contains(&node)
         };
-        let row = layout.row(partition).iter().copied().enumerate();
-        let members: Vec<NodeId> = row.filter(lacks).map(|(_, node)| node).collect();
+        let replica_set = layout.row(partition).iter().copied().enumerate();
+        let members: Vec<NodeId> = replica_set.filter(lacks).map(|(_, node)| node).collect();
         if members.is_empty() {
             return;
         }
-        let (lookup, rests_on) = turn.table.get(&name);
+        let (lookup, depends_on) = step.table.get(&name);
         let hint = match lookup {
             Lookup::Found(stored) => Hint::decode(&stored),
             Lookup::Absent | Lookup::Unknown => None,
@@ -304,10 +317,10 @@ impl Handoff {
         let items = hint.items(&key);
         for (node, item) in members.iter().flat_map(|node| items.iter().map(move |i| (*node, i))) {
             self.questions = self.questions.wrapping_add(1);
-            let question = usize::from(self.questions);
-            shard.syncs.pace.spend(turn.now.mono, MESSAGE_BYTES + bytes_of(item));
+            let request_index = usize::from(self.questions);
+            shard.anti_entropy.pace.spend(step.now.mono, MESSAGE_BYTES + bytes_of(item));
             let message = Message::Replicate {
-                call: shard.operations.call(self.id, question),
+                call: shard.operations.call(self.id, request_index),
                 partition,
                 left_ms: WRITE_TIMEOUT_MS,
                 items: vec![item.clone()],
@@ -316,22 +329,22 @@ impl Handoff {
             };
             let sent = Sent { name: name.clone(), seq: kept.seq, node };
             if planted(Bug::HintDeletedWhenSent) {
-                shard.on_delivered(turn, self.target, &sent);
+                shard.on_delivered(step, self.target, &sent);
             }
-            self.sent.insert(question, sent);
-            shard.send(turn, rests_on, node, message);
+            self.sent.insert(request_index, sent);
+            shard.send(step, depends_on, node, message);
         }
     }
 
     /// What was refused or not sent in time is tried again later, the rest when other nodes can be
     /// reached.
-    fn end<T: Table>(self, shard: &mut Shard, turn: &Turn<'_, T>) {
+    fn end<T: Table>(self, shard: &mut Shard, step: &StepContext<'_, T>) {
         let Some(target) = shard.hints.targets.get_mut(&self.target) else { return };
         target.handoff = None;
-        target.pace = Pace::default();
+        target.pace = RateLimit::default();
         sometimes!("the members of a row were given all that was kept", target.hints.is_empty());
         if self.is_cut_short || !self.refused.is_empty() {
-            target.again = target.again.min(turn.now.mono.plus_ms(AGAIN_MS));
+            target.again = target.again.min(step.now.mono.plus_ms(AGAIN_MS));
         }
         let again = target.again;
         shard.hints.has_news = true;

@@ -15,7 +15,7 @@
 //! Source: `DeCandia` et al., "Dynamo", SOSP 2007, 4.6.
 
 mod handoff;
-mod recall;
+mod recovery;
 
 use std::collections::BTreeMap;
 use std::mem;
@@ -23,14 +23,14 @@ use std::mem;
 use bytes::{BufMut, BytesMut};
 use serde::{Deserialize, Serialize};
 
+use super::dedup::requests::Named;
+use super::dispatch::operations::OperationId;
+use super::dispatch::parked::Waiting;
 use super::message::{CallId, Message, Nack, ReplicaItem};
-use super::operations::OperationId;
-use super::parked::Waiting;
-use super::partitions::Partitions;
-use super::recent::Named;
+use super::partition::owned::Partitions;
 use super::replica::REPLICATED_BYTES_MAX;
 use super::table::{Record, Stamp};
-use super::{Lookup, Seq, Shard, Table, Turn};
+use super::{Lookup, Seq, Shard, StepContext, Table};
 use crate::api::Cause;
 use crate::causality::{Actor, Dot, Dots, Entry, NodeId, Object, merge};
 use crate::hash::{BucketId, Key, PartitionId};
@@ -39,7 +39,7 @@ use crate::marks::sometimes;
 use crate::planted::{Bug, planted};
 use crate::time::{Hlc, Mono};
 pub(super) use handoff::Handoff;
-use recall::Recall;
+use recovery::Recall;
 
 /// The bucket of hints. No client can name it, and nothing of it leaves its node as it is.
 pub const HINT_BUCKET: BucketId = BucketId(u32::MAX - 2);
@@ -107,12 +107,12 @@ struct Target {
     handoff: Option<OperationId>,
     /// When it may be tried again.
     again: Mono,
-    pace: Pace,
+    pace: RateLimit,
 }
 
 /// How many hints a member takes in a second.
 #[derive(Clone, Copy, Debug, Default)]
-struct Pace {
+struct RateLimit {
     /// The second of the last one, since the start.
     second: u64,
     /// Hints taken in it, and in the one before.
@@ -324,7 +324,7 @@ impl Hints {
     }
 }
 
-impl Pace {
+impl RateLimit {
     /// The member has taken one more.
     fn note(&mut self, now: Mono) {
         let second = now.0 / 1_000_000;
@@ -363,24 +363,30 @@ impl Shard {
     }
 
     /// Keeps a write for a member of its row, and acknowledges it when that is durable here.
-    pub(super) fn on_hint<T: Table>(&mut self, turn: &mut Turn<'_, T>, from: NodeId, offer: Offer) {
+    pub(super) fn on_hint<T: Table>(
+        &mut self,
+        step: &mut StepContext<'_, T>,
+        from: NodeId,
+        offer: Offer,
+    ) {
         let call = offer.call;
-        if let Err(why) = self.may_keep(turn, &offer) {
+        if let Err(why) = self.may_keep(step, &offer) {
             let refusal = Some(why);
-            return self.send(turn, Seq(0), from, Message::ReplicateAck { call, refusal });
+            return self.send(step, Seq(0), from, Message::ReplicateAck { call, refusal });
         }
         let (token, name) = (offer.item.key.token, name(offer.target, &offer.item.key));
-        let lookup = if self.parked.blocks(token) { Lookup::Cold } else { turn.table.get(&name).0 };
+        let lookup =
+            if self.queues.parked.blocks(token) { Lookup::Cold } else { step.table.get(&name).0 };
         let earlier = match lookup {
             Lookup::Found(stored) => Hint::decode(&stored),
             Lookup::Absent | Lookup::Unknown => None,
             Lookup::Cold => {
-                if !self.parked.blocks(token) {
-                    self.parked.await_record(token);
+                if !self.queues.parked.blocks(token) {
+                    self.queues.parked.await_record(token);
                 }
                 let Offer { call, partition, left_ms, target, item } = offer;
                 let message = Message::Hint { call, partition, left_ms, target, item };
-                return self.park(turn, token, Waiting::Peer { from, message });
+                return self.park(step, token, Waiting::Peer { from, message });
             }
         };
         let later = Hint::of(*offer.item);
@@ -395,30 +401,30 @@ impl Shard {
         if self.hints.bytes - before + bytes > self.hints.bytes_max {
             sometimes!("a hint was refused because there were too many");
             let refusal = Some(Nack::HintsFull);
-            return self.send(turn, Seq(0), from, Message::ReplicateAck { call, refusal });
+            return self.send(step, Seq(0), from, Message::ReplicateAck { call, refusal });
         }
-        let seq = Partitions::store_hint(turn.table, record(&name, offer.partition, object));
+        let seq = Partitions::store_hint(step.table, record(&name, offer.partition, object));
         self.hints.note(offer.target, name, Kept { bytes, seq, told: 0 });
-        self.hints.try_again(offer.target, turn.now.mono.plus_ms(YOUNG_MS));
-        let rests_on = if planted(Bug::HintNotDurable) { Seq(0) } else { seq };
-        self.send(turn, rests_on, from, Message::ReplicateAck { call, refusal: None });
+        self.hints.try_again(offer.target, step.now.mono.plus_ms(YOUNG_MS));
+        let depends_on = if planted(Bug::HintNotDurable) { Seq(0) } else { seq };
+        self.send(step, depends_on, from, Message::ReplicateAck { call, refusal: None });
     }
 
     /// Whether a hint may be kept here.
-    fn may_keep<T: Table>(&self, turn: &Turn<'_, T>, offer: &Offer) -> Result<(), Nack> {
+    fn may_keep<T: Table>(&self, step: &StepContext<'_, T>, offer: &Offer) -> Result<(), Nack> {
         let layout = self.layout().ok_or(Nack::NotOwner)?;
         let partition = offer.item.key.token.partition(layout.partitions);
-        let row = self.row(partition).ok_or(Nack::NotOwner)?;
-        let is_in_row = |node: Option<NodeId>| node.is_some_and(|node| row.contains(&node));
+        let replica_set = self.replica_set(partition).ok_or(Nack::NotOwner)?;
+        let is_in_row = |node: Option<NodeId>| node.is_some_and(|node| replica_set.contains(&node));
         // A member of the row keeps what it is sent as its own.
         if partition != offer.partition || !is_in_row(Some(offer.target)) || is_in_row(self.me()) {
             return Err(Nack::NotOwner);
         }
-        if turn.table.is_full() {
+        if step.table.is_full() {
             return Err(Nack::DiskFull);
         }
-        let is_busy = turn.table.undurable_bytes() > REPLICATED_BYTES_MAX;
-        if is_busy || turn.table.is_out_of_memory() {
+        let is_busy = step.table.undurable_bytes() > REPLICATED_BYTES_MAX;
+        if is_busy || step.table.is_out_of_memory() {
             return Err(Nack::Overloaded);
         }
         Ok(())

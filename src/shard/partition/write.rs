@@ -11,8 +11,8 @@ use crate::hash::Key;
 use crate::limits::{LOSER_AGE_MS_MAX, LOSER_BYTES_MAX, LOSERS_MAX};
 use crate::marks::sometimes;
 use crate::planted::{Bug, planted};
+use crate::shard::dedup::requests::Named;
 use crate::shard::message::ReplicaItem;
-use crate::shard::recent::Named;
 use crate::shard::table::{Record, Stamp};
 use crate::time::Hlc;
 

@@ -5,12 +5,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use bytes::Bytes;
 use rand::RngExt;
 
-use super::super::message::{CallId, HoldWork};
-use super::super::{Input, Message, ShardId, Ticket};
-use super::world::{Faults, World, get, node_id, put};
+use super::harness::world::{Faults, World, get, node_id, put};
 use crate::api::{Attempt, BatchKind, Fault, Item, Level, Op, Reply, Request, WriteContext};
 use crate::hash::Key;
 use crate::limits::{BATCH_BYTES_MAX, BATCHES_BYTES_MAX};
+use crate::shard::message::{CallId, HoldWork};
+use crate::shard::{Input, Message, ShardId, Ticket};
 use crate::time::Mono;
 
 fn keys(count: usize) -> Vec<Key> {

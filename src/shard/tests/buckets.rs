@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 
-use super::world::{Faults, World, get, put};
+use super::harness::world::{Faults, World, get, put};
 use crate::api::{
     BucketChange, Concurrent, Fault, Level, Merge, Op, Read, Reply, Request, RequestId, Scan,
     WriteContext,

@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 
-use super::world::{Faults, World, delete, expire, get, put};
+use super::harness::world::{Faults, World, delete, expire, get, put};
 use crate::api::{
     BucketChange, ENDS, Expiry, Level, Merge, OnlyIf, Op, Reply, Request, RequestId, WriteContext,
     Written,

@@ -3,10 +3,10 @@
 
 use bytes::Bytes;
 
-use super::super::{HINT_BUCKET, HintsHeld, Table};
-use super::world::{Faults, World, get, node_id, put};
+use super::harness::world::{Faults, World, get, node_id, put};
 use crate::api::{Fault, Level, Op, Outcome, Reply, Request, WriteContext, Written};
 use crate::hash::{Key, PartitionId};
+use crate::shard::{HINT_BUCKET, HintsHeld, Table};
 
 const FAULTS: Faults = Faults { lost: 0, doubled: 0, delay_us: 300, sync_us: 300, cold: 0 };
 

@@ -1,14 +1,14 @@
 //! A member is cut off with a try of a write, and the next try is acknowledged and then deleted.
 //! The first one came back when the cut healed. Found by random seed 430.
 
-use super::super::{Lookup, Table};
+use super::harness::world::{World, delete, expire, get, put};
 use super::requests::{CALM, code, three_nodes, values, with_id, written};
-use super::world::{World, delete, expire, get, put};
 use crate::api::{
     Attempt, BatchKind, Expiry, Item, Level, OnlyIf, Op, Reply, Request, RequestId, WriteContext,
 };
 use crate::causality::Object;
 use crate::hash::Key;
+use crate::shard::{Lookup, Table};
 
 fn key() -> Key {
     Key::plain("k")

@@ -1,6 +1,6 @@
 //! Levels x reachable members x row lengths, against an oracle that only counts.
 
-use super::world::{Faults, World, delete, get, node_id, put};
+use super::harness::world::{Faults, World, delete, get, node_id, put};
 use crate::api::{Expiry, Fault, Level, Op, Outcome, Reply, Request, WriteContext};
 use crate::hash::Key;
 

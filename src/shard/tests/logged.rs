@@ -5,11 +5,11 @@ use std::collections::BTreeSet;
 
 use bytes::Bytes;
 
-use super::super::Table;
-use super::super::batch_log::{BATCH_LOG_BUCKET, BatchLog};
-use super::world::{Faults, World, delete, get, put};
+use super::harness::world::{Faults, World, delete, get, put};
 use crate::api::{BatchKind, Fault, Item, Op, Reply, Request, RequestId, WriteContext};
 use crate::hash::{Key, PartitionId};
+use crate::shard::Table;
+use crate::shard::batch::log::{BATCH_LOG_BUCKET, BatchLog};
 use crate::time::Mono;
 
 const NODES: usize = 5;
@@ -50,7 +50,7 @@ fn versions(world: &mut World, node: usize) -> BTreeSet<String> {
 /// Logs that are held anywhere.
 fn logs(world: &World) -> u64 {
     let units = world.nodes.iter().flat_map(|node| &node.units);
-    let of = |table: &super::table::MemoryTable| -> u64 {
+    let of = |table: &super::harness::table::MemoryTable| -> u64 {
         (0..PARTITIONS).map(|id| table.count(PartitionId(id), BATCH_LOG_BUCKET)).sum()
     };
     units.map(|unit| of(&unit.table)).sum()

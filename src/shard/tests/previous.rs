@@ -2,11 +2,11 @@
 
 use bytes::Bytes;
 
-use super::super::Input;
-use super::super::message::{CallId, Message};
-use super::world::{Faults, World, delete, get, node_id, put};
+use super::harness::world::{Faults, World, delete, get, node_id, put};
 use crate::api::{Reply, Request, RequestId, WriteContext};
 use crate::hash::Key;
+use crate::shard::Input;
+use crate::shard::message::{CallId, Message};
 use crate::time::Mono;
 
 const CALM: Faults = Faults { lost: 0, doubled: 0, delay_us: 200, sync_us: 200, cold: 0 };

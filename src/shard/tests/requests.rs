@@ -1,12 +1,12 @@
 //! Requests with ids: however often and through whichever node one comes, it is done once.
 
-use super::super::message::CallId;
-use super::super::{Input, Message};
-use super::world::{Faults, World, delete, get, node_id, put};
+use super::harness::world::{Faults, World, delete, get, node_id, put};
 use crate::api::{
     BatchKind, Fault, Item, Known, Op, Read, Reply, Request, RequestId, WriteContext, Written,
 };
 use crate::hash::Key;
+use crate::shard::message::CallId;
+use crate::shard::{Input, Message};
 
 pub(super) const CALM: Faults =
     Faults { lost: 0, doubled: 0, delay_us: 200, sync_us: 200, cold: 0 };

@@ -1,6 +1,6 @@
 //! The ring of a test world: every node in turn leads a partition.
 
-use super::world::node_id;
+use super::harness::world::node_id;
 use crate::cluster::{ClusterId, Layout, Role};
 
 /// Rows of so many of the nodes.

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use bytes::Bytes;
 use rand::RngExt;
 
-use super::world::{Faults, World, delete, get, put};
+use super::harness::world::{Faults, World, delete, get, put};
 use crate::api::{
     Fault, Holding, Level, Op, Page, Read, Replica, Reply, Request, Scan, WriteContext,
 };

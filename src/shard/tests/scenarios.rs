@@ -2,14 +2,14 @@
 
 use bytes::Bytes;
 
-use super::super::message::{CallId, Message, ReplicaItem};
-use super::super::{Input, Lookup, Output, Shard, ShardConfig, Table, Ticket};
-use super::table::MemoryTable;
-use super::world::{Faults, World, delete, get, node_id, put};
+use super::harness::table::MemoryTable;
+use super::harness::world::{Faults, World, delete, get, node_id, put};
 use crate::api::{Cause, Fault, Level, Read, Reply, Request, RequestId, WriteContext, Written};
 use crate::causality::{Actor, Object, VersionVector, encode_context};
 use crate::hash::{Key, PartitionId};
 use crate::limits::{LOSER_AGE_MS_MAX, LOSERS_MAX, PARKED_INPUTS_MAX, UNDURABLE_BYTES_MAX};
+use crate::shard::message::{CallId, Message, ReplicaItem};
+use crate::shard::{Input, Lookup, Output, Shard, ShardConfig, Table, Ticket};
 use crate::time::{Mono, Now};
 
 const CALM: Faults = Faults { lost: 0, doubled: 0, delay_us: 200, sync_us: 200, cold: 0 };

@@ -1,6 +1,6 @@
 //! Sessions: who has seen something is never shown less, whichever node and replica answers.
 
-use super::world::{Faults, World, delete, get, put};
+use super::harness::world::{Faults, World, delete, get, put};
 use crate::api::{Fault, Item, Level, Op, Reply, Request, WriteContext};
 use crate::causality::{Dot, PartitionClock, SessionToken};
 use crate::hash::Key;

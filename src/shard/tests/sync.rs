@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use super::world::{Faults, World, delete, put};
+use super::harness::world::{Faults, World, delete, put};
 use crate::api::{Cause, Compared, Fate, Holding, Level, Op, Reply, Request, WriteContext};
 use crate::causality::{Actor, Dot, Entry, NodeTag, Object};
 use crate::cluster::{Recall, View};

@@ -6,8 +6,8 @@
 use super::{
     Astray, ClientFault, Death, DiskFault, Dying, Fault, LinkFault, Names, NodeFault, Rotting,
 };
-use crate::sim::disk::Unsynced;
-use crate::sim::network::Place;
+use crate::sim::world::disk::Unsynced;
+use crate::sim::world::network::Place;
 
 /// One fault of [`CATALOGUE`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -7,9 +7,9 @@ use rand::rngs::Xoshiro256PlusPlus;
 use rand::seq::SliceRandom as _;
 
 use super::Fault;
-use crate::sim::chance::Family;
-use crate::sim::disk::SECTOR_BYTES;
-use crate::sim::network::Place;
+use crate::sim::world::disk::SECTOR_BYTES;
+use crate::sim::world::network::Place;
+use crate::sim::world::rng::Family;
 use crate::sim::world::{Happening, World};
 use crate::store::FileName;
 use crate::store::inspect::{Inspected, InspectedSegment};

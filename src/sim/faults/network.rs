@@ -4,8 +4,8 @@ use rand::RngExt as _;
 use rand::seq::SliceRandom as _;
 
 use super::Fault;
-use crate::sim::network::Place;
 use crate::sim::world::World;
+use crate::sim::world::network::Place;
 
 /// Something that goes wrong on the way from one node to another.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -7,11 +7,11 @@ use crate::api::BucketChange;
 use crate::cluster;
 use crate::cluster::message::Extent;
 use crate::limits::CHANGE_TIMEOUT_MS;
-use crate::sim::disk::SimDisk;
-use crate::sim::machine::Machine;
-use crate::sim::network::Place;
-use crate::sim::process::Process;
 use crate::sim::world::World;
+use crate::sim::world::disk::SimDisk;
+use crate::sim::world::host::Machine;
+use crate::sim::world::network::Place;
+use crate::sim::world::process::Process;
 
 /// Something that goes wrong with a node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -5,11 +5,11 @@ use super::{
 };
 use crate::api::Level;
 use crate::hash::Key;
-use crate::sim::chance::Family;
-use crate::sim::network::Place;
-use crate::sim::options::Options;
+use crate::sim::scenario::options::Options;
 use crate::sim::scenario::{Context, Forgery, Operation, Request, Scenario};
 use crate::sim::world::World;
+use crate::sim::world::network::Place;
+use crate::sim::world::rng::Family;
 use crate::store::{DiskOp, FileName};
 
 /// A cluster of three in which clients have worked for a while.
@@ -28,7 +28,7 @@ fn bytes_of(world: &World, place: Place) -> Vec<u8> {
 }
 
 fn shards(world: &World, place: Place) -> usize {
-    world.machines[place].process.as_ref().map_or(0, crate::sim::process::Process::shards)
+    world.machines[place].process.as_ref().map_or(0, crate::sim::world::process::Process::shards)
 }
 
 #[test]

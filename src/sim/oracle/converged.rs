@@ -10,10 +10,10 @@ use bytes::Bytes;
 use crate::causality::Dot;
 use crate::hash::Key;
 use crate::sim::clients::SCENARIO;
-use crate::sim::network::Place;
-use crate::sim::process::Process;
 use crate::sim::scenario::Expectation;
 use crate::sim::world::World;
+use crate::sim::world::network::Place;
+use crate::sim::world::process::Process;
 
 /// Longest time until replicas are equal once nothing goes wrong any more.
 const HEALING_US: u64 = 30_000_000;

@@ -6,9 +6,9 @@ use crate::causality::Dot;
 use crate::hash::Key;
 use crate::shard::message::ReplicaItem;
 use crate::shard::{HINT_BUCKET, Record, hinted};
-use crate::sim::network::Place;
-use crate::sim::process::Process;
 use crate::sim::world::World;
+use crate::sim::world::network::Place;
+use crate::sim::world::process::Process;
 
 /// What each node has put last of each of its hints, by the name of the hint.
 pub(in crate::sim) type Hinted = BTreeMap<(Place, Key), ReplicaItem>;
@@ -53,8 +53,8 @@ mod tests {
     use super::*;
     use crate::api::Cause;
     use crate::causality::{Actor, Dots, Object};
-    use crate::sim::options::Options;
     use crate::sim::scenario::Scenario;
+    use crate::sim::scenario::options::Options;
 
     /// A hint that knows of two events of `k`, and names some of them.
     fn item(named: &[Dot]) -> ReplicaItem {

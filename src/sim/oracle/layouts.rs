@@ -7,9 +7,9 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use crate::cluster::{Layout, View};
-use crate::sim::network::Place;
-use crate::sim::process::Process;
 use crate::sim::world::World;
+use crate::sim::world::network::Place;
+use crate::sim::world::process::Process;
 
 /// The layouts that nodes have shown.
 #[derive(Debug, Default)]

@@ -11,9 +11,9 @@ use super::story::{
 use super::words::{cut_in_words, fault_in_words, options_in_words, tally_in_words};
 use crate::causality::Dot;
 use crate::hash::Key;
-use crate::sim::facts::{Facts, Parcel, Told};
 use crate::sim::faults::Fault;
 use crate::sim::run::Outcome;
+use crate::sim::trace::payload::{Facts, Parcel, Told};
 use crate::sim::trace::{self, EventId, TraceEvent};
 
 /// The lane of network and verdict.

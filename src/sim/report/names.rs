@@ -4,9 +4,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::causality::{Actor, Dot};
-use crate::sim::facts::Facts;
-use crate::sim::network::Place;
+use crate::sim::trace::payload::Facts;
 use crate::sim::trace::{Lane, TraceEvent};
+use crate::sim::world::network::Place;
 
 /// What actors are called.
 #[derive(Clone, Debug, Default)]

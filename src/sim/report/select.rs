@@ -10,10 +10,10 @@ use super::names::Names;
 use crate::causality::Dot;
 use crate::hash::Key;
 use crate::shard::message::CallId;
-use crate::sim::facts::Facts;
-use crate::sim::network::Place;
 use crate::sim::run::Outcome;
+use crate::sim::trace::payload::Facts;
 use crate::sim::trace::{EventId, Lane, TraceEvent};
+use crate::sim::world::network::Place;
 
 /// What a story is about.
 #[derive(Clone, Debug)]

@@ -5,8 +5,8 @@ use std::collections::BTreeSet;
 use crate::sim::faults::{
     Astray, ClientFault, Death, DiskFault, Dying, Fault, LinkFault, Names, NodeFault, Rotting,
 };
-use crate::sim::options::Options;
 use crate::sim::run::Outcome;
+use crate::sim::scenario::options::Options;
 
 /// Most pairs that are named one by one.
 const PAIRS_MAX: usize = 4;

@@ -5,7 +5,7 @@ use super::node::{Node, config, partition_of};
 use crate::config::Durability;
 use crate::hash::Key;
 use crate::shard::{Lookup, ShardId, Table as _};
-use crate::store::segment::decode_manifest;
+use crate::store::format::segment::decode_manifest;
 use crate::store::{DiskDone, DiskOp, FileName, LogConfig};
 
 const SEGMENT_BYTES: u64 = 4096;

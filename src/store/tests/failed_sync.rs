@@ -6,7 +6,7 @@ use super::disk::MemoryDisk;
 use super::node::{Node, config};
 use crate::config::Durability;
 use crate::hash::Key;
-use crate::store::codec::to_u64;
+use crate::store::format::codec::to_u64;
 use crate::store::inspect::InspectedSegment;
 use crate::store::{DiskError, FileName, LogConfig};
 

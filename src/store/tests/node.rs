@@ -13,7 +13,7 @@ use crate::cluster::ControlRecord;
 use crate::config::Durability;
 use crate::hash::{Key, PartitionId, Token};
 use crate::shard::{Batch, Group, Lookup, Record, Seq, ShardId, Stamp, Table as _};
-use crate::store::record::Clocks;
+use crate::store::format::record::Clocks;
 use crate::store::{Damage, DiskOp, Event, Log, LogConfig, LogError, ReadRequest, Store};
 use crate::time::{Hlc, Mono, Now};
 

@@ -50,7 +50,7 @@ fn check_equal(one: &mut Node, other: &mut Node) {
     assert_eq!(one.control, other.control);
     assert_eq!(one.recovered_lsn, other.recovered_lsn);
     for (one, other) in one.log.segments.values().zip(other.log.segments.values()) {
-        let figures = |held: &crate::store::log::Held| (held.number(), held.end, held.live);
+        let figures = |held: &crate::store::log::SegmentInfo| (held.number(), held.end, held.live);
         assert_eq!(figures(one), figures(other));
     }
 }

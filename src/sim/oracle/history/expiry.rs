@@ -144,9 +144,9 @@ impl History {
 
 #[cfg(test)]
 mod tests {
-    use super::super::*;
     use super::E1;
     use crate::causality::Actor;
+    use crate::sim::oracle::history::*;
 
     const HOME: PartitionId = PartitionId(0);
 

@@ -98,9 +98,9 @@ impl History {
 
 #[cfg(test)]
 mod tests {
-    use super::super::{Claim, Mint, Seen};
     use super::*;
     use crate::causality::Actor;
+    use crate::sim::oracle::history::{Claim, Mint, Seen};
 
     const HOME: PartitionId = PartitionId(0);
 

@@ -1,0 +1,153 @@
+//! `bucket`: named sets of keys, each with the policy by which it is read and written.
+
+use std::io;
+
+use clap::{Args, Subcommand, ValueEnum};
+
+use crate::api::Concurrent;
+use crate::cli::client::{ClientFlags, Level};
+use crate::cli::failure::Failure;
+use crate::cli::output::{Cell, Format, Printer};
+use crate::client::Call;
+use crate::limits;
+
+/// Arguments of `bucket`.
+#[derive(Args, Debug)]
+#[command(after_long_help = "\
+A bucket is a named set of keys: one name in two buckets is two keys. `default` is always there, and
+is what commands use that name none. Where tokens are needed, create and set need an admin's.
+
+Examples:
+  peerage bucket create carts --view siblings --level quorum
+  peerage set anna 'milk' --bucket carts
+  peerage bucket set carts --level strict      how it is read and written from now on
+  peerage bucket set carts --value-bytes-max 0   as long as the nodes take again
+  peerage bucket list
+
+Both may be repeated: what is as it should be is left as it is.")]
+pub(crate) struct BucketCommand {
+    #[command(subcommand)]
+    what: What,
+}
+
+#[derive(Subcommand, Debug)]
+enum What {
+    /// Make a bucket
+    Create(Change),
+    /// Change how a bucket is read and written; what is not named stays
+    Set(Change),
+    /// List the buckets with their policies
+    List {
+        #[command(flatten)]
+        client: ClientFlags,
+    },
+}
+
+#[derive(Args, Debug)]
+struct Change {
+    /// Name: up to 64 letters, digits, dots, underscores and hyphens
+    name: String,
+    #[command(flatten)]
+    policy: PolicyFlags,
+    #[command(flatten)]
+    client: ClientFlags,
+}
+
+#[derive(Args, Debug)]
+struct PolicyFlags {
+    /// Replicas that take part where a request says nothing [default: sloppy]
+    #[arg(long, value_name = "LEVEL")]
+    level: Option<Level>,
+    /// Replicas that must answer a read, in place of the level's number; 0 = the level's again
+    #[arg(short, value_name = "N")]
+    r: Option<u8>,
+    /// Replicas on whose disks a write must be, in place of the level's number; 0 = the level's
+    #[arg(short, value_name = "N")]
+    w: Option<u8>,
+    /// What becomes of concurrent values that nobody brings together [default: winner]
+    #[arg(long)]
+    view: Option<View>,
+    /// Longest value; 0 = as long as the nodes take
+    #[arg(long, value_name = "BYTES")]
+    value_bytes_max: Option<u32>,
+}
+
+/// The views as words of the command line.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+enum View {
+    /// The newest stays, and a few others for a week
+    Winner,
+    /// All stay until a write that has seen them; one that would make more than 64 is refused
+    Siblings,
+}
+
+impl BucketCommand {
+    pub(crate) fn run(&self) -> Result<(), Failure> {
+        match &self.what {
+            What::Create(change) => change.run("BUCKET_CREATE"),
+            What::Set(change) => change.run("BUCKET_SET"),
+            What::List { client } => list(client),
+        }
+    }
+}
+
+impl Change {
+    fn run(&self, command: &str) -> Result<(), Failure> {
+        let mut client = self.client.outside_buckets().patient_client(limits::CHANGE_TIMEOUT_MS)?;
+        let answer =
+            client.call(&self.policy.apply(Call::write(command)).text("bucket", &self.name))?;
+        if let Some(format) = self.client.output {
+            let mut printer = Printer::new(format, &["bucket", "epoch"], io::stdout().lock());
+            let epoch = answer.number("epoch").map_or(Cell::Nothing, Cell::Number);
+            let row = [Cell::Text(self.name.clone()), epoch];
+            printer.row(&row).and_then(|()| printer.end()).map_err(Failure::output)?;
+        }
+        Ok(())
+    }
+}
+
+impl PolicyFlags {
+    fn apply(&self, call: Call) -> Call {
+        let view = self.view.map(|view| match view {
+            View::Winner => Concurrent::Winner,
+            View::Siblings => Concurrent::Siblings,
+        });
+        let numbers = [
+            ("r", self.r.map(u64::from)),
+            ("w", self.w.map(u64::from)),
+            ("value_bytes_max", self.value_bytes_max.map(u64::from)),
+        ];
+        let call = self.level.iter().fold(call, |call, level| call.level(level.on_the_wire()));
+        let call = view.iter().fold(call, |call, view| call.text("view", view.name()));
+        numbers.iter().fold(call, |call, (name, number)| match number {
+            Some(number) => call.number(name, *number),
+            None => call,
+        })
+    }
+}
+
+fn list(flags: &ClientFlags) -> Result<(), Failure> {
+    let answer = flags.outside_buckets().client()?.call(&Call::read("BUCKETS"))?;
+    let format = flags.format();
+    let columns = &["name", "level", "r", "w", "view", "value_bytes_max"];
+    let mut printer = Printer::new(format, columns, io::stdout().lock());
+    let buckets = answer.objects("buckets");
+    let buckets =
+        buckets.ok_or_else(|| Failure::unreadable("the reply lists no buckets".into()))?;
+    for bucket in buckets {
+        let text = |name: &str| Cell::Text(bucket.text(name).unwrap_or_default());
+        // People are shown a word for what follows from the level or the nodes.
+        let nothing = if format == Format::Table { Cell::Text("-".into()) } else { Cell::Nothing };
+        let number = |name: &str| bucket.number(name).map_or(nothing.clone(), Cell::Number);
+        let row = [
+            text("name"),
+            text("level"),
+            number("r"),
+            number("w"),
+            text("view"),
+            number("value_bytes_max"),
+        ];
+        printer.row(&row).map_err(Failure::output)?;
+    }
+    printer.end().map(drop).map_err(Failure::output)
+}

@@ -1,0 +1,8 @@
+//! Commands that inspect and administer a cluster.
+
+pub(super) mod bucket;
+pub(super) mod policy;
+pub(super) mod secret;
+pub(super) mod status;
+pub(super) mod token;
+pub(super) mod verify;

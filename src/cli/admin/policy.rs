@@ -1,0 +1,102 @@
+//! `policy`: rules by which plain reads bring concurrent values together.
+
+use std::io;
+
+use clap::{Args, Subcommand, ValueEnum};
+
+use crate::api::Merge;
+use crate::cli::client::ClientFlags;
+use crate::cli::failure::Failure;
+use crate::cli::output::{Cell, Printer};
+use crate::client::Call;
+use crate::hash::DEFAULT_BUCKET;
+use crate::limits;
+
+/// Arguments of `policy`.
+#[derive(Args, Debug)]
+#[command(after_long_help = "\
+Two clients that write a key without having seen one another leave two values. A plain read shows
+the newer one. Where the key begins with a prefix that has a rule, it shows what the rule makes of
+both, and the next write of the reader replaces both. All values stay until then, so a rule can be
+changed or taken away at any time. Where a value is not of the kind that the rule is for, the newer
+one is shown as ever. Where tokens are needed, set needs an admin's.
+
+Examples:
+  peerage policy set cart/ union             [\"milk\"] and [\"tea\"] are read as [\"milk\",\"tea\"]
+  peerage policy set profile/ json-merge --bucket users
+  peerage policy set cart/ none              the newer value again
+  peerage policy list")]
+pub(crate) struct PolicyCommand {
+    #[command(subcommand)]
+    what: What,
+}
+
+#[derive(Subcommand, Debug)]
+enum What {
+    /// Say what becomes of concurrent values
+    Set {
+        /// What the keys begin with; of several that fit a key the longest counts
+        prefix: String,
+        /// What a plain read makes of their values
+        rule: Rule,
+        #[command(flatten)]
+        client: ClientFlags,
+    },
+    /// List the rules of all buckets
+    List {
+        #[command(flatten)]
+        client: ClientFlags,
+    },
+}
+
+/// The rules as words of the command line.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+enum Rule {
+    /// JSON arrays: every element once, those of the oldest value first
+    Union,
+    /// JSON objects: every field; of a field that several have the newest
+    JsonMerge,
+    /// Numbers: the largest
+    Max,
+    /// Numbers: the smallest
+    Min,
+    /// The newest value, as without a rule
+    None,
+}
+
+impl PolicyCommand {
+    pub(crate) fn run(&self) -> Result<(), Failure> {
+        match &self.what {
+            What::Set { prefix, rule, client } => set(prefix, *rule, client),
+            What::List { client } => list(client),
+        }
+    }
+}
+
+fn set(prefix: &str, rule: Rule, flags: &ClientFlags) -> Result<(), Failure> {
+    let rule = match rule {
+        Rule::Union => Merge::Union.name(),
+        Rule::JsonMerge => Merge::Json.name(),
+        Rule::Max => Merge::Max.name(),
+        Rule::Min => Merge::Min.name(),
+        Rule::None => "none",
+    };
+    let bucket = flags.bucket.as_deref().unwrap_or(DEFAULT_BUCKET);
+    let call = Call::write("BUCKET_SET").text("bucket", bucket);
+    let call = call.text("prefix", prefix).text("merge", rule);
+    flags.outside_buckets().patient_client(limits::CHANGE_TIMEOUT_MS)?.call(&call).map(drop)
+}
+
+fn list(flags: &ClientFlags) -> Result<(), Failure> {
+    let answer = flags.outside_buckets().client()?.call(&Call::read("BUCKETS"))?;
+    let columns = &["bucket", "prefix", "rule"];
+    let mut printer = Printer::new(flags.format(), columns, io::stdout().lock());
+    for bucket in answer.objects("buckets").unwrap_or_default() {
+        for rule in bucket.objects("rules").unwrap_or_default() {
+            let text = |name| Cell::Text(rule.text(name).unwrap_or_default());
+            let name = Cell::Text(bucket.text("name").unwrap_or_default());
+            printer.row(&[name, text("prefix"), text("merge")]).map_err(Failure::output)?;
+        }
+    }
+    printer.end().map(drop).map_err(Failure::output)
+}

@@ -1,0 +1,236 @@
+//! `verify`: whether all replicas are equal, which are behind, and by how much.
+
+use std::collections::BTreeMap;
+use std::io::{self, Write};
+
+use clap::Args;
+use serde_json::json;
+
+use crate::cli::client::ClientFlags;
+use crate::cli::failure::Failure;
+use crate::cli::output::progress::Progress;
+use crate::cli::output::{Cell, Format, Printer};
+use crate::client::{Answer, Call};
+
+/// Partitions that are asked about at a time.
+const PAGE: u64 = 64;
+/// Time for one answer unless the user says otherwise, in milliseconds.
+const TIMEOUT_MS: u32 = 30_000;
+/// Columns of the partitions that differ.
+const COLUMNS: &[&str] = &["partition", "equal_ms", "replica", "state", "lacks"];
+
+/// Arguments of `verify`.
+#[derive(Args, Debug)]
+#[command(after_long_help = "\
+Examples:
+  peerage verify
+  peerage verify --keys           reads every key of every replica: finds rot, and takes long
+  peerage verify -o json | jq .equal
+
+Asks every replica of every partition what it knows. What is still on its way has two seconds to
+arrive; later writes do not count. Shown are the partitions that are not equal, when they last were,
+and what each replica lacks: events (writes), or keys with --keys.
+Exit code 0: all replicas are equal. 1: some are not, or cannot say.")]
+pub(crate) struct Verify {
+    /// Compare the keys that replicas hold instead of what they say they know
+    #[arg(long)]
+    keys: bool,
+    #[command(flatten)]
+    client: ClientFlags,
+}
+
+/// What was found so far.
+#[derive(Debug, Default)]
+struct Findings {
+    partitions: u64,
+    /// The partitions that are not equal on all replicas.
+    different: Vec<Different>,
+}
+
+#[derive(Debug)]
+struct Different {
+    partition: u64,
+    equal_ms: u64,
+    /// Name, state and what it lacks.
+    replicas: Vec<(String, String, u64)>,
+}
+
+impl Verify {
+    pub(crate) fn run(&self) -> Result<(), Failure> {
+        let mut client = self.client.patient_client(TIMEOUT_MS)?;
+        let length = client.call(&Call::read("STATUS"))?.number("partitions");
+        let progress = Progress::of("verify", "partitions", length);
+        let (mut findings, mut cursor) = (Findings::default(), 0);
+        loop {
+            let call = Call::read("VERIFY").text("cursor", &cursor.to_string());
+            let call = call.number("limit", PAGE).json("keys", &self.keys.to_string());
+            let answer = client.call(&call)?;
+            let found = findings.add(&answer);
+            cursor = answer.number("cursor").unwrap_or_default();
+            progress.reach(found, findings.partitions);
+            if cursor == 0 {
+                break;
+            }
+        }
+        progress.finish();
+        let unit = if self.keys { "keys" } else { "events" };
+        findings.show(self.client.format(), unit, &mut io::stdout().lock())?;
+        findings.verdict()
+    }
+}
+
+impl Findings {
+    /// Takes in a page; returns how many partitions it had.
+    fn add(&mut self, answer: &Answer) -> u64 {
+        let partitions = answer.objects("partitions").unwrap_or_default();
+        for partition in &partitions {
+            if partition.claim("equal") {
+                continue;
+            }
+            let replicas = partition.objects("replicas").unwrap_or_default();
+            let replica = |it: &Answer| {
+                let words = |name: &str| it.text(name).unwrap_or_default();
+                (words("name"), words("state"), it.number("lacks").unwrap_or_default())
+            };
+            self.different.push(Different {
+                partition: partition.number("partition").unwrap_or_default(),
+                equal_ms: partition.number("equal_ms").unwrap_or_default(),
+                replicas: replicas.iter().map(replica).collect(),
+            });
+        }
+        let found = partitions.len() as u64;
+        self.partitions += found;
+        found
+    }
+
+    /// Of each node that is behind or cannot say: partitions, and what it lacks.
+    fn nodes(&self) -> BTreeMap<&str, (u64, u64)> {
+        let mut nodes = BTreeMap::new();
+        let replicas = self.different.iter().flat_map(|different| &different.replicas);
+        for (name, _, lacks) in replicas.filter(|(_, state, _)| state != "equal") {
+            let node: &mut (u64, u64) = nodes.entry(name.as_str()).or_default();
+            node.0 += 1;
+            node.1 += lacks;
+        }
+        nodes
+    }
+
+    fn show(&self, format: Format, unit: &str, out: &mut impl Write) -> Result<(), Failure> {
+        if format == Format::Json {
+            return writeln!(out, "{}", self.to_json(unit)).map_err(Failure::output);
+        }
+        if format == Format::Table {
+            let equal = self.partitions - self.different.len() as u64;
+            writeln!(out, "{equal} of {} partitions are equal on all replicas", self.partitions)
+                .map_err(Failure::output)?;
+            for (name, (partitions, lacks)) in self.nodes() {
+                writeln!(
+                    out,
+                    "{name} is behind, or silent, in {partitions}: it lacks {lacks} {unit}"
+                )
+                .map_err(Failure::output)?;
+            }
+            if self.different.is_empty() {
+                return Ok(());
+            }
+            writeln!(out).map_err(Failure::output)?;
+        }
+        let mut printer = Printer::new(format, COLUMNS, out);
+        for different in &self.different {
+            for (name, state, lacks) in &different.replicas {
+                let equal = different.equal_ms;
+                let row = [
+                    Cell::Number(different.partition),
+                    if equal == 0 { Cell::Nothing } else { Cell::Time(equal) },
+                    Cell::Text(name.clone()),
+                    Cell::Text(state.replace('_', " ")),
+                    Cell::Number(*lacks),
+                ];
+                printer.row(&row).map_err(Failure::output)?;
+            }
+        }
+        printer.end().map_err(Failure::output)?;
+        Ok(())
+    }
+
+    fn to_json(&self, unit: &str) -> serde_json::Value {
+        let nodes = self.nodes().into_iter().map(|(name, (partitions, lacks))| {
+            json!({ "name": name, "partitions": partitions, "lacks": lacks })
+        });
+        let different = self.different.iter().map(|different| {
+            let replicas = different.replicas.iter().map(
+                |(name, state, lacks)| json!({ "name": name, "state": state, "lacks": lacks }),
+            );
+            json!({
+                "partition": different.partition,
+                "equal_ms": different.equal_ms,
+                "replicas": replicas.collect::<Vec<_>>(),
+            })
+        });
+        json!({
+            "equal": self.different.is_empty(),
+            "partitions": self.partitions,
+            "unit": unit,
+            "nodes": nodes.collect::<Vec<_>>(),
+            "different": different.collect::<Vec<_>>(),
+        })
+    }
+
+    fn verdict(&self) -> Result<(), Failure> {
+        if self.partitions == 0 {
+            let text = "there is no ring yet: the node belongs to no cluster; `peerage status` \
+                        shows what it waits for";
+            return Err(Failure::Failed(String::from(text)));
+        }
+        if self.different.is_empty() {
+            return Ok(());
+        }
+        Err(Failure::Failed(format!(
+            "{} of {} partitions are not equal on all replicas; they heal by themselves once their \
+             nodes can reach one another: `peerage status` shows who cannot",
+            self.different.len(),
+            self.partitions
+        )))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn findings() -> Findings {
+        let json = r#"{"ok":true,"partitions":[
+            {"partition":0,"equal":true,"equal_ms":9,"replicas":[]},
+            {"partition":1,"equal":false,"equal_ms":7,"replicas":[
+              {"name":"n1","state":"equal","lacks":0},{"name":"n2","state":"behind","lacks":5},
+              {"name":"n3","state":"no_answer","lacks":0}]}],"cursor":"0"}"#;
+        let mut findings = Findings::default();
+        assert_eq!(findings.add(&serde_json::from_str(json).unwrap()), 2);
+        findings
+    }
+
+    #[test]
+    fn a_summary_comes_first_and_then_who_lacks_what() {
+        let mut out = Vec::new();
+        findings().show(Format::Table, "events", &mut out).unwrap();
+        assert_eq!(
+            String::from_utf8(out).unwrap(),
+            "1 of 2 partitions are equal on all replicas\n\
+             n2 is behind, or silent, in 1: it lacks 5 events\n\
+             n3 is behind, or silent, in 1: it lacks 0 events\n\n\
+             PARTITION  EQUAL                     REPLICA  STATE      LACKS\n\
+             1          1970-01-01 00:00:00.007Z  n1       equal      0\n\
+             1          1970-01-01 00:00:00.007Z  n2       behind     5\n\
+             1          1970-01-01 00:00:00.007Z  n3       no answer  0\n"
+        );
+        let json = findings().to_json("events");
+        assert_eq!((&json["equal"], &json["nodes"][0]["lacks"]), (&json!(false), &json!(5)));
+    }
+
+    #[test]
+    fn the_exit_code_tells_whether_all_is_equal() {
+        assert_eq!(findings().verdict().unwrap_err().code(), 1);
+        assert_eq!(Findings::default().verdict().unwrap_err().code(), 1);
+        assert!(Findings { partitions: 3, different: Vec::new() }.verdict().is_ok());
+    }
+}

@@ -1,0 +1,13 @@
+//! Commands that read and write keys.
+
+pub(super) mod argument;
+pub(super) mod bulk;
+pub(super) mod export;
+pub(super) mod import;
+pub(super) mod json_lines;
+pub(super) mod keys;
+pub(super) mod outcome;
+pub(super) mod pages;
+pub(super) mod pipeline;
+pub(super) mod request_id;
+pub(super) mod scan;

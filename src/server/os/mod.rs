@@ -1,0 +1,7 @@
+//! Thin wrappers around operating system facilities.
+
+pub(super) mod clock;
+pub(super) mod fd_limit;
+pub(super) mod notsent_lowat;
+pub(super) mod rcv_lowat;
+pub(super) mod sched;

@@ -1,0 +1,70 @@
+//! Short turns on a processor that others want too.
+//!
+//! Where a program that computes runs on the processor of a shard, Linux lets it go on for a while
+//! after a request has woken the shard, even if another processor is free. Whoever asks for shorter
+//! turns has the same share of the time, and comes at once. Source: sched(7), `sched_setattr(2)`;
+//! Linux before 6.12 does not mind.
+
+/// How long a shard may run before others on its processor have their turn, in nanoseconds. Linux
+/// gives everybody else at least 700,000.
+#[cfg(target_os = "linux")]
+const SLICE_NS: u64 = 500_000;
+
+/// Asks for short turns of this thread. Where that is refused, all goes on as usual.
+#[cfg(target_os = "linux")]
+pub(in crate::server) fn shorten() {
+    // Whoever runs the node in real time knows why.
+    let is_usual = |told: &libc::sched_attr| told.sched_policy == libc::SCHED_OTHER.cast_unsigned();
+    let Some(mut attributes) = attributes().filter(is_usual) else { return };
+    attributes.sched_runtime = SLICE_NS;
+    // SAFETY: the system reads no more than the attributes say that they have.
+    #[expect(unsafe_code, reason = "no library offers this call")]
+    unsafe {
+        libc::syscall(libc::SYS_sched_setattr, THIS_THREAD, &raw const attributes, 0);
+    }
+}
+
+/// Other systems have no such call.
+#[cfg(not(target_os = "linux"))]
+pub(in crate::server) fn shorten() {}
+
+#[cfg(target_os = "linux")]
+const THIS_THREAD: libc::pid_t = 0;
+
+/// How the system lets this thread run.
+#[cfg(target_os = "linux")]
+fn attributes() -> Option<libc::sched_attr> {
+    let size = u32::try_from(size_of::<libc::sched_attr>()).expect("it has a few numbers");
+    let mut attributes = libc::sched_attr {
+        size,
+        sched_policy: 0,
+        sched_flags: 0,
+        sched_nice: 0,
+        sched_priority: 0,
+        sched_runtime: 0,
+        sched_deadline: 0,
+        sched_period: 0,
+    };
+    // SAFETY: the system writes no more than `size` bytes, which the attributes have.
+    #[expect(unsafe_code, reason = "no library offers this call")]
+    let told = unsafe {
+        libc::syscall(libc::SYS_sched_getattr, THIS_THREAD, &raw mut attributes, size, 0)
+    };
+    (told == 0).then_some(attributes)
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    #[cfg(target_os = "linux")]
+    fn a_thread_that_asks_has_short_turns() {
+        use super::*;
+
+        // Linux before 6.12 tells of none.
+        let usual = attributes().unwrap();
+        shorten();
+        let expected = if usual.sched_runtime == 0 { 0 } else { SLICE_NS };
+        let short = attributes().unwrap();
+        assert_eq!((short.sched_runtime, short.sched_nice), (expected, usual.sched_nice));
+    }
+}

@@ -1,0 +1,364 @@
+//! The log thread: one writer and one sync for all shards and the control plane.
+//!
+//! It takes everything that waits, lets the log write and sync it as one group, and meanwhile more
+//! gathers: so groups grow with the load.
+//!
+//! Clients that are answered together come back together. If the first of them were synced alone,
+//! the others would wait for that, and two halves would take turns with twice the syncs. So after a
+//! group the thread waits for nearly as many puts as the largest ones of late had, but not for
+//! long. The last group alone would not do: where a node leads some writes and is sent others,
+//! large and small ones take turns.
+//!
+//! Where a write is acknowledged before it is synced, to hand it over costs more than the write: a
+//! wake-up each way. So a shard then drives the log itself, if nobody else does and nothing waits.
+//! Elsewhere it does so only where it [may wait for the sync](super::inline_fsync).
+//! Invariant: only who holds the log takes letters, so the batches of a shard keep their order.
+
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::mpsc::{self, Receiver, Sender};
+use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use super::log_driver::{LogDisk, LogSeat};
+use crate::cluster::ControlRecord;
+use crate::config::Durability;
+use crate::hash::PartitionId;
+use crate::server::data_dir::files::{DiskResult, Files};
+use crate::server::fault_injection::Injection;
+use crate::server::os::clock::Clock;
+use crate::server::shared::Shared;
+use crate::shard::{Seq, ShardId};
+use crate::store::{DiskOp, Event, IoId, Log, LogBatch, LogConfig, LogError, Recovered};
+
+/// The next group is begun when this part of the largest ones has come, in percent: some clients
+/// may have gone, and a steady stream must not make groups grow by itself.
+const GATHERED_PERCENT: usize = 90;
+/// What a large group still counts after each later one, in percent.
+const REMEMBERED_PERCENT: usize = 97;
+/// How long others are waited for, at most: so many times as long as the last group took, ...
+const GATHERING_TIMES: u32 = 2;
+/// ... and so many more for each other replica, through whose log they come back, ...
+const GATHERING_TIMES_A_REPLICA: u32 = 3;
+/// ... but no longer than clients in the same data centre need to come back.
+const GATHERING_MAX: Duration = Duration::from_millis(1);
+
+/// What waits for the log thread.
+#[derive(Debug, Default)]
+pub(crate) struct LogQueue {
+    waiting: Mutex<Waiting>,
+    bell: Condvar,
+    /// The thread has ended: nobody reads what is posted. Read and set under the lock.
+    is_closed: AtomicBool,
+    /// How long the last sync of the log took, in microseconds.
+    sync_us: AtomicU64,
+    /// The log, while its thread runs. Locked before `waiting` where both are.
+    seat: Mutex<Option<LogSeat>>,
+}
+
+#[derive(Debug, Default)]
+struct Waiting {
+    letters: Vec<LogMail>,
+    /// Puts in them.
+    puts: usize,
+    /// Puts that the thread waits for; 0 = any letter will do.
+    wanted: usize,
+    /// The thread is to look, whether there are letters or not.
+    is_rung: bool,
+}
+
+/// How many puts the next group is worth waiting for.
+#[derive(Debug, Default)]
+struct Expected {
+    /// Puts of the largest groups of late, in hundredths.
+    largest: usize,
+}
+
+#[derive(Debug)]
+pub(in crate::server) enum LogMail {
+    Batch(ShardId, LogBatch),
+    Control(Vec<(Seq, ControlRecord)>),
+    Done(IoId, DiskResult),
+    /// Tell when everything before this is durable.
+    Finish(Sender<()>),
+}
+
+impl Waiting {
+    fn is_enough(&self) -> bool {
+        !self.letters.is_empty() && self.puts >= self.wanted
+    }
+
+    /// Takes in a letter with so many puts. Returns whether it is the one that the thread waits
+    /// for.
+    fn add(&mut self, letter: LogMail, puts: usize) -> bool {
+        let was_enough = self.is_enough();
+        self.letters.push(letter);
+        self.puts += puts;
+        !was_enough && self.is_enough()
+    }
+
+    /// Takes all letters out, and returns how many puts they hold.
+    fn take(&mut self, letters: &mut Vec<LogMail>) -> usize {
+        letters.append(&mut self.letters);
+        std::mem::take(&mut self.puts)
+    }
+}
+
+impl Expected {
+    /// Takes note of a group of so many puts, and returns those of the next. Nobody is waited for
+    /// after a single one: it may be of the only client.
+    fn after(&mut self, puts: usize) -> usize {
+        self.largest = (100 * puts).max(self.largest * REMEMBERED_PERCENT / 100);
+        if puts > 1 { self.largest * GATHERED_PERCENT / 10_000 } else { 0 }
+    }
+}
+
+impl LogQueue {
+    /// The puts of one turn of a shard, which may wait for their sync or not.
+    pub(crate) fn put(&self, shared: &Shared, shard: ShardId, batch: LogBatch, may_sync: bool) {
+        let may_write = may_sync || shared.config.durability != Durability::Always;
+        let left = if may_write { self.write(shared, shard, batch) } else { Some(batch) };
+        if let Some(batch) = left {
+            self.post(LogMail::Batch(shard, batch));
+        }
+    }
+
+    /// Writes a batch here and now. Gives it back where somebody else holds the log, or something
+    /// waits for it already.
+    fn write(&self, shared: &Shared, shard: ShardId, batch: LogBatch) -> Option<LogBatch> {
+        let Ok(mut seat) = self.seat.try_lock() else { return Some(batch) };
+        let Some(seat) = seat.as_mut() else { return Some(batch) };
+        if !self.waiting().letters.is_empty() {
+            return Some(batch);
+        }
+        if seat.drive_for(shared, shard, batch) {
+            self.wake();
+        }
+        None
+    }
+
+    /// How long the last sync of the log took, in microseconds.
+    pub(crate) fn sync_us(&self) -> u64 {
+        self.sync_us.load(Ordering::Relaxed)
+    }
+
+    /// Takes note of how long a sync took.
+    pub(in crate::server) fn note_sync(&self, took_us: u64) {
+        self.sync_us.store(took_us, Ordering::Relaxed);
+    }
+
+    /// Records of the control plane, in order.
+    pub(crate) fn put_control(&self, records: Vec<(Seq, ControlRecord)>) {
+        self.post(LogMail::Control(records));
+    }
+
+    /// Something is sent once everything before this is durable and the log is at rest.
+    pub(crate) fn finish(&self) -> Receiver<()> {
+        let (sender, receiver) = mpsc::channel();
+        self.post(LogMail::Finish(sender));
+        receiver
+    }
+
+    /// Wakes the thread, to look at the log, or to see that the node has ended.
+    pub(crate) fn wake(&self) {
+        self.waiting().is_rung = true;
+        self.bell.notify_one();
+    }
+
+    fn post(&self, letter: LogMail) {
+        let puts = if let LogMail::Batch(_, batch) = &letter { batch.puts() } else { 0 };
+        let rings = {
+            let mut waiting = self.waiting();
+            if self.is_closed.load(Ordering::Relaxed) {
+                // Dropping it tells whoever waits for an answer that none will come.
+                return;
+            }
+            waiting.add(letter, puts)
+        };
+        if rings {
+            self.bell.notify_one();
+        }
+    }
+
+    /// The thread ends: whoever waits for it hears of that.
+    fn close(&self) {
+        if let Some(seat) = self.seat().take() {
+            seat.leave();
+        }
+        let mut waiting = self.waiting();
+        self.is_closed.store(true, Ordering::Relaxed);
+        waiting.letters.clear();
+    }
+
+    /// Blocks until so many puts wait, the bell was rung, or the patience is over.
+    fn gather(&self, puts: usize, patience: Duration) {
+        let mut waiting = self.waiting();
+        waiting.wanted = puts;
+        let is_short = |waiting: &mut Waiting| !waiting.is_enough() && !waiting.is_rung;
+        let waited = self.bell.wait_timeout_while(waiting, patience, is_short);
+        waited.unwrap_or_else(PoisonError::into_inner).0.wanted = 0;
+    }
+
+    /// Blocks until something waits, the bell was rung, the patience is over, or the node has
+    /// ended.
+    fn wait(&self, shared: &Shared, patience: Option<Duration>) {
+        let mut waiting = self.waiting();
+        while waiting.letters.is_empty() && !waiting.is_rung && !shared.has_ended() {
+            let Some(patience) = patience else {
+                waiting = self.bell.wait(waiting).unwrap_or_else(PoisonError::into_inner);
+                continue;
+            };
+            let waited = self.bell.wait_timeout(waiting, patience);
+            waiting = waited.unwrap_or_else(PoisonError::into_inner).0;
+            break;
+        }
+        waiting.is_rung = false;
+    }
+
+    fn seat(&self) -> MutexGuard<'_, Option<LogSeat>> {
+        self.seat.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn waiting(&self) -> MutexGuard<'_, Waiting> {
+        self.waiting.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// A log that has read what its files hold.
+pub(crate) struct OpenLog {
+    log: Log,
+    disk: LogDisk,
+    /// What it found.
+    pub(crate) recovered: Recovered,
+}
+
+impl OpenLog {
+    /// Opens and recovers a log. Blocks until that is done.
+    pub(crate) fn open(config: LogConfig, files: Files, clock: Clock) -> Result<Self, LogError> {
+        let mut log = Log::new(config);
+        let mut disk = LogDisk::new(files);
+        loop {
+            log.pump(clock.now(), &mut disk);
+            let Some((id, result)) = disk.done.pop_front() else {
+                unreachable!("a log that is being recovered waits for its disk");
+            };
+            log.on_io(clock.now(), id, result);
+            let mut recovered = None;
+            for event in log.take_events() {
+                match event {
+                    Event::Recovered(found) => recovered = Some(found),
+                    Event::Notice(text) => tracing::info!("{text}"),
+                    Event::Fatal(error) => return Err(error),
+                    Event::Note { .. } | Event::ControlDurable { .. } | Event::Stored { .. } => {
+                        unreachable!("a log tells of nothing before it is recovered")
+                    }
+                }
+            }
+            if let Some(recovered) = recovered {
+                return Ok(Self { log, disk, recovered: *recovered });
+            }
+        }
+    }
+
+    /// The files, for the readers.
+    pub(crate) fn files(&self) -> Files {
+        self.disk.files()
+    }
+
+    /// Takes out what was found.
+    pub(crate) fn take_recovered(&mut self) -> Recovered {
+        std::mem::take(&mut self.recovered)
+    }
+}
+
+/// Serves the log until the node ends. Blocks.
+pub(crate) fn run(shared: &Arc<Shared>, open: OpenLog, elsewhere: Sender<(IoId, DiskOp)>) {
+    *shared.log.seat() = Some(LogSeat::new(open.log, open.disk, elsewhere));
+    let (mut letters, mut expected) = (Vec::new(), Expected::default());
+    while !shared.has_ended() {
+        let began = shared.clock.mono();
+        let (puts, patience) = {
+            let mut seat = shared.log.seat();
+            let seat = seat.as_mut().expect("nobody else takes the log away");
+            let puts = shared.log.waiting().take(&mut letters);
+            if !seat.drive(shared, &mut letters) {
+                break;
+            }
+            (puts, seat.patience(shared.clock))
+        };
+        let expected = expected.after(puts);
+        if expected > 1 && shared.config.durability == Durability::Always {
+            let took = Duration::from_micros(shared.clock.mono().0 - began.0);
+            let times = GATHERING_TIMES + GATHERING_TIMES_A_REPLICA * other_replicas(shared);
+            shared.log.gather(expected, (took * times).min(GATHERING_MAX));
+        }
+        shared.log.wait(shared, patience);
+    }
+    shared.log.close();
+}
+
+/// Members of a row but one.
+fn other_replicas(shared: &Shared) -> u32 {
+    let view = shared.view.borrow();
+    let row = view.layout.as_ref().map_or(1, |layout| layout.row(PartitionId(0)).len());
+    u32::try_from(row.saturating_sub(1)).expect("rows are short")
+}
+
+/// Does the slow work of the log until the node ends. Blocks.
+pub(crate) fn run_elsewhere(
+    shared: &Arc<Shared>,
+    files: &Files,
+    work: &Receiver<(IoId, DiskOp)>,
+    mut injection: Injection,
+) {
+    while let Ok((id, op)) = work.recv() {
+        if shared.has_ended() {
+            return;
+        }
+        let before = injection.skipped();
+        let instead = injection.instead(&op, &shared.debug_writes);
+        if let Some(file) = injection.skipped().filter(|_| before != injection.skipped()) {
+            tracing::warn!(node = %shared.name, "{file} stays empty, as debug asked for");
+        }
+        let result = instead.map_or_else(|| files.perform(op), Ok);
+        shared.log.post(LogMail::Done(id, result));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_bell_rings_for_the_first_letter_or_for_as_many_puts_as_are_waited_for() {
+        let mut waiting = Waiting::default();
+        let letter = || LogMail::Control(Vec::new());
+        assert!(waiting.add(letter(), 0));
+        assert!(!waiting.add(letter(), 5), "the thread knows already");
+        assert_eq!(waiting.take(&mut Vec::new()), 5);
+        waiting.wanted = 3;
+        let rings: Vec<bool> = [2, 0, 1, 1].map(|puts| waiting.add(letter(), puts)).into();
+        assert_eq!(rings, [false, false, true, false]);
+        assert_eq!(waiting.take(&mut Vec::new()), 4);
+    }
+
+    /// By the last group alone, a small one was followed by one that did not wait, and three nodes
+    /// made half as many syncs more.
+    #[test]
+    fn a_large_group_is_expected_again_after_a_small_one_but_not_for_ever() {
+        let mut expected = Expected::default();
+        assert_eq!([40, 10, 40, 1].map(|puts| expected.after(puts)), [36, 34, 36, 0]);
+        let later: Vec<usize> = (0..100).map(|_| expected.after(10)).collect();
+        assert_eq!(later.last(), Some(&9));
+    }
+
+    /// A node that refused its cluster took half a minute to end: it waited for a log thread that
+    /// had ended between its question and the answer.
+    #[test]
+    fn whoever_waits_for_a_log_that_has_ended_hears_of_it_at_once() {
+        let queue = LogQueue::default();
+        let before = queue.finish();
+        queue.close();
+        assert_eq!(before.try_recv(), Err(mpsc::TryRecvError::Disconnected));
+        assert_eq!(queue.finish().try_recv(), Err(mpsc::TryRecvError::Disconnected));
+    }
+}

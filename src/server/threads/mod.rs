@@ -1,0 +1,9 @@
+//! The threads of a node (shards, control plane, log, cold readers) and their mailboxes.
+
+pub(super) mod control;
+pub(super) mod inline_fsync;
+pub(super) mod log;
+pub(super) mod log_driver;
+pub(super) mod mailbox;
+pub(super) mod readers;
+pub(super) mod shard;

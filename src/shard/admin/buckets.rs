@@ -1,0 +1,82 @@
+//! A client creates a bucket or changes its policy: the control plane is asked for it, and the
+//! client hears once the layout says so.
+
+use crate::api::{BucketChange, Fault, Op, Reply, Request};
+use crate::shard::dispatch::Operation;
+use crate::shard::dispatch::operations::OperationId;
+use crate::shard::{Origin, Seq, Shard, StepContext, Table, Ticket};
+use crate::time::Mono;
+
+/// A change that is not in the layout yet.
+#[derive(Debug)]
+pub(in crate::shard) struct DefineOp {
+    origin: Origin,
+    change: BucketChange,
+    deadline: Mono,
+}
+
+impl Shard {
+    /// A client wants a bucket, or another policy for one.
+    pub(in crate::shard) fn begin_define<T: Table>(
+        &mut self,
+        step: &mut StepContext<'_, T>,
+        ticket: Ticket,
+        request: Request,
+    ) -> Result<(), Fault> {
+        let Op::Define(change) = request.op else { unreachable!("it defines a bucket") };
+        let origin = Origin::Client(ticket);
+        if let Some(epoch) = self.defined(&change)? {
+            self.answer(step, origin, Seq(0), Reply::Defined { epoch });
+            return Ok(());
+        }
+        step.out.changes.push(((*change).clone(), request.left_ms));
+        let deadline = step.now.mono.plus_ms(u64::from(request.left_ms));
+        let id: OperationId = self.operations.open();
+        let operation = Box::new(DefineOp { origin, change: *change, deadline });
+        self.wait(id, Some(Operation::Define(operation)));
+        Ok(())
+    }
+
+    /// The epoch of the layout if that has the change already; refused if it never will.
+    fn defined(&self, change: &BucketChange) -> Result<Option<u64>, Fault> {
+        let layout = self.layout().ok_or_else(|| self.no_cluster())?;
+        let is_missing = layout.buckets.clone().change(change, layout.replicas)?;
+        Ok((!is_missing).then_some(layout.epoch))
+    }
+}
+
+impl DefineOp {
+    pub(in crate::shard) fn wake(&self) -> Mono {
+        self.deadline
+    }
+
+    /// There is a new view.
+    pub(in crate::shard) fn on_reach<T: Table>(
+        self: Box<Self>,
+        shard: &mut Shard,
+        step: &mut StepContext<'_, T>,
+    ) -> Option<Box<Self>> {
+        let reply = match shard.defined(&self.change) {
+            Ok(None) => return Some(self),
+            Ok(Some(epoch)) => Reply::Defined { epoch },
+            // Another client was faster.
+            Err(fault) => Reply::Fault(fault),
+        };
+        shard.answer(step, self.origin, Seq(0), reply);
+        None
+    }
+
+    /// The client waits no longer. A ballot may be under way, and its outcome is not known.
+    pub(in crate::shard) fn on_timer<T: Table>(
+        self,
+        shard: &mut Shard,
+        step: &mut StepContext<'_, T>,
+    ) {
+        let detail = String::from(
+            "too few voters of the cluster agreed in time; `peerage bucket list` shows whether \
+             the bucket was changed, and the same command again does no harm",
+        );
+        let request_id = shard.new_request_id(step.now);
+        shard.fail(step, self.origin, Fault::OutcomeUnknown { request_id, detail });
+    }
+}

@@ -1,0 +1,173 @@
+//! EXPLAIN: where a key lies, and what each member of its row holds of it, each by its own word.
+//!
+//! It needs nobody: a member that cannot be reached, or does not answer in time, is shown as such.
+
+use crate::api::{Cause, Explained, Fault, Holding, Op, Replica, Reply, Request};
+use crate::causality::{NodeId, Object};
+use crate::hash::{Key, PartitionId};
+use crate::shard::dispatch::Operation;
+use crate::shard::dispatch::operations::OperationId;
+use crate::shard::dispatch::parked::Waiting;
+use crate::shard::message::{CallId, Message};
+use crate::shard::{Lookup, Origin, Seq, Shard, StepContext, Table, Ticket};
+use crate::time::Mono;
+
+/// An explanation that waits for members.
+#[derive(Debug)]
+pub(in crate::shard) struct ExplainOp {
+    origin: Origin,
+    deadline: Mono,
+    explained: Explained,
+    /// Members that were asked and have not answered, by position in the row.
+    waiting: Vec<usize>,
+}
+
+impl Shard {
+    /// A client wants to know where a key lies.
+    pub(in crate::shard) fn begin_explain<T: Table>(
+        &mut self,
+        step: &mut StepContext<'_, T>,
+        ticket: Ticket,
+        request: Request,
+    ) -> Result<(), Fault> {
+        let Op::Explain { key } = request.op else { unreachable!("the caller matched it") };
+        let place = self.place(&key)?;
+        let epoch = self.layout().map_or(0, |layout| layout.epoch);
+        let id: OperationId = self.operations.open();
+        let mut replicas = Vec::with_capacity(place.replica_set.len());
+        let mut waiting = Vec::with_capacity(place.replica_set.len());
+        for (index, &node) in place.replica_set.iter().enumerate() {
+            replicas.push(Replica { node, name: self.name(node), holds: None });
+            if self.reaches(node) {
+                let call = self.operations.call(id, index);
+                let request_index =
+                    Message::Explain { call, partition: place.partition, key: key.clone() };
+                self.send(step, Seq(0), node, request_index);
+                waiting.push(index);
+            }
+        }
+        let explained =
+            Explained { slot: key.token.slot(), partition: place.partition, epoch, replicas, key };
+        let deadline = step.now.mono.plus_ms(u64::from(request.left_ms));
+        let origin = Origin::Client(ticket);
+        let operation = ExplainOp { origin, deadline, explained, waiting };
+        let operation = operation.advance(self, step);
+        self.wait(id, operation.map(|operation| Operation::Explain(Box::new(operation))));
+        Ok(())
+    }
+
+    /// Says what this replica holds of a key, in words.
+    pub(in crate::shard) fn on_explain<T: Table>(
+        &mut self,
+        step: &mut StepContext<'_, T>,
+        from: NodeId,
+        call: CallId,
+        partition: PartitionId,
+        key: Key,
+    ) {
+        let owned = self.partitions.owned(partition).filter(|owned| owned.is_ready());
+        let (holding, depends_on) = if owned.is_none() {
+            (Holding::Unknown, Seq(0))
+        } else if self.queues.parked.blocks(key.token) {
+            return self.park_explain(step, from, call, partition, key);
+        } else {
+            match step.table.get(&key) {
+                (Lookup::Found(stored), depends_on) => {
+                    let cause = step.table.cause(&key);
+                    let owned = self.partitions.owned(partition).expect("it is owned, see above");
+                    (holding(&owned.filled(key.token, stored), cause), depends_on)
+                }
+                (Lookup::Absent, depends_on) => {
+                    let owned = self.partitions.owned(partition).expect("it is owned, see above");
+                    let nothing = owned.filled(key.token, Object::default());
+                    (holding(&nothing, Cause::Unsaid), depends_on)
+                }
+                (Lookup::Unknown, depends_on) => (Holding::Unknown, depends_on),
+                (Lookup::Cold, _) => {
+                    self.queues.parked.await_record(key.token);
+                    return self.park_explain(step, from, call, partition, key);
+                }
+            }
+        };
+        self.send(step, depends_on, from, Message::ExplainReply { call, holding });
+    }
+
+    fn park_explain<T: Table>(
+        &mut self,
+        step: &mut StepContext<'_, T>,
+        from: NodeId,
+        call: CallId,
+        partition: PartitionId,
+        key: Key,
+    ) {
+        let token = key.token;
+        let message = Message::Explain { call, partition, key };
+        self.park(step, token, Waiting::Peer { from, message });
+    }
+}
+
+impl ExplainOp {
+    /// When it wants to be woken.
+    pub(in crate::shard) fn wake(&self) -> Mono {
+        self.deadline
+    }
+
+    /// A member says what it holds.
+    pub(in crate::shard) fn on_holding<T: Table>(
+        mut self,
+        shard: &mut Shard,
+        step: &mut StepContext<'_, T>,
+        request_index: usize,
+        from: NodeId,
+        holding: Holding,
+    ) -> Option<Self> {
+        let replica = self.explained.replicas.get_mut(request_index);
+        if let Some(replica) = replica.filter(|replica| replica.node == from) {
+            replica.holds = Some(holding);
+            self.waiting.retain(|&index| index != request_index);
+        }
+        self.advance(shard, step)
+    }
+
+    /// The time is up: what is known is shown.
+    pub(in crate::shard) fn on_timer<T: Table>(
+        mut self,
+        shard: &mut Shard,
+        step: &mut StepContext<'_, T>,
+    ) -> Option<Self> {
+        self.waiting.clear();
+        self.advance(shard, step)
+    }
+
+    /// Other nodes can be reached now than before.
+    pub(in crate::shard) fn on_reach<T: Table>(
+        mut self,
+        shard: &mut Shard,
+        step: &mut StepContext<'_, T>,
+    ) -> Option<Self> {
+        let replicas = &self.explained.replicas;
+        self.waiting.retain(|&index| shard.reaches(replicas[index].node));
+        self.advance(shard, step)
+    }
+
+    fn advance<T: Table>(self, shard: &mut Shard, step: &mut StepContext<'_, T>) -> Option<Self> {
+        if !self.waiting.is_empty() {
+            return Some(self);
+        }
+        shard.answer(step, self.origin, Seq(0), Reply::Explained(self.explained));
+        None
+    }
+}
+
+fn holding(object: &Object, cause: Cause) -> Holding {
+    let mut siblings: Vec<_> = object
+        .entries
+        .iter()
+        .map(|entry| {
+            let bytes = u64::try_from(entry.payload.len()).expect("a length fits 64 bits");
+            (entry.dot, entry.hlc, bytes)
+        })
+        .collect();
+    siblings.sort_unstable_by_key(|&(dot, hlc, _)| std::cmp::Reverse((hlc, dot)));
+    Holding::Versions { siblings, vector_clock: object.vector_clock(), cause }
+}

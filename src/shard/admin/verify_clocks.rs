@@ -1,0 +1,289 @@
+//! VERIFY by clocks: whether the replicas of some partitions know the same events.
+//!
+//! Each member says what it knows. What they know together is the mark; whoever lacks something of
+//! it is asked again for two seconds, for that may be on its way. Later writes do not move the
+//! mark, so replicas that are written to all the time can be found equal too. It needs nobody: a
+//! member that cannot be reached, or does not answer, is shown as such.
+
+use crate::api::{Compared, Fault, Op, Reply, Request, Standing, VERIFIED_MAX, Verified};
+use crate::causality::{NodeId, PartitionClock};
+use crate::hash::PartitionId;
+use crate::shard::dispatch::Operation;
+use crate::shard::dispatch::operations::OperationId;
+use crate::shard::message::Message;
+use crate::shard::partition::Partition;
+use crate::shard::{
+    CallId, Origin, REPLICA_SET_MAX, ReplicaSet, Seq, Shard, StepContext, Table, Ticket,
+};
+use crate::time::Mono;
+
+/// Time between two looks, and for the answers to one, in milliseconds.
+const LOOK_MS: u64 = 500;
+/// Looks at who lacks something.
+const LOOKS_MAX: u8 = 5;
+/// Questions of one partition: one for each member of a row.
+const MEMBERS: usize = REPLICA_SET_MAX;
+
+/// A comparison of clocks that waits for members.
+#[derive(Debug)]
+pub(in crate::shard) struct VerifyClocksOp {
+    id: OperationId,
+    origin: Origin,
+    deadline: Mono,
+    next_look: Mono,
+    looks: u8,
+    partitions: Vec<Looked>,
+    next: Option<PartitionId>,
+}
+
+/// What is known of one partition.
+#[derive(Debug)]
+struct Looked {
+    partition: PartitionId,
+    replica_set: ReplicaSet,
+    /// What all members knew together at the first look.
+    mark: PartitionClock,
+    members: Vec<Word>,
+    equal_ms: u64,
+}
+
+/// What a member has said.
+#[derive(Debug)]
+enum Word {
+    /// Nothing yet.
+    Asked,
+    /// What it knows.
+    Clock(PartitionClock),
+    /// Nothing that counts.
+    None(Standing),
+}
+
+impl Shard {
+    /// A client wants to know whether replicas are equal.
+    pub(in crate::shard) fn begin_verify<T: Table>(
+        &mut self,
+        step: &mut StepContext<'_, T>,
+        ticket: Ticket,
+        request: &Request,
+    ) -> Result<(), Fault> {
+        let Op::Verify { from, limit, keys } = request.op else { unreachable!("it is a VERIFY") };
+        let partitions = self.layout().ok_or_else(|| self.no_cluster())?.partitions;
+        let origin = Origin::Client(ticket);
+        let deadline = step.now.mono.plus_ms(u64::from(request.left_ms));
+        if from.0 >= partitions {
+            self.answer(step, origin, Seq(0), Reply::Verified(Verified::default()));
+            return Ok(());
+        }
+        if keys {
+            return self.begin_matching(step, (origin, deadline), from);
+        }
+        let end = from.0.saturating_add(limit.clamp(1, VERIFIED_MAX)).min(partitions);
+        let operation = VerifyClocksOp {
+            id: self.operations.open(),
+            origin,
+            deadline,
+            next_look: step.now.mono.plus_ms(LOOK_MS),
+            looks: 0,
+            partitions: (from.0..end).filter_map(|number| Looked::new(self, number)).collect(),
+            next: (end < partitions).then_some(PartitionId(end)),
+        };
+        let id = operation.id;
+        let operation = Box::new(operation).look(self, step);
+        self.wait(id, operation.map(Operation::VerifyClocks));
+        Ok(())
+    }
+
+    /// Says what this replica knows, and since when all others know the same.
+    pub(in crate::shard) fn on_verify<T: Table>(
+        &mut self,
+        step: &mut StepContext<'_, T>,
+        from: NodeId,
+        call: CallId,
+        partition: PartitionId,
+    ) {
+        let equal_ms = self.equal_ms(partition);
+        let owned = self.partitions.owned(partition).filter(|owned| owned.is_ready());
+        let depends_on = owned.map_or(Seq(0), Partition::newest);
+        let clock = owned.map(|owned| owned.clock().clone());
+        self.send(step, depends_on, from, Message::VerifyReply { call, clock, equal_ms });
+    }
+}
+
+impl Shard {
+    /// Hands an answer to the machine that compares replicas for a client.
+    pub(in crate::shard) fn on_compared<T: Table>(
+        &mut self,
+        step: &mut StepContext<'_, T>,
+        operation: Operation,
+        asked: (usize, NodeId),
+        message: Message,
+    ) -> Option<Operation> {
+        match (operation, message) {
+            (Operation::VerifyClocks(operation), Message::VerifyReply { clock, equal_ms, .. }) => {
+                operation
+                    .on_clock(self, step, asked, (clock, equal_ms))
+                    .map(Operation::VerifyClocks)
+            }
+            (Operation::VerifyKeys(operation), Message::PageReply { items, next, refusal, .. }) => {
+                let page = refusal.is_none().then_some((items, next));
+                operation.on_page(self, step, asked, page).map(Operation::VerifyKeys)
+            }
+            (Operation::VerifyKeys(operation), Message::ExplainReply { holding, .. }) => {
+                operation.on_holding(self, step, asked, holding).map(Operation::VerifyKeys)
+            }
+            // An answer of another kind than was asked for: a forgery or a bug of that node.
+            (operation, _) => Some(operation),
+        }
+    }
+}
+
+impl VerifyClocksOp {
+    /// When it wants to be woken.
+    pub(in crate::shard) fn wake(&self) -> Mono {
+        self.next_look.min(self.deadline)
+    }
+
+    /// A member says what it knows.
+    pub(in crate::shard) fn on_clock<T: Table>(
+        mut self: Box<Self>,
+        shard: &mut Shard,
+        step: &mut StepContext<'_, T>,
+        (request_index, from): (usize, NodeId),
+        (clock, equal_ms): (Option<PartitionClock>, u64),
+    ) -> Option<Box<Self>> {
+        let (index, member) = (request_index / MEMBERS, request_index % MEMBERS);
+        let looked = self.partitions.get_mut(index);
+        let Some(looked) = looked.filter(|it| it.replica_set.get(member) == Some(&from)) else {
+            return Some(self);
+        };
+        looked.equal_ms = looked.equal_ms.max(equal_ms);
+        looked.members[member] = clock.map_or(Word::None(Standing::Rebuilding), Word::Clock);
+        self.judge(shard, step)
+    }
+
+    /// It is time to look again at who lacks something, or the time is up.
+    pub(in crate::shard) fn on_timer<T: Table>(
+        mut self: Box<Self>,
+        shard: &mut Shard,
+        step: &mut StepContext<'_, T>,
+    ) -> Option<Box<Self>> {
+        // Who has not spoken by now is measured by what the others know.
+        self.set_marks();
+        if step.now.mono >= self.deadline || self.looks >= LOOKS_MAX {
+            return self.finish(shard, step);
+        }
+        self.next_look = step.now.mono.plus_ms(LOOK_MS);
+        self.look(shard, step)
+    }
+
+    /// Other nodes can be reached now than before.
+    pub(in crate::shard) fn on_reach<T: Table>(
+        mut self: Box<Self>,
+        shard: &mut Shard,
+        step: &mut StepContext<'_, T>,
+    ) -> Option<Box<Self>> {
+        for looked in &mut self.partitions {
+            for (word, &node) in looked.members.iter_mut().zip(looked.replica_set.iter()) {
+                if matches!(word, Word::Asked) && !shard.reaches(node) {
+                    *word = Word::None(Standing::Silent);
+                }
+            }
+        }
+        self.judge(shard, step)
+    }
+
+    /// Asks everybody who has not said yet that it knows everything up to the mark.
+    fn look<T: Table>(
+        mut self: Box<Self>,
+        shard: &mut Shard,
+        step: &mut StepContext<'_, T>,
+    ) -> Option<Box<Self>> {
+        self.looks += 1;
+        for (index, looked) in self.partitions.iter_mut().enumerate() {
+            for (member, &node) in looked.replica_set.iter().enumerate() {
+                let is_open = match &looked.members[member] {
+                    Word::Asked => true,
+                    Word::Clock(clock) => clock.lacks(&looked.mark) > 0,
+                    Word::None(_) => false,
+                };
+                if is_open && shard.reaches(node) {
+                    let call = shard.operations.call(self.id, index * MEMBERS + member);
+                    let message = Message::Verify { call, partition: looked.partition };
+                    shard.send(step, Seq(0), node, message);
+                } else if is_open {
+                    looked.members[member] = Word::None(Standing::Silent);
+                }
+            }
+        }
+        self.judge(shard, step)
+    }
+
+    /// Once everybody has spoken, what all of them know together is what each must know.
+    fn set_marks(&mut self) {
+        for looked in self.partitions.iter_mut().filter(|looked| looked.mark.is_empty()) {
+            for word in &looked.members {
+                if let Word::Clock(clock) = word {
+                    looked.mark.join(clock);
+                }
+            }
+        }
+    }
+
+    fn judge<T: Table>(
+        mut self: Box<Self>,
+        shard: &mut Shard,
+        step: &mut StepContext<'_, T>,
+    ) -> Option<Box<Self>> {
+        let mut words = self.partitions.iter().flat_map(|looked| &looked.members);
+        if words.any(|word| matches!(word, Word::Asked)) {
+            return Some(self);
+        }
+        self.set_marks();
+        let is_late = |looked: &Looked| looked.standings().any(|it| it.lacks() > 0);
+        if self.partitions.iter().any(is_late) {
+            return Some(self);
+        }
+        self.finish(shard, step)
+    }
+
+    fn finish<T: Table>(
+        self,
+        shard: &mut Shard,
+        step: &mut StepContext<'_, T>,
+    ) -> Option<Box<Self>> {
+        let compared = |looked: &Looked| {
+            let names = looked.replica_set.iter().map(|&node| shard.name(node));
+            let replicas: Vec<(String, Standing)> = names.zip(looked.standings()).collect();
+            let partition = looked.partition;
+            let mut compared = Compared { partition, equal_ms: looked.equal_ms, replicas };
+            if compared.is_equal() {
+                compared.equal_ms = step.now.unix_ms;
+            }
+            compared
+        };
+        let partitions = self.partitions.iter().map(compared).collect();
+        let reply = Reply::Verified(Verified { partitions, next: self.next });
+        shard.answer(step, self.origin, Seq(0), reply);
+        None
+    }
+}
+
+impl Looked {
+    fn new(shard: &Shard, number: u16) -> Option<Self> {
+        let partition = PartitionId(number);
+        let replica_set = shard.replica_set(partition)?;
+        let members = replica_set.iter().map(|_| Word::Asked).collect();
+        Some(Self { partition, replica_set, mark: PartitionClock::new(), members, equal_ms: 0 })
+    }
+
+    fn standings(&self) -> impl Iterator<Item = Standing> {
+        self.members.iter().map(|word| match word {
+            Word::Asked => Standing::Silent,
+            Word::None(standing) => *standing,
+            Word::Clock(clock) => match clock.lacks(&self.mark) {
+                0 => Standing::Equal,
+                events => Standing::Behind(events),
+            },
+        })
+    }
+}

@@ -1,0 +1,342 @@
+//! VERIFY by keys: whether the replicas of a partition hold the same versions of every key.
+//!
+//! Range by range everybody lists keys and events, without values. Keys that differ are looked at
+//! once more a moment later, for a write may have been on its way; then each member says what it
+//! holds and knows of them, which tells who of them is behind. So this finds what clocks cannot
+//! see: a record that rotted, or a replica that claims more than it holds.
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+
+use crate::api::{Compared, Fault, Holding, Reply, Scan, Standing, Verified};
+use crate::causality::{Dot, NodeId, Object};
+use crate::hash::{BucketId, Key, PartitionId, Token};
+use crate::limits::{PAGE_KEYS_MAX, WRITE_TIMEOUT_MS};
+use crate::shard::dispatch::Operation;
+use crate::shard::dispatch::operations::OperationId;
+use crate::shard::message::{Message, PageOf};
+use crate::shard::{Origin, REPLICA_SET_MAX, ReplicaSet, Seq, Shard, StepContext, Table};
+use crate::time::{Hlc, Mono};
+
+/// Time after which keys that differ are looked at again, in milliseconds.
+const SETTLING_MS: u64 = 2_000;
+/// Longest time for one list: it may have to be read from a slow disk.
+const PATIENCE_MS: u32 = 5 * WRITE_TIMEOUT_MS;
+/// Keys that are looked at again; of more it is only known that the lists differ.
+const SUSPECTS_MAX: usize = 1_000;
+/// Questions of one key: one for each member of a row.
+const MEMBERS: usize = REPLICA_SET_MAX;
+
+/// A comparison of keys that waits for members.
+#[derive(Debug)]
+pub(in crate::shard) struct VerifyKeysOp {
+    id: OperationId,
+    origin: Origin,
+    deadline: Mono,
+    wake: Mono,
+    partition: PartitionId,
+    replica_set: ReplicaSet,
+    /// What each member listed of the range: keys with their events, and where its list ends.
+    lists: Vec<Option<List>>,
+    standings: Vec<Standing>,
+    /// Keys that differed, and what each member says of them now.
+    suspects: BTreeMap<Key, Vec<Option<Holding>>>,
+    stage: Stage,
+    equal_ms: u64,
+}
+
+type List = (BTreeMap<Key, Vec<Dot>>, Option<Token>);
+/// A list as a member sends it.
+type Listed = (Vec<(Key, Object)>, Option<Token>);
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Stage {
+    Listing,
+    Settling,
+    Asking,
+}
+
+impl Shard {
+    /// Begins to compare the keys of a partition.
+    pub(in crate::shard) fn begin_matching<T: Table>(
+        &mut self,
+        step: &mut StepContext<'_, T>,
+        (origin, deadline): (Origin, Mono),
+        partition: PartitionId,
+    ) -> Result<(), Fault> {
+        let replica_set = self.replica_set(partition).ok_or_else(|| self.no_cluster())?;
+        let partitions = self.layout().ok_or_else(|| self.no_cluster())?.partitions;
+        let standing = |&node: &NodeId| {
+            if self.reaches(node) { Standing::Equal } else { Standing::Silent }
+        };
+        let standings = replica_set.iter().map(standing).collect();
+        let operation = VerifyKeysOp {
+            id: self.operations.open(),
+            origin,
+            deadline,
+            wake: deadline,
+            partition,
+            standings,
+            replica_set,
+            lists: Vec::new(),
+            suspects: BTreeMap::new(),
+            stage: Stage::Listing,
+            equal_ms: self.equal_ms(partition),
+        };
+        let id = operation.id;
+        let from = partition.tokens(partitions).0;
+        let operation = Box::new(operation).list(self, step, from);
+        self.wait(id, operation.map(Operation::VerifyKeys));
+        Ok(())
+    }
+}
+
+impl VerifyKeysOp {
+    /// When it wants to be woken.
+    pub(in crate::shard) fn wake(&self) -> Mono {
+        self.wake.min(self.deadline)
+    }
+
+    /// Whether a member takes part: it can be reached, and answers.
+    fn counts(&self, member: usize) -> bool {
+        matches!(self.standings[member], Standing::Equal | Standing::Behind(_))
+    }
+
+    fn list<T: Table>(
+        mut self: Box<Self>,
+        shard: &mut Shard,
+        step: &mut StepContext<'_, T>,
+        cursor: Token,
+    ) -> Option<Box<Self>> {
+        self.wake = step.now.mono.plus_ms(u64::from(PATIENCE_MS));
+        self.lists = self.replica_set.iter().map(|_| None).collect();
+        for (member, &node) in
+            self.replica_set.iter().enumerate().filter(|(it, _)| self.counts(*it))
+        {
+            let message = Message::Page {
+                call: shard.operations.call(self.id, member),
+                partition: self.partition,
+                scan: Scan {
+                    bucket: BucketId(0),
+                    cursor,
+                    limit: u32::try_from(PAGE_KEYS_MAX).expect("a page holds a thousand keys"),
+                    prefix: Bytes::new(),
+                    pattern: Bytes::new(),
+                    values: false,
+                },
+                of: PageOf::Replica,
+                left_ms: PATIENCE_MS,
+            };
+            shard.send(step, Seq(0), node, message);
+        }
+        self.advance(shard, step)
+    }
+
+    /// A member lists what it holds; `None` = it cannot.
+    pub(in crate::shard) fn on_page<T: Table>(
+        mut self: Box<Self>,
+        shard: &mut Shard,
+        step: &mut StepContext<'_, T>,
+        (member, from): (usize, NodeId),
+        page: Option<Listed>,
+    ) -> Option<Box<Self>> {
+        if self.stage != Stage::Listing || self.replica_set.get(member) != Some(&from) {
+            return Some(self);
+        }
+        match page {
+            Some((items, next)) => {
+                let dots = |(key, object): (Key, Object)| (key, object.dots().collect());
+                let listed = items.into_iter().filter(|(_, object)| !object.entries.is_empty());
+                self.lists[member] = Some((listed.map(dots).collect(), next));
+            }
+            None => self.standings[member] = Standing::Rebuilding,
+        }
+        self.advance(shard, step)
+    }
+
+    /// A member says what it holds of a key that differed.
+    pub(in crate::shard) fn on_holding<T: Table>(
+        mut self: Box<Self>,
+        shard: &mut Shard,
+        step: &mut StepContext<'_, T>,
+        (request_index, from): (usize, NodeId),
+        holding: Holding,
+    ) -> Option<Box<Self>> {
+        let (index, member) = (request_index / MEMBERS, request_index % MEMBERS);
+        if self.stage == Stage::Asking
+            && self.replica_set.get(member) == Some(&from)
+            && let Some(answers) = self.suspects.values_mut().nth(index)
+        {
+            answers[member] = Some(holding);
+        }
+        self.advance(shard, step)
+    }
+
+    /// Keys that differed have had their time, or somebody is silent.
+    pub(in crate::shard) fn on_timer<T: Table>(
+        mut self: Box<Self>,
+        shard: &mut Shard,
+        step: &mut StepContext<'_, T>,
+    ) -> Option<Box<Self>> {
+        if self.stage == Stage::Settling && step.now.mono < self.deadline {
+            return self.ask(shard, step);
+        }
+        for member in 0..self.replica_set.len() {
+            if self.counts(member) && self.is_waited_for(member) {
+                self.standings[member] = Standing::Silent;
+            }
+        }
+        if step.now.mono >= self.deadline {
+            // The rest was not looked at: nobody may call it equal.
+            self.standings.iter_mut().for_each(|it| *it = Standing::Silent);
+            return self.finish(shard, step);
+        }
+        self.advance(shard, step)
+    }
+
+    /// Other nodes can be reached now than before.
+    pub(in crate::shard) fn on_reach<T: Table>(
+        mut self: Box<Self>,
+        shard: &mut Shard,
+        step: &mut StepContext<'_, T>,
+    ) -> Option<Box<Self>> {
+        for (standing, &node) in self.standings.iter_mut().zip(self.replica_set.iter()) {
+            if !shard.reaches(node) {
+                *standing = Standing::Silent;
+            }
+        }
+        self.advance(shard, step)
+    }
+
+    fn is_waited_for(&self, member: usize) -> bool {
+        match self.stage {
+            Stage::Listing => self.lists[member].is_none(),
+            Stage::Settling => false,
+            Stage::Asking => self.suspects.values().any(|answers| answers[member].is_none()),
+        }
+    }
+
+    fn advance<T: Table>(
+        mut self: Box<Self>,
+        shard: &mut Shard,
+        step: &mut StepContext<'_, T>,
+    ) -> Option<Box<Self>> {
+        let mut members = 0..self.replica_set.len();
+        let is_open = members.any(|member| self.counts(member) && self.is_waited_for(member));
+        if is_open || self.stage == Stage::Settling {
+            return Some(self);
+        }
+        if self.stage == Stage::Asking {
+            self.judge();
+            return self.finish(shard, step);
+        }
+        let next = self.find_suspects();
+        if let Some(next) = next {
+            return self.list(shard, step, next);
+        }
+        if self.suspects.is_empty() {
+            return self.finish(shard, step);
+        }
+        self.stage = Stage::Settling;
+        self.wake = step.now.mono.plus_ms(SETTLING_MS);
+        Some(self)
+    }
+
+    /// Notes the keys of the range that differ. Returns where the next range begins.
+    fn find_suspects(&mut self) -> Option<Token> {
+        let counted = (0..self.replica_set.len()).filter(|&member| self.counts(member));
+        let lists: Vec<&List> = counted.filter_map(|member| self.lists[member].as_ref()).collect();
+        let end = lists.iter().filter_map(|(_, next)| *next).min();
+        let (first, others) = lists.split_first()?;
+        let first = &first.0;
+        let is_listed = |key: &&Key| end.is_none_or(|end| key.token < end);
+        let mut found = Vec::new();
+        for other in others.iter().map(|list| &list.0) {
+            let keys = first.keys().chain(other.keys()).filter(is_listed);
+            found.extend(keys.filter(|key| first.get(*key) != other.get(*key)).cloned());
+        }
+        for key in found {
+            if self.suspects.len() < SUSPECTS_MAX {
+                self.suspects.insert(key, vec![None; self.replica_set.len()]);
+            }
+        }
+        end
+    }
+
+    fn ask<T: Table>(
+        mut self: Box<Self>,
+        shard: &mut Shard,
+        step: &mut StepContext<'_, T>,
+    ) -> Option<Box<Self>> {
+        self.stage = Stage::Asking;
+        self.wake = step.now.mono.plus_ms(u64::from(PATIENCE_MS));
+        for (index, key) in self.suspects.keys().enumerate() {
+            for (member, &node) in
+                self.replica_set.iter().enumerate().filter(|(it, _)| self.counts(*it))
+            {
+                let call = shard.operations.call(self.id, index * MEMBERS + member);
+                let (partition, key) = (self.partition, key.clone());
+                shard.send(step, Seq(0), node, Message::Explain { call, partition, key });
+            }
+        }
+        self.advance(shard, step)
+    }
+
+    /// Counts for each member the keys of which it is behind.
+    fn judge(&mut self) {
+        for answers in self.suspects.values() {
+            for (member, answer) in answers.iter().enumerate() {
+                let others = answers.iter().flatten();
+                let is_behind = answer
+                    .as_ref()
+                    .is_some_and(|mine| others.clone().any(|other| is_behind(mine, other)));
+                if is_behind {
+                    self.standings[member] = Standing::Behind(self.standings[member].lacks() + 1);
+                }
+            }
+        }
+        let is_equal = self.standings.iter().all(|it| *it == Standing::Equal);
+        if is_equal && self.suspects.len() >= SUSPECTS_MAX {
+            // There may be more that differ, and those were not looked at again.
+            self.standings.fill(Standing::Silent);
+        }
+    }
+
+    fn finish<T: Table>(
+        self: Box<Self>,
+        shard: &mut Shard,
+        step: &mut StepContext<'_, T>,
+    ) -> Option<Box<Self>> {
+        let names = self.replica_set.iter().map(|&node| shard.name(node));
+        let replicas = names.zip(self.standings.iter().copied()).collect();
+        let mut compared =
+            Compared { partition: self.partition, equal_ms: self.equal_ms, replicas };
+        if compared.is_equal() {
+            compared.equal_ms = step.now.unix_ms;
+        }
+        let partitions = shard.layout().map_or(0, |layout| layout.partitions);
+        let next = self.partition.0 + 1;
+        let next = (next < partitions).then_some(PartitionId(next));
+        let reply = Reply::Verified(Verified { partitions: vec![compared], next });
+        shard.answer(step, self.origin, Seq(0), reply);
+        None
+    }
+}
+
+/// Whether a replica has never heard of a version that another one holds, or holds one that the
+/// other knows to be gone, or cannot read its own. Where both know the same and hold different
+/// things, one of them has lost something, and nobody can say which.
+fn is_behind(mine: &Holding, other: &Holding) -> bool {
+    let Holding::Versions { siblings: mine, vector_clock: known, .. } = mine else { return true };
+    let Holding::Versions { siblings: theirs, vector_clock, .. } = other else { return false };
+    let beyond = |held: &[(Dot, Hlc, u64)], other: &[(Dot, Hlc, u64)]| -> Vec<Dot> {
+        let dots = held.iter().map(|sibling| sibling.0);
+        dots.filter(|&dot| other.iter().all(|sibling| sibling.0 != dot)).collect()
+    };
+    let (lacked, stale) = (beyond(theirs, mine), beyond(mine, theirs));
+    let is_torn = known == vector_clock && lacked.len() + stale.len() > 0;
+    is_torn
+        || lacked.into_iter().any(|dot| !known.covers(dot))
+        || stale.into_iter().any(|dot| vector_clock.covers(dot))
+}

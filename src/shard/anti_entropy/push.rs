@@ -1,0 +1,324 @@
+//! Sends another member the keys that changed by events which it lacks, a few at a time.
+//!
+//! Many keys go in one message, for a small value costs less than its envelope. What the member
+//! refuses because of one of its own records, or could not take in time, is sent once more, key by
+//! key.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::mem;
+
+use super::Pair;
+use crate::api::Cause;
+use crate::causality::{Dot, NodeId};
+use crate::limits::WRITE_TIMEOUT_MS;
+use crate::planted::{Bug, planted};
+use crate::shard::dispatch::Operation;
+use crate::shard::dispatch::operations::OperationId;
+use crate::shard::message::{Message, Nack, ReadAnswer, ReplicaItem};
+use crate::shard::partition::dot_log::Change;
+use crate::shard::replica::Local;
+use crate::shard::{Seq, Shard, StepContext, Table};
+use crate::time::Mono;
+
+/// Messages that are under way at a time.
+const WINDOW: usize = 8;
+/// Keys of one message.
+const KEYS_MAX: usize = 32;
+/// Bytes after which a message takes no further key.
+const BYTES_MAX: usize = 64 * 1024;
+/// What a message, a key, a sibling and a dot cost on their way besides keys and values.
+pub(in crate::shard) const MESSAGE_BYTES: usize = 33;
+const ITEM_BYTES: usize = 14;
+const ENTRY_BYTES: usize = 24;
+const DOT_BYTES: usize = 10;
+
+/// What is sent to one member of one row.
+#[derive(Debug)]
+pub(in crate::shard) struct PushOp {
+    id: OperationId,
+    pair: Pair,
+    left: VecDeque<Change>,
+    /// What has to go alone.
+    alone: VecDeque<Change>,
+    /// What is being read, by the number of its question.
+    reading: BTreeMap<usize, Change>,
+    ready: Parcel,
+    /// What the member has not acknowledged, by the number of its question.
+    sent: BTreeMap<usize, Vec<Change>>,
+    questions: u16,
+    /// Whether the member has taken all that it was sent.
+    has_all: bool,
+    /// When it is given up, unless something comes back.
+    deadline: Mono,
+    /// When more may be sent.
+    next: Option<Mono>,
+}
+
+/// What goes in the next message.
+#[derive(Debug, Default)]
+struct Parcel {
+    /// Keys that it takes at most.
+    keys_max: usize,
+    items: Vec<ReplicaItem>,
+    /// What they are sent for.
+    changes: Vec<Change>,
+    bytes: usize,
+    depends_on: Seq,
+}
+
+impl Parcel {
+    fn is_full(&self) -> bool {
+        self.items.len() >= self.keys_max || self.bytes >= BYTES_MAX
+    }
+}
+
+impl Shard {
+    pub(super) fn begin_sending<T: Table>(
+        &mut self,
+        step: &mut StepContext<'_, T>,
+        pair: Pair,
+        changes: Vec<Change>,
+    ) {
+        let id = self.operations.open();
+        let sending = PushOp {
+            id,
+            pair,
+            left: changes.into(),
+            alone: VecDeque::new(),
+            reading: BTreeMap::new(),
+            ready: Parcel::default(),
+            sent: BTreeMap::new(),
+            questions: 0,
+            has_all: true,
+            deadline: step.now.mono,
+            next: None,
+        };
+        let operation = sending.progress(self, step).map(Operation::Push);
+        self.wait(id, operation);
+    }
+}
+
+impl PushOp {
+    /// When it wants to be woken.
+    pub(in crate::shard) fn wake(&self) -> Mono {
+        self.next.map_or(self.deadline, |next| next.min(self.deadline))
+    }
+
+    /// A key was read that had to come from the disk, or was in use.
+    pub(in crate::shard) fn on_read<T: Table>(
+        mut self,
+        shard: &mut Shard,
+        step: &mut StepContext<'_, T>,
+        request_index: usize,
+        answer: ReadAnswer,
+    ) -> Option<Self> {
+        let Some(change) = self.reading.remove(&request_index) else { return Some(self) };
+        self.pack(change, answer, Seq(0));
+        self.progress(shard, step)
+    }
+
+    /// The member has what it was sent on stable storage, or says why not.
+    pub(in crate::shard) fn on_ack<T: Table>(
+        mut self,
+        shard: &mut Shard,
+        step: &mut StepContext<'_, T>,
+        (request_index, from): (usize, NodeId),
+        refusal: Option<Nack>,
+    ) -> Option<Self> {
+        if from != self.pair.1 {
+            return Some(self);
+        }
+        let Some(changes) = self.sent.remove(&request_index) else { return Some(self) };
+        match refusal {
+            None => {}
+            // Of one of these keys its record is damaged, or it cannot have the records of all of
+            // them in memory at a time.
+            Some(Nack::Rebuilding | Nack::Expired) if changes.len() > 1 => {
+                self.alone.extend(changes);
+            }
+            Some(Nack::Rebuilding | Nack::Expired) => self.has_all = false,
+            // It has no room now, and neither for what would follow.
+            Some(
+                Nack::Overloaded
+                | Nack::DiskFull
+                | Nack::Stopping
+                | Nack::NotOwner
+                | Nack::HintsFull
+                | Nack::Done,
+            ) => {
+                self.has_all = false;
+                self.left.clear();
+                self.alone.clear();
+            }
+        }
+        self.progress(shard, step)
+    }
+
+    /// More may be sent, or the member is silent.
+    pub(in crate::shard) fn on_timer<T: Table>(
+        mut self,
+        shard: &mut Shard,
+        step: &mut StepContext<'_, T>,
+    ) -> Option<Self> {
+        if step.now.mono >= self.deadline {
+            self.give_up();
+        }
+        self.advance(shard, step)
+    }
+
+    /// Other nodes can be reached now than before.
+    pub(in crate::shard) fn on_reach<T: Table>(
+        mut self,
+        shard: &mut Shard,
+        step: &mut StepContext<'_, T>,
+    ) -> Option<Self> {
+        if !shard.reaches(self.pair.1) {
+            self.give_up();
+        }
+        self.advance(shard, step)
+    }
+
+    fn give_up(&mut self) {
+        self.has_all = false;
+        self.left.clear();
+        self.alone.clear();
+        self.reading.clear();
+        self.ready = Parcel::default();
+        self.sent.clear();
+    }
+
+    /// Something came back: there is time for more.
+    fn progress<T: Table>(
+        mut self,
+        shard: &mut Shard,
+        step: &mut StepContext<'_, T>,
+    ) -> Option<Self> {
+        self.be_patient(step.now.mono);
+        self.advance(shard, step)
+    }
+
+    fn be_patient(&mut self, now: Mono) {
+        self.deadline = now.plus_ms(2 * u64::from(WRITE_TIMEOUT_MS));
+    }
+
+    fn advance<T: Table>(
+        mut self,
+        shard: &mut Shard,
+        step: &mut StepContext<'_, T>,
+    ) -> Option<Self> {
+        self.next = None;
+        while self.sent.len() < WINDOW {
+            self.read_more(shard, step);
+            if self.ready.items.is_empty() || !self.ready.is_full() && !self.reading.is_empty() {
+                break;
+            }
+            self.next = shard.anti_entropy.pace.wait(step.now.mono);
+            if self.next.is_some() {
+                if self.sent.is_empty() && self.reading.is_empty() {
+                    // Nobody is silent: others are sent something meanwhile.
+                    self.be_patient(step.now.mono);
+                }
+                return Some(self);
+            }
+            self.send(shard, step);
+        }
+        let is_done = self.left.is_empty() && self.alone.is_empty() && self.ready.items.is_empty();
+        if is_done && self.reading.is_empty() && self.sent.is_empty() {
+            shard.end_sending(step, self.pair, self.has_all);
+            return None;
+        }
+        Some(self)
+    }
+
+    /// Reads what goes in the next message.
+    fn read_more<T: Table>(&mut self, shard: &mut Shard, step: &mut StepContext<'_, T>) {
+        if self.ready.items.is_empty() && self.reading.is_empty() {
+            self.ready.keys_max = if self.alone.is_empty() { KEYS_MAX } else { 1 };
+        }
+        while !self.ready.is_full()
+            && self.ready.items.len() + self.reading.len() < self.ready.keys_max
+        {
+            let from = if self.ready.keys_max == 1 { &mut self.alone } else { &mut self.left };
+            let Some(change) = from.pop_front() else { return };
+            self.read(shard, step, change);
+        }
+    }
+
+    /// Reads what this replica holds of a key now, which reflects at least the events that are
+    /// missing there.
+    fn read<T: Table>(&mut self, shard: &mut Shard, step: &mut StepContext<'_, T>, change: Change) {
+        let (partition, _) = self.pair;
+        match shard.read_here(step, partition, &change.key, u32::MAX, true) {
+            Local::Answer(answer, depends_on) => self.pack(change, answer, depends_on),
+            Local::Blocked => {
+                let request_index = self.next_question();
+                let message = Message::Read {
+                    call: shard.operations.call(self.id, request_index),
+                    partition,
+                    key: change.key.clone(),
+                    full_up_to: u32::MAX,
+                    left_ms: WRITE_TIMEOUT_MS,
+                    session: None,
+                    write: None,
+                };
+                self.reading.insert(request_index, change);
+                shard.send_home(step, Seq(0), message);
+            }
+        }
+    }
+
+    fn next_question(&mut self) -> usize {
+        self.questions = self.questions.wrapping_add(1);
+        usize::from(self.questions)
+    }
+
+    /// Adds a key to the next message.
+    fn pack(&mut self, change: Change, answer: ReadAnswer, depends_on: Seq) {
+        let ReadAnswer::Object(object) = answer else {
+            // This replica cannot say what became of the key; another member can.
+            self.has_all = false;
+            return;
+        };
+        if object.entries.is_empty() && planted(Bug::DeletesNotSent) {
+            return;
+        }
+        if self.ready.items.iter().any(|item| item.key == change.key) {
+            // A message names a key once.
+            return self.alone.push_back(change);
+        }
+        // What the object shows need not be named beside it.
+        let is_shown = |dot: &Dot| object.dots().any(|shown| shown == *dot);
+        let dots = change.dots.iter().copied().filter(|dot| !is_shown(dot)).collect();
+        let item = ReplicaItem { key: change.key.clone(), object, dots, stamp: change.stamp };
+        self.ready.bytes += bytes_of(&item);
+        self.ready.items.push(item);
+        self.ready.changes.push(change);
+        self.ready.depends_on = self.ready.depends_on.max(depends_on);
+    }
+
+    fn send<T: Table>(&mut self, shard: &mut Shard, step: &mut StepContext<'_, T>) {
+        let Parcel { items, changes, bytes, depends_on, .. } = mem::take(&mut self.ready);
+        shard.counters.synced += u64::try_from(items.len()).expect("a message holds few keys");
+        shard.anti_entropy.pace.spend(step.now.mono, MESSAGE_BYTES + bytes);
+        let request_index = self.next_question();
+        self.sent.insert(request_index, changes);
+        let (partition, to) = self.pair;
+        let message = Message::Replicate {
+            call: shard.operations.call(self.id, request_index),
+            partition,
+            left_ms: WRITE_TIMEOUT_MS,
+            items,
+            repair: false,
+            cause: Cause::Sync,
+        };
+        shard.send(step, depends_on, to, message);
+    }
+}
+
+/// Bytes that a key takes on its way, about.
+pub(in crate::shard) fn bytes_of(item: &ReplicaItem) -> usize {
+    let entries = item.object.entries.iter();
+    let values: usize = entries.map(|entry| ENTRY_BYTES + entry.payload.len()).sum();
+    let dots = item.object.ctx.len() + item.dots.len();
+    ITEM_BYTES + item.key.bytes.len() + values + DOT_BYTES * dots
+}

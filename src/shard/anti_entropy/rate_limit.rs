@@ -1,0 +1,58 @@
+//! How fast replicas are sent what they lack: so many bytes a second, however many lack something.
+
+use crate::time::Mono;
+
+/// What may be sent ahead of its time, and made up for afterwards, in microseconds of the pace:
+/// whoever waits is woken so rarely, and may be woken so late.
+const SLACK_US: u64 = 20_000;
+
+/// The pace of one shard.
+#[derive(Debug)]
+pub(in crate::shard) struct RateLimit {
+    bytes_per_s: u64,
+    /// When all that was sent would have been sent at that pace.
+    paid: Mono,
+}
+
+impl RateLimit {
+    pub(super) fn new(bytes_per_s: u64) -> Self {
+        Self { bytes_per_s: bytes_per_s.max(1), paid: Mono(0) }
+    }
+
+    /// When the next bytes may be sent; `None` = now.
+    pub(in crate::shard) fn wait(&self, now: Mono) -> Option<Mono> {
+        (self.paid.0 > now.0 + SLACK_US).then_some(self.paid)
+    }
+
+    /// So many bytes are sent.
+    pub(in crate::shard) fn spend(&mut self, now: Mono, bytes: usize) {
+        let bytes = u64::try_from(bytes).unwrap_or(u64::MAX);
+        let us = bytes.saturating_mul(1_000_000) / self.bytes_per_s;
+        let begin = self.paid.0.max(now.0.saturating_sub(SLACK_US));
+        self.paid = Mono(begin.saturating_add(us));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn what_is_sent_keeps_to_the_pace() {
+        let mut pace = RateLimit::new(1_000_000);
+        let (mut now, mut sent) = (Mono(77), 0);
+        while now.0 < 10_000_077 {
+            if let Some(at) = pace.wait(now) {
+                // No timer is exact.
+                now = Mono(at.0 + 3_000);
+            } else {
+                pace.spend(now, 5_000);
+                sent += 5_000;
+            }
+        }
+        assert!((9_900_000..=10_100_000).contains(&sent), "{sent} bytes in ten seconds");
+        let later = Mono(now.0 + 60_000_000);
+        pace.spend(later, 100_000);
+        assert!(pace.wait(later).is_some(), "what was not sent in time is not saved up");
+    }
+}

@@ -1,0 +1,420 @@
+//! A batch whose keys lie on several groups of nodes: all of them or none, but not isolated.
+//!
+//! Its coordinator first writes the whole batch as one key by quorum, the *log* (`batch_log.rs`);
+//! then every group its own part, as a batch of its own; then it deletes the log, and only then it
+//! acknowledges. Until the log is written a failure is a refusal; from then on the batch will be
+//! applied: by its coordinator, or by a member of the row of the log when the coordinator stays
+//! away. All tries carry the id of the request, so a part that was done is done once.
+//!
+//! Invariants: one member leads a log, whatever happens: a second copy under a dot of its own could
+//! outlive the delete of the first. No log outlives the acknowledgement of its batch, so what is
+//! finished late was never acknowledged. Who finishes a batch late replaces nothing, for no
+//! clock can tell what is older than its log: the newest value is shown, the others stay beside it.
+
+use bytes::Bytes;
+
+use super::check_for_doubles;
+use super::log::{BatchLog, COORDINATOR_MS_MAX};
+use crate::api::{
+    Attempt, BatchKind, Expiry, Fault, Item, Level, Op, Outcome, Read, Reply, Request, RequestId,
+    WriteContext,
+};
+use crate::causality::{Dot, NodeId};
+use crate::hash::{Key, PartitionId};
+use crate::marks::sometimes;
+use crate::planted::{Bug, planted};
+use crate::shard::coordinator::{KeyPlacement, left_ms};
+use crate::shard::dispatch::Operation;
+use crate::shard::dispatch::operations::OperationId;
+use crate::shard::{Origin, ReplicaSet, Seq, Shard, StepContext, Table};
+use crate::time::Mono;
+
+/// How long a coordinator waits before it writes a part again, in milliseconds.
+const AGAIN_MS: u64 = 100;
+/// The same for a batch that nobody waits for.
+const FINISH_AGAIN_MS: u64 = 1_000;
+/// How long finishing may take before it begins anew, in milliseconds.
+const FINISH_MS: u32 = 10_000;
+/// The pause before it does.
+const FINISH_PAUSE_MS: u64 = 5_000;
+/// The question about the log; those about the parts follow.
+const LOG_QUESTION: usize = 0;
+/// The question about the first part.
+const FIRST_PART: usize = 1;
+
+/// A logged batch that this shard carries out.
+#[derive(Debug)]
+pub(in crate::shard) struct LoggedBatchOp {
+    id: OperationId,
+    /// Who waits; `None` = the batch is finished in place of its coordinator.
+    client: Option<Client>,
+    log: Key,
+    /// What deletes the log: the token of its write, or of the read that found it.
+    context: Bytes,
+    parts: Vec<Part>,
+    stage: Stage,
+    deadline: Mono,
+}
+
+/// Whose batch it is.
+#[derive(Debug)]
+struct Client {
+    origin: Origin,
+    request_id: RequestId,
+    count: u32,
+    /// What the parts that were written have said of their events.
+    events: Vec<(PartitionId, Dot)>,
+}
+
+/// The keys of one group of nodes.
+#[derive(Debug)]
+struct Part {
+    place: KeyPlacement,
+    /// The batch of these keys, with the level and the id of the whole.
+    request: Request,
+    progress: Progress,
+}
+
+/// How far a question has come.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Progress {
+    Asked,
+    Again(Mono),
+    Done,
+}
+
+/// How far the whole has come.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Stage {
+    /// The log is being written.
+    Logging,
+    /// Whether the log is still there is being read.
+    ReadOp,
+    /// The parts are being written.
+    Writing,
+    /// The log is being deleted.
+    Closing(Progress),
+}
+
+impl Shard {
+    /// A client writes several keys, and no node that can be reached owns all of them.
+    pub(in crate::shard) fn begin_logged_batch<T: Table>(
+        &mut self,
+        step: &mut StepContext<'_, T>,
+        origin: Origin,
+        request: Request,
+        replica_sets: &[(ReplicaSet, usize)],
+    ) -> Result<(), Fault> {
+        for (replica_set, needed) in replica_sets {
+            self.check_reach(replica_set, *needed)?;
+        }
+        let request_id = request.request_id.unwrap_or_else(|| self.new_request_id(step.now));
+        let left_ms = request.left_ms.min(COORDINATOR_MS_MAX);
+        let deadline = step.now.mono.plus_ms(u64::from(left_ms));
+        let mut request = Request { request_id: Some(request_id), left_ms, ..request };
+        let Op::Batch { items, .. } = &mut request.op else {
+            unreachable!("the caller matched a batch")
+        };
+        for Item { expiry, .. } in items.iter_mut() {
+            if let Expiry::After(ms) = *expiry {
+                *expiry = Expiry::At(step.now.unix_ms.saturating_add(ms));
+            }
+        }
+        check_for_doubles(items)?;
+        let bytes = items.iter().map(Item::bytes).sum();
+        self.has_room_for(bytes)?;
+        let log = BatchLog::key(request_id);
+        let place = self.place(&log)?;
+        self.check_reach(&place.replica_set, Level::Quorum.required(place.replica_set.len()))?;
+        let (count, events) = (u32::try_from(items.len()).unwrap_or(u32::MAX), Vec::new());
+        let client = Client { origin, request_id, count, events };
+        let value = BatchLog::new(request_id, items.clone()).encode();
+        let parts = self.parts_of(&request, BatchKind::Part)?;
+        sometimes!("a batch was logged because no node owns all of it");
+        let id = self.operations.open();
+        let (stage, context) = (Stage::Logging, Bytes::new());
+        let client = Some(client);
+        let operation =
+            LoggedBatchOp { id, client, log: log.clone(), context, parts, stage, deadline };
+        let context = WriteContext::Known;
+        let put = Op::Put { key: log, value, context, expiry: Expiry::Never };
+        let put = operation.about_log(step, put);
+        let level = if planted(Bug::BatchLogOfOne) { Level::One } else { put.level };
+        let put = Request { request_id: Some(request_id), level, ..put };
+        operation.ask(self, step, LOG_QUESTION, place, put);
+        self.wait(id, Some(Operation::LoggedBatch(Box::new(operation))));
+        Ok(())
+    }
+
+    /// Finishes a batch whose log is held here, unless it turns out to be done.
+    pub(in crate::shard) fn finish_batch<T: Table>(
+        &mut self,
+        step: &mut StepContext<'_, T>,
+        log: Key,
+    ) {
+        let id = self.operations.open();
+        let deadline = step.now.mono.plus_ms(u64::from(FINISH_MS));
+        // Should this come to nothing, it begins anew; where it succeeds, the log goes away.
+        self.batches.logs.set(log.clone(), deadline.plus_ms(FINISH_PAUSE_MS));
+        let (stage, context, parts) = (Stage::ReadOp, Bytes::new(), Vec::new());
+        let operation =
+            LoggedBatchOp { id, client: None, log: log.clone(), context, parts, stage, deadline };
+        // Strict: the log may have come to this node alone. Before a part is written a majority
+        // holds it, so that who looks after this one cannot take the batch for done.
+        let request = operation.about_log(step, Op::Get { key: log });
+        let level = if planted(Bug::BatchLogOfOne) { request.level } else { Level::Strict };
+        let request = Request { level, ..request };
+        let call = self.operations.call(id, LOG_QUESTION);
+        let node = self.me().expect("a shard that holds a log knows its node");
+        if self.begin_read(step, Origin::Peer { node, call }, &request).is_ok() {
+            self.wait(id, Some(Operation::LoggedBatch(Box::new(operation))));
+        }
+    }
+
+    /// The parts of a batch, one for each set of nodes that owns some of its keys.
+    fn parts_of(&self, request: &Request, kind: BatchKind) -> Result<Vec<Part>, Fault> {
+        let Op::Batch { items, .. } = &request.op else { unreachable!("the caller has a batch") };
+        let mut groups = std::collections::BTreeMap::<Vec<NodeId>, (KeyPlacement, Vec<_>)>::new();
+        for item in items {
+            let place = self.place(&item.key)?;
+            let mut members = place.replica_set.to_vec();
+            members.sort_unstable();
+            groups.entry(members).or_insert((place, Vec::new())).1.push(item.clone());
+        }
+        let Request { level, r, w, left_ms, request_id, attempt, ref session, .. } = *request;
+        let part = |(place, items)| {
+            let op = Op::Batch { items, kind };
+            let session = session.clone();
+            let request =
+                Request { level, r, w, left_ms, request_id, attempt, session, ..Request::new(op) };
+            Part { place, request, progress: Progress::Asked }
+        };
+        Ok(groups.into_values().map(part).collect())
+    }
+}
+
+impl LoggedBatchOp {
+    /// When it wants to be woken.
+    pub(in crate::shard) fn wake(&self) -> Mono {
+        let closing = match self.stage {
+            Stage::Closing(progress) => Some(progress),
+            Stage::Logging | Stage::ReadOp | Stage::Writing => None,
+        };
+        let states = self.parts.iter().map(|part| part.progress).chain(closing);
+        let again = states.filter_map(|progress| match progress {
+            Progress::Again(at) => Some(at),
+            Progress::Asked | Progress::Done => None,
+        });
+        again.min().unwrap_or(self.deadline).min(self.deadline)
+    }
+
+    /// Bytes of the keys and values that are still to be written.
+    pub(in crate::shard) fn bytes(&self) -> usize {
+        let items = self.parts.iter().flat_map(|part| super::items(&part.request.op));
+        items.map(Item::bytes).sum()
+    }
+
+    /// What became of the log, or of a part.
+    pub(in crate::shard) fn on_reply<T: Table>(
+        mut self: Box<Self>,
+        shard: &mut Shard,
+        step: &mut StepContext<'_, T>,
+        request_index: usize,
+        reply: Reply,
+    ) -> Option<Box<Self>> {
+        if step.now.mono >= self.deadline {
+            // This node stood still, and somebody else may be finishing the batch.
+            return self.on_timer(shard, step);
+        }
+        match (self.stage, reply) {
+            (Stage::Logging, Reply::Written(written)) => {
+                self.context = written.context;
+                Some(self.write_parts(shard, step))
+            }
+            (Stage::Logging, Reply::Fault(fault)) => {
+                let fault = match fault.outcome() {
+                    Outcome::Refused => fault,
+                    Outcome::Unknown => self.unknown("its log may have been written"),
+                };
+                self.fail(shard, step, fault)
+            }
+            (Stage::ReadOp, Reply::Read(read)) => self.on_log(shard, step, read),
+            (Stage::ReadOp, Reply::Fault(_)) => None,
+            (Stage::Writing, reply) => {
+                let progress = if let Reply::BatchWritten { events, .. } = reply {
+                    if let Some(client) = &mut self.client {
+                        client.events.extend(events);
+                    }
+                    Progress::Done
+                } else {
+                    Progress::Again(self.again_at(step))
+                };
+                self.parts[request_index - FIRST_PART].progress = progress;
+                let is_left = self.parts.iter().any(|part| part.progress != Progress::Done);
+                Some(if is_left { self } else { self.close(shard, step) })
+            }
+            (Stage::Closing(_), Reply::Written(_)) => {
+                sometimes!(
+                    "a batch was finished in place of its coordinator",
+                    self.client.is_none()
+                );
+                if let Some(Client { origin, count, events, .. }) = self.client {
+                    let reply = Reply::BatchWritten { count, isolated: false, events };
+                    shard.answer(step, origin, Seq(0), reply);
+                }
+                None
+            }
+            (Stage::Closing(_), _) => {
+                self.stage = Stage::Closing(Progress::Again(self.again_at(step)));
+                Some(self)
+            }
+            (Stage::Logging | Stage::ReadOp, _) => Some(self),
+        }
+    }
+
+    /// It is time to ask again, or to give up.
+    pub(in crate::shard) fn on_timer<T: Table>(
+        mut self: Box<Self>,
+        shard: &mut Shard,
+        step: &mut StepContext<'_, T>,
+    ) -> Option<Box<Self>> {
+        let now = step.now.mono;
+        if now >= self.deadline {
+            sometimes!("a logged batch was unknown at its deadline", self.client.is_some());
+            let fault = self.unknown("it is logged and will be applied, but was not in time");
+            return self.fail(shard, step, fault);
+        }
+        let is_due = |progress: Progress| matches!(progress, Progress::Again(at) if at <= now);
+        for index in 0..self.parts.len() {
+            if is_due(self.parts[index].progress) {
+                sometimes!("a part of a logged batch was written again");
+                self.write_part(shard, step, index);
+            }
+        }
+        Some(match self.stage {
+            Stage::Closing(progress) if is_due(progress) => self.close(shard, step),
+            Stage::Closing(_) | Stage::Logging | Stage::ReadOp | Stage::Writing => self,
+        })
+    }
+
+    /// The log was read: the batch is done, or is to be written.
+    fn on_log<T: Table>(
+        mut self: Box<Self>,
+        shard: &mut Shard,
+        step: &mut StepContext<'_, T>,
+        read: Read,
+    ) -> Option<Box<Self>> {
+        if read.siblings.is_empty() {
+            sometimes!("who was to finish a batch found it done");
+            // A replica that is being rebuilt may hold the log of a batch for ever.
+            shard.batches.logs.forget(&self.log);
+            return planted(Bug::BatchLogOfOne).then(|| self.close(shard, step));
+        }
+        self.context = read.context;
+        for entry in read.siblings {
+            // A log that this version cannot read is left to those who can.
+            let log = BatchLog::decode(&entry.payload)?;
+            let BatchLog { request_id, items } = log;
+            let kind = BatchKind::Finish(entry.hlc);
+            let op = Op::Batch { items, kind };
+            let (request_id, attempt) = (Some(request_id), Attempt::Again);
+            let request = Request { request_id, attempt, ..self.about_log(step, op) };
+            self.parts.extend(shard.parts_of(&request, kind).ok()?);
+        }
+        Some(self.write_parts(shard, step))
+    }
+
+    fn write_parts<T: Table>(
+        mut self: Box<Self>,
+        shard: &mut Shard,
+        step: &mut StepContext<'_, T>,
+    ) -> Box<Self> {
+        self.stage = Stage::Writing;
+        for index in 0..self.parts.len() {
+            self.write_part(shard, step, index);
+        }
+        if planted(Bug::BatchLogForgotten) {
+            return self.close(shard, step);
+        }
+        self
+    }
+
+    fn write_part<T: Table>(
+        &mut self,
+        shard: &mut Shard,
+        step: &mut StepContext<'_, T>,
+        index: usize,
+    ) {
+        let part = &mut self.parts[index];
+        part.progress = Progress::Asked;
+        let (place, mut request) = (part.place, part.request.clone());
+        part.request.attempt = Attempt::Again;
+        request.left_ms = left_ms(step.now.mono, self.deadline);
+        self.ask(shard, step, FIRST_PART + index, place, request);
+    }
+
+    /// Everything is written: deletes the log.
+    fn close<T: Table>(
+        mut self: Box<Self>,
+        shard: &mut Shard,
+        step: &mut StepContext<'_, T>,
+    ) -> Box<Self> {
+        self.stage = Stage::Closing(Progress::Asked);
+        let context = if planted(Bug::BatchLogOfOne) {
+            WriteContext::Known
+        } else {
+            WriteContext::Token(self.context.clone())
+        };
+        let request = self.about_log(step, Op::Delete { key: self.log.clone(), context });
+        match shard.place(&self.log) {
+            Ok(place) => self.ask(shard, step, LOG_QUESTION, place, request),
+            Err(_no_cluster) => self.stage = Stage::Closing(Progress::Again(self.again_at(step))),
+        }
+        self
+    }
+
+    /// Lets a member of a row do it, and tell this machine.
+    fn ask<T: Table>(
+        &self,
+        shard: &mut Shard,
+        step: &mut StepContext<'_, T>,
+        request_index: usize,
+        place: KeyPlacement,
+        request: Request,
+    ) {
+        let node = shard.me().expect("a shard that carries out a batch knows its node");
+        let origin = Origin::Peer { node, call: shard.operations.call(self.id, request_index) };
+        let needed = request.w.map_or(request.level.required(place.replica_set.len()), usize::from);
+        let left = shard.members_to_ask(&place.replica_set, &[]);
+        shard.forward(step, origin, place, Box::new(request), needed, left);
+    }
+
+    /// A request about the log: by quorum, with the time that is left.
+    fn about_log<T>(&self, step: &StepContext<'_, T>, op: Op) -> Request {
+        let left_ms = left_ms(step.now.mono, self.deadline);
+        Request { level: Level::Quorum, left_ms, ..Request::new(op) }
+    }
+
+    fn again_at<T>(&self, step: &StepContext<'_, T>) -> Mono {
+        let pause = if self.client.is_some() { AGAIN_MS } else { FINISH_AGAIN_MS };
+        step.now.mono.plus_ms(pause)
+    }
+
+    fn unknown(&self, detail: &str) -> Fault {
+        let request_id = self.client.as_ref().map_or(RequestId(0), |client| client.request_id);
+        Fault::OutcomeUnknown { request_id, detail: String::from(detail) }
+    }
+
+    /// Tells the client, if one waits.
+    fn fail<T: Table>(
+        self: Box<Self>,
+        shard: &mut Shard,
+        step: &mut StepContext<'_, T>,
+        fault: Fault,
+    ) -> Option<Box<Self>> {
+        if let Some(Client { origin, .. }) = self.client {
+            shard.fail(step, origin, fault);
+        }
+        None
+    }
+}

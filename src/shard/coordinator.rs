@@ -1,0 +1,234 @@
+//! The entry point for client requests, and the helpers that every coordinator shares: key
+//! placement, quorum sizes, deadlines and the wording of refusals.
+
+use std::mem;
+
+use rand::RngExt;
+
+use super::dispatch::parked::Waiting;
+use super::message::Nack;
+use super::{Origin, ReplicaSet, Seq, Shard, StepContext, Table, Ticket};
+use crate::api::{Fault, Level, Op, Reply, Request, RequestId};
+use crate::causality::NodeId;
+use crate::cluster::Phase;
+use crate::hash::{Key, PartitionId};
+use crate::limits::TIMEOUT_MS_MAX;
+use crate::shard::dispatch::parked::Queue;
+use crate::time::{Mono, Now};
+
+/// Where a key lies.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct KeyPlacement {
+    pub(super) partition: PartitionId,
+    pub(super) replica_set: ReplicaSet,
+}
+
+impl Shard {
+    /// A client asks; every path from here ends in one reply.
+    pub(super) fn on_client<T: Table>(
+        &mut self,
+        step: &mut StepContext<'_, T>,
+        ticket: Ticket,
+        mut request: Box<Request>,
+    ) {
+        request.left_ms = request.left_ms.min(TIMEOUT_MS_MAX);
+        if request.left_ms == 0 {
+            return self.fail(step, Origin::Client(ticket), Fault::TimedOut);
+        }
+        if let Some(token) = self.comes_behind(&request) {
+            let waiting = Waiting::Client { ticket, request };
+            return self.park_in(step, token, waiting, Queue::PreRead);
+        }
+        let settled = self.check_session(&request).and_then(|()| match self.layout() {
+            Some(layout) => layout.buckets.apply(&mut request),
+            None => Ok(()),
+        });
+        if let Err(fault) = settled {
+            return self.fail(step, Origin::Client(ticket), fault);
+        }
+        let done = match &request.op {
+            Op::Put { .. } | Op::Delete { .. } | Op::Expire { .. } => {
+                self.begin_write(step, ticket, request)
+            }
+            Op::Get { .. } => self.begin_read(step, Origin::Client(ticket), &request),
+            Op::Batch { .. } => self.begin_batch(step, Origin::Client(ticket), *request),
+            Op::Scan(_) | Op::Conflicts { .. } => self.begin_scan(step, ticket, *request),
+            Op::Count { .. } => self.begin_count(step, ticket, &request),
+            Op::Explain { .. } => self.begin_explain(step, ticket, *request),
+            Op::Verify { .. } => self.begin_verify(step, ticket, &request),
+            Op::Outcome { .. } => self.begin_outcome(step, ticket, *request),
+            Op::Define(_) => self.begin_define(step, ticket, *request),
+        };
+        if let Err(fault) = done {
+            self.fail(step, Origin::Client(ticket), fault);
+        }
+    }
+
+    /// Refuses the session of another cluster: its events never were here.
+    fn check_session(&self, request: &Request) -> Result<(), Fault> {
+        let Some(session) = &request.session else { return Ok(()) };
+        let is_new = session.ring.partitions == 0;
+        if is_new || self.layout().is_none_or(|layout| layout.ring() == session.ring) {
+            return Ok(());
+        }
+        let text = String::from("the session token belongs to another cluster");
+        Err(Fault::BadSession { text })
+    }
+
+    /// Answers that nothing was done, or that it is not known.
+    pub(super) fn fail<T: Table>(
+        &mut self,
+        step: &mut StepContext<'_, T>,
+        origin: Origin,
+        fault: Fault,
+    ) {
+        self.answer(step, origin, Seq(0), Reply::Fault(fault));
+    }
+
+    /// Where a key lies.
+    pub(super) fn place(&self, key: &Key) -> Result<KeyPlacement, Fault> {
+        let layout = self.layout().ok_or_else(|| self.no_cluster())?;
+        let partition = key.token.partition(layout.partitions);
+        let replica_set = ReplicaSet::new(layout.row(partition));
+        Ok(KeyPlacement { partition, replica_set })
+    }
+
+    /// The same for whoever asks for it. Where this node holds no copy, a client takes a detour.
+    pub(super) fn place_for(&mut self, origin: Origin, key: &Key) -> Result<KeyPlacement, Fault> {
+        let place = self.place(key)?;
+        let is_held = self.me().is_some_and(|me| place.replica_set.contains(&me));
+        self.detours += u64::from(!is_held && matches!(origin, Origin::Client(_)));
+        Ok(place)
+    }
+
+    /// How many did since the last call.
+    pub fn take_detours(&mut self) -> u64 {
+        mem::take(&mut self.detours)
+    }
+
+    /// Why there is no layout.
+    pub(super) fn no_cluster(&self) -> Fault {
+        let detail = match self.view.as_ref().map(|view| &view.phase) {
+            None => String::from("it is starting"),
+            Some(Phase::Unborn(detail) | Phase::Refused(detail)) => detail.clone(),
+            Some(Phase::Member) => String::from("it is about to adopt the layout"),
+        };
+        Fault::NoCluster { detail }
+    }
+
+    /// The members of a row in the order in which they are asked: this node first, for it is the
+    /// nearest, then the others as the row has them. Only those that can be reached.
+    pub(super) fn members(&self, replica_set: &ReplicaSet) -> impl Iterator<Item = NodeId> {
+        let me = self.me();
+        let own = replica_set.iter().copied().filter(move |&node| Some(node) == me);
+        let others = replica_set.iter().copied().filter(move |&node| Some(node) != me);
+        own.chain(others).filter(|&node| self.reaches(node))
+    }
+
+    /// The members of a row that are to be asked, the first one last; those that were silent before
+    /// come first, to be asked when all others were.
+    pub(super) fn members_to_ask(
+        &self,
+        replica_set: &ReplicaSet,
+        silent: &[NodeId],
+    ) -> Vec<NodeId> {
+        let mut left: Vec<NodeId> = self.members(replica_set).collect();
+        left.reverse();
+        left.sort_by_key(|node| !silent.contains(node));
+        left
+    }
+
+    /// Refuses what needs more members of a row than can be reached now.
+    pub(super) fn check_reach(&self, replica_set: &ReplicaSet, needed: usize) -> Result<(), Fault> {
+        let reachable = replica_set.iter().filter(|&&node| self.reaches(node)).count();
+        if reachable >= needed {
+            return Ok(());
+        }
+        let missing: Vec<String> = replica_set
+            .iter()
+            .filter(|&&node| !self.reaches(node))
+            .map(|&node| format!("{} cannot be reached", self.name(node)))
+            .collect();
+        Err(unavailable(needed, reachable, &missing))
+    }
+
+    /// A name for a request that its client gave none.
+    pub(super) fn new_request_id(&mut self, now: Now) -> RequestId {
+        // Its leader may date the write by it: later than all that this node has heard of.
+        RequestId::of_node(self.clock.tick(now).unix_ms(), self.random.random())
+    }
+}
+
+/// How many of a row must take part: the number where there is one, else that of the level.
+pub(super) fn needed(
+    which: &str,
+    number: Option<u8>,
+    request: &Request,
+    replica_set: &ReplicaSet,
+) -> Result<usize, Fault> {
+    required(which, number, request.level, replica_set)
+}
+
+/// The same, where only the level of the request is left.
+pub(super) fn required(
+    which: &str,
+    number: Option<u8>,
+    level: Level,
+    replica_set: &ReplicaSet,
+) -> Result<usize, Fault> {
+    let Some(number) = number else { return Ok(level.required(replica_set.len())) };
+    let needed = usize::from(number);
+    if (1..=replica_set.len()).contains(&needed) {
+        return Ok(needed);
+    }
+    let replica_set = byte(replica_set.len());
+    Err(Fault::BadLevel { which: String::from(which), number, row: replica_set })
+}
+
+/// Milliseconds from now to a deadline, rounded up, so that nothing ends early.
+pub(super) fn left_ms(now: Mono, deadline: Mono) -> u32 {
+    let us = deadline.0.saturating_sub(now.0);
+    u32::try_from(us.div_ceil(1_000)).unwrap_or(u32::MAX)
+}
+
+/// The same, rounded down, for a request that goes on here: its client does not wait longer.
+pub(super) fn rest_ms(now: Mono, deadline: Mono) -> u32 {
+    u32::try_from(deadline.ms_since(now)).unwrap_or(u32::MAX)
+}
+
+/// A count of members of a row, which has at most 7.
+pub(super) fn byte(count: usize) -> u8 {
+    u8::try_from(count).unwrap_or(u8::MAX)
+}
+
+/// Too few members: how many there were, and in words what is the matter with the others.
+pub(super) fn unavailable(needed: usize, answered: usize, troubles: &[String]) -> Fault {
+    let mut detail = troubles.join(", ");
+    if !detail.is_empty() {
+        detail.push_str("; ");
+    }
+    detail.push_str("nothing was applied; retry, or ask for a lower level");
+    Fault::Unavailable { needed: byte(needed), answered: byte(answered), detail }
+}
+
+/// Too much is in flight.
+pub(super) fn overloaded(what: &str) -> Fault {
+    Fault::Overloaded { what: String::from(what), retry_after_ms: RETRY_AFTER_MS }
+}
+
+/// What a refusal means, to follow the name of a node.
+pub(super) fn words(why: Nack) -> &'static str {
+    match why {
+        Nack::Overloaded => "has too much in flight",
+        Nack::DiskFull => "has a full disk",
+        Nack::Rebuilding => "is being rebuilt after damage",
+        Nack::NotOwner => "does not own the key by its layout",
+        Nack::Expired => "got the question too late",
+        Nack::Stopping => "is stopping",
+        Nack::HintsFull => "keeps as many hints as it may",
+        Nack::Done => "knows of an earlier try",
+    }
+}
+
+/// A few syncs of the log: by then some of what is in flight has gone.
+const RETRY_AFTER_MS: u32 = 50;

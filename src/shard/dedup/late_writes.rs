@@ -1,0 +1,201 @@
+//! Writes that come a second time, or late.
+//!
+//! Who sends a write waits for so long, and then sends it again, to another member of the row. The
+//! first one may have stood still meanwhile, and finds it before all that it has missed: the second
+//! try, which was acknowledged, and what has replaced or deleted its value since. Written now, that
+//! would be back. So the leader of a write that is older than its sender is likely to be patient
+//! asks the others first whether one of them has led it.
+
+use super::requests::{Named, Tried};
+use crate::api::{Fault, Level, Request, RequestId};
+use crate::causality::Object;
+use crate::hash::Token;
+use crate::limits::MEMBER_PATIENCE_MS;
+use crate::marks::sometimes;
+use crate::planted::{Bug, planted};
+use crate::shard::batch::log::BATCH_LOG_BUCKET;
+use crate::shard::coordinator::{KeyPlacement, rest_ms, unavailable};
+use crate::shard::dedup::outcome::Inquiry;
+use crate::shard::dispatch::latency::PATIENCE_MS_MIN;
+use crate::shard::message::CallId;
+use crate::shard::write::pre_read::Asked;
+use crate::shard::write::{Led, may_succeed_elsewhere, parts};
+use crate::shard::{Origin, ReplicaSet, Shard, Stamp, StepContext, Table};
+use crate::time::{Hlc, Mono, Now};
+
+/// A write of this age may have been sent to another member too, in milliseconds: clients wait for
+/// twice as long, and their clocks may be a little ahead.
+pub(in crate::shard) const LATE_MS: u32 = 1_000;
+
+/// A late write, while others say whether they have led it.
+#[derive(Debug)]
+pub(in crate::shard) struct LateWrite {
+    place: KeyPlacement,
+    request: Box<Request>,
+    asked: Mono,
+    deadline: Mono,
+}
+
+impl Shard {
+    /// Refuses a write whose id belongs to another request.
+    pub(in crate::shard) fn check_named(
+        &self,
+        token: Token,
+        named: Option<Named>,
+    ) -> Result<(), Fault> {
+        let Some(named) = named else { return Ok(()) };
+        match self.dedup.requests.tried(token, named) {
+            Tried::Never | Tried::Done(_) => Ok(()),
+            Tried::Other => {
+                sometimes!("an id came a second time for another request");
+                Err(Fault::RequestIdReused { request_id: named.id })
+            }
+            Tried::Refused => {
+                sometimes!("a write came after its outcome had been asked for");
+                Err(Fault::RequestIdRefused { request_id: named.id })
+            }
+        }
+    }
+
+    /// What an earlier try of a write became.
+    pub(in crate::shard) fn done(&self, token: Token, named: Option<Named>) -> Option<Stamp> {
+        if planted(Bug::RetryMakesASibling) {
+            return None;
+        }
+        match self.dedup.requests.tried(token, named?) {
+            Tried::Done(stamp) => Some(stamp),
+            Tried::Never | Tried::Other | Tried::Refused => None,
+        }
+    }
+
+    /// Asks the others whether one of them has led a write.
+    pub(in crate::shard) fn begin_late<T: Table>(
+        &mut self,
+        step: &mut StepContext<'_, T>,
+        origin: Origin,
+        place: KeyPlacement,
+        request: &Request,
+    ) -> Led {
+        let asked = step.now.mono;
+        let deadline = asked.plus_ms(u64::from(request.left_ms));
+        self.hold_behind(origin, parts(&request.op).0.token);
+        let late = LateWrite { place, request: Box::new(request.clone()), asked, deadline };
+        self.inquire_of_others(step, origin, late);
+        Led::Asking
+    }
+
+    /// This replica cannot lead a write after all; another one may.
+    pub(in crate::shard) fn fail_or_pass_on<T: Table>(
+        &mut self,
+        step: &mut StepContext<'_, T>,
+        (origin, place): (Origin, KeyPlacement),
+        request: Box<Request>,
+        fault: Fault,
+    ) {
+        let me = self.me();
+        let mut left = self.members_to_ask(&place.replica_set, &[]);
+        left.retain(|&node| Some(node) != me);
+        let is_of_client = matches!(origin, Origin::Client(_));
+        if is_of_client && may_succeed_elsewhere(&fault) && !left.is_empty() {
+            return self.forward(step, origin, place, request, 1, left);
+        }
+        self.fail(step, origin, fault);
+    }
+
+    /// Another member has led this write, and knows what to answer.
+    pub(in crate::shard) fn leave_to_others<T: Table>(
+        &mut self,
+        step: &mut StepContext<'_, T>,
+        (origin, place): (Origin, KeyPlacement),
+        request: Box<Request>,
+    ) {
+        sometimes!("a write that came late had been led by another member");
+        let request_id = request.request_id.expect("a write that is known has an id");
+        let fault = Fault::RequestIdRefused { request_id };
+        self.fail_or_pass_on(step, (origin, place), request, fault);
+    }
+}
+
+/// Whether another member may have led a write of which this one knows nothing.
+pub(in crate::shard) fn may_be_done(now: Now, named: Option<Named>, place: &KeyPlacement) -> bool {
+    let id = named.map(|named| named.id);
+    let made_ms = id.and_then(|id| id.unix_ms().or_else(|| id.unix_ms_of_node()));
+    let is_late =
+        made_ms.is_some_and(|made_ms| now.unix_ms > made_ms.saturating_add(u64::from(LATE_MS)));
+    is_late && answers_needed(place) > 0
+}
+
+/// How many others must say that they have not led a write: at least one of every majority.
+fn answers_needed(place: &KeyPlacement) -> usize {
+    place.replica_set.len() - Level::Quorum.required(place.replica_set.len())
+}
+
+impl LateWrite {
+    /// The members of its key.
+    pub(in crate::shard) fn replica_set(&self) -> &ReplicaSet {
+        &self.place.replica_set
+    }
+
+    /// What they are asked.
+    pub(in crate::shard) fn inquiry(&self) -> Inquiry {
+        let patience_ms = u32::try_from(MEMBER_PATIENCE_MS).expect("it is short");
+        Inquiry {
+            call: CallId(0),
+            partition: self.place.partition,
+            key: parts(&self.request.op).0.clone(),
+            id: self.request.request_id.expect("a late write has an id"),
+            deny: false,
+            left_ms: self.request.left_ms.min(patience_ms),
+        }
+    }
+
+    /// One of them has led it, or `answered` of them have not.
+    pub(in crate::shard) fn settle<T: Table>(
+        mut self,
+        shard: &mut Shard,
+        step: &mut StepContext<'_, T>,
+        origin: Origin,
+        (is_done, answered): (bool, usize),
+    ) {
+        let (now, needed) = (step.now.mono, answers_needed(&self.place));
+        // After as long a wait what they said is as old as the write was.
+        let is_old = now >= self.deadline || now.ms_since(self.asked) >= u64::from(LATE_MS);
+        self.request.left_ms = rest_ms(now, self.deadline);
+        if !is_old && !is_done && answered >= needed {
+            sometimes!("a write that came late was led all the same");
+            return shard.lead_again(step, (origin, self.place), self.request, Asked::Whether);
+        }
+        let token = parts(&self.request.op).0.token;
+        if is_old {
+            shard.fail(step, origin, Fault::TimedOut);
+        } else if is_done {
+            shard.leave_to_others(step, (origin, self.place), self.request);
+        } else {
+            let why = String::from("it came late, and others may have written it since");
+            shard.fail(step, origin, unavailable(needed, answered, &[why]));
+        }
+        shard.go_on_behind(origin, token);
+    }
+}
+
+/// When a write was made that has come from its coordinator, as far as timestamps go: one that was
+/// long on its way must not hide what was written since, of which its leader may not have heard.
+/// One that came before anybody else was asked counts as made now, for clocks differ.
+pub(in crate::shard) fn dated(now: Hlc, request: &Request, stored: &Object) -> Hlc {
+    let made_ms = request.request_id.and_then(RequestId::unix_ms_of_node);
+    let late_ms = made_ms.map(|made_ms| now.unix_ms().saturating_sub(made_ms));
+    let Some(made_ms) = made_ms.filter(|_| late_ms >= Some(PATIENCE_MS_MIN)) else { return now };
+    let held = stored.entries.iter().map(|entry| entry.hlc.0 + 1).max().unwrap_or(0);
+    now.min(Hlc::from_unix_ms(made_ms + 1).max(Hlc(held)))
+}
+
+/// The name of a write that may come a second time.
+pub(in crate::shard) fn named(request: &Request) -> Option<Named> {
+    let id = request.request_id?;
+    // The log of a batch has the id of the batch, whose keys are what it names.
+    if parts(&request.op).0.bucket == BATCH_LOG_BUCKET {
+        return None;
+    }
+    let print = request.op.print();
+    Some(if id.is_given() { Named { id, print, owed: false } } else { Named::passed_on(id, print) })
+}

@@ -1,0 +1,294 @@
+//! OUTCOME: what became of a write, asked by the id that its client gave it.
+//!
+//! Every member of the row of the key is asked. One that knows of the write settles it: applied.
+//! Otherwise a member that has forgotten nothing notes, durably, that it does not lead a write of
+//! this id any more. When all have, none has led it and none will: not applied, now or later. This
+//! is said only where every node owns every key. Elsewhere a batch may have been logged by other
+//! nodes and reach this row late, so the answer is that it is not known.
+
+use super::late_writes::LateWrite;
+use super::requests::Refusal;
+use crate::api::{Fault, Known, Op, Reply, Request, RequestId, Settled};
+use crate::causality::NodeId;
+use crate::hash::{Key, PartitionId};
+use crate::marks::sometimes;
+use crate::shard::coordinator::KeyPlacement;
+use crate::shard::dispatch::Operation;
+use crate::shard::dispatch::parked::Waiting;
+use crate::shard::message::{CallId, Message, Recollection};
+use crate::shard::partition::Partition;
+use crate::shard::{Lookup, Origin, Records, Seq, Shard, StepContext, Table, Ticket};
+use crate::time::Mono;
+
+/// A question about an outcome that waits for members.
+#[derive(Debug)]
+pub(in crate::shard) struct OutcomeOp {
+    origin: Origin,
+    deadline: Mono,
+    purpose: Purpose,
+    /// What each member said.
+    members: Vec<(NodeId, Answer)>,
+}
+
+/// Who wants to know.
+#[derive(Debug)]
+enum Purpose {
+    /// A client. `true` = members note that they do not lead the write.
+    Tell(bool),
+    /// A member that is to lead the write, and has not heard of it.
+    Lead(LateWrite),
+}
+
+/// How far a member is.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Answer {
+    Waiting,
+    Silent,
+    Said(Recollection),
+}
+
+/// What is asked of one member.
+#[derive(Debug)]
+pub(in crate::shard) struct Inquiry {
+    /// Names the answer.
+    pub call: CallId,
+    /// The partition of the key.
+    pub partition: PartitionId,
+    /// The key of the write.
+    pub key: Key,
+    /// Its id.
+    pub id: RequestId,
+    /// Whether the member may note that it does not lead it.
+    pub deny: bool,
+    /// Milliseconds within which an answer is of use.
+    pub left_ms: u32,
+}
+
+impl Shard {
+    /// A client asks what became of a write.
+    pub(in crate::shard) fn begin_outcome<T: Table>(
+        &mut self,
+        step: &mut StepContext<'_, T>,
+        ticket: Ticket,
+        request: Request,
+    ) -> Result<(), Fault> {
+        let Op::Outcome { id, key } = request.op else { unreachable!("the caller matched it") };
+        let KeyPlacement { partition, replica_set } = self.place(&key)?;
+        let nodes = self.layout().map_or(0, |layout| layout.roles.len());
+        let deny = replica_set.len() == nodes && replica_set.iter().all(|&node| self.reaches(node));
+        let left_ms = request.left_ms;
+        let inquiry = Inquiry { call: CallId(0), partition, key, id, deny, left_ms };
+        self.inquire(step, Origin::Client(ticket), &replica_set, &inquiry, Purpose::Tell(deny));
+        Ok(())
+    }
+
+    /// Asks all members but this one whether they have led a write that has come late.
+    pub(in crate::shard) fn inquire_of_others<T: Table>(
+        &mut self,
+        step: &mut StepContext<'_, T>,
+        origin: Origin,
+        late: LateWrite,
+    ) {
+        let (inquiry, me) = (late.inquiry(), self.me());
+        let others = late.replica_set().iter().copied().filter(|&node| Some(node) != me);
+        let others: Vec<NodeId> = others.collect();
+        self.inquire(step, origin, &others, &inquiry, Purpose::Lead(late));
+    }
+
+    fn inquire<T: Table>(
+        &mut self,
+        step: &mut StepContext<'_, T>,
+        origin: Origin,
+        nodes: &[NodeId],
+        inquiry: &Inquiry,
+        purpose: Purpose,
+    ) {
+        let Inquiry { partition, ref key, id, deny, left_ms, .. } = *inquiry;
+        let operation_id = self.operations.open();
+        let mut members = Vec::with_capacity(nodes.len());
+        for (request_index, &node) in nodes.iter().enumerate() {
+            let is_reached = self.reaches(node);
+            members.push((node, if is_reached { Answer::Waiting } else { Answer::Silent }));
+            if is_reached {
+                let (call, key) = (self.operations.call(operation_id, request_index), key.clone());
+                let message = Message::Outcome { call, partition, key, id, deny, left_ms };
+                self.send(step, Seq(0), node, message);
+            }
+        }
+        let deadline = step.now.mono.plus_ms(u64::from(left_ms));
+        let operation = OutcomeOp { origin, deadline, purpose, members }.advance(self, step);
+        self.wait(operation_id, operation.map(|operation| Operation::Outcome(Box::new(operation))));
+    }
+
+    /// Says what this replica knows of a write.
+    pub(in crate::shard) fn on_outcome<T: Table>(
+        &mut self,
+        step: &mut StepContext<'_, T>,
+        from: NodeId,
+        inquiry: Inquiry,
+    ) {
+        let Inquiry { call, partition, id, .. } = inquiry;
+        if self.queues.parked.blocks(inquiry.key.token) {
+            return self.park_outcome(step, from, inquiry);
+        }
+        let Some(owned) = self.partitions.owned(partition) else {
+            let answer = Recollection::Unsure;
+            return self.send(step, Seq(0), from, Message::OutcomeReply { call, answer });
+        };
+        // Whatever is known of a request rests on some put of its partition.
+        let depends_on = owned.newest();
+        if self.dedup.requests.is_done(inquiry.key.token, id) {
+            let answer = Recollection::Applied;
+            return self.send(step, depends_on, from, Message::OutcomeReply { call, answer });
+        }
+        let is_ready = owned.is_ready();
+        let answer = match step.table.get(&inquiry.key).0 {
+            Lookup::Found(object) if object.entries.iter().any(|entry| entry.rid == id.mark()) => {
+                Recollection::Applied
+            }
+            Lookup::Cold => {
+                self.queues.parked.await_record(inquiry.key.token);
+                return self.park_outcome(step, from, inquiry);
+            }
+            Lookup::Found(_) | Lookup::Absent if is_ready && inquiry.deny => {
+                return self.deny(step, from, inquiry);
+            }
+            Lookup::Found(_) | Lookup::Absent if is_ready => Recollection::Unheard,
+            Lookup::Found(_) | Lookup::Absent | Lookup::Unknown => Recollection::Unsure,
+        };
+        self.send(step, depends_on, from, Message::OutcomeReply { call, answer });
+    }
+
+    /// Notes that a write of this id is not led here, if nothing speaks against it.
+    fn deny<T: Table>(&mut self, step: &mut StepContext<'_, T>, from: NodeId, inquiry: Inquiry) {
+        let Inquiry { call, partition, key, id, .. } = inquiry;
+        if self.dedup.requests.is_refused(key.token, id) {
+            let depends_on = self.partitions.owned(partition).map_or(Seq(0), Partition::newest);
+            let answer = Recollection::Denied;
+            return self.send(step, depends_on, from, Message::OutcomeReply { call, answer });
+        }
+        if step.table.is_full() || !self.dedup.requests.can_deny(id, step.now.mono) {
+            sometimes!("a member could not say that a write never was", !step.table.is_full());
+            let answer = Recollection::Unsure;
+            return self.send(step, Seq(0), from, Message::OutcomeReply { call, answer });
+        }
+        sometimes!("a member noted that it leads a write no more");
+        let refusal = Refusal::new(&key, id);
+        let partitions = self.layout().map_or(1, |layout| layout.partitions);
+        let old = self.dedup.requests.refuse(refusal.clone(), step.now.mono);
+        let mut records = Records::from([Box::new(refusal.record(partition))]);
+        records.extend(old.into_iter().map(|old| {
+            let home = old.token().partition(partitions);
+            Box::new(old.end(home))
+        }));
+        records.retain(|record| self.partitions.owned(record.partition).is_some());
+        let depends_on = self.partitions.store(step.table, records, None);
+        let answer = Recollection::Denied;
+        self.send(step, depends_on, from, Message::OutcomeReply { call, answer });
+    }
+
+    fn park_outcome<T: Table>(
+        &mut self,
+        step: &mut StepContext<'_, T>,
+        from: NodeId,
+        inquiry: Inquiry,
+    ) {
+        let Inquiry { call, partition, key, id, deny, left_ms } = inquiry;
+        let token = key.token;
+        let message = Message::Outcome { call, partition, key, id, deny, left_ms };
+        self.park(step, token, Waiting::Peer { from, message });
+    }
+}
+
+impl OutcomeOp {
+    /// When it wants to be woken.
+    pub(in crate::shard) fn wake(&self) -> Mono {
+        self.deadline
+    }
+
+    /// A member says what it knows.
+    pub(in crate::shard) fn on_recollection<T: Table>(
+        mut self,
+        shard: &mut Shard,
+        step: &mut StepContext<'_, T>,
+        request_index: usize,
+        from: NodeId,
+        said: Recollection,
+    ) -> Option<Self> {
+        let member = self.members.get_mut(request_index).filter(|member| member.0 == from);
+        if let Some((_, answer)) = member {
+            *answer = Answer::Said(said);
+        }
+        self.advance(shard, step)
+    }
+
+    /// The time is up.
+    pub(in crate::shard) fn on_timer<T: Table>(
+        mut self,
+        shard: &mut Shard,
+        step: &mut StepContext<'_, T>,
+    ) -> Option<Self> {
+        for (_, answer) in &mut self.members {
+            if *answer == Answer::Waiting {
+                *answer = Answer::Silent;
+            }
+        }
+        self.advance(shard, step)
+    }
+
+    /// Other nodes can be reached now than before.
+    pub(in crate::shard) fn on_reach<T: Table>(
+        mut self,
+        shard: &mut Shard,
+        step: &mut StepContext<'_, T>,
+    ) -> Option<Self> {
+        for (node, answer) in &mut self.members {
+            if *answer == Answer::Waiting && !shard.reaches(*node) {
+                *answer = Answer::Silent;
+            }
+        }
+        self.advance(shard, step)
+    }
+
+    fn advance<T: Table>(self, shard: &mut Shard, step: &mut StepContext<'_, T>) -> Option<Self> {
+        let count = |wanted: Answer| self.members.iter().filter(|(_, is)| *is == wanted).count();
+        let applied = count(Answer::Said(Recollection::Applied));
+        if applied == 0 && count(Answer::Waiting) > 0 {
+            return Some(self);
+        }
+        let denied = count(Answer::Said(Recollection::Denied));
+        let unheard = count(Answer::Said(Recollection::Unheard));
+        let denies = match self.purpose {
+            Purpose::Tell(denies) => denies,
+            Purpose::Lead(late) => {
+                late.settle(shard, step, self.origin, (applied > 0, unheard));
+                return None;
+            }
+        };
+        let settled = if applied > 0 {
+            Settled { known: Known::Applied, detail: String::from("a replica knows of it") }
+        } else if denies && denied == self.members.len() {
+            sometimes!("a write was found never to have been applied");
+            let detail = "no replica knows of it, and none will take it any more";
+            Settled { known: Known::NotApplied, detail: String::from(detail) }
+        } else {
+            let detail = why_not(shard, &self.members, denies);
+            Settled { known: Known::Unknown, detail }
+        };
+        shard.answer(step, self.origin, Seq(0), Reply::Outcome(settled));
+        None
+    }
+}
+
+/// Why it is not known.
+fn why_not(shard: &Shard, members: &[(NodeId, Answer)], denies: bool) -> String {
+    let silent = members.iter().filter(|(_, answer)| *answer == Answer::Silent);
+    let silent: Vec<String> = silent.map(|(node, _)| shard.name(*node)).collect();
+    if !silent.is_empty() {
+        return format!("{} did not answer, and no other knows of it", silent.join(", "));
+    }
+    if !denies {
+        return String::from("no replica of the key knows of it, but other nodes may");
+    }
+    String::from("no replica knows of it, but some may have forgotten it")
+}

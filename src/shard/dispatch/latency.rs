@@ -1,0 +1,206 @@
+//! How long the answers of each node take: what patience with it is worth, and who is asked first.
+//!
+//! A node whose heartbeats come may still leave questions unanswered: the way of the data is
+//! another one, or its disk is stuck. After three such questions in a row the others of a row are
+//! asked before it, and every half second one request tries it as if nothing had happened (a
+//! *circuit* that is open, and half open). It is still asked where the others are not enough.
+//!
+//! A running estimate of the 99th percentile per node, in integers: it climbs fast when an answer
+//! is slower than it, and sinks slowly, in proportion 99 to 1, when one is faster. Hence about one
+//! answer in a hundred lies above it. Source: ours, after the stochastic approximation of quantiles
+//! of Robbins and Monro, 1951.
+
+use std::collections::BTreeMap;
+
+use crate::causality::NodeId;
+use crate::limits::{HEDGE_MS_MAX, MEMBER_PATIENCE_MS};
+use crate::time::Mono;
+
+/// What the estimate of a read begins with, in microseconds: slow for one machine room.
+const READ_START_US: u64 = 10_000;
+/// What that of a write begins with, in microseconds: it waits for two disks, one after the
+/// other, and a write that is led twice costs more than one that is late.
+const WRITE_START_US: u64 = 50_000;
+/// Below this an estimate says more about the scheduler than about the node, in microseconds.
+const FLOOR_US: u64 = 200;
+/// Shortest wait for a member before another one is asked in its place, in milliseconds.
+pub(in crate::shard) const PATIENCE_MS_MIN: u64 = 20;
+/// Questions in a row that a node leaves unanswered before the others are asked first.
+const SILENCES_MAX: u32 = 3;
+/// Time between two requests that try such a node, in milliseconds.
+const RETRY_MS: u64 = 500;
+/// Reads that earn one hedge: hedges may make up 5 % of all reads.
+const READS_PER_HEDGE: u32 = 20;
+/// Hedges that may be saved up.
+const HEDGES_SAVED_MAX: u32 = 10;
+
+/// What was measured of every node that was asked.
+#[derive(Debug, Default)]
+pub(in crate::shard) struct Latency {
+    reads: BTreeMap<NodeId, u64>,
+    writes: BTreeMap<NodeId, u64>,
+    /// Nodes that owe answers: how many in a row, and when one that owes too many is tried again.
+    silent: BTreeMap<NodeId, (u32, Mono)>,
+    /// Earned reads; [`READS_PER_HEDGE`] of them pay for one hedge.
+    credit: u32,
+}
+
+impl Latency {
+    /// A node answered a read.
+    pub(in crate::shard) fn note_read(&mut self, node: NodeId, sent: Mono, now: Mono) {
+        self.silent.remove(&node);
+        note(self.reads.entry(node).or_insert(READ_START_US), now.0.saturating_sub(sent.0));
+    }
+
+    /// A node answered a write that it led.
+    pub(in crate::shard) fn note_write(&mut self, node: NodeId, sent: Mono, now: Mono) {
+        self.silent.remove(&node);
+        note(self.writes.entry(node).or_insert(WRITE_START_US), now.0.saturating_sub(sent.0));
+    }
+
+    /// A node has not answered a read yet. An answer that never comes is no sample, so its lateness
+    /// is one.
+    pub(in crate::shard) fn note_late_read(&mut self, node: NodeId, sent: Mono, now: Mono) {
+        let silent = self.silent.remove(&node);
+        self.note_read(node, sent, now);
+        self.note_silence(node, silent, now);
+    }
+
+    /// A node has not answered a write yet that it was to lead.
+    pub(in crate::shard) fn note_late_write(&mut self, node: NodeId, sent: Mono, now: Mono) {
+        let silent = self.silent.remove(&node);
+        self.note_write(node, sent, now);
+        self.note_silence(node, silent, now);
+    }
+
+    fn note_silence(&mut self, node: NodeId, before: Option<(u32, Mono)>, now: Mono) {
+        let (silences, _) = before.unwrap_or_default();
+        self.silent.insert(node, (silences.saturating_add(1), now.plus_ms(RETRY_MS)));
+    }
+
+    /// Moves those behind the others that leave questions unanswered, but for one that is to be
+    /// tried again.
+    pub(in crate::shard) fn put_silent_last(&mut self, nodes: &mut [NodeId], now: Mono) {
+        if self.silent.is_empty() {
+            return;
+        }
+        let is_open = |silent: &mut (u32, Mono)| {
+            let is_tried = now >= silent.1;
+            if is_tried {
+                silent.1 = now.plus_ms(RETRY_MS);
+            }
+            silent.0 >= SILENCES_MAX && !is_tried
+        };
+        nodes.sort_by_cached_key(|node| self.silent.get_mut(node).is_some_and(is_open));
+    }
+
+    /// When a read that was just sent to `node` is worth a hedge: min(p99, 50 ms).
+    pub(in crate::shard) fn hedge_at(&self, node: NodeId, now: Mono) -> Mono {
+        let p99 = self.reads.get(&node).copied().unwrap_or(READ_START_US);
+        Mono(now.0 + p99.clamp(FLOOR_US, HEDGE_MS_MAX * 1_000))
+    }
+
+    /// Until when a read at `node` is waited for before another member is asked.
+    pub(in crate::shard) fn read_patience(&self, node: NodeId, now: Mono) -> Mono {
+        let p99 = self.reads.get(&node).copied().unwrap_or(READ_START_US);
+        patience(p99, now)
+    }
+
+    /// Until when a write led by `node` is waited for before another member is asked.
+    pub(in crate::shard) fn write_patience(&self, node: NodeId, now: Mono) -> Mono {
+        let p99 = self.writes.get(&node).copied().unwrap_or(WRITE_START_US);
+        patience(p99, now)
+    }
+
+    /// A read begins.
+    pub(in crate::shard) fn earn_hedge(&mut self) {
+        self.credit = (self.credit + 1).min(READS_PER_HEDGE * HEDGES_SAVED_MAX);
+    }
+
+    /// Whether a hedge may be sent now; it is paid for.
+    pub(in crate::shard) fn spend_hedge(&mut self) -> bool {
+        let rest = self.credit.checked_sub(READS_PER_HEDGE);
+        self.credit = rest.unwrap_or(self.credit);
+        rest.is_some()
+    }
+}
+
+/// max(2 x p99, 20 ms), at most 200 ms.
+fn patience(p99: u64, now: Mono) -> Mono {
+    Mono(now.0 + (p99 * 2).clamp(PATIENCE_MS_MIN * 1_000, MEMBER_PATIENCE_MS * 1_000))
+}
+
+fn note(estimate: &mut u64, sample: u64) {
+    let step = (*estimate / 512).max(1);
+    if sample > *estimate {
+        *estimate = estimate.saturating_add(step * 99).min(sample);
+    } else {
+        *estimate = estimate.saturating_sub(step).max(FLOOR_US.min(sample));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn about_one_answer_in_a_hundred_is_slower_than_the_estimate() {
+        let mut estimate = READ_START_US;
+        let mut slower = 0;
+        for round in 0_u64..200_000 {
+            // 1,000 us mostly, spread evenly, with a tail of 3 %.
+            let draw = round.wrapping_mul(2_654_435_761) % 10_000;
+            let sample = if draw < 300 { 4_000 + draw * 10 } else { 500 + draw / 10 };
+            slower += u64::from(sample > estimate);
+            note(&mut estimate, sample);
+        }
+        assert!((1_000..=4_000).contains(&slower), "{slower} of 200,000 were slower");
+    }
+
+    #[test]
+    fn patience_and_hedges_stay_within_their_bounds() {
+        let (node, start) = (NodeId([1; 16]), Mono(5));
+        let mut latency = Latency::default();
+        for _ in 0..10_000 {
+            latency.note_read(node, start, Mono(6));
+        }
+        assert_eq!(latency.read_patience(node, start), start.plus_ms(PATIENCE_MS_MIN));
+        for _ in 0..10_000 {
+            latency.note_read(node, start, start.plus_ms(5_000));
+        }
+        assert_eq!(latency.read_patience(node, start), start.plus_ms(MEMBER_PATIENCE_MS));
+        assert_eq!(latency.hedge_at(node, start), start.plus_ms(HEDGE_MS_MAX));
+    }
+
+    #[test]
+    fn who_leaves_questions_unanswered_is_asked_last_but_for_a_try_each_half_second() {
+        let (one, other) = (NodeId([1; 16]), NodeId([2; 16]));
+        let mut latency = Latency::default();
+        let order = |latency: &mut Latency, ms| {
+            let mut nodes = [one, other];
+            latency.put_silent_last(&mut nodes, Mono(0).plus_ms(ms));
+            nodes
+        };
+        latency.note_late_read(one, Mono(0), Mono(0));
+        latency.note_late_write(one, Mono(0), Mono(0));
+        assert_eq!(order(&mut latency, 10), [one, other], "two may be chance");
+        latency.note_late_read(one, Mono(0), Mono(0).plus_ms(20));
+        assert_eq!(order(&mut latency, 30), [other, one]);
+        assert_eq!(order(&mut latency, 519), [other, one]);
+        assert_eq!(order(&mut latency, 520), [one, other], "it is tried");
+        assert_eq!(order(&mut latency, 530), [other, one], "by one request");
+        latency.note_read(one, Mono(0), Mono(0).plus_ms(540));
+        assert_eq!(order(&mut latency, 550), [one, other]);
+    }
+
+    #[test]
+    fn hedges_are_at_most_one_read_in_twenty() {
+        let mut latency = Latency::default();
+        let mut hedges = 0;
+        for _ in 0..1_000 {
+            latency.earn_hedge();
+            hedges += u32::from(latency.spend_hedge());
+        }
+        assert_eq!(hedges, 1_000 / READS_PER_HEDGE);
+    }
+}

@@ -1,0 +1,261 @@
+//! Routes responses and timers to the operations in flight, and queues inputs that must wait.
+//!
+//! An operation is a state machine that waits in [`operations::Operations`] for a response or for
+//! its timer. Given one, it returns itself to wait again, or nothing once it has replied. So each
+//! request is answered exactly once.
+
+pub(super) mod latency;
+pub(super) mod loopback;
+pub(super) mod operations;
+pub(super) mod parked;
+
+use super::admin::buckets::DefineOp;
+use super::admin::explain::ExplainOp;
+use super::admin::verify_clocks::VerifyClocksOp;
+use super::admin::verify_keys::VerifyKeysOp;
+use super::anti_entropy::{KeyCompareOp, PushOp};
+use super::batch::BatchOp;
+use super::batch::log_recovery::LogRecoveryOp;
+use super::batch::logged::LoggedBatchOp;
+use super::dedup::outcome::OutcomeOp;
+use super::hints::Handoff;
+use super::message::{CallId, Message};
+use super::read::ReadOp;
+use super::read::count::CountOp;
+use super::read::scan::ScanOp;
+use super::write::WriteOp;
+use super::write::forward::ForwardOp;
+use super::{Seq, Shard, StepContext, Table};
+use crate::causality::NodeId;
+use crate::marks::sometimes;
+use operations::OperationId;
+
+/// An operation that waits for answers.
+#[derive(Debug)]
+pub(super) enum Operation {
+    /// A batch that this node leads, or merges.
+    Batch(Box<BatchOp>),
+    /// A batch that is logged first.
+    LoggedBatch(Box<LoggedBatchOp>),
+    /// The logs that were held at the start.
+    LogRecovery(LogRecoveryOp),
+    /// A write that another member leads.
+    Forward(Box<ForwardOp>),
+    /// A write that this replica leads.
+    Write(WriteOp),
+    /// A read of one key.
+    Read(Box<ReadOp>),
+    /// A page of the ring.
+    Scan(Box<ScanOp>),
+    /// A count of all keys.
+    Count(Box<CountOp>),
+    /// A change of a bucket that the layout does not have yet.
+    Define(Box<DefineOp>),
+    /// An explanation of a key.
+    Explain(Box<ExplainOp>),
+    /// Clocks of replicas that are compared for a client.
+    VerifyClocks(Box<VerifyClocksOp>),
+    /// Keys of replicas that are compared for a client.
+    VerifyKeys(Box<VerifyKeysOp>),
+    /// A question about the outcome of a write.
+    Outcome(Box<OutcomeOp>),
+    /// Keys that another member lacks.
+    Push(PushOp),
+    /// The keys of a partition and those of other members.
+    KeyCompare(Box<KeyCompareOp>),
+    /// Hints on their way to the member that they are for.
+    Handoff(Handoff),
+}
+
+impl Shard {
+    /// Hands an answer to the machine that asked. One that nobody waits for is dropped.
+    pub(super) fn on_answer<T: Table>(
+        &mut self,
+        step: &mut StepContext<'_, T>,
+        from: NodeId,
+        call: CallId,
+        message: Message,
+    ) {
+        let (id, request_index) = OperationId::of_call(call);
+        let Some(operation) = self.operations.take(id) else {
+            sometimes!("an answer came for a question that was over");
+            return self.answer_stray(step, from, id, &message);
+        };
+        let request_index = usize::from(request_index);
+        let operation = match (operation, message) {
+            (Operation::Forward(operation), Message::ForwardReply { reply, .. }) => {
+                operation.on_reply(self, step, request_index, from, *reply).map(Operation::Forward)
+            }
+            (Operation::LoggedBatch(operation), Message::ForwardReply { reply, .. })
+                if Some(from) == self.me() =>
+            {
+                operation.on_reply(self, step, request_index, *reply).map(Operation::LoggedBatch)
+            }
+            (
+                Operation::LogRecovery(operation),
+                Message::PageReply { items, next, refusal, .. },
+            ) if Some(from) == self.me() => {
+                return operation.on_page(self, step, (items, next), refusal.is_some());
+            }
+            (Operation::Batch(operation), Message::Held { refusal, .. })
+                if Some(from) == self.me() =>
+            {
+                operation.on_held(self, step, request_index, refusal).map(Operation::Batch)
+            }
+            (Operation::Batch(operation), Message::Applied { items, .. })
+                if Some(from) == self.me() =>
+            {
+                operation.on_applied(self, step, items).map(Operation::Batch)
+            }
+            (Operation::Batch(operation), Message::ReplicateAck { refusal, .. }) => {
+                operation.on_ack(self, step, request_index, from, refusal).map(Operation::Batch)
+            }
+            (Operation::Write(operation), Message::ReplicateAck { refusal, .. }) => {
+                operation.on_ack(self, step, request_index, from, refusal).map(Operation::Write)
+            }
+            (Operation::Read(operation), Message::ReadReply { answer, witness, .. }) => {
+                let answered = (answer, witness);
+                operation.on_answer(self, step, request_index, from, answered).map(Operation::Read)
+            }
+            (Operation::Read(operation), Message::ReplicateAck { refusal, .. }) => {
+                operation.on_ack(self, step, request_index, from, refusal).map(Operation::Read)
+            }
+            (Operation::Scan(operation), message @ Message::PageReply { .. }) => {
+                operation.on_page(self, step, request_index, from, message).map(Operation::Scan)
+            }
+            (Operation::Count(operation), Message::CountReply { count, events, .. }) => {
+                let answer = (count, events);
+                operation.on_count(self, step, request_index, from, answer).map(Operation::Count)
+            }
+            (Operation::Explain(operation), Message::ExplainReply { holding, .. }) => {
+                operation.on_holding(self, step, request_index, from, holding).map(explaining)
+            }
+            (Operation::Outcome(operation), Message::OutcomeReply { answer, .. }) => {
+                operation.on_recollection(self, step, request_index, from, answer).map(inquiring)
+            }
+            (operation @ (Operation::VerifyClocks(_) | Operation::VerifyKeys(_)), message) => {
+                self.on_compared(step, operation, (request_index, from), message)
+            }
+            (Operation::Handoff(operation), Message::ReplicateAck { refusal, .. }) => {
+                operation.on_ack(self, step, (request_index, from), refusal).map(Operation::Handoff)
+            }
+            (operation @ (Operation::Push(_) | Operation::KeyCompare(_)), message) => {
+                self.on_sync_answer(step, operation, (request_index, from), message)
+            }
+            // An answer of another kind than was asked for: a forgery or a bug of that node.
+            (operation, _) => Some(operation),
+        };
+        self.wait(id, operation);
+    }
+
+    /// An answer to a machine that is gone. Only keys that a shard of this node still holds for it
+    /// must be let go: its Release overtook the Hold.
+    fn answer_stray<T: Table>(
+        &mut self,
+        step: &mut StepContext<'_, T>,
+        from: NodeId,
+        id: OperationId,
+        message: &Message,
+    ) {
+        if let Message::Held { partition, refusal: None, .. } = *message
+            && Some(from) == self.me()
+        {
+            let batch = self.operations.call(id, 0).0;
+            self.send_home(step, Seq(0), Message::Release { partition, batch });
+        }
+    }
+
+    /// Wakes a machine whose time has come.
+    pub(super) fn on_timer<T: Table>(
+        &mut self,
+        step: &mut StepContext<'_, T>,
+        id: OperationId,
+        operation: Operation,
+    ) {
+        let operation = match operation {
+            Operation::Batch(operation) => operation.on_timer(self, step).map(Operation::Batch),
+            Operation::LoggedBatch(operation) => {
+                operation.on_timer(self, step).map(Operation::LoggedBatch)
+            }
+            Operation::LogRecovery(operation) => return operation.ask(self, step),
+            Operation::Forward(operation) => operation.on_timer(self, step).map(Operation::Forward),
+            Operation::Write(operation) => operation.on_timer(self, step).map(Operation::Write),
+            Operation::Read(operation) => operation.on_timer(self, step).map(Operation::Read),
+            Operation::Scan(operation) => operation.on_timer(self, step).map(Operation::Scan),
+            Operation::Count(operation) => operation.on_timer(self, step).map(Operation::Count),
+            Operation::Define(operation) => return operation.on_timer(self, step),
+            Operation::Explain(operation) => operation.on_timer(self, step).map(explaining),
+            Operation::VerifyClocks(operation) => {
+                operation.on_timer(self, step).map(Operation::VerifyClocks)
+            }
+            Operation::VerifyKeys(operation) => {
+                operation.on_timer(self, step).map(Operation::VerifyKeys)
+            }
+            Operation::Outcome(operation) => operation.on_timer(self, step).map(inquiring),
+            Operation::Push(operation) => operation.on_timer(self, step).map(Operation::Push),
+            Operation::KeyCompare(operation) => operation.on_timer(self).map(Operation::KeyCompare),
+            Operation::Handoff(operation) => operation.on_timer(self, step).map(Operation::Handoff),
+        };
+        self.wait(id, operation);
+    }
+
+    /// Tells a machine that other nodes can be reached now than before.
+    pub(super) fn on_reach<T: Table>(&mut self, step: &mut StepContext<'_, T>, id: OperationId) {
+        let Some(operation) = self.operations.take(id) else { return };
+        let operation = match operation {
+            Operation::Batch(operation) => operation.on_reach(self, step).map(Operation::Batch),
+            // The writes and reads that they wait for hear of it.
+            operation @ (Operation::LoggedBatch(_) | Operation::LogRecovery(_)) => Some(operation),
+            Operation::Forward(operation) => operation.on_reach(self, step).map(Operation::Forward),
+            Operation::Write(operation) => operation.on_reach(self, step).map(Operation::Write),
+            Operation::Read(operation) => operation.on_reach(self, step).map(Operation::Read),
+            Operation::Scan(operation) => operation.on_reach(self, step).map(Operation::Scan),
+            Operation::Count(operation) => operation.on_reach(self, step).map(Operation::Count),
+            Operation::Define(operation) => operation.on_reach(self, step).map(Operation::Define),
+            Operation::Explain(operation) => operation.on_reach(self, step).map(explaining),
+            Operation::VerifyClocks(operation) => {
+                operation.on_reach(self, step).map(Operation::VerifyClocks)
+            }
+            Operation::VerifyKeys(operation) => {
+                operation.on_reach(self, step).map(Operation::VerifyKeys)
+            }
+            Operation::Outcome(operation) => operation.on_reach(self, step).map(inquiring),
+            Operation::Push(operation) => operation.on_reach(self, step).map(Operation::Push),
+            Operation::KeyCompare(operation) => operation.on_reach(self).map(Operation::KeyCompare),
+            Operation::Handoff(operation) => operation.on_reach(self, step).map(Operation::Handoff),
+        };
+        self.wait(id, operation);
+    }
+
+    pub(super) fn wait(&mut self, id: OperationId, operation: Option<Operation>) {
+        if let Some(operation) = operation {
+            let wake = match &operation {
+                Operation::Batch(operation) => operation.wake(),
+                Operation::LoggedBatch(operation) => operation.wake(),
+                Operation::LogRecovery(operation) => operation.wake(),
+                Operation::Forward(operation) => operation.wake(),
+                Operation::Write(operation) => operation.wake(),
+                Operation::Read(operation) => operation.wake(),
+                Operation::Scan(operation) => operation.wake(),
+                Operation::Count(operation) => operation.wake(),
+                Operation::Define(operation) => operation.wake(),
+                Operation::Explain(operation) => operation.wake(),
+                Operation::VerifyClocks(operation) => operation.wake(),
+                Operation::VerifyKeys(operation) => operation.wake(),
+                Operation::Outcome(operation) => operation.wake(),
+                Operation::Push(operation) => operation.wake(),
+                Operation::KeyCompare(operation) => operation.wake(),
+                Operation::Handoff(operation) => operation.wake(),
+            };
+            self.operations.wait(id, wake, operation);
+        }
+    }
+}
+
+fn explaining(operation: ExplainOp) -> Operation {
+    Operation::Explain(Box::new(operation))
+}
+
+fn inquiring(operation: OutcomeOp) -> Operation {
+    Operation::Outcome(Box::new(operation))
+}

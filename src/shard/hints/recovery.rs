@@ -1,0 +1,94 @@
+//! The hints that the log holds when a process starts. Their names stand in their records, so these
+//! are read once, a few at a time; until then nothing of them is sent, and nothing is forgotten.
+
+use std::collections::BTreeSet;
+
+use super::{HINT_BUCKET, Kept, cost, parse};
+use crate::hash::{PartitionId, Token};
+use crate::marks::sometimes;
+use crate::shard::{Lookup, Seq, Shard, StepContext, Table};
+
+/// Records that are read at a time.
+const WINDOW: usize = 64;
+
+/// What is still to be looked at.
+#[derive(Debug, Default)]
+pub(super) struct Recall {
+    /// Partitions with hints, the next one last.
+    partitions: Vec<PartitionId>,
+    /// Where to go on in the next one.
+    from: Token,
+    /// Tokens whose records were asked for.
+    cold: BTreeSet<Token>,
+}
+
+impl Shard {
+    /// Looks at the hints that the log held, once it is known which partitions are this node's.
+    pub(in crate::shard) fn recall_hints<T: Table>(&mut self, step: &mut StepContext<'_, T>) {
+        let Some(layout) = self.layout() else { return };
+        let count = layout.partitions;
+        if self.hints.recall.is_none() {
+            let mine =
+                (0..count).map(PartitionId).filter(|&id| self.partitions.is_of_this_shard(id));
+            let partitions = mine.filter(|&id| step.table.count(id, HINT_BUCKET) > 0).collect();
+            self.hints.recall = Some(Recall { partitions, ..Recall::default() });
+        }
+        while let Some(recall) = &self.hints.recall
+            && recall.cold.is_empty()
+            && let Some(&partition) = recall.partitions.last()
+        {
+            let (first, last) = partition.tokens(count);
+            let mut found = Vec::new();
+            step.table.page(recall.from.max(first), last, WINDOW, &mut found);
+            let mut tokens: Vec<Token> = found.iter().map(|entry| entry.token).collect();
+            tokens.dedup();
+            let recall = self.hints.recall.as_mut().expect("it is there, see above");
+            match tokens.last() {
+                Some(&token) if token < last => recall.from = Token(token.0 + 1),
+                Some(_) | None => {
+                    recall.partitions.pop();
+                    recall.from = Token(0);
+                }
+            }
+            for token in tokens {
+                self.recall_token(step, token);
+            }
+        }
+    }
+
+    /// A record is in memory in this very step, perhaps that of a hint.
+    pub(in crate::shard) fn recall_fetched<T: Table>(
+        &mut self,
+        step: &mut StepContext<'_, T>,
+        token: Token,
+    ) {
+        let recall = self.hints.recall.as_mut();
+        if recall.is_some_and(|recall| recall.cold.remove(&token)) {
+            self.recall_token(step, token);
+            self.recall_hints(step);
+        }
+    }
+
+    fn recall_token<T: Table>(&mut self, step: &mut StepContext<'_, T>, token: Token) {
+        let mut found = Vec::new();
+        step.table.page(token, token, 1, &mut found);
+        for entry in found {
+            let (name, object) = match step.table.read(&entry).0 {
+                Some((name, Lookup::Found(object))) => (name, object),
+                Some((_, Lookup::Cold)) => {
+                    let recall = self.hints.recall.as_mut().expect("hints are being recalled");
+                    recall.cold.insert(token);
+                    continue;
+                }
+                Some((_, Lookup::Absent | Lookup::Unknown)) | None => continue,
+            };
+            let Some((target, _)) = parse(&name) else { continue };
+            if self.hints.kept(target, &name).is_none() {
+                sometimes!("a hint was found in the log after a restart");
+                let bytes = cost(&name, &object);
+                self.hints.note(target, name, Kept { bytes, seq: Seq(0), told: 0 });
+                self.hints.try_again(target, step.now.mono);
+            }
+        }
+    }
+}

@@ -1,0 +1,285 @@
+//! Which key each recent event of a partition changed, as long as a member of its row may lack it.
+//!
+//! A clock says which events another replica lacks; this log says which keys to send it. An event
+//! is forgotten as soon as every member is known to have it, and the oldest ones where there are
+//! too many: then the clock knows more than the log can name, and the keys have to be compared
+//! instead. So forgetting too early costs time, and never a value.
+//! Source: the "dot-key map" of Goncalves et al., "DottedDB", SRDS 2017.
+
+use std::collections::{BTreeMap, VecDeque};
+
+use bytes::Bytes;
+use smallvec::SmallVec;
+
+use crate::causality::{Dot, NodeId, PartitionClock};
+use crate::hash::{BucketId, Key, Token};
+use crate::limits::REPLICAS_MAX;
+use crate::marks::sometimes;
+use crate::shard::dedup::requests::Named;
+use crate::shard::table::{Record, Stamp};
+
+/// Members of a row, one bit each: the first has the lowest.
+pub(in crate::shard) type Members = u8;
+
+/// Rounds of anti-entropy, of half a second, for which a write that was passed on is remembered.
+const PASSED_ON_ROUNDS: u32 = 120;
+
+/// The recent events of one partition, in the order in which this replica came to know them.
+#[derive(Debug, Default)]
+pub(in crate::shard) struct DotLog {
+    events: VecDeque<Event>,
+    /// The other members of the row; where there are none, nothing is kept.
+    pub(in crate::shard) others: Members,
+    /// Most events that are kept.
+    max: usize,
+    /// Members that may lack events which are not named here: those from before the start, and what
+    /// was forgotten too early.
+    unnamed: Members,
+}
+
+#[derive(Debug)]
+struct Event {
+    dot: Dot,
+    key: KeptKey,
+    /// The request that it carries out, where the client gave that an id.
+    stamp: Option<Box<Stamp>>,
+    /// The round in which it came.
+    round: u32,
+    /// Who is known to have it.
+    known_by: Members,
+}
+
+/// A copy of a key, whose own bytes may be a slice of a whole request. A short one lies in place.
+#[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
+struct KeptKey {
+    token: Token,
+    bucket: BucketId,
+    bytes: SmallVec<[u8; 24]>,
+    mark: u64,
+}
+
+/// What a replica lacks, as far as this one can name it.
+#[derive(Debug, Default, PartialEq, Eq)]
+pub(in crate::shard) struct Missing {
+    /// What it has to be sent.
+    pub(in crate::shard) changes: Vec<Change>,
+    /// Events that it lacks and that can be named, those included that may still be on their way.
+    pub(in crate::shard) named: u64,
+}
+
+/// Events that changed a key. As many stand together as one item of a Replicate can carry.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(in crate::shard) struct Change {
+    /// Which key.
+    pub(in crate::shard) key: Key,
+    /// The events.
+    pub(in crate::shard) dots: Vec<Dot>,
+    /// The request that one of them carries out.
+    pub(in crate::shard) stamp: Option<Stamp>,
+}
+
+impl DotLog {
+    /// For a partition that this row of nodes owns, `me` among them.
+    pub(in crate::shard) fn new(replica_set: &[NodeId], me: NodeId, max: usize) -> Self {
+        let others = (0..).zip(replica_set).filter(|(_, node)| **node != me);
+        let others = others.fold(0, |members, (member, _)| members | bit(member));
+        Self { events: VecDeque::new(), others, max, unnamed: 0 }
+    }
+
+    /// This replica knows events that came to it by another way.
+    pub(in crate::shard) fn note_unnamed(&mut self) {
+        self.unnamed = self.others;
+    }
+
+    /// The member of this number lacks nothing but what is named here.
+    pub(in crate::shard) fn names_all_for(&mut self, member: usize) {
+        self.unnamed &= !bit(member);
+    }
+
+    /// What some member may lack of the events of a key, and of those that a session has seen.
+    /// `None` = not all of that is named here.
+    pub(in crate::shard) fn unsettled(
+        &self,
+        key: &Key,
+        seen: &PartitionClock,
+    ) -> Option<PartitionClock> {
+        if self.unnamed != 0 {
+            return None;
+        }
+        let (key, mut unsettled) = (KeptKey::of(key), PartitionClock::new());
+        let matters = |event: &&Event| event.key == key || seen.contains(event.dot);
+        self.events.iter().filter(matters).for_each(|event| unsettled.add(event.dot));
+        Some(unsettled)
+    }
+
+    /// Takes note of what changed a key.
+    pub(in crate::shard) fn note(&mut self, record: &Record, round: u32) {
+        if self.others == 0 || record.dots.is_empty() {
+            return;
+        }
+        for &dot in &record.dots {
+            let key = KeptKey::of(&record.key);
+            let stamp = record.stamp.filter(|stamp| stamp.dot == dot).map(Box::new);
+            self.events.push_back(Event { dot, key, stamp, round, known_by: 0 });
+        }
+        while self.events.len() > self.max {
+            sometimes!("the oldest events were forgotten before everybody had them");
+            let forgotten = self.events.pop_front().expect("there are more than may be");
+            self.unnamed |= self.others & !forgotten.known_by;
+        }
+    }
+
+    /// The member of this number in its row knows what `clock` says.
+    pub(in crate::shard) fn learn(&mut self, member: usize, clock: &PartitionClock) {
+        let (member, others) = (bit(member), self.others);
+        self.events.retain_mut(|event| {
+            if clock.contains(event.dot) {
+                event.known_by |= member;
+            }
+            event.known_by & others != others
+        });
+    }
+
+    /// What a replica with this clock lacks. What came after round `settled` is counted and not
+    /// sent: it is most likely on its way.
+    pub(in crate::shard) fn missing(&self, clock: &PartitionClock, settled: u32) -> Missing {
+        let mut named = 0;
+        let mut changes: BTreeMap<&KeptKey, Vec<Change>> = BTreeMap::new();
+        for event in self.events.iter().filter(|event| !clock.contains(event.dot)) {
+            named += 1;
+            if event.round <= settled {
+                let is_old = event.round + PASSED_ON_ROUNDS < settled;
+                event.add_to(changes.entry(&event.key).or_default(), is_old);
+            }
+        }
+        Missing { changes: changes.into_values().flatten().collect(), named }
+    }
+}
+
+/// The member of this number in its row.
+pub(in crate::shard) fn bit(member: usize) -> Members {
+    const { assert!(REPLICAS_MAX as u32 <= Members::BITS) };
+    1 << member
+}
+
+impl KeptKey {
+    fn of(&Key { token, bucket, ref bytes, mark }: &Key) -> Self {
+        Self { token, bucket, bytes: SmallVec::from_slice(bytes), mark }
+    }
+
+    fn to_key(&self) -> Key {
+        let Self { token, bucket, ref bytes, mark } = *self;
+        Key { token, bucket, bytes: Bytes::copy_from_slice(bytes), mark }
+    }
+}
+
+impl Event {
+    /// Each stamp is a change of its own, and an old one of a write that was passed on is not worth
+    /// that: nobody comes with its id any more.
+    fn add_to(&self, changes: &mut Vec<Change>, is_old: bool) {
+        let stamp = self.stamp.as_deref().copied();
+        let stamp = stamp.filter(|stamp| !(is_old && Named::of_stamp(stamp).is_passed_on()));
+        match changes.last_mut().filter(|last| last.stamp.is_none() || stamp.is_none()) {
+            Some(last) => {
+                last.dots.push(self.dot);
+                last.stamp = last.stamp.or(stamp);
+            }
+            None => changes.push(Change { key: self.key.to_key(), dots: vec![self.dot], stamp }),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::api::{Cause, RequestId};
+    use crate::causality::{Actor, Dots, Object};
+    use crate::hash::PartitionId;
+
+    fn dot(seq: u64) -> Dot {
+        Dot { actor: Actor(1), seq }
+    }
+
+    fn clock(dots: &[u64]) -> PartitionClock {
+        let mut clock = PartitionClock::new();
+        for &seq in dots {
+            clock.add(dot(seq));
+        }
+        clock
+    }
+
+    /// A change of a key by the event `seq`, of a request of this id; 0 = without one.
+    fn record(key: &str, seq: u64, id: u128) -> Record {
+        let stamp = Stamp {
+            id: RequestId(id),
+            at_ms: 0,
+            dot: dot(seq),
+            print: 0,
+            existed: false,
+            owed: false,
+        };
+        Record {
+            key: Key::plain(key.to_owned()),
+            partition: PartitionId(0),
+            object: Object::default(),
+            dots: [dot(seq)].into(),
+            removed: Dots::new(),
+            stamp: (id > 0).then_some(stamp),
+            cause: Cause::Unsaid,
+        }
+    }
+
+    /// The log of the second of three members.
+    fn log(max: usize, records: &[Record]) -> DotLog {
+        let replica_set = [1, 2, 3].map(|byte| NodeId([byte; 16]));
+        let mut log = DotLog::new(&replica_set, replica_set[1], max);
+        for record in records {
+            log.note(record, 0);
+        }
+        log
+    }
+
+    fn dots(missing: &Missing) -> Vec<Vec<u64>> {
+        let numbers = |change: &Change| change.dots.iter().map(|dot| dot.seq).collect();
+        missing.changes.iter().map(numbers).collect()
+    }
+
+    #[test]
+    fn an_event_is_forgotten_when_every_member_has_it() {
+        let mut log = log(100, &[record("k", 1, 0), record("k", 2, 0)]);
+        log.learn(0, &clock(&[1, 2]));
+        log.learn(2, &clock(&[1]));
+        assert_eq!(dots(&log.missing(&clock(&[]), 0)), [[2]]);
+        log.learn(2, &clock(&[1, 2]));
+        assert!(log.events.is_empty());
+    }
+
+    #[test]
+    fn what_is_on_its_way_is_counted_and_not_sent() {
+        let mut log = log(100, &[]);
+        log.note(&record("old", 1, 0), 3);
+        log.note(&record("young", 2, 0), 4);
+        let missing = log.missing(&clock(&[]), 3);
+        assert_eq!((dots(&missing), missing.named), (vec![vec![1]], 2));
+    }
+
+    #[test]
+    fn of_too_many_events_the_oldest_cannot_be_named_any_more() {
+        let events: Vec<Record> = (1..=5).map(|seq| record("k", seq, 0)).collect();
+        let log = log(3, &events);
+        assert_eq!(log.missing(&clock(&[4]), 0).named, 2);
+    }
+
+    #[test]
+    fn events_of_one_key_go_together_and_each_request_is_told_of() {
+        let events = [("k", 1, 0), ("other", 2, 0), ("k", 3, 7), ("k", 4, 0), ("k", 5, 8)];
+        let log = log(100, &events.map(|(key, seq, id)| record(key, seq, id)));
+        let missing = log.missing(&clock(&[]), 0);
+        let mut of_k = missing.changes.clone();
+        of_k.retain(|change| change.key == Key::plain("k"));
+        let ids: Vec<u128> =
+            of_k.iter().filter_map(|change| change.stamp).map(|stamp| stamp.id.0).collect();
+        assert_eq!(ids, [7, 8]);
+        assert_eq!(dots(&Missing { changes: of_k, named: 0 }), [vec![1, 3, 4], vec![5]]);
+    }
+}

@@ -1,0 +1,68 @@
+//! Why a read was refused, in words that name each member that is to blame.
+
+use super::{Answer, ReadOp};
+use crate::api::Fault;
+use crate::marks::sometimes;
+use crate::shard::coordinator::{byte, unavailable, words};
+use crate::shard::message::Nack;
+use crate::shard::{Shard, StepContext, Table};
+
+impl ReadOp {
+    /// Too few answers; says whose are missing and why.
+    pub(super) fn fail<T: Table>(&self, shard: &mut Shard, step: &mut StepContext<'_, T>) {
+        let answered = self.count(|answer| {
+            matches!(answer, Answer::Object(_) | Answer::Digest(_) | Answer::Repaired)
+        });
+        let needed = self.needed.max(self.durable_on);
+        let waiting = self.count(|answer| matches!(answer, Answer::Waiting));
+        let damaged = self.count(|answer| matches!(answer, Answer::Unknown(_)));
+        let overloaded = self.count(|answer| matches!(answer, Answer::Refused(Nack::Overloaded)));
+        // What is the matter is that without which it would have gone well.
+        let fault = if self.behind_ms > 0 {
+            self.stale(shard)
+        } else if damaged > 0 && answered + waiting + damaged >= needed {
+            sometimes!("a read failed because a record is damaged");
+            Fault::Damaged { damaged: byte(damaged) }
+        } else if overloaded > 0 && answered + waiting + overloaded >= needed {
+            shard.fault_of(Nack::Overloaded)
+        } else {
+            unavailable(needed, answered, &self.troubles(shard))
+        };
+        shard.fail(step, self.origin, fault);
+        if let Some(learning) = &self.learning {
+            shard.go_on_behind(self.origin, learning.token());
+        }
+    }
+
+    /// Why a read was refused whose session has seen more than anybody who answered knows.
+    fn stale(&self, shard: &Shard) -> Fault {
+        sometimes!("a read was refused because no replica knew what its session had seen");
+        let troubles = self.troubles(shard);
+        let is_known = !troubles.is_empty();
+        let detail =
+            if is_known { troubles.join(", ") } else { String::from("all of them answered") };
+        Fault::Stale { detail }
+    }
+
+    /// What is the matter with each member that did not answer as it should.
+    fn troubles(&self, shard: &Shard) -> Vec<String> {
+        let asked = self.asked.iter();
+        let asked = asked.filter_map(|asked| trouble(&asked.answer).map(|why| (asked.node, why)));
+        let others = self.place.replica_set.iter().filter(|&&node| {
+            !shard.reaches(node) && self.asked.iter().all(|asked| asked.node != node)
+        });
+        let others = others.map(|&node| (node, "cannot be reached"));
+        asked.chain(others).map(|(node, why)| format!("{} {why}", shard.name(node))).collect()
+    }
+}
+
+/// Why an answer does not count, to follow the name of a node.
+fn trouble(answer: &Answer) -> Option<&'static str> {
+    match answer {
+        Answer::Waiting | Answer::Repairing => Some("did not answer in time"),
+        Answer::Lost => Some("cannot be reached"),
+        Answer::Unknown(_) => Some("lost its record"),
+        Answer::Refused(why) => Some(words(*why)),
+        Answer::Object(_) | Answer::Digest(_) | Answer::Repaired => None,
+    }
+}

@@ -1,0 +1,635 @@
+//! A GET: enough members of the row say what they hold; where they differ, their objects are
+//! merged, and the stale ones are sent the result.
+//!
+//! The first member answers in full, the others may send a digest of a large value. Only answers
+//! of Ready replicas count, so absence is never concluded from a replica that lost something. A
+//! late member is hedged once, then passed over. Nothing is changed by a read, so all its failures
+//! are refusals.
+//!
+//! What a session adds to that stands in `behind.rs`.
+
+pub(super) mod count;
+mod errors;
+mod repair;
+pub(super) mod scan;
+mod session;
+
+use std::collections::VecDeque;
+
+use bytes::Bytes;
+
+use super::coordinator::{KeyPlacement, left_ms, needed};
+use super::dedup::late_writes::LATE_MS;
+use super::dispatch::operations::OperationId;
+use super::message::{Message, Nack, ReadAnswer, Witness};
+use super::replica::{Local, digest};
+use super::write::pre_read::Learning;
+use super::{Late, Origin, Seq, Shard, StepContext, Table};
+use crate::api::{Fault, Level, Read, Reply, Request};
+use crate::causality::{
+    Entry, NodeId, Object, PartitionClock, VersionVector, encode_context, merge,
+};
+use crate::hash::Key;
+use crate::marks::sometimes;
+use crate::planted::{Bug, planted};
+use crate::shard::dispatch::Operation;
+use crate::time::Mono;
+
+/// Payloads up to this many bytes travel in the first answer of every member; longer ones only
+/// from one of them.
+const FULL_UP_TO: u32 = 4 * 1024;
+
+/// A read of one key that waits for answers.
+#[derive(Debug)]
+pub(super) struct ReadOp {
+    id: OperationId,
+    origin: Origin,
+    key: Key,
+    place: KeyPlacement,
+    needed: usize,
+    /// Whether it wants to know the context.
+    context: bool,
+    /// Replicas on which what is shown must be durable before it is shown: 0 but for `strict`.
+    durable_on: usize,
+    deadline: Mono,
+    /// When one more member is asked.
+    next_ask: Mono,
+    /// Whether the next one asked for lateness is a hedge, which has to be paid for.
+    hedges: bool,
+    /// Members that were not asked yet, in the order of asking.
+    left: VecDeque<NodeId>,
+    /// In the order of their questions.
+    asked: Vec<Asked>,
+    /// The newest put of this shard that an answer rests on.
+    depends_on: Seq,
+    /// The merged object that must become durable on more replicas first.
+    repairing: Option<Object>,
+    /// The write that is to be led by what is found; `None` = it is shown.
+    learning: Option<Learning>,
+    /// What the session of the reader has seen of the partition, if it carries one.
+    session: Option<Box<PartitionClock>>,
+    /// What that is to remember of the answers.
+    unsettled: PartitionClock,
+    /// Enough members have answered, and did not know that: they are asked again after so many
+    /// milliseconds. 0 = that has not happened.
+    behind_ms: u64,
+}
+
+/// A read that has its answer.
+struct End<'k> {
+    origin: Origin,
+    key: &'k Key,
+    place: KeyPlacement,
+    deadline: Mono,
+    depends_on: Seq,
+    /// Whether it wants to know the context.
+    context: bool,
+    unsettled: PartitionClock,
+}
+
+/// A question and what came back.
+#[derive(Debug)]
+struct Asked {
+    node: NodeId,
+    sent: Mono,
+    answer: Answer,
+    /// What it knows of all that the session of the reader has seen.
+    known: PartitionClock,
+}
+
+#[derive(Debug)]
+enum Answer {
+    Waiting,
+    /// It cannot be reached any more.
+    Lost,
+    Object(Object),
+    Digest([u8; 16]),
+    /// It lost its record, or is being rebuilt; and what is left of it.
+    Unknown(Object),
+    Refused(Nack),
+    /// It was sent the merged object, and this read waits for it to be durable there.
+    Repairing,
+    Repaired,
+}
+
+impl Shard {
+    /// A client reads a key.
+    pub(super) fn begin_read<T: Table>(
+        &mut self,
+        step: &mut StepContext<'_, T>,
+        origin: Origin,
+        request: &Request,
+    ) -> Result<(), Fault> {
+        let place = self.place_for(origin, key_of(request))?;
+        self.read(step, origin, place, request, None)
+    }
+
+    /// Reads the key of a request: to show it, or to write it by what is found.
+    pub(super) fn read<T: Table>(
+        &mut self,
+        step: &mut StepContext<'_, T>,
+        origin: Origin,
+        place: KeyPlacement,
+        request: &Request,
+        learning: Option<Learning>,
+    ) -> Result<(), Fault> {
+        let key = key_of(request);
+        let needed = needed("r", request.r, request, &place.replica_set)?;
+        self.check_reach(&place.replica_set, needed)?;
+        // A read that must see a majority durable must ask a majority, whatever `r` says.
+        let durable_on = match request.level {
+            Level::Strict => Level::Strict.required(place.replica_set.len()),
+            Level::One | Level::Sloppy | Level::Quorum | Level::All => 0,
+        };
+        let needed = needed.max(durable_on);
+        let session = request.session.as_ref().filter(|_| learning.is_none());
+        let session = session.map(|session| Box::new(session.seen.clone()));
+        self.latency.earn_hedge();
+        let now = step.now.mono;
+        let deadline = now.plus_ms(u64::from(request.left_ms));
+        let wants_context = request.context || learning.is_some();
+        // Where one answer is enough and this replica has it, nobody waits for anything.
+        if needed == 1
+            && self.partitions.owned(place.partition).is_some()
+            && let Local::Answer(ReadAnswer::Object(object), depends_on) =
+                self.read_here(step, place.partition, key, u32::MAX, wants_context)
+        {
+            let (witness, of_all) = self.witness(place.partition, key, session.as_deref());
+            let knows = |seen| witness.as_ref().is_some_and(|it| it.known.lacks(seen) == 0);
+            let knows_all = session.as_deref().is_none_or(knows);
+            if knows_all || planted(Bug::SessionIgnored) {
+                let depends_on = depends_on.max(of_all);
+                let unsettled = witness.map(|witness| witness.unsettled).unwrap_or_default();
+                let context = request.context;
+                let end = End { origin, key, place, deadline, depends_on, context, unsettled };
+                end.show(self, step, object, learning);
+                return Ok(());
+            }
+        }
+        let mut left: Vec<NodeId> = self.members(&place.replica_set).collect();
+        self.latency.put_silent_last(&mut left, now);
+        let operation = ReadOp {
+            id: self.operations.open(),
+            origin,
+            key: key.clone(),
+            place,
+            needed,
+            context: request.context,
+            durable_on,
+            deadline,
+            next_ask: deadline,
+            hedges: true,
+            left: left.into(),
+            asked: Vec::with_capacity(needed),
+            depends_on: Seq(0),
+            repairing: None,
+            learning,
+            session,
+            unsettled: PartitionClock::new(),
+            behind_ms: 0,
+        };
+        let id = operation.id;
+        let operation = operation.advance(self, step).map(|mut operation| {
+            operation.next_ask = operation.next_ask.min(operation.hedge_at(self, now));
+            Operation::Read(Box::new(operation))
+        });
+        self.wait(id, operation);
+        Ok(())
+    }
+}
+
+impl ReadOp {
+    /// When it wants to be woken.
+    pub(super) fn wake(&self) -> Mono {
+        self.deadline.min(self.next_ask)
+    }
+
+    /// A member says what it holds.
+    pub(super) fn on_answer<T: Table>(
+        mut self: Box<Self>,
+        shard: &mut Shard,
+        step: &mut StepContext<'_, T>,
+        request_index: usize,
+        from: NodeId,
+        (answer, witness): (ReadAnswer, Option<Box<Witness>>),
+    ) -> Option<Box<Self>> {
+        if self.learning.is_some() && step.now.mono >= self.deadline {
+            // This node stood still: what was said then may be true no more.
+            self.fail(shard, step);
+            return None;
+        }
+        let asked = self.asked.get_mut(request_index).filter(|asked| asked.node == from);
+        let Some(asked) = asked else { return Some(self) };
+        if !matches!(asked.answer, Answer::Waiting | Answer::Lost) {
+            return Some(self);
+        }
+        let now = step.now.mono;
+        if self.learning.is_some() && now.ms_since(asked.sent) >= u64::from(LATE_MS) {
+            return Some(self);
+        }
+        shard.latency.note_read(from, asked.sent, now);
+        if answer == ReadAnswer::Refused(Nack::Done)
+            && let Some(learning) = self.learning.take()
+        {
+            learning.on_done(shard, step, (self.origin, self.place), self.deadline);
+            return None;
+        }
+        asked.answer = answer.into();
+        self.note_witness(request_index, witness);
+        self.advance(shard, step).map(Box::new)
+    }
+
+    /// A member that was sent the merged object has it on stable storage, or says why not.
+    pub(super) fn on_ack<T: Table>(
+        mut self: Box<Self>,
+        shard: &mut Shard,
+        step: &mut StepContext<'_, T>,
+        request_index: usize,
+        from: NodeId,
+        refusal: Option<Nack>,
+    ) -> Option<Box<Self>> {
+        let asked = self.asked.get_mut(request_index).filter(|asked| asked.node == from);
+        let Some(asked) = asked.filter(|asked| matches!(asked.answer, Answer::Repairing)) else {
+            return Some(self);
+        };
+        asked.answer = refusal.map_or(Answer::Repaired, Answer::Refused);
+        self.advance(shard, step).map(Box::new)
+    }
+
+    /// An answer is late, or the time is up.
+    pub(super) fn on_timer<T: Table>(
+        mut self: Box<Self>,
+        shard: &mut Shard,
+        step: &mut StepContext<'_, T>,
+    ) -> Option<Box<Self>> {
+        let now = step.now.mono;
+        if now >= self.deadline {
+            self.fail(shard, step);
+            return None;
+        }
+        if self.behind_ms > 0 && self.left.is_empty() {
+            self.ask_all_again(shard, step);
+            return self.advance(shard, step).map(Box::new);
+        }
+        let is_hedge = std::mem::replace(&mut self.hedges, false);
+        if !is_hedge {
+            for asked in self.asked.iter().filter(|asked| matches!(asked.answer, Answer::Waiting)) {
+                shard.latency.note_late_read(asked.node, asked.sent, now);
+            }
+        }
+        let may_ask = !is_hedge || shard.latency.spend_hedge();
+        if may_ask
+            && self.repairing.is_none()
+            && let Some(node) = self.left.pop_front()
+        {
+            shard.counters.hedges += u64::from(is_hedge);
+            sometimes!("a read was hedged because an answer was late", is_hedge);
+            self.ask(shard, step, node, FULL_UP_TO);
+        }
+        self.next_ask = match self.asked.last() {
+            Some(last) if !self.left.is_empty() || self.behind_ms > 0 => {
+                shard.latency.read_patience(last.node, now).max(Mono(now.0 + 1))
+            }
+            Some(_) | None => self.deadline,
+        };
+        self.advance(shard, step).map(Box::new)
+    }
+
+    /// Other nodes can be reached now than before.
+    pub(super) fn on_reach<T: Table>(
+        mut self: Box<Self>,
+        shard: &mut Shard,
+        step: &mut StepContext<'_, T>,
+    ) -> Option<Box<Self>> {
+        self.left.retain(|&node| shard.reaches(node));
+        for asked in &mut self.asked {
+            if matches!(asked.answer, Answer::Waiting) && !shard.reaches(asked.node) {
+                asked.answer = Answer::Lost;
+            }
+        }
+        self.advance(shard, step).map(Box::new)
+    }
+
+    /// Asks as many members as are needed, and replies when enough have answered.
+    fn advance<T: Table>(
+        mut self,
+        shard: &mut Shard,
+        step: &mut StepContext<'_, T>,
+    ) -> Option<Self> {
+        if let Some(merged) = self.repairing.take() {
+            return self.advance_repair(shard, step, merged);
+        }
+        loop {
+            let counted =
+                self.count(|answer| matches!(answer, Answer::Object(_) | Answer::Digest(_)));
+            let waiting = self.count(|answer| matches!(answer, Answer::Waiting));
+            if counted >= self.needed {
+                return self.resolve(shard, step);
+            }
+            if counted + waiting >= self.needed {
+                return Some(self);
+            }
+            let Some(node) = self.left.pop_front() else {
+                return self.heal(shard, step, counted, waiting);
+            };
+            let full_up_to = if self.asked.is_empty() { u32::MAX } else { FULL_UP_TO };
+            self.ask(shard, step, node, full_up_to);
+        }
+    }
+
+    /// Asks one member; this replica itself without a message, unless the key is blocked here.
+    fn ask<T: Table>(
+        &mut self,
+        shard: &mut Shard,
+        step: &mut StepContext<'_, T>,
+        node: NodeId,
+        full_up_to: u32,
+    ) {
+        let full_up_to = if self.is_about_events() { 0 } else { full_up_to };
+        let request_index = self.asked.len();
+        let (sent, answer, known) = (step.now.mono, Answer::Waiting, PartitionClock::new());
+        self.asked.push(Asked { node, sent, answer, known });
+        self.ask_again(shard, step, request_index, full_up_to);
+    }
+
+    fn ask_again<T: Table>(
+        &mut self,
+        shard: &mut Shard,
+        step: &mut StepContext<'_, T>,
+        request_index: usize,
+        full_up_to: u32,
+    ) {
+        let now = step.now.mono;
+        let partition = self.place.partition;
+        let asked = &mut self.asked[request_index];
+        asked.sent = now;
+        asked.answer = Answer::Waiting;
+        if Some(asked.node) == shard.me() && shard.partitions.is_of_this_shard(partition) {
+            match shard.read_here(step, partition, &self.key, full_up_to, true) {
+                Local::Answer(answer, depends_on) => {
+                    asked.answer = answer.into();
+                    let (witness, of_all) =
+                        shard.witness(partition, &self.key, self.session.as_deref());
+                    self.depends_on = self.depends_on.max(depends_on).max(of_all);
+                    return self.note_witness(request_index, witness);
+                }
+                Local::Blocked => {}
+            }
+        }
+        let message = Message::Read {
+            call: shard.operations.call(self.id, request_index),
+            partition,
+            key: self.key.clone(),
+            full_up_to,
+            left_ms: left_ms(now, self.deadline),
+            session: self.session.clone(),
+            write: self.learning.as_ref().and_then(Learning::id),
+        };
+        shard.send(step, Seq(0), self.asked[request_index].node, message);
+    }
+
+    /// Enough members answered: shows what they agree on, or merges what they differ in.
+    fn resolve<T: Table>(
+        mut self,
+        shard: &mut Shard,
+        step: &mut StepContext<'_, T>,
+    ) -> Option<Self> {
+        if self.is_about_events()
+            && let Some(learning) = self.learning.take()
+        {
+            // What was said holds no values, so nobody may be sent it.
+            let found = self.merged();
+            learning.on_found(shard, step, (self.origin, self.place), self.deadline, found);
+            return None;
+        }
+        let first = self.asked.iter().position(|asked| matches!(asked.answer, Answer::Object(_)));
+        let is_deletion = self.learning.as_ref().is_some_and(Learning::is_deletion);
+        if let Some(first) = first
+            && !is_deletion
+            && self.agrees(first)
+            && self.knows_enough()
+        {
+            let object = take_object(&mut self.asked[first].answer);
+            self.repair_unknown(shard, step, &object);
+            self.show(shard, step, object);
+            return None;
+        }
+        // Without any object one of the digests is enough; else their contexts are needed too.
+        let most = if first.is_some() { usize::MAX } else { 1 };
+        if self.ask_in_full(shard, step, most) {
+            return self.advance(shard, step);
+        }
+        if planted(Bug::TornFill) {
+            self.fill_again(shard);
+        }
+        let merged = self.merged();
+        if !self.knows_enough() {
+            return self.catch_up(shard, step);
+        }
+        sometimes!("a read in a session was shown what a later answer knew", self.behind_ms > 0);
+        self.repair(shard, step, merged, false)
+    }
+
+    /// Too few members can answer. Where that is because some of them lost what they held, and all
+    /// others say what they hold, the lost is made good first; else the read fails.
+    fn heal<T: Table>(
+        mut self,
+        shard: &mut Shard,
+        step: &mut StepContext<'_, T>,
+        counted: usize,
+        waiting: usize,
+    ) -> Option<Self> {
+        let damaged = self.count(|answer| matches!(answer, Answer::Unknown(_)));
+        let may_heal = damaged > 0 && counted + waiting > 0;
+        if !may_heal || counted + waiting + damaged < self.needed {
+            self.fail(shard, step);
+            return None;
+        }
+        if waiting > 0 {
+            return Some(self);
+        }
+        if self.ask_in_full(shard, step, usize::MAX) {
+            return self.advance(shard, step);
+        }
+        if !self.is_of_all() {
+            self.fail(shard, step);
+            return None;
+        }
+        if self.is_about_events() {
+            return self.resolve(shard, step);
+        }
+        self.durable_on = self.durable_on.max(self.needed);
+        let merged = self.merged();
+        if !self.knows_enough() {
+            return self.catch_up(shard, step);
+        }
+        self.repair(shard, step, merged, true)
+    }
+
+    /// Asks those who sent a digest for their object, at most so many. Whether there were any.
+    fn ask_in_full<T: Table>(
+        &mut self,
+        shard: &mut Shard,
+        step: &mut StepContext<'_, T>,
+        most: usize,
+    ) -> bool {
+        let digests: Vec<usize> = (0..self.asked.len())
+            .filter(|&index| matches!(self.asked[index].answer, Answer::Digest(_)))
+            .take(most)
+            .collect();
+        for &request_index in &digests {
+            self.ask_again(shard, step, request_index, u32::MAX);
+        }
+        !digests.is_empty()
+    }
+
+    /// Fills the object of this replica with the clock of now.
+    fn fill_again(&mut self, shard: &Shard) {
+        let me = shard.me();
+        for asked in self.asked.iter_mut().filter(|asked| Some(asked.node) == me) {
+            if let (Answer::Object(object), Some(owned)) =
+                (&mut asked.answer, shard.partitions.owned(self.place.partition))
+            {
+                *object = owned.filled(self.key.token, std::mem::take(object));
+            }
+        }
+    }
+
+    /// Whether it wants to know of events and of no values.
+    fn is_about_events(&self) -> bool {
+        self.learning.as_ref().is_some_and(Learning::needs_no_value)
+    }
+
+    /// What is known when all objects are known. What is left at a member that lost something may
+    /// not say what it had replaced: it counts once everybody was heard who could.
+    fn merged(&self) -> Object {
+        let is_of_all = self.is_of_all();
+        let counts = |asked: &&Asked| is_of_all || !matches!(asked.answer, Answer::Unknown(_));
+        let objects = self.asked.iter().filter(counts).filter_map(|asked| object(&asked.answer));
+        objects.fold(Object::default(), |merged, object| merge(&merged, object))
+    }
+
+    /// Whether all who answered hold the siblings that the member of this question holds.
+    fn agrees(&self, first: usize) -> bool {
+        let Some(shown) = self.asked.get(first).and_then(|asked| object(&asked.answer)) else {
+            return false;
+        };
+        let mut shown_digest = None;
+        self.asked.iter().all(|asked| match &asked.answer {
+            Answer::Object(object) => self.is_same(object, shown),
+            Answer::Digest(theirs) => {
+                theirs == shown_digest.get_or_insert_with(|| digest(shown.dots()))
+            }
+            Answer::Unknown(left) => merge(shown, left).dots().eq(shown.dots()),
+            Answer::Waiting
+            | Answer::Lost
+            | Answer::Refused(_)
+            | Answer::Repairing
+            | Answer::Repaired => true,
+        })
+    }
+
+    /// Whether a replica holds what is shown. Where a strict read shows nothing, it must know as
+    /// much too: who never heard of the delete may yet be sent the value, for the next read.
+    fn is_same(&self, object: &Object, shown: &Object) -> bool {
+        let is_gone = self.durable_on > 0 && shown.entries.is_empty();
+        object.dots().eq(shown.dots()) && (!is_gone || object.ctx == shown.ctx)
+    }
+
+    fn show<T: Table>(self, shard: &mut Shard, step: &mut StepContext<'_, T>, object: Object) {
+        let Self { origin, key, place, deadline, depends_on, learning, context, unsettled, .. } =
+            self;
+        let end = End { origin, key: &key, place, deadline, depends_on, context, unsettled };
+        end.show(shard, step, object, learning);
+    }
+
+    /// When the member that is likely to be the last is late.
+    fn hedge_at(&self, shard: &Shard, now: Mono) -> Mono {
+        if self.left.is_empty() {
+            return self.deadline;
+        }
+        let waiting = self.asked.iter().filter(|asked| matches!(asked.answer, Answer::Waiting));
+        waiting.map(|asked| shard.latency.hedge_at(asked.node, now)).max().unwrap_or(self.deadline)
+    }
+
+    fn count(&self, wanted: impl Fn(&Answer) -> bool) -> usize {
+        self.asked.iter().filter(|asked| wanted(&asked.answer)).count()
+    }
+}
+
+impl End<'_> {
+    fn show<T: Table>(
+        self,
+        shard: &mut Shard,
+        step: &mut StepContext<'_, T>,
+        object: Object,
+        learning: Option<Learning>,
+    ) {
+        let Self { origin, key, place, deadline, depends_on, context, unsettled } = self;
+        if let Some(learning) = learning {
+            return learning.on_found(shard, step, (origin, place), deadline, object);
+        }
+        let merge = if object.entries.len() > 1 { shard.rule(key) } else { None };
+        // Who is shown all siblings as one replaces all of them.
+        let (context, vector_clock) = if context || merge.is_some() {
+            (encode_context(place.partition, &object.cover()).into(), object.vector_clock())
+        } else {
+            (Bytes::new(), VersionVector::new())
+        };
+        let siblings = shown(object, step.now.unix_ms);
+        let read = Read { siblings, context, vector_clock, unsettled, merge };
+        let reply = (depends_on, Reply::Read(read));
+        shard.answer_by(step, origin, reply, (deadline, Late::TimedOut));
+    }
+}
+
+impl From<ReadAnswer> for Answer {
+    fn from(answer: ReadAnswer) -> Self {
+        match answer {
+            ReadAnswer::Object(object) => Self::Object(object),
+            ReadAnswer::Digest(digest) => Self::Digest(digest),
+            ReadAnswer::Unknown(left) => Self::Unknown(left),
+            ReadAnswer::Refused(why) => Self::Refused(why),
+        }
+    }
+}
+
+fn key_of(request: &Request) -> &Key {
+    request.op.key().expect("what is read has a key")
+}
+
+/// The siblings that a client is shown of an object at `unix_ms`, the winner first.
+fn shown(mut object: Object, unix_ms: u64) -> Vec<Entry> {
+    if object.entries.len() > 1 {
+        // Of one value with two ends one is shown, and not that which is over.
+        object.hide_expired(unix_ms);
+        object.entries = object.shown().into_iter().cloned().collect();
+    }
+    object.entries
+}
+
+/// What an answer holds, or what is left of it.
+fn object(answer: &Answer) -> Option<&Object> {
+    match answer {
+        Answer::Object(object) | Answer::Unknown(object) => Some(object),
+        Answer::Waiting
+        | Answer::Lost
+        | Answer::Digest(_)
+        | Answer::Refused(_)
+        | Answer::Repairing
+        | Answer::Repaired => None,
+    }
+}
+
+fn take_object(answer: &mut Answer) -> Object {
+    match answer {
+        Answer::Object(object) => std::mem::take(object),
+        Answer::Waiting
+        | Answer::Lost
+        | Answer::Digest(_)
+        | Answer::Unknown(_)
+        | Answer::Refused(_)
+        | Answer::Repairing
+        | Answer::Repaired => unreachable!("the caller found an object here"),
+    }
+}

@@ -1,0 +1,125 @@
+//! What a read sends to replicas that lack what others hold.
+
+use super::{Answer, Asked, ReadOp};
+use crate::api::Cause;
+use crate::causality::Object;
+use crate::marks::sometimes;
+use crate::shard::coordinator::left_ms;
+use crate::shard::message::{Message, ReplicaItem};
+use crate::shard::{Shard, StepContext, Table};
+
+impl ReadOp {
+    /// Sends the merged object to those who lack it. Only `strict`, and a read that cannot do
+    /// without those who lost theirs, waits for them.
+    pub(super) fn repair<T: Table>(
+        mut self,
+        shard: &mut Shard,
+        step: &mut StepContext<'_, T>,
+        merged: Object,
+        heals: bool,
+    ) -> Option<Self> {
+        let is_stale = |answer: &Answer| match answer {
+            Answer::Object(object) => !self.is_same(object, &merged),
+            Answer::Unknown(_) => heals,
+            Answer::Waiting
+            | Answer::Lost
+            | Answer::Digest(_)
+            | Answer::Refused(_)
+            | Answer::Repairing
+            | Answer::Repaired => false,
+        };
+        let stale: Vec<usize> =
+            (0..self.asked.len()).filter(|&index| is_stale(&self.asked[index].answer)).collect();
+        sometimes!("a read repaired a stale replica", !heals && !stale.is_empty());
+        sometimes!("a read healed who had lost the record", heals);
+        for &request_index in &stale {
+            self.send_repair(shard, step, request_index, &merged);
+        }
+        if !heals {
+            self.repair_unknown(shard, step, &merged);
+        }
+        for request_index in stale {
+            self.asked[request_index].answer = Answer::Repairing;
+        }
+        self.advance_repair(shard, step, merged)
+    }
+
+    /// Replies once the merged object is durable on enough replicas.
+    pub(super) fn advance_repair<T: Table>(
+        mut self,
+        shard: &mut Shard,
+        step: &mut StepContext<'_, T>,
+        merged: Object,
+    ) -> Option<Self> {
+        let durable = self.count(|answer| matches!(answer, Answer::Object(_) | Answer::Repaired));
+        let repairing = self.count(|answer| matches!(answer, Answer::Repairing));
+        if durable >= self.durable_on {
+            self.show(shard, step, merged);
+            return None;
+        }
+        if durable + repairing < self.durable_on {
+            self.fail(shard, step);
+            return None;
+        }
+        sometimes!("a strict read waited for what it repaired");
+        self.repairing = Some(merged);
+        self.next_ask = self.deadline;
+        Some(self)
+    }
+
+    /// Heals those who lost their record, where all others have said what they hold: a healed
+    /// replica claims to know all that its clock covers, so nobody may know more than it is told.
+    pub(super) fn repair_unknown<T: Table>(
+        &mut self,
+        shard: &mut Shard,
+        step: &mut StepContext<'_, T>,
+        merged: &Object,
+    ) {
+        if !self.is_of_all() {
+            return;
+        }
+        for request_index in 0..self.asked.len() {
+            if matches!(self.asked[request_index].answer, Answer::Unknown(_)) {
+                self.send_repair(shard, step, request_index, merged);
+            }
+        }
+    }
+
+    fn send_repair<T: Table>(
+        &mut self,
+        shard: &mut Shard,
+        step: &mut StepContext<'_, T>,
+        request_index: usize,
+        merged: &Object,
+    ) {
+        shard.counters.read_repairs += 1;
+        let item = ReplicaItem {
+            key: self.key.clone(),
+            object: merged.clone(),
+            dots: Vec::new(),
+            stamp: None,
+        };
+        let message = Message::Replicate {
+            call: shard.operations.call(self.id, request_index),
+            partition: self.place.partition,
+            left_ms: left_ms(step.now.mono, self.deadline),
+            items: vec![item],
+            repair: self.is_of_all(),
+            cause: Cause::ReadRepair,
+        };
+        shard.send(step, self.depends_on, self.asked[request_index].node, message);
+    }
+
+    /// Whether every member of the row that holds something has said what.
+    pub(super) fn is_of_all(&self) -> bool {
+        let holds = |asked: &&Asked| match asked.answer {
+            Answer::Object(_)
+            | Answer::Digest(_)
+            | Answer::Unknown(_)
+            | Answer::Repairing
+            | Answer::Repaired => true,
+            Answer::Waiting | Answer::Lost | Answer::Refused(_) => false,
+        };
+        self.asked.iter().filter(holds).count() == self.place.replica_set.len()
+    }
+}

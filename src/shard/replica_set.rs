@@ -1,0 +1,33 @@
+//! The row of a partition as a value: rows are short, and are looked at for every request.
+
+use std::ops::Deref;
+
+use crate::causality::NodeId;
+use crate::limits::REPLICAS_MAX;
+
+/// The owners of a partition in order of preference, by value: rows are short.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct ReplicaSet {
+    nodes: [NodeId; REPLICA_SET_MAX],
+    len: usize,
+}
+
+/// The longest row.
+pub(super) const REPLICA_SET_MAX: usize = REPLICAS_MAX as usize;
+
+impl ReplicaSet {
+    /// The row of these nodes.
+    pub(super) fn new(nodes: &[NodeId]) -> Self {
+        assert!(nodes.len() <= REPLICA_SET_MAX, "a row has at most {REPLICA_SET_MAX} nodes");
+        let node = |index: usize| nodes.get(index).copied().unwrap_or_default();
+        Self { nodes: std::array::from_fn(node), len: nodes.len() }
+    }
+}
+
+impl Deref for ReplicaSet {
+    type Target = [NodeId];
+
+    fn deref(&self) -> &[NodeId] {
+        &self.nodes[..self.len]
+    }
+}

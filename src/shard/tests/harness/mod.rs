@@ -1,0 +1,7 @@
+//! A small in-memory cluster of shards, and the oracles that the shard tests share.
+
+pub(super) mod judge;
+pub(super) mod oracle;
+pub(super) mod random;
+pub(super) mod table;
+pub(super) mod world;

@@ -1,0 +1,703 @@
+//! A PUT or DELETE: one Ready member of the row leads it, mints its dot, and sends it to all
+//! others; it is acknowledged when enough of them have it on stable storage.
+//!
+//! The coordinator leads itself where it can, else it forwards, and to the next member when the
+//! first is silent. From the moment at which a leader may have minted, no failure is a refusal any
+//! more: the outcome is unknown, and its key must be read first.
+
+pub(super) mod forward;
+pub(super) mod pre_read;
+pub(super) mod set_expiry;
+pub(super) mod sloppy_quorum;
+
+use std::{iter, mem};
+
+use bytes::Bytes;
+
+use super::batch::log::{BATCH_LOG_BUCKET, check_replaced};
+use super::coordinator::{KeyPlacement, byte, needed, overloaded, unavailable};
+use super::dedup::late_writes::{dated, may_be_done, named};
+use super::dispatch::parked::Waiting;
+use super::message::{CallId, Message, Nack};
+use super::partition::{Made, Minted, Partition, Seen, Write};
+use super::{Late, Lookup, Origin, Seq, Shard, StepContext, Table, Ticket};
+use crate::api::{
+    Cause, Concurrent, Expiry, Fault, Level, Merge, Op, Reply, Request, RequestId, WriteContext,
+    Written,
+};
+use crate::causality::{NodeId, Object, decode_context, encode_context};
+use crate::hash::{Key, PartitionId};
+use crate::limits::{SIBLING_BYTES_MAX, SIBLINGS_MAX, UNDURABLE_BYTES_MAX};
+use crate::marks::sometimes;
+use crate::planted::{Bug, planted};
+use crate::shard::dispatch::Operation;
+use crate::time::Mono;
+use pre_read::{Asked, must_learn};
+use sloppy_quorum::Fallbacks;
+
+/// A write at its leader, waiting for acknowledgements.
+#[derive(Debug)]
+pub(super) struct WriteOp {
+    origin: Origin,
+    request_id: RequestId,
+    needed: usize,
+    deadline: Mono,
+    depends_on: Seq,
+    written: Written,
+    /// The other members, in the order of their questions.
+    members: Vec<(NodeId, Ack)>,
+    /// Set where other nodes may keep the write in the place of members.
+    fallbacks: Option<Box<Fallbacks>>,
+}
+
+/// What is known of a member that was sent a write.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Ack {
+    Waiting,
+    Durable,
+    Refused(Nack),
+    /// It cannot be reached any more; an acknowledgement may still be under way.
+    Lost,
+}
+
+/// What a leader owes to whoever asked.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Goal {
+    pub(super) origin: Origin,
+    pub(super) place: KeyPlacement,
+    request_id: RequestId,
+    needed: usize,
+    level: Level,
+    pub(super) left_ms: u32,
+    /// Whether it wants to see what the write replaced.
+    pub(super) previous: bool,
+    /// Whether it wants to know the context.
+    context: bool,
+}
+
+/// What became of an attempt to lead.
+pub(super) enum Led {
+    /// It is under way, or answered.
+    Done,
+    /// Others are asked first; nothing was changed.
+    Asking,
+    /// The key cannot be used yet; nothing was changed.
+    Blocked,
+}
+
+impl Shard {
+    /// A client writes a key.
+    pub(super) fn begin_write<T: Table>(
+        &mut self,
+        step: &mut StepContext<'_, T>,
+        ticket: Ticket,
+        mut request: Box<Request>,
+    ) -> Result<(), Fault> {
+        let (key, _, context) = parts(&request.op);
+        let origin = Origin::Client(ticket);
+        let place = self.place_for(origin, key)?;
+        let needed = needed("w", request.w, &request, &place.replica_set)?;
+        if let WriteContext::Token(token) = context {
+            decode(place.partition, token)?;
+        }
+        self.check_write_reach(&place, needed, request.level)?;
+        let mut refusal = None;
+        if self.partitions.owned(place.partition).is_some() {
+            let token = key.token;
+            match self.lead(step, origin, place, &mut request, Asked::Nothing) {
+                Ok(Led::Done | Led::Asking) => return Ok(()),
+                Ok(Led::Blocked) => {
+                    self.park(step, token, Waiting::Client { ticket, request });
+                    return Ok(());
+                }
+                Err(fault) if !may_succeed_elsewhere(&fault) => return Err(fault),
+                Err(fault) => refusal = Some(fault),
+            }
+        }
+        let tried = if refusal.is_some() { self.me() } else { None };
+        let mut left: Vec<NodeId> =
+            self.members(&place.replica_set).filter(|&node| Some(node) != tried).collect();
+        self.latency.put_silent_last(&mut left, step.now.mono);
+        left.reverse();
+        match refusal {
+            Some(fault) if left.is_empty() => Err(fault),
+            Some(_) | None => {
+                sometimes!("a leader that could not lead passed the write on", tried.is_some());
+                self.forward(step, origin, place, request, needed, left);
+                Ok(())
+            }
+        }
+    }
+
+    /// Another shard's client writes a key, and this replica is to lead it.
+    pub(super) fn on_forward<T: Table>(
+        &mut self,
+        step: &mut StepContext<'_, T>,
+        from: NodeId,
+        call: CallId,
+        partition: PartitionId,
+        mut request: Box<Request>,
+    ) {
+        let origin = Origin::Peer { node: from, call };
+        let led = match &request.op {
+            Op::Put { key, .. } | Op::Delete { key, .. } | Op::Expire { key, .. } => {
+                match self.place(key) {
+                    Ok(place) if place.partition == partition => {
+                        self.lead(step, origin, place, &mut request, Asked::Nothing)
+                    }
+                    Ok(_) => Err(self.fault_of(Nack::NotOwner)),
+                    Err(fault) => Err(fault),
+                }
+            }
+            Op::Batch { .. } => {
+                self.on_forwarded_batch(step, origin, (*request).clone()).map(|()| Led::Done)
+            }
+            Op::Get { .. }
+            | Op::Scan(_)
+            | Op::Count { .. }
+            | Op::Explain { .. }
+            | Op::Verify { .. }
+            | Op::Outcome { .. }
+            | Op::Define(_)
+            | Op::Conflicts { .. } => {
+                Err(Fault::BadRequest { text: String::from("only writes are forwarded") })
+            }
+        };
+        self.on_led(step, (origin, partition), request, led);
+    }
+
+    /// Lets a write wait that could not be led yet, and answers one that never will be.
+    pub(super) fn on_led<T: Table>(
+        &mut self,
+        step: &mut StepContext<'_, T>,
+        (origin, partition): (Origin, PartitionId),
+        request: Box<Request>,
+        led: Result<Led, Fault>,
+    ) {
+        match led {
+            Ok(Led::Done | Led::Asking) => {}
+            Ok(Led::Blocked) => {
+                let token = parts(&request.op).0.token;
+                let waiting = match origin {
+                    Origin::Client(ticket) => Waiting::Client { ticket, request },
+                    Origin::Peer { node: from, call } => {
+                        let message = Message::Forward { call, partition, request };
+                        Waiting::Peer { from, message }
+                    }
+                };
+                self.park(step, token, waiting);
+            }
+            Err(fault) => self.fail(step, origin, fault),
+        }
+    }
+
+    /// Leads a write. An error says that nothing was changed. A request that is done has lost its
+    /// key and value.
+    pub(super) fn lead<T: Table>(
+        &mut self,
+        step: &mut StepContext<'_, T>,
+        origin: Origin,
+        place: KeyPlacement,
+        request: &mut Request,
+        asked: Asked,
+    ) -> Result<Led, Fault> {
+        let needed = needed("w", request.w, request, &place.replica_set)?;
+        let seen = self.check_leader(step, origin, &place, request, needed)?;
+        let (key, value, _) = parts(&request.op);
+        if self.queues.parked.blocks(key.token) {
+            return Ok(Led::Blocked);
+        }
+        let named = named(request);
+        self.check_named(key.token, named)?;
+        let done = self.done(key.token, named);
+        let learns = done.is_none() && must_learn(request, &place.replica_set)?;
+        let is_new = done.is_none() && asked == Asked::Nothing && !learns;
+        if is_new && needed > 1 && may_be_done(step.now, named, &place) {
+            return Ok(self.begin_late(step, origin, place, request));
+        }
+        let log = value.filter(|_| key.bucket == BATCH_LOG_BUCKET);
+        self.check_log(log)?;
+        let (is_learned, found) = match asked {
+            Asked::What(found) => (true, Some(found).filter(|_| done.is_none())),
+            Asked::Nothing | Asked::Whether => (false, None),
+        };
+        let needs_value = log.is_some() || done.is_some();
+        let replaced = if needs_value { None } else { replaced(step.table, request, &seen) };
+        let held = match replaced {
+            Some(replaced) => Some((replaced, Seq(0))),
+            None => self.held(step, place, key)?,
+        };
+        let Some(mut held) = held else { return Ok(Led::Blocked) };
+        if let Some(found) = found {
+            let about = (key, matches!(request.op, Op::Delete { .. }));
+            held = self.with_learned(step, place.partition, about, held, found);
+        }
+        let (stored, held_since) = held;
+        check_replaced(&stored, log)?;
+        let keeps_losers = self.keeps_losers(key);
+        if keeps_losers && done.is_none() {
+            check_siblings(&stored, &seen, request)?;
+        }
+        if learns && !is_learned {
+            return self.begin_learning(step, origin, place, request);
+        }
+        let request_id = match request.request_id {
+            Some(id) => id,
+            // Where the leader alone decides, no retry can come to a second one.
+            None if needed == 1 => RequestId(0),
+            None => self.new_request_id(step.now),
+        };
+        let (rid, expiry) = (request_id.mark(), request.op.expiry());
+        let hlc = dated(self.clock.tick(step.now), request, &stored);
+        let (key, value) = take_parts(&mut request.op);
+        let (attempt, keeps_value) = (request.attempt, false);
+        let write = Write {
+            key,
+            value,
+            expiry,
+            seen,
+            hlc,
+            rid,
+            named,
+            attempt,
+            done,
+            keeps_value,
+            keeps_losers,
+        };
+        let Request { level, left_ms, previous, context, .. } = *request;
+        let goal = Goal { origin, place, request_id, needed, level, left_ms, previous, context };
+        if let Op::Expire { only_if, .. } = request.op {
+            self.expire(step, goal, write, only_if, (stored, held_since));
+        } else {
+            self.write(step, goal, write, stored, held_since);
+        }
+        Ok(Led::Done)
+    }
+
+    /// What the writer has seen, unless this replica may not lead its write.
+    fn check_leader<T: Table>(
+        &self,
+        step: &StepContext<'_, T>,
+        origin: Origin,
+        place: &KeyPlacement,
+        request: &Request,
+        needed: usize,
+    ) -> Result<Seen, Fault> {
+        let owned = self.partitions.owned(place.partition);
+        let owned = owned.ok_or_else(|| self.fault_of(Nack::NotOwner))?;
+        if let Some(why) = owned.why_not_minting() {
+            let is_new = owned.is_ready();
+            sometimes!("a write came before the epoch of its leader was durable", is_new);
+            return Err(self.unavailable_here(why));
+        }
+        let seen = seen(place.partition, owned, parts(&request.op).2)?;
+        let is_done = self.done(parts(&request.op).0.token, named(request)).is_some();
+        check_room(step.table, !is_done && !removes(&request.op, step.now.unix_ms))?;
+        if matches!(origin, Origin::Peer { .. }) {
+            // The coordinator could reach enough of the row; whether this node can is news.
+            self.check_write_reach(place, needed, request.level)?;
+        }
+        Ok(seen)
+    }
+
+    /// Whether concurrent values of a key stay until somebody has seen them.
+    pub(super) fn keeps_losers(&self, key: &Key) -> bool {
+        let policy = self.layout().and_then(|layout| layout.buckets.policy(key.bucket));
+        policy.is_some_and(|policy| policy.view == Concurrent::Siblings) || self.rule(key).is_some()
+    }
+
+    /// What plain reads make of concurrent values of a key.
+    pub(super) fn rule(&self, key: &Key) -> Option<Merge> {
+        self.layout()?.buckets.rule(key)
+    }
+
+    /// What this replica holds of a key that it is to write, and the put that this rests on. `None`
+    /// = its record is on its way.
+    fn held<T: Table>(
+        &mut self,
+        step: &mut StepContext<'_, T>,
+        place: KeyPlacement,
+        key: &Key,
+    ) -> Result<Option<(Object, Seq)>, Fault> {
+        let (lookup, held_since) = step.table.get(key);
+        let stored = match lookup {
+            Lookup::Found(object) => object,
+            Lookup::Absent => Object::default(),
+            // The last copy has nobody to learn from; a new value is better than none.
+            Lookup::Unknown if place.replica_set.len() == 1 => Object::default(),
+            Lookup::Unknown if planted(Bug::DamageTakenForAbsent) => Object::default(),
+            Lookup::Unknown => {
+                sometimes!("a write was refused because its record is damaged");
+                return Err(Fault::Damaged { damaged: 1 });
+            }
+            Lookup::Cold => {
+                self.queues.parked.await_record(key.token);
+                return Ok(None);
+            }
+        };
+        Ok(Some((stored, held_since)))
+    }
+
+    /// Mints a write, and sees to it that it spreads.
+    pub(super) fn write<T: Table>(
+        &mut self,
+        step: &mut StepContext<'_, T>,
+        goal: Goal,
+        write: Write,
+        stored: Object,
+        held_since: Seq,
+    ) {
+        let token = write.key.token;
+        let owned = self.partitions.owned_mut(goal.place.partition);
+        let owned = owned.expect("a leader owns the partition");
+        let minted = owned.mint(stored, write, step.now.unix_ms);
+        if let Some(stamp) = minted.stamp() {
+            self.dedup.requests.note(token, stamp, step.now.mono);
+        }
+        self.spread(step, goal, minted, held_since);
+    }
+
+    /// Stores a minted write, sends it to the other members, and answers when enough have it.
+    fn spread<T: Table>(
+        &mut self,
+        step: &mut StepContext<'_, T>,
+        goal: Goal,
+        minted: Minted,
+        held_since: Seq,
+    ) {
+        let Goal { origin, place, request_id, needed, level, left_ms, previous, context } = goal;
+        if previous && minted.is_repeated && minted.previous.is_none() {
+            let detail = String::from(
+                "an earlier try of it was applied, and what that replaced is not known any more",
+            );
+            return self.fail(step, origin, Fault::OutcomeUnknown { request_id, detail });
+        }
+        self.counters.conflicts_dropped += u64::try_from(minted.dropped).unwrap_or(u64::MAX);
+        let token = || encode_context(place.partition, &minted.seen()).into();
+        let written = Written {
+            dot: minted.dot,
+            existed: minted.existed,
+            context: if context { token() } else { Bytes::new() },
+            acks_home: 1,
+            acks_fallback: 0,
+            siblings: u32::try_from(minted.siblings).unwrap_or(u32::MAX),
+            previous: minted.previous.filter(|_| previous),
+        };
+        let me = self.me();
+        let others = place.replica_set.iter().copied().filter(|&node| Some(node) != me);
+        let (depends_on, item) = match minted.made {
+            Made::Change(record) => {
+                let owned = self.partitions.owned(place.partition).expect("it minted this");
+                let item = others.clone().next().map(|_| owned.item(&record));
+                (self.partitions.store(step.table, [record].into(), None), item)
+            }
+            Made::Nothing(item, Some(noted)) if !step.table.is_full() => {
+                (self.partitions.store(step.table, [noted].into(), None), Some(*item))
+            }
+            // On a full disk the note of the retry is left to the others.
+            Made::Nothing(item, _) => (held_since, Some(*item)),
+        };
+        let id = self.operations.open();
+        let may_fall_back =
+            needed > 1 && level == Level::Sloppy && self.has_fallbacks(&place.replica_set);
+        let (count, kept) =
+            (others.clone().count(), item.as_ref().filter(|_| may_fall_back).cloned());
+        // The last member is sent the item itself.
+        let copies = item.into_iter().flat_map(|item| iter::repeat_n(item, count));
+        for ((request_index, node), item) in others.clone().enumerate().zip(copies) {
+            let message = Message::Replicate {
+                call: self.operations.call(id, request_index),
+                partition: place.partition,
+                left_ms,
+                items: vec![item],
+                repair: false,
+                cause: Cause::Write,
+            };
+            // It leaves once the write is durable here, so every acknowledgement implies ours.
+            self.send(step, depends_on, node, message);
+        }
+        let deadline = step.now.mono.plus_ms(u64::from(left_ms));
+        if needed == 1 {
+            let reply = (depends_on, Reply::Written(written));
+            return self.answer_by(step, origin, reply, (deadline, Late::Unknown(request_id)));
+        }
+        let members: Vec<_> = others.map(|node| (node, Ack::Waiting)).collect();
+        let fallbacks = kept.map(|item| Fallbacks::new(id, place, item, count, step.now.mono));
+        let operation = WriteOp {
+            origin,
+            request_id,
+            needed,
+            deadline,
+            depends_on,
+            written,
+            members,
+            fallbacks,
+        };
+        // Who cannot be reached is not waited for, where somebody else may take its place.
+        let operation =
+            if may_fall_back { operation.on_reach(self, step) } else { Some(operation) };
+        self.wait(id, operation.map(Operation::Write));
+    }
+}
+
+/// The object of a key without its value, where this write replaces that and nobody asks what it
+/// was: then its record need not be read. A retry must see the value, for it may be its own.
+fn replaced<T: Table>(table: &mut T, request: &Request, seen: &Seen) -> Option<Object> {
+    let may_meet_itself = request.request_id.is_some() && matches!(request.op, Op::Put { .. });
+    if request.previous || may_meet_itself || matches!(request.op, Op::Expire { .. }) {
+        return None;
+    }
+    let object = Object::of_event(table.plain_event(parts(&request.op).0)?);
+    object.entries.iter().all(|entry| seen.replaces(entry)).then_some(object)
+}
+
+/// Refuses a write that would make too many siblings, or too long ones. A retry makes none.
+fn check_siblings(stored: &Object, seen: &Seen, request: &Request) -> Result<(), Fault> {
+    let mark = request.request_id.map_or(0, RequestId::mark);
+    let value = parts(&request.op).1;
+    let (mut count, mut bytes) = (0, value.map_or(0, Bytes::len));
+    for entry in stored.entries.iter().filter(|entry| !seen.replaces(entry)) {
+        if mark != 0 && entry.rid == mark {
+            return Ok(());
+        }
+        count += 1;
+        bytes += entry.payload.len();
+    }
+    if count >= SIBLINGS_MAX || value.is_some() && count > 0 && bytes > SIBLING_BYTES_MAX {
+        let siblings = u32::try_from(count).unwrap_or(u32::MAX);
+        return Err(Fault::TooManySiblings { siblings });
+    }
+    Ok(())
+}
+
+/// Refuses a write that there is no room for: what only removes needs next to none.
+fn check_room<T: Table>(table: &T, adds: bool) -> Result<(), Fault> {
+    if table.undurable_bytes() > UNDURABLE_BYTES_MAX {
+        return Err(overloaded("too many writes wait for the disk"));
+    }
+    if adds && table.is_full() {
+        sometimes!("a full disk refused a write");
+        return Err(Fault::DiskFull);
+    }
+    if adds && table.is_out_of_memory() {
+        return Err(Fault::OutOfMemory);
+    }
+    Ok(())
+}
+
+impl WriteOp {
+    /// When it wants to be woken.
+    pub(super) fn wake(&self) -> Mono {
+        self.fallbacks.as_ref().map_or(self.deadline, |nodes| nodes.wake().min(self.deadline))
+    }
+
+    /// A member has the write on stable storage, or says why not.
+    pub(super) fn on_ack<T: Table>(
+        mut self,
+        shard: &mut Shard,
+        step: &mut StepContext<'_, T>,
+        request_index: usize,
+        from: NodeId,
+        refusal: Option<Nack>,
+    ) -> Option<Self> {
+        if request_index >= self.members.len()
+            && let Some(fallbacks) = &mut self.fallbacks
+        {
+            fallbacks.on_ack(request_index, from, refusal);
+            return self.advance(shard, step);
+        }
+        let member = self.members.get_mut(request_index).filter(|member| member.0 == from);
+        let Some((_, ack)) = member else { return Some(self) };
+        match *ack {
+            Ack::Waiting | Ack::Lost => *ack = refusal.map_or(Ack::Durable, Ack::Refused),
+            // A repeated acknowledgement counts once.
+            Ack::Durable | Ack::Refused(_) => {
+                sometimes!("a repeated acknowledgement counted once");
+                return Some(self);
+            }
+        }
+        self.advance(shard, step)
+    }
+
+    /// Members are silent, or the time is up: what was minted may yet spread.
+    pub(super) fn on_timer<T: Table>(
+        mut self,
+        shard: &mut Shard,
+        step: &mut StepContext<'_, T>,
+    ) -> Option<Self> {
+        if step.now.mono < self.deadline
+            && let Some(fallbacks) = &mut self.fallbacks
+        {
+            fallbacks.on_timer(step.now.mono);
+            return self.advance(shard, step);
+        }
+        sometimes!("a write was unknown at its deadline");
+        self.give_up(shard, step)
+    }
+
+    /// Other nodes can be reached now than before.
+    pub(super) fn on_reach<T: Table>(
+        mut self,
+        shard: &mut Shard,
+        step: &mut StepContext<'_, T>,
+    ) -> Option<Self> {
+        for (node, ack) in &mut self.members {
+            if *ack == Ack::Waiting && !shard.reaches(*node) {
+                *ack = Ack::Lost;
+            }
+        }
+        if let Some(fallbacks) = &mut self.fallbacks {
+            fallbacks.on_reach(shard);
+        }
+        self.advance(shard, step)
+    }
+
+    fn advance<T: Table>(
+        mut self,
+        shard: &mut Shard,
+        step: &mut StepContext<'_, T>,
+    ) -> Option<Self> {
+        let count = |wanted: Ack| self.members.iter().filter(|(_, ack)| *ack == wanted).count();
+        let home = 1 + count(Ack::Durable);
+        let kept = self.fallbacks.as_ref().map_or(0, |fallbacks| fallbacks.durable());
+        let durable = home + kept;
+        let counted = if planted(Bug::QuorumOneShort) { durable + 1 } else { durable };
+        if counted >= self.needed {
+            let is_all_home = planted(Bug::SloppyCountedAsHome);
+            sometimes!("a write was acknowledged by fewer members than a majority", kept > 0);
+            let (home, kept) = if is_all_home { (durable, 0) } else { (home, kept) };
+            (self.written.acks_home, self.written.acks_fallback) = (byte(home), byte(kept));
+            let reply = (self.depends_on, Reply::Written(self.written));
+            let late = (self.deadline, Late::Unknown(self.request_id));
+            shard.answer_by(step, self.origin, reply, late);
+            return None;
+        }
+        let mut waiting = count(Ack::Waiting);
+        if let Some(fallbacks) = &mut self.fallbacks {
+            let wanted = (self.needed - durable, self.depends_on, self.deadline);
+            fallbacks.ask(shard, step, &self.members, wanted);
+            waiting += fallbacks.waiting();
+        }
+        if durable + waiting < self.needed {
+            sometimes!("a write was unknown when too few members were left");
+            return self.give_up(shard, step);
+        }
+        Some(self)
+    }
+
+    fn give_up<T: Table>(self, shard: &mut Shard, step: &mut StepContext<'_, T>) -> Option<Self> {
+        let durable = self.members.iter().filter(|(_, ack)| *ack == Ack::Durable).count();
+        let members = self.members.iter();
+        let mut troubles: Vec<String> =
+            members.filter_map(|&(node, ack)| ack.trouble(&shard.name(node))).collect();
+        if let Some(fallbacks) = &self.fallbacks {
+            troubles.extend(fallbacks.troubles(shard));
+        }
+        let detail = format!(
+            "its leader wrote it, and {durable} of the {} other replicas needed acknowledged: {}",
+            self.needed - 1,
+            troubles.join(", ")
+        );
+        let fault = if planted(Bug::RefusedButApplied) {
+            unavailable(self.needed, durable, &troubles)
+        } else {
+            Fault::OutcomeUnknown { request_id: self.request_id, detail }
+        };
+        shard.fail(step, self.origin, fault);
+        None
+    }
+}
+
+/// The key, value and context of a write.
+pub(super) fn parts(op: &Op) -> (&Key, Option<&Bytes>, &WriteContext) {
+    match op {
+        Op::Put { key, value, context, .. } => (key, Some(value), context),
+        Op::Delete { key, context } => (key, None, context),
+        Op::Expire { key, .. } => (key, None, &WriteContext::Known),
+        Op::Get { .. }
+        | Op::Batch { .. }
+        | Op::Scan(_)
+        | Op::Count { .. }
+        | Op::Explain { .. }
+        | Op::Verify { .. }
+        | Op::Outcome { .. }
+        | Op::Define(_)
+        | Op::Conflicts { .. } => unreachable!("only writes of one key come here"),
+    }
+}
+
+/// Takes key and value out of a write that is about to be made, but out of an [`Op::Expire`], which
+/// may have to wait for other members.
+fn take_parts(op: &mut Op) -> (Key, Option<Bytes>) {
+    let take = |key: &mut Key| Key { bytes: mem::take(&mut key.bytes), ..*key };
+    if let Op::Put { key, value, .. } = op {
+        (take(key), Some(mem::take(value)))
+    } else if let Op::Delete { key, .. } = op {
+        (take(key), None)
+    } else {
+        (parts(op).0.clone(), None)
+    }
+}
+
+/// Whether a write leaves nothing behind, so that there is always room for it.
+fn removes(op: &Op, unix_ms: u64) -> bool {
+    let is_past = |expiry: Expiry| matches!(expiry, Expiry::At(at_ms) if at_ms <= unix_ms);
+    matches!(op, Op::Delete { .. }) || matches!(op, Op::Expire { expiry, .. } if is_past(*expiry))
+}
+
+/// What the writer has seen, as far as its leader can check it.
+fn seen(id: PartitionId, owned: &Partition, context: &WriteContext) -> Result<Seen, Fault> {
+    match context {
+        _ if planted(Bug::ContextIgnored) => Ok(Seen::All),
+        WriteContext::Known => Ok(Seen::All),
+        WriteContext::Shown(dot) => Ok(Seen::Only(*dot)),
+        WriteContext::Token(token) => {
+            let known = decode(id, token)?;
+            // Such an entry would cover events that are still to come, and they would be lost.
+            if owned.claims_the_future(&known) {
+                let text = String::from("the context token names a write that never was");
+                return Err(Fault::BadContext { text });
+            }
+            Ok(Seen::Upto(known))
+        }
+    }
+}
+
+fn decode(id: PartitionId, token: &[u8]) -> Result<crate::causality::VersionVector, Fault> {
+    decode_context(id, token).map_err(|error| Fault::BadContext { text: error.to_string() })
+}
+
+/// Whether another member may do what one has refused.
+pub(super) fn may_succeed_elsewhere(fault: &Fault) -> bool {
+    match fault {
+        Fault::Unavailable { .. }
+        | Fault::NoCluster { .. }
+        | Fault::DiskFull
+        | Fault::OutOfMemory
+        | Fault::Damaged { .. }
+        // Another member may have done it, and know its answer.
+        | Fault::RequestIdRefused { .. }
+        | Fault::ShuttingDown => true,
+        Fault::BadRequest { .. }
+        | Fault::Denied(_)
+        | Fault::NotSupported { .. }
+        | Fault::KeyTooLarge { .. }
+        | Fault::ValueTooLarge { .. }
+        | Fault::BatchTooLarge { .. }
+        | Fault::DuplicateKey { .. }
+        | Fault::NotOneGroup
+        | Fault::BadContext { .. }
+        | Fault::BadSession { .. }
+        | Fault::Stale { .. }
+        | Fault::BadLevel { .. }
+        | Fault::BadCursor { .. }
+        | Fault::NoBucket
+        | Fault::BadBucket { .. }
+        | Fault::RequestIdReused { .. }
+        // To pass it on would overload the next one.
+        | Fault::Overloaded { .. }
+        | Fault::TooManySiblings { .. }
+        | Fault::TimedOut
+        | Fault::OutcomeUnknown { .. } => false,
+    }
+}

@@ -1,0 +1,173 @@
+//! O1: nothing leaves a node before the put that it rests on is durable; W3: nothing wrong is
+//! shipped; and what clients are told is on as many disks as they were told.
+//!
+//! What is durable is read from the disks of the world. The numbers by which nodes hold things back
+//! are not looked at: they are what is judged.
+
+use serde::Deserialize;
+
+use super::WriteId;
+use crate::causality::{Dot, Object, PartitionClock};
+use crate::hash::{Key, PartitionId};
+use crate::sim::world::World;
+use crate::sim::world::network::Place;
+
+/// What a message that leaves a node says of its sender.
+#[derive(Clone, Debug)]
+pub(in crate::sim) enum Statement {
+    /// It knows these events of a key, and this object of it.
+    Knows {
+        /// Where.
+        partition: PartitionId,
+        /// Of which key.
+        key: Key,
+        /// Events beside those of the object.
+        dots: Vec<Dot>,
+        /// What it knows.
+        object: Object,
+        /// Whether it says that it holds all of this itself; else it may have it from another node,
+        /// which answers for it, and only its own events must be on its disk.
+        holds: bool,
+    },
+    /// These events are durable there.
+    Durable(Vec<(PartitionId, Dot)>),
+    /// These events of a key are durable there, as a hint for a member of its row.
+    Kept(PartitionId, Key, Vec<Dot>),
+    /// All that its clock says of a partition is durable there.
+    Clock(PartitionId, PartitionClock),
+}
+
+/// On how many disks a write is, as its answer says.
+#[derive(Clone, Copy, Debug, Default, Deserialize)]
+pub(in crate::sim) struct Acks {
+    /// Those of members of its row.
+    pub(in crate::sim) home: usize,
+    /// Those of nodes that keep it for such members.
+    pub(in crate::sim) fallback: usize,
+}
+
+const O1: &str = "O1 nothing leaves before it is durable";
+
+impl World {
+    /// A message is about to leave a node.
+    pub(in crate::sim) fn check_leaving(&mut self, place: Place, statement: &Statement) {
+        match statement {
+            Statement::Knows { partition, key, dots, object, holds } => {
+                let actor = if *holds { None } else { self.actor(place) };
+                let is_judged = |dot: Dot| *holds || Some(dot.actor) == actor;
+                let dots = dots.iter().copied().chain(object.dots());
+                let told: Vec<Dot> = dots.filter(|&dot| is_judged(dot)).collect();
+                self.check_known((place, *partition, key), &told);
+                self.check_values(place, *partition, key, object);
+            }
+            Statement::Durable(events) => {
+                let missing = events.iter().find(|&&event| !self.is_on_disk(place, event)).copied();
+                if let Some((_, dot)) = missing {
+                    let text = format!(
+                        "n{} says that {dot} is durable there, and its disk never held it",
+                        place + 1
+                    );
+                    self.complain(O1, text);
+                }
+            }
+            Statement::Kept(partition, key, dots) => {
+                let is_kept = |dot: &&Dot| self.is_kept(place, key, (*partition, **dot));
+                if let Some(dot) = dots.iter().find(|dot| !is_kept(dot)) {
+                    let text =
+                        format!("n{} says that it keeps {dot}, and its disk never did", place + 1);
+                    self.history.violate(O1, key, text);
+                }
+            }
+            Statement::Clock(partition, clock) => {
+                let known =
+                    |event: &&(PartitionId, Dot)| event.0 == *partition && clock.contains(event.1);
+                let early = self.ledger.all_in_memory(place).find(known).copied();
+                if let Some((_, dot)) = early {
+                    let text = format!(
+                        "the clock that n{} tells of has {dot}, which is in its memory only",
+                        place + 1
+                    );
+                    self.complain(O1, text);
+                }
+            }
+        }
+    }
+
+    /// Contexts are not judged: one that is on disk may cover an event whose late arrival is not.
+    fn check_known(&mut self, (place, partition, key): (Place, PartitionId, &Key), told: &[Dot]) {
+        let early =
+            told.iter().find(|dot| self.ledger.in_memory(place, (partition, **dot)).is_some());
+        if let Some(dot) = early.copied() {
+            let text = format!("n{} tells of {dot}, which is in its memory only", place + 1);
+            self.history.violate(O1, key, text);
+        }
+    }
+
+    fn check_values(&mut self, place: Place, partition: PartitionId, key: &Key, object: &Object) {
+        let wrong = object
+            .entries
+            .iter()
+            .find(|entry| self.history.is_other_value(partition, entry.dot, &entry.payload));
+        if let Some(entry) = wrong {
+            let value = entry.payload.escape_ascii();
+            let text = format!("n{} ships {value} as {}", place + 1, entry.dot);
+            self.history.violate("W3 no wrong value is shipped", key, text);
+        }
+    }
+
+    /// A client is told that a write is durable on so many members of the row, and that so many
+    /// other nodes keep it.
+    pub(in crate::sim) fn check_acknowledged(
+        &mut self,
+        key: &Key,
+        id: WriteId,
+        majority: bool,
+        acks: Option<Acks>,
+    ) {
+        let row = usize::from(self.scenario.options.replicas).min(self.machines.len());
+        let needed = if majority { row / 2 + 1 } else { 1 };
+        let acks = acks.unwrap_or(Acks { home: needed, fallback: 0 });
+        if acks.home == 0 || acks.home + acks.fallback < needed {
+            let text = format!("write {} needs {needed} nodes, and is said to have {acks:?}", id.0);
+            self.history.violate("O1 acknowledged is durable", key, text);
+        }
+        let partition = self.partition(key);
+        let places = 0..self.machines.len();
+        let count = |dots: &[Dot]| {
+            let any = |has: &dyn Fn(Place, Dot) -> bool| {
+                places.clone().filter(|&place| dots.iter().any(|&dot| has(place, dot))).count()
+            };
+            let home = any(&|place, dot| self.is_on_disk(place, (partition, dot)));
+            let kept = any(&|place, dot| self.is_kept(place, key, (partition, dot)));
+            (home, kept)
+        };
+        let Acks { home, fallback } = acks;
+        let is_enough = |&(on, kept): &(usize, usize)| on >= home && kept >= fallback;
+        let copies = self.history.dots_of(id).map(|dot| {
+            let own = count(&[dot]);
+            // Whoever has something that came after it need not have it.
+            if is_enough(&own) { own } else { count(&self.history.heirs(partition, key, dot)) }
+        });
+        let copies: Vec<(usize, usize)> = copies.collect();
+        if !copies.is_empty() && !copies.iter().any(is_enough) {
+            let text = format!(
+                "write {} was acknowledged by {home} members and {fallback} others, and is on \
+                 {copies:?} disks",
+                id.0
+            );
+            self.history.violate("O1 acknowledged is durable", key, text);
+        }
+    }
+
+    /// Whether the disk of a node has held an event for another one, or said that it did.
+    fn is_kept(&self, place: Place, key: &Key, event: (PartitionId, Dot)) -> bool {
+        self.ledger.has_kept(place, key, event.1) || self.history.was_not_stored(event)
+    }
+
+    /// Whether the disk of a node has held an event, or said that it did.
+    pub(in crate::sim) fn is_on_disk(&self, place: Place, event: (PartitionId, Dot)) -> bool {
+        self.ledger.has_held(place, event)
+            || self.ledger.had_stored(place, event)
+            || self.history.was_not_stored(event)
+    }
+}

@@ -1,0 +1,663 @@
+//! What lies on the disks, read from their stable images and not from what nodes say of them.
+//!
+//! After each sync the new bytes of the file are searched for whole groups of records. So the world
+//! knows for itself which events a disk holds, and oracles can ask whether what a node says, and
+//! what it tells its clients, rests on a disk; and which copies are left that a fault may take.
+
+mod file_records;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
+
+use bytes::Bytes;
+
+use crate::causality::{Dot, NodeId};
+use crate::hash::{Key, PartitionId};
+#[cfg(test)]
+use crate::shard::message::ReplicaItem;
+use crate::shard::{BATCH_LOG_BUCKET, Record, hinted};
+use crate::sim::world::disk::SimDisk;
+use crate::sim::world::network::Place;
+use crate::store::FileName;
+use crate::store::inspect::{Inspected, InspectedKind, InspectedSegment};
+use file_records::{Clocks, Kept, Shelf};
+
+/// An event: dots are minted per partition.
+pub(in crate::sim) type Event = (PartitionId, Dot);
+
+/// What lies on all disks.
+#[derive(Debug, Default)]
+pub(in crate::sim) struct Ledger {
+    shelves: BTreeMap<(Place, FileName), Shelf>,
+    /// Events that a disk has held at any time.
+    held: BTreeMap<Place, BTreeSet<Event>>,
+    /// Events that disks have held which were replaced since.
+    replaced: BTreeMap<Place, BTreeSet<Event>>,
+    /// Events that a disk has held at any time for members of their row.
+    kept: BTreeMap<Place, Kept>,
+    /// Clocks that a disk has held: replicas take over what others knew.
+    clocks: BTreeMap<Place, Clocks>,
+    /// Events that processes put and that their disks do not hold yet.
+    in_memory: BTreeMap<Place, BTreeMap<Event, Key>>,
+    /// Events that a node has taken away because they were over, and its disk has stored that.
+    dropped: BTreeMap<Place, BTreeSet<Event>>,
+}
+
+impl Ledger {
+    /// A process put a record: it is in memory from now on.
+    pub(in crate::sim) fn put(&mut self, place: Place, record: &Record) {
+        let held = self.held.entry(place).or_default();
+        let in_memory = self.in_memory.entry(place).or_default();
+        for &dot in &record.dots {
+            if !held.contains(&(record.partition, dot)) {
+                in_memory.insert((record.partition, dot), record.key.clone());
+            }
+        }
+    }
+
+    /// The disk of a node has stored that these events, which are over, were taken away.
+    pub(in crate::sim) fn dropped(&mut self, place: Place, events: Vec<Event>) {
+        if !events.is_empty() {
+            self.dropped.entry(place).or_default().extend(events);
+        }
+    }
+
+    /// Whether a node has taken away an event because it was over.
+    pub(in crate::sim) fn has_dropped(&self, place: Place, event: Event) -> bool {
+        self.dropped.get(&place).is_some_and(|dropped| dropped.contains(&event))
+    }
+
+    /// A node was damaged: nobody knows what it knows to be gone.
+    pub(in crate::sim) fn forget_dropped(&mut self, place: Place) {
+        self.dropped.remove(&place);
+    }
+
+    /// The process is gone, and with it what was in its memory.
+    pub(in crate::sim) fn forget_memory(&mut self, place: Place) {
+        self.in_memory.remove(&place);
+    }
+
+    /// The key of an event that a node has in its memory only.
+    pub(in crate::sim) fn in_memory(&self, place: Place, event: Event) -> Option<&Key> {
+        self.in_memory.get(&place)?.get(&event)
+    }
+
+    /// Every event that a node has in its memory only.
+    pub(in crate::sim) fn all_in_memory(&self, place: Place) -> impl Iterator<Item = &Event> {
+        self.in_memory.get(&place).into_iter().flat_map(BTreeMap::keys)
+    }
+
+    /// Whether a node has put an event never before, as far as its disk and its process know.
+    pub(in crate::sim) fn is_new(&self, place: Place, event: Event) -> bool {
+        !self.has_held(place, event) && self.in_memory(place, event).is_none()
+    }
+
+    /// A disk holds an event, without a record of it.
+    #[cfg(test)]
+    pub(in crate::sim) fn hold(&mut self, place: Place, event: Event) {
+        self.held.entry(place).or_default().insert(event);
+    }
+
+    /// Whether the disk of a node has held an event at any time, or known it by a clock.
+    pub(in crate::sim) fn has_held(&self, place: Place, event: Event) -> bool {
+        let clock = self.clocks.get(&place).and_then(|clocks| clocks.get(&event.0));
+        self.held.get(&place).is_some_and(|held| held.contains(&event))
+            || clock.is_some_and(|clock| clock.contains(event.1))
+    }
+
+    /// Whether the disk of a node has held an event of a key for a member of its row at any time.
+    pub(in crate::sim) fn has_kept(&self, place: Place, key: &Key, dot: Dot) -> bool {
+        let known = self.kept.get(&place).and_then(|kept| kept.get(key));
+        known.is_some_and(|known| known.values().any(|known| known.contains(&dot)))
+    }
+
+    /// The same of one hint, by its name.
+    pub(in crate::sim) fn has_kept_as(
+        &self,
+        place: Place,
+        key: &Key,
+        name: &Key,
+        dot: Dot,
+    ) -> bool {
+        let known = self.kept.get(&place).and_then(|kept| kept.get(key)?.get(name));
+        known.is_some_and(|known| known.contains(&dot))
+    }
+
+    /// The disk of a node holds a hint.
+    #[cfg(test)]
+    pub(in crate::sim) fn keep(&mut self, place: Place, name: &Key, item: &ReplicaItem) {
+        file_records::note_kept(self.kept.entry(place).or_default(), name, item);
+    }
+
+    /// Every event that the disk of a node has held at any time.
+    pub(in crate::sim) fn held(&self, place: Place) -> impl Iterator<Item = &Event> {
+        self.held.get(&place).into_iter().flatten()
+    }
+
+    /// Something was written to a file: what stood from there on is not what stands there.
+    pub(in crate::sim) fn on_write(&mut self, place: Place, file: FileName, bytes: &Range<u64>) {
+        if let Some(shelf) = self.shelves.get_mut(&(place, file)) {
+            shelf.cut(bytes.start);
+            shelf.written = shelf.written.max(bytes.end);
+        }
+    }
+
+    /// A file was synced. Returns the events that its disk holds now and did not hold before, and
+    /// whether with the value that they wrote.
+    pub(in crate::sim) fn on_sync(
+        &mut self,
+        place: Place,
+        node: NodeId,
+        disk: &SimDisk,
+        file: FileName,
+    ) -> Vec<(Event, bool)> {
+        let mut events = self.read(place, node, disk, file, None);
+        let held = self.held.entry(place).or_default();
+        events.retain(|&(event, _)| held.insert(event));
+        if let Some(in_memory) = self.in_memory.get_mut(&place) {
+            for (event, _) in &events {
+                in_memory.remove(event);
+            }
+        }
+        events
+    }
+
+    /// Takes in what a file holds that is not known yet, and returns its events. `next` is the
+    /// number of the first record that must stand elsewhere.
+    fn read(
+        &mut self,
+        place: Place,
+        node: NodeId,
+        disk: &SimDisk,
+        file: FileName,
+        next: Option<u64>,
+    ) -> Vec<(Event, bool)> {
+        let (FileName::Segment(number) | FileName::Prepared(number)) = file else {
+            return Vec::new();
+        };
+        let Some(stable) = disk.stable(file) else { return Vec::new() };
+        let shelf = match self.shelves.entry((place, file)) {
+            std::collections::btree_map::Entry::Occupied(entry) => entry.into_mut(),
+            std::collections::btree_map::Entry::Vacant(entry) => {
+                let Some(segment) = InspectedSegment::of(stable, number, node) else {
+                    return Vec::new();
+                };
+                entry.insert(Shelf::new(segment, stable))
+            }
+        };
+        // What a compaction wrote has its name since it was whole, and no order of numbers.
+        let is_in_place = shelf.segment.is_cold() && matches!(file, FileName::Segment(_));
+        let next = if is_in_place { Some(u64::MAX) } else { next };
+        let clocks = self.clocks.entry(place).or_default();
+        shelf.read_on(stable, (clocks, self.kept.entry(place).or_default()), next)
+    }
+
+    /// A file has another name.
+    pub(in crate::sim) fn on_rename(&mut self, place: Place, from: FileName, to: FileName) {
+        if let Some(shelf) = self.shelves.remove(&(place, from)) {
+            self.shelves.insert((place, to), shelf);
+        }
+    }
+
+    /// A file is gone.
+    pub(in crate::sim) fn on_remove(&mut self, place: Place, file: FileName) {
+        self.shelves.remove(&(place, file));
+    }
+
+    /// The events that a write to a file would store. `None` = it is not known what it writes, or
+    /// more would be lost with it: of a value that lies on this disk only, the newest record
+    /// counts, though an older one holds it too; and so it does of what this record replaces.
+    pub(in crate::sim) fn events_of(
+        &self,
+        place: Place,
+        places: usize,
+        (file, offset): (FileName, u64),
+        bytes: &[u8],
+    ) -> Option<Vec<Event>> {
+        let shelf = self.shelves.get(&(place, file))?;
+        let found = shelf.segment.records(bytes, offset);
+        let spares = |found: &Inspected| match &found.contents {
+            InspectedKind::Key(record) => {
+                let old = record.object.dots().filter(|dot| !record.dots.contains(dot));
+                let is_alone = !self.others_have_held(place, places, record);
+                let before = is_alone.then(|| self.newest_of_key(place, &record.key)).flatten();
+                let replaced = before.into_iter().flat_map(|before| before.object.dots());
+                self.have_other_copies(place, places, &record.key, old.chain(replaced))
+            }
+            InspectedKind::Request(_)
+            | InspectedKind::Clock(..)
+            | InspectedKind::Control
+            | InspectedKind::Commit
+            | InspectedKind::Noop => true,
+        };
+        events_in(found.iter()).filter(|_| found.iter().all(spares))
+    }
+
+    /// The events of the groups that a start will take for torn, and not for damaged, once these
+    /// bytes of a file are: those at the end of the log of which no later record proves that they
+    /// were synced. `None` = something that matters would go with them.
+    pub(in crate::sim) fn torn_by(
+        &self,
+        place: Place,
+        file: FileName,
+        bytes: &Range<u64>,
+    ) -> Option<Vec<Event>> {
+        let Some((_, shelf)) = self.newest_of(place).filter(|(newest, _)| *newest == file) else {
+            return Some(Vec::new());
+        };
+        if shelf.ends_in_a_hole && shelf.records.last().is_some_and(|last| last.touches(bytes)) {
+            // The two holes would be one, and whatever was torn there would count as damaged.
+            return None;
+        }
+        // A proof that goes with them proves nothing.
+        let is_left = |record: &&Inspected| !record.touches(bytes);
+        let proofs = shelf.records.iter().filter(|record| record.after_sync).filter(is_left);
+        let proved = proofs.map(|record| record.group).max().unwrap_or(0);
+        let touched = self.touched(place, file, bytes.clone())?;
+        let torn = touched.iter().map(|record| record.group).filter(|&group| group >= proved).min();
+        let Some(torn) = torn else { return Some(Vec::new()) };
+        events_in(shelf.records.iter().filter(|record| record.group >= torn))
+    }
+
+    /// A disk said that it has stored these events, and has not: nobody can know.
+    pub(in crate::sim) fn was_told_a_lie(&mut self, place: Place, events: &[Event]) {
+        if let Some(in_memory) = self.in_memory.get_mut(&place) {
+            in_memory.retain(|event, _| !events.contains(event));
+        }
+    }
+
+    /// These bytes of a file are damaged: the records that they touch are no copies any more, and
+    /// of a hint that was among them the disk owes others only what is left.
+    pub(in crate::sim) fn spoil(&mut self, place: Place, file: FileName, bytes: &Range<u64>) {
+        if let Some(shelf) = self.shelves.get_mut(&(place, file)) {
+            shelf.records.retain(|record| !record.touches(bytes));
+        }
+        let mut kept = Kept::new();
+        for (_, shelf) in self.shelves_of(place) {
+            shelf.note_hints(&mut kept);
+        }
+        self.kept.insert(place, kept);
+    }
+
+    /// Reads a disk anew: power was lost. What it holds by chance counts once it is synced.
+    pub(in crate::sim) fn read_anew(&mut self, place: Place, node: NodeId, disk: &SimDisk) {
+        let past: Vec<FileName> = self.shelves_of(place).map(|(file, _)| file).collect();
+        for file in past {
+            self.shelves.remove(&(place, file));
+        }
+        // Once a segment is followed by another, all that it holds counts up to there, though the
+        // end of its last group may have rotted.
+        let mut next = None;
+        let files: BTreeSet<FileName> = disk.list().into_iter().map(|(file, _)| file).collect();
+        for file in files.into_iter().rev() {
+            self.read(place, node, disk, file, next);
+            let shelf = self.shelves.get(&(place, file)).filter(|shelf| !shelf.segment.is_cold());
+            next = shelf.and_then(|shelf| Some(shelf.records.first()?.lsn)).or(next);
+        }
+    }
+
+    /// Files of a disk are gone: it owes others only what is left of their hints.
+    pub(in crate::sim) fn after_loss(&mut self, place: Place, node: NodeId, disk: &SimDisk) {
+        self.kept.remove(&place);
+        self.read_anew(place, node, disk);
+    }
+
+    /// The disk of a node was replaced: whatever the one before has held counts no more.
+    pub(in crate::sim) fn replace(&mut self, place: Place, node: NodeId, disk: &SimDisk) {
+        self.clocks.remove(&place);
+        self.dropped.remove(&place);
+        self.after_loss(place, node, disk);
+        let records = self.shelves_of(place).flat_map(|(_, shelf)| &shelf.records);
+        let mut held = BTreeSet::new();
+        for record in records {
+            if let InspectedKind::Key(record) = &record.contents {
+                let dots = record.dots.iter().copied().chain(record.object.dots());
+                held.extend(dots.map(|dot| (record.partition, dot)));
+            }
+        }
+        let before = self.held.insert(place, held).unwrap_or_default();
+        self.replaced.entry(place).or_default().extend(before);
+    }
+
+    /// Whether a node has stored an event on a disk that was replaced since.
+    pub(in crate::sim) fn had_stored(&self, place: Place, event: Event) -> bool {
+        self.replaced.get(&place).is_some_and(|events| events.contains(&event))
+    }
+
+    /// The events that no other disk holds.
+    pub(in crate::sim) fn held_alone(&self, place: Place, places: usize) -> Vec<Event> {
+        let others = || (0..places).filter(|&other| other != place);
+        let is_alone = |event: &&Event| others().all(|other| !self.has_held(other, **event));
+        self.held(place).filter(is_alone).copied().collect()
+    }
+
+    /// Whether the last group that a disk holds of a file ends behind a byte: what stands further
+    /// on is being written, and nobody can tell yet what its loss would mean.
+    pub(in crate::sim) fn is_settled(&self, place: Place, file: FileName, byte: u64) -> bool {
+        self.shelves.get(&(place, file)).is_none_or(|shelf| byte < shelf.end)
+    }
+
+    /// The records that `bytes` of a file touch; `None` = it is not known what stands there.
+    pub(in crate::sim) fn touched(
+        &self,
+        place: Place,
+        file: FileName,
+        bytes: Range<u64>,
+    ) -> Option<Vec<&Inspected>> {
+        let shelf = self.shelves.get(&(place, file))?;
+        let records = shelf.records.iter().take_while(|record| record.offset < bytes.end);
+        Some(records.filter(|record| record.touches(&bytes)).collect())
+    }
+
+    /// Every record on the disk of a node: file, offset, length.
+    pub(in crate::sim) fn all(&self, place: Place) -> Vec<(FileName, u64, u64)> {
+        self.shelves_of(place)
+            .flat_map(|(file, shelf)| {
+                shelf.records.iter().map(move |found| (file, found.offset, found.length))
+            })
+            .collect()
+    }
+
+    /// The records of the last group that a node appended: file, offset, length.
+    pub(in crate::sim) fn all_last(&self, place: Place) -> Vec<(FileName, u64, u64)> {
+        let Some((file, shelf)) = self.newest_of(place) else { return Vec::new() };
+        let last = shelf.records.iter().map(|record| record.group).max();
+        let records = shelf.records.iter().filter(|record| Some(record.group) == last);
+        records.map(|record| (file, record.offset, record.length)).collect()
+    }
+
+    /// The newest record of every key on the disk of a node: file, offset, length.
+    pub(in crate::sim) fn all_newest(&self, place: Place) -> Vec<(FileName, u64, u64)> {
+        let mut newest: BTreeMap<&Key, (u64, (FileName, u64, u64))> = BTreeMap::new();
+        for (file, shelf) in self.shelves_of(place) {
+            for found in &shelf.records {
+                if let InspectedKind::Key(record) = &found.contents {
+                    let here = (found.lsn, (file, found.offset, found.length));
+                    let known = newest.entry(&record.key).or_insert(here);
+                    *known = (*known).max(here);
+                }
+            }
+        }
+        newest.into_values().map(|(_, lies)| lies).collect()
+    }
+
+    /// Whether a newer record of its key lies on the same disk.
+    pub(in crate::sim) fn is_replaced(&self, place: Place, lsn: u64, key: &Key) -> bool {
+        self.shelves_of(place).flat_map(|(_, shelf)| &shelf.records).any(|found| {
+            found.lsn > lsn
+                && matches!(&found.contents, InspectedKind::Key(other) if other.key == *key)
+        })
+    }
+
+    /// The newest record of a key on the disk of a node.
+    fn newest_of_key(&self, place: Place, key: &Key) -> Option<&Record> {
+        let found = self.shelves_of(place).flat_map(|(_, shelf)| &shelf.records);
+        let records = found.filter_map(|found| {
+            let InspectedKind::Key(record) = &found.contents else { return None };
+            (record.key == *key).then_some((found.lsn, &**record))
+        });
+        records.max_by_key(|(lsn, _)| *lsn).map(|(_, record)| record)
+    }
+
+    /// The newest record of each key on the disk of a node.
+    pub(in crate::sim) fn newest(&self, place: Place) -> BTreeMap<&Key, &Record> {
+        let mut newest: BTreeMap<&Key, (u64, &Record)> = BTreeMap::new();
+        for (_, shelf) in self.shelves_of(place) {
+            for found in &shelf.records {
+                if let InspectedKind::Key(record) = &found.contents {
+                    let known = newest.entry(&record.key).or_insert((found.lsn, record));
+                    if known.0 <= found.lsn {
+                        *known = (found.lsn, record);
+                    }
+                }
+            }
+        }
+        newest.into_iter().map(|(key, (_, record))| (key, record)).collect()
+    }
+
+    /// Whether other disks than that of `place` hold every sibling that this record holds, and the
+    /// events that it stands for: a delete is nothing but its event.
+    pub(in crate::sim) fn has_other_copy(
+        &self,
+        place: Place,
+        places: usize,
+        record: &Record,
+    ) -> bool {
+        self.others_have_held(place, places, record)
+            && self.have_other_copies(place, places, &record.key, record.object.dots())
+    }
+
+    /// Whether other disks than that of `place` have held every event that this record stands for.
+    fn others_have_held(&self, place: Place, places: usize, record: &Record) -> bool {
+        let others = || (0..places).filter(|&other| other != place);
+        let is_held = |dot: &Dot| {
+            let event = (record.partition, *dot);
+            others().any(|other| self.has_held(other, event))
+        };
+        record.dots.iter().all(is_held)
+    }
+
+    /// Whether other disks than that of `place` hold these siblings of a key.
+    fn have_other_copies(
+        &self,
+        place: Place,
+        places: usize,
+        key: &Key,
+        mut siblings: impl Iterator<Item = Dot>,
+    ) -> bool {
+        siblings.all(|dot| {
+            (0..places).filter(|&other| other != place).any(|other| {
+                let newest = self.newest_of_key(other, key);
+                newest.is_some_and(|copy| copy.object.dots().any(|own| own == dot))
+            })
+        })
+    }
+
+    /// The values that the disk of a node holds of each key, by their events.
+    pub(in crate::sim) fn siblings(&self, place: Place) -> BTreeMap<Key, BTreeMap<Dot, Bytes>> {
+        let newest = self.newest(place).into_iter();
+        newest
+            .map(|(key, record)| {
+                let entries = record.object.entries.iter();
+                (key.clone(), entries.map(|entry| (entry.dot, entry.payload.clone())).collect())
+            })
+            .collect()
+    }
+
+    /// What a node appends to. One that was made and not used yet proves nothing.
+    fn newest_of(&self, place: Place) -> Option<(FileName, &Shelf)> {
+        let is_in_use = |shelf: &Shelf| !shelf.segment.is_cold() && !shelf.records.is_empty();
+        self.shelves_of(place).filter(|(_, shelf)| is_in_use(shelf)).last()
+    }
+
+    fn shelves_of(&self, place: Place) -> impl Iterator<Item = (FileName, &Shelf)> {
+        let first = (place, FileName::Segment(0));
+        let all = self.shelves.range(first..).take_while(move |((other, _), _)| *other == place);
+        all.map(|((_, file), shelf)| (*file, shelf))
+    }
+}
+
+fn is_log_of_batch(record: &Record) -> bool {
+    record.key.bucket == BATCH_LOG_BUCKET && !record.object.entries.is_empty()
+}
+
+/// The events that records hold; `None` = one of them holds something else that matters.
+fn events_in<'a>(records: impl Iterator<Item = &'a Inspected>) -> Option<Vec<Event>> {
+    let mut events = Vec::new();
+    for found in records {
+        match &found.contents {
+            // Of a write that no disk has any more the key is excused. With the log of a batch half
+            // of the batch would go, and its keys look as if nothing had happened to them.
+            InspectedKind::Key(record) if is_log_of_batch(record) => return None,
+            InspectedKind::Key(record) => {
+                events.extend(record.dots.iter().map(|&dot| (record.partition, dot)));
+                let kept = hinted(record).map(|item| item.dots).unwrap_or_default();
+                events.extend(kept.into_iter().map(|dot| (record.partition, dot)));
+            }
+            InspectedKind::Clock(..) | InspectedKind::Control => return None,
+            InspectedKind::Request(_) | InspectedKind::Commit | InspectedKind::Noop => {}
+        }
+    }
+    Some(events)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::api::Cause;
+    use crate::causality::{Actor, Dots, Entry, Object};
+    use crate::sim::scenario::Scenario;
+    use crate::sim::scenario::options::Options;
+    use crate::sim::world::World;
+    use crate::time::Hlc;
+
+    /// What a disk may forget without a trace: a value, and the end of a batch, but not its log.
+    /// Random seed 296 found half a batch whose log had rotted at the end of the log of its node.
+    #[test]
+    fn the_log_of_a_batch_is_never_lost_without_a_trace() {
+        let dot = Dot { actor: Actor(1), seq: 1 };
+        let record = |key: Key, is_there: bool| {
+            let entry = Entry::register(dot, Hlc(1), Bytes::from_static(b"value"));
+            let entries = if is_there { vec![entry] } else { Vec::new() };
+            let object = Object { entries, ..Object::default() };
+            let (partition, dots, removed) = (PartitionId(2), [dot].into(), Dots::new());
+            let record =
+                Record { key, partition, object, dots, removed, stamp: None, cause: Cause::Unsaid };
+            let contents = InspectedKind::Key(Box::new(record));
+            Inspected { offset: 0, length: 9, lsn: 1, group: 1, after_sync: false, contents }
+        };
+        let log = || Key::new(BATCH_LOG_BUCKET, Bytes::from_static(b"id"));
+        let event = Some(vec![(PartitionId(2), dot)]);
+        assert_eq!(events_in([record(Key::plain("k"), true)].iter()), event);
+        assert_eq!(events_in([record(log(), false)].iter()), event);
+        assert_eq!(events_in([record(log(), true)].iter()), None);
+    }
+
+    /// The end of the last group of a full segment rots, and power goes. A start counts the group,
+    /// for the next segment proves that it was synced; random seed 84 found a world that did not.
+    #[test]
+    fn a_group_that_a_later_segment_proves_needs_no_end() {
+        let options = Options { segment_bytes: 16 * 1024, ..Options::calm(3) };
+        let mut world = World::new(Scenario::of("ends", options), false);
+        world.run_until(4_000_000);
+        world.begin_work();
+        let is_in_use = |shelf: &Shelf| !shelf.segment.is_cold() && !shelf.records.is_empty();
+        while world.ledger.shelves_of(0).filter(|(_, shelf)| is_in_use(shelf)).count() < 2 {
+            assert!(world.now_us < 60_000_000, "clients write enough for two segments");
+            world.run_until(world.now_us + 100_000);
+        }
+        let (file, first) = world.ledger.shelves_of(0).find(|(_, shelf)| is_in_use(shelf)).unwrap();
+        let end = first.records.iter().next_back().unwrap();
+        assert!(matches!(end.contents, InspectedKind::Commit));
+        let (offset, held) = (end.offset, first.records.len() - 1);
+        let machine = &mut world.machines[0];
+        machine.disk.rot(file, offset, 3);
+        world.ledger.read_anew(0, machine.node, &machine.disk);
+        assert_eq!(world.ledger.shelves[&(0, file)].records.len(), held);
+    }
+
+    /// After five seconds of work on three calm nodes.
+    fn worked() -> World {
+        let mut world = World::new(Scenario::of("work", Options::calm(3)), false);
+        world.run_until(4_000_000);
+        world.begin_work();
+        world.run_until(9_000_000);
+        world
+    }
+
+    /// A sector holds the last groups of a log and all that proves that they were synced. When it
+    /// rots, a start takes all of them for torn (random seed 1397).
+    #[test]
+    fn a_proof_that_rots_with_its_groups_proves_nothing() {
+        let ledger = worked().ledger;
+        let (file, shelf) = ledger.newest_of(0).unwrap();
+        let groups: BTreeSet<u64> = shelf.records.iter().map(|record| record.group).collect();
+        let first = *groups.iter().rev().nth(8).unwrap();
+        let last = || shelf.records.iter().filter(|record| record.group >= first);
+        let bytes = last().next().unwrap().offset..shelf.end;
+        let events = events_in(last());
+        assert!(events.as_ref().is_some_and(|events| events.len() > 2));
+        assert_eq!(ledger.torn_by(0, file, &bytes), events);
+    }
+
+    /// A loss of power took the beginning of a group of the control plane, then the record before
+    /// it rotted. No start can tell that from a promise in a dead sector (random seed 990).
+    #[test]
+    fn rot_spares_the_record_before_the_hole_of_a_torn_group() {
+        let mut world = worked();
+        let (file, offset, length) = world.ledger.all_last(0)[0];
+        let before = offset - 1..offset;
+        assert!(world.ledger.torn_by(0, file, &before).is_some());
+        let machine = &mut world.machines[0];
+        machine.disk.blank(file, &(offset..offset + length));
+        world.ledger.read_anew(0, machine.node, &machine.disk);
+        assert_eq!(world.ledger.torn_by(0, file, &before), None);
+    }
+
+    /// The newest record of a key counts. Where it holds the only copy of an older value, a disk
+    /// that does not store it takes that value too (random seed 51246).
+    #[test]
+    fn the_only_copy_of_an_older_value_is_not_lost_with_a_newer_one() {
+        let mut world = worked();
+        let (file, offset, length) = loop {
+            let found = world.ledger.all_newest(0).into_iter().find(|(file, offset, length)| {
+                let touched = world.ledger.touched(0, *file, *offset..offset + length).unwrap();
+                let InspectedKind::Key(record) = &touched[0].contents else { return false };
+                record.object.dots().any(|dot| !record.dots.contains(&dot))
+            });
+            match found {
+                Some(found) => break found,
+                None => world.run_until(world.now_us + 10_000),
+            }
+            assert!(world.now_us < 60_000_000, "clients write beside one another");
+        };
+        world.run_until(world.now_us + 100_000);
+        let range = |at: u64| usize::try_from(at).unwrap();
+        let stable = world.machines[0].disk.stable(file).unwrap();
+        let bytes = &stable[range(offset)..range(offset + length)];
+        let mut ledger = world.ledger;
+        assert!(ledger.events_of(0, 3, (file, offset), bytes).is_some());
+        ledger.shelves.retain(|(place, _), _| *place == 0);
+        assert_eq!(ledger.events_of(0, 3, (file, offset), bytes), None);
+    }
+
+    /// A write replaced the only copy of a value, and the disk did not store it. Its record does
+    /// not say what it replaces, so both were lost at once (random seeds 1172 and 1664).
+    #[test]
+    fn the_only_copy_of_a_value_is_not_lost_with_what_replaces_it() {
+        let mut world = worked();
+        let replaces = |newer: &Record, older: &Record| {
+            let mut gone = older.object.dots();
+            newer.key == older.key && gone.any(|dot| newer.object.dots().all(|it| it != dot))
+        };
+        let replacement = |ledger: &Ledger| {
+            let (file, shelf) = ledger.newest_of(0)?;
+            let keys = shelf.records.iter().filter_map(|found| {
+                let InspectedKind::Key(record) = &found.contents else { return None };
+                Some((found, record))
+            });
+            let mut pairs =
+                keys.clone().flat_map(|newer| keys.clone().map(move |older| (newer, older)));
+            pairs
+                .find(|((newer, new), (older, old))| newer.lsn > older.lsn && replaces(new, old))
+                .map(|((newer, _), _)| (file, newer.offset, newer.length))
+        };
+        let (file, offset, length) = loop {
+            if let Some(found) = replacement(&world.ledger) {
+                break found;
+            }
+            assert!(world.now_us < 60_000_000, "clients replace values");
+            world.run_until(world.now_us + 100_000);
+        };
+        let mut ledger = world.ledger;
+        let range = |at: u64| usize::try_from(at).unwrap();
+        let stable = world.machines[0].disk.stable(file).unwrap();
+        let bytes = &stable[range(offset)..range(offset + length)];
+        ledger.on_write(0, file, &(offset..offset + length));
+        assert!(ledger.events_of(0, 3, (file, offset), bytes).is_some());
+        ledger.shelves.retain(|(place, _), _| *place == 0);
+        ledger.held.retain(|place, _| *place == 0);
+        ledger.clocks.clear();
+        assert_eq!(ledger.events_of(0, 3, (file, offset), bytes), None);
+    }
+}

@@ -1,0 +1,139 @@
+//! What a node was asked, so that an observer understands what its answers say.
+
+use std::collections::BTreeMap;
+
+use super::Statement;
+use crate::api::Reply;
+use crate::causality::{Dot, NodeId, Object};
+use crate::hash::{Key, PartitionId};
+use crate::shard::Message;
+use crate::shard::message::{CallId, ReadAnswer, ReplicaItem};
+
+/// Questions that are remembered; those that nobody answers go when there are more.
+const QUESTIONS_MAX: usize = 4_096;
+
+/// The questions that were put to a node and are not answered yet.
+#[derive(Debug, Default)]
+pub(in crate::sim) struct Questions(BTreeMap<(NodeId, CallId), Question>);
+
+#[derive(Debug)]
+enum Question {
+    /// The last: whether its values are wanted too.
+    Read(PartitionId, Key, bool),
+    Replicate(Vec<(PartitionId, Dot)>),
+    Hint(PartitionId, Key, Vec<Dot>),
+    Forward(PartitionId),
+}
+
+impl Questions {
+    /// A message came in.
+    pub(in crate::sim) fn note(&mut self, from: NodeId, message: &Message) {
+        let (call, question) = match message {
+            Message::Read { call, partition, key, full_up_to, .. } => {
+                (call, Question::Read(*partition, key.clone(), *full_up_to > 0))
+            }
+            Message::Replicate { call, partition, items, .. } => {
+                let dots = items.iter().flat_map(|item| item.dots.iter().copied());
+                (call, Question::Replicate(dots.map(|dot| (*partition, dot)).collect()))
+            }
+            Message::ReplicateBatch { call, items, .. } => {
+                let dots =
+                    items.iter().flat_map(|(home, item)| item.dots.iter().map(|&dot| (*home, dot)));
+                (call, Question::Replicate(dots.collect()))
+            }
+            Message::Hint { call, partition, item, .. } => {
+                let dots = item.object.dots().chain(item.dots.iter().copied());
+                (call, Question::Hint(*partition, item.key.clone(), dots.collect()))
+            }
+            Message::Forward { call, partition, .. } => (call, Question::Forward(*partition)),
+            Message::ForwardReply { .. }
+            | Message::ReplicateAck { .. }
+            | Message::ReadReply { .. }
+            | Message::Page { .. }
+            | Message::PageReply { .. }
+            | Message::Count { .. }
+            | Message::CountReply { .. }
+            | Message::Explain { .. }
+            | Message::Verify { .. }
+            | Message::VerifyReply { .. }
+            | Message::ExplainReply { .. }
+            | Message::Outcome { .. }
+            | Message::OutcomeReply { .. }
+            | Message::ClockSummary { .. }
+            | Message::CompareKeys { .. }
+            | Message::Hold { .. }
+            | Message::Held { .. }
+            | Message::Apply { .. }
+            | Message::Applied { .. }
+            | Message::Release { .. } => return,
+        };
+        if self.0.len() >= QUESTIONS_MAX {
+            self.0.pop_first();
+        }
+        self.0.insert((from, *call), question);
+    }
+
+    /// What a message to another node, which is on its way, says of its sender.
+    pub(in crate::sim) fn statements(&mut self, to: NodeId, message: Message) -> Vec<Statement> {
+        match message {
+            Message::Replicate { partition, items, .. } => {
+                items.into_iter().map(|item| knows(partition, item)).collect()
+            }
+            Message::ReplicateBatch { items, .. } => {
+                items.into_iter().map(|(partition, item)| knows(partition, item)).collect()
+            }
+            Message::Hint { partition, item, .. } => vec![knows(partition, *item)],
+            Message::ReplicateAck { call, refusal } => match self.0.remove(&(to, call)) {
+                Some(Question::Replicate(events)) if refusal.is_none() => {
+                    vec![Statement::Durable(events)]
+                }
+                Some(Question::Hint(partition, key, dots)) if refusal.is_none() => {
+                    vec![Statement::Kept(partition, key, dots)]
+                }
+                Some(_) | None => Vec::new(),
+            },
+            Message::ReadReply { call, answer, .. } => match (self.0.remove(&(to, call)), answer) {
+                (Some(Question::Read(partition, key, has_values)), ReadAnswer::Object(object)) => {
+                    let dots = object.dots().collect();
+                    let object = if has_values { object } else { Object::default() };
+                    vec![Statement::Knows { partition, key, dots, object, holds: true }]
+                }
+                (Some(_) | None, _) => Vec::new(),
+            },
+            Message::ForwardReply { call, reply } => match (self.0.remove(&(to, call)), *reply) {
+                (Some(Question::Forward(partition)), Reply::Written(written)) => {
+                    vec![Statement::Durable(vec![(partition, written.dot)])]
+                }
+                (Some(_) | None, _) => Vec::new(),
+            },
+            Message::ClockSummary { partition, clock: Some(clock), .. } => {
+                vec![Statement::Clock(partition, clock)]
+            }
+            Message::ClockSummary { clock: None, .. }
+            | Message::CompareKeys { .. }
+            | Message::Forward { .. }
+            | Message::Read { .. }
+            | Message::Page { .. }
+            | Message::PageReply { .. }
+            | Message::Count { .. }
+            | Message::CountReply { .. }
+            | Message::Explain { .. }
+            | Message::Verify { .. }
+            | Message::VerifyReply { .. }
+            | Message::Outcome { .. }
+            | Message::OutcomeReply { .. }
+            | Message::ExplainReply { .. }
+            | Message::Hold { .. }
+            | Message::Held { .. }
+            | Message::Apply { .. }
+            | Message::Applied { .. }
+            | Message::Release { .. } => Vec::new(),
+        }
+    }
+}
+
+/// What a leader says that sends this, or who passes it on.
+fn knows(partition: PartitionId, item: ReplicaItem) -> Statement {
+    let ReplicaItem { key, object, dots, .. } = item;
+    Statement::Knows { partition, key, dots, object, holds: false }
+}

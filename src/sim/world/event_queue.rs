@@ -1,0 +1,71 @@
+//! What is to happen, in the order of its time; what is due at one instant, in the order in which
+//! it was planned.
+//!
+//! Only numbers are moved about when something is added or taken: the events, which are large, lie
+//! still beside them. When, how many were planned before, and in which slot an event lies are one
+//! number, because the heap compares two of them at each of its steps.
+
+use std::cmp::Reverse;
+use std::collections::BinaryHeap;
+
+/// A queue of events.
+#[derive(Debug)]
+pub(in crate::sim) struct EventQueue<T> {
+    order: BinaryHeap<Reverse<u128>>,
+    slots: Vec<Option<T>>,
+    free: Vec<u32>,
+    planned: u32,
+}
+
+impl<T> Default for EventQueue<T> {
+    fn default() -> Self {
+        Self { order: BinaryHeap::new(), slots: Vec::new(), free: Vec::new(), planned: 0 }
+    }
+}
+
+impl<T> EventQueue<T> {
+    /// Plans an event.
+    pub(in crate::sim) fn plan(&mut self, at_us: u64, event: T) {
+        self.planned = self.planned.checked_add(1).expect("no run has 2^32 events");
+        let slot = self.free.pop().unwrap_or_else(|| {
+            self.slots.push(None);
+            u32::try_from(self.slots.len() - 1).expect("fewer wait than were planned")
+        });
+        self.slots[slot as usize] = Some(event);
+        let order = u64::from(self.planned) << 32 | u64::from(slot);
+        self.order.push(Reverse(u128::from(at_us) << 64 | u128::from(order)));
+    }
+
+    /// Takes the next event if it is due at `until_us` or before, with its time.
+    pub(in crate::sim) fn take_due(&mut self, until_us: u64) -> Option<(u64, T)> {
+        let Reverse(next) = *self.order.peek()?;
+        let at_us = u64::try_from(next >> 64).expect("half of 128 bits is 64 bits");
+        if at_us > until_us {
+            return None;
+        }
+        self.order.pop();
+        let slot = u32::try_from(next & u128::from(u32::MAX)).expect("32 bits are left");
+        self.free.push(slot);
+        Some((at_us, self.slots[slot as usize].take().expect("a planned event lies in its slot")))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn events_come_by_their_time_and_then_in_the_order_of_their_planning() {
+        let mut agenda = EventQueue::default();
+        for (at_us, name) in [(7, "c"), (3, "a"), (7, "d"), (3, "b"), (9, "late")] {
+            agenda.plan(at_us, name);
+        }
+        let first = agenda.take_due(8);
+        agenda.plan(7, "e");
+        let mut taken: Vec<_> = first.into_iter().collect();
+        taken.extend(std::iter::from_fn(|| agenda.take_due(8)));
+        assert_eq!(taken, [(3, "a"), (3, "b"), (7, "c"), (7, "d"), (7, "e")]);
+        assert_eq!(agenda.take_due(9), Some((9, "late")));
+        assert_eq!(agenda.take_due(u64::MAX), None);
+    }
+}

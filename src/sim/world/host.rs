@@ -1,0 +1,151 @@
+//! One computer of the world: its disk, its clock, and the process that runs on it now.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use sha2::{Digest as _, Sha256};
+
+use super::clock::WallClock;
+use super::disk::SimDisk;
+use super::links::Link;
+use super::network::Place;
+use super::process::{Birth, Process, Shards};
+use crate::causality::NodeId;
+use crate::cluster::Settings;
+use crate::cluster::message::Extent;
+use crate::config::{Config, Durability};
+use crate::shard::SyncConfig;
+use crate::sim::faults::Trouble;
+use crate::sim::scenario::options::Options;
+use crate::store::{DiskOp, IoId, LogConfig};
+
+/// Time between two rounds of the scrub, in milliseconds: some in each run.
+const SCRUB_MS: u64 = 5_000;
+
+/// One computer: what outlives its processes, and the process of now.
+#[derive(Debug)]
+pub(in crate::sim) struct Machine {
+    pub(in crate::sim) process: Option<Process>,
+    /// Number of the process of now, or of the last one.
+    pub(in crate::sim) life: u64,
+    pub(in crate::sim) disk: SimDisk,
+    /// Operations of its log that its disk has not carried out yet.
+    pub(in crate::sim) in_flight: Vec<(IoId, DiskOp)>,
+    pub(in crate::sim) trouble: Trouble,
+    pub(in crate::sim) settings: Settings,
+    /// Its name in the cluster: the digest of its key.
+    pub(in crate::sim) node: NodeId,
+    pub(in crate::sim) clock: WallClock,
+    /// Until when its turns take how many times as long.
+    pub(in crate::sim) slow: (u64, u64),
+    /// Shards of its next process.
+    pub(in crate::sim) shards: u16,
+    /// A copy of its data directory, and how much that holds.
+    pub(in crate::sim) backup: Option<(SimDisk, Extent)>,
+    /// The identity and data directory that it has put aside for a clone of those of another node.
+    pub(in crate::sim) own: Option<([u8; 32], SimDisk)>,
+    /// When the process of now was started, and how often in a row one ended soon after its start.
+    pub(in crate::sim) started: (u64, u32),
+    pub(in crate::sim) paused_until_us: u64,
+    /// Whom there are links to.
+    pub(in crate::sim) links: BTreeMap<Place, Link>,
+    pub(in crate::sim) dials: BTreeSet<String>,
+    pub(in crate::sim) turns: Shards,
+    pub(in crate::sim) wakes_at: Option<u64>,
+    /// Whether it stays down until the judges let it up.
+    pub(in crate::sim) is_kept_down: bool,
+    /// Whether the process of now has lost it does not know what, and so counts towards no read.
+    pub(in crate::sim) is_rebuilding: bool,
+    /// Why the last process ended by itself.
+    pub(in crate::sim) ended: Option<String>,
+}
+
+impl Machine {
+    pub(in crate::sim) fn new(place: Place, options: &Options) -> Self {
+        let digest = Sha256::new()
+            .chain_update(options.seed.to_le_bytes())
+            .chain_update(b"identity")
+            .chain_update(place.to_le_bytes());
+        // Each names the next one as its seed: a ring. Those that come later name the first.
+        let founders = options.founders();
+        let next = if place < founders { (place + 1) % founders } else { 0 };
+        let seeds = if next == place { Vec::new() } else { vec![format!("n{}:7379", next + 1)] };
+        let settings = Settings {
+            public_key: digest.finalize().into(),
+            name: format!("n{}", place + 1),
+            zone: String::from("default"),
+            cluster_addr: format!("n{}:7379", place + 1),
+            client_addr: format!("n{}:6379", place + 1),
+            seeds,
+            partitions: options.partitions,
+            replicas: options.replicas,
+            shards: options.shards,
+            gossip_ms: options.gossip_us / 1_000,
+            seed: 0,
+        };
+        let mut disk = SimDisk::default();
+        disk.faults = options.disk.clone();
+        Self {
+            process: None,
+            life: 0,
+            disk,
+            in_flight: Vec::new(),
+            trouble: Trouble::default(),
+            node: settings.node(),
+            settings,
+            clock: WallClock::default(),
+            slow: (0, 1),
+            shards: options.shards,
+            backup: None,
+            own: None,
+            started: (0, 0),
+            paused_until_us: 0,
+            links: BTreeMap::new(),
+            dials: BTreeSet::new(),
+            turns: Shards::default(),
+            wakes_at: None,
+            is_kept_down: false,
+            is_rebuilding: false,
+            ended: None,
+        }
+    }
+
+    /// How it stands, for people.
+    pub(in crate::sim) fn state(&self) -> String {
+        let view = self.process.as_ref().and_then(Process::view);
+        let seen = view.map_or_else(String::new, |view| {
+            let reached = view.members.values().filter(|member| member.reachable).count();
+            format!("{:?}, reaches {reached} of {}", view.phase, view.members.len())
+        });
+        let ended = self.ended.as_deref().unwrap_or_default();
+        format!("{}: life {}, {seen} {ended}", self.settings.name, self.life)
+    }
+
+    pub(in crate::sim) fn birth(&self, options: &Options, seed: u64) -> Birth {
+        let config = Config {
+            node_id: Some(self.settings.name.clone()),
+            partitions: options.partitions,
+            replicas: options.replicas,
+            hint_bytes_max: options.hint_bytes,
+            ..Config::default()
+        };
+        let log = LogConfig {
+            node: self.node,
+            shards: self.shards,
+            segment_bytes: options.segment_bytes,
+            durability: Durability::Always,
+            cache_bytes: options.cache_bytes,
+            memory_bytes: usize::MAX,
+            scrub_ms: Some(SCRUB_MS),
+            // The more compactions, the more is found.
+            calm_ms: 0,
+            seed,
+        };
+        let settings = Settings { seed, ..self.settings.clone() };
+        let sync = SyncConfig {
+            dots_named: options.dots_named,
+            range_keys: options.range_keys,
+            bytes_per_s: config.sync_bytes_per_s,
+        };
+        Birth { settings, log, shards: self.shards, seed, sync, config }
+    }
+}

@@ -1,0 +1,694 @@
+//! One life of one simulated node: the parts of production, driven as production drives them.
+//!
+//! What a thread, a socket or a file would do is an [`Effect`], which the world carries out at the
+//! instant of its choice. Bytes cross every hop through the codecs of production.
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::sync::Arc;
+use std::sync::atomic::AtomicU64;
+
+use bytes::{Bytes, BytesMut};
+
+use super::log_driver::LogSeat;
+use super::network::Place;
+use crate::causality::{NodeId, PartitionClock};
+use crate::cluster::message::{Ballot, CODE_STARTING, Extent};
+use crate::cluster::{self, Cluster, Hello, Recall, Settings, View};
+use crate::config::Config;
+use crate::hash::PartitionId;
+use crate::limits::TURN_INPUTS_MAX;
+use crate::shard::message::Route;
+use crate::shard::{
+    Batch, HintBytes, Input, Message, Seq, Shard, ShardConfig, ShardId, SyncConfig, Ticket,
+};
+use crate::sim::oracle::Statement;
+use crate::sim::oracle::pending_calls::Questions;
+use crate::store::{
+    Damage, DiskDone, DiskError, DiskOp, Event, IoId, LogConfig, ReadId, ReadRequest,
+};
+use crate::time::{Mono, Now};
+use crate::turn::{HeldBack, Turn, Worker};
+use crate::wire::peer::{self, Frame, Greeting, Link};
+use crate::wire::{Call, Connection, Facts, Gauges};
+
+/// Room for a greeting, which is dialled with several times a second.
+const GREETING_BYTES: usize = 512;
+
+/// What a life of a node is started with.
+#[derive(Clone, Debug)]
+pub(in crate::sim) struct Birth {
+    pub(in crate::sim) settings: Settings,
+    pub(in crate::sim) log: LogConfig,
+    pub(in crate::sim) shards: u16,
+    pub(in crate::sim) seed: u64,
+    pub(in crate::sim) sync: SyncConfig,
+    pub(in crate::sim) config: Config,
+}
+
+/// What a process wants from the world.
+#[derive(Debug)]
+pub(in crate::sim) enum Effect {
+    /// An operation of the log on the disk.
+    Disk(IoId, DiskOp),
+    /// A cold record for a shard.
+    Read(u16, ReadRequest),
+    /// What the next frame says of this node.
+    States(Box<Statement>),
+    /// The link to another node is to be closed: nothing came over it for too long.
+    Close(NodeId),
+    /// A frame for another node.
+    Send(NodeId, Bytes),
+    /// A shard has inputs.
+    Turn(u16),
+    /// Bytes for a client.
+    Answer(usize, Bytes),
+    /// The addresses to keep links to changed.
+    Dial(BTreeSet<String>),
+    /// A shard put records.
+    Put(u16, Seq, Batch),
+    /// Every put of a shard up to here is durable.
+    Durable(u16, Seq),
+    /// Recovery found this damage, and these clocks.
+    Recovered(Box<Damage>, BTreeMap<PartitionId, PartitionClock>),
+    /// The node heard from others that its disk has forgotten something: its clocks say nothing.
+    BeganAnew,
+    /// The control plane told another node what it promises: in which decision, to which ballot.
+    Promised(u64, Ballot),
+    /// What the control plane remembers of its promises when it starts from a whole log.
+    Recalled(u64, Ballot),
+    /// The process cannot go on.
+    Ended(String),
+}
+
+/// Some shards of a node, which has at most 64: one bit each.
+#[derive(Clone, Copy, Debug, Default)]
+pub(in crate::sim) struct Shards(u64);
+
+/// One life of one node.
+#[derive(Debug)]
+pub(in crate::sim) struct Process {
+    log: LogSeat,
+    birth: Birth,
+    running: Option<Running>,
+    /// Room for what leaves after a turn, kept from one to the next.
+    turn: Turn,
+}
+
+/// What there is once the log is recovered.
+#[derive(Debug)]
+struct Running {
+    cluster: Cluster,
+    /// When the control plane has something to do though nothing happens.
+    control_due: Option<Mono>,
+    output: cluster::Output,
+    held: HeldBack<(NodeId, cluster::Message)>,
+    /// Room for those that may leave now.
+    ready: Vec<(NodeId, cluster::Message)>,
+    control_durable: Seq,
+    lanes: Vec<Lane>,
+    view: Option<Arc<View>>,
+    me: NodeId,
+    guests: BTreeMap<usize, Guest>,
+    /// Room for the frame or the answers that are being written.
+    frame: BytesMut,
+    /// Number of the next call; of all connections, so that a late reply to a connection that is
+    /// gone meets no call of the next one.
+    next_call: u64,
+    questions: Questions,
+    write_seq: AtomicU64,
+    gauges: Gauges,
+    started_unix_ms: u64,
+}
+
+/// One shard, and what waits for its next turn.
+#[derive(Debug)]
+struct Lane {
+    worker: Worker,
+    inbox: VecDeque<Input>,
+    /// Room for the inputs of one turn.
+    taken: VecDeque<Input>,
+    durable: Seq,
+    /// When its next turn is due though nothing happens: only a turn changes that.
+    due: Option<Mono>,
+}
+
+/// The connection of one client.
+#[derive(Debug)]
+struct Guest {
+    connection: Connection,
+    buffer: BytesMut,
+    calls: VecDeque<(u64, Call)>,
+}
+
+impl Shards {
+    /// Returns whether it was not among them.
+    pub(in crate::sim) fn insert(&mut self, shard: u16) -> bool {
+        let is_new = !self.contains(shard);
+        self.0 |= 1 << shard;
+        is_new
+    }
+
+    pub(in crate::sim) fn remove(&mut self, shard: u16) {
+        self.0 &= !(1 << shard);
+    }
+
+    fn contains(self, shard: u16) -> bool {
+        self.0 & 1 << shard != 0
+    }
+}
+
+impl Process {
+    /// Writes that it keeps for other nodes.
+    pub(in crate::sim) fn hints(&self) -> u64 {
+        let lanes = self.running.iter().flat_map(|running| &running.lanes);
+        lanes.flat_map(|lane| lane.worker.hints()).map(|(_, held)| held.hints).sum()
+    }
+
+    /// Logged batches that are not known to be done.
+    pub(in crate::sim) fn logged_batches(&self) -> usize {
+        let lanes = self.running.iter().flat_map(|running| &running.lanes);
+        lanes.map(|lane| lane.worker.logged_batches()).sum()
+    }
+
+    /// A process that has just been started: it recovers its log first.
+    pub(in crate::sim) fn start(birth: Birth, now: Now, out: &mut Vec<Effect>) -> Self {
+        let log = LogSeat::new(birth.log.clone());
+        let mut process = Self { log, birth, running: None, turn: Turn::default() };
+        process.drive(now, out);
+        process
+    }
+
+    /// An operation of the log is done.
+    pub(in crate::sim) fn on_disk(
+        &mut self,
+        now: Now,
+        id: IoId,
+        result: Result<DiskDone, DiskError>,
+        out: &mut Vec<Effect>,
+    ) {
+        self.log.on_io(now, id, result);
+        self.drive(now, out);
+    }
+
+    /// A cold record was read.
+    pub(in crate::sim) fn on_read(
+        &mut self,
+        shard: u16,
+        id: ReadId,
+        result: Result<DiskDone, DiskError>,
+        out: &mut Vec<Effect>,
+    ) {
+        let Some(running) = &mut self.running else { return };
+        running.lanes[usize::from(shard)].worker.on_read(id, result);
+        out.push(Effect::Turn(shard));
+    }
+
+    /// A deadline is due.
+    pub(in crate::sim) fn on_wake(&mut self, now: Now, out: &mut Vec<Effect>) {
+        if let Some(running) = &mut self.running {
+            if running.control_due.is_some_and(|deadline| deadline <= now.mono) {
+                running.control(now, cluster::Input::Tick, &mut self.log, out);
+            }
+            for (shard, lane) in (0..).zip(&running.lanes) {
+                if lane.due.is_some_and(|due| due <= now.mono) {
+                    out.push(Effect::Turn(shard));
+                }
+            }
+        }
+        self.drive(now, out);
+    }
+
+    /// When something is due even if nothing happens. Shards in `turns` have their turn ahead, so
+    /// nobody needs to wake them.
+    pub(in crate::sim) fn deadline(&self, turns: Shards) -> Option<Mono> {
+        // Asked after every event: plain numbers are compared in a few instructions.
+        const NEVER: Mono = Mono(u64::MAX);
+        let mut due = self.log.deadline().unwrap_or(NEVER);
+        if let Some(running) = &self.running {
+            due = due.min(running.control_due.unwrap_or(NEVER));
+            for (shard, lane) in (0..).zip(&running.lanes) {
+                if !turns.contains(shard) {
+                    due = due.min(lane.due.unwrap_or(NEVER));
+                }
+            }
+        }
+        (due < NEVER).then_some(due)
+    }
+
+    /// One turn of a shard.
+    pub(in crate::sim) fn on_turn(&mut self, now: Now, shard: u16, out: &mut Vec<Effect>) {
+        let Some(running) = &mut self.running else { return };
+        let lane = &mut running.lanes[usize::from(shard)];
+        let turn = &mut self.turn;
+        lane.turn(now, turn);
+        out.extend(lane.worker.take_observed().map(|(seq, batch)| Effect::Put(shard, seq, batch)));
+        if !lane.inbox.is_empty() || lane.worker.has_work() {
+            out.push(Effect::Turn(shard));
+        }
+        if let Some(batch) = turn.batch.take() {
+            self.log.hand(ShardId(shard), batch);
+        }
+        out.extend(turn.reads.drain(..).map(|read| Effect::Read(shard, read)));
+        for (to, message) in turn.messages.drain(..) {
+            running.pass(to, message, out);
+        }
+        for (ticket, reply) in turn.replies.drain(..) {
+            running.on_reply(now, ticket, reply, &self.birth, out);
+        }
+        if !turn.digests.is_empty() {
+            let input = cluster::Input::Digests(std::mem::take(&mut turn.digests));
+            running.control(now, input, &mut self.log, out);
+        }
+        for since in turn.rebuilt.drain(..) {
+            let input = cluster::Input::Rebuilt { shard, since };
+            running.control(now, input, &mut self.log, out);
+        }
+        for (change, left_ms) in turn.changes.drain(..) {
+            let input = cluster::Input::Change { change, left_ms };
+            running.control(now, input, &mut self.log, out);
+        }
+        self.drive(now, out);
+    }
+
+    /// The first frame of this node on a link.
+    pub(in crate::sim) fn greeting(&self) -> Option<Bytes> {
+        let cluster = &self.running.as_ref()?.cluster;
+        let hello = cluster.may_greet().then(|| cluster.hello())?;
+        let room = &mut BytesMut::with_capacity(GREETING_BYTES);
+        Some(encode(&Frame::Hello(Greeting::new(Link::Control, hello)), room))
+    }
+
+    /// Whether this node talks to the one that greeted it so; else why not, as a frame.
+    pub(in crate::sim) fn admit(
+        &mut self,
+        now: Now,
+        hello: &Hello,
+        dialed: Option<String>,
+        out: &mut Vec<Effect>,
+    ) -> Result<(), cluster::Refusal> {
+        let Some(running) = &mut self.running else {
+            let text = String::from("the node is still reading its log");
+            return Err(cluster::Refusal { code: String::from(CODE_STARTING), text });
+        };
+        let admitted = running.cluster.admit(hello);
+        if admitted.is_err() {
+            let input = cluster::Input::NotAdmitted { hello: hello.clone(), dialed };
+            running.control(now, input, &mut self.log, out);
+            self.drive(now, out);
+        }
+        admitted
+    }
+
+    /// Something happened to the links.
+    pub(in crate::sim) fn on_control(
+        &mut self,
+        now: Now,
+        input: cluster::Input,
+        out: &mut Vec<Effect>,
+    ) {
+        if let Some(running) = &mut self.running {
+            running.control(now, input, &mut self.log, out);
+            self.drive(now, out);
+        }
+    }
+
+    /// Bytes of another node. `false` = they are not frames, and the link must be closed.
+    pub(in crate::sim) fn on_frame(
+        &mut self,
+        now: Now,
+        from: NodeId,
+        bytes: Bytes,
+        out: &mut Vec<Effect>,
+    ) -> bool {
+        let Some(running) = &mut self.running else { return true };
+        let mut buffer = BytesMut::from(bytes);
+        match peer::decode(&mut buffer) {
+            Ok(Some(Frame::Cluster(message))) => {
+                running.control(now, cluster::Input::Peer { from, message }, &mut self.log, out);
+                self.drive(now, out);
+                true
+            }
+            Ok(Some(Frame::Shard(message))) => running.deliver(from, message, out),
+            Ok(Some(Frame::Hello(_) | Frame::HelloAck(_) | Frame::Refusal(_)) | None) | Err(_) => {
+                false
+            }
+        }
+    }
+
+    /// Bytes of a client. Answers follow as effects, in order.
+    pub(in crate::sim) fn on_client(
+        &mut self,
+        now: Now,
+        client: usize,
+        bytes: &[u8],
+        out: &mut Vec<Effect>,
+    ) {
+        let value_bytes_max = self.birth.config.value_bytes_max;
+        let Some(running) = &mut self.running else { return };
+        let guest = running.guests.entry(client).or_insert_with(|| Guest {
+            connection: Connection::new(value_bytes_max),
+            buffer: BytesMut::new(),
+            calls: VecDeque::new(),
+        });
+        guest.buffer.extend_from_slice(bytes);
+        while let Some(call) = guest.connection.decode(now.mono, &mut guest.buffer) {
+            guest.calls.push_back((running.next_call, call));
+            running.next_call += 1;
+        }
+        running.ask(client, out);
+        running.flush(now, client, &self.birth, out);
+    }
+
+    /// A client's connection is gone.
+    pub(in crate::sim) fn on_hangup(&mut self, client: usize) {
+        if let Some(running) = &mut self.running {
+            running.guests.remove(&client);
+        }
+    }
+
+    /// Whether the log has said of the epoch of this start, its first record, that it is durable.
+    pub(in crate::sim) fn is_epoch_durable(&self) -> bool {
+        self.running.as_ref().is_some_and(|running| running.control_durable > Seq(0))
+    }
+
+    /// The most that this node will always know to have been on the disk of another one.
+    pub(in crate::sim) fn remembers(&self, node: NodeId) -> Extent {
+        self.running.as_ref().map_or_else(Extent::default, |it| it.cluster.remembers(node))
+    }
+
+    /// How much its disk holds.
+    pub(in crate::sim) fn extent(&self) -> Extent {
+        self.running.as_ref().map_or_else(Extent::default, |it| it.cluster.extent())
+    }
+
+    /// Number of its shards.
+    #[cfg(test)]
+    pub(in crate::sim) fn shards(&self) -> usize {
+        usize::from(self.birth.shards)
+    }
+
+    /// The cluster as this node sees it.
+    pub(in crate::sim) fn view(&self) -> Option<&Arc<View>> {
+        self.running.as_ref()?.view.as_ref()
+    }
+
+    /// Lets the log go on, and passes on what it has to say.
+    fn drive(&mut self, now: Now, out: &mut Vec<Effect>) {
+        loop {
+            let events = self.log.pump(now, out);
+            if events.is_empty() {
+                return;
+            }
+            for event in events {
+                self.on_event(now, event, out);
+            }
+        }
+    }
+
+    fn on_event(&mut self, now: Now, event: Event, out: &mut Vec<Effect>) {
+        match event {
+            Event::Recovered(found) => self.run(now, *found, out),
+            Event::Note { shard, note } => {
+                let running = self.running.as_mut().expect("notes follow the recovery");
+                let lane = &mut running.lanes[usize::from(shard.0)];
+                lane.worker.on_note(note);
+                if lane.worker.durable() > lane.durable {
+                    lane.durable = lane.worker.durable();
+                    out.push(Effect::Durable(shard.0, lane.durable));
+                }
+                out.push(Effect::Turn(shard.0));
+            }
+            Event::ControlDurable { upto } => {
+                let running = self.running.as_mut().expect("records follow the recovery");
+                running.on_control_durable(now, upto, &mut self.log, out);
+            }
+            Event::Stored { lsn } => {
+                let running = self.running.as_mut().expect("records follow the recovery");
+                running.control(now, cluster::Input::Stored { records: lsn }, &mut self.log, out);
+            }
+            Event::Notice(_) => {}
+            Event::Fatal(error) => out.push(Effect::Ended(error.to_string())),
+        }
+    }
+
+    fn run(&mut self, now: Now, found: crate::store::Recovered, out: &mut Vec<Effect>) {
+        let birth = &self.birth;
+        if !found.damage.slots.is_empty() {
+            let text = String::from("what this node promised its cluster is damaged");
+            return out.push(Effect::Ended(text));
+        }
+        let rebuilding = found.damage.unnamed || !found.damage.partitions.is_empty();
+        let is_whole = found.damage.is_none();
+        let settings = Settings { shards: birth.shards, ..birth.settings.clone() };
+        let cluster = match Cluster::new(settings, &found.control, found.lsn, now) {
+            Ok(cluster) => cluster,
+            Err(refusal) => return out.push(Effect::Ended(refusal.to_string())),
+        };
+        if is_whole {
+            let (decision, ballot) = cluster.promised();
+            out.push(Effect::Recalled(decision, ballot));
+        }
+        let clocks = found.shards.iter().flat_map(|shard| shard.clocks.clone()).collect();
+        let lanes = (0..).zip(found.shards).map(|(shard, recovered)| {
+            let config = ShardConfig {
+                shard: ShardId(shard),
+                shards: birth.shards,
+                seed: birth.seed ^ u64::from(shard),
+                sync: birth.sync,
+                recovered: crate::shard::Recovered {
+                    clocks: recovered.clocks,
+                    rebuilding,
+                    hlc: found.hlc,
+                    stamps: recovered.stamps,
+                    expiring: recovered.expiring,
+                    refused: recovered.refused,
+                    is_complete: recovered.is_complete,
+                },
+                hint_bytes: HintBytes(birth.config.hint_bytes_max),
+            };
+            let worker = Worker::new(Shard::new(config), recovered.store).observed();
+            Lane::new(worker)
+        });
+        let mut running = Running {
+            cluster,
+            control_due: None,
+            output: cluster::Output::default(),
+            held: HeldBack::default(),
+            ready: Vec::new(),
+            control_durable: Seq(0),
+            lanes: lanes.collect(),
+            view: None,
+            me: birth.settings.node(),
+            guests: BTreeMap::new(),
+            frame: BytesMut::new(),
+            next_call: 0,
+            questions: Questions::default(),
+            write_seq: Facts::first_write_seq(now.unix_ms),
+            gauges: Gauges::default(),
+            started_unix_ms: now.unix_ms,
+        };
+        out.push(Effect::Recovered(Box::new(found.damage), clocks));
+        running.control(now, cluster::Input::Tick, &mut self.log, out);
+        self.running = Some(running);
+    }
+}
+
+impl Lane {
+    fn new(worker: Worker) -> Self {
+        let due = worker.deadline();
+        let (inbox, taken) = (VecDeque::new(), VecDeque::new());
+        Self { worker, inbox, taken, durable: Seq(0), due }
+    }
+
+    /// One turn, with as many inputs as it may take; the others wait for the next one.
+    fn turn(&mut self, now: Now, turn: &mut Turn) {
+        std::mem::swap(&mut self.inbox, &mut self.taken);
+        if self.taken.len() > TURN_INPUTS_MAX {
+            self.inbox = self.taken.split_off(TURN_INPUTS_MAX);
+        }
+        self.worker.turn(now, &mut self.taken, turn);
+        self.due = self.worker.deadline();
+    }
+}
+
+impl Running {
+    /// One step of the control plane, and all that comes of it.
+    fn control(
+        &mut self,
+        now: Now,
+        input: cluster::Input,
+        log: &mut LogSeat,
+        out: &mut Vec<Effect>,
+    ) {
+        self.cluster.step(now, input, &mut self.output);
+        self.control_due = self.cluster.deadline();
+        for (seq, record) in self.output.records.drain(..) {
+            log.hand_control(seq, record);
+        }
+        for (seq, node, message) in self.output.messages.drain(..) {
+            self.held.add(seq, self.control_durable, (node, message), &mut self.ready);
+        }
+        self.send_control(out);
+        self.output.notices.clear();
+        out.extend(self.output.reset.drain(..).map(Effect::Close));
+        if let Some(addrs) = self.output.dial.take() {
+            out.push(Effect::Dial(addrs));
+        }
+        if let Some(view) = self.output.view.take() {
+            if let cluster::Phase::Refused(text) = &view.phase {
+                out.push(Effect::Ended(text.clone()));
+            }
+            let has_lost = |view: &Arc<View>| matches!(view.recall, Recall::Lost { .. });
+            if has_lost(&view) && !self.view.as_ref().is_some_and(has_lost) {
+                out.push(Effect::BeganAnew);
+            }
+            for (shard, lane) in (0..).zip(&mut self.lanes) {
+                lane.inbox.push_back(Input::View(Arc::clone(&view)));
+                out.push(Effect::Turn(shard));
+            }
+            self.view = Some(view);
+        }
+        for (node, digests) in self.output.digests.drain(..) {
+            for (shard, lane) in (0..).zip(&mut self.lanes) {
+                lane.inbox.push_back(Input::Digests { node, digests: Arc::clone(&digests) });
+                out.push(Effect::Turn(shard));
+            }
+        }
+    }
+
+    fn on_control_durable(
+        &mut self,
+        now: Now,
+        upto: Seq,
+        log: &mut LogSeat,
+        out: &mut Vec<Effect>,
+    ) {
+        self.control_durable = upto;
+        self.held.release(upto, &mut self.ready);
+        self.send_control(out);
+        self.control(now, cluster::Input::Durable { upto }, log, out);
+    }
+
+    /// Sends what the control plane says and may leave now.
+    fn send_control(&mut self, out: &mut Vec<Effect>) {
+        for (node, message) in self.ready.drain(..) {
+            if let cluster::Message::PaxPromise { instance, ballot, .. } = message {
+                out.push(Effect::Promised(instance, ballot));
+            }
+            out.push(Effect::Send(node, encode(&Frame::Cluster(message), &mut self.frame)));
+        }
+    }
+
+    /// Passes a message on: to another shard of this node, or to another node.
+    fn pass(&mut self, to: NodeId, message: Message, out: &mut Vec<Effect>) {
+        if to == self.me {
+            self.deliver(to, message, out);
+        } else {
+            let frame = Frame::Shard(message);
+            let bytes = encode(&frame, &mut self.frame);
+            if let Frame::Shard(message) = frame {
+                let statements = self.questions.statements(to, message);
+                out.extend(statements.into_iter().map(|said| Effect::States(Box::new(said))));
+            }
+            out.push(Effect::Send(to, bytes));
+        }
+    }
+
+    /// Hands a message to the shard that it is for. `false` = there is no such shard.
+    fn deliver(&mut self, from: NodeId, message: Message, out: &mut Vec<Effect>) -> bool {
+        let shards = u16::try_from(self.lanes.len()).expect("a node has at most 64 shards");
+        let shard = match message.route() {
+            Route::Partition(partition) => partition.0 % shards,
+            Route::Shard(shard) => shard.0,
+        };
+        let Some(lane) = self.lanes.get_mut(usize::from(shard)) else { return false };
+        self.questions.note(from, &message);
+        lane.inbox.push_back(Input::Peer { from, message });
+        out.push(Effect::Turn(shard));
+        true
+    }
+
+    /// Hands the requests of a client to its shard.
+    fn ask(&mut self, client: usize, out: &mut Vec<Effect>) {
+        let Some(guest) = self.guests.get_mut(&client) else { return };
+        let shard = client % self.lanes.len();
+        for (number, call) in &mut guest.calls {
+            while let Some((slot, request)) = call.next_request() {
+                let ticket = ticket(client, *number, slot);
+                self.lanes[shard].inbox.push_back(Input::Client { ticket, request });
+                out.push(Effect::Turn(u16::try_from(shard).expect("at most 64 shards")));
+            }
+        }
+    }
+
+    fn on_reply(
+        &mut self,
+        now: Now,
+        ticket: Ticket,
+        reply: Box<crate::api::Reply>,
+        birth: &Birth,
+        out: &mut Vec<Effect>,
+    ) {
+        let (client, number, slot) = unticket(ticket);
+        let Some(guest) = self.guests.get_mut(&client) else { return };
+        let call = guest.calls.iter_mut().find(|(other, _)| *other == number);
+        let Some((_, call)) = call else { return };
+        call.on_reply(slot, reply);
+        self.ask(client, out);
+        self.flush(now, client, birth, out);
+    }
+
+    /// Answers the calls of a client that are ready, in order.
+    fn flush(&mut self, now: Now, client: usize, birth: &Birth, out: &mut Vec<Effect>) {
+        let Some(view) = &self.view else { return };
+        let Some(guest) = self.guests.get_mut(&client) else { return };
+        self.frame.clear();
+        while guest.calls.front().is_some_and(|(_, call)| call.is_ready()) {
+            let (_, call) = guest.calls.pop_front().expect("there is a first call");
+            let facts = Facts {
+                now,
+                view,
+                config: &birth.config,
+                host: "127.0.0.1",
+                port: 6379,
+                cluster_port: 7379,
+                started_unix_ms: self.started_unix_ms,
+                connection: client as u64 + 1,
+                connections: 1,
+                shards: birth.shards,
+                detours: 0,
+                debug_writes: &AtomicU64::new(0),
+                write_seq: &self.write_seq,
+                gauges: &self.gauges,
+            };
+            guest.connection.encode(call, &facts, &mut self.frame);
+        }
+        if !self.frame.is_empty() {
+            out.push(Effect::Answer(client, Bytes::copy_from_slice(&self.frame)));
+        }
+    }
+}
+
+/// The bytes of a frame, which is written in `room` first: the world keeps many frames under way,
+/// and a copy takes no more memory than it needs.
+fn encode(frame: &Frame, room: &mut BytesMut) -> Bytes {
+    room.clear();
+    peer::encode(frame, room).expect("no message of a simulation is longer than a frame");
+    Bytes::copy_from_slice(room)
+}
+
+/// Client, call and slot of a request in one number.
+fn ticket(client: usize, call: u64, slot: u32) -> Ticket {
+    Ticket((client as u64) << 52 | (call & 0xf_ffff_ffff) << 16 | u64::from(slot & 0xffff))
+}
+
+fn unticket(ticket: Ticket) -> (usize, u64, u32) {
+    let slot = u32::try_from(ticket.0 & 0xffff).expect("16 bits");
+    let client = usize::try_from(ticket.0 >> 52).expect("12 bits");
+    (client, (ticket.0 >> 16) & 0xf_ffff_ffff, slot)
+}
+
+/// The place of the machine that a simulated address names.
+pub(in crate::sim) fn place_of(addr: &str) -> Option<Place> {
+    addr.strip_prefix('n')?.split(':').next()?.parse::<usize>().ok()?.checked_sub(1)
+}

@@ -1,0 +1,321 @@
+//! What a segment file still says: which records verify, which are missing, and whether what is
+//! missing was ever acknowledged.
+//!
+//! Records are counted: in a segment that was appended to by their log sequence number, in a cold
+//! one by their position. So a hole in the count is a lost record even where its bytes are zeros.
+//! A hole is a *torn tail* if nothing proves that a sync came after its group: then the group, and
+//! all that follows, was never acknowledged and goes. Else it is *damage*: it stays, is reported,
+//! and every record that a Commit names is known by name. The Commit itself is the last of its
+//! group, so a single hole in front of a group start has lost nothing but a Commit.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
+
+use bytes::Bytes;
+
+use super::codec::{to_u64, to_usize};
+use super::commit::{Name, decode_commit};
+use super::record::{HEADER_BYTES, Header, Kind, Seed, verify};
+use super::segment::{SEGMENT_HEADER_BYTES, Segment};
+use crate::planted::{Bug, planted};
+
+/// Most of the newest segment is zeros, and every start reads it: they are passed by the block.
+const ZEROS: [u8; 4_096] = [0; 4_096];
+
+/// A record that verifies.
+#[derive(Clone, Copy, Debug)]
+pub(in crate::store) struct Found {
+    /// Where it begins.
+    pub(in crate::store) offset: u64,
+    /// What it is.
+    pub(in crate::store) header: Header,
+}
+
+/// What is known from elsewhere of the records that a segment must hold.
+#[derive(Clone, Copy, Debug)]
+pub(in crate::store) struct Expected {
+    /// The count of the first one; `None` = whatever comes first.
+    pub(in crate::store) first: Option<u64>,
+    /// The count after the last one; `None` = whatever comes last.
+    pub(in crate::store) next: Option<u64>,
+    /// Whether it may end in an unfinished group: the newest segment that was appended to.
+    pub(in crate::store) newest: bool,
+}
+
+/// What a segment holds.
+#[derive(Debug, Default)]
+pub(in crate::store) struct Contents {
+    /// Its records, in order, Commits and Noops included.
+    pub(in crate::store) records: Vec<Found>,
+    /// Records that it lost, by name.
+    pub(in crate::store) lost: Vec<Name>,
+    /// Whether it lost records that nothing names.
+    pub(in crate::store) unnamed: bool,
+    /// Damaged bytes.
+    pub(in crate::store) regions: Vec<Range<u64>>,
+    /// Where its records end.
+    pub(in crate::store) end: u64,
+    /// The count after its last record.
+    pub(in crate::store) next: Option<u64>,
+    /// Bytes behind its end that say nothing: an unfinished group, or a part of one.
+    pub(in crate::store) torn: Option<Range<u64>>,
+    /// Whether records can be appended at its end.
+    pub(in crate::store) appendable: bool,
+}
+
+impl Contents {
+    /// What may not be on stable storage: the last group that was written after a sync of all
+    /// others, and what follows it where not every group is synced. Without damaged bytes, which
+    /// stay as they are.
+    pub(in crate::store) fn unsynced(&self) -> Vec<Range<u64>> {
+        let last = self.records.iter().rfind(|found| found.header.after_sync);
+        let first = last.and_then(|last| {
+            self.records.iter().find(|found| found.header.lsn >= last.header.group())
+        });
+        let mut at = first.map_or(to_u64(SEGMENT_HEADER_BYTES), |first| first.offset);
+        let mut unsynced = Vec::new();
+        for region in &self.regions {
+            unsynced.push(at..region.start);
+            at = at.max(region.end);
+        }
+        unsynced.push(at..self.end);
+        unsynced.retain(|range| !range.is_empty());
+        unsynced
+    }
+}
+
+/// Every record of a segment file that verifies at its place, in order.
+pub(in crate::store) fn find(bytes: &[u8], seed: Seed) -> Vec<Found> {
+    let mut found = Vec::new();
+    let mut at = SEGMENT_HEADER_BYTES;
+    while at + HEADER_BYTES <= bytes.len() {
+        let offset = to_u64(at);
+        if let Some(header) = verify(&bytes[at..], seed, offset) {
+            at += header.bytes();
+            found.push(Found { offset, header });
+        } else if bytes[at..].starts_with(&ZEROS) {
+            // No record begins with eight zeros: its length stands there.
+            at += ZEROS.len();
+        } else {
+            at += 8;
+        }
+    }
+    found
+}
+
+/// Whether a second look at the file may find more: there is a hole, or a tail that says nothing.
+pub(in crate::store) fn is_suspicious(bytes: &[u8], found: &[Found]) -> bool {
+    let mut end = to_u64(SEGMENT_HEADER_BYTES);
+    for record in found {
+        if record.offset != end {
+            return true;
+        }
+        end = record.end();
+    }
+    tail(bytes, end).is_some()
+}
+
+impl Found {
+    /// Where the next record begins.
+    pub(in crate::store) fn end(&self) -> u64 {
+        self.offset + u64::from(self.header.length)
+    }
+
+    /// By what the records of its segment are counted.
+    fn count(&self, cold: bool) -> u64 {
+        if cold { u64::from(self.header.index) } else { self.header.lsn }
+    }
+}
+
+/// Tells what a segment holds and what it lost.
+pub(in crate::store) fn resolve(
+    segment: &Segment,
+    bytes: &Bytes,
+    found: Vec<Found>,
+    expected: Expected,
+) -> Contents {
+    let cold = segment.cold;
+    let mut records = in_order(found, cold);
+    let first = expected.first.or_else(|| records.first().map(|record| record.count(cold)));
+    let cut = if expected.newest { torn_from(&records, first) } else { expected.next };
+    if let Some(cut) = cut {
+        records.retain(|record| record.count(cold) < cut);
+    }
+    let last = records.last().map(|record| record.count(cold) + 1);
+    let next = cut.or(last).or(first);
+    let mut contents = Contents { next, ..Contents::default() };
+    if let (Some(first), Some(next)) = (first, next) {
+        let missing = missing(&records, cold, first..next);
+        name_missing(&mut contents, &records, cold, bytes, &missing, next);
+    }
+    contents.end = records.last().map_or(to_u64(SEGMENT_HEADER_BYTES), Found::end);
+    contents.regions = holes(&records);
+    // What is missing at the end lies somewhere behind the last record.
+    let lost_end = last.or(first) < next;
+    if lost_end {
+        contents.regions.push(contents.end..to_u64(bytes.len()));
+    }
+    contents.appendable = expected.newest && !lost_end;
+    // An unfinished group right behind damage is the proof that the damage is none of its kind: it
+    // stays, and nothing is appended here.
+    contents.torn = if contents.appendable { tail(bytes, contents.end) } else { None };
+    contents.records = records;
+    contents
+}
+
+/// Without records whose count does not grow: they cannot be where they are.
+fn in_order(mut found: Vec<Found>, cold: bool) -> Vec<Found> {
+    let mut last = None;
+    found.retain(|record| {
+        let count = record.count(cold);
+        let grows = last.is_none_or(|last| count > last);
+        if grows {
+            last = Some(count);
+        }
+        grows
+    });
+    found
+}
+
+/// The count of the first record of the unfinished group at the end, if there is one.
+fn torn_from(records: &[Found], first: Option<u64>) -> Option<u64> {
+    let synced_before = records
+        .iter()
+        .filter(|record| record.header.after_sync)
+        .map(|record| record.header.group())
+        .max()
+        .unwrap_or(0);
+    let mut expected = first?;
+    let mut group = expected;
+    for record in records {
+        let lsn = record.header.lsn;
+        // What is left of an older group may go on where a newer one ends, number and place alike.
+        let follows = lsn == expected && record.header.group() == group;
+        if !follows && (group >= synced_before || planted(Bug::DamageTakenForTornTail)) {
+            return Some(group);
+        }
+        expected = lsn + 1;
+        group = match record.header.kind {
+            Kind::Commit => expected,
+            Kind::Write
+            | Kind::Forget
+            | Kind::ClockAdopt
+            | Kind::Control
+            | Kind::Stamp
+            | Kind::Noop => record.header.group(),
+        };
+    }
+    (group != expected).then_some(group)
+}
+
+/// Counts that no record has, as runs.
+fn missing(records: &[Found], cold: bool, all: Range<u64>) -> Vec<Range<u64>> {
+    let mut missing = Vec::new();
+    let mut expected = all.start;
+    for count in records.iter().map(|record| record.count(cold)) {
+        if count > expected {
+            missing.push(expected..count);
+        }
+        expected = count + 1;
+    }
+    if expected < all.end {
+        missing.push(expected..all.end);
+    }
+    missing
+}
+
+/// Names what is missing, as far as Commits do.
+fn name_missing(
+    contents: &mut Contents,
+    records: &[Found],
+    cold: bool,
+    bytes: &Bytes,
+    missing: &[Range<u64>],
+    next: u64,
+) {
+    if missing.is_empty() {
+        return;
+    }
+    let mut starts = BTreeSet::from([next]);
+    let mut names = BTreeMap::new();
+    for record in records {
+        let count = record.count(cold);
+        if record.header.starts_group {
+            starts.insert(count);
+        }
+        if record.header.kind == Kind::Commit {
+            let whole = bytes.slice(to_usize(record.offset)..to_usize(record.end()));
+            let Some(commit) = decode_commit(&record.header, &whole) else { continue };
+            let start = count.saturating_sub(to_u64(commit.names.len()));
+            starts.insert(start);
+            let touched = missing.iter().any(|run| run.start < count && start < run.end);
+            if touched {
+                names.extend((start..).zip(commit.names));
+            }
+        }
+    }
+    for run in missing {
+        let (lost, is_all) = names_in(run, &mut names, &starts);
+        contents.lost.extend(lost);
+        contents.unnamed |= !is_all;
+    }
+}
+
+/// Takes the names of a run of missing records, and tells whether nothing else is missing there but
+/// Commits, each right before the start of a group. The run is not walked through: it may be as
+/// long as a number says that rotted.
+fn names_in<N>(
+    run: &Range<u64>,
+    names: &mut BTreeMap<u64, N>,
+    starts: &BTreeSet<u64>,
+) -> (Vec<N>, bool) {
+    let named: Vec<u64> = names.range(run.clone()).map(|(count, _)| *count).collect();
+    let is_commit = |start: &&u64| !names.contains_key(&(**start - 1));
+    let commits = starts.range(run.start + 1..=run.end).filter(is_commit).count();
+    let is_all = to_u64(named.len() + commits) == run.end - run.start;
+    (named.iter().filter_map(|count| names.remove(count)).collect(), is_all)
+}
+
+/// Bytes between records.
+fn holes(records: &[Found]) -> Vec<Range<u64>> {
+    let mut end = to_u64(SEGMENT_HEADER_BYTES);
+    let mut holes = Vec::new();
+    for record in records {
+        if record.offset > end {
+            holes.push(end..record.offset);
+        }
+        end = record.end();
+    }
+    holes
+}
+
+/// Bytes from `end` to the last one that is not zero.
+fn tail(bytes: &[u8], end: u64) -> Option<Range<u64>> {
+    let rest = bytes.get(to_usize(end)..)?;
+    let blank = |block: &&[u8]| ZEROS.starts_with(block);
+    let zeros: usize = rest.rchunks(ZEROS.len()).take_while(blank).map(<[u8]>::len).sum();
+    let last = rest[..rest.len() - zeros].iter().rposition(|&byte| byte != 0)?;
+    Some(end..end + to_u64(last) + 1)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_commit_that_is_missing_too_needs_no_name() {
+        let mut names = BTreeMap::from([(5, 'a'), (6, 'b'), (9, 'c')]);
+        let starts = BTreeSet::from([8, 10]);
+        assert_eq!(names_in(&(5..8), &mut names, &starts), (vec!['a', 'b'], true));
+        assert_eq!(names_in(&(8..10), &mut names, &starts), (vec!['c'], false));
+    }
+
+    /// A number rotted, and with the planted bug `crc-not-over-length` nothing told: a start
+    /// counted up to it, for years.
+    #[test]
+    fn a_number_that_rotted_is_not_counted_up_to() {
+        let end = 1 << 60;
+        let mut names = BTreeMap::from([(end - 1, 'z')]);
+        assert_eq!(names_in(&(5..end), &mut names, &BTreeSet::new()), (vec!['z'], false));
+    }
+}

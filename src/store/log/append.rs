@@ -1,0 +1,574 @@
+//! The path of a write: one group at a time, everything that waits goes into the next.
+//!
+//! While a group is being written and synced, others queue up; then all of them go, in one vectored
+//! write that ends with a Commit, and one sync. A failed write or sync is never retried: after a
+//! failed sync the system may count the lost pages as clean, and a second sync would lie
+//! ("fsyncgate", 2018).
+
+use bytes::{Bytes, BytesMut};
+
+use super::bloom::Filter;
+use super::live_bitmap::LiveBitmap;
+use super::queue::Put;
+use super::{Log, SegmentInfo};
+use crate::config::Durability;
+use crate::limits::{SYNC_BYTES_MAX, SYNC_INTERVAL_MS};
+use crate::marks::sometimes;
+use crate::planted::{Bug, planted};
+use crate::shard::{Seq, ShardId};
+use crate::store::disk::{DiskDone, DiskError, DiskOp, FileName};
+use crate::store::format::codec::{to_u64, to_usize};
+use crate::store::format::commit::{CommitDraft, Tally, commit_bytes};
+use crate::store::format::location::Location;
+use crate::store::format::record::{Header, Kind, Placing, encode_noop, seal};
+use crate::store::format::segment::SEGMENT_HEADER_BYTES;
+use crate::store::messages::{Event, LogError, LogNote, NewSegment, Placed};
+use crate::store::recovery::replay::Control;
+use crate::store::table::tail_cache::Piece;
+use crate::time::{Mono, Now};
+
+/// Idle time after a sync until a Noop group follows, in milliseconds: then the last synced group
+/// is not the last of the log any more, and damage to it cannot pass for a torn tail.
+const NOOP_AFTER_MS: u64 = 10;
+/// Idle time after which the segment that is appended to is sealed, in milliseconds, ...
+const SEAL_AFTER_MS: u64 = 30_000;
+/// ... if more than half of its records, and more than this part of it, are there for nothing: only
+/// sealed segments are compacted.
+const SEAL_SHARE: u64 = 64;
+/// What proves a record lies so many bytes behind it where that matters, in another sector of the
+/// disk: one that dies takes both, and then the record passes for a torn tail after all. At most
+/// this part of a segment, so that proofs alone do not fill any.
+const PROOF_APART: u64 = 4_096;
+const PROOF_SHARE: u64 = 8;
+/// Time between two words on how much is stored, while there is more to store, in milliseconds.
+const STORED_MS: u64 = 1_000;
+/// Puts of at least this many bytes are not copied next to others.
+const OWN_PART_BYTES: usize = 64 * 1024;
+
+/// The group under way.
+#[derive(Debug, Default)]
+pub(in crate::store) struct Append {
+    step: Step,
+    /// What was taken from the queue and waits for a segment with room.
+    staged: Option<Staged>,
+    /// When a Noop is to follow the last group, which is synced.
+    noop_due: Option<Mono>,
+    /// Zeros in that Noop.
+    zeros: usize,
+    /// When the segment that is appended to is sealed, if nothing is written until then.
+    seal_due: Option<Mono>,
+    /// When the oldest record that is not synced was written.
+    unsynced_since: Option<Mono>,
+    /// What the next sync proves.
+    proving: Option<Proof>,
+    /// Somebody needs everything on stable storage, whatever the durability level.
+    pub(in crate::store) flush: bool,
+    /// When it is said at the latest how much is stored.
+    stored_due: Mono,
+    /// When something was last written that says something.
+    pub(in crate::store) last_put: Mono,
+}
+
+#[derive(Debug, Default)]
+enum Step {
+    #[default]
+    Idle,
+    Writing(Group),
+    /// Written, and to be synced next.
+    Written(Group),
+    Syncing(Option<Group>),
+}
+
+/// A record that was synced, and says that every record below a number was synced before it: damage
+/// to one of them cannot pass for a torn tail.
+#[derive(Clone, Copy, Debug, Default)]
+pub(in crate::store) struct Proof {
+    upto: u64,
+    segment: u32,
+    offset: u64,
+}
+
+/// The end of what the log says: what a compaction counts on lies in front of it.
+#[derive(Clone, Copy, Debug)]
+pub(in crate::store) struct Said {
+    upto: u64,
+    segment: u32,
+    end: u64,
+}
+
+/// Puts that go together, or a Noop.
+#[derive(Debug)]
+struct Staged {
+    puts: Vec<(usize, Put)>,
+    noop: Option<BytesMut>,
+    /// Whether they go to a new segment though there is room.
+    seals: bool,
+    tally: Tally,
+}
+
+/// A group that was handed to the disk.
+#[derive(Clone, Debug)]
+struct Group {
+    /// For each writer its newest put, and the places of its records.
+    writers: Vec<(usize, Seq, Vec<Location>)>,
+    /// Its records but for the Commit, as they were written.
+    pieces: Vec<Piece>,
+    segment: u32,
+    end: u64,
+    live: u64,
+    forgets: u64,
+    next_lsn: u64,
+    is_noop: bool,
+}
+
+impl Append {
+    /// Whether a group is being written, and its sync has not begun.
+    pub(in crate::store) fn is_writing(&self) -> bool {
+        matches!(self.step, Step::Writing(_))
+    }
+
+    /// Whether everything that was written is on stable storage.
+    pub(in crate::store) fn is_synced(&self) -> bool {
+        self.unsynced_since.is_none()
+    }
+
+    /// Whether no operation is under way, and nothing waits for a segment with room.
+    pub(in crate::store) fn is_idle(&self) -> bool {
+        matches!(self.step, Step::Idle) && self.staged.is_none()
+    }
+}
+
+impl Log {
+    /// The next operation of the write path.
+    pub(in crate::store) fn begin_append(&mut self, now: Now) -> Option<DiskOp> {
+        if let Step::Written(group) = std::mem::take(&mut self.append.step) {
+            if self.checkpoint_goes_first() {
+                self.append.step = Step::Written(group);
+                return None;
+            }
+            return self.begin_sync(Some(group));
+        }
+        // It comes before what waits: under load something always does.
+        if self.append.staged.is_none() && self.sync_is_due(now) {
+            return self.begin_sync(None);
+        }
+        if self.append.staged.is_none() {
+            self.append.staged = self.stage(now);
+        }
+        let staged = self.append.staged.as_ref()?;
+        let (wanted, seals) = (staged.wanted(), staged.seals);
+        if seals || !self.has_room(wanted) {
+            if self.synced_lsn < self.next_lsn {
+                // The rule of torn tails needs it: only the newest segment may end unsynced.
+                return self.begin_sync(None);
+            }
+            if !self.roll(wanted) {
+                return None;
+            }
+        }
+        let staged = self.append.staged.take().expect("it was staged above");
+        Some(self.write(staged))
+    }
+
+    /// The operation of the write path has returned.
+    pub(in crate::store) fn on_appended(
+        &mut self,
+        now: Now,
+        result: Result<DiskDone, DiskError>,
+    ) -> Result<(), LogError> {
+        let step = std::mem::take(&mut self.append.step);
+        if let Err(error) = result {
+            sometimes!("a disk that failed ended the process");
+            let doing = if matches!(step, Step::Syncing(_)) { "syncing" } else { "writing" };
+            if planted(Bug::SyncRetried)
+                && let Step::Syncing(Some(group)) = step
+            {
+                self.append.step = Step::Written(group);
+                return Ok(());
+            }
+            let file = self.appends_to().map_or(String::new(), |file| file.to_string());
+            return Err(LogError::Io { doing, file, error });
+        }
+        match step {
+            Step::Writing(group) => {
+                self.append.unsynced_since.get_or_insert(now.mono);
+                self.note_written(now, &group);
+                match self.config.durability {
+                    // Whoever hears of a vote counts on it: it must never be taken back.
+                    Durability::Interval | Durability::Os if self.has_control(&group) => {
+                        self.append.step = Step::Written(group);
+                    }
+                    Durability::Always if planted(Bug::AckBeforeSync) => {
+                        self.announce(now, group.clone());
+                        self.append.step = Step::Written(Group { writers: Vec::new(), ..group });
+                    }
+                    Durability::Always => self.append.step = Step::Written(group),
+                    Durability::Interval | Durability::Os => self.announce(now, group),
+                }
+            }
+            Step::Syncing(group) => {
+                self.status.syncs += 1;
+                self.synced_lsn = self.next_lsn;
+                self.proof = self.append.proving.take().unwrap_or(self.proof);
+                self.append.unsynced_since = None;
+                self.append.flush = false;
+                let is_last = group.as_ref().is_none_or(|group| group.is_noop);
+                if is_last || now.mono >= self.append.stored_due {
+                    self.append.stored_due = now.mono.plus_ms(STORED_MS);
+                    self.events.push(Event::Stored { lsn: self.synced_lsn - 1 });
+                }
+                if let Some(group) = group {
+                    self.announce(now, group);
+                }
+                if self.append.staged.is_none() && self.said_lsn == self.next_lsn {
+                    self.append.noop_due = Some(now.mono.plus_ms(NOOP_AFTER_MS));
+                }
+            }
+            Step::Idle | Step::Written(_) => unreachable!("only what was submitted returns"),
+        }
+        Ok(())
+    }
+
+    /// When the write path has something to do though nothing happens.
+    pub(in crate::store) fn append_deadline(&self) -> Option<Mono> {
+        let sync = match self.config.durability {
+            Durability::Interval => self.append.unsynced_since,
+            Durability::Always | Durability::Os => None,
+        };
+        let sync = sync.map(|since| since.plus_ms(SYNC_INTERVAL_MS));
+        [sync, self.append.noop_due, self.append.seal_due].into_iter().flatten().min()
+    }
+
+    /// Nothing follows the last group yet: a Noop is due at once.
+    pub(in crate::store) fn note_recovered_tail(&mut self) {
+        self.append.noop_due = self.active.map(|_| Mono::default());
+    }
+
+    /// Where the log ends that says something.
+    pub(in crate::store) fn said(&self) -> Said {
+        let active = self.active.and_then(|number| self.segments.get(&number));
+        let (segment, end) = active.map_or((0, 0), |held| (held.number(), held.end));
+        Said { upto: self.said_lsn, segment, end }
+    }
+
+    /// Brings about what proves everything that was said. Returns whether that is done.
+    pub(in crate::store) fn prove(&mut self, said: Said) -> bool {
+        let apart = PROOF_APART.min(self.config.segment_bytes / PROOF_SHARE);
+        let Proof { upto, segment, offset } = self.proof;
+        let is_apart = segment != said.segment || offset >= said.end + apart;
+        if upto >= said.upto && is_apart || planted(Bug::CompactionNotProved) {
+            return true;
+        }
+        if self.synced_lsn < self.next_lsn {
+            self.append.flush = true;
+        } else {
+            // Whatever comes next will do; a Noop if nothing waits.
+            self.append.noop_due = Some(Mono::default());
+            self.append.zeros = to_usize(apart);
+        }
+        false
+    }
+
+    /// Takes what waits, or a Noop when nothing has waited for a while.
+    fn stage(&mut self, now: Now) -> Option<Staged> {
+        let puts = self.queue.take(SYNC_BYTES_MAX);
+        if !puts.is_empty() {
+            (self.append.noop_due, self.append.zeros, self.append.seal_due) = (None, 0, None);
+            let mut tally = Tally::default();
+            for (_, put) in &puts {
+                tally += put.tally;
+            }
+            return Some(Staged { puts, noop: None, seals: false, tally });
+        }
+        let is_due = self.append.noop_due.is_some_and(|due| due <= now.mono);
+        let is_idle = self.append.seal_due.take_if(|due| *due <= now.mono).is_some();
+        let has_next = !self.full || self.segments.values().any(SegmentInfo::is_ready);
+        let seals = is_idle && has_next && self.is_wasteful();
+        if !is_due && !seals {
+            return None;
+        }
+        self.append.noop_due = None;
+        let noop = encode_noop(std::mem::take(&mut self.append.zeros));
+        let tally = Tally::one(noop.len(), 0);
+        Some(Staged { puts: Vec::new(), noop: Some(noop), seals, tally })
+    }
+
+    fn sync_is_due(&self, now: Now) -> bool {
+        let Some(since) = self.append.unsynced_since else { return false };
+        let interval = self.config.durability == Durability::Interval
+            && now.mono >= since.plus_ms(SYNC_INTERVAL_MS);
+        interval || self.append.flush
+    }
+
+    fn begin_sync(&mut self, group: Option<Group>) -> Option<DiskOp> {
+        let number = self.active?;
+        self.append.step = Step::Syncing(group);
+        Some(DiskOp::Sync { file: FileName::Segment(number) })
+    }
+
+    fn has_room(&self, wanted: u64) -> bool {
+        let active = self.active.and_then(|number| self.segments.get(&number));
+        active.is_some_and(|held| held.end + wanted <= held.segment.bytes)
+    }
+
+    /// Goes on in a new segment that has room for a group of `wanted` bytes. Returns whether there
+    /// is one; if not, it is being prepared.
+    fn roll(&mut self, wanted: u64) -> bool {
+        let needed = wanted + to_u64(SEGMENT_HEADER_BYTES);
+        let fits = |held: &SegmentInfo| held.is_ready() && held.segment.bytes >= needed;
+        let Some(number) = self.segments.values().find(|held| fits(held)).map(SegmentInfo::number)
+        else {
+            sometimes!("an append waited for a segment with room");
+            self.maintenance.want(needed);
+            return false;
+        };
+        // Segments are filled in the order of their numbers: one that is too short is passed over
+        // for good.
+        let short: Vec<u32> =
+            self.segments.range(..number).filter(|held| held.1.spare).map(|held| *held.0).collect();
+        for number in short {
+            self.doom(number);
+        }
+        if let Some(active) = self.active.and_then(|number| self.segments.get_mut(&number)) {
+            sometimes!("a segment was sealed");
+            active.segment.next = self.next_lsn;
+            self.filters.insert(active.number(), Filter::of(&self.active_tokens));
+            self.active_tokens.clear();
+        }
+        let held = self.segments.get_mut(&number).expect("it was found just now");
+        held.spare = false;
+        held.segment.first = self.next_lsn;
+        let bytes = held.segment.bytes;
+        self.maintenance.is_behind_a_gap = false;
+        let note = NewSegment { number, seed: held.segment.seed() };
+        self.active = Some(number);
+        self.remains.begin(number, LiveBitmap::new(bytes));
+        self.maintenance.dirty = true;
+        self.notify_all(&LogNote::Segment(note));
+        true
+    }
+
+    /// Lays a group out at the end of the active segment.
+    fn write(&mut self, staged: Staged) -> DiskOp {
+        let number = self.active.expect("a segment with room was found");
+        let held = self.segments.get(&number).expect("the active segment is known");
+        let is_noop = staged.noop.is_some();
+        let mut layout = Layout::new(self, held.end, held.segment.seed(), &staged);
+        let mut writers: Vec<(usize, Seq, Vec<Location>)> = Vec::new();
+        let (tally, wanted) = (staged.tally, staged.wanted());
+        for (writer, mut put) in staged.puts {
+            if writers.last().is_none_or(|(last, ..)| *last != writer) {
+                writers.push((writer, put.seq, Vec::with_capacity(tally.records)));
+            }
+            let (_, seq, places) = writers.last_mut().expect("it was pushed where there was none");
+            *seq = put.seq;
+            layout.add(number, &mut put.bytes, places);
+            layout.push(put.bytes);
+        }
+        if let Some(mut noop) = staged.noop {
+            layout.add(number, &mut noop, &mut Vec::new());
+            layout.push(noop);
+        }
+        let offset = held.end;
+        let writes = layout.headers.iter().filter(|header| header.kind == Kind::Write);
+        self.active_tokens.extend(writes.map(|header| header.token));
+        self.remains.add(number, offset, &layout.headers, tally.is_stamped);
+        let (live, forgets) = layout.live_bytes();
+        let proves = layout.after_sync.then_some(layout.first_lsn);
+        let Finished { parts, end, next_lsn } = layout.finish(number);
+        assert_eq!(end, offset + wanted, "a group takes the room that was looked for");
+        if let Some(upto) = proves {
+            let commit = parts.last().map_or(0, Bytes::len);
+            self.append.proving =
+                Some(Proof { upto, segment: number, offset: end - to_u64(commit) });
+        }
+        let mut at = offset;
+        let pieces = parts.iter().map(|bytes| {
+            let piece = Piece { segment: number, offset: at, bytes: bytes.clone() };
+            at += to_u64(bytes.len());
+            piece
+        });
+        let pieces = pieces.take(parts.len() - 1).collect();
+        self.append.step = Step::Writing(Group {
+            live,
+            forgets,
+            writers,
+            pieces,
+            segment: number,
+            end,
+            next_lsn,
+            is_noop,
+        });
+        DiskOp::Write { file: FileName::Segment(number), offset, parts }
+    }
+
+    fn note_written(&mut self, now: Now, group: &Group) {
+        let held = self.segments.get_mut(&group.segment).expect("the active segment is known");
+        self.status.appended_bytes += group.end - held.end;
+        held.end = group.end;
+        held.filled = now.mono;
+        held.live += group.live;
+        held.forgets += group.forgets;
+        self.next_lsn = group.next_lsn;
+        if !group.is_noop {
+            self.said_lsn = group.next_lsn;
+        }
+        self.status.groups += 1;
+        let records: usize = group.writers.iter().map(|writer| writer.2.len()).sum();
+        self.status.records += to_u64(records);
+    }
+
+    fn has_control(&self, group: &Group) -> bool {
+        let control_writer = self.control_writer();
+        group.writers.iter().any(|(writer, ..)| *writer == control_writer)
+    }
+
+    /// Tells everybody whose puts are in the group.
+    fn announce(&mut self, now: Now, group: Group) {
+        self.announced_lsn = group.next_lsn;
+        let control_writer = self.control_writer();
+        for (writer, upto, places) in group.writers {
+            self.durable[writer] = upto;
+            if writer == control_writer {
+                self.on_control_durable(upto, &places, group.next_lsn);
+                continue;
+            }
+            let shard = ShardId(u16::try_from(writer).expect("shards are counted by 16 bits"));
+            let note = LogNote::Placed(Placed { upto, places, pieces: group.pieces.clone() });
+            self.events.push(Event::Note { shard, note });
+        }
+        self.append.seal_due = Some(now.mono.plus_ms(SEAL_AFTER_MS));
+        if !group.is_noop {
+            self.append.last_put = now.mono;
+        }
+    }
+
+    /// Whether most of what the active segment holds is there for nothing.
+    fn is_wasteful(&self) -> bool {
+        let active = self.active.and_then(|number| self.segments.get(&number));
+        active.is_some_and(|held| {
+            let (used, dead) = held.used_and_dead();
+            // Noops alone are not worth another one.
+            let says_something = self.said_lsn > held.segment.first;
+            says_something && dead > used / 2 && dead > held.segment.bytes / SEAL_SHARE
+        })
+    }
+
+    fn on_control_durable(&mut self, upto: Seq, places: &[Location], next_lsn: u64) {
+        let durable = self.control_pending.iter().take_while(|pending| pending.0 <= upto).count();
+        let records: Vec<_> = self.control_pending.drain(..durable).collect();
+        for ((_, slot, body), &place) in records.into_iter().zip(places) {
+            // The order of the records of a group decides among them; all are older than the next.
+            let control = Control { lsn: next_lsn, place, body };
+            if let Some(old) = self.control.insert(slot, control) {
+                self.free(old.place);
+            }
+        }
+        self.events.push(Event::ControlDurable { upto });
+    }
+}
+
+impl Staged {
+    /// Bytes that the group takes.
+    fn wanted(&self) -> u64 {
+        to_u64(self.tally.bytes + commit_bytes(self.tally.name_bytes))
+    }
+}
+
+/// A group that is laid out.
+struct Finished {
+    /// Its bytes; the last part is the Commit.
+    parts: Vec<Bytes>,
+    /// Where it ends.
+    end: u64,
+    /// The number of the record behind it.
+    next_lsn: u64,
+}
+
+/// A group being laid out.
+struct Layout {
+    parts: Vec<Bytes>,
+    tail: BytesMut,
+    headers: Vec<Header>,
+    commit: CommitDraft,
+    at: u64,
+    first_lsn: u64,
+    after_sync: bool,
+    seed: crate::store::format::record::Seed,
+}
+
+impl Layout {
+    fn new(log: &Log, at: u64, seed: crate::store::format::record::Seed, staged: &Staged) -> Self {
+        Self {
+            parts: Vec::new(),
+            tail: BytesMut::new(),
+            headers: Vec::with_capacity(staged.tally.records + 1),
+            commit: CommitDraft::with_room(&staged.tally),
+            at,
+            first_lsn: log.next_lsn,
+            after_sync: log.synced_lsn == log.next_lsn,
+            seed,
+        }
+    }
+
+    /// Seals the records of a put, and notes where they lie.
+    fn add(&mut self, segment: u32, mut records: &mut [u8], places: &mut Vec<Location>) {
+        while !records.is_empty() {
+            let length = Header::decode(records).expect("the store wrote this header").bytes();
+            let (record, rest) = records.split_at_mut(length);
+            let header = seal(record, self.placing(), self.seed, self.at);
+            places.push(Location::new(segment, self.at, to_u64(length)));
+            self.commit.add(&header, record);
+            self.headers.push(header);
+            self.at += to_u64(length);
+            records = rest;
+        }
+    }
+
+    fn push(&mut self, bytes: BytesMut) {
+        if bytes.len() >= OWN_PART_BYTES {
+            self.parts.push(self.tail.split().freeze());
+            self.parts.push(bytes.freeze());
+        } else {
+            // Puts of one turn lie next to one another, so this copies nothing.
+            self.tail.unsplit(bytes);
+        }
+    }
+
+    /// Bytes of its records that count as live, and of its Forgets, which do not: each is worth a
+    /// compaction, which finds out whether it must stay.
+    fn live_bytes(&self) -> (u64, u64) {
+        let (mut live, mut forgets) = (0, 0);
+        for header in &self.headers {
+            let bytes = Location::new(0, 0, u64::from(header.length)).read_bytes();
+            if header.kind == Kind::Forget {
+                forgets += bytes;
+            } else if header.kind.counts_as_live() {
+                live += bytes;
+            }
+        }
+        (live, forgets)
+    }
+
+    /// Ends the group with its Commit.
+    fn finish(mut self, segment: u32) -> Finished {
+        let mut commit = BytesMut::new();
+        self.commit.encode(&mut commit);
+        self.add(segment, &mut commit, &mut Vec::new());
+        self.parts.push(self.tail.freeze());
+        self.parts.retain(|part| !part.is_empty());
+        self.parts.push(commit.freeze());
+        let next_lsn = self.first_lsn + to_u64(self.headers.len());
+        Finished { parts: self.parts, end: self.at, next_lsn }
+    }
+
+    fn placing(&self) -> Placing {
+        let index = u32::try_from(self.headers.len()).expect("a group fits a segment");
+        Placing {
+            lsn: self.first_lsn + u64::from(index),
+            index,
+            after_sync: self.after_sync,
+            starts_group: index == 0,
+        }
+    }
+}

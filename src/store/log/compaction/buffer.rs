@@ -1,0 +1,102 @@
+//! The records that a compaction keeps, until they are written.
+//!
+//! Their bytes are copied into one piece of memory: a few live records must not hold all that was
+//! read of a dead segment. What is sorted is a short note of each.
+
+use std::cmp::Reverse;
+
+use bytes::Bytes;
+
+use crate::hash::{BucketId, PartitionId, Token};
+use crate::store::format::codec::to_usize;
+use crate::store::format::commit::name_bytes;
+use crate::store::format::location::Location;
+use crate::store::format::record::{Header, Kind, key_range};
+
+/// Records, and their bytes.
+#[derive(Debug, Default)]
+pub(in crate::store) struct CopyBuffer {
+    pub(in crate::store) records: Vec<CopyEntry>,
+    bytes: Vec<u8>,
+}
+
+/// A record to be copied.
+#[derive(Clone, Copy, Debug)]
+pub(in crate::store) struct CopyEntry {
+    pub(in crate::store) partition: PartitionId,
+    pub(in crate::store) token: Token,
+    pub(in crate::store) lsn: u64,
+    pub(in crate::store) kind: Kind,
+    /// Where it was read; in no file, if it is new.
+    pub(in crate::store) from: Location,
+    /// Where its bytes begin among those of all.
+    at: u32,
+    pub(in crate::store) length: u32,
+    /// Bytes of its name in a Commit: counted while the record is in the cache of the processor.
+    pub(in crate::store) name_bytes: u32,
+}
+
+impl CopyBuffer {
+    /// With room for records of so many bytes, and some more for clocks and stamps.
+    pub(in crate::store) fn with_room(bytes: u64) -> Self {
+        Self { records: Vec::new(), bytes: Vec::with_capacity(to_usize(bytes + bytes / 8)) }
+    }
+
+    /// Takes in a record that was read at a place, and is known to be whole.
+    pub(in crate::store) fn copy(&mut self, header: &Header, from: Location, record: &[u8]) {
+        let Header { partition, token, lsn, kind, length, .. } = *header;
+        let short = |bytes| u32::try_from(bytes).expect("what is kept fits a segment");
+        let (at, name_bytes) = (short(self.bytes.len()), short(name_bytes(header, record)));
+        self.records.push(CopyEntry { partition, token, lsn, kind, from, at, length, name_bytes });
+        self.bytes.extend_from_slice(record);
+    }
+
+    /// Takes in a record that was just encoded, and is to have this number.
+    pub(in crate::store) fn add(&mut self, lsn: u64, record: &[u8]) {
+        let header = Header::decode(record).expect("the store wrote this header");
+        self.copy(&Header { lsn, ..header }, Location::lost(), record);
+    }
+
+    /// The bytes of a record.
+    pub(in crate::store) fn bytes(&self, kept: &CopyEntry) -> &[u8] {
+        &self.bytes[to_usize(kept.at.into())..][..to_usize(kept.length.into())]
+    }
+
+    /// Takes out each delete of a key that has a newer one here: that hides whatever this one does.
+    pub(in crate::store) fn take_older_deletes(&mut self) -> Vec<(Header, Bytes)> {
+        let is_delete = |kept: &mut CopyEntry| kept.kind == Kind::Forget;
+        let mut deletes: Vec<CopyEntry> = self.records.extract_if(.., is_delete).collect();
+        deletes.sort_unstable_by_key(|delete| (delete.token, Reverse(delete.lsn)));
+        let mut older = Vec::new();
+        for of_token in deletes.chunk_by(|one, next| one.token == next.token) {
+            let first = self.records.len();
+            for delete in of_token {
+                if self.records[first..].iter().any(|newer| self.key(newer) == self.key(delete)) {
+                    older.push((self.header(delete), Bytes::copy_from_slice(self.bytes(delete))));
+                } else {
+                    self.records.push(*delete);
+                }
+            }
+        }
+        older
+    }
+
+    /// What is of no key comes first, then keys in the order of the ring.
+    pub(in crate::store) fn sort(&mut self) {
+        // One number is compared without a branch; and what a cold segment had is in order already.
+        self.records.sort_by_key(|kept| {
+            let head = u32::from(kept.kind.is_of_key()) << u16::BITS | u32::from(kept.partition.0);
+            u128::from(head) << u64::BITS | u128::from(kept.token.0)
+        });
+    }
+
+    fn header(&self, kept: &CopyEntry) -> Header {
+        Header::decode(self.bytes(kept)).expect("it was read from a segment")
+    }
+
+    /// Bucket and bytes of the key of a record.
+    fn key(&self, kept: &CopyEntry) -> (BucketId, &[u8]) {
+        let header = self.header(kept);
+        (header.bucket, &self.bytes(kept)[key_range(&header)])
+    }
+}

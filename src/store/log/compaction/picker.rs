@@ -1,0 +1,76 @@
+//! Which segments a compaction takes: those with the most dead bytes first.
+//!
+//! Source: the greedy cleaner of Rosenblum and Ousterhout, "The Design and Implementation of a
+//! Log-Structured File System", 1991.
+
+use crate::store::log::{Log, SegmentInfo};
+
+/// Share of dead bytes, in percent, from which a segment is worth it.
+const DEAD_PERCENT: u64 = 40;
+/// The same where room is wanted: with sidecars, 40 would let the log pass twice its live bytes.
+const DEAD_PERCENT_CROWDED: u64 = 30;
+/// The same while the disk is full.
+const DEAD_PERCENT_FULL: u64 = 10;
+/// A cold segment shorter than one part in this many of a full one is small; ...
+const SMALL_SHARE: u64 = 4;
+/// ... and so many small ones are made into one.
+const SMALL_SEGMENTS: usize = 4;
+/// Segments of one compaction.
+const VICTIMS_MAX: usize = 32;
+
+impl Log {
+    /// The segments that are worth it: small ones when there are many, and those with the largest
+    /// share of dead bytes until `wanted` are free, as long as what may have to stay of them fits
+    /// one segment, and the disk.
+    pub(in crate::store) fn victims(&self, wanted: u64) -> Vec<u32> {
+        if !self.maintenance.is_tidy() {
+            return Vec::new();
+        }
+        let whole = self.space().segment_bytes();
+        let small = whole / SMALL_SHARE;
+        let is_small = |held: &SegmentInfo| held.segment.cold && held.segment.bytes < small;
+        let mut sealed: Vec<&SegmentInfo> =
+            self.segments.values().filter(|held| self.is_sealed(held) && !held.damaged).collect();
+        // On a full disk only what makes room: what fits may be as small again.
+        let many = sealed.iter().filter(|held| is_small(held)).count() >= SMALL_SEGMENTS;
+        let merge = many && !self.full;
+        let is_merged = |held: &SegmentInfo| merge && is_small(held);
+        let makes_room =
+            |held: &SegmentInfo| wanted < u64::MAX && dead_percent(held) >= DEAD_PERCENT_CROWDED;
+        sealed.retain(|held| self.is_mostly_dead(held) || makes_room(held) || is_merged(held));
+        sealed.sort_by_key(|held| std::cmp::Reverse((is_merged(held), dead_percent(held))));
+        let stays = |held: &SegmentInfo| held.live + held.forgets;
+        let (stays_max, mut victims) = (self.compaction_bytes_max(), Vec::new());
+        let (mut staying, mut free) = (0, 0);
+        for held in &sealed {
+            if victims.len() == VICTIMS_MAX || (free >= wanted && !is_merged(held)) {
+                break;
+            }
+            if staying + stays(held) <= stays_max.min(whole) {
+                staying += stays(held);
+                free += held.segment.bytes.saturating_sub(held.live);
+                victims.push(held.number());
+            } else if !self.full {
+                break;
+            }
+        }
+        // One that is longer than a segment goes alone.
+        if victims.is_empty() {
+            let alone = sealed.iter().find(|held| stays(held) <= stays_max);
+            victims.extend(alone.map(|held| held.number()));
+        }
+        victims
+    }
+
+    /// Whether so much of a full segment is dead that it is worth a compaction by itself.
+    pub(in crate::store) fn is_mostly_dead(&self, held: &SegmentInfo) -> bool {
+        let worth = if self.full { DEAD_PERCENT_FULL } else { DEAD_PERCENT };
+        dead_percent(held) >= worth
+    }
+}
+
+/// Share of dead bytes of a segment.
+fn dead_percent(held: &SegmentInfo) -> u64 {
+    let (used, dead) = held.used_and_dead();
+    (dead * 100).checked_div(used).unwrap_or(100)
+}

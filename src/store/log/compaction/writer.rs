@@ -1,0 +1,187 @@
+//! The new segment of a compaction: groups of records that were copied, and clocks.
+//!
+//! It is written in slices and synced in between, so that no sync of the log waits for a whole
+//! segment. Nothing points into it before it is whole, synced and named.
+
+use std::collections::BTreeMap;
+use std::ops::Range;
+
+use bytes::{Bytes, BytesMut};
+
+use super::buffer::{CopyBuffer, CopyEntry};
+use crate::hash::{PartitionId, Token};
+use crate::prefetch;
+use crate::store::format::codec::{to_u64, to_usize};
+use crate::store::format::commit::{CommitDraft, commit_bytes};
+use crate::store::format::location::Location;
+use crate::store::format::record::{Header, Kind, Placing, seal};
+use crate::store::format::segment::{SEGMENT_HEADER_BYTES, Segment};
+use crate::store::log::SegmentInfo;
+use crate::store::log::bloom::Filter;
+use crate::store::log::live_bitmap::LiveBitmap;
+use crate::store::log::throttle::SLICE_BYTES;
+use crate::store::messages::Move;
+use crate::time::Mono;
+
+/// Records of one group of a cold segment, and of what a shard is told at once.
+pub(in crate::store) const GROUP_RECORDS: usize = 1_024;
+/// Bytes of a cold segment that are written between two syncs of it, ...
+const UNSYNCED_BYTES_MAX: u64 = 1024 * 1024;
+/// ... but not more than one part in this many of a full one.
+const UNSYNCED_SHARE: u64 = 16;
+
+/// The new segment.
+#[derive(Debug)]
+pub(in crate::store) struct Output {
+    pub(in crate::store) segment: Segment,
+    pub(in crate::store) groups: Vec<Range<usize>>,
+    /// Tokens of the keys that were written.
+    pub(in crate::store) filter: Filter,
+    /// Where the records begin that were written.
+    pub(in crate::store) rest: LiveBitmap,
+    /// Groups written.
+    pub(in crate::store) written: usize,
+    /// Records written, Commits included.
+    pub(in crate::store) count: u32,
+    pub(in crate::store) at: u64,
+    /// The end of what was synced last.
+    pub(in crate::store) synced: u64,
+    /// What was copied, by shard.
+    pub(in crate::store) moves: BTreeMap<u16, Vec<Move>>,
+    /// Control records that were copied.
+    pub(in crate::store) control_moves: Vec<Move>,
+    /// Clock records: partition, what they hold, and where they are.
+    pub(in crate::store) clocks: Vec<(PartitionId, u64, Location)>,
+}
+
+impl Output {
+    /// A new segment for these records, in groups.
+    pub(in crate::store) fn new(number: u32, salt: u32, kept: &[CopyEntry], next_lsn: u64) -> Self {
+        let mut groups = Vec::new();
+        let mut total = SEGMENT_HEADER_BYTES;
+        let mut start = 0;
+        let (mut bytes, mut names) = (0, 0);
+        for (index, record) in kept.iter().enumerate() {
+            names += to_usize(record.name_bytes.into());
+            bytes += to_usize(record.length.into());
+            let full = bytes >= SLICE_BYTES || index + 1 - start >= GROUP_RECORDS;
+            if full || index + 1 == kept.len() {
+                groups.push(start..index + 1);
+                total += bytes + commit_bytes(names);
+                (start, bytes, names) = (index + 1, 0, 0);
+            }
+        }
+        let keys = kept.iter().filter(|kept| kept.kind.is_of_key());
+        let writes = kept.iter().filter(|kept| kept.kind == Kind::Write);
+        let tokens: Vec<Token> = writes.map(|kept| kept.token).collect();
+        let filter = Filter::of(&tokens);
+        let segment = Segment {
+            number,
+            salt,
+            cold: true,
+            bytes: to_u64(total),
+            first: 0,
+            next: to_u64(kept.len() + groups.len()),
+            least_lsn: keys.map(|kept| kept.lsn).min().unwrap_or(next_lsn),
+        };
+        let at = to_u64(SEGMENT_HEADER_BYTES);
+        Self {
+            segment,
+            groups,
+            filter,
+            rest: LiveBitmap::new(segment.bytes),
+            written: 0,
+            count: 0,
+            at,
+            synced: at,
+            moves: BTreeMap::new(),
+            control_moves: Vec::new(),
+            clocks: Vec::new(),
+        }
+    }
+
+    /// Whether every group was handed to the disk.
+    pub(in crate::store) fn is_written(&self) -> bool {
+        self.written == self.groups.len()
+    }
+
+    /// Whether what was written is to be synced before more is: a sync of the log waits for what
+    /// lies before it in the device.
+    pub(in crate::store) fn is_sync_due(&mut self, segment_bytes: u64) -> bool {
+        let unsynced_max = UNSYNCED_BYTES_MAX.min(segment_bytes / UNSYNCED_SHARE);
+        let due = self.is_written() || self.at - self.synced >= unsynced_max;
+        if due {
+            self.synced = self.at;
+        }
+        due
+    }
+
+    /// The next groups, until they have so many bytes.
+    pub(in crate::store) fn write(
+        &mut self,
+        keep: &CopyBuffer,
+        shards: u16,
+        bytes: usize,
+    ) -> Vec<Bytes> {
+        let (end, mut groups) = (self.at + to_u64(bytes), Vec::new());
+        while !self.is_written() && self.at < end {
+            groups.push(self.write_group(keep, shards));
+        }
+        groups
+    }
+
+    /// What the log knows of it once it is whole. What nobody points to any more, shards will say.
+    pub(in crate::store) fn held(&self, kept: &[CopyEntry], filled: Mono) -> SegmentInfo {
+        let bytes = |kept: &CopyEntry| u64::from(kept.length);
+        let live = self.at - to_u64(SEGMENT_HEADER_BYTES);
+        let commits = live - kept.iter().map(bytes).sum::<u64>();
+        let kept_forgets = kept.iter().filter(|kept| kept.kind == Kind::Forget).map(bytes).sum();
+        SegmentInfo {
+            end: self.at,
+            live,
+            kept_forgets,
+            commits,
+            filled,
+            ..SegmentInfo::new(self.segment)
+        }
+    }
+
+    fn write_group(&mut self, keep: &CopyBuffer, shards: u16) -> Bytes {
+        let group = &keep.records[self.groups[self.written].clone()];
+        // They lie in memory in the order in which they were read.
+        group.iter().map(|kept| keep.bytes(kept)).for_each(prefetch::fetch);
+        let mut out = BytesMut::with_capacity(SLICE_BYTES + SLICE_BYTES / 2);
+        let mut commit = CommitDraft::default();
+        let mut starts_group = true;
+        for kept in group {
+            let to = Location::new(self.segment.number, self.at, kept.length.into());
+            let moved = Move { token: kept.token, from: kept.from, to };
+            match kept.kind {
+                Kind::ClockAdopt => self.clocks.push((kept.partition, kept.lsn, to)),
+                Kind::Control => self.control_moves.push(moved),
+                Kind::Write => self.moves.entry(kept.partition.0 % shards).or_default().push(moved),
+                // No index points to a Forget: a shard would call its copy dead.
+                Kind::Forget | Kind::Stamp | Kind::Commit | Kind::Noop => {}
+            }
+            let start = out.len();
+            out.extend_from_slice(keep.bytes(kept));
+            let header = self.seal(&mut out[start..], kept.lsn, starts_group);
+            commit.add(&header, &out[start..]);
+            starts_group = false;
+        }
+        let start = out.len();
+        commit.encode(&mut out);
+        self.seal(&mut out[start..], 0, false);
+        self.written += 1;
+        out.freeze()
+    }
+
+    fn seal(&mut self, record: &mut [u8], lsn: u64, starts_group: bool) -> Header {
+        let placing = Placing { lsn, index: self.count, after_sync: false, starts_group };
+        let header = seal(record, placing, self.segment.seed(), self.at);
+        self.rest.add(&header, self.at);
+        self.count += 1;
+        self.at += u64::from(header.length);
+        header
+    }
+}

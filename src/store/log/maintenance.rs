@@ -1,0 +1,534 @@
+//! What the log does besides appending: prepares segments, writes MANIFEST, removes files, watches
+//! the space, and lets compaction go on. One operation at a time, the most urgent first.
+
+use std::collections::VecDeque;
+
+use bytes::Bytes;
+use rand::Rng as _;
+
+use super::compaction::Compaction;
+use super::scrub::{Scrub, SegmentScan};
+use super::throttle::SLICE_BYTES;
+use super::{Log, SegmentInfo};
+use crate::limits::RESERVE_SEGMENTS;
+use crate::marks::sometimes;
+use crate::planted::{Bug, planted};
+use crate::store::disk::{DiskDone, DiskError, DiskOp, FileName};
+use crate::store::format::codec::to_u64;
+use crate::store::format::location::{SEGMENT_BYTES_MAX, SEGMENT_MAX};
+use crate::store::format::segment::{Segment, encode_manifest};
+use crate::store::messages::{LogError, LogNote};
+use crate::time::{Mono, Now};
+
+/// Files are made in whole pages.
+const PAGE_BYTES: u64 = 4096;
+/// Time between two looks at the free space, and before another try when there was none, in
+/// milliseconds.
+const SPACE_MS: u64 = 1_000;
+/// New values are refused when less than one part in this many of the file system is free, ...
+const FREE_SHARE: u64 = 20;
+/// ... but a large disk need not keep more than this free, in bytes.
+const FREE_BYTES_MAX: u64 = 1024 * 1024 * 1024;
+
+/// Where a full disk has no room for a whole segment, one is prepared that is shorter by so many
+/// times: deletes need little, and so does the end of a compaction.
+const SHORT_SHARE: u64 = 16;
+/// Deletes that had to stay are looked at again when so many times their bytes were made free.
+const FREED_TIMES: u64 = 2;
+
+/// Work that nobody waits for.
+#[expect(clippy::struct_excessive_bools, reason = "each is a thing to do, and any may be due")]
+#[derive(Debug, Default)]
+pub(in crate::store) struct Maintenance {
+    task: Task,
+    /// MANIFEST does not say what is.
+    pub(in crate::store) dirty: bool,
+    /// Bytes of the segment that a group waits for; 0 = any will do.
+    wanted: u64,
+    /// Whether the next record does not follow the last one that is left. MANIFEST says then where
+    /// the next segment begins, before anything is written there: else a start would look for every
+    /// number in between.
+    pub(in crate::store) is_behind_a_gap: bool,
+    /// Segments that are not to be listed any more, and removed once they are not.
+    doomed: Vec<u32>,
+    removable: VecDeque<FileName>,
+    /// After a removal names are put on stable storage.
+    names_unsynced: bool,
+    /// A segment was removed since then.
+    freed: bool,
+    /// There was no room for MANIFEST.
+    manifest_waits: bool,
+    /// A prepared file that could not be finished.
+    unfinished: Option<u32>,
+    /// When to try again what found no space, ...
+    retry_at: Option<Mono>,
+    /// ... and when a segment: a compaction needs less, and must not wait for it.
+    prepare_at: Option<Mono>,
+    /// Free bytes at the last look, ...
+    free: u64,
+    /// ... and those of them that a compaction may write.
+    room: u64,
+    /// Bytes that compactions made free since deletes that had to stay got another look.
+    freed_bytes: u64,
+    space_due: Mono,
+    groups_at_look: u64,
+    pub(in crate::store) compaction: Option<Compaction>,
+    /// When one may begin that waits for calm, if nothing is written until then.
+    pub(in crate::store) calm_due: Option<Mono>,
+    pub(in crate::store) survey: Option<SegmentScan>,
+    /// When a sidecar is begun that waits.
+    pub(in crate::store) sidecar_due: Option<Mono>,
+    pub(in crate::store) scrub: Scrub,
+}
+
+/// What is under way.
+#[derive(Debug, Default)]
+enum Task {
+    #[default]
+    None,
+    Prepare(Segment, FileStep),
+    Manifest(Vec<u32>, Bytes, FileStep),
+    Remove(FileName),
+    SyncDir,
+    Space,
+    Compact,
+    SegmentScan,
+}
+
+/// How a file comes into being: under another name, whole and synced, then renamed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(in crate::store) enum FileStep {
+    /// Room is made for it.
+    Create,
+    /// Its contents, or their beginning.
+    Write,
+    /// To stable storage.
+    Sync,
+    /// It gets its name.
+    Rename,
+    /// And its name too.
+    SyncDir,
+}
+
+impl FileStep {
+    pub(in crate::store) fn next(self) -> Option<Self> {
+        match self {
+            Self::Create => Some(Self::Write),
+            Self::Write => Some(Self::Sync),
+            Self::Sync => Some(Self::Rename),
+            Self::Rename if planted(Bug::DirectoryNotSynced) => None,
+            Self::Rename => Some(Self::SyncDir),
+            Self::SyncDir => None,
+        }
+    }
+
+    /// The operation of this step for a file that is made as `from` and named `to`.
+    pub(in crate::store) fn operation(
+        self,
+        from: FileName,
+        to: FileName,
+        bytes: u64,
+        contents: impl FnOnce() -> Bytes,
+    ) -> DiskOp {
+        match self {
+            Self::Create => DiskOp::Create { file: from, bytes },
+            Self::Write => DiskOp::Write { file: from, offset: 0, parts: vec![contents()] },
+            Self::Sync => DiskOp::Sync { file: from },
+            Self::Rename => DiskOp::Rename { from, to },
+            Self::SyncDir => DiskOp::SyncDir,
+        }
+    }
+
+    fn doing(self) -> &'static str {
+        match self {
+            Self::Create => "creating",
+            Self::Write => "writing",
+            Self::Sync => "syncing",
+            Self::Rename => "renaming",
+            Self::SyncDir => "syncing the directory of",
+        }
+    }
+}
+
+impl Maintenance {
+    /// Whether no operation is under way.
+    pub(in crate::store) fn is_idle(&self) -> bool {
+        matches!(self.task, Task::None)
+    }
+
+    /// Whether somebody waits for what is under way.
+    pub(in crate::store) fn is_urgent(&self) -> bool {
+        self.wanted > 0
+    }
+
+    /// A group needs a segment of `bytes` bytes.
+    pub(in crate::store) fn want(&mut self, bytes: u64) {
+        self.wanted = self.wanted.max(bytes);
+    }
+
+    /// Whether every file that was given up is gone for good.
+    pub(in crate::store) fn is_tidy(&self) -> bool {
+        self.doomed.is_empty() && self.removable.is_empty() && !self.names_unsynced
+    }
+
+    /// A file is removed soon: nothing lists it.
+    pub(in crate::store) fn remove(&mut self, file: FileName) {
+        self.removable.push_back(file);
+    }
+
+    fn may_try(&self, now: Now) -> bool {
+        self.retry_at.is_none_or(|at| at <= now.mono)
+    }
+}
+
+impl Log {
+    /// The next operation of the upkeep.
+    pub(in crate::store) fn begin_upkeep(&mut self, now: Now) -> Option<DiskOp> {
+        if matches!(self.maintenance.task, Task::None) {
+            self.maintenance.task = self.choose_task(now);
+        }
+        match &self.maintenance.task {
+            Task::None => None,
+            Task::Prepare(segment, step) => {
+                let from = FileName::Prepared(segment.number);
+                let to = FileName::Segment(segment.number);
+                let header = || segment.encode_header(self.config.node, now.unix_ms).into();
+                Some(step.operation(from, to, segment.bytes, header))
+            }
+            Task::Manifest(_, bytes, step) => {
+                let (from, to) = (FileName::ManifestNew, FileName::Manifest);
+                Some(step.operation(from, to, to_u64(bytes.len()), || bytes.clone()))
+            }
+            Task::Remove(file) => Some(DiskOp::Remove { file: *file }),
+            Task::SyncDir => Some(DiskOp::SyncDir),
+            Task::Space => Some(DiskOp::Space),
+            Task::Compact => self.compaction_operation(now),
+            Task::SegmentScan => self.survey_operation(),
+        }
+    }
+
+    /// The operation of the upkeep has returned.
+    pub(in crate::store) fn on_upkeep(
+        &mut self,
+        now: Now,
+        result: Result<DiskDone, DiskError>,
+    ) -> Result<(), LogError> {
+        match (std::mem::take(&mut self.maintenance.task), result) {
+            (Task::Compact, result) => {
+                self.rest(now, 0);
+                self.on_compacted(now, result)?;
+            }
+            (Task::SegmentScan, result) => {
+                let is_scrub = self.maintenance.survey.as_ref().is_some_and(SegmentScan::is_scrub);
+                self.rest(now, if is_scrub { SLICE_BYTES } else { 0 });
+                self.on_surveyed(now, result)?;
+            }
+            (Task::Prepare(segment, _), Err(DiskError::Full)) => {
+                if self.segments.is_empty() {
+                    return Err(LogError::NoRoom { bytes: segment.bytes });
+                }
+                self.set_full(true);
+                self.maintenance.unfinished = Some(segment.number);
+                self.maintenance.free = self.maintenance.free.min(segment.bytes - 1);
+                // Whoever waits gets a shorter one at once, if there is room for that.
+                let is_next = self.maintenance.wanted > 0 && self.prepared_bytes() < segment.bytes;
+                self.maintenance.prepare_at = (!is_next).then(|| now.mono.plus_ms(SPACE_MS));
+            }
+            (Task::Manifest(..), Err(DiskError::Full)) => {
+                self.maintenance.dirty = true;
+                self.maintenance.manifest_waits = true;
+                self.on_no_space(now, None);
+            }
+            (Task::Prepare(segment, step), Ok(_)) => match step.next() {
+                Some(next) => self.maintenance.task = Task::Prepare(segment, next),
+                None => self.on_prepared(segment, now),
+            },
+            (Task::Manifest(listed, bytes, step), Ok(_)) => match step.next() {
+                Some(next) => self.maintenance.task = Task::Manifest(listed, bytes, next),
+                None => self.on_listed(&listed),
+            },
+            (Task::SyncDir, Ok(_)) => {
+                self.maintenance.names_unsynced = false;
+                self.maintenance.space_due = now.mono;
+                if self.maintenance.freed {
+                    // There is room now for what found none.
+                    self.maintenance.freed = false;
+                    (self.maintenance.retry_at, self.maintenance.prepare_at) = (None, None);
+                }
+            }
+            (Task::Space, Ok(DiskDone::Space { free, total })) => self.on_space(now, free, total),
+            (Task::Remove(_), Err(DiskError::NotFound))
+            | (Task::None | Task::Remove(_) | Task::Space, Ok(_)) => {}
+            (task, Err(error)) => return Err(task.failure(error)),
+        }
+        Ok(())
+    }
+
+    /// When the upkeep has something to do though nothing happens.
+    pub(in crate::store) fn upkeep_deadline(&self) -> Option<Mono> {
+        let space = self.looks_at_space().then_some(self.maintenance.space_due);
+        let next = [self.maintenance.calm_due, self.maintenance.sidecar_due, self.scrub_deadline()];
+        let job = self.pace.rests_until.or(next.into_iter().flatten().min());
+        // A job waits for room too.
+        let job = job.map(|at| self.maintenance.retry_at.map_or(at, |retry_at| at.max(retry_at)));
+        [space, self.maintenance.retry_at, self.maintenance.prepare_at, job]
+            .into_iter()
+            .flatten()
+            .min()
+    }
+
+    /// Whether the free space is watched: it may have changed.
+    fn looks_at_space(&self) -> bool {
+        self.full || self.status.groups != self.maintenance.groups_at_look
+    }
+
+    /// A compaction made so many bytes free. What deletes hid may have gone with them: when it is
+    /// much more than the deletes that had to stay, they are worth another look.
+    pub(in crate::store) fn note_freed(&mut self, bytes: u64) {
+        self.maintenance.freed_bytes += bytes;
+        let kept: u64 = self.segments.values().map(|held| held.kept_forgets).sum();
+        if kept > 0 && self.maintenance.freed_bytes >= FREED_TIMES * kept {
+            sometimes!("deletes that had to stay got another look");
+            self.maintenance.freed_bytes = 0;
+            for held in self.segments.values_mut() {
+                let forgets = std::mem::take(&mut held.kept_forgets);
+                held.live = held.live.saturating_sub(forgets);
+                held.forgets += forgets;
+            }
+        }
+    }
+
+    /// A segment is given up: it is removed as soon as MANIFEST lists it no more.
+    pub(in crate::store) fn doom(&mut self, number: u32) {
+        if self.segments.remove(&number).is_some_and(|held| held.sidecar.is_some()) {
+            self.maintenance.remove(FileName::Sidecar(number));
+        }
+        self.filters.remove(&number);
+        self.remains.forget(number);
+        self.maintenance.doomed.push(number);
+        self.maintenance.dirty = true;
+    }
+
+    /// The number of a new segment file.
+    pub(in crate::store) fn new_number(&mut self) -> Result<u32, LogError> {
+        if self.last_number >= SEGMENT_MAX {
+            return Err(LogError::Worn);
+        }
+        self.last_number += 1;
+        Ok(self.last_number)
+    }
+
+    /// What makes the checksums of a new segment.
+    pub(in crate::store) fn new_salt(&mut self) -> u32 {
+        self.rng.next_u32()
+    }
+
+    /// There was no room for a file; what was made of it goes away again.
+    pub(in crate::store) fn on_no_space(&mut self, now: Now, unfinished: Option<u32>) {
+        self.maintenance.retry_at = Some(now.mono.plus_ms(SPACE_MS));
+        self.maintenance.unfinished = unfinished;
+        self.set_full(true);
+    }
+
+    fn choose_task(&mut self, now: Now) -> Task {
+        if let Some(number) = self.maintenance.unfinished.take() {
+            self.maintenance.names_unsynced = true;
+            return Task::Remove(FileName::Prepared(number));
+        }
+        if self.maintenance.may_try(now) {
+            self.maintenance.retry_at = None;
+            self.maintenance.manifest_waits = false;
+        }
+        // First, or writes are refused for as long as short segments keep a slow disk busy.
+        if self.full && self.maintenance.space_due <= now.mono {
+            return self.look_at_space(now);
+        }
+        // It is short, and what it lists no more can be removed: it does not wait for room.
+        if self.maintenance.dirty && !self.maintenance.manifest_waits {
+            return self.begin_manifest();
+        }
+        // Before the next segment: under a heavy load there is always one to be prepared.
+        if let Some(file) = self.maintenance.removable.pop_front() {
+            self.maintenance.names_unsynced = true;
+            self.maintenance.freed = true;
+            return Task::Remove(file);
+        }
+        if self.maintenance.names_unsynced {
+            return Task::SyncDir;
+        }
+        self.maintenance.prepare_at.take_if(|at| *at <= now.mono);
+        if self.maintenance.prepare_at.is_none()
+            && let Some(task) = self.begin_prepare()
+        {
+            return task;
+        }
+        let looks = self.looks_at_space() || self.maintenance.retry_at.is_some();
+        if looks && self.maintenance.space_due <= now.mono {
+            return self.look_at_space(now);
+        }
+        self.choose_job(now)
+    }
+
+    fn look_at_space(&mut self, now: Now) -> Task {
+        self.maintenance.space_due = now.mono.plus_ms(SPACE_MS);
+        self.maintenance.groups_at_look = self.status.groups;
+        Task::Space
+    }
+
+    /// Sidecars first, for starts wait for them; unless space gets scarce. The scrub comes last: it
+    /// has no end.
+    fn choose_job(&mut self, now: Now) -> Task {
+        if self.pace.rests_until.is_some_and(|at| at > now.mono) || !self.maintenance.may_try(now) {
+            return Task::None;
+        }
+        (self.pace.rests_until, self.maintenance.sidecar_due) = (None, None);
+        let task = if self.is_pressed() && self.compaction_has_work(now) {
+            Task::Compact
+        } else if self.sidecar_is_due(now) {
+            Task::SegmentScan
+        } else if self.compaction_has_work(now) {
+            Task::Compact
+        } else if self.maintenance.compaction.is_none() && self.scrub_is_due(now) {
+            Task::SegmentScan
+        } else {
+            return Task::None;
+        };
+        self.pace.begin_step(now, self.status.appended_bytes);
+        task
+    }
+
+    /// Whether what is left of a full disk goes to compactions before the next segment: they give
+    /// it back with more. Not once that is needed soon: a compaction waits for writes at its end.
+    fn room_is_for_compaction(&self) -> bool {
+        let active = self.active.and_then(|number| self.segments.get(&number));
+        let has_time = active.is_some_and(|held| held.end < held.segment.bytes / 2);
+        let goes_on = || self.maintenance.compaction.is_some() || !self.maintenance.is_tidy();
+        let waits = self.full && self.maintenance.wanted == 0 && has_time;
+        waits && (goes_on() || !self.victims(u64::MAX).is_empty())
+    }
+
+    /// Bytes that a compaction may write.
+    pub(in crate::store) fn compaction_bytes_max(&self) -> u64 {
+        if self.full { self.maintenance.room } else { u64::MAX }
+    }
+
+    /// What a compaction wrote did not fit, though it should have: the next one has to write less.
+    pub(in crate::store) fn on_no_room_to_compact(&mut self) {
+        let less = self.config.segment_bytes / SHORT_SHARE;
+        self.maintenance.room = self.maintenance.room.saturating_sub(less);
+    }
+
+    /// Bytes of the next segment: a whole one, where a full disk has none a short one, and else as
+    /// much as what waits needs, and what proves it.
+    fn prepared_bytes(&self) -> u64 {
+        let Maintenance { wanted, free, .. } = self.maintenance;
+        let whole = self.space().segment_bytes();
+        let sizes = [whole.max(wanted), wanted + whole / SHORT_SHARE, wanted + 2 * PAGE_BYTES];
+        let [whole, short, least] = sizes.map(|bytes| bytes.next_multiple_of(PAGE_BYTES));
+        let fits = |bytes: &u64| !self.full || *bytes <= free;
+        [whole, short].into_iter().find(fits).unwrap_or(least.min(whole))
+    }
+
+    /// Prepares a segment unless one is there, or its room is better used.
+    fn begin_prepare(&mut self) -> Option<Task> {
+        let wanted = self.maintenance.wanted;
+        let fits = |held: &SegmentInfo| held.spare && !held.damaged && held.segment.bytes >= wanted;
+        if self.segments.values().any(fits) {
+            self.maintenance.wanted = 0;
+            return None;
+        }
+        if self.room_is_for_compaction() || self.is_outrun() {
+            return None;
+        }
+        let bytes = self.prepared_bytes();
+        assert!(bytes <= SEGMENT_BYTES_MAX, "what is not durable fits a segment");
+        let number = match self.new_number() {
+            Ok(number) => number,
+            Err(error) => {
+                self.fail(error);
+                return None;
+            }
+        };
+        let salt = self.new_salt();
+        let least_lsn = self.next_lsn;
+        let first = if self.maintenance.is_behind_a_gap { self.next_lsn } else { 0 };
+        let segment = Segment { number, salt, cold: false, bytes, first, next: 0, least_lsn };
+        Some(Task::Prepare(segment, FileStep::Create))
+    }
+
+    fn on_prepared(&mut self, segment: Segment, now: Now) {
+        self.segments
+            .insert(segment.number, SegmentInfo { spare: true, ..SegmentInfo::new(segment) });
+        self.pace.owe(segment.bytes);
+        self.maintenance.dirty = true;
+        self.maintenance.space_due = now.mono;
+    }
+
+    fn begin_manifest(&mut self) -> Task {
+        self.maintenance.dirty = false;
+        let bytes = encode_manifest(self.config.node, &self.listable());
+        let listed = self.listable().iter().map(|segment| segment.number).collect();
+        Task::Manifest(listed, bytes.into(), FileStep::Create)
+    }
+
+    /// What MANIFEST is to list: not what a compaction wrote before everything it relies on stays.
+    fn listable(&self) -> Vec<&Segment> {
+        let written = self.maintenance.compaction.as_ref().and_then(Compaction::written);
+        let segments = self.segments.values().map(|held| &held.segment);
+        segments.filter(|segment| Some(segment.number) != written).collect()
+    }
+
+    fn on_listed(&mut self, listed: &[u32]) {
+        for number in listed {
+            if let Some(held) = self.segments.get_mut(number) {
+                held.listed = true;
+            }
+        }
+        let (still, gone): (Vec<u32>, Vec<u32>) =
+            self.maintenance.doomed.drain(..).partition(|number| listed.contains(number));
+        self.maintenance.doomed = still;
+        self.maintenance.removable.extend(gone.into_iter().map(FileName::Segment));
+    }
+
+    fn on_space(&mut self, now: Now, free: u64, total: u64) {
+        // One segment for deletes, one for what a compaction writes, and the list of both: without
+        // a new MANIFEST no old segment may go, and the disk would stay full.
+        let manifest = to_u64(encode_manifest(self.config.node, &self.listable()).len());
+        let reserve = RESERVE_SEGMENTS * self.config.segment_bytes + 2 * manifest + PAGE_BYTES;
+        let share = (total / FREE_SHARE).min(FREE_BYTES_MAX);
+        self.maintenance.space_due = now.mono.plus_ms(SPACE_MS);
+        // Where no more is free than before, a compaction has no more room than it had.
+        let has_spare = self.segments.values().any(|held| held.spare && !held.damaged);
+        let spare = if has_spare { 0 } else { self.config.segment_bytes / SHORT_SHARE };
+        let kept = 2 * manifest + spare;
+        let room_max = if free > self.maintenance.free { u64::MAX } else { self.maintenance.room };
+        self.maintenance.room = free.saturating_sub(kept).min(room_max);
+        self.maintenance.free = free;
+        self.set_full(free < reserve.max(share));
+    }
+
+    fn set_full(&mut self, full: bool) {
+        if full != self.full {
+            sometimes!("the disk was full", full);
+            sometimes!("a full disk had room again", !full);
+            self.full = full;
+            self.notify_all(&LogNote::Space { full });
+        }
+    }
+}
+
+impl Task {
+    fn failure(&self, error: DiskError) -> LogError {
+        let (doing, file) = match self {
+            Self::Prepare(segment, step) => {
+                (step.doing(), FileName::Prepared(segment.number).to_string())
+            }
+            Self::Manifest(_, _, step) => (step.doing(), FileName::ManifestNew.to_string()),
+            Self::Remove(file) => ("removing", file.to_string()),
+            Self::None | Self::SyncDir | Self::Space | Self::Compact | Self::SegmentScan => {
+                ("syncing or measuring", "the data directory".to_owned())
+            }
+        };
+        LogError::Io { doing, file, error }
+    }
+}

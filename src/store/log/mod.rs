@@ -1,0 +1,481 @@
+//! The log of one node: takes what the shards and the control plane put, and makes it durable.
+//!
+//! This file holds the state and the border; the path of a write is in `append`, segments and
+//! MANIFEST in `maintenance`, compaction in `compact`. Invariants: log sequence numbers grow by one
+//! per record and are given in the order in which records lie in the files; nothing is announced as
+//! durable before the operation that makes it so has returned; after the first failure nothing is
+//! announced and nothing is done.
+
+pub(super) mod append;
+pub(super) mod bloom;
+pub(super) mod compaction;
+pub(super) mod live_bitmap;
+pub(super) mod maintenance;
+pub(super) mod queue;
+pub(super) mod scrub;
+pub(super) mod space;
+pub(super) mod throttle;
+
+use std::collections::BTreeMap;
+
+use bytes::{Bytes, BytesMut};
+use rand::SeedableRng as _;
+use rand::rngs::Xoshiro256PlusPlus;
+
+use super::disk::{Disk, DiskDone, DiskError, DiskOp, FileName, IoId};
+use super::format::codec::to_u64;
+use super::format::commit::Tally;
+use super::format::location::Location;
+use super::format::record::{Seed, encode_control};
+use super::format::segment::{SEGMENT_HEADER_BYTES, Segment};
+use super::messages::{
+    Answer, Event, LogBatch, LogConfig, LogError, LogNote, LogPut, LogStatus, Recovered,
+};
+use super::recovery::replay::Control;
+use super::recovery::{Outcome, Recovery};
+use crate::cluster::ControlRecord;
+use crate::config::Durability;
+use crate::hash::{PartitionId, Token};
+use crate::marks::sometimes;
+use crate::prefetch;
+use crate::shard::{Seq, ShardId};
+use crate::time::{Mono, Now};
+use append::{Append, Proof};
+use bloom::Filter;
+use compaction::request_ids::Ages;
+use live_bitmap::LiveBitmaps;
+use maintenance::Maintenance;
+use queue::{Put, Queue};
+use throttle::Throttle;
+
+/// What is left is known of segments of so many times the memory of the store: that takes a
+/// sixteenth of it.
+const REMAINS_TIMES: usize = 4;
+
+/// The log of one node.
+#[derive(Debug)]
+pub struct Log {
+    pub(super) config: LogConfig,
+    pub(super) phase: Phase,
+    pub(super) queue: Queue,
+    pub(super) append: Append,
+    pub(super) maintenance: Maintenance,
+    pub(super) pace: Throttle,
+    /// Every segment file that holds records or is about to.
+    pub(super) segments: BTreeMap<u32, SegmentInfo>,
+    /// The segment that is appended to.
+    pub(super) active: Option<u32>,
+    /// Tokens of the writes in the active segment, and in every other in short.
+    pub(super) active_tokens: Vec<Token>,
+    pub(super) filters: BTreeMap<u32, Filter>,
+    /// Records that may still count.
+    pub(super) remains: LiveBitmaps,
+    /// The highest number that a segment file ever had.
+    pub(super) last_number: u32,
+    /// The number of the next record.
+    pub(super) next_lsn: u64,
+    /// Everybody was told of every record below this.
+    pub(super) announced_lsn: u64,
+    /// Every record below this is on stable storage.
+    pub(super) synced_lsn: u64,
+    /// Nothing but Noops has this number or a higher one.
+    pub(super) said_lsn: u64,
+    /// What proves most.
+    pub(super) proof: Proof,
+    /// The newest durable control record of each slot, and those on their way.
+    pub(super) control: BTreeMap<u8, Control>,
+    /// The newest clock record of each partition: every record up to that number is in it.
+    pub(super) clock_records: BTreeMap<PartitionId, (u64, Location)>,
+    pub(super) control_pending: Vec<(Seq, u8, Bytes)>,
+    /// For each writer the newest put handed, and the newest one announced as durable.
+    pub(super) handed: Vec<Seq>,
+    pub(super) durable: Vec<Seq>,
+    /// Which records are so old that their requests are forgotten.
+    pub(super) ages: Ages,
+    pub(super) full: bool,
+    pub(super) rng: Xoshiro256PlusPlus,
+    pub(super) events: Vec<Event>,
+    pub(super) status: LogStatus,
+    io: Vec<(IoId, Owner)>,
+    next_io: u64,
+}
+
+/// Where a log stands.
+#[derive(Debug)]
+pub(super) enum Phase {
+    Recovering(Box<Recovery>),
+    Running,
+    Failed,
+}
+
+/// Whose operation it is.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Owner {
+    Recovery,
+    Append,
+    Maintenance,
+}
+
+/// A segment file.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct SegmentInfo {
+    /// Which one.
+    pub(super) segment: Segment,
+    /// Where its records end.
+    pub(super) end: u64,
+    /// Bytes of records that are the newest of their keys, as places count them.
+    pub(super) live: u64,
+    /// Bytes of Forgets of which it is not known whether they must stay, ...
+    pub(super) forgets: u64,
+    /// ... and of those that had to when they were copied. They count as live.
+    pub(super) kept_forgets: u64,
+    /// Bytes of the Commits of a cold segment. They count as live: a copy would have them too.
+    pub(super) commits: u64,
+    /// When its last record was written; the start, if that was before.
+    pub(super) filled: Mono,
+    /// Something in it is damaged: it stays as it is.
+    pub(super) damaged: bool,
+    /// MANIFEST lists it durably.
+    pub(super) listed: bool,
+    /// It holds no record yet.
+    pub(super) spare: bool,
+    /// Bytes of its sidecar, if it has one that says what it says.
+    pub(super) sidecar: Option<u64>,
+}
+
+impl SegmentInfo {
+    /// A file without records that nothing lists.
+    pub(super) fn new(segment: Segment) -> Self {
+        Self {
+            segment,
+            end: to_u64(SEGMENT_HEADER_BYTES),
+            live: 0,
+            forgets: 0,
+            kept_forgets: 0,
+            commits: 0,
+            filled: Mono::default(),
+            damaged: false,
+            listed: false,
+            spare: false,
+            sidecar: None,
+        }
+    }
+
+    /// Its number.
+    pub(super) fn number(&self) -> u32 {
+        self.segment.number
+    }
+
+    /// Whether it can become the segment that is appended to.
+    pub(super) fn is_ready(&self) -> bool {
+        self.spare && self.listed && !self.damaged
+    }
+
+    /// Bytes of its records, and of them those that are not live.
+    pub(super) fn used_and_dead(&self) -> (u64, u64) {
+        let used = self.end.saturating_sub(to_u64(SEGMENT_HEADER_BYTES));
+        (used, used.saturating_sub(self.live))
+    }
+}
+
+impl Log {
+    /// A log that recovers what its disk holds as soon as it is pumped.
+    pub fn new(config: LogConfig) -> Self {
+        assert!(config.shards > 0, "a node has at least one shard");
+        let writers = usize::from(config.shards) + 1;
+        Self {
+            phase: Phase::Recovering(Box::new(Recovery::new(config.clone()))),
+            queue: Queue::new(writers),
+            append: Append::default(),
+            maintenance: Maintenance::default(),
+            pace: Throttle::default(),
+            segments: BTreeMap::new(),
+            active: None,
+            active_tokens: Vec::new(),
+            filters: BTreeMap::new(),
+            remains: LiveBitmaps::new(config.memory_bytes.saturating_mul(REMAINS_TIMES)),
+            last_number: 0,
+            next_lsn: 1,
+            announced_lsn: 1,
+            synced_lsn: 1,
+            said_lsn: 1,
+            proof: Proof::default(),
+            control: BTreeMap::new(),
+            clock_records: BTreeMap::new(),
+            control_pending: Vec::new(),
+            handed: vec![Seq(0); writers],
+            durable: vec![Seq(0); writers],
+            ages: Ages::default(),
+            full: false,
+            rng: Xoshiro256PlusPlus::seed_from_u64(config.seed),
+            events: Vec::new(),
+            status: LogStatus::default(),
+            io: Vec::new(),
+            next_io: 0,
+            config,
+        }
+    }
+
+    /// Takes what a shard has for the log after a turn. Only after `Event::Recovered`.
+    pub fn hand(&mut self, shard: ShardId, batch: LogBatch) {
+        let writer = usize::from(shard.0);
+        let LogBatch { mut bytes, puts, freed, answers } = batch;
+        for LogPut { seq, group, tally } in puts {
+            let bytes = bytes.split_to(tally.bytes);
+            self.handed[writer] = seq;
+            self.queue.push(writer, Put { seq, group, bytes, tally });
+        }
+        for places in freed.chunks(prefetch::AT_ONCE) {
+            self.remains.prefetch(places);
+            for &place in places {
+                self.free(place);
+            }
+        }
+        for answer in answers {
+            match answer {
+                Answer::Live { records, clocks } => self.on_live(writer, &records, clocks),
+                Answer::Released { segment } => self.on_released(segment),
+            }
+        }
+    }
+
+    /// Takes a record of the control plane; numbers grow. Only after `Event::Recovered`.
+    pub fn hand_control(&mut self, seq: Seq, record: ControlRecord) {
+        let writer = self.control_writer();
+        let mut bytes = BytesMut::new();
+        let tally = Tally::one(encode_control(&mut bytes, record.slot, &record.body), 0);
+        self.handed[writer] = seq;
+        self.control_pending.push((seq, record.slot, record.body));
+        self.queue.push(writer, Put { seq, group: None, bytes, tally });
+    }
+
+    /// Submits every operation that can begin now.
+    pub fn pump(&mut self, now: Now, disk: &mut impl Disk) {
+        if matches!(self.phase, Phase::Running) {
+            self.note_age(now);
+        }
+        while let Some((owner, op)) = self.next_operation(now) {
+            let id = IoId(self.next_io);
+            self.next_io += 1;
+            self.io.push((id, owner));
+            disk.submit(id, op);
+        }
+    }
+
+    /// Takes in what an operation returned.
+    pub fn on_io(&mut self, now: Now, id: IoId, result: Result<DiskDone, DiskError>) {
+        let position = self.io.iter().position(|(other, _)| *other == id);
+        let Some((_, owner)) = position.map(|position| self.io.swap_remove(position)) else {
+            return;
+        };
+        let outcome = match (&mut self.phase, owner) {
+            (Phase::Recovering(recovery), _) => recovery.on_done(result),
+            (Phase::Running, Owner::Append) => self.on_appended(now, result),
+            (Phase::Running, Owner::Maintenance) => self.on_upkeep(now, result),
+            (Phase::Running, Owner::Recovery) | (Phase::Failed, _) => Ok(()),
+        };
+        if let Err(error) = outcome {
+            self.fail(error);
+        }
+    }
+
+    /// What happened since the last call.
+    pub fn take_events(&mut self) -> Vec<Event> {
+        std::mem::take(&mut self.events)
+    }
+
+    /// When to pump again even if nothing happens.
+    pub fn deadline(&self) -> Option<Mono> {
+        match self.phase {
+            Phase::Running => {
+                // Where an operation is under way nothing can be done before it is done: a
+                // deadline that has passed by then would wake the log again and again.
+                let append = self.append_deadline().filter(|_| self.append.is_idle());
+                let maintenance = self.upkeep_deadline().filter(|_| self.maintenance.is_idle());
+                append.into_iter().chain(maintenance).min()
+            }
+            Phase::Recovering(_) | Phase::Failed => None,
+        }
+    }
+
+    /// The file that is appended to.
+    pub(super) fn appends_to(&self) -> Option<FileName> {
+        self.active.map(FileName::Segment)
+    }
+
+    /// Whether everything handed is durable and no operation is under way.
+    pub fn is_idle(&self) -> bool {
+        match self.phase {
+            Phase::Running => {
+                self.queue.is_empty() && self.io.is_empty() && self.handed == self.durable
+            }
+            Phase::Recovering(_) => false,
+            Phase::Failed => true,
+        }
+    }
+
+    /// Has everything that is written synced next, whatever the durability level.
+    pub fn flush(&mut self) {
+        self.append.flush = true;
+    }
+
+    /// Whether the log is idle, and everything that was handed is on stable storage.
+    pub fn is_at_rest(&self) -> bool {
+        self.is_idle() && (self.append.is_synced() || matches!(self.phase, Phase::Failed))
+    }
+
+    /// How soon a segment that is being made is needed: how full the present one is, in percent;
+    /// 100 = somebody waits for it, or space gets scarce until it is there, or no write waits for
+    /// the disk meanwhile.
+    pub fn need_percent(&self) -> u8 {
+        if self.maintenance.is_urgent()
+            || self.pace.pressed
+            || self.config.durability == Durability::Os
+        {
+            return 100;
+        }
+        let active = self.active.and_then(|number| self.segments.get(&number));
+        let filled = active.map_or(100, |held| held.end * 100 / held.segment.bytes);
+        u8::try_from(filled).expect("records end within their segment")
+    }
+
+    /// What it has done and holds.
+    pub fn status(&self) -> LogStatus {
+        let segments = self.segments.values();
+        let sealed = segments.clone().filter(|held| self.is_sealed(held));
+        LogStatus {
+            sidecars_due: to_u64(sealed.filter(|held| held.sidecar.is_none()).count()),
+            is_compacting: self.maintenance.compaction.is_some(),
+            segments: to_u64(self.segments.len()),
+            file_bytes: segments.clone().map(|held| held.segment.bytes).sum(),
+            live_bytes: segments.map(|held| held.live).sum(),
+            full: self.full,
+            ..self.status
+        }
+    }
+
+    fn next_operation(&mut self, now: Now) -> Option<(Owner, DiskOp)> {
+        let is_free = |owner| self.io.iter().all(|(_, other)| *other != owner);
+        let (append_free, upkeep_free) = (is_free(Owner::Append), is_free(Owner::Maintenance));
+        match &self.phase {
+            Phase::Recovering(recovery) if self.io.is_empty() => {
+                if let Some(op) = recovery.operation() {
+                    return Some((Owner::Recovery, op));
+                }
+                self.finish_recovery();
+                self.next_operation(now)
+            }
+            Phase::Running => {
+                // It may ask for a sync, and for a new MANIFEST.
+                self.settle_compaction();
+                let append = if append_free { self.begin_append(now) } else { None };
+                append.map(|op| (Owner::Append, op)).or_else(|| {
+                    let maintenance = if upkeep_free { self.begin_upkeep(now) } else { None };
+                    maintenance.map(|op| (Owner::Maintenance, op))
+                })
+            }
+            Phase::Recovering(_) | Phase::Failed => None,
+        }
+    }
+
+    fn finish_recovery(&mut self) {
+        let Phase::Recovering(recovery) = std::mem::replace(&mut self.phase, Phase::Running) else {
+            unreachable!("only a recovery is finished");
+        };
+        let Outcome { segments, replay, next_lsn, has_lost_its_end, last_number, torn_bytes } =
+            recovery.into_outcome();
+        self.maintenance.is_behind_a_gap = has_lost_its_end;
+        self.next_lsn = next_lsn;
+        self.announced_lsn = next_lsn;
+        self.synced_lsn = next_lsn;
+        self.said_lsn = next_lsn;
+        self.last_number = last_number;
+        let seeds: BTreeMap<u32, Seed> = segments
+            .iter()
+            .map(|recalled| (recalled.segment.number, recalled.segment.seed()))
+            .collect();
+        let (hlc, records) = (replay.hlc, replay.records);
+        let found = replay.finish(&seeds, &self.config);
+        let (is_whole, unnamed) = (found.damage.is_none(), found.damage.unnamed);
+        sometimes!("recovery found damage of unknown keys", unnamed);
+        sometimes!("recovery found damage and named every key of it", !is_whole && !unnamed);
+        for recalled in segments {
+            let mut segment = recalled.segment;
+            let spare = !segment.cold && segment.first == 0;
+            if recalled.appendable && !spare {
+                self.active = Some(segment.number);
+            } else if !spare && segment.next == 0 && !recalled.open_ended {
+                // It cannot be appended to: it is full.
+                segment.next = next_lsn;
+            }
+            let forgets = found.forgets.get(&segment.number).copied().unwrap_or(0);
+            let overhead = found.overhead.get(&segment.number).copied().unwrap_or(0);
+            let kept_forgets = if segment.cold { forgets } else { 0 };
+            self.segments.insert(
+                segment.number,
+                SegmentInfo {
+                    segment,
+                    end: recalled.end,
+                    live: found.live.get(&segment.number).copied().unwrap_or(0),
+                    forgets: forgets - kept_forgets,
+                    kept_forgets,
+                    commits: overhead.saturating_sub(kept_forgets),
+                    filled: Mono::default(),
+                    damaged: recalled.damaged || (spare && !recalled.appendable),
+                    listed: true,
+                    spare,
+                    sidecar: recalled.sidecar,
+                },
+            );
+        }
+        self.filters = found.tokens.iter().map(|(n, tokens)| (*n, Filter::of(tokens))).collect();
+        self.active_tokens =
+            self.active.and_then(|number| found.tokens.get(&number)).cloned().unwrap_or_default();
+        self.control = found.control;
+        self.clock_records = found.clock_records;
+        self.maintenance.dirty = !self.segments.is_empty();
+        self.note_recovered_tail();
+        let control = self.control.iter().map(|(slot, found)| (*slot, found.body.clone()));
+        self.events.push(Event::Recovered(Box::new(Recovered {
+            control: control.collect(),
+            shards: found.shards,
+            hlc,
+            lsn: next_lsn - 1,
+            records,
+            torn_bytes,
+            damage: found.damage,
+        })));
+    }
+
+    pub(super) fn fail(&mut self, error: LogError) {
+        self.phase = Phase::Failed;
+        self.events.push(Event::Fatal(error));
+    }
+
+    /// Nothing points to the record at a place any more.
+    pub(super) fn free(&mut self, place: Location) {
+        // A segment that is gone has no live bytes to lose.
+        let Some(number) = place.segment() else { return };
+        if let Some(held) = self.segments.get_mut(&number) {
+            held.live = held.live.saturating_sub(place.read_bytes());
+            self.remains.free(number, place);
+        }
+    }
+
+    /// Whether a segment is full, for good, and MANIFEST lists it.
+    pub(super) fn is_sealed(&self, held: &SegmentInfo) -> bool {
+        let is_full = !held.spare && held.segment.next != 0;
+        held.listed && is_full && Some(held.number()) != self.active
+    }
+
+    pub(super) fn control_writer(&self) -> usize {
+        usize::from(self.config.shards)
+    }
+
+    /// Tells the table of every shard.
+    pub(super) fn notify_all(&mut self, note: &LogNote) {
+        for shard in 0..self.config.shards {
+            self.events.push(Event::Note { shard: ShardId(shard), note: note.clone() });
+        }
+    }
+}

@@ -1,0 +1,115 @@
+//! How much room the log may take, and how long its segments are.
+//!
+//! The aim is twice the live bytes. Some segments are always under way (filled, kept ready, written
+//! by a compaction), and what they take is missing where records could go on dying before they are
+//! moved. So segments are a small part of the store, and grow with it to the length of the setting.
+//! Only a store of less than half that length is given more than its aim: a few long segments take
+//! little of any disk, and its records are hardly ever moved then.
+
+use super::Log;
+use crate::limits::SEGMENT_BYTES_FIRST;
+
+/// A new segment is one part in this many of the live bytes.
+const SEGMENT_SHARE: u64 = 24;
+/// Segments that are filled, kept ready, read and written at a time.
+const PRESSED_SEGMENTS: u64 = 4;
+/// Those of them that are there while no compaction is needed, and one more.
+const CROWDED_SEGMENTS: u64 = 3;
+
+/// What the log takes of its disk, in bytes.
+#[derive(Clone, Copy, Debug, Default)]
+pub(in crate::store) struct Space {
+    segments: u64,
+    sidecars: u64,
+    live: u64,
+    /// Commits of cold segments, which count as live.
+    commits: u64,
+    /// No segment is made longer, but for a group that needs it.
+    longest: u64,
+}
+
+impl Log {
+    /// What it takes now.
+    pub(in crate::store) fn space(&self) -> Space {
+        let mut space = Space { longest: self.config.segment_bytes, ..Space::default() };
+        for held in self.segments.values() {
+            space.segments += held.segment.bytes;
+            space.sidecars += held.sidecar.unwrap_or(0);
+            space.live += held.live;
+            space.commits += held.commits.min(held.live);
+        }
+        space
+    }
+}
+
+impl Space {
+    /// The length of a segment that is made now.
+    pub(in crate::store) fn segment_bytes(self) -> u64 {
+        let share = (self.records() / SEGMENT_SHARE).max(SEGMENT_BYTES_FIRST).min(self.longest);
+        // Not before it is crowded: it may be a large one that is being loaded.
+        let stays_small = self.records() < self.longest / 2 && self.segments > self.room(share);
+        if stays_small { self.longest } else { share }
+    }
+
+    /// By how much segments and sidecars take more room than they should when a compaction begins.
+    pub(in crate::store) fn crowding_bytes(self) -> u64 {
+        (self.segments + self.sidecars).saturating_sub(self.room(self.segment_bytes()))
+    }
+
+    /// Whether dead records take more room than they should: as much as live ones, beside what is
+    /// under way.
+    pub(in crate::store) fn is_scarce(self) -> bool {
+        self.segments > 2 * self.live + PRESSED_SEGMENTS * self.segment_bytes()
+    }
+
+    /// Where a compaction begins, so that the log is within twice its live records until that ends.
+    /// A store of few segments cannot be: half of its live bytes may be dead beside these.
+    fn room(self, segment_bytes: u64) -> u64 {
+        let live = self.records();
+        let under_way = PRESSED_SEGMENTS * segment_bytes.max(live / SEGMENT_SHARE);
+        let least = live + live / 2 + CROWDED_SEGMENTS * segment_bytes;
+        (2 * live).saturating_sub(under_way).max(least)
+    }
+
+    fn records(self) -> u64 {
+        self.live - self.commits
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::limits::SEGMENT_BYTES;
+
+    const MIB: u64 = 1024 * 1024;
+
+    fn space(live_mib: u64, segments_mib: u64) -> Space {
+        let (live, segments) = (live_mib * MIB, segments_mib * MIB);
+        Space { live, segments, longest: SEGMENT_BYTES, ..Space::default() }
+    }
+
+    #[test]
+    fn segments_grow_with_the_store_up_to_the_setting() {
+        let mib = |live| space(live, live + 16).segment_bytes() / MIB;
+        assert_eq!([0, 20, 192, 480, 1_536, 100_000].map(mib), [8, 8, 8, 20, 64, 64]);
+        assert_eq!(Space { longest: MIB, ..space(480, 500) }.segment_bytes(), MIB);
+    }
+
+    /// With segments of 64 MiB from the start a million keys took more than twice their bytes.
+    #[test]
+    fn a_compaction_begins_while_twice_the_live_bytes_have_room_for_what_is_under_way() {
+        for live in [128, 175, 400, 1_536, 100_000] {
+            let under_way = CROWDED_SEGMENTS * space(live, 2 * live).segment_bytes() / MIB;
+            assert!(space(live, 2 * live - under_way).crowding_bytes() > 0, "{live} MiB");
+            assert_eq!(space(live, live + live / 2).crowding_bytes(), 0, "{live} MiB");
+        }
+    }
+
+    #[test]
+    fn a_small_store_that_is_overwritten_gets_long_segments_instead_of_compactions() {
+        let crowded = space(20, 56);
+        assert_eq!((crowded.segment_bytes(), crowded.crowding_bytes()), (SEGMENT_BYTES, 0));
+        assert!(space(20, 256).crowding_bytes() > 0);
+        assert_eq!(space(40, 256).segment_bytes(), SEGMENT_BYTES_FIRST);
+    }
+}

@@ -1,0 +1,556 @@
+//! Which key lies where: an index in token order that holds no key bytes.
+//!
+//! Entries of 32 bytes lie sorted in buckets of at most 64, found by the lowest token that each
+//! may hold; that makes about 37 bytes a key, and a scan in ring order costs nothing extra. The
+//! ring is cut into regions with a list of buckets each. Two keys with one token coexist: each
+//! entry carries the mark of its key, which tells them apart. Bytes of the key itself are compared
+//! where a record is read.
+//!
+//! An entry also names the event of a plain value. It is all that a write needs to know of what it
+//! replaces, so most writes read no record, however many keys there are.
+//! Entries of one token never lie in two buckets. Source: ours, after Bitcask's keydir.
+
+#[cfg(test)]
+mod tests;
+
+use std::ops::Range;
+
+use crate::causality::{Actor, Dot};
+use crate::hash::Token;
+use crate::prefetch::{self, AT_ONCE};
+use crate::shard::IndexEntry;
+use crate::store::format::codec::{to_u64, to_usize};
+use crate::store::format::location::Location;
+
+/// Bits of a token that say its region. Tokens are spread evenly, so of a million keys each has
+/// some 25 buckets, and where a bucket lies among them can be guessed.
+const REGION_BITS: u32 = 10;
+
+/// Most entries of a bucket; more only where all have one token.
+const BUCKET_ENTRIES_MAX: usize = 64;
+/// Entries that a bucket is filled with when the index is built as a whole.
+const BUCKET_ENTRIES_BUILT: usize = 56;
+/// A bucket below this is joined with the next one where both fit one.
+const BUCKET_ENTRIES_MIN: usize = 16;
+/// Entries by which a bucket grows.
+const BUCKET_GROWTH: usize = 8;
+
+/// Bytes of memory that an entry takes, buckets and their spare room included.
+const ABOUT_BYTES: usize = 37;
+
+/// Places around a guess that are looked at together. Guesses within a bucket are off by less than
+/// half of that in seven of eight cases.
+const AROUND: usize = 8;
+
+/// Tokens of which it is remembered where they were seen: few of one turn push another out.
+const SEEN: usize = 512;
+
+/// Flags in the two low bits of a mark.
+const LIVE: u64 = 1;
+const DAMAGED: u64 = 2;
+const FLAGS: u64 = 3;
+
+/// One key.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(in crate::store) struct Entry {
+    /// Where the key lies on the ring.
+    pub(in crate::store) token: Token,
+    /// Where its record is.
+    pub(in crate::store) place: Location,
+    /// The mark of the key, and flags.
+    mark: u64,
+    /// The event of its plain value, if it is known.
+    event: Event,
+}
+
+const _: () = assert!(size_of::<Entry>() == 32);
+
+/// A dot in eight bytes: 16 bits of the place of its actor in [`Index::actors`], counted from 1,
+/// and 48 bits of its number. 0 = not known.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+struct Event(u64);
+
+/// Bits of the number of an [`Event`].
+const SEQ_BITS: u32 = 48;
+
+/// Where an entry was seen. It may have moved since, so whoever goes there looks at what is there
+/// before it is believed; the default is as good as any other guess.
+#[derive(Clone, Copy, Debug, Default)]
+pub(in crate::store) struct Spot {
+    /// Which of the buckets of its region.
+    bucket: usize,
+    entry: usize,
+}
+
+/// The keys of one shard.
+#[derive(Debug)]
+pub(in crate::store) struct Index {
+    regions: Box<[Region]>,
+    /// Where tokens were seen lately, by their last bits.
+    seen: Box<[Spot; SEEN]>,
+    entries: usize,
+    /// Who minted the events. One actor for each start of a node that wrote here.
+    actors: Vec<Actor>,
+}
+
+/// A part of the ring.
+#[derive(Clone, Debug, Default)]
+struct Region {
+    /// In order. The first begins with the region; one that never held an entry has none.
+    buckets: Vec<Bucket>,
+    /// Where each of them begins, side by side for a quick search.
+    starts: Vec<u64>,
+}
+
+/// The entries of a range of tokens.
+#[derive(Clone, Debug)]
+struct Bucket {
+    /// The lowest token that it may hold.
+    lowest: u64,
+    /// No entry has a higher token; mostly that of the last one.
+    highest: u64,
+    /// Sorted by token.
+    entries: Vec<Entry>,
+}
+
+impl Entry {
+    /// An entry of a key with siblings (`live`) or without.
+    pub(in crate::store) fn new(token: Token, mark: u64, place: Location, live: bool) -> Self {
+        let flags = if live { LIVE } else { 0 };
+        Self { token, place, mark: mark & !FLAGS | flags, event: Event::default() }
+    }
+
+    /// An entry of a key of which nothing is known but its token.
+    pub(in crate::store) fn lost(token: Token) -> Self {
+        Self { token, place: Location::lost(), mark: DAMAGED, event: Event::default() }
+    }
+
+    /// The mark of its key.
+    pub(in crate::store) fn mark(self) -> u64 {
+        self.mark & !FLAGS
+    }
+
+    /// Whether the key has siblings.
+    pub(in crate::store) fn is_live(self) -> bool {
+        self.mark & LIVE != 0
+    }
+
+    /// Whether its record is known to be damaged.
+    pub(in crate::store) fn is_damaged(self) -> bool {
+        self.mark & DAMAGED != 0
+    }
+
+    /// Notes that its record is damaged.
+    pub(in crate::store) fn mark_damaged(&mut self) {
+        self.mark |= DAMAGED;
+    }
+
+    /// Whether it stands for a key of which nothing is known but its token.
+    pub(in crate::store) fn is_lost(self) -> bool {
+        self.place == Location::lost()
+    }
+}
+
+impl Default for Index {
+    fn default() -> Self {
+        Self::from_sorted(&[])
+    }
+}
+
+impl Index {
+    /// The index of these entries, sorted by token.
+    pub(in crate::store) fn from_sorted(entries: &[Entry]) -> Self {
+        let mut regions = vec![Region::default(); 1 << REGION_BITS];
+        for entries in entries.chunk_by(|one, next| region(one.token) == region(next.token)) {
+            let mut rest = entries;
+            let mut lowest = region_start(entries[0].token);
+            while !rest.is_empty() {
+                let cut = token_boundary(rest, BUCKET_ENTRIES_BUILT.min(rest.len()));
+                let (bucket, others) = rest.split_at(cut);
+                regions[region(bucket[0].token)].insert(Bucket::of(lowest, bucket.to_vec()));
+                lowest = others.first().map_or(0, |next| next.token.0);
+                rest = others;
+            }
+        }
+        let seen = Box::new([Spot::default(); SEEN]);
+        Self { regions: regions.into(), seen, entries: entries.len(), actors: Vec::new() }
+    }
+
+    /// The same entry, of a plain value that this event wrote.
+    pub(in crate::store) fn with_event(&mut self, entry: Entry, dot: Dot) -> Entry {
+        // Nearly always the newest actor; and few there are.
+        let known = self.actors.iter().rposition(|&actor| actor == dot.actor);
+        let place = known.unwrap_or_else(|| {
+            self.actors.push(dot.actor);
+            self.actors.len() - 1
+        });
+        match u16::try_from(place + 1) {
+            Ok(place) if dot.seq < 1 << SEQ_BITS => {
+                Entry { event: Event(u64::from(place) << SEQ_BITS | dot.seq), ..entry }
+            }
+            Ok(_) | Err(_) => entry,
+        }
+    }
+
+    /// The event of the plain value of an entry, if it is known.
+    pub(in crate::store) fn event(&self, entry: Entry) -> Option<Dot> {
+        let Event(event) = entry.event;
+        let place = usize::try_from(event >> SEQ_BITS).ok()?.checked_sub(1)?;
+        let actor = *self.actors.get(place)?;
+        Some(Dot { actor, seq: event & ((1 << SEQ_BITS) - 1) })
+    }
+
+    /// Number of entries.
+    pub(in crate::store) fn len(&self) -> usize {
+        self.entries
+    }
+
+    /// All entries of a token.
+    pub(in crate::store) fn find(&self, token: Token) -> &[Entry] {
+        self.search(token).0
+    }
+
+    /// The entry of a token that has but one. A put of it mostly follows.
+    pub(in crate::store) fn only(&mut self, token: Token) -> Option<Entry> {
+        let (&[entry], spot) = self.search(token) else { return None };
+        self.seen[seen_at(token)] = spot;
+        Some(entry)
+    }
+
+    /// All entries of a token, and where they begin.
+    fn search(&self, token: Token) -> (&[Entry], Spot) {
+        let (region, seen) = (&self.regions[region(token)], self.seen[seen_at(token)]);
+        if let Some(Bucket { entries, .. }) = region.buckets.get(seen.bucket) {
+            let has = |at: usize| entries.get(at).is_some_and(|entry| entry.token == token);
+            if has(seen.entry) && !has(seen.entry.wrapping_sub(1)) && !has(seen.entry + 1) {
+                return (&entries[seen.entry..=seen.entry], seen);
+            }
+        }
+        let position = region.position(token);
+        let Some(bucket) = region.buckets.get(position) else { return (&[], seen) };
+        let run = bucket.run_of(token);
+        (&bucket.entries[run.clone()], Spot { bucket: position, entry: run.start })
+    }
+
+    /// Searches side by side for tokens that are about to be looked for, [`AT_ONCE`] at most.
+    pub(in crate::store) fn prefetch(&mut self, tokens: impl Iterator<Item = Token> + Clone) {
+        let Self { regions, seen, .. } = self;
+        let searches = tokens.map(|token| (token, &regions[region(token)]));
+        let mut spots = [Spot::default(); AT_ONCE];
+        searches.clone().for_each(|(_, region)| prefetch::fetch(region));
+        for (token, region) in searches.clone() {
+            region.starts.get(region.guess(token)).into_iter().for_each(prefetch::fetch);
+        }
+        for ((token, region), spot) in searches.clone().zip(&mut spots) {
+            spot.bucket = region.position(token);
+            region.buckets.get(spot.bucket).into_iter().for_each(prefetch::fetch);
+        }
+        for ((token, region), spot) in searches.clone().zip(&mut spots) {
+            let Some(bucket) = region.buckets.get(spot.bucket) else { continue };
+            spot.entry = bucket.guess(token);
+            prefetch::fetch(&bucket.entries[around(spot.entry, bucket.entries.len())]);
+        }
+        for ((token, region), spot) in searches.zip(spots) {
+            let Some(bucket) = region.buckets.get(spot.bucket) else { continue };
+            let entry = seek(&bucket.entries, spot.entry, |entry| entry.token < token);
+            seen[seen_at(token)] = Spot { entry, ..spot };
+        }
+    }
+
+    /// Fetches the entries of tokens that were seen there.
+    pub(in crate::store) fn foresee_seen(&self, seen: impl Iterator<Item = (Token, Spot)> + Clone) {
+        let buckets = seen.filter_map(|(token, seen)| {
+            Some((self.regions[region(token)].buckets.get(seen.bucket)?, seen.entry))
+        });
+        buckets.clone().for_each(|(bucket, _)| prefetch::fetch(bucket));
+        buckets.filter_map(|(bucket, entry)| bucket.entries.get(entry)).for_each(prefetch::fetch);
+    }
+
+    fn bucket_mut(&mut self, token: Token) -> Option<&mut Bucket> {
+        let region = &mut self.regions[region(token)];
+        let position = region.position(token);
+        region.buckets.get_mut(position)
+    }
+
+    /// Where a token may have been seen lately.
+    pub(in crate::store) fn seen(&self, token: Token) -> Spot {
+        self.seen[seen_at(token)]
+    }
+
+    /// What lies where an entry of a token was seen.
+    fn at(&mut self, token: Token, seen: Spot) -> Option<&mut Entry> {
+        self.regions[region(token)].buckets.get_mut(seen.bucket)?.entries.get_mut(seen.entry)
+    }
+
+    /// Puts an entry in place of the one of the same key, or, if it `makes_good` a loss, of a lost
+    /// one of that token. Returns what it replaced, and where it is. `seen` = where that of the key
+    /// was. O(log n).
+    pub(in crate::store) fn put(
+        &mut self,
+        entry: Entry,
+        seen: Spot,
+        makes_good: bool,
+    ) -> (Option<Entry>, Spot) {
+        let same =
+            |old: &Entry| old.token == entry.token && old.mark() == entry.mark() && !old.is_lost();
+        if let Some(old) = self.at(entry.token, seen).filter(|old| same(old)) {
+            return (Some(std::mem::replace(old, entry)), seen);
+        }
+        let region = &mut self.regions[region(entry.token)];
+        if region.buckets.is_empty() {
+            region.insert(Bucket::of(region_start(entry.token), Vec::new()));
+        }
+        let position = region.position(entry.token);
+        let bucket = &mut region.buckets[position];
+        let run = bucket.run_of(entry.token);
+        bucket.highest = bucket.highest.max(entry.token.0);
+        let bucket = &mut bucket.entries;
+        let found = bucket[run.clone()]
+            .iter()
+            .position(same)
+            .or_else(|| bucket[run.clone()].iter().position(|old| makes_good && old.is_lost()));
+        if let Some(found) = found {
+            let place = run.start + found;
+            let old = std::mem::replace(&mut bucket[place], entry);
+            return (Some(old), Spot { bucket: position, entry: place });
+        }
+        if bucket.len() == bucket.capacity() {
+            bucket.reserve_exact(BUCKET_GROWTH);
+        }
+        bucket.insert(run.end, entry);
+        let is_large = bucket.len() > BUCKET_ENTRIES_MAX;
+        self.entries += 1;
+        if is_large {
+            region.split(entry.token);
+        }
+        (None, Spot { bucket: position, entry: run.end })
+    }
+
+    /// Changes the entry of `token` at `place`, if there still is one. Returns whether there was.
+    /// `seen` = where it was.
+    pub(in crate::store) fn change(
+        &mut self,
+        token: Token,
+        place: Location,
+        seen: Spot,
+        change: impl FnOnce(&mut Entry),
+    ) -> bool {
+        let is_it = |entry: &&mut Entry| entry.token == token && entry.place == place;
+        if let Some(entry) = self.at(token, seen).filter(is_it) {
+            change(entry);
+            return true;
+        }
+        let Some(bucket) = self.bucket_mut(token) else { return false };
+        let run = bucket.run_of(token);
+        let found = bucket.entries[run].iter_mut().find(|entry| entry.place == place);
+        found.map(change).is_some()
+    }
+
+    /// Changes entries, wherever they are; `change` says of each whether it did. Returns how many
+    /// it changed.
+    pub(in crate::store) fn change_all(
+        &mut self,
+        mut change: impl FnMut(&mut Entry) -> bool,
+    ) -> usize {
+        let buckets = self.regions.iter_mut().flat_map(|region| &mut region.buckets);
+        let entries = buckets.flat_map(|bucket| &mut bucket.entries);
+        entries.filter_map(|entry| change(entry).then_some(())).count()
+    }
+
+    /// Removes the entry of `token` at `place`, if there still is one.
+    pub(in crate::store) fn remove(&mut self, token: Token, place: Location) -> Option<Entry> {
+        let bucket = self.bucket_mut(token)?;
+        let run = bucket.run_of(token);
+        let bucket = &mut bucket.entries;
+        let position = bucket[run.clone()].iter().position(|entry| entry.place == place)?;
+        let removed = bucket.remove(run.start + position);
+        if bucket.capacity() >= bucket.len() + 2 * BUCKET_GROWTH {
+            bucket.shrink_to(bucket.len() + BUCKET_GROWTH);
+        }
+        let is_small = bucket.len() < BUCKET_ENTRIES_MIN;
+        self.entries -= 1;
+        if is_small {
+            self.regions[region(token)].join(token);
+        }
+        Some(removed)
+    }
+
+    /// Appends entries of `from..=to` in token order: at most `max`, but never a part of those
+    /// of one token.
+    pub(in crate::store) fn page(
+        &self,
+        from: Token,
+        to: Token,
+        max: usize,
+        out: &mut Vec<IndexEntry>,
+    ) {
+        let (first, others) = self.regions[region(from)..].split_at(1);
+        let end = out.len() + max;
+        let entries = first[0].buckets[first[0].position(from)..]
+            .iter()
+            .chain(others.iter().flat_map(|region| &region.buckets))
+            .flat_map(|bucket| &bucket.entries)
+            .skip_while(|entry| entry.token < from)
+            .take_while(|entry| entry.token <= to);
+        for entry in entries {
+            let starts_token = out.last().is_none_or(|last| last.token != entry.token);
+            if out.len() >= end && starts_token {
+                return;
+            }
+            out.push(IndexEntry { token: entry.token, place: entry.place.0 });
+        }
+    }
+
+    /// Bytes of memory, by the number of entries alone.
+    pub(in crate::store) fn about_bytes(&self) -> usize {
+        self.entries * ABOUT_BYTES
+    }
+
+    /// Bytes of memory that the entries and their buckets take.
+    #[cfg(test)]
+    fn memory_bytes(&self) -> usize {
+        let lists = self.regions.iter().map(|it| {
+            size_of_val(it) + it.buckets.capacity() * (size_of::<Bucket>() + size_of::<u64>())
+        });
+        let buckets = self.regions.iter().flat_map(|region| &region.buckets);
+        let entries = buckets.map(|bucket| bucket.entries.capacity() * size_of::<Entry>());
+        lists.chain(entries).sum()
+    }
+}
+
+impl Region {
+    /// Which of its buckets holds a token: the last one that begins at or below it.
+    fn position(&self, token: Token) -> usize {
+        seek(&self.starts, self.guess(token), |&start| start <= token.0).saturating_sub(1)
+    }
+
+    /// About which of them that is.
+    fn guess(&self, token: Token) -> usize {
+        // The part of the region in front of the token, in 32 bits, times their number.
+        let part = token.0 << REGION_BITS >> 32;
+        to_usize((part * to_u64(self.starts.len())) >> 32)
+    }
+
+    fn insert(&mut self, bucket: Bucket) {
+        let position = self.starts.partition_point(|&start| start < bucket.lowest);
+        self.starts.insert(position, bucket.lowest);
+        self.buckets.insert(position, bucket);
+    }
+
+    /// Cuts the bucket of a token in two.
+    fn split(&mut self, token: Token) {
+        let position = self.position(token);
+        let bucket = &mut self.buckets[position];
+        let entries = &mut bucket.entries;
+        let cut = token_boundary(entries, entries.len() / 2);
+        if cut == entries.len() {
+            return;
+        }
+        let mut upper = Vec::with_capacity((entries.len() - cut).next_multiple_of(BUCKET_GROWTH));
+        upper.extend(entries.drain(cut..));
+        entries.shrink_to(entries.len().next_multiple_of(BUCKET_GROWTH));
+        let lowest = upper.first().expect("the cut lies within the bucket").token.0;
+        bucket.highest = lowest - 1;
+        self.insert(Bucket::of(lowest, upper));
+    }
+
+    /// Joins the bucket of a token with the next one if both fit one with room to grow.
+    fn join(&mut self, token: Token) {
+        let position = self.position(token);
+        let Some([bucket, next]) = self.buckets.get(position..position + 2) else { return };
+        if bucket.entries.len() + next.entries.len() > BUCKET_ENTRIES_BUILT {
+            return;
+        }
+        self.starts.remove(position + 1);
+        let next = self.buckets.remove(position + 1);
+        let bucket = &mut self.buckets[position];
+        bucket.highest = next.highest;
+        bucket.entries.reserve_exact(next.entries.len().next_multiple_of(BUCKET_GROWTH));
+        bucket.entries.extend(next.entries);
+    }
+}
+
+impl Bucket {
+    fn of(lowest: u64, entries: Vec<Entry>) -> Self {
+        Self { lowest, highest: entries.last().map_or(0, |entry| entry.token.0), entries }
+    }
+
+    /// Where the entries of a token lie; an empty range where they would.
+    fn run_of(&self, token: Token) -> Range<usize> {
+        let start = seek(&self.entries, self.guess(token), |entry| entry.token < token);
+        let length = self.entries[start..].iter().take_while(|entry| entry.token == token).count();
+        start..start + length
+    }
+
+    /// About where a token lies. Tokens are spread evenly, so this is a few places off at most, and
+    /// it needs no look at the entries, which are far away where there are many.
+    fn guess(&self, token: Token) -> usize {
+        let whole = self.highest.saturating_sub(self.lowest);
+        let part = (token.0 - self.lowest).min(whole);
+        guess(part, whole, self.entries.len().saturating_sub(1))
+    }
+}
+
+/// Where it is remembered where a token was seen.
+fn seen_at(token: Token) -> usize {
+    to_usize(token.0 % to_u64(SEEN))
+}
+
+/// The first position of which `is_below` is false; it is so of all that follow. `near` = where
+/// that may be.
+///
+/// What lies around it is counted, not searched: a processor cannot foretell where a search ends.
+fn seek<T>(sorted: &[T], near: usize, is_below: impl Fn(&T) -> bool) -> usize {
+    let Some(last) = sorted.len().checked_sub(1) else { return 0 };
+    let Range { start, end } = around(near, sorted.len());
+    // Always as many, the last one again where there are fewer: that takes no loop.
+    let below = (0..AROUND).filter(|at| is_below(&sorted[last.min(start + at)])).count();
+    let found = end.min(start + below);
+    let rest = if found == start && start > 0 {
+        // Mostly it is close by, and what lies far off is not in the cache.
+        let close = start.saturating_sub(AROUND / 2);
+        if is_below(&sorted[close]) { close..start } else { 0..close }
+    } else if found == end && end <= last {
+        let close = last.min(end + AROUND / 2);
+        if is_below(&sorted[close]) { close..sorted.len() } else { end..close }
+    } else {
+        return found;
+    };
+    rest.start + sorted[rest].partition_point(is_below)
+}
+
+/// The places around a guess, of so many.
+fn around(near: usize, places: usize) -> Range<usize> {
+    let start = near.saturating_sub(AROUND / 2).min(places.saturating_sub(AROUND));
+    start..places.min(start + AROUND)
+}
+
+/// The region of a token.
+fn region(token: Token) -> usize {
+    usize::try_from(token.0 >> (64 - REGION_BITS)).expect("a region has a short number")
+}
+
+/// The lowest token of the region of a token.
+fn region_start(token: Token) -> u64 {
+    token.0 & !(u64::MAX >> REGION_BITS)
+}
+
+/// `count * part / whole` for `part <= whole`, about: less than `count` places off.
+fn guess(part: u64, whole: u64, count: usize) -> usize {
+    // The first 16 bits say it well enough, and a processor divides short numbers much faster.
+    let shift = 48_u32.saturating_sub(whole.leading_zeros());
+    let places = u64::try_from(count).unwrap_or(u64::from(u32::MAX)).min(u64::from(u32::MAX));
+    let place = (part >> shift) * places / (whole >> shift).max(1);
+    usize::try_from(place).map_or(count, |place| place.min(count))
+}
+
+/// The first position at or after `wanted` at which a token begins; or else the last one before
+/// it; or else the length.
+fn token_boundary(entries: &[Entry], wanted: usize) -> usize {
+    let begins = |&at: &usize| at == entries.len() || entries[at - 1].token != entries[at].token;
+    let after = (wanted.max(1)..=entries.len()).find(begins).unwrap_or(entries.len());
+    if after < entries.len() || wanted == entries.len() {
+        return after;
+    }
+    (1..wanted).rev().find(begins).unwrap_or(entries.len())
+}

@@ -1,0 +1,687 @@
+//! The table of one shard: index, records that are not durable yet, those that were written or read
+//! lately, and reads under way.
+//!
+//! Invariants: every entry of the index points to the newest record of its key; a record that is
+//! not in the log yet is in `pending`, so it is readable at once and order per key holds; clocks
+//! hold only what is durable, because a compaction writes them down as facts.
+
+pub(super) mod clock_buffer;
+pub(super) mod index;
+pub(super) mod read_cache;
+pub(super) mod tail_cache;
+
+use std::collections::{BTreeMap, VecDeque};
+
+use bytes::{Bytes, BytesMut};
+use smallvec::SmallVec;
+
+use super::disk::{DiskDone, DiskError, FileName, may_read_again};
+use super::format::codec::{to_u64, to_usize};
+use super::format::commit::Tally;
+use super::format::location::Location;
+use super::format::record::{
+    Clocks, Header, Kind, Seed, decode_object, encode_clock, encode_write, key_range, verify,
+};
+use super::messages::{
+    Answer, Ask, Liveness, LogBatch, LogNote, LogPut, Move, NewSegment, Placed, ReadId,
+    ReadRequest, Rotten,
+};
+use crate::api::Cause;
+use crate::causality::{Dot, Object, PartitionClock};
+use crate::hash::{BucketId, Key, PartitionId, Token};
+use crate::limits::{CACHED_RECORD_BYTES_MAX, HELD_BYTES_MAX, TAIL_BYTES_MAX};
+use crate::marks::sometimes;
+use crate::prefetch::{self, AT_ONCE, FORESEEN_MIN};
+use crate::shard::{Batch, IndexEntry, Lookup, REFUSED_BUCKET, Record, Seq, Table};
+use clock_buffer::ClockBuffer;
+use index::{Entry, Index, Spot};
+use read_cache::Cache;
+use tail_cache::Tail;
+
+/// The storage of one shard, in memory; what it must keep it hands to the log.
+#[derive(Debug, Default)]
+pub struct Store {
+    index: Index,
+    /// Keys with siblings.
+    counts: BTreeMap<(PartitionId, BucketId), u64>,
+    /// Puts that are not durable yet, oldest first.
+    pending: VecDeque<Pending>,
+    /// Number of the oldest of them.
+    pending_first: u64,
+    pending_bytes: usize,
+    last_seq: Seq,
+    /// What the turn has for the log.
+    outgoing: LogBatch,
+    /// What the last batch with a put needed.
+    last_room: Room,
+    tail: Tail,
+    cache: Cache,
+    /// Most bytes of it.
+    cache_max: usize,
+    /// Records read from the disk, which the cache may not take: until the turn after next, and as
+    /// long as more are being read. An input that needs several asks for one after the other and
+    /// begins anew with each, so it would never have all if the first were gone by then.
+    held: [BTreeMap<Location, Bytes>; 2],
+    /// Bytes of the newer ones.
+    held_bytes: usize,
+    reading: BTreeMap<ReadId, Reading>,
+    requested: Vec<ReadRequest>,
+    next_read: u64,
+    /// What makes the checksums of each segment.
+    seeds: BTreeMap<u32, Seed>,
+    /// Segments that the log wants to remove when no read is under way in them.
+    releasing: Vec<u32>,
+    clocks: Clocks,
+    /// Events that became durable since the clocks were last brought up to date.
+    gained: ClockBuffer,
+    full: bool,
+    /// Bytes of memory that it may take.
+    memory_max: usize,
+    damaged_reads: u64,
+    /// Tokens of damaged records that the shard was not told of.
+    damaged: Vec<Token>,
+}
+
+/// The sizes of a batch. The next one begins with as much room: turns resemble the one before, and
+/// a buffer that grows from nothing is moved about ten times on its way.
+#[derive(Clone, Copy, Debug, Default)]
+struct Room {
+    bytes: usize,
+    puts: usize,
+    freed: usize,
+}
+
+/// What is not durable yet.
+#[derive(Debug)]
+struct Pending {
+    what: Written,
+    /// Where its entry is.
+    spot: Spot,
+    partition: PartitionId,
+    bytes: usize,
+    seq: Seq,
+}
+
+/// What a put says.
+#[derive(Debug)]
+enum Written {
+    /// What is known of a key, and events that the clock of its partition gains.
+    Record(Box<Record>),
+    /// All that the clock of a partition knows.
+    Clock(PartitionClock),
+}
+
+/// A record that is in memory.
+enum Known<'a> {
+    /// It is not durable yet.
+    Pending(&'a Key, &'a Object, Seq),
+    /// It begins at this byte.
+    Stored(Header, &'a Bytes, usize),
+}
+
+/// A read under way.
+#[derive(Clone, Copy, Debug)]
+struct Reading {
+    token: Token,
+    place: Location,
+    /// How often it was read before and did not verify.
+    failed: u8,
+}
+
+/// What a table is made of when the log was recovered.
+#[derive(Debug, Default)]
+pub(super) struct TableParts {
+    pub(super) index: Index,
+    pub(super) counts: BTreeMap<(PartitionId, BucketId), u64>,
+    pub(super) clocks: Clocks,
+    pub(super) seeds: BTreeMap<u32, Seed>,
+    pub(super) cache_bytes: usize,
+    pub(super) memory_bytes: usize,
+    /// Tokens of damaged records.
+    pub(super) damaged: Vec<Token>,
+}
+
+/// Bytes of puts up to which the next one of the turn goes into the log with them, as one: the log
+/// has less to count then.
+const JOINT_BYTES_MAX: usize = 16 * 1024;
+/// Most bytes that a batch begins with; one that needs more has them moved into place.
+const ROOM_BYTES_MAX: usize = 256 * 1024;
+
+impl Room {
+    fn of(batch: &LogBatch) -> Self {
+        // Some more, because the next one is rarely of the same length.
+        let bytes = (batch.bytes.len() / 8 * 9).min(ROOM_BYTES_MAX);
+        Self { bytes, puts: batch.puts.len(), freed: batch.freed.len() }
+    }
+}
+
+impl Store {
+    pub(super) fn new(parts: TableParts) -> Self {
+        let tail_bytes = TAIL_BYTES_MAX.min(parts.cache_bytes / 2);
+        Self {
+            index: parts.index,
+            counts: parts.counts,
+            clocks: parts.clocks,
+            seeds: parts.seeds,
+            tail: Tail::new(tail_bytes),
+            cache: Cache::new(parts.cache_bytes - tail_bytes),
+            cache_max: parts.cache_bytes - tail_bytes,
+            memory_max: parts.memory_bytes,
+            damaged: parts.damaged,
+            ..Self::default()
+        }
+    }
+
+    /// What this turn has for the log, if anything. Called once after each turn.
+    pub fn take_batch(&mut self) -> Option<LogBatch> {
+        let [recent, older] = &mut self.held;
+        let is_reading = !self.reading.is_empty() && self.held_bytes < HELD_BYTES_MAX;
+        let is_holding = !recent.is_empty() || !older.is_empty();
+        if is_holding && !is_reading {
+            *older = std::mem::take(recent);
+            self.held_bytes = 0;
+        }
+        // Copies of what is on the disk have half of what everything else leaves free, so they are
+        // never the reason why a write is refused.
+        let others = self.memory_bytes() - self.cache.bytes();
+        let left = self.memory_max.saturating_sub(others);
+        self.cache.limit(self.cache_max.min(left / 2));
+        let LogBatch { puts, freed, answers, .. } = &self.outgoing;
+        if puts.is_empty() && freed.is_empty() && answers.is_empty() {
+            return None;
+        }
+        let mut batch = std::mem::take(&mut self.outgoing);
+        if !batch.puts.is_empty() {
+            self.last_room = Room::of(&batch);
+            // The tail keeps these bytes, and would keep the room that they do not fill.
+            if batch.bytes.capacity() > 2 * batch.bytes.len() {
+                batch.bytes = BytesMut::from(batch.bytes.as_ref());
+            }
+        }
+        Some(batch)
+    }
+
+    /// Takes in what the log says. Returns the newest put that became durable by it, to be passed
+    /// on to the shard as `Input::Durable`.
+    pub fn on_note(&mut self, note: LogNote) -> Option<Seq> {
+        match note {
+            LogNote::Placed(placed) => return Some(self.on_placed(placed)),
+            LogNote::Space { full } => self.full = full,
+            LogNote::Segment(NewSegment { number, seed }) => {
+                self.seeds.insert(number, seed);
+            }
+            LogNote::Ask(ask) => self.on_ask(&ask),
+            LogNote::Rotten(rotten) => self.on_rotten(&rotten),
+            LogNote::Moved(moves) => moves.chunks(AT_ONCE).for_each(|moves| self.on_moved(moves)),
+            LogNote::Release { segment } => {
+                self.releasing.push(segment);
+                self.answer_releases();
+            }
+        }
+        None
+    }
+
+    /// The records to read that were asked for since the last call. Each must be answered.
+    pub fn take_reads(&mut self) -> Vec<ReadRequest> {
+        std::mem::take(&mut self.requested)
+    }
+
+    /// Takes in the answer to a [`ReadRequest`]. Returns the token for `Input::Fetched`, to be
+    /// stepped in this turn or the next.
+    pub fn on_read(&mut self, id: ReadId, result: Result<DiskDone, DiskError>) -> Option<Token> {
+        let reading = self.reading.remove(&id)?;
+        let bytes = match result {
+            Ok(DiskDone::Bytes(bytes)) => bytes,
+            Ok(DiskDone::Done | DiskDone::Files(_) | DiskDone::Space { .. }) | Err(_) => {
+                Bytes::new()
+            }
+        };
+        let record = self.proved(reading.place, &bytes);
+        // The entry may have been replaced or moved since; then nobody asks for this place again.
+        let known = self.index.find(reading.token).iter().any(|entry| entry.place == reading.place);
+        match record {
+            Some(record) if known => self.keep(reading.place, record),
+            None if known && may_read_again(reading.failed + 1) => {
+                sometimes!("a record that did not verify was read again");
+                self.request(reading.token, reading.place, reading.failed + 1);
+                return None;
+            }
+            None if known => self.on_damaged(reading),
+            Some(_) | None => {}
+        }
+        self.answer_releases();
+        Some(reading.token)
+    }
+
+    /// These keys are about to be asked for, and where it says so, read: [`AT_ONCE`] at most.
+    pub(crate) fn prefetch(&mut self, keys: &[(Token, bool)]) {
+        self.index.prefetch(keys.iter().map(|(token, _)| *token));
+        let read = keys.iter().filter(|(_, is_read)| *is_read);
+        let entries = read.filter_map(|(token, _)| self.index.find(*token).first());
+        let places: SmallVec<[Location; AT_ONCE]> = entries.map(|entry| entry.place).collect();
+        self.tail.prefetch(&places);
+    }
+
+    /// Number of keys, those without siblings included.
+    pub fn keys(&self) -> u64 {
+        to_u64(self.index.len())
+    }
+
+    /// Bytes of memory of index, cache and pending puts, about.
+    pub fn memory_bytes(&self) -> usize {
+        self.index.about_bytes() + self.tail.bytes() + self.cache.bytes() + self.pending_bytes
+    }
+
+    /// Records that were read and did not verify, since the start.
+    pub fn damaged_reads(&self) -> u64 {
+        self.damaged_reads
+    }
+
+    fn on_placed(&mut self, placed: Placed) -> Seq {
+        for piece in placed.pieces {
+            self.tail.push(piece);
+        }
+        for places in placed.places.chunks(AT_ONCE) {
+            if places.len() >= FORESEEN_MIN {
+                self.foresee_pending(places.len());
+            }
+            self.place(places);
+        }
+        placed.upto
+    }
+
+    /// So many of the oldest pending records are about to be placed.
+    fn foresee_pending(&self, count: usize) {
+        let records = self.pending.iter().take(count).filter_map(|pending| match &pending.what {
+            Written::Record(record) => Some((&**record, pending.spot)),
+            Written::Clock(_) => None,
+        });
+        records.clone().for_each(|(record, _)| prefetch::fetch(record));
+        records.clone().for_each(|(record, _)| prefetch::fetch(&*record.object.entries));
+        self.index.foresee_seen(records.map(|(record, spot)| (record.key.token, spot)));
+    }
+
+    /// The oldest pending records are durable there.
+    fn place(&mut self, places: &[Location]) {
+        for &place in places {
+            let pending = self.pending.pop_front().expect("the log places what it was handed");
+            let old = Location::pending(self.pending_first);
+            self.pending_first += 1;
+            self.pending_bytes -= pending.bytes;
+            let record = match pending.what {
+                Written::Record(record) => record,
+                Written::Clock(clock) => {
+                    self.clocks.entry(pending.partition).or_default().join(&clock);
+                    continue;
+                }
+            };
+            self.gained.fold(&mut self.clocks, pending.partition, &record.dots);
+            let token = record.key.token;
+            if record.object.is_void() {
+                sometimes!("the metadata of a delete vanished");
+                // A Forget counts as live for the log until a compaction drops it.
+                self.index.remove(token, old);
+            } else if !self.index.change(token, old, pending.spot, |entry| entry.place = place) {
+                sometimes!("a put was overtaken by a newer one of its key");
+                // A newer put of the key came while this one was on its way.
+                self.free(place);
+            }
+        }
+    }
+
+    fn on_ask(&mut self, ask: &Ask) {
+        let liveness = |index: &Index, &(token, place, mark): &(Token, Location, Option<u64>)| {
+            let entries = index.find(token);
+            if entries.iter().any(|entry| entry.place == place) {
+                Liveness::Live
+            } else if entries.iter().any(|entry| Some(entry.mark()) == mark) {
+                Liveness::Replaced
+            } else {
+                Liveness::Unknown
+            }
+        };
+        let mut records = Vec::with_capacity(ask.records.len());
+        for asked in ask.records.chunks(AT_ONCE) {
+            self.index.prefetch(asked.iter().map(|(token, ..)| *token));
+            records.extend(asked.iter().map(|asked| liveness(&self.index, asked)));
+        }
+        if !ask.partitions.is_empty() {
+            self.gained.settle(&mut self.clocks);
+        }
+        let clock_of = |&partition: &PartitionId| {
+            self.clocks.get(&partition).map(|clock| (partition, clock.clone()))
+        };
+        let clocks = ask.partitions.iter().filter_map(clock_of).collect();
+        self.outgoing.answers.push(Answer::Live { records, clocks });
+    }
+
+    fn on_moved(&mut self, moves: &[Move]) {
+        self.index.prefetch(moves.iter().map(|moved| moved.token));
+        for &Move { token, from, to } in moves {
+            if self.index.change(token, from, self.index.seen(token), |entry| entry.place = to) {
+                if let Some(record) = self.cache.find(from).cloned() {
+                    self.cache.remove(from);
+                    self.cache.insert(to, record);
+                }
+            } else {
+                sometimes!("a record changed while a compaction moved it");
+                self.free(to);
+            }
+        }
+    }
+
+    /// What a scrub found: the keys whose records lie there answer Unknown from now on, but for
+    /// those that are in memory. A walk through the index, because damage is rare.
+    fn on_rotten(&mut self, rotten: &Rotten) {
+        let marked = self.index.change_all(|entry| {
+            let place = entry.place;
+            let is_rotten = place.segment() == Some(rotten.segment)
+                && rotten.regions.iter().any(|region| region.contains(&place.offset()));
+            if is_rotten {
+                entry.mark_damaged();
+                self.damaged.push(entry.token);
+            }
+            is_rotten
+        });
+        sometimes!("a scrub put a record under quarantine", marked > 0);
+        self.damaged_reads += to_u64(marked);
+    }
+
+    /// Answers for each segment to be removed in which no read is under way any more.
+    fn answer_releases(&mut self) {
+        let reading = &self.reading;
+        let answers = &mut self.outgoing.answers;
+        let seeds = &mut self.seeds;
+        self.releasing.retain(|&segment| {
+            let busy = reading.values().any(|read| read.place.segment() == Some(segment));
+            if !busy {
+                seeds.remove(&segment);
+                answers.push(Answer::Released { segment });
+            }
+            busy
+        });
+    }
+
+    /// Nothing points to a record any more. The cache lets it go in its own time.
+    fn free(&mut self, place: Location) {
+        if place.segment().is_some() {
+            self.outgoing.freed.push(place);
+        }
+    }
+
+    /// The record that was read from a place, if it is what was written there.
+    fn proved(&self, place: Location, bytes: &Bytes) -> Option<Bytes> {
+        let seed = *self.seeds.get(&place.segment()?)?;
+        let header = verify(bytes, seed, place.offset())?;
+        let is_whole = header.kind == Kind::Write && decode_object(&header, bytes, 0).is_some();
+        is_whole.then(|| bytes.slice(..header.bytes()))
+    }
+
+    /// Keeps a record that was read: in the cache if it is short, and at least for this turn.
+    fn keep(&mut self, place: Location, record: Bytes) {
+        if record.len() <= CACHED_RECORD_BYTES_MAX {
+            self.cache.insert(place, record.clone());
+        }
+        self.hold(place, record);
+    }
+
+    fn hold(&mut self, place: Location, record: Bytes) {
+        self.held_bytes += record.len();
+        let [recent, _] = &mut self.held;
+        recent.insert(place, record);
+    }
+
+    /// Whether a damaged record was found that the shard was not told of.
+    pub fn has_found_damage(&self) -> bool {
+        !self.damaged.is_empty()
+    }
+
+    fn on_damaged(&mut self, reading: Reading) {
+        self.damaged_reads += 1;
+        self.damaged.push(reading.token);
+        self.index.change(reading.token, reading.place, Spot::default(), Entry::mark_damaged);
+    }
+
+    /// Key and object of the record at a place, if it is in memory, and the put that it rests on.
+    fn in_memory(&mut self, place: Location) -> Option<Known<'_>> {
+        if let Some(index) = place.pending_index(self.pending_first) {
+            let pending = self.pending.get(to_usize(index));
+            if let Some(Pending { what: Written::Record(record), seq, .. }) = pending {
+                return Some(Known::Pending(&record.key, &record.object, *seq));
+            }
+            unreachable!("an entry points to a pending record");
+        }
+        let (bytes, at) = self.bytes_at(place)?;
+        let header = Header::decode(&bytes[at..]).expect("what is kept in memory was whole");
+        Some(Known::Stored(header, bytes, at))
+    }
+
+    /// How the record at a place came, if it is in memory.
+    fn cause_at(&mut self, place: Location) -> Cause {
+        if let Some(index) = place.pending_index(self.pending_first) {
+            return match self.pending.get(to_usize(index)).map(|pending| &pending.what) {
+                Some(Written::Record(record)) => record.cause,
+                Some(Written::Clock(_)) | None => Cause::Unsaid,
+            };
+        }
+        let header = self.bytes_at(place).and_then(|(bytes, at)| Header::decode(&bytes[at..]));
+        header.map_or(Cause::Unsaid, |header| Cause::of(header.slot))
+    }
+
+    /// Where in memory the record at a place in the log begins, if it is there.
+    fn bytes_at(&mut self, place: Location) -> Option<(&Bytes, usize)> {
+        let [_, older] = &mut self.held;
+        if !older.is_empty()
+            && let Some(record) = older.remove(&place)
+        {
+            // Somebody still needs it.
+            self.hold(place, record);
+        }
+        let [recent, _] = &self.held;
+        let cache = &mut self.cache;
+        self.tail.find(place).or_else(|| {
+            let alone = recent.get(&place).or_else(|| cache.find(place));
+            alone.map(|record| (record, 0))
+        })
+    }
+
+    fn request(&mut self, token: Token, place: Location, failed: u8) {
+        if self.reading.values().any(|reading| reading.place == place) {
+            return;
+        }
+        let segment = place.segment().expect("what is not in memory is in a file");
+        let id = ReadId(self.next_read);
+        self.next_read += 1;
+        self.reading.insert(id, Reading { token, place, failed });
+        self.requested.push(ReadRequest {
+            id,
+            file: FileName::Segment(segment),
+            offset: place.offset(),
+            length: u32::try_from(place.read_bytes()).expect("a record is shorter than 2 GiB"),
+        });
+    }
+
+    fn put_record(&mut self, record: Box<Record>, seq: Seq) -> Tally {
+        let (bytes, gained) = encode_write(&mut self.outgoing.bytes, &record);
+        let is_stamped = record.stamp.is_some();
+        let Record { key, partition, object, .. } = &*record;
+        let number = self.pending_first + to_u64(self.pending.len());
+        let live = !object.entries.is_empty();
+        let mut entry = Entry::new(key.token, key.mark, Location::pending(number), live);
+        if let Some(dot) = object.plain() {
+            entry = self.index.with_event(entry, dot);
+        }
+        // The note of a refused request lies beside its key and says nothing of it.
+        let makes_good = key.bucket != REFUSED_BUCKET;
+        let (replaced, spot) = self.index.put(entry, self.index.seen(key.token), makes_good);
+        if let Some(old) = replaced {
+            self.free(old.place);
+        }
+        let was_live = replaced.is_some_and(Entry::is_live);
+        if live != was_live {
+            let count = self.counts.entry((*partition, key.bucket)).or_default();
+            // An entry whose partition or bucket was not known when it was damaged is not counted.
+            *count = if live { *count + 1 } else { count.saturating_sub(1) };
+        }
+        let (partition, what) = (*partition, Written::Record(record));
+        self.pending.push_back(Pending { what, spot, partition, bytes, seq });
+        self.pending_bytes += bytes;
+        Tally { is_stamped, ..Tally::one(bytes, gained) }
+    }
+}
+
+impl Table for Store {
+    fn get(&mut self, key: &Key) -> (Lookup, Seq) {
+        let entries = self.index.find(key.token);
+        let count = entries.len();
+        let mut next = entries.first().copied();
+        let mut index = 0;
+        while let Some(entry) = next {
+            index += 1;
+            // A search costs more than all else here, so there is no second one for the usual key.
+            next =
+                if index < count { self.index.find(key.token).get(index).copied() } else { None };
+            if entry.is_lost() {
+                return (Lookup::Unknown, Seq(0));
+            }
+            if entry.mark() != key.mark {
+                continue;
+            }
+            if let Some(known) = self.in_memory(entry.place) {
+                if known.is_of(key) {
+                    return known.lookup();
+                }
+            } else if entry.is_damaged() {
+                return (Lookup::Unknown, Seq(0));
+            } else {
+                self.request(key.token, entry.place, 0);
+                return (Lookup::Cold, Seq(0));
+            }
+        }
+        (Lookup::Absent, Seq(0))
+    }
+
+    fn cause(&mut self, key: &Key) -> Cause {
+        let entries = self.index.find(key.token);
+        let place = entries.iter().find(|entry| entry.mark() == key.mark).map(|entry| entry.place);
+        place.map_or(Cause::Unsaid, |place| self.cause_at(place))
+    }
+
+    fn plain_event(&mut self, key: &Key) -> Option<Dot> {
+        let entry = self.index.only(key.token)?;
+        let dot = self.index.event(entry).filter(|_| !entry.is_damaged())?;
+        (entry.mark() == key.mark).then_some(dot)
+    }
+
+    fn put(&mut self, batch: Batch) -> Seq {
+        assert!(!batch.records.is_empty(), "a batch holds a record");
+        self.last_seq = Seq(self.last_seq.0 + 1);
+        let seq = self.last_seq;
+        if self.outgoing.puts.is_empty() {
+            self.outgoing.bytes = self.tail.take_room(self.last_room.bytes);
+            self.outgoing.puts.reserve(self.last_room.puts);
+            self.outgoing.freed.reserve(self.last_room.freed);
+        }
+        let (group, mut tally) = (batch.group, Tally::default());
+        for record in batch.records {
+            tally += self.put_record(record, seq);
+        }
+        match self.outgoing.puts.last_mut() {
+            Some(last) if group.or(last.group).is_none() && last.tally.bytes < JOINT_BYTES_MAX => {
+                last.seq = seq;
+                last.tally += tally;
+            }
+            Some(_) | None => self.outgoing.puts.push(LogPut { seq, group, tally }),
+        }
+        seq
+    }
+
+    fn adopt(&mut self, partition: PartitionId, clock: &PartitionClock) -> Seq {
+        self.last_seq = Seq(self.last_seq.0 + 1);
+        let seq = self.last_seq;
+        let bytes = encode_clock(&mut self.outgoing.bytes, partition, clock);
+        self.outgoing.puts.push(LogPut { seq, group: None, tally: Tally::one(bytes, 0) });
+        let what = Written::Clock(clock.clone());
+        self.pending.push_back(Pending { what, spot: Spot::default(), partition, bytes, seq });
+        self.pending_bytes += bytes;
+        seq
+    }
+
+    fn page(&mut self, from: Token, to: Token, max: usize, out: &mut Vec<IndexEntry>) {
+        self.index.page(from, to, max, out);
+    }
+
+    fn read(&mut self, entry: &IndexEntry) -> (Option<(Key, Lookup)>, Seq) {
+        let place = Location(entry.place);
+        let known = self.index.find(entry.token).iter().find(|known| known.place == place).copied();
+        let Some(known) = known else { return (None, Seq(0)) };
+        let (token, mark) = (entry.token, known.mark());
+        if let Some(known) = self.in_memory(place) {
+            let (bucket, bytes) = known.name();
+            let (lookup, seq) = known.lookup();
+            return (Some((Key { token, bucket, bytes, mark }, lookup)), seq);
+        }
+        // The key stands in the record; until that is here only its token is known.
+        let key = Key { token, bucket: BucketId(0), bytes: Bytes::new(), mark };
+        if known.is_damaged() {
+            return (Some((key, Lookup::Unknown)), Seq(0));
+        }
+        self.request(entry.token, place, 0);
+        (Some((key, Lookup::Cold)), Seq(0))
+    }
+
+    fn take_damaged(&mut self) -> Vec<Token> {
+        std::mem::take(&mut self.damaged)
+    }
+
+    fn count(&self, partition: PartitionId, bucket: BucketId) -> u64 {
+        self.counts.get(&(partition, bucket)).copied().unwrap_or(0)
+    }
+
+    fn undurable_bytes(&self) -> usize {
+        self.pending_bytes
+    }
+
+    fn is_full(&self) -> bool {
+        self.full
+    }
+
+    fn is_out_of_memory(&self) -> bool {
+        self.memory_bytes() > self.memory_max
+    }
+}
+
+impl Known<'_> {
+    /// Whether this is its key, and not another one of the same token.
+    fn is_of(&self, key: &Key) -> bool {
+        match self {
+            Self::Pending(other, ..) => *other == key,
+            Self::Stored(header, bytes, at) => {
+                header.bucket == key.bucket && bytes[*at..][key_range(header)] == key.bytes
+            }
+        }
+    }
+
+    /// The bucket and the bytes of its key.
+    fn name(&self) -> (BucketId, Bytes) {
+        match self {
+            Self::Pending(key, ..) => (key.bucket, key.bytes.clone()),
+            Self::Stored(header, bytes, at) => {
+                // A slice would keep the value in memory for as long as somebody has the key.
+                (header.bucket, Bytes::copy_from_slice(&bytes[*at..][key_range(header)]))
+            }
+        }
+    }
+
+    /// What it holds, and the put that this rests on.
+    fn lookup(&self) -> (Lookup, Seq) {
+        let (object, seq) = match self {
+            Self::Pending(_, object, seq) => ((*object).clone(), *seq),
+            Self::Stored(header, bytes, at) => {
+                let object = decode_object(header, bytes, *at);
+                (object.expect("it was written, or was proved"), Seq(0))
+            }
+        };
+        (if object.is_void() { Lookup::Absent } else { Lookup::Found(object) }, seq)
+    }
+}
