@@ -13,14 +13,14 @@ if [ ! -x "$profdata" ]; then
     exit 1
 fi
 out=$PWD/target/dist
-PEERAGE=$out/$host/release/peerage
+PEERAGE=$out/$host/production/peerage
 . tests/show/lib.sh
 
 step() { echo "== $* ($SECONDS s)" >&2; }
 
 build() { # FLAGS; with a target named, build scripts are compiled without them
-    RUSTFLAGS="${RUSTFLAGS:-} $1" cargo build --release --locked --quiet --target "$host" \
-        --target-dir "$out"
+    RUSTFLAGS="${RUSTFLAGS:-} $1" cargo build --profile production --locked --quiet \
+        --target "$host" --target-dir "$out"
 }
 
 load() { # FLAG...; what the generator counts is left out
