@@ -75,7 +75,8 @@ impl Cluster {
                 members.iter().map(|&id| (id, self.role_of(id))).collect();
             let cluster = ClusterId(self.rng.random());
             let (partitions, replicas) = (self.settings.partitions, self.settings.replicas);
-            Arc::new(Layout::born(cluster, partitions, replicas, roles))
+            let first = Layout::born(cluster, partitions, replicas, roles);
+            Arc::new(first.at_level(self.options.bootstrap_level))
         });
         let proposal = Proposal::birth(self.next_ballot(), members, own);
         self.begin(proposal, fresh, out);

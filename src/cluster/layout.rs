@@ -7,10 +7,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
-use serde::{Deserialize, Serialize};
+use serde::de::{Error as _, SeqAccess, Visitor};
+use serde::ser::SerializeTuple;
+use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use sha2::{Digest, Sha256};
 use smallvec::SmallVec;
 
+use super::extension::{Extension, LEVEL_1, LEVEL_2, LEVEL_MAX};
 use super::identity::node_id;
 use super::placement;
 use crate::api::{BucketChange, Buckets};
@@ -60,8 +63,7 @@ pub struct Role {
 }
 
 /// One link of the chain. Two different layouts with one epoch cannot both be decided.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(into = "LayoutForm", try_from = "LayoutForm")]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Layout {
     /// 1 at birth, then +1 per change.
     pub epoch: u64,
@@ -83,10 +85,13 @@ pub struct Layout {
     pub table: Vec<Owners>,
     /// The buckets, with their policies.
     pub buckets: Buckets,
+    /// What feature level 2 adds; the default at level 1, where it is not encoded.
+    pub extension: Extension,
 }
 
 impl Layout {
-    /// The first layout of a cluster: every node of `roles` owns its part.
+    /// The first layout of a cluster: every node of `roles` owns its part. It is at feature
+    /// level 1; see [`Layout::at_level`].
     pub fn born(
         cluster: ClusterId,
         partitions: u16,
@@ -97,14 +102,34 @@ impl Layout {
             epoch: 1,
             previous: LayoutHash::default(),
             cluster,
-            feature_level: 1,
+            feature_level: LEVEL_1,
             partitions,
             replicas,
             voters: voters(cluster, &roles),
             table: placement::next(&[], &roles, partitions, replicas),
             roles,
             buckets: Buckets::default(),
+            extension: Extension::default(),
         }
+    }
+
+    /// The same layout at another feature level.
+    #[must_use]
+    pub fn at_level(self, feature_level: u32) -> Self {
+        Self { feature_level, ..self }
+    }
+
+    /// Whether the features of level 2 are on. Until then nothing may be written or sent that the
+    /// first release cannot read.
+    #[inline]
+    pub fn has_level_2(&self) -> bool {
+        self.feature_level >= LEVEL_2
+    }
+
+    /// The next link of the chain, with nothing changed yet.
+    #[must_use]
+    pub fn successor(&self) -> Self {
+        Self { epoch: self.epoch + 1, previous: self.hash(), ..self.clone() }
     }
 
     /// The layout that follows this one when `newcomers` join. They own no partitions: the table
@@ -113,13 +138,7 @@ impl Layout {
     pub fn with_newcomers(&self, newcomers: BTreeMap<NodeId, Role>) -> Self {
         let mut roles = self.roles.clone();
         roles.extend(newcomers);
-        Self {
-            epoch: self.epoch + 1,
-            previous: self.hash(),
-            voters: voters(self.cluster, &roles),
-            roles,
-            ..self.clone()
-        }
+        Self { voters: voters(self.cluster, &roles), roles, ..self.successor() }
     }
 
     /// The buckets after these changes; `None` = nothing is left to be done. What cannot be is
@@ -137,7 +156,7 @@ impl Layout {
 
     /// The layout that follows this one when its buckets are these.
     pub(super) fn with_buckets(&self, buckets: Buckets) -> Self {
-        Self { epoch: self.epoch + 1, previous: self.hash(), buckets, ..self.clone() }
+        Self { buckets, ..self.successor() }
     }
 
     /// SHA-256 of the encoded layout. O(size).
@@ -224,7 +243,48 @@ fn voters(cluster: ClusterId, roles: &BTreeMap<NodeId, Role>) -> Vec<NodeId> {
     order.into_iter().take(limits::VOTERS_MAX).map(|(_, _, id)| id).collect()
 }
 
-/// A layout as it travels.
+impl Serialize for Layout {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        let mut parts = serializer.serialize_tuple(1 + usize::from(self.has_level_2()))?;
+        parts.serialize_element(&LayoutForm::from(self))?;
+        if self.has_level_2() {
+            parts.serialize_element(&self.extension)?;
+        }
+        parts.end()
+    }
+}
+
+impl<'de> Deserialize<'de> for Layout {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        deserializer.deserialize_tuple(2, LayoutVisitor)
+    }
+}
+
+/// Reads the level-1 fields, and then the extension if their feature level has one.
+struct LayoutVisitor;
+
+impl<'de> Visitor<'de> for LayoutVisitor {
+    type Value = Layout;
+
+    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("a layout")
+    }
+
+    fn visit_seq<A: SeqAccess<'de>>(self, mut parts: A) -> Result<Layout, A::Error> {
+        let cut_short = || A::Error::custom("a layout is cut short");
+        let form: LayoutForm = parts.next_element()?.ok_or_else(cut_short)?;
+        if !(LEVEL_1..=LEVEL_MAX).contains(&form.feature_level) {
+            return Err(A::Error::custom("a layout has an unknown feature level"));
+        }
+        let mut layout = Layout::try_from(form).map_err(A::Error::custom)?;
+        if layout.has_level_2() {
+            layout.extension = parts.next_element()?.ok_or_else(cut_short)?;
+        }
+        Ok(layout)
+    }
+}
+
+/// The level-1 fields of a layout as they are encoded. Frozen.
 #[derive(Serialize, Deserialize)]
 struct LayoutForm {
     epoch: u64,
@@ -239,8 +299,8 @@ struct LayoutForm {
     buckets: Buckets,
 }
 
-impl From<Layout> for LayoutForm {
-    fn from(layout: Layout) -> Self {
+impl From<&Layout> for LayoutForm {
+    fn from(layout: &Layout) -> Self {
         let order: Vec<NodeId> = layout.roles.keys().copied().collect();
         let place = |id: &NodeId| {
             let place = order.binary_search(id).expect("rows and voters name members only");
@@ -255,8 +315,8 @@ impl From<Layout> for LayoutForm {
             replicas: layout.replicas,
             voters: layout.voters.iter().map(place).collect(),
             table: layout.table.iter().map(|row| row.iter().map(place).collect()).collect(),
-            roles: layout.roles,
-            buckets: layout.buckets,
+            roles: layout.roles.clone(),
+            buckets: layout.buckets.clone(),
         }
     }
 }
@@ -303,6 +363,7 @@ impl TryFrom<LayoutForm> for Layout {
                 .collect::<Result<_, _>>()?,
             roles: form.roles,
             buckets: form.buckets,
+            extension: Extension::default(),
         })
     }
 }

@@ -10,6 +10,7 @@ mod chain;
 mod decide;
 mod detector;
 mod exchange;
+mod extension;
 mod gossip;
 mod handshake;
 mod identity;
@@ -17,6 +18,7 @@ mod join;
 mod journal;
 mod layout;
 pub mod message;
+mod options;
 mod paxos;
 mod placement;
 mod probe;
@@ -36,10 +38,12 @@ use bytes::Bytes;
 use rand::rngs::Xoshiro256PlusPlus;
 use rand::{RngExt, SeedableRng};
 
+pub use extension::{Extension, LEVEL_1, LEVEL_2, LEVEL_MAX};
 pub use gossip::GOSSIP_MS_DEFAULT;
 pub use identity::{Settings, node_id};
 pub use layout::{CAPACITY_DEFAULT, ClusterId, Layout, LayoutHash, Owners, Role};
 pub use message::{Hello, Message, Refusal};
+pub use options::Options;
 pub use placement::next as place;
 pub use secret::{Claim, Exchange, Next, Nonce, NotProven, Proof, SECRET_BYTES, Said, Secret};
 pub use view::{Health, Member, Phase, Recall, View};
@@ -191,6 +195,7 @@ pub struct ControlRecord {
 #[derive(Debug)]
 pub struct Cluster {
     settings: Settings,
+    options: Options,
     me: NodeId,
     /// Epoch of this start: the generation of this node and the epoch of its actor.
     generation: u32,
@@ -289,7 +294,14 @@ impl Cluster {
             published: None,
             dialed: BTreeSet::new(),
             settings,
+            options: Options::default(),
         })
+    }
+
+    /// The same control plane with other options. Call it before the first step.
+    #[must_use]
+    pub fn with_options(self, options: Options) -> Self {
+        Self { options, ..self }
     }
 
     /// Takes one input. What comes of it is in `out`.
@@ -367,7 +379,8 @@ impl Cluster {
             let cluster = ClusterId(self.rng.random());
             let roles = BTreeMap::from([(self.me, self.settings.role())]);
             let Settings { partitions, replicas, .. } = self.settings;
-            self.adopt(&Arc::new(Layout::born(cluster, partitions, replicas, roles)), out);
+            let first = Layout::born(cluster, partitions, replicas, roles);
+            self.adopt(&Arc::new(first.at_level(self.options.bootstrap_level)), out);
         }
         self.judge_memory(out);
     }

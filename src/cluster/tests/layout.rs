@@ -34,8 +34,20 @@ fn a_layout_travels_in_a_compact_form() {
 }
 
 #[test]
+fn level_2_appends_to_the_bytes_of_level_1() {
+    let old = layout(3, 16);
+    let new = old.clone().at_level(2);
+    assert_eq!(decoded(&new).unwrap(), new);
+    let [old, new] = [old, new].map(|layout| postcard::to_stdvec(&layout).unwrap());
+    let differing = old.iter().zip(&new).filter(|(old, new)| old != new).count();
+    assert_eq!(differing, 1, "only the level itself differs");
+}
+
+#[test]
 fn an_unsound_layout_is_not_decoded() {
-    let damages: [Damage; 9] = [
+    let damages: [Damage; 11] = [
+        ("level 0", |layout| layout.feature_level = 0),
+        ("a level of the future", |layout| layout.feature_level = 3),
         ("epoch 0", |layout| layout.epoch = 0),
         ("a ring of three", |layout| {
             layout.partitions = 3;

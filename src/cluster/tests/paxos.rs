@@ -292,6 +292,7 @@ fn layout(value: u8, members: &BTreeSet<NodeId>, roles: &BTreeMap<NodeId, Role>)
         previous: LayoutHash::default(),
         cluster: ClusterId([value; 16]),
         feature_level: 1,
+        extension: crate::cluster::Extension::default(),
         buckets: crate::api::Buckets::default(),
         partitions: 1,
         replicas: 3,

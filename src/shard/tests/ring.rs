@@ -23,6 +23,7 @@ pub(super) fn layout(nodes: usize, row: usize, partitions: u16) -> Layout {
         previous: [0; 32],
         cluster: ClusterId([1; 16]),
         feature_level: 1,
+        extension: crate::cluster::Extension::default(),
         buckets: crate::api::Buckets::default(),
         partitions,
         replicas: u8::try_from(row).expect("test worlds are small"),

@@ -15,6 +15,7 @@ fn world() -> World {
         previous: [0; 32],
         cluster: ClusterId([7; 16]),
         feature_level: 1,
+        extension: crate::cluster::Extension::default(),
         buckets: crate::api::Buckets::default(),
         partitions: 4,
         replicas: 1,
