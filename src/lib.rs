@@ -6,6 +6,7 @@ pub mod cli;
 pub mod client;
 pub mod cluster;
 pub mod config;
+mod encoding;
 pub mod hash;
 pub mod limits;
 pub mod load;

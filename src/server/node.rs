@@ -29,7 +29,7 @@ use super::os::clock::Clock;
 use super::panic;
 use super::peer::link_control::LinkControl;
 use super::peer::links::Peers;
-use super::shared::{Shared, Stage};
+use super::shared::{Security, Shared, Stage, Stats};
 use super::threads;
 use super::threads::control;
 use super::threads::control::Sockets;
@@ -226,12 +226,12 @@ impl Node {
 
     /// What it has done since its start.
     pub fn metrics(&self) -> &Metrics {
-        &self.shared.metrics
+        &self.shared.stats.metrics
     }
 
     /// What its log has done and holds.
     pub fn log_status(&self) -> LogStatus {
-        *self.shared.log_status.lock().unwrap_or_else(PoisonError::into_inner)
+        *self.shared.stats.log_status.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Stops in order: no new connections, what is in flight is finished (10 s at most), the other
@@ -239,7 +239,7 @@ impl Node {
     pub fn shutdown(mut self) {
         self.shared.advance(Stage::Draining);
         if !self.shared.has_ended() {
-            self.shared.guests.wait_until_none(DRAIN_PATIENCE);
+            self.shared.admission.wait_until_none(DRAIN_PATIENCE);
             if let Some(told) = self.told.take() {
                 // Without an answer the others find out by themselves.
                 let _ = told.recv_timeout(TELL_PATIENCE);
@@ -564,7 +564,7 @@ fn share(
         members: BTreeMap::new(),
     };
     let exposure = exposure(&config, &options);
-    let guests = Admission::new(Bounds::of(&config));
+    let admission = Admission::new(Bounds::of(&config));
     let memory = Memory::new(Budget::of(&config), shards);
     Shared {
         host: addresses.host.clone(),
@@ -576,23 +576,27 @@ fn share(
         clock,
         started_unix_ms,
         links: options.links,
-        secret: options.secret,
-        tokens: options.tokens,
-        exposure,
-        failures: Failures::default(),
+        security: Security {
+            secret: options.secret,
+            tokens: options.tokens,
+            exposure,
+            failures: Failures::default(),
+        },
+        stats: Stats {
+            metrics: Metrics::default(),
+            log_status: Mutex::default(),
+            gauges: Gauges::default(),
+            divergence: Mutex::new(vec![Divergence::default(); usize::from(shards)]),
+        },
         stage: watch::Sender::new(Stage::Running),
         failure: watch::Sender::new(None),
         view: watch::Sender::new(Arc::new(view)),
-        metrics: Metrics::default(),
-        guests,
+        admission,
         debug_writes: AtomicU64::new(0),
         write_seq: Facts::first_write_seq(started_unix_ms),
         shards: (0..shards).map(|_| Mailbox::default()).collect(),
         loads: (0..shards).map(|_| AtomicUsize::new(0)).collect(),
         log: LogQueue::default(),
-        log_status: Mutex::default(),
-        gauges: Gauges::default(),
-        divergence: Mutex::new(vec![Divergence::default(); usize::from(shards)]),
         memory,
         control: Mailbox::default(),
         readers: Readers::default(),

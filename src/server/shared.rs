@@ -50,19 +50,12 @@ pub(crate) struct Shared {
     pub(crate) clock: Clock,
     pub(crate) started_unix_ms: u64,
     pub(crate) links: LinkControl,
-    /// What other nodes must prove that they hold; `None` = this machine is trusted.
-    pub(crate) secret: Option<Secret>,
-    /// What clients must show one of; `None` = nothing.
-    pub(crate) tokens: Option<Arc<Tokens>>,
-    /// What the operator is told each minute.
-    pub(crate) exposure: Exposure,
-    /// Wrong tokens of clients.
-    pub(crate) failures: Failures,
+    pub(crate) security: Security,
+    pub(crate) stats: Stats,
     pub(crate) stage: watch::Sender<Stage>,
     pub(crate) failure: watch::Sender<Option<Failure>>,
     pub(crate) view: watch::Sender<Arc<View>>,
-    pub(crate) metrics: Metrics,
-    pub(crate) guests: Admission,
+    pub(crate) admission: Admission,
     /// Writes that asked for faults since the last derived file was begun.
     pub(crate) debug_writes: AtomicU64,
     /// The `seq` of the last write that a client was told.
@@ -71,15 +64,34 @@ pub(crate) struct Shared {
     /// Connections of each shard thread.
     pub(crate) loads: Vec<AtomicUsize>,
     pub(crate) log: LogQueue,
-    pub(crate) log_status: Mutex<LogStatus>,
     pub(crate) memory: Memory,
-    /// What the log and the memory hold, for clients to see.
-    pub(crate) gauges: Gauges,
-    /// How far other replicas are behind each shard.
-    pub(crate) divergence: Mutex<Vec<Divergence>>,
     pub(crate) control: Mailbox<ControlMail>,
     pub(crate) readers: Readers,
     pub(crate) peers: Peers,
+}
+
+/// How a node authenticates peers and clients.
+#[derive(Debug)]
+pub(crate) struct Security {
+    /// What other nodes must prove that they hold; `None` = this machine is trusted.
+    pub(crate) secret: Option<Secret>,
+    /// What clients must show one of; `None` = nothing.
+    pub(crate) tokens: Option<Arc<Tokens>>,
+    /// What the operator is told each minute.
+    pub(crate) exposure: Exposure,
+    /// Wrong tokens of clients.
+    pub(crate) failures: Failures,
+}
+
+/// The counters and gauges of a node.
+#[derive(Debug)]
+pub(crate) struct Stats {
+    pub(crate) metrics: Metrics,
+    /// What the log and the memory hold, for clients to see.
+    pub(crate) gauges: Gauges,
+    pub(crate) log_status: Mutex<LogStatus>,
+    /// How far other replicas are behind each shard.
+    pub(crate) divergence: Mutex<Vec<Divergence>>,
 }
 
 impl Shared {
@@ -92,10 +104,10 @@ impl Shared {
 
     /// Other replicas are so far behind a shard now.
     pub(crate) fn diverge(&self, shard: ShardId, now: Divergence) {
-        let mut all = self.divergence.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut all = self.stats.divergence.lock().unwrap_or_else(PoisonError::into_inner);
         all[usize::from(shard.0)] = now;
         let sum = |of: fn(&Divergence) -> u64| all.iter().map(of).sum();
-        self.gauges.set_divergence([
+        self.stats.gauges.set_divergence([
             sum(|it| it.partitions),
             sum(|it| it.events),
             sum(|it| it.healed_per_s),

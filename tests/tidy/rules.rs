@@ -7,6 +7,7 @@ use crate::source::File;
 
 /// Modules whose behaviour is a function of their inputs: no clock, chance, socket, file or thread.
 pub(crate) const PURE: &[&str] = &[
+    "encoding",
     "seq",
     "prefetch",
     "planted",
@@ -26,6 +27,7 @@ pub(crate) const PURE: &[&str] = &[
 
 /// Which module may import which (path prefixes). Whatever is absent here is forbidden.
 const LAYERS: &[(&str, &[&str])] = &[
+    ("encoding", &[]),
     ("seq", &[]),
     ("prefetch", &[]),
     ("limits", &[]),
@@ -144,7 +146,21 @@ const SOMETIMES: &str = "marks::sometimes";
 const CRATES: &[(&str, &[&str])] = &[
     ("base64", &["wire", SHELLS]),
     ("branches", &["prefetch"]),
-    ("bytes", &["hash", "causality", "api", "cluster", "shard", "store", "turn", "wire", SHELLS]),
+    (
+        "bytes",
+        &[
+            "encoding",
+            "hash",
+            "causality",
+            "api",
+            "cluster",
+            "shard",
+            "store",
+            "turn",
+            "wire",
+            SHELLS,
+        ],
+    ),
     ("candle-core", &["server"]),
     ("candle-nn", &["server"]),
     ("candle-transformers", &["server"]),
@@ -221,6 +237,8 @@ pub(crate) fn layering(file: &File) -> Vec<String> {
         let mut prefixes = allowed
             .iter()
             .chain(values)
+            // Every module may use the shared encodings.
+            .chain(&["encoding"])
             .chain(std::iter::once(&module.as_str()))
             .map(|&prefix| prefix.to_owned())
             .collect::<Vec<_>>();

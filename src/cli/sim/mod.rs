@@ -3,6 +3,7 @@
 //! Everything that a run decides is decided in [`crate::sim`]; here are the files, the threads and
 //! the words. Exit codes: 0 every promise held, 1 one was broken, 2 nothing could be run.
 
+mod builtin;
 mod faults;
 mod many;
 mod replay;
@@ -26,7 +27,8 @@ one seed. A run that fails fails again, event by event, wherever and however oft
 Examples:
   peerage sim run --seeds 200                         two hundred random runs
   peerage sim run --seed 17                           one of them, with its verdict in words
-  peerage sim run simulations/power_loss_of_all.toml  a scenario that somebody wrote
+  peerage sim list                                    the built-in scenarios
+  peerage sim run power_loss_of_all                   one of them, or a scenario file
   peerage sim shrink --seed 17                        the smallest story that fails alike
   peerage sim replay --seed 17                        twice, compared event by event
   peerage sim list-faults                             what can go wrong
@@ -47,6 +49,8 @@ enum SimCommand {
     Replay(replay::Replay),
     /// Make a failing run as small as it can be, and write it to a file
     Shrink(shrink::Shrink),
+    /// List the built-in scenarios
+    List(builtin::List),
     /// List what can go wrong in a scenario
     ListFaults(faults::ListFaults),
     /// Measure in how many random seeds planted bugs are found
@@ -59,6 +63,7 @@ impl Sim {
             SimCommand::Run(command) => command.run(),
             SimCommand::Replay(command) => command.run(),
             SimCommand::Shrink(command) => command.run(),
+            SimCommand::List(command) => command.run(),
             SimCommand::ListFaults(command) => command.run(),
             SimCommand::Strength(command) => command.run(),
         }

@@ -48,6 +48,9 @@ pub(super) struct Run {
     /// Print `SEED HASH` of each run on stdout, and everything else on stderr
     #[arg(long)]
     hashes: bool,
+    /// List the coverage points that no seed reached [default: only from 1,000 seeds on]
+    #[arg(long)]
+    coverage: bool,
     /// How the result is written
     #[arg(long, short, value_enum, default_value_t = Shape::Text)]
     output: Shape,
@@ -83,7 +86,7 @@ impl Run {
         };
         let summary = many::run(&source, self.range()?, jobs, out)?;
         let text = match self.output {
-            Shape::Text => summary.text(&source),
+            Shape::Text => summary.text(&source, self.coverage),
             Shape::Json => summary.json(),
         };
         if self.hashes {

@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 
 use clap::Args;
 
+use super::builtin;
 use crate::cli::failure::Failure;
 use crate::planted::{self, Bug};
 use crate::sim::{self, Outcome, Scenario};
@@ -13,7 +14,7 @@ use crate::sim::{self, Outcome, Scenario};
 /// Flags that say what is run.
 #[derive(Args, Debug)]
 pub(super) struct SourceFlags {
-    /// A scenario in TOML [default: a random one, from its seed]
+    /// A scenario file in TOML, or a name from `sim list` [default: a random one, from its seed]
     file: Option<PathBuf>,
     /// Plant this mistake in the code, to see whether it is found; `sim list-faults` names them
     #[arg(long, value_name = "NAME")]
@@ -93,8 +94,15 @@ pub(super) fn panic_text(panic: &(dyn Any + Send)) -> String {
 /// Reads a scenario, or tells everything that is wrong with the file.
 pub(super) fn load(path: &Path) -> Result<Scenario, Failure> {
     let name = path.display();
-    let text = std::fs::read_to_string(path)
-        .map_err(|error| Failure::Usage(format!("cannot read {name}: {error}")))?;
+    // A file takes precedence over a built-in scenario of the same name.
+    let text = std::fs::read_to_string(path).or_else(|error| {
+        let builtin = path.to_str().filter(|_| !path.is_file()).and_then(builtin::text);
+        builtin.map(String::from).ok_or_else(|| {
+            Failure::Usage(format!(
+                "cannot read {name}: {error}; `peerage sim list` names the built-in scenarios"
+            ))
+        })
+    })?;
     let scenario = Scenario::from_toml(&text).map_err(|complaints| {
         let lines: Vec<String> =
             complaints.iter().map(|complaint| format!("{name}:{complaint}")).collect();

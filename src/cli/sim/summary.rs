@@ -12,6 +12,9 @@ use crate::cli::failure::Failure;
 use crate::marks::Marks;
 use crate::sim::{Action, Tally};
 
+/// From this many seeds on, an unreached coverage point is worth reporting unasked.
+const LONG_RUN_SEEDS: u64 = 1_000;
+
 /// What is kept of one seed.
 #[derive(Debug)]
 pub(super) struct Ran {
@@ -172,7 +175,7 @@ impl Summary {
     }
 
     /// The sum for people.
-    pub(super) fn text(&self, source: &Source) -> String {
+    pub(super) fn text(&self, source: &Source, coverage: bool) -> String {
         let mut text = self.headline(source);
         let mut row = |name: &str, value: String| {
             writeln!(text, "  {name:20} {value}").expect("a string takes any text");
@@ -195,9 +198,11 @@ impl Summary {
         row("faults", if faults.is_empty() { String::from("none") } else { faults.join(", ") });
         row("ended by themselves", self.of_all(self.ended));
         let (hit, missed) = (self.marks.hit().count(), self.marks.missed().count());
-        row("marks", format!("{hit} of {} hit", hit + missed));
-        for mark in self.marks.missed() {
-            row("", format!("never: {mark}"));
+        row("coverage points", format!("{hit} of {} reached", hit + missed));
+        if coverage || self.seeds >= LONG_RUN_SEEDS {
+            for mark in self.marks.missed() {
+                row("", format!("never: {mark}"));
+            }
         }
         row(
             "speed",

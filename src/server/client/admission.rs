@@ -101,14 +101,14 @@ impl Admission {
     }
 
     /// Gives a place back.
-    pub(crate) fn leave(&self, place: Permit) {
+    pub(crate) fn leave(&self, permit: Permit) {
         let mut taken = self.taken.lock().unwrap_or_else(PoisonError::into_inner);
         taken.count -= 1;
-        taken.reserved -= usize::from(place.is_reserved);
-        if let Some(held) = taken.by_origin.get_mut(&place.origin) {
+        taken.reserved -= usize::from(permit.is_reserved);
+        if let Some(held) = taken.by_origin.get_mut(&permit.origin) {
             *held -= 1;
             if *held == 0 {
-                taken.by_origin.remove(&place.origin);
+                taken.by_origin.remove(&permit.origin);
             }
         }
         if taken.count == 0 {
@@ -123,9 +123,9 @@ impl Admission {
     }
 
     /// Blocks until there are none, or the time is up.
-    pub(crate) fn wait_until_none(&self, patience: Duration) {
+    pub(crate) fn wait_until_none(&self, timeouts: Duration) {
         let taken = self.taken.lock().unwrap_or_else(PoisonError::into_inner);
-        drop(self.empty.wait_timeout_while(taken, patience, |taken| taken.count > 0));
+        drop(self.empty.wait_timeout_while(taken, timeouts, |taken| taken.count > 0));
     }
 }
 
@@ -137,74 +137,74 @@ mod tests {
         Origin::of(text.parse().unwrap())
     }
 
-    fn guests(connections_max: usize, per_address_max: Option<usize>) -> Admission {
+    fn admission(connections_max: usize, per_address_max: Option<usize>) -> Admission {
         Admission::new(Bounds { connections_max, per_address_max })
     }
 
     #[test]
     fn connections_are_bounded_and_the_last_one_ends_the_wait() {
-        let guests = guests(2, None);
+        let admission = admission(2, None);
         let there = origin("10.0.0.1");
-        let first = guests.enter(there).unwrap();
-        let second = guests.enter(there).unwrap();
-        assert_eq!(guests.enter(there).unwrap_err(), NoPlace::Full);
-        guests.leave(first);
-        assert_eq!(guests.count(), 1);
+        let first = admission.enter(there).unwrap();
+        let second = admission.enter(there).unwrap();
+        assert_eq!(admission.enter(there).unwrap_err(), NoPlace::Full);
+        admission.leave(first);
+        assert_eq!(admission.count(), 1);
         std::thread::scope(|scope| {
-            let waiter = scope.spawn(|| guests.wait_until_none(Duration::from_mins(1)));
-            guests.leave(second);
+            let waiter = scope.spawn(|| admission.wait_until_none(Duration::from_mins(1)));
+            admission.leave(second);
             waiter.join().unwrap();
         });
-        assert_eq!(guests.count(), 0);
+        assert_eq!(admission.count(), 0);
     }
 
     #[test]
     fn one_address_cannot_take_all_places() {
-        let guests = guests(10, Some(3));
+        let admission = admission(10, Some(3));
         let (greedy, other) = (origin("2001:db8::1"), origin("10.0.0.2"));
-        let places: Vec<Permit> = (0..3).map(|_| guests.enter(greedy).unwrap()).collect();
+        let places: Vec<Permit> = (0..3).map(|_| admission.enter(greedy).unwrap()).collect();
         // Of IPv6 a whole network is one address.
-        assert_eq!(guests.enter(origin("2001:db8::2")).unwrap_err(), NoPlace::Address);
-        guests.enter(other).unwrap();
-        for place in places {
-            guests.leave(place);
+        assert_eq!(admission.enter(origin("2001:db8::2")).unwrap_err(), NoPlace::Address);
+        admission.enter(other).unwrap();
+        for permit in places {
+            admission.leave(permit);
         }
-        guests.enter(greedy).unwrap();
-        assert_eq!(guests.taken.lock().unwrap().by_origin.len(), 2);
+        admission.enter(greedy).unwrap();
+        assert_eq!(admission.taken.lock().unwrap().by_origin.len(), 2);
     }
 
     #[test]
     fn the_number_of_an_address_leaves_this_machine_alone_unless_it_is_set() {
-        let guests = guests(2 * CONNECTIONS_PER_ADDRESS_MAX, None);
+        let admission = admission(2 * CONNECTIONS_PER_ADDRESS_MAX, None);
         let (here, there) = (origin("127.0.0.1"), origin("10.0.0.1"));
         for _ in 0..CONNECTIONS_PER_ADDRESS_MAX {
-            guests.enter(there).unwrap();
-            guests.enter(here).unwrap();
+            admission.enter(there).unwrap();
+            admission.enter(here).unwrap();
         }
-        assert_eq!(guests.enter(there).unwrap_err(), NoPlace::Full);
-        let guests = self::guests(2 * CONNECTIONS_PER_ADDRESS_MAX, None);
+        assert_eq!(admission.enter(there).unwrap_err(), NoPlace::Full);
+        let admission = self::admission(2 * CONNECTIONS_PER_ADDRESS_MAX, None);
         for _ in 0..CONNECTIONS_PER_ADDRESS_MAX {
-            guests.enter(there).unwrap();
+            admission.enter(there).unwrap();
         }
-        assert_eq!(guests.enter(there).unwrap_err(), NoPlace::Address);
+        assert_eq!(admission.enter(there).unwrap_err(), NoPlace::Address);
         for _ in 0..CONNECTIONS_PER_ADDRESS_MAX {
-            assert!(!guests.enter(here).unwrap().is_reserved);
+            assert!(!admission.enter(here).unwrap().is_reserved);
         }
     }
 
     #[test]
     fn the_last_places_are_for_this_machine() {
-        let guests = guests(1, None);
+        let admission = admission(1, None);
         let (here, there) = (origin("127.0.0.1"), origin("10.0.0.1"));
-        let first = guests.enter(there).unwrap();
+        let first = admission.enter(there).unwrap();
         let places: Vec<Permit> =
-            (0..CONNECTIONS_RESERVED).map(|_| guests.enter(here).unwrap()).collect();
-        assert_eq!(guests.enter(here).unwrap_err(), NoPlace::Full);
-        assert_eq!(guests.enter(there).unwrap_err(), NoPlace::Full);
+            (0..CONNECTIONS_RESERVED).map(|_| admission.enter(here).unwrap()).collect();
+        assert_eq!(admission.enter(here).unwrap_err(), NoPlace::Full);
+        assert_eq!(admission.enter(there).unwrap_err(), NoPlace::Full);
         // A reserved place that comes free is no place for others.
-        guests.leave(places[0]);
-        assert_eq!(guests.enter(there).unwrap_err(), NoPlace::Full);
-        guests.leave(first);
-        guests.enter(there).unwrap();
+        admission.leave(places[0]);
+        assert_eq!(admission.enter(there).unwrap_err(), NoPlace::Full);
+        admission.leave(first);
+        admission.enter(there).unwrap();
     }
 }

@@ -11,6 +11,7 @@ pub(super) mod per_address;
 pub(super) mod reaper;
 pub(super) mod reject;
 pub(super) mod slab;
+pub(super) mod socket;
 #[cfg(test)]
 mod tests;
 pub(super) mod timeouts;
@@ -221,7 +222,7 @@ impl Client {
     }
 
     /// How far it is, for who decides whether it takes too long.
-    pub(crate) fn sight(&self) -> Activity {
+    pub(crate) fn activity(&self) -> Activity {
         let waits = u64::try_from(self.calls.len()).expect("calls that wait are bounded");
         Activity {
             is_let_in: self.codec.is_let_in(),

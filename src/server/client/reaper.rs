@@ -9,9 +9,10 @@ use std::rc::Rc;
 
 use tokio::time::{Duration, sleep};
 
+use super::socket::ClientSocket;
 use super::timeouts::{Overdue, Timeouts};
 use crate::limits::{PRESSED_READ_BYTES, SWEEP_MS};
-use crate::server::threads::shard::{ClientSocket, Shell};
+use crate::server::threads::shard::Shell;
 use crate::time::Mono;
 
 /// After so much work in one go, in microseconds, the look rests: whoever was just answered may
@@ -23,90 +24,90 @@ const REST: Duration = Duration::from_millis(1);
 /// Looks at the connections of a shard for ever.
 pub(in crate::server) async fn sweep(shell: Rc<Shell>) {
     let clock = shell.shared.clock;
-    let patience = Timeouts::of(&shell.shared.config);
+    let timeouts = Timeouts::of(&shell.shared.config);
     loop {
         sleep(Duration::from_millis(SWEEP_MS)).await;
         // Those who left may have been the last to do anything here.
         shell.tell_kept();
         let mut idling = Vec::new();
         let mut rested = clock.mono();
-        for seat in 0..shell.seats() {
+        for slot in 0..shell.slots() {
             let mut now = clock.mono();
             if now.0 - rested.0 > WORK_US {
                 sleep(REST).await;
                 now = clock.mono();
                 rested = now;
             }
-            let Some(guest) = shell.guest(seat) else { continue };
-            look(&shell, now, seat, &guest, patience);
+            let Some(socket) = shell.socket(slot) else { continue };
+            look(&shell, now, slot, &socket, timeouts);
             if !shell.is_pressed() {
-                resume(&shell, seat, &guest);
-            } else if is_a_burden(&guest, now) {
-                idling.push(guest);
+                resume(&shell, slot, &socket);
+            } else if is_a_burden(&socket, now) {
+                idling.push(socket);
             }
         }
-        relieve(&shell, idling, patience);
+        relieve(&shell, idling, timeouts);
     }
 }
 
-fn look(shell: &Shell, now: Mono, seat: u32, guest: &ClientSocket, patience: Timeouts) {
-    let sight = guest.client.borrow().sight();
-    let Some(overdue) = guest.watch.borrow_mut().look(now, sight, patience) else {
-        return guest.gather();
+fn look(shell: &Shell, now: Mono, slot: u32, socket: &ClientSocket, timeouts: Timeouts) {
+    let activity = socket.client.borrow().activity();
+    let Some(overdue) = socket.watch.borrow_mut().look(now, activity, timeouts) else {
+        return socket.gather();
     };
-    if overdue == Overdue::Request && guest.hear() {
+    if overdue == Overdue::Request && socket.hear() {
         // What has gathered gains it time too: the next look decides.
         return;
     }
-    shell.shared.metrics.connections_overdue.increment();
+    shell.shared.stats.metrics.connections_overdue.increment();
     match overdue {
         Overdue::FirstRequest | Overdue::Token | Overdue::Request => {
-            if guest.client.borrow_mut().dismiss(overdue.text()) {
+            if socket.client.borrow_mut().dismiss(overdue.text()) {
                 // Told, if its socket takes it; once told there is nothing to wait for.
-                shell.settle(shell.shared.clock.now(), seat, guest);
+                shell.settle(shell.shared.clock.now(), slot, socket);
             }
-            end(guest);
+            end(socket);
         }
         // It reads nothing: whatever it were told would wait behind the rest.
-        Overdue::Answers => end(guest),
+        Overdue::Answers => end(socket),
     }
 }
 
 /// Lets a client go on if it waited for memory: there is some.
-fn resume(shell: &Shell, seat: u32, guest: &ClientSocket) {
-    if guest.is_held_back.take() {
-        shell.settle(shell.shared.clock.now(), seat, guest);
-        guest.bell.notify_one();
+fn resume(shell: &Shell, slot: u32, socket: &ClientSocket) {
+    if socket.is_held_back.take() {
+        shell.settle(shell.shared.clock.now(), slot, socket);
+        socket.bell.notify_one();
     }
 }
 
 /// Whether a client keeps much, and does not move. The end of those that keep next to nothing helps
 /// nobody.
-fn is_a_burden(guest: &ClientSocket, now: Mono) -> bool {
-    guest.kept.get() > PRESSED_READ_BYTES && guest.watch.borrow().is_idling(now)
+fn is_a_burden(socket: &ClientSocket, now: Mono) -> bool {
+    socket.kept.get() > PRESSED_READ_BYTES && socket.watch.borrow().is_idling(now)
 }
 
 /// Ends connections that still are a burden, those first that keep most, until memory is not short
 /// any more.
-fn relieve(shell: &Shell, mut idling: Vec<Rc<ClientSocket>>, patience: Timeouts) {
-    idling.sort_by_key(|guest| Reverse(guest.kept.get()));
+fn relieve(shell: &Shell, mut idling: Vec<Rc<ClientSocket>>, timeouts: Timeouts) {
+    idling.sort_by_key(|socket| Reverse(socket.kept.get()));
     let now = shell.shared.clock.mono();
-    for guest in idling {
+    for socket in idling {
         if !shell.is_pressed() {
             break;
         }
         // What it took too long for, if it did, is found again at the next look.
-        let sight = guest.client.borrow().sight();
-        guest.watch.borrow_mut().look(now, sight, patience);
-        if is_a_burden(&guest, now) {
-            shell.shared.metrics.connections_pressed_out.increment();
-            shell.forget_kept(&guest);
-            end(&guest);
+        let activity = socket.client.borrow().activity();
+        socket.watch.borrow_mut().look(now, activity, timeouts);
+        if is_a_burden(&socket, now) {
+            shell.shared.stats.metrics.connections_pressed_out.increment();
+            shell.forget_kept(&socket);
+            end(&socket);
         }
     }
 }
 
-fn end(guest: &ClientSocket) {
-    guest.broken.set(true);
-    guest.bell.notify_one();
+fn end(socket: &ClientSocket) {
+    socket.broken.set(true);
+    socket.bell.notify_one();
 }

@@ -31,19 +31,19 @@ impl Desk {
         reason: NoPlace,
     ) -> Option<impl Future<Output = ()> + 'static> {
         // One of them is the desk itself.
-        let place = (Rc::strong_count(&self.0) <= REFUSALS_MAX).then(|| Rc::clone(&self.0))?;
+        let permit = (Rc::strong_count(&self.0) <= REFUSALS_MAX).then(|| Rc::clone(&self.0))?;
         Some(async move {
             tell(stream, reason).await;
-            drop(place);
+            drop(permit);
         })
     }
 }
 
 async fn tell(mut stream: TcpStream, reason: NoPlace) {
-    let patience = Duration::from_millis(REFUSAL_MS);
+    let timeouts = Duration::from_millis(REFUSAL_MS);
     let mut part = [0; PART_BYTES];
     // Who waits for the server to speak first has said nothing, and hears the words of RESP.
-    let first = match timeout(patience, stream.read(&mut part)).await {
+    let first = match timeout(timeouts, stream.read(&mut part)).await {
         Ok(Ok(bytes)) => part.get(..bytes).unwrap_or_default(),
         Ok(Err(_)) => return,
         Err(_) => &[],
@@ -63,7 +63,7 @@ async fn tell(mut stream: TcpStream, reason: NoPlace) {
         }
         Ok::<(), std::io::Error>(())
     };
-    let _ = timeout(patience, told).await;
+    let _ = timeout(timeouts, told).await;
 }
 
 #[cfg(test)]

@@ -105,17 +105,18 @@ impl Watch {
     pub(in crate::server) fn look(
         &mut self,
         now: Mono,
-        sight: Activity,
-        patience: Timeouts,
+        activity: Activity,
+        timeouts: Timeouts,
     ) -> Option<Overdue> {
-        let is_same = self.calls == sight.calls;
-        self.calls = sight.calls;
+        let is_same = self.calls == activity.calls;
+        self.calls = activity.calls;
         let kept = self.partial.filter(|_| is_same);
-        self.partial =
-            sight.is_partial.then(|| kept.unwrap_or(Since { at: now, bytes: sight.heard_bytes }));
-        self.unread = sight
+        self.partial = activity
+            .is_partial
+            .then(|| kept.unwrap_or(Since { at: now, bytes: activity.heard_bytes }));
+        self.unread = activity
             .is_unread
-            .then(|| self.unread.unwrap_or(Since { at: now, bytes: sight.told_bytes }));
+            .then(|| self.unread.unwrap_or(Since { at: now, bytes: activity.told_bytes }));
         let age_ms = now.ms_since(self.opened);
         let is_over = |since: Option<Since>, bytes: u64, allowed_ms: u64| {
             since.is_some_and(|since| {
@@ -124,13 +125,13 @@ impl Watch {
                 now.ms_since(since.at) > allowed_ms.saturating_add(more_ms)
             })
         };
-        if !sight.is_let_in && age_ms > patience.auth {
+        if !activity.is_let_in && age_ms > timeouts.auth {
             Some(Overdue::Token)
-        } else if sight.calls == 0 && !sight.is_partial && age_ms > patience.first_request {
+        } else if activity.calls == 0 && !activity.is_partial && age_ms > timeouts.first_request {
             Some(Overdue::FirstRequest)
-        } else if is_over(self.partial, sight.heard_bytes, patience.request) {
+        } else if is_over(self.partial, activity.heard_bytes, timeouts.request) {
             Some(Overdue::Request)
-        } else if is_over(self.unread, sight.told_bytes, patience.unread) {
+        } else if is_over(self.unread, activity.told_bytes, timeouts.unread) {
             Some(Overdue::Answers)
         } else {
             None
@@ -162,10 +163,10 @@ mod tests {
     };
 
     /// When a connection is found overdue that is looked at each 100 ms for a minute.
-    fn overdue_at(sight: impl Fn(u64) -> Activity) -> Option<(u64, Overdue)> {
+    fn overdue_at(activity: impl Fn(u64) -> Activity) -> Option<(u64, Overdue)> {
         let mut watch = Watch::new(Mono(0));
         (0..600).map(|look| look * 100).find_map(|ms| {
-            watch.look(Mono(0).plus_ms(ms), sight(ms), PATIENCE).map(|overdue| (ms, overdue))
+            watch.look(Mono(0).plus_ms(ms), activity(ms), PATIENCE).map(|overdue| (ms, overdue))
         })
     }
 

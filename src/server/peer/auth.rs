@@ -47,7 +47,7 @@ impl fmt::Display for Closed {
 pub(in crate::server) async fn prove_dialled(
     door: &mut AuthStream<'_>,
 ) -> Result<Option<Claim>, Closed> {
-    let Some(secret) = door.control.shared.secret.clone() else { return Ok(None) };
+    let Some(secret) = door.control.shared.security.secret.clone() else { return Ok(None) };
     let nonce = nonce().map_err(Closed::unheard)?;
     let (exchange, first) = Exchange::dial(secret, door.control.claim(), nonce);
     door.say(&first).await?;
@@ -58,14 +58,14 @@ pub(in crate::server) async fn prove_dialled(
 pub(in crate::server) async fn prove_answering(
     door: &mut AuthStream<'_>,
 ) -> Result<Option<Claim>, Closed> {
-    let Some(secret) = door.control.shared.secret.clone() else { return Ok(None) };
+    let Some(secret) = door.control.shared.security.secret.clone() else { return Ok(None) };
     let nonce = nonce().map_err(Closed::unheard)?;
     let exchange = Exchange::answer(secret, door.control.claim(), nonce);
     let proven = door.prove(exchange).await;
     if let Err(closed) = &proven
         && closed.refusal.is_some()
     {
-        door.control.shared.metrics.strangers.increment();
+        door.control.shared.stats.metrics.strangers.increment();
         let refusal = Frame::Refusal(no_proof());
         let mut out = BytesMut::new();
         peer::encode(&refusal, &mut out).expect("a refusal is short");

@@ -315,7 +315,7 @@ fn seat(control: &Rc<Control>, met: Acquaintance) -> Seating {
         control.step(Input::LinkDown { node: hello.node });
     }
     control.links_changed.notify_waiters();
-    control.shared.metrics.links.increment();
+    control.shared.stats.metrics.links.increment();
     let seat = Seat { link: Arc::clone(&link), stream, received };
     match lane {
         Lane::Control => {
@@ -349,7 +349,7 @@ impl PeerLinks {
         if generation.is_some_and(|old| old > link.generation) {
             return TakenIn::Stale;
         }
-        let place = match link.lane {
+        let permit = match link.lane {
             Lane::Control => {
                 if restarted {
                     self.all().for_each(|old| old.close());
@@ -360,13 +360,13 @@ impl PeerLinks {
             Lane::Data(_) if generation != Some(link.generation) => return TakenIn::Stale,
             Lane::Data(number) => self.data.entry(number).or_default(),
         };
-        if let Some(old) = place {
+        if let Some(old) = permit {
             if old.dialer == preferred && link.dialer != preferred {
                 return TakenIn::Spare;
             }
             old.close();
         }
-        *place = Some(Arc::clone(link));
+        *permit = Some(Arc::clone(link));
         TakenIn::Yes { restarted }
     }
 }

@@ -311,7 +311,7 @@ async fn read(
                 }
                 Ok(None) => break,
                 Err(error) => {
-                    shared.metrics.links_damaged.increment();
+                    shared.stats.metrics.links_damaged.increment();
                     return error.to_string();
                 }
             }

@@ -41,8 +41,8 @@ impl PendingPeers {
         let is_full = places.len() >= STRANGERS_MAX;
         if is_full {
             let oldest = oldest_of_most(&places).expect("there are as many as there may be");
-            if let Some(place) = places.remove(&oldest) {
-                place.pushed_out.notify_one();
+            if let Some(permit) = places.remove(&oldest) {
+                permit.pushed_out.notify_one();
             }
         }
         let number = self.next.get();
@@ -69,13 +69,13 @@ impl Drop for Stranger {
 /// The oldest of those whose address holds most places.
 fn oldest_of_most(places: &BTreeMap<u64, Permit>) -> Option<u64> {
     let mut held: BTreeMap<Origin, usize> = BTreeMap::new();
-    for place in places.values() {
-        *held.entry(place.origin).or_default() += 1;
+    for permit in places.values() {
+        *held.entry(permit.origin).or_default() += 1;
     }
     let most = held.values().max()?;
     places
         .iter()
-        .find(|(_, place)| held.get(&place.origin) == Some(most))
+        .find(|(_, permit)| held.get(&permit.origin) == Some(most))
         .map(|(number, _)| *number)
 }
 

@@ -226,10 +226,10 @@ async fn warn_each_minute(shared: Arc<Shared>) {
     let (mut told, mut told_pushed_out) = (0, 0);
     loop {
         minutes.tick().await;
-        for warning in shared.exposure.warnings() {
+        for warning in shared.security.exposure.warnings() {
             tracing::warn!(node = %shared.name, "{warning}");
         }
-        let strangers = shared.metrics.strangers.count();
+        let strangers = shared.stats.metrics.strangers.count();
         if strangers > told {
             let count = strangers - told;
             tracing::warn!(
@@ -238,7 +238,7 @@ async fn warn_each_minute(shared: Arc<Shared>) {
             );
             told = strangers;
         }
-        let pushed_out = shared.metrics.strangers_pushed_out.count();
+        let pushed_out = shared.stats.metrics.strangers_pushed_out.count();
         if pushed_out > told_pushed_out {
             let count = pushed_out - told_pushed_out;
             tracing::warn!(
@@ -258,10 +258,10 @@ async fn accept_clients(shared: Arc<Shared>, listener: TcpListener) {
     let accepting = async {
         loop {
             let (stream, addr) = accept(&listener).await;
-            let place = match shared.guests.enter(Origin::of(addr.ip())) {
-                Ok(place) => place,
+            let permit = match shared.admission.enter(Origin::of(addr.ip())) {
+                Ok(permit) => permit,
                 Err(reason) => {
-                    shared.metrics.connections_refused.increment();
+                    shared.stats.metrics.connections_refused.increment();
                     if let Some(refusal) = desk.refusal(stream, reason) {
                         panic::spawn(&shared, "a refusal", refusal);
                     }
@@ -276,11 +276,11 @@ async fn accept_clients(shared: Arc<Shared>, listener: TcpListener) {
             match ready {
                 Ok(stream) => {
                     connection += 1;
-                    shared.metrics.connections.increment();
+                    shared.stats.metrics.connections.increment();
                     let mailbox = &shared.shards[usize::from(shared.lightest().0)];
-                    mailbox.post(Mail::Client { stream, connection, place }, 0);
+                    mailbox.post(Mail::Client { stream, connection, permit }, 0);
                 }
-                Err(_) => shared.guests.leave(place),
+                Err(_) => shared.admission.leave(permit),
             }
         }
     };
@@ -297,7 +297,7 @@ async fn accept_peers(control: Rc<Control>, listener: TcpListener) {
         let (stream, addr) = accept(&listener).await;
         let (stranger, has_pushed) = strangers.enter(Origin::of(addr.ip()));
         if has_pushed {
-            control.shared.metrics.strangers_pushed_out.increment();
+            control.shared.stats.metrics.strangers_pushed_out.increment();
         }
         let greeting = handshake::answer(Rc::clone(&control), stream);
         panic::spawn(&control.shared, "a greeting", async move {
@@ -423,7 +423,7 @@ impl Control {
                 }
             };
             if !sent {
-                self.shared.metrics.messages_dropped.increment();
+                self.shared.stats.metrics.messages_dropped.increment();
             }
         }
     }

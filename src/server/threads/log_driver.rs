@@ -236,7 +236,7 @@ fn deliver(shared: &Shared, log: &mut Log) -> bool {
 fn show(shared: &Shared, log: &Log) {
     let status = log.status();
     let figure = |bytes: usize| u64::try_from(bytes).unwrap_or(u64::MAX);
-    shared.gauges.set([
+    shared.stats.gauges.set([
         status.segments,
         status.file_bytes,
         status.live_bytes,
@@ -255,5 +255,5 @@ fn show(shared: &Shared, log: &Log) {
         figure(shared.memory.clients()),
         figure(shared.memory.stores()),
     ]);
-    *shared.log_status.lock().unwrap_or_else(PoisonError::into_inner) = status;
+    *shared.stats.log_status.lock().unwrap_or_else(PoisonError::into_inner) = status;
 }

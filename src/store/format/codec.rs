@@ -5,6 +5,8 @@
 use bytes::{BufMut, Bytes};
 
 use crate::causality::{Actor, Dot};
+pub(in crate::store) use crate::encoding::put_varint;
+use crate::encoding::varint;
 
 /// Reads a record from its first byte to its last.
 #[derive(Debug)]
@@ -94,23 +96,6 @@ impl<'a> Reader<'a> {
     }
 }
 
-/// The varint that begins these bytes, in its only form, and how long it is.
-fn varint(bytes: &[u8]) -> Option<(u64, usize)> {
-    let mut value = 0_u64;
-    for (&byte, shift) in bytes.iter().zip((0..u64::BITS).step_by(7)) {
-        let part = u64::from(byte & 0x7f);
-        if part.leading_zeros() < shift {
-            return None;
-        }
-        value |= part << shift;
-        if byte & 0x80 == 0 {
-            let length = to_usize(u64::from(shift / 7)) + 1;
-            return (byte != 0 || shift == 0).then_some((value, length));
-        }
-    }
-    None
-}
-
 /// Bytes of the list of dots that begins these bytes.
 pub(in crate::store) fn dots_bytes(bytes: &[u8]) -> Option<usize> {
     let (count, mut at) = varint(bytes)?;
@@ -119,17 +104,6 @@ pub(in crate::store) fn dots_bytes(bytes: &[u8]) -> Option<usize> {
         at += varint(bytes.get(at..)?)?.1;
     }
     Some(at)
-}
-
-/// Appends a varint: seven bits a byte, the lowest first.
-pub(in crate::store) fn put_varint(out: &mut impl BufMut, mut value: u64) {
-    while value >= 0x80 {
-        let [low, ..] = value.to_le_bytes();
-        out.put_u8(low | 0x80);
-        value >>= 7;
-    }
-    let [low, ..] = value.to_le_bytes();
-    out.put_u8(low);
 }
 
 /// Appends an actor and a number.

@@ -121,6 +121,28 @@ struct Group {
     is_noop: bool,
 }
 
+/// Log sequence numbers (LSNs): how far the log is written, announced and fsynced.
+#[derive(Debug)]
+pub(in crate::store) struct Lsns {
+    /// The LSN of the next record.
+    pub(in crate::store) next: u64,
+    /// Every record below this was announced to its writer.
+    pub(in crate::store) announced: u64,
+    /// Every record below this is on stable storage.
+    pub(in crate::store) synced: u64,
+    /// Only no-op records have this LSN or a higher one.
+    pub(in crate::store) said: u64,
+    /// The newest record which shows that earlier records were fsynced. Recovery uses it to tell
+    /// corruption from a torn tail.
+    pub(in crate::store) proof: Proof,
+}
+
+impl Default for Lsns {
+    fn default() -> Self {
+        Self { next: 1, announced: 1, synced: 1, said: 1, proof: Proof::default() }
+    }
+}
+
 impl Append {
     /// Whether a group is being written, and its sync has not begun.
     pub(in crate::store) fn is_writing(&self) -> bool {
@@ -158,7 +180,7 @@ impl Log {
         let staged = self.append.staged.as_ref()?;
         let (wanted, seals) = (staged.wanted(), staged.seals);
         if seals || !self.has_room(wanted) {
-            if self.synced_lsn < self.next_lsn {
+            if self.lsns.synced < self.lsns.next {
                 // The rule of torn tails needs it: only the newest segment may end unsynced.
                 return self.begin_sync(None);
             }
@@ -208,19 +230,19 @@ impl Log {
             }
             Step::Syncing(group) => {
                 self.status.syncs += 1;
-                self.synced_lsn = self.next_lsn;
-                self.proof = self.append.proving.take().unwrap_or(self.proof);
+                self.lsns.synced = self.lsns.next;
+                self.lsns.proof = self.append.proving.take().unwrap_or(self.lsns.proof);
                 self.append.unsynced_since = None;
                 self.append.flush = false;
                 let is_last = group.as_ref().is_none_or(|group| group.is_noop);
                 if is_last || now.mono >= self.append.stored_due {
                     self.append.stored_due = now.mono.plus_ms(STORED_MS);
-                    self.events.push(Event::Stored { lsn: self.synced_lsn - 1 });
+                    self.events.push(Event::Stored { lsn: self.lsns.synced - 1 });
                 }
                 if let Some(group) = group {
                     self.announce(now, group);
                 }
-                if self.append.staged.is_none() && self.said_lsn == self.next_lsn {
+                if self.append.staged.is_none() && self.lsns.said == self.lsns.next {
                     self.append.noop_due = Some(now.mono.plus_ms(NOOP_AFTER_MS));
                 }
             }
@@ -241,25 +263,25 @@ impl Log {
 
     /// Nothing follows the last group yet: a Noop is due at once.
     pub(in crate::store) fn note_recovered_tail(&mut self) {
-        self.append.noop_due = self.active.map(|_| Mono::default());
+        self.append.noop_due = self.segments.active.map(|_| Mono::default());
     }
 
     /// Where the log ends that says something.
     pub(in crate::store) fn said(&self) -> Said {
-        let active = self.active.and_then(|number| self.segments.get(&number));
+        let active = self.segments.active.and_then(|number| self.segments.files.get(&number));
         let (segment, end) = active.map_or((0, 0), |held| (held.number(), held.end));
-        Said { upto: self.said_lsn, segment, end }
+        Said { upto: self.lsns.said, segment, end }
     }
 
     /// Brings about what proves everything that was said. Returns whether that is done.
     pub(in crate::store) fn prove(&mut self, said: Said) -> bool {
         let apart = PROOF_APART.min(self.config.segment_bytes / PROOF_SHARE);
-        let Proof { upto, segment, offset } = self.proof;
+        let Proof { upto, segment, offset } = self.lsns.proof;
         let is_apart = segment != said.segment || offset >= said.end + apart;
         if upto >= said.upto && is_apart || planted(Bug::CompactionNotProved) {
             return true;
         }
-        if self.synced_lsn < self.next_lsn {
+        if self.lsns.synced < self.lsns.next {
             self.append.flush = true;
         } else {
             // Whatever comes next will do; a Noop if nothing waits.
@@ -282,7 +304,7 @@ impl Log {
         }
         let is_due = self.append.noop_due.is_some_and(|due| due <= now.mono);
         let is_idle = self.append.seal_due.take_if(|due| *due <= now.mono).is_some();
-        let has_next = !self.full || self.segments.values().any(SegmentInfo::is_ready);
+        let has_next = !self.full || self.segments.files.values().any(SegmentInfo::is_ready);
         let seals = is_idle && has_next && self.is_wasteful();
         if !is_due && !seals {
             return None;
@@ -301,13 +323,13 @@ impl Log {
     }
 
     fn begin_sync(&mut self, group: Option<Group>) -> Option<DiskOp> {
-        let number = self.active?;
+        let number = self.segments.active?;
         self.append.step = Step::Syncing(group);
         Some(DiskOp::Sync { file: FileName::Segment(number) })
     }
 
     fn has_room(&self, wanted: u64) -> bool {
-        let active = self.active.and_then(|number| self.segments.get(&number));
+        let active = self.segments.active.and_then(|number| self.segments.files.get(&number));
         active.is_some_and(|held| held.end + wanted <= held.segment.bytes)
     }
 
@@ -316,7 +338,8 @@ impl Log {
     fn roll(&mut self, wanted: u64) -> bool {
         let needed = wanted + to_u64(SEGMENT_HEADER_BYTES);
         let fits = |held: &SegmentInfo| held.is_ready() && held.segment.bytes >= needed;
-        let Some(number) = self.segments.values().find(|held| fits(held)).map(SegmentInfo::number)
+        let Some(number) =
+            self.segments.files.values().find(|held| fits(held)).map(SegmentInfo::number)
         else {
             sometimes!("an append waited for a segment with room");
             self.maintenance.want(needed);
@@ -324,25 +347,32 @@ impl Log {
         };
         // Segments are filled in the order of their numbers: one that is too short is passed over
         // for good.
-        let short: Vec<u32> =
-            self.segments.range(..number).filter(|held| held.1.spare).map(|held| *held.0).collect();
+        let short: Vec<u32> = self
+            .segments
+            .files
+            .range(..number)
+            .filter(|held| held.1.spare)
+            .map(|held| *held.0)
+            .collect();
         for number in short {
             self.doom(number);
         }
-        if let Some(active) = self.active.and_then(|number| self.segments.get_mut(&number)) {
+        if let Some(active) =
+            self.segments.active.and_then(|number| self.segments.files.get_mut(&number))
+        {
             sometimes!("a segment was sealed");
-            active.segment.next = self.next_lsn;
-            self.filters.insert(active.number(), Filter::of(&self.active_tokens));
-            self.active_tokens.clear();
+            active.segment.next = self.lsns.next;
+            self.segments.filters.insert(active.number(), Filter::of(&self.segments.active_tokens));
+            self.segments.active_tokens.clear();
         }
-        let held = self.segments.get_mut(&number).expect("it was found just now");
+        let held = self.segments.files.get_mut(&number).expect("it was found just now");
         held.spare = false;
-        held.segment.first = self.next_lsn;
+        held.segment.first = self.lsns.next;
         let bytes = held.segment.bytes;
         self.maintenance.is_behind_a_gap = false;
         let note = NewSegment { number, seed: held.segment.seed() };
-        self.active = Some(number);
-        self.remains.begin(number, LiveBitmap::new(bytes));
+        self.segments.active = Some(number);
+        self.segments.live.begin(number, LiveBitmap::new(bytes));
         self.maintenance.dirty = true;
         self.notify_all(&LogNote::Segment(note));
         true
@@ -350,8 +380,8 @@ impl Log {
 
     /// Lays a group out at the end of the active segment.
     fn write(&mut self, staged: Staged) -> DiskOp {
-        let number = self.active.expect("a segment with room was found");
-        let held = self.segments.get(&number).expect("the active segment is known");
+        let number = self.segments.active.expect("a segment with room was found");
+        let held = self.segments.files.get(&number).expect("the active segment is known");
         let is_noop = staged.noop.is_some();
         let mut layout = Layout::new(self, held.end, held.segment.seed(), &staged);
         let mut writers: Vec<(usize, Seq, Vec<Location>)> = Vec::new();
@@ -371,8 +401,8 @@ impl Log {
         }
         let offset = held.end;
         let writes = layout.headers.iter().filter(|header| header.kind == Kind::Write);
-        self.active_tokens.extend(writes.map(|header| header.token));
-        self.remains.add(number, offset, &layout.headers, tally.is_stamped);
+        self.segments.active_tokens.extend(writes.map(|header| header.token));
+        self.segments.live.add(number, offset, &layout.headers, tally.is_stamped);
         let (live, forgets) = layout.live_bytes();
         let proves = layout.after_sync.then_some(layout.first_lsn);
         let Finished { parts, end, next_lsn } = layout.finish(number);
@@ -403,15 +433,16 @@ impl Log {
     }
 
     fn note_written(&mut self, now: Now, group: &Group) {
-        let held = self.segments.get_mut(&group.segment).expect("the active segment is known");
+        let held =
+            self.segments.files.get_mut(&group.segment).expect("the active segment is known");
         self.status.appended_bytes += group.end - held.end;
         held.end = group.end;
         held.filled = now.mono;
         held.live += group.live;
         held.forgets += group.forgets;
-        self.next_lsn = group.next_lsn;
+        self.lsns.next = group.next_lsn;
         if !group.is_noop {
-            self.said_lsn = group.next_lsn;
+            self.lsns.said = group.next_lsn;
         }
         self.status.groups += 1;
         let records: usize = group.writers.iter().map(|writer| writer.2.len()).sum();
@@ -425,10 +456,10 @@ impl Log {
 
     /// Tells everybody whose puts are in the group.
     fn announce(&mut self, now: Now, group: Group) {
-        self.announced_lsn = group.next_lsn;
+        self.lsns.announced = group.next_lsn;
         let control_writer = self.control_writer();
         for (writer, upto, places) in group.writers {
-            self.durable[writer] = upto;
+            self.writers.durable[writer] = upto;
             if writer == control_writer {
                 self.on_control_durable(upto, &places, group.next_lsn);
                 continue;
@@ -445,22 +476,22 @@ impl Log {
 
     /// Whether most of what the active segment holds is there for nothing.
     fn is_wasteful(&self) -> bool {
-        let active = self.active.and_then(|number| self.segments.get(&number));
+        let active = self.segments.active.and_then(|number| self.segments.files.get(&number));
         active.is_some_and(|held| {
             let (used, dead) = held.used_and_dead();
             // Noops alone are not worth another one.
-            let says_something = self.said_lsn > held.segment.first;
+            let says_something = self.lsns.said > held.segment.first;
             says_something && dead > used / 2 && dead > held.segment.bytes / SEAL_SHARE
         })
     }
 
     fn on_control_durable(&mut self, upto: Seq, places: &[Location], next_lsn: u64) {
-        let durable = self.control_pending.iter().take_while(|pending| pending.0 <= upto).count();
-        let records: Vec<_> = self.control_pending.drain(..durable).collect();
+        let durable = self.control.pending.iter().take_while(|pending| pending.0 <= upto).count();
+        let records: Vec<_> = self.control.pending.drain(..durable).collect();
         for ((_, slot, body), &place) in records.into_iter().zip(places) {
             // The order of the records of a group decides among them; all are older than the next.
             let control = Control { lsn: next_lsn, place, body };
-            if let Some(old) = self.control.insert(slot, control) {
+            if let Some(old) = self.control.durable.insert(slot, control) {
                 self.free(old.place);
             }
         }
@@ -505,8 +536,8 @@ impl Layout {
             headers: Vec::with_capacity(staged.tally.records + 1),
             commit: CommitDraft::with_room(&staged.tally),
             at,
-            first_lsn: log.next_lsn,
-            after_sync: log.synced_lsn == log.next_lsn,
+            first_lsn: log.lsns.next,
+            after_sync: log.lsns.synced == log.lsns.next,
             seed,
         }
     }

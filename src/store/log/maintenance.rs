@@ -224,7 +224,7 @@ impl Log {
                 self.on_surveyed(now, result)?;
             }
             (Task::Prepare(segment, _), Err(DiskError::Full)) => {
-                if self.segments.is_empty() {
+                if self.segments.files.is_empty() {
                     return Err(LogError::NoRoom { bytes: segment.bytes });
                 }
                 self.set_full(true);
@@ -286,11 +286,11 @@ impl Log {
     /// much more than the deletes that had to stay, they are worth another look.
     pub(in crate::store) fn note_freed(&mut self, bytes: u64) {
         self.maintenance.freed_bytes += bytes;
-        let kept: u64 = self.segments.values().map(|held| held.kept_forgets).sum();
+        let kept: u64 = self.segments.files.values().map(|held| held.kept_forgets).sum();
         if kept > 0 && self.maintenance.freed_bytes >= FREED_TIMES * kept {
             sometimes!("deletes that had to stay got another look");
             self.maintenance.freed_bytes = 0;
-            for held in self.segments.values_mut() {
+            for held in self.segments.files.values_mut() {
                 let forgets = std::mem::take(&mut held.kept_forgets);
                 held.live = held.live.saturating_sub(forgets);
                 held.forgets += forgets;
@@ -300,22 +300,22 @@ impl Log {
 
     /// A segment is given up: it is removed as soon as MANIFEST lists it no more.
     pub(in crate::store) fn doom(&mut self, number: u32) {
-        if self.segments.remove(&number).is_some_and(|held| held.sidecar.is_some()) {
+        if self.segments.files.remove(&number).is_some_and(|held| held.sidecar.is_some()) {
             self.maintenance.remove(FileName::Sidecar(number));
         }
-        self.filters.remove(&number);
-        self.remains.forget(number);
+        self.segments.filters.remove(&number);
+        self.segments.live.forget(number);
         self.maintenance.doomed.push(number);
         self.maintenance.dirty = true;
     }
 
     /// The number of a new segment file.
     pub(in crate::store) fn new_number(&mut self) -> Result<u32, LogError> {
-        if self.last_number >= SEGMENT_MAX {
+        if self.segments.last_number >= SEGMENT_MAX {
             return Err(LogError::Worn);
         }
-        self.last_number += 1;
-        Ok(self.last_number)
+        self.segments.last_number += 1;
+        Ok(self.segments.last_number)
     }
 
     /// What makes the checksums of a new segment.
@@ -400,7 +400,7 @@ impl Log {
     /// Whether what is left of a full disk goes to compactions before the next segment: they give
     /// it back with more. Not once that is needed soon: a compaction waits for writes at its end.
     fn room_is_for_compaction(&self) -> bool {
-        let active = self.active.and_then(|number| self.segments.get(&number));
+        let active = self.segments.active.and_then(|number| self.segments.files.get(&number));
         let has_time = active.is_some_and(|held| held.end < held.segment.bytes / 2);
         let goes_on = || self.maintenance.compaction.is_some() || !self.maintenance.is_tidy();
         let waits = self.full && self.maintenance.wanted == 0 && has_time;
@@ -433,7 +433,7 @@ impl Log {
     fn begin_prepare(&mut self) -> Option<Task> {
         let wanted = self.maintenance.wanted;
         let fits = |held: &SegmentInfo| held.spare && !held.damaged && held.segment.bytes >= wanted;
-        if self.segments.values().any(fits) {
+        if self.segments.files.values().any(fits) {
             self.maintenance.wanted = 0;
             return None;
         }
@@ -450,14 +450,15 @@ impl Log {
             }
         };
         let salt = self.new_salt();
-        let least_lsn = self.next_lsn;
-        let first = if self.maintenance.is_behind_a_gap { self.next_lsn } else { 0 };
+        let least_lsn = self.lsns.next;
+        let first = if self.maintenance.is_behind_a_gap { self.lsns.next } else { 0 };
         let segment = Segment { number, salt, cold: false, bytes, first, next: 0, least_lsn };
         Some(Task::Prepare(segment, FileStep::Create))
     }
 
     fn on_prepared(&mut self, segment: Segment, now: Now) {
         self.segments
+            .files
             .insert(segment.number, SegmentInfo { spare: true, ..SegmentInfo::new(segment) });
         self.pace.owe(segment.bytes);
         self.maintenance.dirty = true;
@@ -474,13 +475,13 @@ impl Log {
     /// What MANIFEST is to list: not what a compaction wrote before everything it relies on stays.
     fn listable(&self) -> Vec<&Segment> {
         let written = self.maintenance.compaction.as_ref().and_then(Compaction::written);
-        let segments = self.segments.values().map(|held| &held.segment);
+        let segments = self.segments.files.values().map(|held| &held.segment);
         segments.filter(|segment| Some(segment.number) != written).collect()
     }
 
     fn on_listed(&mut self, listed: &[u32]) {
         for number in listed {
-            if let Some(held) = self.segments.get_mut(number) {
+            if let Some(held) = self.segments.files.get_mut(number) {
                 held.listed = true;
             }
         }
@@ -498,7 +499,7 @@ impl Log {
         let share = (total / FREE_SHARE).min(FREE_BYTES_MAX);
         self.maintenance.space_due = now.mono.plus_ms(SPACE_MS);
         // Where no more is free than before, a compaction has no more room than it had.
-        let has_spare = self.segments.values().any(|held| held.spare && !held.damaged);
+        let has_spare = self.segments.files.values().any(|held| held.spare && !held.damaged);
         let spare = if has_spare { 0 } else { self.config.segment_bytes / SHORT_SHARE };
         let kept = 2 * manifest + spare;
         let room_max = if free > self.maintenance.free { u64::MAX } else { self.maintenance.room };

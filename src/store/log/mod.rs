@@ -13,6 +13,7 @@ pub(super) mod live_bitmap;
 pub(super) mod maintenance;
 pub(super) mod queue;
 pub(super) mod scrub;
+mod segments;
 pub(super) mod space;
 pub(super) mod throttle;
 
@@ -27,7 +28,6 @@ use super::format::codec::to_u64;
 use super::format::commit::Tally;
 use super::format::location::Location;
 use super::format::record::{Seed, encode_control};
-use super::format::segment::{SEGMENT_HEADER_BYTES, Segment};
 use super::messages::{
     Answer, Event, LogBatch, LogConfig, LogError, LogNote, LogPut, LogStatus, Recovered,
 };
@@ -35,22 +35,18 @@ use super::recovery::replay::Control;
 use super::recovery::{Outcome, Recovery};
 use crate::cluster::ControlRecord;
 use crate::config::Durability;
-use crate::hash::{PartitionId, Token};
+use crate::hash::PartitionId;
 use crate::marks::sometimes;
 use crate::prefetch;
 use crate::shard::{Seq, ShardId};
 use crate::time::{Mono, Now};
-use append::{Append, Proof};
-use bloom::Filter;
+use append::{Append, Lsns};
 use compaction::request_ids::Ages;
-use live_bitmap::LiveBitmaps;
 use maintenance::Maintenance;
 use queue::{Put, Queue};
+pub(super) use segments::SegmentInfo;
+use segments::Segments;
 use throttle::Throttle;
-
-/// What is left is known of segments of so many times the memory of the store: that takes a
-/// sixteenth of it.
-const REMAINS_TIMES: usize = 4;
 
 /// The log of one node.
 #[derive(Debug)]
@@ -61,35 +57,12 @@ pub struct Log {
     pub(super) append: Append,
     pub(super) maintenance: Maintenance,
     pub(super) pace: Throttle,
-    /// Every segment file that holds records or is about to.
-    pub(super) segments: BTreeMap<u32, SegmentInfo>,
-    /// The segment that is appended to.
-    pub(super) active: Option<u32>,
-    /// Tokens of the writes in the active segment, and in every other in short.
-    pub(super) active_tokens: Vec<Token>,
-    pub(super) filters: BTreeMap<u32, Filter>,
-    /// Records that may still count.
-    pub(super) remains: LiveBitmaps,
-    /// The highest number that a segment file ever had.
-    pub(super) last_number: u32,
-    /// The number of the next record.
-    pub(super) next_lsn: u64,
-    /// Everybody was told of every record below this.
-    pub(super) announced_lsn: u64,
-    /// Every record below this is on stable storage.
-    pub(super) synced_lsn: u64,
-    /// Nothing but Noops has this number or a higher one.
-    pub(super) said_lsn: u64,
-    /// What proves most.
-    pub(super) proof: Proof,
-    /// The newest durable control record of each slot, and those on their way.
-    pub(super) control: BTreeMap<u8, Control>,
-    /// The newest clock record of each partition: every record up to that number is in it.
+    pub(super) segments: Segments,
+    pub(super) lsns: Lsns,
+    pub(super) control: ControlRecords,
+    /// The newest clock record of each partition; it covers every record up to that LSN.
     pub(super) clock_records: BTreeMap<PartitionId, (u64, Location)>,
-    pub(super) control_pending: Vec<(Seq, u8, Bytes)>,
-    /// For each writer the newest put handed, and the newest one announced as durable.
-    pub(super) handed: Vec<Seq>,
-    pub(super) durable: Vec<Seq>,
+    pub(super) writers: Writers,
     /// Which records are so old that their requests are forgotten.
     pub(super) ages: Ages,
     pub(super) full: bool,
@@ -98,6 +71,24 @@ pub struct Log {
     pub(super) status: LogStatus,
     io: Vec<(IoId, Owner)>,
     next_io: u64,
+}
+
+/// The records of the control plane, by slot.
+#[derive(Debug, Default)]
+pub(super) struct ControlRecords {
+    /// The newest durable record of each slot.
+    pub(super) durable: BTreeMap<u8, Control>,
+    /// Records that are not durable yet.
+    pub(super) pending: Vec<(Seq, u8, Bytes)>,
+}
+
+/// The progress of each writer: the shards, then the control plane.
+#[derive(Debug)]
+pub(super) struct Writers {
+    /// The newest put that it has handed to the log.
+    pub(super) handed: Vec<Seq>,
+    /// The newest put that was announced to it as durable.
+    pub(super) durable: Vec<Seq>,
 }
 
 /// Where a log stands.
@@ -116,68 +107,6 @@ pub(super) enum Owner {
     Maintenance,
 }
 
-/// A segment file.
-#[derive(Clone, Copy, Debug)]
-pub(super) struct SegmentInfo {
-    /// Which one.
-    pub(super) segment: Segment,
-    /// Where its records end.
-    pub(super) end: u64,
-    /// Bytes of records that are the newest of their keys, as places count them.
-    pub(super) live: u64,
-    /// Bytes of Forgets of which it is not known whether they must stay, ...
-    pub(super) forgets: u64,
-    /// ... and of those that had to when they were copied. They count as live.
-    pub(super) kept_forgets: u64,
-    /// Bytes of the Commits of a cold segment. They count as live: a copy would have them too.
-    pub(super) commits: u64,
-    /// When its last record was written; the start, if that was before.
-    pub(super) filled: Mono,
-    /// Something in it is damaged: it stays as it is.
-    pub(super) damaged: bool,
-    /// MANIFEST lists it durably.
-    pub(super) listed: bool,
-    /// It holds no record yet.
-    pub(super) spare: bool,
-    /// Bytes of its sidecar, if it has one that says what it says.
-    pub(super) sidecar: Option<u64>,
-}
-
-impl SegmentInfo {
-    /// A file without records that nothing lists.
-    pub(super) fn new(segment: Segment) -> Self {
-        Self {
-            segment,
-            end: to_u64(SEGMENT_HEADER_BYTES),
-            live: 0,
-            forgets: 0,
-            kept_forgets: 0,
-            commits: 0,
-            filled: Mono::default(),
-            damaged: false,
-            listed: false,
-            spare: false,
-            sidecar: None,
-        }
-    }
-
-    /// Its number.
-    pub(super) fn number(&self) -> u32 {
-        self.segment.number
-    }
-
-    /// Whether it can become the segment that is appended to.
-    pub(super) fn is_ready(&self) -> bool {
-        self.spare && self.listed && !self.damaged
-    }
-
-    /// Bytes of its records, and of them those that are not live.
-    pub(super) fn used_and_dead(&self) -> (u64, u64) {
-        let used = self.end.saturating_sub(to_u64(SEGMENT_HEADER_BYTES));
-        (used, used.saturating_sub(self.live))
-    }
-}
-
 impl Log {
     /// A log that recovers what its disk holds as soon as it is pumped.
     pub fn new(config: LogConfig) -> Self {
@@ -189,22 +118,11 @@ impl Log {
             append: Append::default(),
             maintenance: Maintenance::default(),
             pace: Throttle::default(),
-            segments: BTreeMap::new(),
-            active: None,
-            active_tokens: Vec::new(),
-            filters: BTreeMap::new(),
-            remains: LiveBitmaps::new(config.memory_bytes.saturating_mul(REMAINS_TIMES)),
-            last_number: 0,
-            next_lsn: 1,
-            announced_lsn: 1,
-            synced_lsn: 1,
-            said_lsn: 1,
-            proof: Proof::default(),
-            control: BTreeMap::new(),
+            segments: Segments::new(config.memory_bytes),
+            lsns: Lsns::default(),
+            control: ControlRecords::default(),
             clock_records: BTreeMap::new(),
-            control_pending: Vec::new(),
-            handed: vec![Seq(0); writers],
-            durable: vec![Seq(0); writers],
+            writers: Writers { handed: vec![Seq(0); writers], durable: vec![Seq(0); writers] },
             ages: Ages::default(),
             full: false,
             rng: Xoshiro256PlusPlus::seed_from_u64(config.seed),
@@ -222,11 +140,11 @@ impl Log {
         let LogBatch { mut bytes, puts, freed, answers } = batch;
         for LogPut { seq, group, tally } in puts {
             let bytes = bytes.split_to(tally.bytes);
-            self.handed[writer] = seq;
+            self.writers.handed[writer] = seq;
             self.queue.push(writer, Put { seq, group, bytes, tally });
         }
         for places in freed.chunks(prefetch::AT_ONCE) {
-            self.remains.prefetch(places);
+            self.segments.live.prefetch(places);
             for &place in places {
                 self.free(place);
             }
@@ -244,8 +162,8 @@ impl Log {
         let writer = self.control_writer();
         let mut bytes = BytesMut::new();
         let tally = Tally::one(encode_control(&mut bytes, record.slot, &record.body), 0);
-        self.handed[writer] = seq;
-        self.control_pending.push((seq, record.slot, record.body));
+        self.writers.handed[writer] = seq;
+        self.control.pending.push((seq, record.slot, record.body));
         self.queue.push(writer, Put { seq, group: None, bytes, tally });
     }
 
@@ -300,14 +218,16 @@ impl Log {
 
     /// The file that is appended to.
     pub(super) fn appends_to(&self) -> Option<FileName> {
-        self.active.map(FileName::Segment)
+        self.segments.active.map(FileName::Segment)
     }
 
     /// Whether everything handed is durable and no operation is under way.
     pub fn is_idle(&self) -> bool {
         match self.phase {
             Phase::Running => {
-                self.queue.is_empty() && self.io.is_empty() && self.handed == self.durable
+                self.queue.is_empty()
+                    && self.io.is_empty()
+                    && self.writers.handed == self.writers.durable
             }
             Phase::Recovering(_) => false,
             Phase::Failed => true,
@@ -334,19 +254,19 @@ impl Log {
         {
             return 100;
         }
-        let active = self.active.and_then(|number| self.segments.get(&number));
+        let active = self.segments.active.and_then(|number| self.segments.files.get(&number));
         let filled = active.map_or(100, |held| held.end * 100 / held.segment.bytes);
         u8::try_from(filled).expect("records end within their segment")
     }
 
     /// What it has done and holds.
     pub fn status(&self) -> LogStatus {
-        let segments = self.segments.values();
+        let segments = self.segments.files.values();
         let sealed = segments.clone().filter(|held| self.is_sealed(held));
         LogStatus {
             sidecars_due: to_u64(sealed.filter(|held| held.sidecar.is_none()).count()),
             is_compacting: self.maintenance.compaction.is_some(),
-            segments: to_u64(self.segments.len()),
+            segments: to_u64(self.segments.files.len()),
             file_bytes: segments.clone().map(|held| held.segment.bytes).sum(),
             live_bytes: segments.map(|held| held.live).sum(),
             full: self.full,
@@ -385,11 +305,11 @@ impl Log {
         let Outcome { segments, replay, next_lsn, has_lost_its_end, last_number, torn_bytes } =
             recovery.into_outcome();
         self.maintenance.is_behind_a_gap = has_lost_its_end;
-        self.next_lsn = next_lsn;
-        self.announced_lsn = next_lsn;
-        self.synced_lsn = next_lsn;
-        self.said_lsn = next_lsn;
-        self.last_number = last_number;
+        self.lsns.next = next_lsn;
+        self.lsns.announced = next_lsn;
+        self.lsns.synced = next_lsn;
+        self.lsns.said = next_lsn;
+        self.segments.last_number = last_number;
         let seeds: BTreeMap<u32, Seed> = segments
             .iter()
             .map(|recalled| (recalled.segment.number, recalled.segment.seed()))
@@ -403,7 +323,7 @@ impl Log {
             let mut segment = recalled.segment;
             let spare = !segment.cold && segment.first == 0;
             if recalled.appendable && !spare {
-                self.active = Some(segment.number);
+                self.segments.active = Some(segment.number);
             } else if !spare && segment.next == 0 && !recalled.open_ended {
                 // It cannot be appended to: it is full.
                 segment.next = next_lsn;
@@ -411,7 +331,7 @@ impl Log {
             let forgets = found.forgets.get(&segment.number).copied().unwrap_or(0);
             let overhead = found.overhead.get(&segment.number).copied().unwrap_or(0);
             let kept_forgets = if segment.cold { forgets } else { 0 };
-            self.segments.insert(
+            self.segments.files.insert(
                 segment.number,
                 SegmentInfo {
                     segment,
@@ -428,14 +348,19 @@ impl Log {
                 },
             );
         }
-        self.filters = found.tokens.iter().map(|(n, tokens)| (*n, Filter::of(tokens))).collect();
-        self.active_tokens =
-            self.active.and_then(|number| found.tokens.get(&number)).cloned().unwrap_or_default();
-        self.control = found.control;
+        self.segments.filters =
+            found.tokens.iter().map(|(n, tokens)| (*n, bloom::Filter::of(tokens))).collect();
+        self.segments.active_tokens = self
+            .segments
+            .active
+            .and_then(|number| found.tokens.get(&number))
+            .cloned()
+            .unwrap_or_default();
+        self.control.durable = found.control;
         self.clock_records = found.clock_records;
-        self.maintenance.dirty = !self.segments.is_empty();
+        self.maintenance.dirty = !self.segments.files.is_empty();
         self.note_recovered_tail();
-        let control = self.control.iter().map(|(slot, found)| (*slot, found.body.clone()));
+        let control = self.control.durable.iter().map(|(slot, found)| (*slot, found.body.clone()));
         self.events.push(Event::Recovered(Box::new(Recovered {
             control: control.collect(),
             shards: found.shards,
@@ -456,16 +381,16 @@ impl Log {
     pub(super) fn free(&mut self, place: Location) {
         // A segment that is gone has no live bytes to lose.
         let Some(number) = place.segment() else { return };
-        if let Some(held) = self.segments.get_mut(&number) {
+        if let Some(held) = self.segments.files.get_mut(&number) {
             held.live = held.live.saturating_sub(place.read_bytes());
-            self.remains.free(number, place);
+            self.segments.live.free(number, place);
         }
     }
 
     /// Whether a segment is full, for good, and MANIFEST lists it.
     pub(super) fn is_sealed(&self, held: &SegmentInfo) -> bool {
         let is_full = !held.spare && held.segment.next != 0;
-        held.listed && is_full && Some(held.number()) != self.active
+        held.listed && is_full && Some(held.number()) != self.segments.active
     }
 
     pub(super) fn control_writer(&self) -> usize {

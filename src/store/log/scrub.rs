@@ -78,13 +78,14 @@ impl Log {
         };
         let wants = |held: &&SegmentInfo| self.is_sealed(held) && lacks(held);
         let newest = self
+            .segments
             .active
             .filter(|_| planted(Bug::CheckpointNewerThanLog) && self.append.is_writing());
-        let next = self.segments.values().filter(wants).min_by_key(|held| held.filled);
+        let next = self.segments.files.values().filter(wants).min_by_key(|held| held.filled);
         let waits = next.map(|held| self.sidecar_at(held)).filter(|at| *at > now.mono);
         let number = next.filter(|_| waits.is_none()).map(SegmentInfo::number).or(newest);
         self.maintenance.sidecar_due = waits;
-        if let Some(held) = number.and_then(|number| self.segments.get(&number)) {
+        if let Some(held) = number.and_then(|number| self.segments.files.get(&number)) {
             let builder = SidecarBuilder::new(self.config.node, held.segment);
             self.maintenance.survey = Some(SegmentScan::new(held.number(), Some(builder)));
         }
@@ -96,7 +97,9 @@ impl Log {
     pub(in crate::store) fn checkpoint_goes_first(&self) -> bool {
         let survey =
             self.maintenance.survey.as_ref().filter(|_| planted(Bug::CheckpointNewerThanLog));
-        survey.is_some_and(|survey| !survey.is_scrub() && Some(survey.segment) == self.active)
+        survey.is_some_and(|survey| {
+            !survey.is_scrub() && Some(survey.segment) == self.segments.active
+        })
     }
 
     /// Whether the scrub goes on, after choosing the segment that it reads next.
@@ -109,7 +112,7 @@ impl Log {
         if now.mono < due {
             return false;
         }
-        let rest = self.segments.range(self.maintenance.scrub.last + 1..);
+        let rest = self.segments.files.range(self.maintenance.scrub.last + 1..);
         let next = rest.map(|(_, held)| held).find(|held| self.is_sealed(held) && !held.damaged);
         let next = next.map(SegmentInfo::number);
         if let Some(number) = next {
@@ -157,7 +160,7 @@ impl Log {
         result: Result<DiskDone, DiskError>,
     ) -> Result<(), LogError> {
         let Some(mut survey) = self.maintenance.survey.take() else { return Ok(()) };
-        let Some(held) = self.segments.get(&survey.segment).copied() else {
+        let Some(held) = self.segments.files.get(&survey.segment).copied() else {
             // A compaction was faster. What there is of a sidecar goes too.
             if !matches!(survey.step, Step::Read { .. }) {
                 self.maintenance.remove(FileName::Sidecar(survey.segment));
@@ -208,7 +211,8 @@ impl Log {
                 };
             }
             (Step::Sync { bytes }, Ok(_)) => {
-                let held = self.segments.get_mut(&survey.segment).expect("it was found above");
+                let held =
+                    self.segments.files.get_mut(&survey.segment).expect("it was found above");
                 held.sidecar = Some(bytes);
                 self.status.sidecars += 1;
                 return Ok(());
@@ -239,7 +243,7 @@ impl Log {
             self.events.push(Event::Notice(format!("damage: {region}")));
         }
         self.status.damaged_regions += to_u64(survey.damaged.len());
-        if let Some(held) = self.segments.get_mut(&number) {
+        if let Some(held) = self.segments.files.get_mut(&number) {
             held.damaged = true;
         }
         self.notify_all(&LogNote::Rotten(Rotten { segment: number, regions: survey.damaged }));

@@ -32,7 +32,7 @@ impl Log {
     /// What it takes now.
     pub(in crate::store) fn space(&self) -> Space {
         let mut space = Space { longest: self.config.segment_bytes, ..Space::default() };
-        for held in self.segments.values() {
+        for held in self.segments.files.values() {
             space.segments += held.segment.bytes;
             space.sidecars += held.sidecar.unwrap_or(0);
             space.live += held.live;

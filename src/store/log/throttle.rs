@@ -122,7 +122,7 @@ impl Log {
     /// by then, and it needs none.
     pub(in crate::store) fn sidecar_at(&self, held: &SegmentInfo) -> Mono {
         let lacks = |held: &&SegmentInfo| self.is_sealed(held) && held.sidecar.is_none();
-        let unsurveyed: u64 = self.segments.values().filter(lacks).map(|held| held.end).sum();
+        let unsurveyed: u64 = self.segments.files.values().filter(lacks).map(|held| held.end).sum();
         if unsurveyed > UNSURVEYED_BYTES_MAX {
             return held.filled;
         }

@@ -518,7 +518,7 @@ fn deletes_go_when_there_is_nothing_left_that_they_hide() {
     // The others are written again, so that the old segments die.
     put(&mut node, (0..3_000).filter(|it| it % 5 > 0).collect(), Some(vec![8; 10]));
     (0..60).for_each(|_| node.pass(1_000));
-    let forgets = node.log.segments.values().map(|held| held.forgets + held.kept_forgets);
+    let forgets = node.log.segments.files.values().map(|held| held.forgets + held.kept_forgets);
     let forgets: u64 = forgets.sum();
     assert!(forgets < BYTES / 4, "{forgets} bytes of deletes stay");
     assert_eq!(node.restart().stores[0].keys(), 2_400);

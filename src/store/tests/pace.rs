@@ -49,7 +49,12 @@ fn segments_begin_short_and_get_long_where_few_keys_are_written_again() {
     let settings = LogConfig { calm_ms: CALM_MS, ..config(1, 2 * SEGMENT_BYTES_FIRST) };
     let mut node = Node::start(settings, MemoryDisk::default(), 0);
     let lengths = |node: &Node| -> Vec<u64> {
-        node.log.segments.values().map(|held| held.segment.bytes / SEGMENT_BYTES_FIRST).collect()
+        node.log
+            .segments
+            .files
+            .values()
+            .map(|held| held.segment.bytes / SEGMENT_BYTES_FIRST)
+            .collect()
     };
     let (key, value) = (Key::plain("again"), vec![7; 1_000_000]);
     while node.log.status().appended_bytes < 3 * SEGMENT_BYTES_FIRST {

@@ -72,7 +72,8 @@ fn a_request_is_known_though_its_record_died_after_it_was_moved() {
             node = node.restart();
         }
         churn(&mut node, 1);
-        let cold = node.log.segments.values().find(|held| held.segment.cold).unwrap().number();
+        let cold =
+            node.log.segments.files.values().find(|held| held.segment.cold).unwrap().number();
         node.put(&key, Some(b"another value"));
         churn(&mut node, 6);
         assert!(!node.disk.file_names().contains(&FileName::Segment(cold)), "it is compacted");
@@ -88,7 +89,7 @@ fn a_request_whose_memory_is_over_is_kept_no_longer() {
         churn(&mut node, 2);
     }
     // Nothing that is compacted now can be as old as the request, so it was let go of before.
-    let cold = node.log.segments.values().filter(|held| held.segment.cold).count();
+    let cold = node.log.segments.files.values().filter(|held| held.segment.cold).count();
     node.pass(20);
     let mut node = node.restart();
     assert_eq!(node.stamps, [], "{cold} cold segments");

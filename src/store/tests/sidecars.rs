@@ -49,7 +49,7 @@ fn check_equal(one: &mut Node, other: &mut Node) {
     assert_eq!(one.clocks, other.clocks);
     assert_eq!(one.control, other.control);
     assert_eq!(one.recovered_lsn, other.recovered_lsn);
-    for (one, other) in one.log.segments.values().zip(other.log.segments.values()) {
+    for (one, other) in one.log.segments.files.values().zip(other.log.segments.files.values()) {
         let figures = |held: &crate::store::log::SegmentInfo| (held.number(), held.end, held.live);
         assert_eq!(figures(one), figures(other));
     }
@@ -134,7 +134,7 @@ fn a_sidecar_goes_with_its_segment() {
         node.settle();
     }
     assert!(node.log.status().compactions > 3);
-    let held = |number| node.log.segments.contains_key(&number);
+    let held = |number| node.log.segments.files.contains_key(&number);
     for name in sidecars(&node) {
         assert!(matches!(name, FileName::Sidecar(number) if held(number)), "{name}");
     }

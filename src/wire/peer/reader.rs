@@ -2,6 +2,9 @@
 
 use bytes::{BufMut, Bytes, BytesMut};
 
+pub(super) use crate::encoding::put_varint;
+use crate::encoding::varint;
+
 /// Reads a payload from its start. `None` everywhere: it ends too early or is not canonical.
 pub(super) struct Reader {
     whole: Bytes,
@@ -45,19 +48,9 @@ impl Reader {
 
     /// A LEB128 number in its shortest form.
     pub(super) fn varint(&mut self) -> Option<u64> {
-        let mut value = 0_u64;
-        for shift in (0..64).step_by(7) {
-            let byte = self.u8()?;
-            let part = u64::from(byte & 0x7f);
-            if part.leading_zeros() < shift && part != 0 {
-                return None;
-            }
-            value |= part << shift;
-            if byte & 0x80 == 0 {
-                return (shift == 0 || part != 0).then_some(value);
-            }
-        }
-        None
+        let (value, length) = varint(self.whole.get(self.at..)?)?;
+        self.at += length;
+        Some(value)
     }
 
     /// Bytes behind their length, as a slice of the frame.
@@ -90,18 +83,6 @@ impl Reader {
 
     pub(super) fn left(&self) -> usize {
         self.whole.len() - self.at
-    }
-}
-
-/// Appends a LEB128 number.
-pub(super) fn put_varint(out: &mut BytesMut, mut number: u64) {
-    loop {
-        let part = u8::try_from(number & 0x7f).expect("seven bits fit a byte");
-        number >>= 7;
-        if number == 0 {
-            return out.put_u8(part);
-        }
-        out.put_u8(part | 0x80);
     }
 }
 

@@ -258,7 +258,7 @@ impl Log {
 
     /// A shard has swapped its places, and reads nothing in the old segment any more.
     pub(in crate::store) fn on_released(&mut self, segment: u32) {
-        let handed = self.handed.clone();
+        let handed = self.writers.handed.clone();
         let Some(compaction) = &mut self.maintenance.compaction else { return };
         let Step::Releasing { left } = &mut compaction.step else { return };
         if !compaction.victims.contains(&segment) {
@@ -272,8 +272,9 @@ impl Log {
 
     /// Goes on when everything that was handed before the last answer stays, whatever comes.
     pub(in crate::store) fn settle_compaction(&mut self) {
-        let stays =
-            |handed: &[Seq]| handed.iter().zip(&self.durable).all(|(put, upto)| put <= upto);
+        let stays = |handed: &[Seq]| {
+            handed.iter().zip(&self.writers.durable).all(|(put, upto)| put <= upto)
+        };
         let said = match self.maintenance.compaction.as_ref().map(|compaction| &compaction.step) {
             Some(Step::Settling { handed }) if stays(handed) => self.said(),
             Some(Step::Proving(said)) => *said,
@@ -288,7 +289,8 @@ impl Log {
         let Some(Compaction { victims, written, .. }) = self.maintenance.compaction.take() else {
             return;
         };
-        let used = |number| self.segments.get(number).map_or(0, |held| held.used_and_dead().0);
+        let used =
+            |number| self.segments.files.get(number).map_or(0, |held| held.used_and_dead().0);
         let freed = victims.iter().map(used).sum::<u64>();
         self.note_freed(freed.saturating_sub(written.as_ref().map_or(0, used)));
         self.maintenance.dirty = true;
@@ -306,10 +308,11 @@ impl Log {
     /// Whether a Forget may still hide an older record of its key in another segment.
     fn may_matter(&self, victims: &[u32], forget: &Header) -> bool {
         let may_hold = |held: &SegmentInfo| {
-            let filter = self.filters.get(&held.number()).filter(|_| !held.damaged);
+            let filter = self.segments.filters.get(&held.number()).filter(|_| !held.damaged);
             filter.is_none_or(|filter| filter.may_hold(forget.token))
         };
         self.segments
+            .files
             .values()
             .filter(|held| !victims.contains(&held.number()) && !held.spare)
             .any(|held| held.segment.lowest() < forget.lsn && may_hold(held))
@@ -317,9 +320,9 @@ impl Log {
 
     /// Takes in a slice of the old segment.
     fn on_slice(&mut self, mut compaction: Compaction, from: u64, wanted: usize, bytes: &Bytes) {
-        let Some(held) = self.segments.get(&compaction.victim()).copied() else { return };
+        let Some(held) = self.segments.files.get(&compaction.victim()).copied() else { return };
         let mut asked: BTreeMap<usize, Vec<Candidate>> = BTreeMap::new();
-        let remains = self.remains.of(held.number());
+        let remains = self.segments.live.of(held.number());
         let mut next = Some(from);
         while let Some(offset) = next {
             let at = to_usize(offset - from);
@@ -370,7 +373,9 @@ impl Log {
                 let shard = usize::from(header.partition.0 % self.config.shards);
                 let (key, stamp) = decode_stamped(&header, &bytes)?;
                 let stamp = stamp.and_then(|stamp| self.stamped(&header, stamp)).map(Box::new);
-                if header.kind == Kind::Write && self.remains.of(compaction.victim()).is_some() {
+                if header.kind == Kind::Write
+                    && self.segments.live.of(compaction.victim()).is_some()
+                {
                     sometimes!("a compaction knew that a record was dead");
                     compaction.drop_record(&header, stamp);
                     return Some(());
@@ -392,7 +397,7 @@ impl Log {
                 }
             }
             Kind::Control => {
-                let newest = self.control.get(&header.slot);
+                let newest = self.control.durable.get(&header.slot);
                 if newest.is_some_and(|control| control.place == place) {
                     compaction.keep.copy(&header, place, &bytes);
                 }
@@ -411,10 +416,10 @@ impl Log {
     /// segment is live only once all that was freed has come, which it does before an answer. Else
     /// a value might be copied whose delete is dropped.
     fn begin_compaction(&mut self, victims: Vec<u32>) -> Compaction {
-        let held = victims.iter().filter_map(|victim| self.segments.get(victim));
+        let held = victims.iter().filter_map(|victim| self.segments.files.get(victim));
         let keep = CopyBuffer::with_room(held.map(|held| held.live + held.forgets).sum());
         let mut compaction = Compaction::new(victims, keep);
-        for rest in compaction.victims.iter().filter_map(|victim| self.remains.of(*victim)) {
+        for rest in compaction.victims.iter().filter_map(|victim| self.segments.live.of(*victim)) {
             compaction.dropped.join(&rest.newest);
             compaction.stamped_lsn = compaction.stamped_lsn.max(rest.stamped_lsn);
         }
@@ -425,12 +430,12 @@ impl Log {
     }
 
     fn first_to_read(&self, victim: u32) -> Option<u64> {
-        self.next_to_read(self.segments.get(&victim)?, to_u64(SEGMENT_HEADER_BYTES))
+        self.next_to_read(self.segments.files.get(&victim)?, to_u64(SEGMENT_HEADER_BYTES))
     }
 
     /// Where the next record begins at which a compaction must look; `at` is where one ends.
     fn next_to_read(&self, held: &SegmentInfo, at: u64) -> Option<u64> {
-        let rest = self.remains.of(held.number());
+        let rest = self.segments.live.of(held.number());
         let is_remembered =
             |rest: &&LiveBitmap| rest.stamped_lsn.is_some_and(|lsn| self.ages.remember(lsn));
         let next = match rest.filter(|rest| !is_remembered(rest)) {
@@ -481,7 +486,7 @@ impl Log {
 
     /// Reads on from `at`: at least so many bytes, and more where little is left in them.
     fn read_slice(&self, compaction: &Compaction, at: u64, bytes: usize) -> Step {
-        let rest = self.remains.of(compaction.victim());
+        let rest = self.segments.live.of(compaction.victim());
         let is_sparse = rest.is_some_and(|rest| rest.count(at, SPARSE_BYTES) <= SPARSE_RECORDS);
         Step::Read { at, bytes: if is_sparse { bytes.max(SPARSE_BYTES) } else { bytes } }
     }
@@ -505,7 +510,7 @@ impl Log {
             return None;
         }
         // The shards were told of everything below this before they are asked.
-        compaction.clocks_lsn = Some(self.announced_lsn);
+        compaction.clocks_lsn = Some(self.lsns.announced);
         let asked = by_shard.keys().map(|shard| (*shard, Vec::new())).collect();
         for (shard, partitions) in by_shard {
             self.ask(shard, Ask { records: Vec::new(), partitions });
@@ -542,7 +547,7 @@ impl Log {
             }
         };
         let salt = self.new_salt();
-        Step::Create(Output::new(number, salt, &keep.records, self.next_lsn), FileStep::Create)
+        Step::Create(Output::new(number, salt, &keep.records, self.lsns.next), FileStep::Create)
     }
 
     /// The new segment is whole and has its name: the shards swap their places.
@@ -551,11 +556,11 @@ impl Log {
         compaction.written = Some(segment.number);
         self.status.moved_bytes += segment.bytes;
         let kept = std::mem::take(&mut compaction.keep).records;
-        self.segments.insert(segment.number, output.held(&kept, now.mono));
+        self.segments.files.insert(segment.number, output.held(&kept, now.mono));
         self.note_stamps(segment.number, &kept);
         output.rest.stamped_lsn = compaction.stamped_lsn;
-        self.remains.begin(segment.number, output.rest);
-        self.filters.insert(segment.number, output.filter);
+        self.segments.live.begin(segment.number, output.rest);
+        self.segments.filters.insert(segment.number, output.filter);
         let note = NewSegment { number: segment.number, seed: segment.seed() };
         self.notify_all(&LogNote::Segment(note));
         for (partition, lsn, place) in output.clocks {
@@ -564,7 +569,8 @@ impl Log {
             }
         }
         for moved in &output.control_moves {
-            let newest = self.control.values_mut().find(|control| control.place == moved.from);
+            let newest =
+                self.control.durable.values_mut().find(|control| control.place == moved.from);
             if let Some(control) = newest {
                 control.place = moved.to;
             }
@@ -594,7 +600,7 @@ impl Log {
         let line =
             format!("{file} is damaged: it is not compacted, its records are read as before");
         self.events.push(Event::Notice(line));
-        if let Some(held) = self.segments.get_mut(&compaction.victim()) {
+        if let Some(held) = self.segments.files.get_mut(&compaction.victim()) {
             held.damaged = true;
         }
     }

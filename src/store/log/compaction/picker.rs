@@ -29,8 +29,12 @@ impl Log {
         let whole = self.space().segment_bytes();
         let small = whole / SMALL_SHARE;
         let is_small = |held: &SegmentInfo| held.segment.cold && held.segment.bytes < small;
-        let mut sealed: Vec<&SegmentInfo> =
-            self.segments.values().filter(|held| self.is_sealed(held) && !held.damaged).collect();
+        let mut sealed: Vec<&SegmentInfo> = self
+            .segments
+            .files
+            .values()
+            .filter(|held| self.is_sealed(held) && !held.damaged)
+            .collect();
         // On a full disk only what makes room: what fits may be as small again.
         let many = sealed.iter().filter(|held| is_small(held)).count() >= SMALL_SEGMENTS;
         let merge = many && !self.full;

@@ -75,8 +75,8 @@ impl Ages {
 impl Log {
     /// Notes how far the log has come; stamps that need not be kept any more are dead from then on.
     pub(in crate::store) fn note_age(&mut self, now: Now) {
-        for (segment, bytes) in self.ages.note(now.mono, self.next_lsn) {
-            if let Some(held) = self.segments.get_mut(&segment) {
+        for (segment, bytes) in self.ages.note(now.mono, self.lsns.next) {
+            if let Some(held) = self.segments.files.get_mut(&segment) {
                 held.live = held.live.saturating_sub(bytes);
             }
         }

@@ -1,0 +1,99 @@
+//! The scenarios of `simulations/`, built into the binary, and `sim list`.
+
+use std::io;
+
+use clap::Args;
+
+use crate::cli::failure::Failure;
+use crate::cli::output::{Cell, Format, Printer};
+use crate::sim::Scenario;
+
+macro_rules! scenarios {
+    ($($name:literal,)*) => {
+        &[$(($name, include_str!(concat!("../../../simulations/", $name, ".toml")))),*]
+    };
+}
+
+/// The name and the text of each scenario, in order of name.
+const SCENARIOS: &[(&str, &str)] = scenarios![
+    "another_end_through_a_stale_leader",
+    "back_after_a_year",
+    "bit_rot_in_a_sealed_segment",
+    "bridge_partition",
+    "bulk_over_several_groups",
+    "bulk_through_a_crash",
+    "clients_that_cannot_be_trusted",
+    "clock_ten_minutes_ahead",
+    "concurrent_writes",
+    "directory_copied",
+    "disk_emptied",
+    "disk_full",
+    "expiry_under_clock_skew",
+    "flapping_node",
+    "minority_write_then_heal",
+    "older_backup",
+    "one_way_link",
+    "power_loss_of_all",
+    "quorum_refused_then_heal",
+    "retries_through_every_node",
+    "sessions_across_nodes",
+    "sessions_through_random_nodes",
+    "sloppy_quorum_and_hints",
+    "slow_disk",
+    "stale_context_after_delete",
+    "value_that_ends",
+    "write_while_the_old_value_goes",
+    "zombies",
+];
+
+/// The text of the built-in scenario with this name.
+pub(super) fn text(name: &str) -> Option<&'static str> {
+    SCENARIOS.iter().find(|(known, _)| *known == name).map(|(_, text)| *text)
+}
+
+/// Arguments of `sim list`.
+#[derive(Args, Debug)]
+#[command(after_long_help = "\
+Examples:
+  peerage sim list
+  peerage sim run bridge_partition    run one of them, from any folder")]
+pub(super) struct List {
+    /// Output format [default: a table on a terminal, jsonl elsewhere]
+    #[arg(long, short, value_enum)]
+    output: Option<Format>,
+}
+
+impl List {
+    pub(super) fn run(&self) -> Result<(), Failure> {
+        let format = self.output.unwrap_or_else(Format::default_for_stdout);
+        let mut printer = Printer::new(format, &["name", "title"], io::stdout().lock());
+        for (name, text) in SCENARIOS {
+            let scenario = Scenario::from_toml(text).expect("a built-in scenario is valid");
+            let cells = [Cell::Text(String::from(*name)), Cell::Text(scenario.name)];
+            printer.row(&cells).map_err(Failure::output)?;
+        }
+        printer.end().map_err(Failure::output)?;
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn every_scenario_file_is_built_in_and_valid() {
+        let folder = concat!(env!("CARGO_MANIFEST_DIR"), "/simulations");
+        let files = std::fs::read_dir(folder).unwrap();
+        let mut names: Vec<String> = files
+            .filter_map(|file| {
+                Some(file.unwrap().file_name().to_str()?.strip_suffix(".toml")?.to_owned())
+            })
+            .collect();
+        names.sort();
+        assert_eq!(names, SCENARIOS.iter().map(|(name, _)| *name).collect::<Vec<_>>());
+        for (name, text) in SCENARIOS {
+            assert!(Scenario::from_toml(text).is_ok(), "{name}");
+        }
+    }
+}

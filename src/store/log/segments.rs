@@ -1,0 +1,106 @@
+//! The log's table of segment files, with the space accounting that compaction decides by.
+
+use std::collections::BTreeMap;
+
+use super::bloom::Filter;
+use super::live_bitmap::LiveBitmaps;
+use crate::hash::Token;
+use crate::store::format::codec::to_u64;
+use crate::store::format::segment::{SEGMENT_HEADER_BYTES, Segment};
+use crate::time::Mono;
+
+/// Live-record bitmaps are kept for segments totalling this many times the memory budget; they then
+/// take a sixteenth of it.
+const LIVE_BITMAP_BUDGET_FACTOR: usize = 4;
+
+/// The segment files of a log.
+#[derive(Debug)]
+pub(in crate::store) struct Segments {
+    /// Every segment file that holds records or is about to, by number.
+    pub(in crate::store) files: BTreeMap<u32, SegmentInfo>,
+    /// The segment that is appended to.
+    pub(in crate::store) active: Option<u32>,
+    /// Tokens of the writes in the active segment.
+    pub(in crate::store) active_tokens: Vec<Token>,
+    /// A Bloom filter of the tokens in each other segment.
+    pub(in crate::store) filters: BTreeMap<u32, Filter>,
+    /// Records that may still be live.
+    pub(in crate::store) live: LiveBitmaps,
+    /// The highest number that a segment file ever had.
+    pub(in crate::store) last_number: u32,
+}
+
+impl Segments {
+    pub(super) fn new(memory_bytes: usize) -> Self {
+        Self {
+            files: BTreeMap::new(),
+            active: None,
+            active_tokens: Vec::new(),
+            filters: BTreeMap::new(),
+            live: LiveBitmaps::new(memory_bytes.saturating_mul(LIVE_BITMAP_BUDGET_FACTOR)),
+            last_number: 0,
+        }
+    }
+}
+
+/// A segment file.
+#[derive(Clone, Copy, Debug)]
+pub(in crate::store) struct SegmentInfo {
+    /// Which one.
+    pub(in crate::store) segment: Segment,
+    /// Where its records end.
+    pub(in crate::store) end: u64,
+    /// Bytes of records that are the newest of their keys, as places count them.
+    pub(in crate::store) live: u64,
+    /// Bytes of Forgets of which it is not known whether they must stay, ...
+    pub(in crate::store) forgets: u64,
+    /// ... and of those that had to when they were copied. They count as live.
+    pub(in crate::store) kept_forgets: u64,
+    /// Bytes of the Commits of a cold segment. They count as live: a copy would have them too.
+    pub(in crate::store) commits: u64,
+    /// When its last record was written; the start, if that was before.
+    pub(in crate::store) filled: Mono,
+    /// Something in it is damaged: it stays as it is.
+    pub(in crate::store) damaged: bool,
+    /// MANIFEST lists it durably.
+    pub(in crate::store) listed: bool,
+    /// It holds no record yet.
+    pub(in crate::store) spare: bool,
+    /// Bytes of its sidecar, if it has one that says what it says.
+    pub(in crate::store) sidecar: Option<u64>,
+}
+
+impl SegmentInfo {
+    /// A file without records that nothing lists.
+    pub(in crate::store) fn new(segment: Segment) -> Self {
+        Self {
+            segment,
+            end: to_u64(SEGMENT_HEADER_BYTES),
+            live: 0,
+            forgets: 0,
+            kept_forgets: 0,
+            commits: 0,
+            filled: Mono::default(),
+            damaged: false,
+            listed: false,
+            spare: false,
+            sidecar: None,
+        }
+    }
+
+    /// Its number.
+    pub(in crate::store) fn number(&self) -> u32 {
+        self.segment.number
+    }
+
+    /// Whether it can become the segment that is appended to.
+    pub(in crate::store) fn is_ready(&self) -> bool {
+        self.spare && self.listed && !self.damaged
+    }
+
+    /// Bytes of its records, and of them those that are not live.
+    pub(in crate::store) fn used_and_dead(&self) -> (u64, u64) {
+        let used = self.end.saturating_sub(to_u64(SEGMENT_HEADER_BYTES));
+        (used, used.saturating_sub(self.live))
+    }
+}
