@@ -45,14 +45,18 @@ pub const RETRY_NOTES_MAX: usize = 256;
 pub const RETRY_NOTES_WATCHED_MAX: usize = 512;
 /// Losers that a key keeps in a bucket whose view is the winner.
 pub const LOSERS_MAX: usize = 8;
-/// Bytes of losers that a key keeps in such a bucket.
+/// Bytes of losers that a key keeps in such a bucket. The newest is kept whatever its size.
 pub const LOSER_BYTES_MAX: usize = 64 * 1024;
 /// Age at which such a loser may go, in milliseconds: seven days.
 pub const LOSER_AGE_MS_MAX: u64 = 7 * 24 * 3600 * 1000;
-/// Siblings of a key in a bucket whose view is all of them; a write that makes more is refused.
+/// Siblings of a key. A write that would make more is refused if it may drop none: it carries a
+/// context, or its bucket has the view `siblings`, or a merge rule fits its key.
 pub const SIBLINGS_MAX: usize = 64;
-/// Bytes of the siblings of a key in such a bucket, the new value included.
+/// Bytes of siblings, the new value included, beyond which such a write is refused.
 pub const SIBLING_BYTES_MAX: usize = 16 * 1024 * 1024;
+/// How long a write that can be acknowledged without a majority of its replicas waits for one to
+/// answer its pre-read, in milliseconds.
+pub(crate) const PRE_READ_PATIENCE_MS: u32 = 500;
 /// Buckets beside `default`: each layout holds them all.
 pub const BUCKETS_MAX: usize = 1_000;
 /// Rules by which concurrent values of a bucket are merged.

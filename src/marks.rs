@@ -55,6 +55,7 @@ pub const NAMES: &[&str] = &[
     "a value got another end",
     "a value kept its end",
     "a leader learned of a value before it gave it another end",
+    "a write went ahead after its pre-read found no majority",
     "a write that came late was led all the same",
     "a write that came late had been led by another member",
     "a write was unknown at its deadline",

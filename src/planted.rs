@@ -173,6 +173,9 @@ bugs! {
     CompactionDropsLive = "compaction-drops-live",
     /// A replica whose disk is full drops what it is sent, and acknowledges it. D1 and Q1.
     DiskFullAcknowledged = "disk-full-acknowledged",
+    /// A write with a TTL supersedes only the value that its connection was shown, or what its
+    /// coordinator holds: the overwritten value reappears when the new one expires. R1, E3.
+    OverwrittenReturns = "overwritten-returns",
 }
 
 impl Bug {

@@ -108,6 +108,12 @@ impl Object {
         self.entries.iter().max_by_key(|entry| (entry.hlc, entry.dot))
     }
 
+    /// The sibling that plain reads show at `unix_ms`: the winner among those not yet expired.
+    pub(crate) fn live_winner(&self, unix_ms: u64) -> Option<&Entry> {
+        let live = self.entries.iter().filter(|entry| !entry.is_over(unix_ms));
+        live.max_by_key(|entry| (entry.hlc, entry.dot))
+    }
+
     /// What a reader is shown: the winner, then the losers in the same order. Of siblings that
     /// are copies of one value only the last is among them.
     pub fn shown(&self) -> Vec<&Entry> {

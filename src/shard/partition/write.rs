@@ -124,6 +124,22 @@ impl Write {
     fn name(&self) -> Option<Actor> {
         self.value.as_ref().filter(|_| self.rid != 0).map(|value| Actor::of_tries(self.rid, value))
     }
+
+    /// Makes a write without a context hide all versions that are `held`, for good.
+    ///
+    /// It is stamped later than each of them, even one that a wrong clock dated in the future. If it
+    /// expires it also supersedes each of them, because a losing sibling would reappear then.
+    fn overwrite(&mut self, held: &Object, expiry_ms: u64) {
+        if self.keeps_value || matches!(self.seen, Seen::Upto(_)) {
+            return;
+        }
+        if let Some(newest) = held.winner() {
+            self.hlc = self.hlc.max(Hlc(newest.hlc.0.saturating_add(1)));
+        }
+        if expiry_ms != 0 && !self.keeps_losers && !planted(Bug::OverwrittenReturns) {
+            self.seen = Seen::All;
+        }
+    }
 }
 
 impl Seen {
@@ -178,13 +194,14 @@ impl Partition {
         self.note_retry(&mut held, &write, || write.name());
         let of_token = write.seen.take_notes();
         let dot = self.next_dot();
-        let Write { key, value, expiry, seen, hlc, rid, named, keeps_losers, .. } = write;
-        let is_live = |entry: &&Entry| !entry.is_over(unix_ms);
-        let existed = held.entries.iter().any(|entry| is_live(&entry));
+        let shown = held.live_winner(unix_ms);
+        let (existed, expiry_ms) = (shown.is_some(), write.expiry.at_leader(unix_ms, shown));
+        write.overwrite(&held, expiry_ms);
+        let Write { key, value, seen, hlc, rid, named, keeps_losers, .. } = write;
+        // A write with a context never discards a value that it has not seen.
+        let keeps_losers = keeps_losers || matches!(seen, Seen::Upto(_));
         let stamp = named.map(|named| stamp_of(named, dot, existed, unix_ms));
         let previous = replaced(&held, &seen, unix_ms);
-        let shown = held.winner().filter(is_live);
-        let expiry_ms = expiry.at_leader(unix_ms, shown);
         // What is over before it begins leaves nothing behind but its event.
         let register = |payload| Entry { expiry_ms, rid, ..Entry::register(dot, hlc, payload) };
         let entry = value.map(register).filter(|entry| !entry.is_over(unix_ms));
@@ -307,7 +324,8 @@ fn apart(mut held: Object, seen: Seen) -> (Object, VersionVector, Dots) {
 }
 
 /// Drops the oldest losers that would stay after this write and are too many, too large, or too
-/// old. The context covers them (entries always lie inside it), so they do not come back.
+/// old; the newest is never too large. The context covers them (entries always lie inside it), so
+/// they do not come back.
 fn without_losers(
     mut held: Object,
     known: &VersionVector,
@@ -334,7 +352,7 @@ fn without_losers(
     let mut dropped = Vec::new();
     for (hlc, dot, length) in staying {
         let is_old = unix_ms.saturating_sub(hlc.unix_ms()) > LOSER_AGE_MS_MAX;
-        if count <= LOSERS_MAX && bytes <= LOSER_BYTES_MAX && !is_old {
+        if count <= LOSERS_MAX && (bytes <= LOSER_BYTES_MAX || count == 1) && !is_old {
             break;
         }
         count -= 1;

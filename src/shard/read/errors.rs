@@ -9,7 +9,7 @@ use crate::shard::{Shard, StepContext, Table};
 
 impl ReadOp {
     /// Too few answers; says whose are missing and why.
-    pub(super) fn fail<T: Table>(&self, shard: &mut Shard, step: &mut StepContext<'_, T>) {
+    pub(super) fn fail<T: Table>(&mut self, shard: &mut Shard, step: &mut StepContext<'_, T>) {
         let answered = self.count(|answer| {
             matches!(answer, Answer::Object(_) | Answer::Digest(_) | Answer::Repaired)
         });
@@ -28,9 +28,11 @@ impl ReadOp {
         } else {
             unavailable(needed, answered, &self.troubles(shard))
         };
-        shard.fail(step, self.origin, fault);
-        if let Some(learning) = &self.learning {
-            shard.go_on_behind(self.origin, learning.token());
+        match self.learning.take() {
+            Some(learning) => {
+                learning.on_failed(shard, step, (self.origin, self.place), self.deadline, fault);
+            }
+            None => shard.fail(step, self.origin, fault),
         }
     }
 

@@ -76,9 +76,10 @@ fn a_bucket_of_siblings_keeps_every_loser_and_refuses_one_too_many() {
     let refused = world.call(0, blind("carts", SIBLINGS_MAX));
     let siblings = u32::try_from(SIBLINGS_MAX).unwrap();
     assert_eq!(refused, Reply::Fault(Fault::TooManySiblings { siblings }));
-    for (name, expected) in [("carts", SIBLINGS_MAX), ("plain", LOSERS_MAX + 1)] {
+    assert_eq!(world.call(0, blind("plain", SIBLINGS_MAX)), refused, "a context drops nothing");
+    for name in ["carts", "plain"] {
         let Reply::Read(read) = world.call(0, get(&key(name, "k"))) else { panic!("it is read") };
-        assert_eq!(read.siblings.len(), expected, "{name}");
+        assert_eq!(read.siblings.len(), SIBLINGS_MAX, "{name}");
         // Who has seen them all may write.
         let merged = put(&key(name, "k"), "merged", WriteContext::Token(read.context));
         assert!(matches!(world.call(0, merged), Reply::Written(_)));

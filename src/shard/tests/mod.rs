@@ -10,6 +10,7 @@ mod hints;
 mod left_behind;
 mod levels;
 mod logged;
+mod overwrite;
 mod previous;
 mod requests;
 mod ring;

@@ -193,7 +193,8 @@ fn a_leader_whose_record_was_cold_brings_no_deleted_value_back() {
     forward(&mut world, row[1], 6, &request);
     world.run_until(world.now.mono.plus_ms(50));
     world.call(row[1], delete(&key));
-    assert_eq!(world.nodes[row[0]].units[0].shard.waiting().1, 4, "all wait for the record");
+    // The forwarded write; and the pre-read and the replication of each of the other two.
+    assert_eq!(world.nodes[row[0]].units[0].shard.waiting().1, 5, "all wait for the record");
     world.run();
     for node in row {
         assert!(world.table(node, &key).holds(&key).entries.is_empty());

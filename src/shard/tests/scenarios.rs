@@ -434,8 +434,11 @@ fn requests_for_keys_that_their_node_holds_no_copy_of_are_counted() {
 fn losers_are_kept_within_their_bounds_and_counted_when_they_go() {
     let mut world = one_node();
     let key = Key::plain("k");
+    // Plain writes of connections that were shown a value which is gone by now.
+    let gone = written(world.call(0, put(&key, "gone", WriteContext::Known))).dot;
+    let stale = || WriteContext::Shown(gone);
     for index in 0..LOSERS_MAX + 4 {
-        world.call(0, put(&key, format!("v{index}"), nothing_seen()));
+        world.call(0, put(&key, format!("v{index}"), stale()));
     }
     let shown = read(world.call(0, get(&key)));
     assert_eq!(shown.siblings.len(), LOSERS_MAX + 1);
@@ -445,13 +448,19 @@ fn losers_are_kept_within_their_bounds_and_counted_when_they_go() {
     // Large ones are bounded by their bytes.
     let large = Key::plain("large");
     for _ in 0..4 {
-        world.call(0, put(&large, vec![0; 30_000], nothing_seen()));
+        world.call(0, put(&large, vec![0; 30_000], stale()));
     }
     assert_eq!(read(world.call(0, get(&large))).siblings.len(), 3);
+    // The newest is kept whatever its size.
+    for byte in 1..=3 {
+        world.call(0, put(&large, vec![byte; 70_000], stale()));
+    }
+    let kept = read(world.call(0, get(&large))).siblings;
+    assert_eq!(kept.iter().map(|entry| entry.payload[0]).collect::<Vec<_>>(), [3, 2]);
     // Old ones go with the next write.
     let later = world.now.mono.plus_ms(LOSER_AGE_MS_MAX + 1_000);
     world.run_until(later);
-    world.call(0, put(&key, "new", nothing_seen()));
+    world.call(0, put(&key, "new", stale()));
     assert_eq!(values(&read(world.call(0, get(&key)))), [b"new"]);
 }
 

@@ -6,33 +6,30 @@
 //! more: the outcome is unknown, and its key must be read first.
 
 pub(super) mod forward;
+mod lead;
 pub(super) mod pre_read;
 pub(super) mod set_expiry;
 pub(super) mod sloppy_quorum;
 
-use std::{iter, mem};
+use std::iter;
 
 use bytes::Bytes;
 
-use super::batch::log::{BATCH_LOG_BUCKET, check_replaced};
-use super::coordinator::{KeyPlacement, byte, needed, overloaded, unavailable};
-use super::dedup::late_writes::{dated, may_be_done, named};
+use super::coordinator::{KeyPlacement, byte, needed, unavailable};
 use super::dispatch::parked::Waiting;
 use super::message::{CallId, Message, Nack};
-use super::partition::{Made, Minted, Partition, Seen, Write};
-use super::{Late, Lookup, Origin, Seq, Shard, StepContext, Table, Ticket};
+use super::partition::{Made, Minted, Write};
+use super::{Late, Origin, Seq, Shard, StepContext, Table, Ticket};
 use crate::api::{
-    Cause, Concurrent, Expiry, Fault, Level, Merge, Op, Reply, Request, RequestId, WriteContext,
-    Written,
+    Cause, Concurrent, Fault, Level, Merge, Op, Reply, Request, RequestId, WriteContext, Written,
 };
 use crate::causality::{NodeId, Object, decode_context, encode_context};
 use crate::hash::{Key, PartitionId};
-use crate::limits::{SIBLING_BYTES_MAX, SIBLINGS_MAX, UNDURABLE_BYTES_MAX};
 use crate::marks::sometimes;
 use crate::planted::{Bug, planted};
 use crate::shard::dispatch::Operation;
 use crate::time::Mono;
-use pre_read::{Asked, must_learn};
+use pre_read::Asked;
 use sloppy_quorum::Fallbacks;
 
 /// A write at its leader, waiting for acknowledgements.
@@ -191,115 +188,6 @@ impl Shard {
         }
     }
 
-    /// Leads a write. An error says that nothing was changed. A request that is done has lost its
-    /// key and value.
-    pub(super) fn lead<T: Table>(
-        &mut self,
-        step: &mut StepContext<'_, T>,
-        origin: Origin,
-        place: KeyPlacement,
-        request: &mut Request,
-        asked: Asked,
-    ) -> Result<Led, Fault> {
-        let needed = needed("w", request.w, request, &place.replica_set)?;
-        let seen = self.check_leader(step, origin, &place, request, needed)?;
-        let (key, value, _) = parts(&request.op);
-        if self.queues.parked.blocks(key.token) {
-            return Ok(Led::Blocked);
-        }
-        let named = named(request);
-        self.check_named(key.token, named)?;
-        let done = self.done(key.token, named);
-        let learns = done.is_none() && must_learn(request, &place.replica_set)?;
-        let is_new = done.is_none() && asked == Asked::Nothing && !learns;
-        if is_new && needed > 1 && may_be_done(step.now, named, &place) {
-            return Ok(self.begin_late(step, origin, place, request));
-        }
-        let log = value.filter(|_| key.bucket == BATCH_LOG_BUCKET);
-        self.check_log(log)?;
-        let (is_learned, found) = match asked {
-            Asked::What(found) => (true, Some(found).filter(|_| done.is_none())),
-            Asked::Nothing | Asked::Whether => (false, None),
-        };
-        let needs_value = log.is_some() || done.is_some();
-        let replaced = if needs_value { None } else { replaced(step.table, request, &seen) };
-        let held = match replaced {
-            Some(replaced) => Some((replaced, Seq(0))),
-            None => self.held(step, place, key)?,
-        };
-        let Some(mut held) = held else { return Ok(Led::Blocked) };
-        if let Some(found) = found {
-            let about = (key, matches!(request.op, Op::Delete { .. }));
-            held = self.with_learned(step, place.partition, about, held, found);
-        }
-        let (stored, held_since) = held;
-        check_replaced(&stored, log)?;
-        let keeps_losers = self.keeps_losers(key);
-        if keeps_losers && done.is_none() {
-            check_siblings(&stored, &seen, request)?;
-        }
-        if learns && !is_learned {
-            return self.begin_learning(step, origin, place, request);
-        }
-        let request_id = match request.request_id {
-            Some(id) => id,
-            // Where the leader alone decides, no retry can come to a second one.
-            None if needed == 1 => RequestId(0),
-            None => self.new_request_id(step.now),
-        };
-        let (rid, expiry) = (request_id.mark(), request.op.expiry());
-        let hlc = dated(self.clock.tick(step.now), request, &stored);
-        let (key, value) = take_parts(&mut request.op);
-        let (attempt, keeps_value) = (request.attempt, false);
-        let write = Write {
-            key,
-            value,
-            expiry,
-            seen,
-            hlc,
-            rid,
-            named,
-            attempt,
-            done,
-            keeps_value,
-            keeps_losers,
-        };
-        let Request { level, left_ms, previous, context, .. } = *request;
-        let goal = Goal { origin, place, request_id, needed, level, left_ms, previous, context };
-        if let Op::Expire { only_if, .. } = request.op {
-            self.expire(step, goal, write, only_if, (stored, held_since));
-        } else {
-            self.write(step, goal, write, stored, held_since);
-        }
-        Ok(Led::Done)
-    }
-
-    /// What the writer has seen, unless this replica may not lead its write.
-    fn check_leader<T: Table>(
-        &self,
-        step: &StepContext<'_, T>,
-        origin: Origin,
-        place: &KeyPlacement,
-        request: &Request,
-        needed: usize,
-    ) -> Result<Seen, Fault> {
-        let owned = self.partitions.owned(place.partition);
-        let owned = owned.ok_or_else(|| self.fault_of(Nack::NotOwner))?;
-        if let Some(why) = owned.why_not_minting() {
-            let is_new = owned.is_ready();
-            sometimes!("a write came before the epoch of its leader was durable", is_new);
-            return Err(self.unavailable_here(why));
-        }
-        let seen = seen(place.partition, owned, parts(&request.op).2)?;
-        let is_done = self.done(parts(&request.op).0.token, named(request)).is_some();
-        check_room(step.table, !is_done && !removes(&request.op, step.now.unix_ms))?;
-        if matches!(origin, Origin::Peer { .. }) {
-            // The coordinator could reach enough of the row; whether this node can is news.
-            self.check_write_reach(place, needed, request.level)?;
-        }
-        Ok(seen)
-    }
-
     /// Whether concurrent values of a key stay until somebody has seen them.
     pub(super) fn keeps_losers(&self, key: &Key) -> bool {
         let policy = self.layout().and_then(|layout| layout.buckets.policy(key.bucket));
@@ -309,33 +197,6 @@ impl Shard {
     /// What plain reads make of concurrent values of a key.
     pub(super) fn rule(&self, key: &Key) -> Option<Merge> {
         self.layout()?.buckets.rule(key)
-    }
-
-    /// What this replica holds of a key that it is to write, and the put that this rests on. `None`
-    /// = its record is on its way.
-    fn held<T: Table>(
-        &mut self,
-        step: &mut StepContext<'_, T>,
-        place: KeyPlacement,
-        key: &Key,
-    ) -> Result<Option<(Object, Seq)>, Fault> {
-        let (lookup, held_since) = step.table.get(key);
-        let stored = match lookup {
-            Lookup::Found(object) => object,
-            Lookup::Absent => Object::default(),
-            // The last copy has nobody to learn from; a new value is better than none.
-            Lookup::Unknown if place.replica_set.len() == 1 => Object::default(),
-            Lookup::Unknown if planted(Bug::DamageTakenForAbsent) => Object::default(),
-            Lookup::Unknown => {
-                sometimes!("a write was refused because its record is damaged");
-                return Err(Fault::Damaged { damaged: 1 });
-            }
-            Lookup::Cold => {
-                self.queues.parked.await_record(key.token);
-                return Ok(None);
-            }
-        };
-        Ok(Some((stored, held_since)))
     }
 
     /// Mints a write, and sees to it that it spreads.
@@ -438,51 +299,6 @@ impl Shard {
             if may_fall_back { operation.on_reach(self, step) } else { Some(operation) };
         self.wait(id, operation.map(Operation::Write));
     }
-}
-
-/// The object of a key without its value, where this write replaces that and nobody asks what it
-/// was: then its record need not be read. A retry must see the value, for it may be its own.
-fn replaced<T: Table>(table: &mut T, request: &Request, seen: &Seen) -> Option<Object> {
-    let may_meet_itself = request.request_id.is_some() && matches!(request.op, Op::Put { .. });
-    if request.previous || may_meet_itself || matches!(request.op, Op::Expire { .. }) {
-        return None;
-    }
-    let object = Object::of_event(table.plain_event(parts(&request.op).0)?);
-    object.entries.iter().all(|entry| seen.replaces(entry)).then_some(object)
-}
-
-/// Refuses a write that would make too many siblings, or too long ones. A retry makes none.
-fn check_siblings(stored: &Object, seen: &Seen, request: &Request) -> Result<(), Fault> {
-    let mark = request.request_id.map_or(0, RequestId::mark);
-    let value = parts(&request.op).1;
-    let (mut count, mut bytes) = (0, value.map_or(0, Bytes::len));
-    for entry in stored.entries.iter().filter(|entry| !seen.replaces(entry)) {
-        if mark != 0 && entry.rid == mark {
-            return Ok(());
-        }
-        count += 1;
-        bytes += entry.payload.len();
-    }
-    if count >= SIBLINGS_MAX || value.is_some() && count > 0 && bytes > SIBLING_BYTES_MAX {
-        let siblings = u32::try_from(count).unwrap_or(u32::MAX);
-        return Err(Fault::TooManySiblings { siblings });
-    }
-    Ok(())
-}
-
-/// Refuses a write that there is no room for: what only removes needs next to none.
-fn check_room<T: Table>(table: &T, adds: bool) -> Result<(), Fault> {
-    if table.undurable_bytes() > UNDURABLE_BYTES_MAX {
-        return Err(overloaded("too many writes wait for the disk"));
-    }
-    if adds && table.is_full() {
-        sometimes!("a full disk refused a write");
-        return Err(Fault::DiskFull);
-    }
-    if adds && table.is_out_of_memory() {
-        return Err(Fault::OutOfMemory);
-    }
-    Ok(())
 }
 
 impl WriteOp {
@@ -623,43 +439,6 @@ pub(super) fn parts(op: &Op) -> (&Key, Option<&Bytes>, &WriteContext) {
         | Op::Outcome { .. }
         | Op::Define(_)
         | Op::Conflicts { .. } => unreachable!("only writes of one key come here"),
-    }
-}
-
-/// Takes key and value out of a write that is about to be made, but out of an [`Op::Expire`], which
-/// may have to wait for other members.
-fn take_parts(op: &mut Op) -> (Key, Option<Bytes>) {
-    let take = |key: &mut Key| Key { bytes: mem::take(&mut key.bytes), ..*key };
-    if let Op::Put { key, value, .. } = op {
-        (take(key), Some(mem::take(value)))
-    } else if let Op::Delete { key, .. } = op {
-        (take(key), None)
-    } else {
-        (parts(op).0.clone(), None)
-    }
-}
-
-/// Whether a write leaves nothing behind, so that there is always room for it.
-fn removes(op: &Op, unix_ms: u64) -> bool {
-    let is_past = |expiry: Expiry| matches!(expiry, Expiry::At(at_ms) if at_ms <= unix_ms);
-    matches!(op, Op::Delete { .. }) || matches!(op, Op::Expire { expiry, .. } if is_past(*expiry))
-}
-
-/// What the writer has seen, as far as its leader can check it.
-fn seen(id: PartitionId, owned: &Partition, context: &WriteContext) -> Result<Seen, Fault> {
-    match context {
-        _ if planted(Bug::ContextIgnored) => Ok(Seen::All),
-        WriteContext::Known => Ok(Seen::All),
-        WriteContext::Shown(dot) => Ok(Seen::Only(*dot)),
-        WriteContext::Token(token) => {
-            let known = decode(id, token)?;
-            // Such an entry would cover events that are still to come, and they would be lost.
-            if owned.claims_the_future(&known) {
-                let text = String::from("the context token names a write that never was");
-                return Err(Fault::BadContext { text });
-            }
-            Ok(Seen::Upto(known))
-        }
     }
 }
 

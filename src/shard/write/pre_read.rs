@@ -1,24 +1,28 @@
-//! What a leader asks others before it writes a key, where its own word is not enough.
+//! Read before write: the coordinator of a write merges other replicas' versions of the key first.
 //!
-//! EXPIRE and its like, and a DELETE without a context, are about the value that is there. Their
-//! leader first asks as many members as a read of the level would, and takes in what it had missed:
-//! else a value that was replaced or deleted elsewhere would come back with its new end, and one
-//! that has not come here yet would outlive its deletion. A deletion needs to hear of events only,
-//! so no value is read for it.
+//! `EXPIRE` and a `DELETE` without a context act on the current value. They read at their
+//! consistency level and are refused if that read fails. Otherwise a value that was replaced
+//! elsewhere would return with a new expiry, and one that has not arrived here would outlive its
+//! deletion. A deletion needs only the dots, so it reads no values. Other requests for the key wait
+//! at this shard meanwhile.
 //!
-//! What clients ask of the same key here meanwhile waits, so it comes after.
+//! A plain write that has a TTL, keeps one, or returns the previous value reads from a majority,
+//! whatever its level. A value that it missed would stay as a losing sibling and reappear when the
+//! new value expires. This read is best effort: without a majority the write goes ahead, so it stays
+//! as available as any other. It makes no other request wait, so a hot key keeps its group commit.
 
-use super::Led;
-use crate::api::{Fault, Op, Request, RequestId, WriteContext};
+use super::{Led, parts};
+use crate::api::{Expiry, Fault, Level, Op, Request, RequestId, WriteContext};
 use crate::causality::{Object, merge};
 use crate::hash::{Key, PartitionId, Token};
+use crate::limits::PRE_READ_PATIENCE_MS;
 use crate::marks::sometimes;
 use crate::planted::{Bug, planted};
 use crate::shard::coordinator::{KeyPlacement, needed, rest_ms};
 use crate::shard::dedup::late_writes::LATE_MS;
 use crate::shard::dispatch::parked::{Queue, Waiting};
 use crate::shard::message::ReplicaItem;
-use crate::shard::{Origin, ReplicaSet, Seq, Shard, StepContext, Table};
+use crate::shard::{Origin, Seq, Shard, StepContext, Table};
 use crate::time::Mono;
 
 /// What the leader of a write has asked others of it.
@@ -26,6 +30,8 @@ use crate::time::Mono;
 pub(in crate::shard) enum Asked {
     /// Nothing yet.
     Nothing,
+    /// What they hold of its key, but no majority answered.
+    InVain,
     /// Whether one of them has led it.
     Whether,
     /// That, and what they hold of its key.
@@ -36,6 +42,8 @@ pub(in crate::shard) enum Asked {
 #[derive(Debug)]
 pub(in crate::shard) struct Learning {
     request: Box<Request>,
+    /// Milliseconds between the deadline of the read and that of the write.
+    spare_ms: u32,
 }
 
 /// A write whose leader has asked others, and waits for its own record.
@@ -59,18 +67,34 @@ impl PreRead {
     }
 }
 
-/// Whether a write is about what its key holds, of which others may know more than its leader.
-pub(in crate::shard) fn must_learn(
-    request: &Request,
-    replica_set: &ReplicaSet,
-) -> Result<bool, Fault> {
-    let is_deletion = matches!(request.op, Op::Delete { context: WriteContext::Known, .. });
-    let asks_others = is_deletion && needed("r", request.r, request, replica_set)? > 1;
-    let is_planted = planted(Bug::DeletedUnheard);
-    Ok(matches!(request.op, Op::Expire { .. }) || asks_others && !is_planted)
+/// Whether the pre-read of a write is best effort.
+fn is_best_effort(request: &Request) -> bool {
+    matches!(request.op, Op::Put { .. })
 }
 
 impl Shard {
+    /// Whether a write depends on versions of its key that only other replicas may hold.
+    pub(in crate::shard) fn must_learn(
+        &self,
+        request: &Request,
+        place: &KeyPlacement,
+        keeps_losers: bool,
+    ) -> Result<bool, Fault> {
+        let replica_set = &place.replica_set;
+        if let Op::Put { expiry, .. } = request.op {
+            let expires = expiry != Expiry::Never && !planted(Bug::OverwrittenReturns);
+            let majority = Level::Quorum.required(replica_set.len());
+            return Ok((expires || request.previous)
+                && !keeps_losers
+                && majority > 1
+                && self.check_reach(replica_set, majority).is_ok());
+        }
+        let is_deletion = matches!(request.op, Op::Delete { context: WriteContext::Known, .. });
+        let asks_others = is_deletion && needed("r", request.r, request, replica_set)? > 1;
+        let is_planted = planted(Bug::DeletedUnheard);
+        Ok(matches!(request.op, Op::Expire { .. }) || asks_others && !is_planted)
+    }
+
     /// Reads the key of a write before it is led.
     pub(in crate::shard) fn begin_learning<T: Table>(
         &mut self,
@@ -79,7 +103,14 @@ impl Shard {
         place: KeyPlacement,
         request: &Request,
     ) -> Result<Led, Fault> {
-        let learning = Learning { request: Box::new(request.clone()) };
+        let mut learning = Learning { request: Box::new(request.clone()), spare_ms: 0 };
+        if is_best_effort(request) {
+            let left_ms = self.pre_read_ms(request, &place)?;
+            learning.spare_ms = request.left_ms - left_ms;
+            let get = Request::new(Op::Get { key: parts(&request.op).0.clone() });
+            let get = Request { level: Level::Quorum, left_ms, ..get };
+            return self.read(step, origin, place, &get, Some(learning)).map(|()| Led::Asking);
+        }
         let token = learning.token();
         self.hold_behind(origin, token);
         let asked = self.read(step, origin, place, request, Some(learning));
@@ -87,6 +118,18 @@ impl Shard {
             self.go_on_behind(origin, token);
         }
         asked.map(|()| Led::Asking)
+    }
+
+    /// How long a best-effort pre-read waits for a majority. A write that cannot be acknowledged
+    /// without one gains nothing by giving up early.
+    fn pre_read_ms(&self, request: &Request, place: &KeyPlacement) -> Result<u32, Fault> {
+        let replica_set = &place.replica_set;
+        let majority = Level::Quorum.required(replica_set.len());
+        let is_sloppy = request.level == Level::Sloppy && self.has_fallbacks(replica_set);
+        if !is_sloppy && needed("w", request.w, request, replica_set)? >= majority {
+            return Ok(request.left_ms);
+        }
+        Ok(request.left_ms.div_ceil(2).min(PRE_READ_PATIENCE_MS))
     }
 
     /// The token of a request that has to wait for another one of its key.
@@ -118,13 +161,14 @@ impl Shard {
         asked: Asked,
     ) {
         let token = request.op.key().expect("it is about a key").token;
-        if request.left_ms == 0 {
+        let holds_key = !is_best_effort(&request) || asked == Asked::Whether;
+        let led = if request.left_ms == 0 {
             // Its client has given up, and may have sent it to another member.
-            self.fail(step, origin, Fault::TimedOut);
-            return self.go_on_behind(origin, token);
-        }
-        let led = self.lead(step, origin, place, &mut request, asked.clone());
-        if !matches!(led, Ok(Led::Asking)) {
+            Err(Fault::TimedOut)
+        } else {
+            self.lead(step, origin, place, &mut request, asked.clone())
+        };
+        if holds_key && !matches!(led, Ok(Led::Asking)) {
             self.go_on_behind(origin, token);
         }
         match led {
@@ -198,9 +242,30 @@ impl Learning {
         deadline: Mono,
         found: Object,
     ) {
-        let mut request = self.request;
-        request.left_ms = rest_ms(step.now.mono, deadline);
+        let request = self.resume(step.now.mono, deadline);
         shard.lead_again(step, waiting, request, Asked::What(found));
+    }
+
+    /// Too few replicas answered, for this reason.
+    pub(in crate::shard) fn on_failed<T: Table>(
+        self,
+        shard: &mut Shard,
+        step: &mut StepContext<'_, T>,
+        (origin, place): (Origin, KeyPlacement),
+        deadline: Mono,
+        fault: Fault,
+    ) {
+        let token = self.token();
+        let request = self.resume(step.now.mono, deadline);
+        if !is_best_effort(&request) {
+            shard.fail(step, origin, fault);
+            shard.go_on_behind(origin, token);
+        } else if request.left_ms == 0 {
+            shard.fail(step, origin, fault);
+        } else {
+            sometimes!("a write went ahead after its pre-read found no majority");
+            shard.lead_again(step, (origin, place), request, Asked::InVain);
+        }
     }
 
     /// Another member has led it: now it would take away what came after.
@@ -211,9 +276,19 @@ impl Learning {
         (origin, place): (Origin, KeyPlacement),
         deadline: Mono,
     ) {
-        let (token, mut request) = (self.token(), self.request);
-        request.left_ms = rest_ms(step.now.mono, deadline);
+        let token = self.token();
+        let request = self.resume(step.now.mono, deadline);
+        let holds_key = !is_best_effort(&request);
         shard.leave_to_others(step, (origin, place), request);
-        shard.go_on_behind(origin, token);
+        if holds_key {
+            shard.go_on_behind(origin, token);
+        }
+    }
+
+    /// The write with the time that it has left, after a read with this `deadline`.
+    fn resume(self, now: Mono, deadline: Mono) -> Box<Request> {
+        let mut request = self.request;
+        request.left_ms = rest_ms(now, deadline.plus_ms(u64::from(self.spare_ms)));
+        request
     }
 }

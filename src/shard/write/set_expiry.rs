@@ -1,6 +1,6 @@
 //! EXPIRE and its like: the value that is there ends at another time.
 //!
-//! Their leader has asked others what they hold (`learn.rs`), and decides in one step, by what it
+//! Their leader has asked others what they hold (`pre_read.rs`), and decides in one step, by what it
 //! holds and by its own clock. The value keeps its timestamp, so whoever writes at the same time
 //! through another leader wins; and it keeps the mark of the request that wrote it, so it is shown
 //! once beside what a retry of that has made.
@@ -25,8 +25,7 @@ impl Shard {
         let mut write = Write { keeps_value: true, ..write };
         if write.done.is_none() {
             let unix_ms = step.now.unix_ms;
-            let live = stored.entries.iter().filter(|entry| !entry.is_over(unix_ms));
-            let shown = live.max_by_key(|entry| (entry.hlc, entry.dot));
+            let shown = stored.live_winner(unix_ms);
             let expiry_ms = write.expiry.at_leader(unix_ms, shown);
             let may_end = |entry: &&Entry| only_if.allows(entry.expiry_ms, expiry_ms);
             let Some(renewed) = shown.filter(may_end) else {

@@ -228,7 +228,9 @@ impl World {
                 (Kind::Read { key, siblings, majority: firm }, line)
             }
             Request::Set { key, value, context, ttl_us } => {
-                let Claimed { field, claim, is_foreign } = self.claim(client, &key, context, true);
+                // A plain write with a TTL supersedes more than its connection was shown.
+                let Claimed { field, claim, is_foreign } =
+                    self.claim(client, &key, context, ttl_us == 0);
                 let id = self.begin_write(&key, Some(&value), claim);
                 let (name, value) = (quoted(&key.bytes), quoted(&value));
                 let (ttl, shows) = (ttl(ttl_us), asks_for_previous(id));

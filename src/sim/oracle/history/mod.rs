@@ -304,7 +304,9 @@ impl History {
                 let is_seen =
                     |dot: &Dot| at_most.contains(dot) || gone.contains(dot) || forged.covers(*dot);
                 let unseen = mint.replaced.iter().find(|dot| !is_seen(dot));
-                if let Some(unseen) = unseen.filter(|_| !mint.at_the_cap) {
+                // The cap on losing values does not apply to a write with a context.
+                let may_drop = mint.at_the_cap && matches!(write.claim, Claim::Shown(_));
+                if let Some(unseen) = unseen.filter(|_| !may_drop) {
                     let text = format!("{dot} replaced {unseen}, which its writer had not seen");
                     self.violate("D2 no concurrent write is dropped", key, text);
                 }

@@ -1,0 +1,335 @@
+//! Coordinating a write at a replica, in phases.
+//!
+//! | phase | does |
+//! | --- | --- |
+//! | `admit` | checks that this replica may accept the write, and decodes its context |
+//! | `consult` | recognises a retry, and decides whether other replicas are asked first |
+//! | `load` | reads the local versions, merges a pre-read into them, checks the sibling limits |
+//! | `prepare` | gives the write its request id and its timestamp |
+//! | `commit` | mints the dot, stores the record and replicates it |
+//!
+//! Only `commit` applies the write. An earlier phase may refuse it, or suspend it until a record or
+//! another replica's answer arrives; a suspended write starts again at `admit`.
+
+use std::mem;
+
+use bytes::Bytes;
+
+use super::pre_read::Asked;
+use super::{Goal, Led, decode, parts};
+use crate::api::{Expiry, Fault, Op, Request, RequestId, WriteContext};
+use crate::causality::Object;
+use crate::hash::{Key, PartitionId};
+use crate::limits::{SIBLING_BYTES_MAX, SIBLINGS_MAX, UNDURABLE_BYTES_MAX};
+use crate::marks::sometimes;
+use crate::planted::{Bug, planted};
+use crate::shard::batch::log::{BATCH_LOG_BUCKET, check_replaced};
+use crate::shard::coordinator::{KeyPlacement, needed, overloaded};
+use crate::shard::dedup::late_writes::{dated, may_be_done, named};
+use crate::shard::dedup::requests::Named;
+use crate::shard::message::Nack;
+use crate::shard::partition::{Partition, Seen, Write};
+use crate::shard::{Lookup, Origin, Seq, Shard, Stamp, StepContext, Table};
+
+/// A write that this replica may coordinate.
+struct Admitted {
+    origin: Origin,
+    place: KeyPlacement,
+    /// The write quorum.
+    needed: usize,
+    /// The versions that it supersedes.
+    seen: Seen,
+    /// Its request id, if it can be retried.
+    named: Option<Named>,
+    /// The result of an earlier attempt, if this replica remembers one.
+    done: Option<Stamp>,
+    /// Whether concurrent values of its key are exempt from the cap on losing values.
+    keeps_losers: bool,
+}
+
+/// What a write needs from other replicas before it is applied.
+enum Consult {
+    /// Nothing, or nothing more. The object is the result of its pre-read.
+    Nobody(Option<Object>),
+    /// Whether one of them has applied an earlier attempt.
+    EarlierAttempts,
+    /// Their versions of the key. They also report an earlier attempt.
+    Versions,
+}
+
+impl Shard {
+    /// Coordinates a write. An error means that nothing was applied. A request that is done has
+    /// given up its key and value.
+    pub(in crate::shard) fn lead<T: Table>(
+        &mut self,
+        step: &mut StepContext<'_, T>,
+        origin: Origin,
+        place: KeyPlacement,
+        request: &mut Request,
+        asked: Asked,
+    ) -> Result<Led, Fault> {
+        let Some(admitted) = self.admit(step, origin, place, request)? else {
+            return Ok(Led::Blocked);
+        };
+        let (found, reads_first) = match self.consult(step, &admitted, request, asked)? {
+            Consult::EarlierAttempts => return Ok(self.begin_late(step, origin, place, request)),
+            Consult::Versions => (None, true),
+            Consult::Nobody(found) => (found, false),
+        };
+        // Also before a pre-read: a write that this replica must refuse costs the others nothing.
+        let Some(held) = self.load(step, &admitted, request, found)? else {
+            return Ok(Led::Blocked);
+        };
+        if reads_first {
+            return self.begin_learning(step, origin, place, request);
+        }
+        let (goal, write) = self.prepare(step, admitted, request, &held.0);
+        self.commit(step, &request.op, goal, write, held);
+        Ok(Led::Done)
+    }
+
+    /// Checks that this replica may coordinate the write. `None` = its key is locked or on disk.
+    fn admit<T: Table>(
+        &self,
+        step: &StepContext<'_, T>,
+        origin: Origin,
+        place: KeyPlacement,
+        request: &Request,
+    ) -> Result<Option<Admitted>, Fault> {
+        let needed = needed("w", request.w, request, &place.replica_set)?;
+        let owned = self.partitions.owned(place.partition);
+        let owned = owned.ok_or_else(|| self.fault_of(Nack::NotOwner))?;
+        if let Some(why) = owned.why_not_minting() {
+            let is_new = owned.is_ready();
+            sometimes!("a write came before the epoch of its leader was durable", is_new);
+            return Err(self.unavailable_here(why));
+        }
+        let (key, _, context) = parts(&request.op);
+        let seen = seen(place.partition, owned, context)?;
+        let named = named(request);
+        let done = self.done(key.token, named);
+        check_room(step.table, done.is_none() && !removes(&request.op, step.now.unix_ms))?;
+        if matches!(origin, Origin::Peer { .. }) {
+            // The forwarding node could reach enough replicas; this node may not.
+            self.check_write_reach(&place, needed, request.level)?;
+        }
+        if self.queues.parked.blocks(key.token) {
+            return Ok(None);
+        }
+        self.check_named(key.token, named)?;
+        let keeps_losers = matches!(context, WriteContext::Token(_)) || self.keeps_losers(key);
+        Ok(Some(Admitted { origin, place, needed, seen, named, done, keeps_losers }))
+    }
+
+    /// Decides what to ask other replicas, given what they were `asked` already.
+    fn consult<T: Table>(
+        &self,
+        step: &StepContext<'_, T>,
+        write: &Admitted,
+        request: &Request,
+        asked: Asked,
+    ) -> Result<Consult, Fault> {
+        if write.done.is_some() {
+            return Ok(Consult::Nobody(None));
+        }
+        let is_late = || write.needed > 1 && may_be_done(step.now, write.named, &write.place);
+        Ok(match asked {
+            Asked::What(found) => Consult::Nobody(Some(found)),
+            Asked::Nothing if self.must_learn(request, &write.place, write.keeps_losers)? => {
+                Consult::Versions
+            }
+            Asked::Nothing | Asked::InVain if is_late() => Consult::EarlierAttempts,
+            Asked::Nothing | Asked::InVain | Asked::Whether => Consult::Nobody(None),
+        })
+    }
+
+    /// The versions that the write meets, including those `found` by a pre-read, and the put that
+    /// they depend on. `None` = the record is being read from disk.
+    fn load<T: Table>(
+        &mut self,
+        step: &mut StepContext<'_, T>,
+        write: &Admitted,
+        request: &Request,
+        found: Option<Object>,
+    ) -> Result<Option<(Object, Seq)>, Fault> {
+        let (key, value, _) = parts(&request.op);
+        let log = value.filter(|_| key.bucket == BATCH_LOG_BUCKET);
+        self.check_log(log)?;
+        let is_deletion = matches!(request.op, Op::Delete { .. });
+        // The result of a pre-read is stored together with the local values, unless all are deleted.
+        let needs_value = log.is_some() || write.done.is_some() || found.is_some() && !is_deletion;
+        let replaced = if needs_value { None } else { replaced(step.table, request, &write.seen) };
+        let held = match replaced {
+            Some(replaced) => Some((replaced, Seq(0))),
+            None => self.held(step, write.place, key)?,
+        };
+        let Some(mut held) = held else { return Ok(None) };
+        if let Some(found) = found {
+            held = self.with_learned(step, write.place.partition, (key, is_deletion), held, found);
+        }
+        check_replaced(&held.0, log)?;
+        if write.keeps_losers && write.done.is_none() {
+            check_siblings(&held.0, &write.seen, request)?;
+        }
+        Ok(Some(held))
+    }
+
+    /// The local versions of a key, and the put that they depend on. `None` = the record is being
+    /// read from disk.
+    fn held<T: Table>(
+        &mut self,
+        step: &mut StepContext<'_, T>,
+        place: KeyPlacement,
+        key: &Key,
+    ) -> Result<Option<(Object, Seq)>, Fault> {
+        let (lookup, held_since) = step.table.get(key);
+        let stored = match lookup {
+            Lookup::Found(object) => object,
+            Lookup::Absent => Object::default(),
+            // The last copy has nobody to learn from; a new value is better than none.
+            Lookup::Unknown if place.replica_set.len() == 1 => Object::default(),
+            Lookup::Unknown if planted(Bug::DamageTakenForAbsent) => Object::default(),
+            Lookup::Unknown => {
+                sometimes!("a write was refused because its record is damaged");
+                return Err(Fault::Damaged { damaged: 1 });
+            }
+            Lookup::Cold => {
+                self.queues.parked.await_record(key.token);
+                return Ok(None);
+            }
+        };
+        Ok(Some((stored, held_since)))
+    }
+
+    /// Turns the request into the write to mint, and the reply that is owed for it.
+    fn prepare<T: Table>(
+        &mut self,
+        step: &StepContext<'_, T>,
+        admitted: Admitted,
+        request: &mut Request,
+        stored: &Object,
+    ) -> (Goal, Write) {
+        let Admitted { origin, place, needed, seen, named, done, keeps_losers } = admitted;
+        let request_id = match request.request_id {
+            Some(id) => id,
+            // Where the leader alone decides, no retry can come to a second one.
+            None if needed == 1 => RequestId(0),
+            None => self.new_request_id(step.now),
+        };
+        let hlc = dated(self.clock.tick(step.now), request, stored);
+        let (key, value) = take_parts(&mut request.op);
+        let write = Write {
+            key,
+            value,
+            expiry: request.op.expiry(),
+            seen,
+            hlc,
+            rid: request_id.mark(),
+            named,
+            attempt: request.attempt,
+            done,
+            keeps_value: false,
+            keeps_losers,
+        };
+        let Request { level, left_ms, previous, context, .. } = *request;
+        (Goal { origin, place, request_id, needed, level, left_ms, previous, context }, write)
+    }
+
+    /// Applies the write and replies once its quorum has acknowledged it.
+    fn commit<T: Table>(
+        &mut self,
+        step: &mut StepContext<'_, T>,
+        op: &Op,
+        goal: Goal,
+        write: Write,
+        held: (Object, Seq),
+    ) {
+        if let Op::Expire { only_if, .. } = *op {
+            self.expire(step, goal, write, only_if, held);
+        } else {
+            self.write(step, goal, write, held.0, held.1);
+        }
+    }
+}
+
+/// The object of a key without its value, where this write replaces that and nobody asks what it
+/// was: then its record need not be read. A retry must see the value, for it may be its own.
+fn replaced<T: Table>(table: &mut T, request: &Request, seen: &Seen) -> Option<Object> {
+    let may_meet_itself = request.request_id.is_some() && matches!(request.op, Op::Put { .. });
+    if request.previous || may_meet_itself || matches!(request.op, Op::Expire { .. }) {
+        return None;
+    }
+    let object = Object::of_event(table.plain_event(parts(&request.op).0)?);
+    object.entries.iter().all(|entry| seen.replaces(entry)).then_some(object)
+}
+
+/// Refuses a write that would make too many siblings, or too long ones. A retry makes none.
+fn check_siblings(stored: &Object, seen: &Seen, request: &Request) -> Result<(), Fault> {
+    let mark = request.request_id.map_or(0, RequestId::mark);
+    let value = parts(&request.op).1;
+    let (mut count, mut bytes) = (0, value.map_or(0, Bytes::len));
+    for entry in stored.entries.iter().filter(|entry| !seen.replaces(entry)) {
+        if mark != 0 && entry.rid == mark {
+            return Ok(());
+        }
+        count += 1;
+        bytes += entry.payload.len();
+    }
+    if count >= SIBLINGS_MAX || value.is_some() && count > 0 && bytes > SIBLING_BYTES_MAX {
+        let siblings = u32::try_from(count).unwrap_or(u32::MAX);
+        return Err(Fault::TooManySiblings { siblings });
+    }
+    Ok(())
+}
+
+/// Refuses a write that there is no room for: what only removes needs next to none.
+fn check_room<T: Table>(table: &T, adds: bool) -> Result<(), Fault> {
+    if table.undurable_bytes() > UNDURABLE_BYTES_MAX {
+        return Err(overloaded("too many writes wait for the disk"));
+    }
+    if adds && table.is_full() {
+        sometimes!("a full disk refused a write");
+        return Err(Fault::DiskFull);
+    }
+    if adds && table.is_out_of_memory() {
+        return Err(Fault::OutOfMemory);
+    }
+    Ok(())
+}
+
+/// Takes key and value out of a write that is about to be made, but out of an [`Op::Expire`], which
+/// may have to wait for other members.
+fn take_parts(op: &mut Op) -> (Key, Option<Bytes>) {
+    let take = |key: &mut Key| Key { bytes: mem::take(&mut key.bytes), ..*key };
+    if let Op::Put { key, value, .. } = op {
+        (take(key), Some(mem::take(value)))
+    } else if let Op::Delete { key, .. } = op {
+        (take(key), None)
+    } else {
+        (parts(op).0.clone(), None)
+    }
+}
+
+/// Whether a write leaves nothing behind, so that there is always room for it.
+fn removes(op: &Op, unix_ms: u64) -> bool {
+    let is_past = |expiry: Expiry| matches!(expiry, Expiry::At(at_ms) if at_ms <= unix_ms);
+    matches!(op, Op::Delete { .. }) || matches!(op, Op::Expire { expiry, .. } if is_past(*expiry))
+}
+
+/// What the writer has seen, as far as its leader can check it.
+fn seen(id: PartitionId, owned: &Partition, context: &WriteContext) -> Result<Seen, Fault> {
+    match context {
+        _ if planted(Bug::ContextIgnored) => Ok(Seen::All),
+        WriteContext::Known => Ok(Seen::All),
+        WriteContext::Shown(dot) => Ok(Seen::Only(*dot)),
+        WriteContext::Token(token) => {
+            let known = decode(id, token)?;
+            // Such an entry would cover events that are still to come, and they would be lost.
+            if owned.claims_the_future(&known) {
+                let text = String::from("the context token names a write that never was");
+                return Err(Fault::BadContext { text });
+            }
+            Ok(Seen::Upto(known))
+        }
+    }
+}
