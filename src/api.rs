@@ -1,8 +1,8 @@
-//! The one vocabulary that every protocol speaks: requests, replies, and what can go wrong.
+//! The protocol-independent request API: requests, replies and errors.
 //!
-//! A protocol turns bytes into a [`Request`] and a [`Reply`] into bytes and decides nothing. Three
-//! outcomes only: OK, REFUSED (never applied, now or later), UNKNOWN (may have been applied; its
-//! key must be read before it is written again).
+//! A protocol decodes bytes into a [`Request`] and encodes a [`Reply`]; it makes no decisions. A
+//! request has one of three outcomes: OK, REFUSED (never applied, now or later) or UNKNOWN (may
+//! have been applied; read the key before writing it again).
 
 mod access;
 mod bucket;
@@ -33,7 +33,7 @@ use crate::causality::{Dot, Entry, NodeId, PartitionClock, SessionPart, VersionV
 use crate::hash::{BucketId, Key, PartitionId, Token};
 use crate::time::Hlc;
 
-/// How many replicas must take part. Numbers follow the length of the key's row.
+/// Consistency level: how many replicas must take part, relative to the size of the replica set.
 #[derive(
     Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize,
 )]
@@ -41,253 +41,256 @@ use crate::time::Hlc;
 pub enum Level {
     /// One replica.
     One,
-    /// As `quorum`; but a write is acknowledged too when one member has it and other nodes keep it
-    /// for those that did not acknowledge it.
+    /// Sloppy quorum. Like `quorum`, but a write also succeeds if at least one replica has it and
+    /// fallback nodes store hints for the replicas that did not acknowledge.
     #[default]
     Sloppy,
-    /// A majority of the row.
+    /// A majority of the replica set.
     Quorum,
-    /// As `quorum`, and what a read shows is durable on a majority before the reply.
+    /// Like `quorum`, and a read makes its result durable on a majority before it replies.
     Strict,
-    /// Every replica of the row.
+    /// Every replica.
     All,
 }
 
-/// One operation of a client.
+/// One client operation with its options.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Request {
-    /// What to do.
+    /// The operation.
     pub op: Op,
-    /// How many replicas must take part.
+    /// The consistency level.
     pub level: Level,
-    /// Whether its client said nothing of that, so that the policy of the bucket counts. The shard
-    /// that takes the request in settles it; other nodes are not told.
+    /// True if the client chose no level, so the bucket's policy applies. The shard that accepts
+    /// the request resolves this; it is not sent to other nodes.
     pub by_policy: bool,
-    /// Replaces the level's number for reads; above the row it is refused with `bad_level`.
+    /// Overrides the level's read quorum. A value above the replica count fails with `bad_level`.
     pub r: Option<u8>,
-    /// Replaces the level's number for writes; above the row it is refused with `bad_level`.
+    /// Overrides the level's write quorum. A value above the replica count fails with `bad_level`.
     pub w: Option<u8>,
-    /// Milliseconds that are left, counted down on every node that passes it on.
+    /// Remaining timeout in milliseconds. Every node that forwards the request reduces it.
     pub left_ms: u32,
-    /// Given by the client; `None` lets the coordinator make one where it needs one.
+    /// The client's idempotency key. If `None`, the coordinator generates one when needed.
     pub request_id: Option<RequestId>,
-    /// Whether another try of it may have been carried out.
+    /// Whether another attempt of this request may have been applied.
     pub attempt: Attempt,
-    /// Whether the reply to a write of one key shows what it replaced; to an [`Op::Expire`], the
-    /// value.
+    /// Whether the reply to a single-key write includes the replaced value (for [`Op::Expire`], the
+    /// current value).
     pub previous: bool,
-    /// Whether the reply has its context token and vector clock. To make them costs as much as a
-    /// read, and plain commands show neither. Other nodes are not told, and always make them.
+    /// Whether the reply includes the context token and vector clock. Building them costs as much
+    /// as the read, and plain commands need neither. Not sent to other nodes, which always build
+    /// them.
     pub context: bool,
-    /// What its client has seen, where that carries a session: a read answers for no less, and a
-    /// batch names its events.
+    /// The client's session state, if it uses a session. A read must then reflect every event in
+    /// it, and a batch reports its dots.
     pub session: Option<Box<SessionPart>>,
 }
 
-/// What a client can ask of a shard. Keys and values are within the limits when they arrive here.
+/// A client operation on a shard. Key and value sizes have already been checked against the limits.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Op {
-    /// The siblings of a key. Answer: [`Reply::Read`].
+    /// Reads the siblings of a key. Reply: [`Reply::Read`].
     Get {
-        /// Which key.
+        /// The key to read.
         key: Key,
     },
-    /// A new value. Answer: [`Reply::Written`].
+    /// Writes a value. Reply: [`Reply::Written`].
     Put {
-        /// Which key.
+        /// The key to write.
         key: Key,
-        /// The value.
+        /// The new value.
         value: Bytes,
-        /// What the writer has seen.
+        /// The causal context: the versions that this write supersedes.
         context: WriteContext,
-        /// When it ends.
+        /// When the value expires.
         expiry: Expiry,
     },
-    /// Removes what the writer has seen. Answer: [`Reply::Written`].
+    /// Deletes the versions that the context covers. Reply: [`Reply::Written`].
     Delete {
-        /// Which key.
+        /// The key to delete.
         key: Key,
-        /// What the writer has seen.
+        /// The causal context: the versions that this delete removes.
         context: WriteContext,
     },
-    /// All of these or none, each superseding what its leader holds.
-    /// Answer: [`Reply::BatchWritten`].
+    /// Writes several keys atomically; each write supersedes the versions that its leader holds.
+    /// Reply: [`Reply::BatchWritten`].
     Batch {
-        /// What it writes; no key twice.
+        /// The writes. Keys must be distinct.
         items: Vec<Item>,
-        /// Who writes it, and what that rules out.
+        /// The origin of the batch and its isolation requirement.
         kind: BatchKind,
     },
-    /// A page of keys in token order. Answer: [`Reply::Page`].
+    /// Lists a page of keys in token order. Reply: [`Reply::Page`].
     Scan(Scan),
-    /// The number of live keys of a bucket. Answer: [`Reply::Count`].
+    /// Counts the live keys of a bucket. Reply: [`Reply::Count`].
     Count {
-        /// Which bucket.
+        /// The bucket to count.
         bucket: BucketId,
     },
-    /// What every replica holds of a key, and where the key lies. Answer: [`Reply::Explained`].
+    /// Reports a key's placement and each replica's versions of it. Reply: [`Reply::Explained`].
     Explain {
-        /// Which key.
+        /// The key to inspect.
         key: Key,
     },
-    /// What became of the write that its client gave this id. Answer: [`Reply::Outcome`].
+    /// Asks whether the write with this request id was applied. Reply: [`Reply::Outcome`].
     Outcome {
-        /// The id.
+        /// The request id of the write.
         id: RequestId,
         /// A key of that write.
         key: Key,
     },
-    /// Keys with more than one sibling, in token order. Answer: [`Reply::Conflicts`].
+    /// Lists keys with more than one sibling, in token order. Reply: [`Reply::Conflicts`].
     Conflicts {
-        /// Which bucket.
+        /// The bucket to search.
         bucket: BucketId,
-        /// Where to begin.
+        /// The token at which to start.
         cursor: Token,
-        /// Most keys to return.
+        /// Maximum number of keys to return.
         limit: u32,
     },
-    /// Another end for the value that is there, which takes the place of all that its leader
-    /// holds. Answer: [`Reply::Written`], or [`Reply::Unchanged`] where nothing was to be changed.
+    /// Changes the expiry of the current value by rewriting it over the versions that the leader
+    /// holds. Reply: [`Reply::Written`], or [`Reply::Unchanged`] if there is nothing to change.
     Expire {
-        /// Which key.
+        /// The key whose expiry changes.
         key: Key,
-        /// When it ends. A time in the past makes the write a delete.
+        /// The new expiry. A time in the past turns the write into a delete.
         expiry: Expiry,
-        /// What must be true of the end that it has.
+        /// The condition on the current expiry.
         only_if: OnlyIf,
     },
-    /// Whether the replicas of some neighbouring partitions are equal. Answer: [`Reply::Verified`].
+    /// Checks whether the replicas of consecutive partitions agree. Reply: [`Reply::Verified`].
     Verify {
         /// The first partition.
         from: PartitionId,
-        /// Partitions to speak of at most.
+        /// Maximum number of partitions to report.
         limit: u16,
-        /// Whether keys are compared instead of clocks, of one partition then.
+        /// Compare keys instead of clocks; this covers a single partition.
         keys: bool,
     },
-    /// A bucket is created, or gets another policy. Answer: [`Reply::Defined`].
+    /// Creates a bucket or changes its policy. Reply: [`Reply::Defined`].
     Define(Box<BucketChange>),
 }
 
-/// One key of a batch.
+/// One write in a batch.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Item {
-    /// Which key.
+    /// The key to write.
     pub key: Key,
-    /// Its new value.
+    /// The new value.
     pub value: Bytes,
-    /// When that ends.
+    /// When the value expires.
     pub expiry: Expiry,
 }
 
-/// Which context a write uses (docs/consistency.md, "Which context a write uses").
+/// The causal context of a write, which determines the versions that it supersedes. See
+/// `docs/consistency.md`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum WriteContext {
-    /// Everything that the leader holds.
+    /// Every version that the leader holds.
     #[default]
     Known,
-    /// The value that this connection was last shown of the key.
+    /// The version that this connection last read from the key.
     Shown(Dot),
-    /// A token that a read returned, not yet verified; empty = "I have seen nothing".
+    /// A context token from a read, not yet verified. An empty token supersedes nothing.
     Token(Bytes),
 }
 
-/// Who writes a batch, and what that rules out.
+/// The origin of a batch and its isolation requirement.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum BatchKind {
-    /// A client. Where no node owns all of its keys it is logged first, and it is not isolated.
+    /// A client batch. If no node replicates all its keys, it uses a batch log and is not isolated.
     #[default]
     Any,
-    /// A client that wants it isolated, or refused with `not_one_group`.
+    /// A client batch that must be isolated, or else fails with `not_one_group`.
     Isolated,
-    /// The coordinator of a logged batch: these are the keys of one group.
+    /// One replica group's part of a logged batch, sent by the batch's coordinator.
     Part,
-    /// Somebody who finishes a logged batch in place of its coordinator. It was logged at this
-    /// time: values that are newer are not replaced.
+    /// Part of a logged batch that another node replays for a failed coordinator. The batch was
+    /// logged at this time; newer values are not replaced.
     Finish(Hlc),
 }
 
-/// A page of a scan.
+/// The parameters for one page of a scan.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Scan {
-    /// Which bucket.
+    /// The bucket to scan.
     pub bucket: BucketId,
-    /// Where to begin; `Token(0)` = at the start of the ring.
+    /// The token at which to start; `Token(0)` is the start of the ring.
     pub cursor: Token,
-    /// Most keys to return; a page may hold more only to end after a whole token.
+    /// Maximum number of keys. A page exceeds it only to include all keys of its last token.
     pub limit: u32,
-    /// Only keys that begin with this.
+    /// Return only keys with this prefix.
     pub prefix: Bytes,
-    /// Only keys that match this Redis glob pattern; empty = all.
+    /// Return only keys that match this Redis glob pattern; empty matches all.
     pub pattern: Bytes,
-    /// Whether values travel too.
+    /// Whether to return values too.
     pub values: bool,
 }
 
-/// The answer to a [`Request`]; exactly one per request, always, by its deadline.
+/// The reply to a [`Request`]. Every request gets exactly one, by its deadline.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Reply {
-    /// To [`Op::Get`].
+    /// Reply to [`Op::Get`].
     Read(Read),
-    /// To [`Op::Put`], [`Op::Delete`] and [`Op::Expire`].
+    /// Reply to [`Op::Put`], [`Op::Delete`] and [`Op::Expire`].
     Written(Written),
-    /// To [`Op::Batch`].
+    /// Reply to [`Op::Batch`].
     BatchWritten {
         /// Number of keys.
         count: u32,
-        /// Whether a reader who saw one new value sees no older value of another of its keys.
+        /// Whether the batch is isolated: a reader that saw one new value never sees an older value
+        /// of another of its keys.
         isolated: bool,
-        /// What its writes became, where a session asked for it. All of them: the others may reach
-        /// a replica without the one.
+        /// The dots of the writes, if the request carried a session. All are listed, because a
+        /// replica may receive some of the writes without the others.
         events: Vec<(PartitionId, Dot)>,
     },
-    /// To [`Op::Scan`].
+    /// Reply to [`Op::Scan`].
     Page(Page),
-    /// To [`Op::Count`].
+    /// Reply to [`Op::Count`].
     Count(u64),
-    /// To [`Op::Explain`].
+    /// Reply to [`Op::Explain`].
     Explained(Explained),
-    /// To [`Op::Conflicts`].
+    /// Reply to [`Op::Conflicts`].
     Conflicts(Conflicts),
-    /// To [`Op::Outcome`].
+    /// Reply to [`Op::Outcome`].
     Outcome(Settled),
-    /// Something went wrong; it says whether anything may have been applied.
+    /// The request failed. The fault says whether anything may have been applied.
     Fault(Fault),
-    /// To [`Op::Expire`]: the key ends when it did before, or is not there.
+    /// Reply to [`Op::Expire`] when the expiry did not change or the key does not exist.
     Unchanged {
-        /// Whether there is a value.
+        /// Whether the key has a value.
         existed: bool,
-        /// The value, where it was asked for.
+        /// The value, if requested.
         shown: Option<Bytes>,
     },
-    /// To [`Op::Verify`].
+    /// Reply to [`Op::Verify`].
     Verified(Verified),
-    /// To [`Op::Define`]: the layout of this epoch says so, or an earlier one.
+    /// Reply to [`Op::Define`]: the change is in the layout as of this epoch.
     Defined {
-        /// Its epoch.
+        /// The layout epoch.
         epoch: u64,
     },
 }
 
-/// What a key holds. An absent key has no siblings.
+/// The result of reading a key. An absent key has no siblings.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Read {
     /// The winner first (highest timestamp, then dot), then the losers in the same order.
     pub siblings: Vec<Entry>,
-    /// The token to send with the write that supersedes all of them.
+    /// The context token. A write that carries it supersedes all these siblings.
     pub context: Bytes,
     /// The plain vector clock, for display.
     pub vector_clock: VersionVector,
-    /// Where the reader carries a session: what that has seen now of the partition, as far as some
-    /// replica may lack it.
+    /// For a reader with a session: the events of this partition that the session has now seen and
+    /// that some replica may still lack.
     pub unsettled: PartitionClock,
-    /// What brings its siblings together where one value is shown; `None` = nothing does, or there
-    /// is one only.
+    /// The rule that merges the siblings into one value; `None` if there is no rule or only one
+    /// sibling.
     pub merge: Option<Merge>,
 }
 
 impl Read {
-    /// Of these siblings, the winner first, for a reader who wants nothing but them.
+    /// A result with only these siblings (winner first), without context or clocks.
     pub fn of(siblings: Vec<Entry>, merge: Option<Merge>) -> Self {
         Self {
             siblings,
@@ -299,94 +302,93 @@ impl Read {
     }
 }
 
-/// What a write did.
+/// The result of a write.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Written {
-    /// The event that it became.
+    /// The dot assigned to the write.
     pub dot: Dot,
-    /// Whether its leader held a live value before.
+    /// Whether the leader held a live value before the write.
     pub existed: bool,
-    /// The token that covers what was written.
+    /// The context token that covers the write.
     pub context: Bytes,
-    /// Members of the row on which it was durable when the reply was made.
+    /// Number of replicas on which the write was durable at the time of the reply.
     pub acks_home: u8,
-    /// Other nodes on which it was durable by then, kept for members which lacked it.
+    /// Number of fallback nodes that had durably stored a hint by then.
     pub acks_fallback: u8,
-    /// Siblings that the key has after the write.
+    /// Number of siblings after the write.
     pub siblings: u32,
-    /// Where it was asked for: the winner among the values that the write replaced; of an
-    /// [`Op::Expire`], the value.
+    /// If requested, the winner among the replaced values (for [`Op::Expire`], the current value).
     pub previous: Option<Bytes>,
 }
 
 /// A page of keys.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Page {
-    /// Keys in token order, each with what it holds where values were asked for.
+    /// Keys in token order, with their values if requested.
     pub items: Vec<(Key, Option<Read>)>,
-    /// Where to go on; `Token(0)` = the ring is done.
+    /// The cursor for the next page; `Token(0)` means the scan is complete.
     pub next: Token,
 }
 
-/// Where a key lies and what each replica holds of it.
+/// A key's placement and its state on each replica.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Explained {
-    /// Which key.
+    /// The inspected key.
     pub key: Key,
-    /// Its Redis hash slot.
+    /// The key's Redis hash slot.
     pub slot: u16,
-    /// Its partition.
+    /// The key's partition.
     pub partition: PartitionId,
-    /// The layout by which the owners were found.
+    /// The epoch of the layout used to find the replicas.
     pub epoch: u64,
-    /// The owners in order of preference.
+    /// The replicas in preference order.
     pub replicas: Vec<Replica>,
 }
 
-/// What one owner holds of a key.
+/// One replica's report on a key.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Replica {
-    /// Which node.
+    /// The node's id.
     pub node: NodeId,
-    /// Its name.
+    /// The node's name.
     pub name: String,
-    /// `None` = it did not answer in time.
+    /// The key's state there; `None` if the node timed out.
     pub holds: Option<Holding>,
 }
 
 /// The state of a key at one replica.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Holding {
-    /// The record is damaged: what it said is not known here.
+    /// The record is corrupt, so this replica does not know the key's state.
     Unknown,
-    /// Versions, the winner first; none = the key is absent.
+    /// The versions, winner first; none if the key is absent.
     Versions {
-        /// Event, timestamp and length of each sibling.
+        /// Dot, timestamp and length of each sibling.
         siblings: Vec<(Dot, Hlc, u64)>,
-        /// The plain vector clock: what is known of the key, gone or not.
+        /// The plain vector clock, which covers both live and superseded versions.
         vector_clock: VersionVector,
-        /// How its newest record came here.
+        /// How the key's newest record reached this replica.
         cause: Cause,
     },
 }
 
-/// What became of a write.
+/// The outcome of an earlier write.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Settled {
-    /// In one word.
+    /// Whether the write was applied.
     pub known: Known,
-    /// How that is known, or why it is not.
+    /// The evidence, or the reason why the outcome is unknown.
     pub detail: String,
 }
 
 /// Whether a write was applied.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Known {
-    /// It was.
+    /// The write was applied.
     Applied,
-    /// It was not, and never will be.
+    /// The write was not applied and never will be.
     NotApplied,
-    /// Nobody can tell.
+    /// The outcome cannot be determined.
     Unknown,
 }
 
@@ -395,12 +397,12 @@ pub enum Known {
 pub struct Conflicts {
     /// Each key with its siblings, the winner first.
     pub items: Vec<(Key, Vec<Entry>)>,
-    /// Where to go on; `Token(0)` = the ring is done.
+    /// The cursor for the next page; `Token(0)` means the scan is complete.
     pub next: Token,
 }
 
 impl Request {
-    /// `op` with the default level and the time that such an operation may take.
+    /// A request for `op` with the default consistency level and timeout.
     pub fn new(op: Op) -> Self {
         let left_ms = if op.is_write() {
             crate::limits::WRITE_TIMEOUT_MS
@@ -422,15 +424,15 @@ impl Request {
         }
     }
 
-    /// Whether it takes away what it shows: only one leader may do it then, for a second one would
-    /// show what the first has left.
+    /// Whether the request returns the value that it replaces. Only one leader may execute such a
+    /// request: a second one would return the state that the first left behind.
     pub fn takes(&self) -> bool {
         self.previous && !matches!(self.op, Op::Expire { .. })
     }
 }
 
 impl Op {
-    /// The key that it is about, if it is about one.
+    /// The key of a single-key operation.
     pub fn key(&self) -> Option<&Key> {
         match self {
             Self::Get { key }
@@ -448,7 +450,7 @@ impl Op {
         }
     }
 
-    /// The bucket that it is about, if it is about the keys of one.
+    /// The bucket whose keys the operation accesses, if any.
     pub fn bucket(&self) -> Option<BucketId> {
         match self {
             Self::Get { key }
@@ -464,7 +466,7 @@ impl Op {
         }
     }
 
-    /// Bytes of its keys and values.
+    /// Total size of the keys and values, in bytes.
     pub fn bytes(&self) -> usize {
         if let Self::Batch { items, .. } = self {
             return items.iter().map(Item::bytes).sum();
@@ -473,7 +475,7 @@ impl Op {
         value + self.key().map_or(0, |key| key.bytes.len())
     }
 
-    /// Whether it may change something.
+    /// Whether the operation may modify data.
     pub fn is_write(&self) -> bool {
         match self {
             Self::Put { .. }
@@ -491,7 +493,8 @@ impl Op {
         }
     }
 
-    /// When the value ends that it writes; of a batch, all of its values.
+    /// The expiry of the written value. For a batch, the expiry that all items share, or else
+    /// never.
     pub fn expiry(&self) -> Expiry {
         match self {
             Self::Put { expiry, .. } | Self::Expire { expiry, .. } => *expiry,
@@ -514,7 +517,7 @@ impl Op {
 }
 
 impl Item {
-    /// A value that never ends.
+    /// An item that never expires.
     pub fn new(key: Key, value: impl Into<Bytes>) -> Self {
         Self { key, value: value.into(), expiry: Expiry::Never }
     }
@@ -526,7 +529,7 @@ impl Item {
 }
 
 impl BatchKind {
-    /// Whether it is a part of a logged batch, which will be written whatever happens.
+    /// Whether this is part of a logged batch, which must eventually be applied.
     pub fn is_owed(self) -> bool {
         match self {
             Self::Any | Self::Isolated => false,
@@ -536,7 +539,7 @@ impl BatchKind {
 }
 
 impl Known {
-    /// The word that clients are told.
+    /// The name reported to clients.
     pub fn name(self) -> &'static str {
         match self {
             Self::Applied => "applied",
@@ -550,7 +553,7 @@ impl Level {
     /// Every level, the weakest first.
     pub const ALL: [Self; 5] = [Self::One, Self::Sloppy, Self::Quorum, Self::Strict, Self::All];
 
-    /// Replicas of a row of `row` nodes that must take part.
+    /// Number of replicas that must take part, out of a replica set of `row` nodes.
     pub fn required(self, row: usize) -> usize {
         match self {
             Self::One => 1,
@@ -559,7 +562,7 @@ impl Level {
         }
     }
 
-    /// The word that clients use.
+    /// The name that clients use.
     pub fn name(self) -> &'static str {
         match self {
             Self::One => "one",
@@ -570,7 +573,7 @@ impl Level {
         }
     }
 
-    /// The level of that name, in any case.
+    /// Parses a level name, ignoring case.
     pub fn from_name(name: &str) -> Option<Self> {
         Self::ALL.into_iter().find(|level| level.name().eq_ignore_ascii_case(name))
     }

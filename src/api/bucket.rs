@@ -1,5 +1,5 @@
-//! Buckets: named sets of keys, each with the policy by which it is read and written. They stand in
-//! the layout, so all members agree on them.
+//! Buckets: named keyspaces, each with its own read and write policy. They are stored in the
+//! layout, so all members agree on them.
 
 use std::collections::BTreeMap;
 
@@ -12,40 +12,40 @@ use crate::limits::{BUCKETS_MAX, KEY_BYTES_MAX, RULES_MAX, VALUE_BYTES_CEILING};
 /// Longest name of a bucket, in bytes.
 pub const BUCKET_NAME_BYTES_MAX: usize = 64;
 
-/// How a bucket is read and written where a request says nothing else.
+/// A bucket's defaults and limits. A request may override the consistency settings.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Policy {
-    /// How many replicas must take part.
+    /// The default consistency level.
     pub level: Level,
-    /// Replaces the level's number for reads.
+    /// Overrides the level's read quorum.
     pub r: Option<u8>,
-    /// Replaces the level's number for writes.
+    /// Overrides the level's write quorum.
     pub w: Option<u8>,
-    /// What becomes of concurrent values that nobody has brought together.
+    /// How unresolved siblings are retained.
     pub view: Concurrent,
-    /// Longest value, in bytes; `None` = what the nodes take.
+    /// Maximum value size in bytes; `None` uses the node's limit.
     pub value_bytes_max: Option<u32>,
 }
 
-/// What becomes of concurrent values that nobody has brought together.
+/// The retention policy for unresolved siblings (concurrent values).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Concurrent {
-    /// The winner stays. Of the losers a few do, for a while: writers that never ask for them must
-    /// not fill the disk.
+    /// Keep the winner, and a few losers for a limited time, so that clients that never resolve
+    /// siblings cannot fill the disk.
     #[default]
     Winner,
-    /// All of them stay until a write that has seen them; one that would make too many is refused.
+    /// Keep every sibling until a write supersedes it. Refuse a write that would create too many.
     Siblings,
 }
 
-/// A bucket as the layout has it.
+/// A bucket's definition in the layout.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Bucket {
-    /// What clients call it.
+    /// The bucket's name.
     pub name: String,
-    /// How it is read and written.
+    /// The bucket's defaults and limits.
     pub policy: Policy,
-    /// What plain reads make of concurrent values, by what their keys begin with.
+    /// Merge rules that plain reads apply to siblings, by key prefix.
     pub rules: BTreeMap<String, Merge>,
 }
 
@@ -53,24 +53,24 @@ pub struct Bucket {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Buckets(BTreeMap<BucketId, Bucket>);
 
-/// A new bucket, or another policy for one that is there. What is `None` stays as it is.
+/// A request to create a bucket or change its policy. Fields that are `None` stay unchanged.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct BucketChange {
-    /// Which bucket.
+    /// The bucket's name.
     pub name: String,
-    /// Whether it is to be created.
+    /// Whether to create the bucket.
     pub creates: bool,
     /// See [`Policy::level`].
     pub level: Option<Level>,
-    /// See [`Policy::r`]; 0 = that of the level again.
+    /// See [`Policy::r`]; 0 removes the override.
     pub r: Option<u8>,
-    /// See [`Policy::w`]; 0 = that of the level again.
+    /// See [`Policy::w`]; 0 removes the override.
     pub w: Option<u8>,
     /// See [`Policy::view`].
     pub view: Option<Concurrent>,
-    /// See [`Policy::value_bytes_max`]; 0 = that of the nodes again.
+    /// See [`Policy::value_bytes_max`]; 0 restores the node's limit.
     pub value_bytes_max: Option<u32>,
-    /// See [`Bucket::rules`]: what keys begin with, and their rule from now on; `None` = no more.
+    /// See [`Bucket::rules`]: a key prefix and its new rule, or `None` to remove its rule.
     pub rule: Option<(String, Option<Merge>)>,
 }
 
@@ -81,7 +81,7 @@ pub fn is_bucket_name(name: &str) -> bool {
 }
 
 impl Concurrent {
-    /// The word that clients use.
+    /// The name that clients use.
     pub fn name(self) -> &'static str {
         match self {
             Self::Winner => "winner",
@@ -89,7 +89,7 @@ impl Concurrent {
         }
     }
 
-    /// The one of this name, in any case.
+    /// Parses a name, ignoring case.
     pub fn from_name(name: &str) -> Option<Self> {
         [Self::Winner, Self::Siblings].into_iter().find(|it| it.name().eq_ignore_ascii_case(name))
     }
@@ -108,22 +108,21 @@ impl Buckets {
         bucket == BucketId::default() || self.0.contains_key(&bucket)
     }
 
-    /// How a bucket is read and written; `None` = as `default` is where nothing was set.
+    /// The policy of a bucket; `None` if it has no entry, as for an unmodified `default`.
     pub fn policy(&self, bucket: BucketId) -> Option<&Policy> {
         Some(&self.0.get(&bucket)?.policy)
     }
 
-    /// The rule of a key: that of the longest beginning that has one.
+    /// The merge rule for a key, by longest matching prefix.
     pub fn rule(&self, key: &Key) -> Option<Merge> {
         let rules = &self.0.get(&key.bucket)?.rules;
-        // Of two beginnings of one key the longer one comes later.
+        // Of two prefixes of the same key, the longer one sorts later.
         let fitting = rules.iter().rev().find(|(start, _)| key.bytes.starts_with(start.as_bytes()));
         fitting.map(|(_, merge)| *merge)
     }
 
-    /// Carries out a change in a cluster with so many replicas of each key. Returns whether there
-    /// was anything to do: a change that is carried out again changes nothing. Refused, it has
-    /// changed nothing.
+    /// Applies a change, given the cluster's replication factor, and returns whether anything
+    /// changed. Idempotent. On error, nothing is modified.
     pub fn change(&mut self, change: &BucketChange, replicas: u8) -> Result<bool, Fault> {
         let id = BucketId::named(&change.name);
         let found = self.0.get(&id);
@@ -170,7 +169,7 @@ impl Buckets {
         Ok(true)
     }
 
-    /// Fills in what the bucket of a request says where its client said nothing.
+    /// Applies the bucket's policy to a request: fills in unset options and checks value sizes.
     pub fn apply(&self, request: &mut Request) -> Result<(), Fault> {
         let by_policy = std::mem::take(&mut request.by_policy);
         let Some(bucket) = request.op.bucket().filter(|bucket| !bucket.is_own()) else {
@@ -213,7 +212,7 @@ impl Policy {
 }
 
 impl Bucket {
-    /// One of which nothing was set yet.
+    /// A bucket with default settings.
     fn named(name: &str) -> Self {
         Self { name: name.to_owned(), policy: Policy::default(), rules: BTreeMap::new() }
     }

@@ -1,5 +1,4 @@
-//! How a version came to a replica, and what became of each version of a key: what EXPLAIN tells
-//! beside the bare facts.
+//! Version provenance for EXPLAIN: how a version reached a replica, and whether it is still live.
 
 use std::collections::BTreeMap;
 
@@ -9,27 +8,28 @@ use super::{Explained, Holding, Replica};
 use crate::causality::Dot;
 use crate::time::Hlc;
 
-/// Why a replica put the newest record of a key. Numbers stand in the log and between nodes.
+/// Why a replica wrote a key's newest record. The numeric codes are stored in the log and sent
+/// between nodes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Cause {
-    /// The record does not say: it is of an older version, or nobody's write.
+    /// Not recorded: the record comes from an older release, or from no write.
     #[default]
     Unsaid,
-    /// It led a write of a client.
+    /// This replica coordinated (led) a client write.
     Led,
-    /// The leader of a write sent it.
+    /// Replicated by the leader of a write.
     Write,
-    /// A read found that it had missed something.
+    /// Read repair.
     ReadRepair,
-    /// Another member sent what it had missed.
+    /// Anti-entropy: another replica pushed a missed write.
     Sync,
-    /// It compared its keys with those of other members.
+    /// Anti-entropy: a key-by-key comparison with other replicas.
     Comparison,
-    /// A value was over, and was taken away.
+    /// An expired value was removed.
     Expiry,
-    /// A node outside the row had kept it as a hint.
+    /// Hinted handoff from a fallback node.
     Hint,
-    /// The values are the same: a retry was noted, or what is known of the key was needed no more.
+    /// Only metadata changed: a retry marker was added, or obsolete context was dropped.
     Notes,
 }
 
@@ -46,17 +46,17 @@ impl Cause {
         Self::Notes,
     ];
 
-    /// Its number.
+    /// The numeric code.
     pub fn code(self) -> u8 {
         self as u8
     }
 
-    /// The cause of a number. One that this version does not know is as good as none.
+    /// Decodes a numeric code. Unknown codes map to `Unsaid`.
     pub fn of(code: u8) -> Self {
         Self::ALL.get(usize::from(code)).copied().unwrap_or_default()
     }
 
-    /// What people call it.
+    /// The display name.
     pub fn name(self) -> &'static str {
         match self {
             Self::Unsaid => "unknown",
@@ -72,36 +72,36 @@ impl Cause {
     }
 }
 
-/// One version of a key, as its replicas know it together.
+/// One version of a key, combined from the reports of all replicas.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Version {
-    /// The event that wrote it.
+    /// The dot of the write.
     pub dot: Dot,
-    /// When.
+    /// The timestamp of the write.
     pub hlc: Hlc,
-    /// The member of the row that led the write; `None` = none of those that are there now.
+    /// The replica that coordinated the write; `None` if it is not among the current replicas.
     pub leader: Option<String>,
     /// The replicas that hold it.
     pub held_by: Vec<String>,
-    /// What became of it.
+    /// The version's status.
     pub fate: Fate,
-    /// Why, in words.
+    /// An explanation of the status.
     pub why: String,
 }
 
-/// What became of a version.
+/// The status of a version: winner, sibling or superseded.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Fate {
-    /// Plain reads show it.
+    /// The winner, which plain reads return.
     Shown,
-    /// It stands beside the shown one.
+    /// Concurrent with the winner.
     Sibling,
-    /// A later write took its place; who still holds it has missed that.
+    /// Superseded by a later write. Replicas that still hold it have missed that write.
     Replaced,
 }
 
 impl Fate {
-    /// In one word.
+    /// The display name.
     pub fn name(self) -> &'static str {
         match self {
             Self::Shown => "shown",
@@ -112,7 +112,7 @@ impl Fate {
 }
 
 impl Explained {
-    /// Every version that a replica holds, the shown one first, with its fate.
+    /// Every version that some replica holds, with its status, winner first.
     pub fn versions(&self) -> Vec<Version> {
         let mut times: BTreeMap<Dot, Hlc> = BTreeMap::new();
         for replica in &self.replicas {
@@ -200,10 +200,10 @@ mod tests {
     use crate::causality::{Actor, NodeId};
     use crate::hash::{Key, PartitionId};
 
-    /// Replicas n1, n2 and so on, each with what it holds and what it knows, by numbers of events.
+    /// Builds replicas n1, n2, ... from the event numbers that each one holds and has seen.
     fn explained(held: &[(&[u64], &[u64])]) -> Explained {
         let node = |index: usize| NodeId([u8::try_from(index + 1).unwrap(); 16]);
-        // Events of one actor each, all of the first node.
+        // Each event has its own actor; all actors belong to the first node.
         let epoch = |number: &u64| u32::try_from(*number).unwrap();
         let actor = |number: &u64| Actor::new(node(0).tag(), epoch(number));
         let dot = |number: &u64| Dot { actor: actor(number), seq: 1 };
@@ -234,7 +234,7 @@ mod tests {
     fn each_version_is_shown_beside_it_or_replaced_and_the_reason_is_told() {
         let shown = "nothing has replaced it";
         assert_eq!(told(&[(&[2], &[1]), (&[2], &[1])]), [(2, Fate::Shown, shown.into())]);
-        // The second one has missed the newer write.
+        // The second replica missed the newer write.
         let late = format!("{shown}; it has not reached n2 yet");
         let gone = "a later write that had seen it reached n1";
         assert_eq!(

@@ -1,54 +1,55 @@
-//! When a value ends: what a client asks for, and what its leader makes of it.
+//! Expiry (TTL): the forms in which a client requests it, and their conversion to a timestamp.
 //!
-//! An expiry is absolute and stored in the version, so that all replicas agree on it. What a client
-//! gives relatively, the leader of the write turns into a time by its own clock. A value is over at
-//! its expiry, not only after it; by whose clock, docs/consistency.md says.
+//! An expiry time is absolute and stored in the version, so all replicas agree on it. The leader of
+//! the write converts a relative TTL using its own clock. A value is expired from its expiry time
+//! on, inclusive. `docs/consistency.md` says whose clock decides.
 
 use serde::{Deserialize, Serialize};
 
 use crate::causality::Entry;
 
-/// The last instant that an expiry can name, in milliseconds since the Unix epoch: what Redis
-/// clients can write.
+/// The latest expiry time, in milliseconds since the Unix epoch: the most that Redis clients can
+/// express.
 pub const EXPIRY_MS_MAX: u64 = u64::MAX / 2;
 
-/// Longest life that can be said in seconds, in milliseconds: a thousand years.
+/// Maximum TTL given in seconds: a thousand years, in milliseconds.
 const TTL_MS_MAX: u64 = 1_000 * 365 * 86_400_000;
 
-/// What a life in seconds may be, for messages.
+/// Describes the valid range of a TTL in seconds, for error messages.
 pub const TTL_WORDS: &str =
     "a number of seconds from 0.001 to a thousand years, with at most three decimals";
 
-/// When a new value is to end.
+/// The requested expiry of a new value.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Expiry {
-    /// Never.
+    /// The value never expires.
     #[default]
     Never,
-    /// When the value ends that its leader shows of the key; never where there is none.
+    /// Keep the expiry of the leader's current value (Redis `KEEPTTL`); never expire if there is
+    /// none.
     Kept,
-    /// So many milliseconds after its leader writes it, at least 1.
+    /// A TTL in milliseconds, at least 1, counted from the write at the leader.
     After(u64),
-    /// At this instant, in milliseconds since the Unix epoch. One that lies in the past makes the
-    /// write a delete.
+    /// An absolute time in milliseconds since the Unix epoch. A time in the past turns the write
+    /// into a delete.
     At(u64),
 }
 
-/// What must be true of the end that a value has, for it to get another one. A value that never
-/// ends counts as one that ends later than any other.
+/// The condition for changing an expiry (Redis `NX`, `XX`, `GT`, `LT`). A value without an expiry
+/// counts as expiring later than any other.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct OnlyIf {
-    /// `Some(true)`: it ends; `Some(false)`: it never ends.
+    /// `Some(true)`: the value must have an expiry; `Some(false)`: it must have none.
     pub ends: Option<bool>,
-    /// `Some(true)`: the new end is later than its own; `Some(false)`: it is earlier.
+    /// `Some(true)`: the new expiry must be later than the current one; `Some(false)`: earlier.
     pub later: Option<bool>,
 }
 
-/// Only a value that ends can be made to end no more.
+/// The condition of PERSIST: the value must have an expiry.
 pub const ENDS: OnlyIf = OnlyIf { ends: Some(true), later: None };
 
 impl OnlyIf {
-    /// Whether a value that ends at `old_ms` may end at `new_ms`; 0 = never.
+    /// Whether the expiry may change from `old_ms` to `new_ms`; 0 means never.
     pub fn allows(self, old_ms: u64, new_ms: u64) -> bool {
         let at = |ms: u64| if ms == 0 { u64::MAX } else { ms };
         self.ends.is_none_or(|ends| ends == (old_ms != 0))
@@ -59,7 +60,7 @@ impl OnlyIf {
 }
 
 impl Expiry {
-    /// After a decimal number of seconds; `None` = it is not as [`TTL_WORDS`] says.
+    /// Parses a TTL in decimal seconds; `None` if it does not match [`TTL_WORDS`].
     pub fn after_seconds(text: &str) -> Option<Self> {
         let (whole, decimals) = text.split_once('.').unwrap_or((text, "0"));
         let is_number = |part: &str| !part.is_empty() && part.bytes().all(|b| b.is_ascii_digit());
@@ -75,8 +76,8 @@ impl Expiry {
         (1..=TTL_MS_MAX).contains(&ms).then_some(Self::After(ms))
     }
 
-    /// What the entry of a write keeps: milliseconds since the Unix epoch; 0 = never. `shown` is
-    /// what the leader shows of the key, by the clock that says `unix_ms`.
+    /// Resolves to the stored expiry time, in milliseconds since the Unix epoch; 0 means never.
+    /// `unix_ms` is the leader's clock, and `shown` is the key's live winner at that time.
     pub fn at_leader(self, unix_ms: u64, shown: Option<&Entry>) -> u64 {
         match self {
             Self::Never => 0,

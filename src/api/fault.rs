@@ -1,4 +1,4 @@
-//! What can go wrong with a request: a stable code, what happened, and what to do next.
+//! Request errors. Each has a stable code and a message that says what happened and what to do.
 
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
@@ -6,13 +6,13 @@ use thiserror::Error;
 use super::{Denial, RequestId};
 use crate::limits;
 
-/// What is known of an operation that did not return OK.
+/// The outcome of a failed operation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Outcome {
-    /// It was not applied and never will be.
+    /// The operation was not applied and never will be.
     Refused,
-    /// It may have been applied, or may still be: its key must be read before it is written again.
+    /// The operation may have been applied, or may still be. Read the key before writing it again.
     Unknown,
 }
 
@@ -23,10 +23,10 @@ pub enum Fault {
     /// The bytes are not a request of this protocol.
     #[error("{text}")]
     BadRequest {
-        /// What is wrong with them.
+        /// The problem with the request.
         text: String,
     },
-    /// The command exists, but not in this version, or never will in this mode.
+    /// The command is recognized, but unsupported in this version or this mode.
     #[error("{what} is not supported: {instead}")]
     NotSupported {
         /// The command or option.
@@ -37,7 +37,7 @@ pub enum Fault {
     /// The key is too long.
     #[error("the key has {bytes} bytes, the limit is {max}", max = limits::KEY_BYTES_MAX)]
     KeyTooLarge {
-        /// Its length.
+        /// The key's length in bytes.
         bytes: u64,
     },
     /// The value is too long.
@@ -46,7 +46,7 @@ pub enum Fault {
          bucket)"
     )]
     ValueTooLarge {
-        /// Its length.
+        /// The value's length in bytes.
         bytes: u64,
         /// The limit of this node, or of the bucket.
         max: u64,
@@ -58,7 +58,7 @@ pub enum Fault {
         max_keys = limits::BATCH_KEYS_MAX, max_bytes = limits::BATCH_BYTES_MAX
     )]
     BatchTooLarge {
-        /// Number of its keys.
+        /// Number of keys in the batch.
         keys: u64,
         /// Bytes of its keys and values.
         bytes: u64,
@@ -69,7 +69,7 @@ pub enum Fault {
         /// The key, printable.
         key: String,
     },
-    /// The keys of a batch that must be isolated lie in rows of several nodes.
+    /// The batch must be isolated, but no single node replicates all its keys.
     #[error(
         "the keys of the batch lie on different groups of nodes, so it cannot be isolated; \
          give them one {{tag}}, or do without require"
@@ -78,22 +78,22 @@ pub enum Fault {
     /// The context token cannot be used.
     #[error("{text}; read the key again and send the token of that reply")]
     BadContext {
-        /// Why not.
+        /// The reason.
         text: String,
     },
     /// The session token cannot be used.
     #[error("{text}; begin a new session with an empty token")]
     BadSession {
-        /// Why not.
+        /// The reason.
         text: String,
     },
-    /// The replicas that answered do not know all that the session has seen.
+    /// The replicas that answered lack events that the session has seen.
     #[error(
         "the replicas that answered do not know all that this session has seen of the partition \
          ({detail}); retry, bring the others back, or read without the session"
     )]
     Stale {
-        /// Which ones did not answer, and why.
+        /// The replicas that did not answer, and why.
         detail: String,
     },
     /// r or w is 0 or above the number of replicas of the key.
@@ -103,53 +103,53 @@ pub enum Fault {
         which: String,
         /// The number asked for.
         number: u8,
-        /// Length of the row.
+        /// Size of the replica set.
         row: u8,
     },
     /// The cursor is not one that a scan returned.
     #[error("the cursor is not valid here: {text}")]
     BadCursor {
-        /// Why not.
+        /// The reason.
         text: String,
     },
-    /// The id of the request is that of another one.
+    /// The request id was already used for a different request.
     #[error(
         "the request id {request_id} was used for another request (other key, value or command); \
          nothing was applied; give each operation an id of its own"
     )]
     RequestIdReused {
-        /// The id.
+        /// The reused id.
         request_id: RequestId,
     },
-    /// The outcome of the request was asked for before this try of it came.
+    /// The request id is fenced: its outcome was queried before this attempt arrived.
     #[error(
         "this try was not applied: the outcome of request id {request_id} was asked for before, \
          and no new try of it is taken since; give a new write a new id"
     )]
     RequestIdRefused {
-        /// The id.
+        /// The fenced id.
         request_id: RequestId,
     },
     /// Too few replicas can be reached, are ready, or answered.
     #[error("{answered} of the {needed} replicas needed answered; {detail}")]
     Unavailable {
-        /// Replicas that must answer.
+        /// Number of replicas required.
         needed: u8,
-        /// Replicas that did.
+        /// Number of replicas that answered.
         answered: u8,
-        /// Which ones did not, why, and what to do.
+        /// The replicas that did not answer, why, and what to do.
         detail: String,
     },
     /// This node is not yet part of a cluster.
     #[error("this node belongs to no cluster yet: {detail}")]
     NoCluster {
-        /// What it waits for.
+        /// The condition that the node is waiting for.
         detail: String,
     },
-    /// Too much is in flight here.
+    /// The node is overloaded and sheds the request.
     #[error("this node is overloaded ({what}); retry in {retry_after_ms} ms")]
     Overloaded {
-        /// Which bound was reached.
+        /// The limit that was reached.
         what: String,
         /// When a retry may succeed, in milliseconds.
         retry_after_ms: u32,
@@ -162,22 +162,22 @@ pub enum Fault {
     /// The memory budget is used up.
     #[error("the memory budget is used up: reads and deletes go on, new values are refused")]
     OutOfMemory,
-    /// Every replica that could answer holds a damaged record of this key.
+    /// Every replica that could answer holds a corrupt record of this key.
     #[error(
         "the record of this key is damaged on {damaged} replica(s) \
          and too few others can answer for it"
     )]
     Damaged {
-        /// Replicas whose record is damaged.
+        /// Number of replicas with a corrupt record.
         damaged: u8,
     },
-    /// The key has as many siblings as its bucket allows, or they are too long with one more.
+    /// One more sibling would exceed the bucket's limit on sibling count or total size.
     #[error(
         "the key has {siblings} unresolved siblings, and there is no room for one more; read it \
          and write with its context"
     )]
     TooManySiblings {
-        /// Their number.
+        /// The current number of siblings.
         siblings: u32,
     },
     /// The cluster has no such bucket.
@@ -186,13 +186,13 @@ pub enum Fault {
          `peerage bucket create` makes one, which other nodes know a moment later"
     )]
     NoBucket,
-    /// A bucket cannot be made, or changed, like this.
+    /// The bucket cannot be created or changed as requested.
     #[error("{text}; nothing was changed")]
     BadBucket {
-        /// Why not.
+        /// The reason.
         text: String,
     },
-    /// The time ran out before anything was done.
+    /// The request timed out before anything was applied.
     #[error("the time ran out before anything was done; nothing was applied")]
     TimedOut,
     /// The node is stopping.
@@ -207,15 +207,15 @@ pub enum Fault {
     OutcomeUnknown {
         /// The id to retry with.
         request_id: RequestId,
-        /// How far it came.
+        /// How far the write got.
         detail: String,
     },
-    /// The client may not.
+    /// Authentication or authorization failed.
     #[error(transparent)]
     Denied(#[from] Denial),
 }
 
-/// What to do when it is not known whether a write was applied.
+/// The advice for a write whose outcome is unknown.
 fn advice(id: RequestId) -> &'static str {
     if id.is_given() {
         "send it again with the same request id, to this node or another one"

@@ -1,26 +1,26 @@
-//! Rules by which concurrent values are shown as one.
+//! Merge rules, which combine siblings into one value at read time.
 
 use serde::{Deserialize, Serialize};
 
-/// What a plain read makes of concurrent values.
+/// How a plain read merges concurrent values.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Merge {
-    /// Of JSON arrays: every element once, the oldest array first.
+    /// Union of JSON arrays: every element once, those of the oldest array first.
     Union,
-    /// Of JSON objects: every field; of a field that several have the newest, or their merged
-    /// fields where all are objects.
+    /// Merge of JSON objects. For a field in several of them the newest value wins, unless all the
+    /// values are objects, which merge recursively.
     Json,
-    /// Of numbers: the largest.
+    /// The largest number.
     Max,
-    /// Of numbers: the smallest.
+    /// The smallest number.
     Min,
 }
 
 impl Merge {
-    /// All of them, in the order of the documents.
+    /// Every rule, in the order of the documentation.
     pub const ALL: [Self; 4] = [Self::Union, Self::Json, Self::Max, Self::Min];
 
-    /// The word that clients use.
+    /// The name that clients use.
     pub fn name(self) -> &'static str {
         match self {
             Self::Union => "union",
@@ -30,7 +30,7 @@ impl Merge {
         }
     }
 
-    /// The one of this name, in any case.
+    /// Parses a rule name, ignoring case.
     pub fn from_name(name: &str) -> Option<Self> {
         Self::ALL.into_iter().find(|merge| merge.name().eq_ignore_ascii_case(name))
     }

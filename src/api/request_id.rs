@@ -1,8 +1,8 @@
-//! The name of one operation of a client: the same at every try of it, at whatever node.
+//! Request ids (idempotency keys): one id per client operation, shared by all attempts on any node.
 //!
-//! An id that begins with the time at which it was made (version 7 of the UUIDs, RFC 9562) lets a
-//! node tell whether it would still remember it. Ids that nodes make in the place of clients have a
-//! form of their own: nobody can have sent one before, so nodes do not remember them.
+//! An id that starts with its creation time (UUID version 7, RFC 9562) lets a node tell whether it
+//! would still remember that id. Ids that nodes generate for clients have a distinct format: no
+//! client can have sent one before, so nodes do not record them.
 
 use std::fmt;
 
@@ -11,66 +11,65 @@ use serde::{Deserialize, Serialize};
 use super::{Expiry, Op};
 use crate::hash::{Fingerprint, Key, fold};
 
-/// The name that a client, or the coordinator in its place, gives to one operation.
+/// The idempotency key of one operation, chosen by the client or else by the coordinator.
 #[derive(
     Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize,
 )]
 pub struct RequestId(pub u128);
 
-/// What the sender of a write knows of other tries of it.
+/// Whether a write may have other attempts, as far as its sender knows.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Attempt {
-    /// There was none, and none will follow if this one is acknowledged.
+    /// There was no earlier attempt, and none will follow if this one is acknowledged.
     First,
-    /// There may be others, so its leader notes the retry with the key.
+    /// There may be other attempts, so the leader stores a retry marker with the key.
     Again,
 }
 
-/// How ids that a node made begin.
+/// The prefix of node-generated ids.
 const OF_NODE: u128 = 0xffff << 112;
-/// Where the version of a UUID stands, and its variant.
+/// Bit positions of the UUID version and variant fields.
 const VERSION_SHIFT: u32 = 76;
 const VARIANT_SHIFT: u32 = 62;
-/// Versions: made of a time, and of the owner's own making.
+/// UUID versions: 7 is time-ordered, 8 is custom.
 const OF_TIME: u128 = 7;
 const OF_OWNER: u128 = 8;
 const VARIANT: u128 = 0b10;
 
 impl RequestId {
-    /// An id that a node makes at this time for a request whose client gave none; the low 62 bits
-    /// of `random` make it unique.
+    /// Generates a request id on a node, for a client that gave none. The low 62 bits of `random`
+    /// make it unique.
     pub fn of_node(unix_ms: u64, random: u128) -> Self {
         let unix_ms = u128::from(unix_ms);
         let time = (unix_ms >> 12 & 0xffff_ffff) << 80 | (unix_ms & 0xfff) << 64;
         Self(with_version(time | random & (u128::MAX >> 66), OF_OWNER) | OF_NODE)
     }
 
-    /// An id made at this time; the low 74 bits of `random` make it unique.
+    /// Generates a time-ordered id. The low 74 bits of `random` make it unique.
     pub fn of_time(unix_ms: u64, random: u128) -> Self {
         let time = u128::from(unix_ms) << 80;
         Self(with_version(time | random & (u128::MAX >> 48), OF_TIME))
     }
 
-    /// Whether a client gave it, so that the same may come again.
+    /// Whether a client supplied the id, so that a retry may repeat it.
     pub fn is_given(self) -> bool {
         self.0 != 0 && self.unix_ms_of_node().is_none()
     }
 
-    /// When it was made by the clock of its client, if it says.
+    /// The creation time by the client's clock, if the id is time-ordered.
     pub fn unix_ms(self) -> Option<u64> {
         let time = u64::try_from(self.0 >> 80).expect("48 bits of 128 fit 64");
         self.is_version(OF_TIME).then_some(time)
     }
 
-    /// When a node made it, by the clock of that node.
+    /// The creation time by the node's clock, if a node generated the id.
     pub fn unix_ms_of_node(self) -> Option<u64> {
         let time = (self.0 >> 80 & 0xffff_ffff) << 12 | self.0 >> 64 & 0xfff;
         let is_of_node = self.0 & OF_NODE == OF_NODE && self.is_version(OF_OWNER);
         is_of_node.then(|| u64::try_from(time).expect("44 bits of 128 fit 64"))
     }
 
-    /// The id that clients write so: 32 hexadecimal digits, not all zero, with or without the
-    /// hyphens of a UUID.
+    /// Parses 32 hexadecimal digits, not all zero, with or without UUID hyphens.
     pub fn from_text(text: &str) -> Option<Self> {
         let is_uuid = text.len() == 36
             && text.bytes().enumerate().all(|(at, byte)| (byte == b'-') == HYPHENS.contains(&at));
@@ -82,7 +81,7 @@ impl RequestId {
         (id != 0).then_some(Self(id))
     }
 
-    /// What a sibling keeps of it: both halves, folded; 0 only for no id.
+    /// The 64-bit fingerprint that a sibling stores: both halves folded together; 0 only for no id.
     pub fn mark(self) -> u64 {
         if self.0 == 0 {
             return 0;
@@ -96,7 +95,7 @@ impl RequestId {
     }
 }
 
-/// Where the hyphens of a UUID stand.
+/// Positions of the hyphens in a UUID.
 const HYPHENS: [usize; 4] = [8, 13, 18, 23];
 
 fn with_version(bits: u128, version: u128) -> u128 {
@@ -111,9 +110,11 @@ impl fmt::Display for RequestId {
 }
 
 impl Op {
-    /// What tells this write of one key from another one under the same id; 0 for anything else.
-    /// What the writer has seen does not count: a retry on another connection may know more. Nor
-    /// does the key of a delete, because one command deletes several keys under one id.
+    /// A fingerprint that distinguishes single-key writes that share a request id; 0 for other
+    /// operations.
+    ///
+    /// It excludes the context, because a retry on another connection may have seen more. It
+    /// excludes the key of a delete, because one command deletes several keys under one id.
     pub fn print(&self) -> u64 {
         match self {
             Self::Put { key, value, context: _, expiry } => {
@@ -128,7 +129,7 @@ impl Op {
                 let said = |word: Option<bool>| word.map_or(0, |word| 1 + u8::from(word));
                 add(&mut print, key, &[said(only_if.ends), said(only_if.later)]);
                 add_expiry(&mut print, *expiry);
-                // One part more than a put has: its value may be any bytes.
+                // The extra field keeps this distinct from a put, whose value may be any bytes.
                 print.add(b"expire");
                 print.finish() & !SEVERAL_KEYS
             }
@@ -145,18 +146,18 @@ impl Op {
     }
 }
 
-/// Set in the print of a request that may have more keys than one.
+/// The fingerprint bit that is set if the request may have several keys.
 pub const SEVERAL_KEYS: u64 = 1;
 
-/// What tells one key of a batch from another one under the same id. When it ends does not count:
-/// who writes a batch in parts says that in another way than its client.
+/// The fingerprint of one batch item. It excludes the expiry, because a batch that is written in
+/// parts expresses the expiry differently from its client.
 pub fn print_of_part(key: &Key, value: &[u8]) -> u64 {
     let mut print = Fingerprint::default();
     add(&mut print, key, value);
     print.finish() | SEVERAL_KEYS
 }
 
-/// Whether the request of this print may have more keys, under the same id.
+/// Whether the request with this fingerprint may have more keys under the same id.
 pub fn may_have_more_keys(print: u64) -> bool {
     print & SEVERAL_KEYS != 0
 }
@@ -215,7 +216,7 @@ mod tests {
         assert_eq!(RequestId(7 << 64).unix_ms(), None);
         assert_eq!(RequestId(0).mark(), 0);
         assert_eq!(RequestId(5 << 64 | u128::from(fold(5, 0))).mark(), 1);
-        // As where one half numbers the clients and the other one their requests.
+        // For example, one half numbers the clients and the other half their requests.
         assert_ne!(RequestId(1 << 64 | 2).mark(), RequestId(2 << 64 | 1).mark());
     }
 

@@ -1,5 +1,5 @@
-//! What one connection has chosen and what it was shown: the level, and the values of its last
-//! plain reads, so that a read followed by a write supersedes just what the reader saw.
+//! Per-connection state: the chosen options, and the contexts of recent plain reads, so that a
+//! write after a read supersedes exactly the value that was read.
 
 use std::collections::VecDeque;
 
@@ -9,58 +9,58 @@ use crate::hash::{BucketId, Key, Token};
 use crate::limits::{SESSION_SHOWN_KEYS_MAX, SESSION_SHOWN_MS};
 use crate::time::Mono;
 
-/// Commands of newline-JSON that take part in a session: they read and write keys by their names.
+/// The newline-JSON commands that take part in a session: those that read or write named keys.
 pub const IN_SESSION: [&str; 8] =
     ["SET", "GET", "DELETE", "EXPIRE", "PERSIST", "TTL", "BULK_SET", "MGET"];
 
-/// The memory of one connection.
+/// The state of one client connection.
 #[derive(Clone, Debug, Default)]
 pub struct Session {
-    /// The level of requests that name none; `None` = that of their bucket.
+    /// The default consistency level; `None` uses the bucket's.
     pub level: Option<Level>,
-    /// The bucket of requests that name none.
+    /// The default bucket.
     pub bucket: BucketId,
-    /// What it may do.
+    /// The authentication state.
     pub access: Access,
-    /// What its client has seen, once it wants reads never to show less: of RESP, where a command
-    /// cannot carry that by itself.
+    /// The session token, once the client has enabled session guarantees. Used for RESP, whose
+    /// commands cannot carry a token.
     pub witnessed: Option<Box<SessionToken>>,
     shown: Shown,
     waiting: Waiting,
 }
 
-/// The values that were shown, the oldest first.
+/// The contexts of recent plain reads, oldest first.
 ///
-/// A token stands for its key. Should another key have the same, its next write would not supersede
-/// what is there, but become a sibling of it.
+/// Keys are identified by their ring token. On a collision, the other key's next write would create
+/// a sibling instead of superseding the current value.
 #[derive(Clone, Debug, Default)]
 struct Shown {
     values: VecDeque<(Token, WriteContext, Mono)>,
-    /// The low half of each token: every read and every write searches them, mostly in vain. They
-    /// lie side by side, so that many are compared at once.
+    /// The low 32 bits of each token. Every read and write searches them and usually misses, so
+    /// they are stored densely for a vectorized comparison.
     marks: VecDeque<u32>,
 }
 
-/// The calls that wait for their answers, which leave in the order of the calls, and what was
-/// written meanwhile: the answer to an older read shows nothing that such a write has not used up.
+/// Tracks pipelined calls, which are answered in order, and the keys written while they wait. An
+/// earlier read's reply must not record a context that a later write has already consumed.
 #[derive(Clone, Debug, Default)]
 struct Waiting {
-    /// Calls that were taken, and that were answered, ever. The next one has the first number.
+    /// Total calls accepted and answered. `taken` is also the number of the next call.
     taken: u64,
     answered: u64,
-    /// The last keys that were written while others waited, with the numbers of their calls.
+    /// Recent keys written while earlier calls were pending, each with its call number.
     written: VecDeque<(u64, Token)>,
-    /// Of older calls than this one nothing is noted: more was written since than is remembered.
+    /// Reads before this call number record no context, because `written` has overflowed since.
     forgotten: u64,
 }
 
 impl Session {
-    /// A call was taken from the client.
+    /// Records that a call was accepted from the client.
     pub fn note_call(&mut self) {
         self.waiting.taken += 1;
     }
 
-    /// The oldest call that waited was answered.
+    /// Records that the oldest pending call was answered.
     pub fn note_answer(&mut self) {
         self.waiting.answered += 1;
         while self.waiting.written.front().is_some_and(|(call, _)| *call <= self.waiting.answered) {
@@ -68,11 +68,11 @@ impl Session {
         }
     }
 
-    /// The oldest call that waits, a plain read of the key with this token, shows a value that
-    /// `context` covers. A read that found nothing is not noted: clients that fill a cache would
-    /// breed siblings.
+    /// Records that the oldest pending call, a plain read of the key with this token, returned a
+    /// value that `context` covers. Misses are not recorded, or clients that fill a cache would
+    /// create siblings.
     pub fn note_shown(&mut self, token: Token, context: WriteContext, now: Mono) {
-        // It is older than what this answer shows.
+        // Any stored context is older than this reply.
         self.shown.take(token);
         if self.waiting.is_used_up(token) {
             return;
@@ -85,8 +85,8 @@ impl Session {
         self.shown.marks.push_back(mark(token));
     }
 
-    /// The context of a plain write of `key`: what was shown of it within the last minute, which
-    /// this write uses up, or else everything that its leader holds.
+    /// The context for a plain write of `key`. Consumes the context of a read within the last
+    /// minute; without one, the write supersedes every version that its leader holds.
     pub fn take_context(&mut self, key: &Key, now: Mono) -> WriteContext {
         self.waiting.note_written(key.token);
         match self.shown.take(key.token) {
@@ -95,25 +95,25 @@ impl Session {
         }
     }
 
-    /// A write of `key` that took its context from elsewhere. It uses up what was shown all the
-    /// same: else the next plain write would become a sibling of this connection's own value.
+    /// Records a write of `key` that has its own context. It still consumes the remembered read, or
+    /// the next plain write would become a sibling of this connection's own value.
     pub fn note_written(&mut self, key: &Key) {
         self.waiting.note_written(key.token);
         self.shown.take(key.token);
     }
 
-    /// What a request for `key` needs to know of what the client has seen.
+    /// The part of the session token that a request for `key` needs.
     pub fn part(&self, key: Option<&Key>) -> Option<Box<SessionPart>> {
         let witnessed = self.witnessed.as_ref()?;
         Some(Box::new(witnessed.part(key.map(|key| key.token))))
     }
 
-    /// A connection with this standing, which was shown nothing yet.
+    /// The state of a new connection with this authentication state.
     pub fn new(access: Access) -> Self {
         Self { access, ..Self::default() }
     }
 
-    /// Forgets everything, as RESET does, the token of the client too.
+    /// Clears all state, including authentication, as RESET does.
     pub fn reset(&mut self) {
         let mut access = std::mem::take(&mut self.access);
         access.forget();
@@ -124,7 +124,7 @@ impl Session {
 }
 
 impl Waiting {
-    /// The call that is being taken writes a key.
+    /// Records that the call being accepted writes a key.
     fn note_written(&mut self, token: Token) {
         if self.taken == self.answered {
             return;
@@ -143,9 +143,9 @@ impl Waiting {
 }
 
 impl Shown {
-    /// Takes out what was shown of a key, and when.
+    /// Removes and returns the remembered context of a key and the time of the read.
     fn take(&mut self, token: Token) -> Option<(WriteContext, Mono)> {
-        // It does not stop at what it finds: that would compare one after the other.
+        // No early exit, so that the compiler can vectorize the comparison.
         let wanted = mark(token);
         if self.marks.iter().fold(0, |found, &mark| found | u32::from(mark == wanted)) == 0 {
             return None;

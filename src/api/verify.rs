@@ -1,48 +1,48 @@
-//! Whether the replicas of partitions are equal: what VERIFY asks and tells.
+//! The results of VERIFY, which checks whether the replicas of partitions agree.
 
 use serde::{Deserialize, Serialize};
 
 use crate::hash::PartitionId;
 
-/// Partitions that one answer speaks of at most.
+/// Maximum number of partitions in one reply.
 pub const VERIFIED_MAX: u16 = 256;
 
-/// Some neighbouring partitions, and where the next ones begin.
+/// The results for a run of consecutive partitions.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Verified {
-    /// In the order of the ring.
+    /// The results, in ring order.
     pub partitions: Vec<Compared>,
-    /// The first one that is not among them; `None` = the ring is at its end.
+    /// The partition at which to continue; `None` at the end of the ring.
     pub next: Option<PartitionId>,
 }
 
-/// One partition, by the word of its replicas.
+/// The comparison of one partition's replicas.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Compared {
-    /// Which partition.
+    /// The compared partition.
     pub partition: PartitionId,
-    /// When all replicas were last known to be equal, in milliseconds since the Unix epoch; 0 = not
-    /// since they started.
+    /// When all replicas were last known to be equal, in milliseconds since the Unix epoch; 0 if
+    /// not since they started.
     pub equal_ms: u64,
-    /// The name of each member of the row, and how it stands.
+    /// The name and status of each replica.
     pub replicas: Vec<(String, Standing)>,
 }
 
-/// How one replica stands to the others.
+/// The status of one replica relative to the others.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Standing {
-    /// It lacks nothing that another one has.
+    /// The replica lacks nothing that another one has.
     Equal,
-    /// It lacks so many events, or so many of its keys are not what others hold.
+    /// The replica lacks this many events, or this many of its keys differ from the others'.
     Behind(u64),
-    /// It is being rebuilt after damage, and cannot say.
+    /// The replica is rebuilding after corruption and cannot be compared.
     Rebuilding,
-    /// It cannot be reached, or did not answer.
+    /// The replica is unreachable or did not answer.
     Silent,
 }
 
 impl Standing {
-    /// In one word.
+    /// The name reported to clients.
     pub fn name(self) -> &'static str {
         match self {
             Self::Equal => "equal",
@@ -52,7 +52,7 @@ impl Standing {
         }
     }
 
-    /// What it lacks, as far as that is known.
+    /// Number of events or keys that the replica is known to lack.
     pub fn lacks(self) -> u64 {
         if let Self::Behind(number) = self { number } else { 0 }
     }

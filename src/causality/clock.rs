@@ -1,9 +1,9 @@
-//! The clock of one replica of one partition: which dots are reflected in its keys.
+//! The partition clock: a bitmapped version vector of the dots that one replica has applied.
 //!
-//! Per actor a base, "every event up to here", and a sparse bitmap of events above it. Invariant
-//! I1: a dot in the clock is durably reflected in the keys, by its own version or by one that
-//! supersedes it. Only the base may be used to fill an object (rule R3): the bits above it say
-//! nothing about events in between.
+//! For each actor it stores a base (every event up to this number) and a sparse bitmap of events
+//! above it. Invariant I1: every dot in the clock is durably reflected in the keys, by its own
+//! version or by one that supersedes it. Only the base may be used to fill an object (rule R3),
+//! because the bits above it say nothing about the events in between.
 
 use std::cmp::Ordering;
 use std::ops::RangeInclusive;
@@ -19,7 +19,7 @@ use crate::prefetch;
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PartitionClock(Vec<(Actor, Reach)>);
 
-/// What is known of one actor.
+/// The known events of one actor.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 struct Reach {
     base: u64,
@@ -28,23 +28,23 @@ struct Reach {
 }
 
 impl PartitionClock {
-    /// A clock that knows nothing.
+    /// An empty clock.
     pub const fn new() -> Self {
         Self(Vec::new())
     }
 
-    /// A clock that knows every event up to these.
+    /// A clock that contains every event up to `bases`.
     pub fn upto(bases: &VersionVector) -> Self {
         let reach = |(actor, base)| (actor, Reach { base, above: Vec::new() });
         Self(bases.iter().map(reach).collect())
     }
 
-    /// For each actor its base, and the events above it: number / 64, bits.
+    /// For each actor, its base and the events above it as (number / 64, bits).
     pub(super) fn parts(&self) -> impl Iterator<Item = (Actor, u64, &[(u64, u64)])> {
         self.0.iter().map(|(actor, reach)| (*actor, reach.base, reach.above.as_slice()))
     }
 
-    /// The same, put together again. An actor without events is passed over.
+    /// Adds one item in the form that `parts` yields. An actor without events is skipped.
     pub(super) fn add_part(&mut self, actor: Actor, base: u64, above: &[(u64, u64)]) {
         if base == 0 && above.iter().all(|(_, bits)| *bits == 0) {
             return;
@@ -57,7 +57,7 @@ impl PartitionClock {
         reach.normalize();
     }
 
-    /// It is about to be looked at.
+    /// Prefetches the clock into the CPU cache.
     pub(crate) fn prefetch(&self) {
         prefetch::fetch(&*self.0);
     }
@@ -72,19 +72,19 @@ impl PartitionClock {
         self.reach(actor).map_or(0, |reach| reach.base)
     }
 
-    /// The number of the last event of `actor` that is known, gaps below it or not.
+    /// The highest known event of `actor`, regardless of gaps below it.
     pub(crate) fn highest_of(&self, actor: Actor) -> u64 {
         self.reach(actor).map_or(0, Reach::highest)
     }
 
-    /// Takes note of `dot`. Numbers start at 1; 0 names nothing and is passed over.
+    /// Adds `dot`. Sequence numbers start at 1; 0 is ignored.
     pub fn add(&mut self, dot: Dot) {
         if dot.seq > 0 {
             self.reach_mut(dot.actor).add(dot.seq);
         }
     }
 
-    /// Takes note of these events of an actor.
+    /// Adds a range of events of one actor.
     pub fn add_run(&mut self, actor: Actor, events: RangeInclusive<u64>) {
         let reach = self.reach_mut(actor);
         if reach.above.is_empty() && reach.base.saturating_add(1) >= *events.start() {
@@ -94,7 +94,7 @@ impl PartitionClock {
         }
     }
 
-    /// Takes note of everything that `other` knows. Only after its data are durable here.
+    /// Adds every event in `other`. Call this only once their data is durable on this replica.
     pub fn join(&mut self, other: &Self) {
         for (actor, theirs) in &other.0 {
             let ours = self.reach_mut(*actor);
@@ -106,7 +106,7 @@ impl PartitionClock {
         }
     }
 
-    /// The bases alone: what an object of this replica may be filled with.
+    /// The bases as a version vector: the only part that may be used to fill an object.
     pub fn bases(&self) -> VersionVector {
         let known = |reach: &Reach| {
             if planted(Bug::FillBeyondBase) { reach.highest() } else { reach.base }
@@ -144,7 +144,7 @@ impl PartitionClock {
         bases.fold(self.scattered(), u64::saturating_add)
     }
 
-    /// 64 bits that two clocks share only if they know the same events.
+    /// A 64-bit digest of the set of known events, for comparing clocks.
     pub fn digest(&self) -> u64 {
         let mut print = Fingerprint::default();
         for (actor, reach) in self.0.iter().filter(|(_, reach)| *reach != Reach::default()) {
@@ -179,8 +179,8 @@ impl PartitionClock {
         common
     }
 
-    /// Forgets all actors of each node but the latest. It looks safe once everybody knows all of
-    /// their events, and is not: see [`Bug::SealedActorDropped`], for which alone it is here.
+    /// Drops all but the latest actor of each node. This looks safe once every replica has all
+    /// their events, but is not. It exists only for [`Bug::SealedActorDropped`].
     pub(crate) fn without_sealed(mut self) -> Self {
         let latest: Vec<Actor> = self.0.iter().map(|(actor, _)| *actor).collect();
         let is_sealed = |actor: &Actor| latest.iter().any(|l| l.tag() == actor.tag() && l > actor);
@@ -210,13 +210,13 @@ impl Reach {
         seq <= self.base || self.above_in(seq / 64) & (1 << (seq % 64)) != 0
     }
 
-    /// The events of a word that are known above the base.
+    /// The bits of one bitmap word for known events above the base.
     fn above_in(&self, word: u64) -> u64 {
         let index = self.above.binary_search_by_key(&word, |entry| entry.0).ok();
         index.and_then(|index| self.above.get(index)).map_or(0, |(_, bits)| *bits)
     }
 
-    /// The events of a word that are known.
+    /// The bits of one bitmap word for all known events, including those up to the base.
     fn word(&self, word: u64) -> u64 {
         match word.cmp(&(self.base / 64)) {
             Ordering::Less => u64::MAX,
@@ -225,7 +225,7 @@ impl Reach {
         }
     }
 
-    /// The highest event, whatever is missing below it.
+    /// The highest known event, regardless of gaps below it.
     fn highest(&self) -> u64 {
         self.above.last().map_or(self.base, |(word, bits)| word * 64 + u64::from(bits.ilog2()))
     }
@@ -246,9 +246,8 @@ impl Reach {
         }
     }
 
-    /// Raises the base over every event that follows it, and forgets bits at or below it.
-    ///
-    /// Touches the words up to the first gap only, so a run of dots costs O(1) each.
+    /// Advances the base over the contiguous events that follow it, and clears bits at or below it.
+    /// Touches only the words up to the first gap, so consecutive dots cost O(1) each.
     fn normalize(&mut self) {
         let mut spent = 0;
         for (word, bits) in &mut self.above {
@@ -264,7 +263,7 @@ impl Reach {
                 *bits &= bits_from(next % 64 + run);
             }
             if *bits != 0 {
-                // A gap: what stands in later words lies above it.
+                // A gap: all later words lie above it.
                 break;
             }
             spent += 1;
@@ -273,7 +272,7 @@ impl Reach {
     }
 }
 
-/// All bits of a word at or above `place`, which may be 64: none.
+/// A mask of the bits at or above `place`; empty if `place` is 64.
 fn bits_from(place: u64) -> u64 {
     u32::try_from(place).ok().and_then(|place| u64::MAX.checked_shl(place)).unwrap_or(0)
 }

@@ -1,7 +1,7 @@
-//! Pure values that say what happened before what: dots, partition clocks, objects with siblings.
+//! Causality tracking: dots, partition clocks and objects with siblings. All are pure values.
 //!
-//! Dots are minted per (partition, actor), each replica keeps one clock per partition, and each key
-//! keeps its siblings and only that part of its causal context which the partition clock does not
+//! Dots are minted per (partition, actor). Each replica keeps one clock per partition. Each key
+//! keeps its siblings and only the part of its causal context that the partition clock does not
 //! already cover. Source: Goncalves, Almeida, Baquero, Fonte, "DottedDB: Anti-Entropy without
 //! Merkle Trees, Deletes without Tombstones", SRDS 2017, scoped to a partition instead of a node.
 

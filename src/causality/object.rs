@@ -1,7 +1,9 @@
-//! The value of one key: its siblings and its causal context; and the four operations on it.
+//! The object stored under one key (siblings plus causal context) and its four operations: fill,
+//! strip, merge and put.
 //!
-//! A key with no entries is a delete that some replica may not have seen yet. Invariant I3: an
-//! entry (a, n) in the context of key k means that every event of a *on k* up to n is known.
+//! An object without entries is a tombstone: a delete that some replica may not have seen yet.
+//! Invariant I3: an entry (a, n) in the context of key k means that every event of a *on k* up to n
+//! is known.
 
 use std::cmp::{Ordering, Reverse};
 
@@ -16,32 +18,33 @@ use crate::time::Hlc;
 /// One sibling.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Entry {
-    /// The event that wrote it.
+    /// The dot of the write.
     pub dot: Dot,
-    /// When it was written, by the hybrid clock of its leader: the order of display.
+    /// The write's timestamp from its leader's hybrid logical clock. It orders siblings for
+    /// display.
     pub hlc: Hlc,
-    /// When it ends, in milliseconds since the Unix epoch; 0 = never.
+    /// The expiry time in milliseconds since the Unix epoch; 0 means never.
     pub expiry_ms: u64,
-    /// The mark of the request that wrote it; 0 = the request had no id to keep.
+    /// The fingerprint of the write's request id; 0 if there is no id to keep.
     pub rid: u64,
     /// Kind of value; 0 = plain register.
     pub tag: u8,
-    /// Place inside a composite value; empty for plain registers.
+    /// The position inside a composite value; empty for plain registers.
     pub path: Bytes,
     /// The value itself.
     pub payload: Bytes,
 }
 
-/// All siblings of a key, sorted by dot, and what is causally known about the key.
+/// All siblings of a key, sorted by dot, and the key's causal context.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Object {
     /// Sorted by dot, each dot once.
     pub entries: Vec<Entry>,
-    /// Filled or stripped, as the place says that holds it.
+    /// The causal context, either filled or stripped; the holder of the object documents which.
     pub ctx: VersionVector,
 }
 
-/// What [`put`] makes.
+/// The result of [`put`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Put {
     /// The new object, with its full context.
@@ -56,19 +59,20 @@ impl Entry {
         Self { dot, hlc, expiry_ms: 0, rid: 0, tag: 0, path: Bytes::new(), payload }
     }
 
-    /// Whether it is over for a clock that says `unix_ms`: at its expiry, not only after it.
+    /// Whether the entry has expired at `unix_ms`. The expiry time itself counts as expired.
     pub fn is_over(&self, unix_ms: u64) -> bool {
         self.expiry_ms != 0 && self.expiry_ms <= unix_ms
     }
 
-    /// What tells its value from an equal one: the mark of its request, or else of its event. Who
-    /// changes its end writes under this mark, so two leaders that do so at once leave one value.
+    /// The fingerprint that distinguishes this value from an equal one: that of its request id, or
+    /// else of its dot. An expiry change reuses it, so concurrent changes at two leaders leave one
+    /// visible value.
     pub fn mark(&self) -> u64 {
         let Dot { actor, seq } = self.dot;
         if self.rid == 0 { (actor.0 ^ seq.rotate_left(32)).max(1) } else { self.rid }
     }
 
-    /// Whether both are one value: tries of one request, or one is the other with another end.
+    /// Whether both are the same value: attempts of one request, or copies that differ in expiry.
     fn is_copy_of(&self, other: &Self) -> bool {
         self.is_try_of(other.mark(), &other.payload) || other.is_try_of(self.mark(), &self.payload)
     }
@@ -80,12 +84,13 @@ impl Entry {
 }
 
 impl Object {
-    /// What is known of a [plain](Self::plain) object without its record: the event, not the value.
+    /// The stand-in for a [plain](Self::plain) object whose record is not loaded: its dot without
+    /// its value.
     pub fn of_event(dot: Dot) -> Self {
         Self { entries: vec![Entry::register(dot, Hlc(0), Bytes::new())], ..Self::default() }
     }
 
-    /// Whether it knows of an event, and that this is gone.
+    /// Whether the object has seen `dot` and no longer holds that version.
     pub fn supersedes(&self, dot: Dot) -> bool {
         self.ctx.covers(dot) && self.dots().all(|own| own != dot)
     }
@@ -95,8 +100,8 @@ impl Object {
         self.entries.is_empty() && self.ctx.is_empty()
     }
 
-    /// The event of its only sibling, where that is a plain register without an end and nothing
-    /// else is known of the key.
+    /// The dot of the only sibling, if that is a plain register without expiry and the context is
+    /// empty.
     pub fn plain(&self) -> Option<Dot> {
         let [entry] = self.entries.as_slice() else { return None };
         let is_plain = entry.expiry_ms == 0 && entry.tag == 0 && entry.path.is_empty();
@@ -114,8 +119,8 @@ impl Object {
         live.max_by_key(|entry| (entry.hlc, entry.dot))
     }
 
-    /// What a reader is shown: the winner, then the losers in the same order. Of siblings that
-    /// are copies of one value only the last is among them.
+    /// The siblings that a reader sees: the winner, then the losers in the same order. Of several
+    /// copies of one value, only the newest is included.
     pub fn shown(&self) -> Vec<&Entry> {
         let mut shown: Vec<&Entry> = self.entries.iter().collect();
         shown.sort_unstable_by_key(|entry| Reverse((entry.hlc, entry.dot)));
@@ -130,13 +135,13 @@ impl Object {
         shown
     }
 
-    /// Whether any of its siblings ends.
+    /// Whether any sibling has an expiry.
     pub fn ends(&self) -> bool {
         self.entries.iter().any(|entry| entry.expiry_ms != 0)
     }
 
-    /// Takes away the siblings that are over by a clock that says `unix_ms`: only to be shown, for
-    /// what was taken away is still known to the others.
+    /// Removes the siblings that have expired at `unix_ms`. For display only: other replicas still
+    /// hold them.
     pub fn hide_expired(&mut self, unix_ms: u64) {
         self.entries.retain(|entry| !entry.is_over(unix_ms));
     }
@@ -146,7 +151,7 @@ impl Object {
         self.entries.iter().map(|entry| entry.dot)
     }
 
-    /// The least context that covers every sibling, with the notes of retries.
+    /// The smallest context that covers every sibling, plus the retry markers.
     pub fn cover(&self) -> VersionVector {
         self.dots().chain(self.ctx.notes().take(RETRY_NOTES_MAX)).collect()
     }
@@ -160,23 +165,23 @@ impl Object {
     }
 }
 
-/// The object with everything that the clock of its partition says about it. Only at a Ready
-/// replica, and in the step that reads the object: a later clock would claim too much (rule R1).
+/// Extends the object's context with the partition clock. Call this only on a Ready replica, and in
+/// the step that reads the object: a later clock would claim too much (rule R1).
 #[must_use]
 pub fn fill(mut stored: Object, clock: &PartitionClock) -> Object {
     let bases = clock.bases();
-    // A stored context is mostly empty: what the clock covers was stripped from it.
+    // A stored context is usually empty, because the part that the clock covers was stripped.
     if stored.ctx.is_empty() {
         stored.ctx = bases;
     } else {
         stored.ctx.join(&bases);
     }
-    // Damage can leave a clock behind what it was when the object was stripped.
+    // After corruption, the clock may be behind the one that the object was stripped with.
     fill_from_siblings(stored)
 }
 
-/// The object with what its own siblings say: a context covers them, and what came before them of
-/// their actors, until it is stripped. What is left where the clock is lost.
+/// Extends the object's context to cover its own siblings and their actors' earlier events, as it
+/// did before stripping. This is all that can be restored if the clock is lost.
 #[must_use]
 pub fn fill_from_siblings(mut stored: Object) -> Object {
     for entry in &stored.entries {
@@ -187,20 +192,20 @@ pub fn fill_from_siblings(mut stored: Object) -> Object {
     stored
 }
 
-/// The object without what the clock of its partition says anyway. Only at a Ready replica.
+/// Removes the context entries that the partition clock covers. Call this only on a Ready replica.
 #[must_use]
 pub fn strip(mut object: Object, clock: &PartitionClock) -> Object {
     object.ctx.retain(|actor, seq| seq > clock.base_of(actor));
     object
 }
 
-/// What is known when both objects are known. Commutative, associative, idempotent; O(len of
-/// both).
+/// Merges two objects. Commutative, associative and idempotent; linear in their total size.
 ///
-/// A sibling stays if both have it, or if the side that lacks it has never heard of it. Siblings
-/// that are tries of one request stay too, and are left out when they are shown: if one replica
-/// dropped a try where another never held both, their clocks would be equal and their objects not.
-/// They all go where a note says that their request is deleted (`retry.rs`).
+/// A sibling survives if both sides have it, or if the side that lacks it has never seen it.
+/// Attempts of the same request also survive, and are deduplicated only for display: if one replica
+/// dropped an attempt while another never held both, they would have equal clocks and different
+/// objects. All attempts are dropped once a retry marker says that their request was deleted
+/// (`retry.rs`).
 #[must_use]
 pub fn merge(left: &Object, right: &Object) -> Object {
     let mut entries = Vec::with_capacity(left.entries.len().max(right.entries.len()));
@@ -229,10 +234,11 @@ pub fn merge(left: &Object, right: &Object) -> Object {
     Object { entries, ctx }
 }
 
-/// A write at its leader. `filled` is the object as the leader knows it, `known` what the writer
-/// knew; `dot` is freshly minted. `entry` is the new sibling, or `None` for a delete.
+/// Applies a write at its leader. `filled` is the leader's object, `known` is the writer's context,
+/// and `dot` is freshly minted. `entry` is the new sibling, or `None` for a delete.
 ///
-/// It replaces what the writer knew, and an earlier try of its own request.
+/// The write replaces the siblings that `known` covers, and any earlier attempt of the same
+/// request.
 ///
 /// # Panics
 /// When the entry does not carry `dot`.
@@ -271,8 +277,8 @@ mod tests {
         Dot { actor, seq }
     }
 
-    /// Every clock of one actor up to 4 with a gap or none, every stored context and sibling, every
-    /// knowledge of the writer: a leader may leave out what its clock says, for it is stripped.
+    /// Covers every single-actor clock up to 4 with at most one gap, and every stored context,
+    /// sibling and writer context. A leader may skip the fill, because the strip removes it again.
     #[test]
     fn a_write_makes_the_same_record_whether_or_not_the_object_was_filled_before() {
         let upto = |seq: u64| (seq > 0).then_some(dot(A, seq)).into_iter().collect();
@@ -293,7 +299,7 @@ mod tests {
         }
     }
 
-    /// A try of request 5, at a time that grows with the number of the actor.
+    /// An attempt of request 5, whose timestamp grows with the actor number.
     fn a_try(at: Dot) -> Entry {
         Entry { rid: 5, ..Entry::register(at, Hlc(at.actor.0), Bytes::from_static(b"v")) }
     }
@@ -302,9 +308,10 @@ mod tests {
         put(object.clone(), at, known, entry).object
     }
 
-    /// Two leaders ran one request, and a reader of the second try deleted it. When merging also
-    /// dropped the older try, the replica that met both tries ended without a value and the one
-    /// that met the delete first kept the older try, while their clocks were equal: for ever.
+    /// Two leaders ran one request, and a reader of the second attempt deleted it. If merging
+    /// dropped the older attempt, a replica that saw both attempts first would end up empty, while
+    /// one that saw the delete first would keep the older attempt. Their clocks are equal, so they
+    /// would never converge.
     #[test]
     fn the_order_of_arrival_of_two_tries_and_a_delete_does_not_matter() {
         let nothing = VersionVector::new();
@@ -339,8 +346,8 @@ mod tests {
         assert_eq!(other.object.shown().len(), 2, "an equal value of another request is a sibling");
     }
 
-    /// Seed 3647: a leader changed the end of a value that was written at level `one`, and forgot
-    /// by damage that it had replaced it.
+    /// Seed 3647: a leader changed the expiry of a value written at level `one`, then lost to
+    /// corruption the fact that it had replaced the value.
     #[test]
     fn a_value_without_a_request_is_shown_once_beside_itself_with_another_end() {
         for (writer, renewer) in [(A, B), (B, A)] {

@@ -1,46 +1,47 @@
-//! Notes of retries: how a deletion reaches a try that nobody who took part in it has heard of.
+//! Retry markers ("notes"): how a delete removes an attempt that none of its participants has seen.
 //!
-//! Two leaders that carry out one request mint two dots, and one of them may be cut off with its
-//! own. No context of the other side can cover that dot. But both values have one *name*, made of
-//! the request and the value; so a retry notes the name in the context of its key, and a deletion
-//! marks the note. A value whose name is marked goes wherever the two meet.
+//! Two leaders that execute the same request mint two dots, and a network partition may isolate one
+//! of them. No context from the other side can cover that dot. But both values have the same
+//! *name*, a hash of the request id and the value. A retry therefore records the name in the key's
+//! context, and a delete flags that marker. A value is dropped wherever it meets its flagged
+//! marker.
 //!
-//! A note is a dot: the name is its actor, which has two events, `RETRIED` and then `DELETED`. So
-//! notes are joined, stored and sent as every context is, and no clock ever covers one. When they
-//! may go is said in `shard/dedup/retry_markers.rs`.
+//! A marker is a dot whose actor is the name and which has two events, `RETRIED` and then
+//! `DELETED`. Markers are thus joined, stored and sent like any context entry, and no clock ever
+//! covers one. `shard/dedup/retry_markers.rs` describes their garbage collection.
 //!
-//! Only a deletion marks. If every write did, two requests that were carried out in one order here
-//! and in the other one there would each take the other away, and leave nothing. Source: ours.
+//! Only deletes flag markers. If every write did, two requests applied in opposite orders on two
+//! replicas would remove each other and leave nothing. The scheme is original to Peerage.
 
 use super::{Actor, Dot, Dots, Entry, Object, VersionVector};
 use crate::hash::fold;
 use crate::limits::RETRY_NOTES_MAX;
 
-/// Numbers that no actor which mints will ever reach.
+/// Sequence numbers that no real actor will ever reach.
 const RETRIED: u64 = 0xffff_ffff_0000_0001;
 pub(super) const DELETED: u64 = RETRIED + 1;
 
 impl Actor {
-    /// The name that all tries have of the request with this mark, which writes this value.
+    /// The name shared by all attempts of the request with fingerprint `rid` that writes `payload`.
     pub fn of_tries(rid: u64, payload: &[u8]) -> Self {
         Self(fold(crc32c::crc32c(payload).into(), rid))
     }
 }
 
 impl Dot {
-    /// Whether it is the note of a retry, and no event.
+    /// Whether this dot is a retry marker instead of an event.
     pub fn is_note(self) -> bool {
         (RETRIED..=DELETED).contains(&self.seq)
     }
 }
 
 impl Entry {
-    /// The name that it shares with the other tries of its request, if there can be any.
+    /// The name shared with the other attempts of the same request, if there can be any.
     pub fn name(&self) -> Option<Actor> {
         (self.rid != 0).then(|| Actor::of_tries(self.rid, &self.payload))
     }
 
-    /// Leaves out the value and keeps the name: the checksum of no bytes is 0.
+    /// Drops the value but preserves the name, which works because the CRC of no bytes is 0.
     pub fn leave_out_value(&mut self) {
         self.rid = self.name().map_or(0, |name| name.0);
         self.payload.clear();
@@ -48,17 +49,17 @@ impl Entry {
 }
 
 impl VersionVector {
-    /// Its notes of retries.
+    /// The retry markers in this vector.
     pub fn notes(&self) -> impl Iterator<Item = Dot> + '_ {
         self.iter().map(|(actor, seq)| Dot { actor, seq }).filter(|dot| dot.is_note())
     }
 
-    /// Whether it has any; nearly always not, and then no name need be computed.
+    /// Whether there are retry markers. There rarely are, which saves computing names.
     pub fn has_notes(&self) -> bool {
         self.notes().next().is_some()
     }
 
-    /// Leaves out the notes for which `goes` holds.
+    /// Removes the retry markers for which `goes` is true.
     pub fn drop_notes(&mut self, goes: impl Fn(Dot) -> bool) {
         self.retain(|actor, seq| {
             let dot = Dot { actor, seq };
@@ -66,22 +67,22 @@ impl VersionVector {
         });
     }
 
-    /// Notes that there may be other tries of this name, unless there are too many notes.
+    /// Adds a retry marker for `name`, unless the marker limit is reached.
     pub fn note_retry(&mut self, name: Actor) {
         if self.notes().count() < RETRY_NOTES_MAX {
             self.raise(name, RETRIED);
         }
     }
 
-    /// Whether a sibling is a try of a request whose value is deleted.
+    /// Whether `entry` is an attempt of a request whose value was deleted.
     pub fn deletes(&self, entry: &Entry) -> bool {
         self.has_notes() && entry.name().is_some_and(|name| self.get(name) == DELETED)
     }
 }
 
 impl Object {
-    /// A deletion is about to take away the siblings that it has `seen`: marks their notes and
-    /// those of its `token`, or all where no sibling will be left. Returns the tries that went.
+    /// Prepares a delete of the siblings that it has `seen`. Flags their retry markers and those in
+    /// `token`, or all markers if no sibling will remain. Returns the dots of the removed attempts.
     pub fn delete_tries(&mut self, seen: impl Fn(&Entry) -> bool, token: &VersionVector) -> Dots {
         token.notes().for_each(|note| self.ctx.note_retry(note.actor));
         if !self.ctx.has_notes() {
@@ -108,7 +109,7 @@ mod tests {
     use crate::causality::{merge, put};
     use crate::time::Hlc;
 
-    /// `held` after this leader has replaced all of it by a retry of the request `rid`.
+    /// `held` after `leader` has overwritten it with a retry of the request `rid`.
     fn retried(held: &Object, leader: u64, rid: u64, value: &'static str) -> Object {
         let dot = Dot { actor: Actor(leader), seq: held.ctx.get(Actor(leader)) + 1 };
         let entry = Entry { rid, ..Entry::register(dot, Hlc(1), Bytes::from(value)) };

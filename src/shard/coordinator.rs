@@ -16,7 +16,7 @@ use crate::limits::TIMEOUT_MS_MAX;
 use crate::shard::dispatch::parked::Queue;
 use crate::time::{Mono, Now};
 
-/// Where a key lies.
+/// A key's partition and replica set.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct KeyPlacement {
     pub(super) partition: PartitionId,
@@ -24,7 +24,7 @@ pub(super) struct KeyPlacement {
 }
 
 impl Shard {
-    /// A client asks; every path from here ends in one reply.
+    /// Handles a client request. Every path from here produces exactly one reply.
     pub(super) fn on_client<T: Table>(
         &mut self,
         step: &mut StepContext<'_, T>,
@@ -64,7 +64,7 @@ impl Shard {
         }
     }
 
-    /// Refuses the session of another cluster: its events never were here.
+    /// Refuses a session token from another cluster, whose events do not exist here.
     fn check_session(&self, request: &Request) -> Result<(), Fault> {
         let Some(session) = &request.session else { return Ok(()) };
         let is_new = session.ring.partitions == 0;
@@ -75,7 +75,7 @@ impl Shard {
         Err(Fault::BadSession { text })
     }
 
-    /// Answers that nothing was done, or that it is not known.
+    /// Replies with a fault.
     pub(super) fn fail<T: Table>(
         &mut self,
         step: &mut StepContext<'_, T>,
@@ -85,7 +85,7 @@ impl Shard {
         self.answer(step, origin, Seq(0), Reply::Fault(fault));
     }
 
-    /// Where a key lies.
+    /// Looks up a key's partition and replica set.
     pub(super) fn place(&self, key: &Key) -> Result<KeyPlacement, Fault> {
         let layout = self.layout().ok_or_else(|| self.no_cluster())?;
         let partition = key.token.partition(layout.partitions);
@@ -93,7 +93,7 @@ impl Shard {
         Ok(KeyPlacement { partition, replica_set })
     }
 
-    /// The same for whoever asks for it. Where this node holds no copy, a client takes a detour.
+    /// Like `place`, and counts a detour if a client asked a node that is not a replica of the key.
     pub(super) fn place_for(&mut self, origin: Origin, key: &Key) -> Result<KeyPlacement, Fault> {
         let place = self.place(key)?;
         let is_held = self.me().is_some_and(|me| place.replica_set.contains(&me));
@@ -101,12 +101,12 @@ impl Shard {
         Ok(place)
     }
 
-    /// How many did since the last call.
+    /// Returns and resets the number of client requests for keys that this node does not replicate.
     pub fn take_detours(&mut self) -> u64 {
         mem::take(&mut self.detours)
     }
 
-    /// Why there is no layout.
+    /// The fault that explains why there is no layout.
     pub(super) fn no_cluster(&self) -> Fault {
         let detail = match self.view.as_ref().map(|view| &view.phase) {
             None => String::from("it is starting"),
@@ -116,8 +116,8 @@ impl Shard {
         Fault::NoCluster { detail }
     }
 
-    /// The members of a row in the order in which they are asked: this node first, for it is the
-    /// nearest, then the others as the row has them. Only those that can be reached.
+    /// The reachable replicas in the order in which to ask them: this node first, because it is
+    /// nearest, then the others in preference order.
     pub(super) fn members(&self, replica_set: &ReplicaSet) -> impl Iterator<Item = NodeId> {
         let me = self.me();
         let own = replica_set.iter().copied().filter(move |&node| Some(node) == me);
@@ -125,8 +125,8 @@ impl Shard {
         own.chain(others).filter(|&node| self.reaches(node))
     }
 
-    /// The members of a row that are to be asked, the first one last; those that were silent before
-    /// come first, to be asked when all others were.
+    /// The reachable replicas as a stack, with the first to ask on top. Replicas in `silent` go to
+    /// the bottom, so they are asked last.
     pub(super) fn members_to_ask(
         &self,
         replica_set: &ReplicaSet,
@@ -138,7 +138,7 @@ impl Shard {
         left
     }
 
-    /// Refuses what needs more members of a row than can be reached now.
+    /// Fails if fewer than `needed` replicas are reachable.
     pub(super) fn check_reach(&self, replica_set: &ReplicaSet, needed: usize) -> Result<(), Fault> {
         let reachable = replica_set.iter().filter(|&&node| self.reaches(node)).count();
         if reachable >= needed {
@@ -152,14 +152,15 @@ impl Shard {
         Err(unavailable(needed, reachable, &missing))
     }
 
-    /// A name for a request that its client gave none.
+    /// Generates an id for a request whose client gave none.
     pub(super) fn new_request_id(&mut self, now: Now) -> RequestId {
-        // Its leader may date the write by it: later than all that this node has heard of.
+        // The leader may use the id's time as the write's timestamp, so it must be later than every
+        // timestamp that this node has seen.
         RequestId::of_node(self.clock.tick(now).unix_ms(), self.random.random())
     }
 }
 
-/// How many of a row must take part: the number where there is one, else that of the level.
+/// The quorum size for a request: the explicit `number` if given, or else that of its level.
 pub(super) fn needed(
     which: &str,
     number: Option<u8>,
@@ -169,7 +170,7 @@ pub(super) fn needed(
     required(which, number, request.level, replica_set)
 }
 
-/// The same, where only the level of the request is left.
+/// Like `needed`, for callers that have only the level.
 pub(super) fn required(
     which: &str,
     number: Option<u8>,
@@ -185,23 +186,24 @@ pub(super) fn required(
     Err(Fault::BadLevel { which: String::from(which), number, row: replica_set })
 }
 
-/// Milliseconds from now to a deadline, rounded up, so that nothing ends early.
+/// Milliseconds until a deadline, rounded up so that nothing times out early.
 pub(super) fn left_ms(now: Mono, deadline: Mono) -> u32 {
     let us = deadline.0.saturating_sub(now.0);
     u32::try_from(us.div_ceil(1_000)).unwrap_or(u32::MAX)
 }
 
-/// The same, rounded down, for a request that goes on here: its client does not wait longer.
+/// Milliseconds until a deadline, rounded down, for a request that continues on this node and must
+/// not outlast its client's timeout.
 pub(super) fn rest_ms(now: Mono, deadline: Mono) -> u32 {
     u32::try_from(deadline.ms_since(now)).unwrap_or(u32::MAX)
 }
 
-/// A count of members of a row, which has at most 7.
+/// Converts a replica count, which is at most 7.
 pub(super) fn byte(count: usize) -> u8 {
     u8::try_from(count).unwrap_or(u8::MAX)
 }
 
-/// Too few members: how many there were, and in words what is the matter with the others.
+/// Builds the fault for too few replicas, listing the problem with each missing one.
 pub(super) fn unavailable(needed: usize, answered: usize, troubles: &[String]) -> Fault {
     let mut detail = troubles.join(", ");
     if !detail.is_empty() {
@@ -211,12 +213,12 @@ pub(super) fn unavailable(needed: usize, answered: usize, troubles: &[String]) -
     Fault::Unavailable { needed: byte(needed), answered: byte(answered), detail }
 }
 
-/// Too much is in flight.
+/// Builds the fault for load shedding.
 pub(super) fn overloaded(what: &str) -> Fault {
     Fault::Overloaded { what: String::from(what), retry_after_ms: RETRY_AFTER_MS }
 }
 
-/// What a refusal means, to follow the name of a node.
+/// Describes a refusal as a phrase to follow a node name.
 pub(super) fn words(why: Nack) -> &'static str {
     match why {
         Nack::Overloaded => "has too much in flight",
@@ -230,5 +232,5 @@ pub(super) fn words(why: Nack) -> &'static str {
     }
 }
 
-/// A few syncs of the log: by then some of what is in flight has gone.
+/// About the time of a few fsyncs, after which some of the backlog has drained.
 const RETRY_AFTER_MS: u32 = 50;

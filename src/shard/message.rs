@@ -1,4 +1,4 @@
-//! What shards say to one another, between nodes and between the shards of one node alike.
+//! The data-plane messages between shards, used both across nodes and within one node.
 
 use serde::{Deserialize, Serialize};
 
@@ -10,8 +10,8 @@ use crate::api::{
 use crate::causality::{Dot, NodeId, Object, PartitionClock};
 use crate::hash::{BucketId, Key, PartitionId, Token};
 
-/// Matches an answer to its question: the asking shard in the top 8 bits, a counter that starts
-/// at random in the rest, so an answer to a past life of the process matches nothing.
+/// Matches a response to its request. The top 8 bits are the requesting shard. The rest is a
+/// counter with a random start, so a response meant for an earlier process matches nothing.
 #[derive(
     Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize,
 )]
@@ -20,385 +20,386 @@ pub struct CallId(pub u64);
 /// Where a message goes within the node that receives it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Route {
-    /// A question: to the shard that owns the partition, p mod S.
+    /// A request: to the shard that owns the partition, p mod S.
     Partition(PartitionId),
-    /// An answer: to the shard that asked.
+    /// A response: to the shard that sent the request.
     Shard(ShardId),
 }
 
-/// A question or an answer.
+/// A request or response between shards.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Message {
-    /// A write (or a batch of one row) for a member of the row to lead.
+    /// Asks a replica to coordinate a write, or a batch for one replica group.
     Forward {
-        /// Names the answer.
+        /// The call id for the response.
         call: CallId,
-        /// The partition of its key; of its first key for a batch.
+        /// The partition of the key; for a batch, of its first key.
         partition: PartitionId,
-        /// The request, with what is left of its time and its id set.
+        /// The request, with its remaining timeout and its id set.
         request: Box<Request>,
     },
-    /// What became of it.
+    /// The response to `Forward`.
     ForwardReply {
-        /// The question.
+        /// The call id of the request.
         call: CallId,
-        /// The answer for the client.
+        /// The reply for the client.
         reply: Box<Reply>,
     },
-    /// Objects to merge: new writes, or what a read repairs.
+    /// Asks a replica to merge objects: new writes or repairs.
     Replicate {
-        /// Names the answer.
+        /// The call id for the response.
         call: CallId,
         /// The partition of the items.
         partition: PartitionId,
-        /// Milliseconds within which an acknowledgement is of use.
+        /// Remaining timeout in milliseconds.
         left_ms: u32,
-        /// What to merge; all of it is one batch.
+        /// The objects to merge, atomically.
         items: Vec<ReplicaItem>,
-        /// The items were merged from what all other members of the row hold, so they may stand
-        /// in for a record that is damaged at the receiver. New writes never may.
+        /// Whether the items were merged from all other replicas, so that they may replace a
+        /// corrupt record at the receiver. New writes never may.
         repair: bool,
-        /// Why it is sent, for people who ask how a version came to a replica.
+        /// The reason for the message, which EXPLAIN reports as the version's origin.
         cause: Cause,
     },
-    /// A batch whose items lie in several partitions that the receiver owns all.
+    /// Replicates a batch that spans several partitions, all owned by the receiver.
     ReplicateBatch {
-        /// Names the answer (a [`Message::ReplicateAck`]).
+        /// The call id for the response (a [`Message::ReplicateAck`]).
         call: CallId,
         /// The partition of the first item.
         partition: PartitionId,
-        /// Milliseconds within which an acknowledgement is of use.
+        /// Remaining timeout in milliseconds.
         left_ms: u32,
-        /// What to merge, all or nothing.
+        /// The objects to merge, atomically.
         items: Vec<(PartitionId, ReplicaItem)>,
     },
-    /// The items are durable, or why not.
+    /// Acknowledges replicated items as durable, or refuses them.
     ReplicateAck {
-        /// The question.
+        /// The call id of the request.
         call: CallId,
-        /// `None` = durable here.
+        /// The reason for a refusal; `None` if the items are durable.
         refusal: Option<Nack>,
     },
-    /// What does this replica hold of a key?
+    /// Reads a key from one replica.
     Read {
-        /// Names the answer.
+        /// The call id for the response.
         call: CallId,
         /// The partition of the key.
         partition: PartitionId,
-        /// Which key.
+        /// The key to read.
         key: Key,
-        /// An object whose payloads are longer than this together may be answered by its digest;
-        /// 0 = the object is wanted without its payloads.
+        /// If the payloads total more than this many bytes, the replica may send a digest. 0
+        /// requests the object without payloads.
         full_up_to: u32,
-        /// Milliseconds within which an answer is of use.
+        /// Remaining timeout in milliseconds.
         left_ms: u32,
-        /// What the session of the reader has seen of the partition, if it carries one.
+        /// The events of this partition that the reader's session has seen, if it has one.
         session: Option<Box<PartitionClock>>,
-        /// The write that the answer is for, if it has an id: who knows of it says so instead.
+        /// For a read before a write, that write's id. A replica that has already applied the write
+        /// reports that instead of the object.
         write: Option<RequestId>,
     },
-    /// What it holds.
+    /// The response to `Read`.
     ReadReply {
-        /// The question.
+        /// The call id of the request.
         call: CallId,
-        /// The answer.
+        /// The replica's state of the key.
         answer: ReadAnswer,
-        /// What the session is to know of it, where the question came of one.
+        /// The session clocks, if the request carried a session.
         witness: Option<Box<Witness>>,
     },
-    /// A page of the keys of one partition.
+    /// Reads a page of keys from one partition.
     Page {
-        /// Names the answer.
+        /// The call id for the response.
         call: CallId,
-        /// Which partition.
+        /// The partition to read.
         partition: PartitionId,
-        /// What to look for and from where; `values` false answers contexts and dots only.
+        /// The filters and the cursor. If `values` is false, only contexts and dots are returned.
         scan: Scan,
-        /// Which keys are meant.
+        /// Which keys to list.
         of: PageOf,
-        /// Milliseconds within which an answer is of use.
+        /// Remaining timeout in milliseconds.
         left_ms: u32,
     },
-    /// The page.
+    /// The response to `Page`.
     PageReply {
-        /// The question.
+        /// The call id of the request.
         call: CallId,
-        /// Keys with their objects; payloads are empty unless values were asked for. Keys without
-        /// siblings are among them: their context may cover what others hold. The objects are
-        /// filled, but for who compares replicas ([`PageOf::Replica`]): there the context is what
-        /// the clock does not say.
+        /// Keys with their objects; payloads are empty unless values were requested. Tombstones are
+        /// included, because their contexts may cover values on other replicas. Objects are filled,
+        /// except in replica comparisons ([`PageOf::Replica`]), where contexts stay stripped.
         items: Vec<(Key, Object)>,
-        /// The clock of this replica when the page began. Of a key in the range that is not among
-        /// the items, whatever its bases cover is gone.
+        /// The replica's clock at the start of the page. For a key in the range that is not listed,
+        /// every version that the clock's bases cover is gone.
         known: PartitionClock,
-        /// The first token of the partition that is not in the page; `None` = its end is reached.
+        /// The first token after the page; `None` at the end of the partition.
         next: Option<Token>,
-        /// Set where this replica cannot answer for the partition.
+        /// Set if the replica cannot serve the partition.
         refusal: Option<Nack>,
     },
-    /// How many live keys has a bucket in one partition?
+    /// Counts the live keys of a bucket in one partition.
     Count {
-        /// Names the answer.
+        /// The call id for the response.
         call: CallId,
-        /// Which partition.
+        /// The partition to count.
         partition: PartitionId,
-        /// Which bucket.
+        /// The bucket to count.
         bucket: BucketId,
     },
-    /// That many.
+    /// The response to `Count`.
     CountReply {
-        /// The question.
+        /// The call id of the request.
         call: CallId,
-        /// `None` = this replica cannot answer for the partition.
+        /// The number of keys; `None` if the replica cannot serve the partition.
         count: Option<u64>,
-        /// Number of events that this replica knows of the partition: of several answers that of
-        /// the largest number is the best.
+        /// Number of events in the replica's partition clock. The response with the most events
+        /// wins.
         events: u64,
     },
-    /// What does this replica know of a write?
+    /// Asks a replica whether it has applied a write.
     Outcome {
-        /// Names the answer.
+        /// The call id for the response.
         call: CallId,
         /// The partition of the key.
         partition: PartitionId,
         /// A key of the write.
         key: Key,
-        /// Its id.
+        /// The write's request id.
         id: RequestId,
-        /// Whether a replica that knows nothing of it is to note that it will not lead it.
+        /// Whether a replica that does not know the write should fence its id.
         deny: bool,
-        /// Milliseconds within which an answer is of use.
+        /// Remaining timeout in milliseconds.
         left_ms: u32,
     },
-    /// That.
+    /// The response to `Outcome`.
     OutcomeReply {
-        /// The question.
+        /// The call id of the request.
         call: CallId,
-        /// What it knows.
+        /// The replica's knowledge of the write.
         answer: Recollection,
     },
-    /// What does this replica hold, in words?
+    /// Asks a replica to describe its versions of a key.
     Explain {
-        /// Names the answer.
+        /// The call id for the response.
         call: CallId,
         /// The partition of the key.
         partition: PartitionId,
-        /// Which key.
+        /// The key to inspect.
         key: Key,
     },
-    /// That.
+    /// The response to `Explain`.
     ExplainReply {
-        /// The question.
+        /// The call id of the request.
         call: CallId,
-        /// What it holds.
+        /// The replica's state of the key.
         holding: Holding,
     },
-    /// Between the shards of one node: check and hold these keys for a batch.
+    /// Asks a shard of the same node to check and lock its keys of a batch.
     Hold {
-        /// Names the answer.
+        /// The call id for the response.
         call: CallId,
         /// The first of `work`'s partitions.
         partition: PartitionId,
-        /// Names the batch among the shards of this node.
+        /// The batch's id within this node.
         batch: u64,
-        /// What is to be done once all shards hold.
+        /// The work to do once all shards hold their locks.
         work: HoldWork,
     },
-    /// They are held, or why not.
+    /// The response to `Hold`.
     Held {
-        /// The question.
+        /// The call id of the request.
         call: CallId,
-        /// The partition of the question.
+        /// The partition named in the request.
         partition: PartitionId,
-        /// `None` = held.
+        /// The reason for a refusal; `None` if the keys are locked.
         refusal: Option<Fault>,
     },
-    /// All shards hold: do it.
+    /// Tells a shard to write its part of a batch, now that all shards hold their locks.
     Apply {
-        /// Names the answer.
+        /// The call id for the response.
         call: CallId,
-        /// A partition of the shard that is meant.
+        /// A partition of the destination shard.
         partition: PartitionId,
-        /// Which batch.
+        /// The batch's id within this node.
         batch: u64,
         /// Number of shards that take part.
         parts: u16,
     },
-    /// It is done here and, by the time that this message leaves, durable with all other parts.
+    /// The response to `Apply`, sent once this part and all other parts are durable.
     Applied {
-        /// The question.
+        /// The call id of the request.
         call: CallId,
-        /// What other nodes must merge; empty where the work was a merge.
+        /// The items to replicate; empty if the work was a merge.
         items: Vec<(PartitionId, ReplicaItem)>,
     },
-    /// Let go of the keys of a batch that will not be done.
+    /// Releases the locks of an aborted batch.
     Release {
-        /// A partition of the shard that is meant.
+        /// A partition of the destination shard.
         partition: PartitionId,
-        /// Which batch.
+        /// The batch's id within this node.
         batch: u64,
     },
-    /// Between members of a row: what the speaker knows of a partition, all of it durable there.
+    /// Anti-entropy: the sender's clock for a partition. All events in it are durable at the
+    /// sender.
     ClockSummary {
-        /// Which partition.
+        /// The partition of the clock.
         partition: PartitionId,
-        /// Its clock; `None` = the speaker has lost a part of the partition, and says so when it is
-        /// whole again.
+        /// The clock; `None` if the sender is rebuilding the partition. It sends a clock when it
+        /// has finished.
         clock: Option<PartitionClock>,
-        /// Whether the speaker wants to know the same of the listener.
+        /// Whether the sender wants the receiver's clock in return.
         wants_answer: bool,
     },
-    /// Between members of a row: the speaker knows events that the listener lacks and cannot name
-    /// their keys any more, so these must be compared.
+    /// Anti-entropy: asks the receiver to start a key comparison, because it lacks events whose
+    /// keys the sender can no longer name.
     CompareKeys {
-        /// Of which partition.
+        /// The partition to compare.
         partition: PartitionId,
     },
-    /// What does the listener know of a partition?
+    /// Requests a replica's partition clock for VERIFY.
     Verify {
-        /// The question.
+        /// The call id for the response.
         call: CallId,
-        /// Which partition.
+        /// The partition to verify.
         partition: PartitionId,
     },
-    /// The answer to a Verify.
+    /// The response to `Verify`.
     VerifyReply {
-        /// The question.
+        /// The call id of the request.
         call: CallId,
-        /// All events that it knows; `None` = it is being rebuilt, and cannot say.
+        /// The replica's clock; `None` if it is rebuilding.
         clock: Option<PartitionClock>,
-        /// When it last found all other members equal, in milliseconds since the Unix epoch; 0 =
-        /// not since it started.
+        /// When the replica last found all other replicas equal, in milliseconds since the Unix
+        /// epoch; 0 if not since it started.
         equal_ms: u64,
     },
-    /// A write for a node outside the row to keep, until a member of the row has it.
+    /// Hinted handoff: asks a fallback node to store a write for an unavailable replica.
     Hint {
-        /// Names the answer (a [`Message::ReplicateAck`]).
+        /// The call id for the response (a [`Message::ReplicateAck`]).
         call: CallId,
         /// The partition of the key.
         partition: PartitionId,
-        /// Milliseconds within which an acknowledgement is of use.
+        /// Remaining timeout in milliseconds.
         left_ms: u32,
-        /// The member that has not acknowledged it.
+        /// The replica that did not acknowledge the write.
         target: NodeId,
-        /// What that member is to merge.
+        /// The item that the replica is to merge.
         item: Box<ReplicaItem>,
     },
 }
 
-/// One key of a Replicate.
+/// One key in a `Replicate` message.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ReplicaItem {
-    /// Which key.
+    /// The replicated key.
     pub key: Key,
-    /// Its object with its full context, filled in the step that read it.
+    /// The key's object with its full context, filled in the step that read it.
     pub object: Object,
-    /// The dot of the write, or those that are gone without one.
+    /// The dot of the write, or, for a change without a dot, the dots that it removed.
     pub dots: Vec<Dot>,
-    /// The request that it carries out, where the client gave that an id.
+    /// The write's idempotency record, if it has a request id.
     pub stamp: Option<Stamp>,
 }
 
 /// Which keys a page lists.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum PageOf {
-    /// Those of the bucket that the scan names.
+    /// The keys of the scan's bucket.
     Bucket,
-    /// Of these only keys with more than one sibling.
+    /// The keys of the scan's bucket that have more than one sibling.
     Conflicts,
-    /// All that replicas have in common, whatever its bucket. A replica that is being rebuilt lists
-    /// them too, but only for itself.
+    /// All replicated keys, in any bucket. A rebuilding replica lists them only for itself.
     Replica,
-    /// The same, and what is left of them at a replica that is being rebuilt itself: it names no
-    /// contexts and no clock. Where several have lost something, each may count again once it has
-    /// heard all others, for then nobody knows more.
+    /// Like `Replica`, but a rebuilding replica also answers, with its surviving keys and without
+    /// contexts or a clock. If several replicas lost data, each may become ready once it has heard
+    /// from all the others, because no more can be known.
     Remains,
-    /// The same of one token, that at which the scan begins. What is damaged is left out, so that
-    /// two replicas that are damaged can help each other: nothing follows from an absence.
+    /// Like `Replica`, for only the token at the scan's cursor. Corrupt records are omitted, so
+    /// that two corrupt replicas can repair each other; an absent key implies nothing.
     Token,
 }
 
-/// What a replica holds of a key.
+/// A replica's answer to a read.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ReadAnswer {
-    /// The object, filled. No siblings = the key is absent here, and the context says what of it
-    /// is known to be gone.
+    /// The filled object. Without siblings, the key is absent here, and the context says which
+    /// versions are known to be gone.
     Object(Object),
-    /// The first 16 bytes of SHA-256 over its sorted dots.
+    /// The first 16 bytes of the SHA-256 of the object's sorted dots.
     Digest([u8; 16]),
-    /// The record is damaged, or the partition is being rebuilt: this answer does not count. What
-    /// is left of the object, not filled, is shown beside what others hold.
+    /// The record is corrupt or the partition is rebuilding, so this answer does not count towards
+    /// the quorum. The surviving, unfilled object is merged with the other replicas' answers.
     Unknown(Object),
-    /// It cannot answer now.
+    /// The replica cannot answer now.
     Refused(Nack),
 }
 
-/// What a replica says to the session of a reader.
+/// The session clocks that a replica returns with a read.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Witness {
-    /// The events that the session has seen, as far as it knows them.
+    /// The session's events that this replica also has.
     pub known: PartitionClock,
-    /// What the session has seen now, as far as some member of the row may lack it: of everything
-    /// else nobody can be shown less.
+    /// The events that the session has now seen and that some replica may lack. All replicas have
+    /// the other events, so no read can go back on them.
     pub unsettled: PartitionClock,
 }
 
-/// What a replica knows of a write.
+/// A replica's answer to an outcome query.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Recollection {
-    /// It was applied.
+    /// The write was applied.
     Applied,
-    /// This replica has never led it, and has noted that it will not.
+    /// The replica never coordinated the write, and has fenced its id.
     Denied,
-    /// It has not heard of it, and remembers what it was told of its key.
+    /// The replica has not seen the write, and has lost no data for its key.
     Unheard,
-    /// It knows nothing of it, and that may be because it forgot.
+    /// The replica does not know the write, but may have forgotten it.
     Unsure,
 }
 
-/// Why a replica did not do what it was asked. Nothing was changed there.
+/// The reason why a replica refused a request. Nothing was changed there.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Nack {
-    /// Too much is in flight.
+    /// Too much work is in flight.
     Overloaded,
     /// The disk is full.
     DiskFull,
-    /// The partition is being rebuilt after damage.
+    /// The partition is being rebuilt after corruption.
     Rebuilding,
-    /// By the layout of the receiver it does not own the partition.
+    /// The receiver does not own the partition according to its layout.
     NotOwner,
-    /// The time was up when it arrived.
+    /// The request had already timed out on arrival.
     Expired,
     /// The node is stopping.
     Stopping,
-    /// It keeps as many hints as it may.
+    /// The node has reached its limit on hints.
     HintsFull,
-    /// It knows of the write that the question is for.
+    /// The replica has already applied the write for which this read was made.
     Done,
 }
 
-/// What a held batch will do.
+/// The work that a batch does once its keys are locked.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum HoldWork {
-    /// New values, each superseding what is held of its key.
+    /// Write new values, each superseding the key's stored versions.
     Put {
-        /// The mark of the request; 0 = none.
+        /// The fingerprint of the request id; 0 if there is none.
         rid: u64,
         /// The id of the request, where the client gave one.
         given: Option<RequestId>,
-        /// Whether another leader may have carried it out too.
+        /// Whether another leader may also have applied the batch.
         attempt: Attempt,
-        /// Whose they are. Parts of a logged batch are owed, whatever else came under its id.
+        /// The origin of the batch. Parts of a logged batch must be applied even if their id was
+        /// reused.
         kind: BatchKind,
-        /// What is written, and where it lies.
+        /// The writes, each with its partition.
         items: Vec<(PartitionId, Item)>,
     },
-    /// Objects of another node's batch.
+    /// Merge the objects of another node's batch.
     Merge(Vec<(PartitionId, ReplicaItem)>),
 }
 
 impl Message {
-    /// Milliseconds within which an answer is of use, where the question says so.
+    /// The remaining timeout in milliseconds, for requests that carry one.
     pub fn left_ms(&self) -> Option<u32> {
         match self {
             Self::Forward { request, .. } => Some(request.left_ms),
@@ -429,7 +430,7 @@ impl Message {
         }
     }
 
-    /// Counts down the time of a question that waited; others are left as they are.
+    /// Updates the remaining timeout after a wait. Messages without a timeout are unchanged.
     pub fn set_left_ms(&mut self, left: u32) {
         match self {
             Self::Forward { request, .. } => request.left_ms = left,
@@ -460,7 +461,7 @@ impl Message {
         }
     }
 
-    /// Where it goes within the node that receives it.
+    /// The message's destination within the receiving node.
     pub fn route(&self) -> Route {
         match self {
             Self::Forward { partition, .. }
@@ -498,7 +499,7 @@ impl CallId {
         Self(u64::from(shard.0) << 56 | counter & (u64::MAX >> 8))
     }
 
-    /// The shard that asked.
+    /// The shard that sent the request.
     pub fn shard(self) -> ShardId {
         ShardId(u16::from((self.0 >> 56) as u8))
     }

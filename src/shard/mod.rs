@@ -1,11 +1,11 @@
-//! The data plane: one struct per core that owns partitions and answers for them.
+//! The data plane: one `Shard` per core, which owns partitions and serves requests for them.
 //!
-//! `step` is the whole interface: it never waits, never fails, and reads neither
-//! clock nor chance. What it sends rests on puts that may not be durable yet; each reply and each
-//! message names the newest put that it rests on, and the shell lets it go once that is durable.
+//! `step` is the whole interface. It never blocks, never fails, and reads no clock or global
+//! randomness. Its output may depend on puts that are not durable yet, so each reply and message
+//! names the newest put that it depends on, and the shell sends it only once that put is durable.
 //!
-//! A handler reads everything that it needs before it changes anything. Where a record is cold, or
-//! a batch holds a key, the input is parked as it came and runs again from the start.
+//! A handler reads everything that it needs before it changes anything. If a record is cold or a
+//! batch has locked a key, the input is parked unchanged and later reruns from the start.
 
 mod admin;
 mod anti_entropy;
@@ -67,39 +67,39 @@ use partition::owned::Partitions;
 use replica::range_read::Pages;
 use replica_set::{REPLICA_SET_MAX, ReplicaSet};
 
-/// Names one client request between shell and shard; each gets exactly one reply.
+/// Identifies one client request between shell and shard. Each ticket gets exactly one reply.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Ticket(pub u64);
 
-/// One of the shards of a node, from 0.
+/// The index of a shard within its node, starting at 0.
 #[derive(
     Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize,
 )]
 pub struct ShardId(pub u16);
 
-/// What happens to a shard.
+/// An event that drives a shard.
 #[derive(Clone, Debug)]
 pub enum Input {
-    /// The deadline that it asked for is due, or a job has work.
+    /// The shard's deadline is due, or a job has work.
     Tick,
-    /// A client asks.
+    /// A client request.
     Client {
-        /// Names the reply.
+        /// Identifies the request for its reply.
         ticket: Ticket,
-        /// What it asks.
+        /// The request.
         request: Box<Request>,
     },
-    /// A shard speaks: of another node, or another shard of this one. Late, repeated, reordered,
-    /// or from a past life of that node.
+    /// A message from another shard, on this node or another. It may be delayed, duplicated,
+    /// reordered, or sent before that node restarted.
     Peer {
-        /// Which node.
+        /// The sending node.
         from: NodeId,
-        /// What it says.
+        /// The message.
         message: Message,
     },
-    /// A record of this token that was `Cold` is in memory now, or is known to be damaged.
+    /// A `Cold` record of this token is now in memory, or is known to be corrupt.
     Fetched {
-        /// Its token.
+        /// The record's token.
         token: Token,
     },
     /// Every put at or below this is on stable storage.
@@ -109,19 +109,18 @@ pub enum Input {
     },
     /// The control plane published a new view.
     View(Arc<View>),
-    /// Another node said the digests of the clocks of some partitions, as its shards handed them in
+    /// Another node gossiped the partition clock digests that its shards published
     /// ([`Output::digests`]).
     Digests {
-        /// Which node.
+        /// The node that published the digests.
         node: NodeId,
-        /// What it says of each.
+        /// The digest of each partition.
         digests: Arc<[(PartitionId, u64)]>,
     },
 }
 
 impl Input {
-    /// The token of the key that it is about, if it is a request for a single one or a write of
-    /// another member, and whether that key is read.
+    /// For a single-key request or a replicated write, the key's token and whether it is a read.
     pub fn key(&self) -> Option<(Token, bool)> {
         match self {
             Self::Client { request, .. } => {
@@ -141,29 +140,28 @@ impl Input {
     }
 }
 
-/// What a shard does. The caller owns it and empties it after every turn.
+/// The output of a shard. The caller owns it and drains it after every event-loop iteration.
 #[derive(Debug, Default)]
 pub struct Output {
-    /// Replies to clients, each with the put that it rests on.
+    /// Replies to clients, each with the put that must be durable before it is sent.
     pub replies: Vec<(Seq, Ticket, Box<Reply>)>,
-    /// What to say instead of a reply whose put is not durable by then: a disk may be stuck. In the
-    /// order of those replies.
+    /// Timeout replies, to be sent instead if a reply's put is not durable by the deadline (the
+    /// disk may be stuck). In the same order as those replies.
     pub late: Vec<(Ticket, Mono, Late)>,
-    /// Messages, each with the put that it rests on. One to this node itself goes to another of
-    /// its shards; a shard never sends to itself.
+    /// Messages, each with the put that must be durable before it is sent. A message to this node
+    /// is for another of its shards; a shard's messages to itself never appear here.
     pub messages: Vec<(Seq, NodeId, Message)>,
-    /// Digests of the clocks of partitions, for the other nodes to compare with theirs, each with
-    /// the put that it rests on.
+    /// Partition clock digests to gossip, each with the put that must be durable first.
     pub digests: Vec<(Seq, (PartitionId, u64))>,
-    /// The losses of memory, each by its epoch, after which all partitions of this shard are whole
-    /// again, with the put that this rests on.
+    /// The data losses (by epoch) from which all of this shard's partitions have been rebuilt, each
+    /// with the put that must be durable first.
     pub rebuilt: Vec<(Seq, u32)>,
-    /// Changes of buckets that clients want, with the milliseconds that they wait: for the control
-    /// plane, which puts them into the layout.
+    /// Bucket changes for the control plane to commit to the layout, each with its client's timeout
+    /// in milliseconds.
     pub changes: Vec<(BucketChange, u32)>,
 }
 
-/// Why a reply did not come in time whose put is not durable.
+/// The timeout reply for a request whose put did not become durable in time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Late {
     /// A read: nothing was changed.
@@ -172,58 +170,58 @@ pub enum Late {
     Unknown(RequestId),
 }
 
-/// What a shard starts from.
+/// The configuration and recovered state with which a shard starts.
 #[derive(Debug, Default)]
 pub struct ShardConfig {
-    /// Which shard of its node it is.
+    /// The shard's index within its node.
     pub shard: ShardId,
     /// Number of shards of its node, 1 to 64.
     pub shards: u16,
-    /// Seed of its chance.
+    /// The seed of the shard's random number generator.
     pub seed: u64,
-    /// How its node finds out what replicas lack.
+    /// The node's anti-entropy settings.
     pub sync: SyncConfig,
-    /// What the log told.
+    /// The state recovered from the log.
     pub recovered: Recovered,
-    /// What hints may count in all shards of the node, in bytes.
+    /// The limit on hint size for the whole node, in bytes.
     pub hint_bytes: HintBytes,
 }
 
-/// What a shard takes from the log when it starts.
+/// The state that a shard recovers from the log at startup.
 #[derive(Debug, Default)]
 pub struct Recovered {
-    /// The clock of every partition of which there were records: the fold over their dots. Those
-    /// of other shards are passed over.
+    /// The clock of every partition that had records, folded from their dots. Partitions of other
+    /// shards are ignored.
     pub clocks: BTreeMap<PartitionId, PartitionClock>,
-    /// Whether records of unknown keys were lost, so that no partition may answer for its keys
-    /// until it has been rebuilt.
+    /// Whether records of unknown keys were lost, so that no partition may serve reads until it has
+    /// been rebuilt.
     pub rebuilding: bool,
     /// The highest timestamp of any record.
     pub hlc: Hlc,
-    /// Which requests the newest records carry out, the oldest first.
+    /// The idempotency records in the newest log records, oldest first.
     pub stamps: Vec<(Token, Stamp)>,
-    /// When something of a token ends, in milliseconds since the Unix epoch.
+    /// Expiry times by token, in milliseconds since the Unix epoch.
     pub expiring: Vec<(Token, u64)>,
-    /// Notes of requests that are not led here, as keys of [`REFUSED_BUCKET`].
+    /// Fenced request ids, as keys of [`REFUSED_BUCKET`].
     pub refused: Vec<Key>,
-    /// Whether the log holds every request that it was ever told of.
+    /// Whether the log still holds every request id that was ever written to it.
     pub is_complete: bool,
 }
 
-/// What a shard counts, from its start.
+/// A shard's counters since startup.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Counters {
-    /// Losers that writes took because there were too many, or they were too old.
+    /// Losing siblings that writes dropped because they were too many or too old.
     pub conflicts_dropped: u64,
     /// Objects sent to replicas that a read found stale.
     pub read_repairs: u64,
-    /// Keys sent to other members that had missed something of them.
+    /// Keys that anti-entropy pushed to other replicas.
     pub synced: u64,
-    /// Reads that were sent to one more member because an answer was late.
+    /// Hedged reads: extra requests sent because a response was late.
     pub hedges: u64,
-    /// Timestamps that led the wall clock by so much that they were not adopted.
+    /// Timestamps that were too far ahead of the wall clock to be adopted.
     pub clock_skews: u64,
-    /// Values that were taken away because they were over.
+    /// Expired values that were removed.
     pub expired: u64,
 }
 
@@ -246,18 +244,18 @@ pub struct Shard {
     anti_entropy: AntiEntropy,
     hints: Hints,
     counters: Counters,
-    /// Requests of clients for keys of which this node holds no copy, since somebody looked.
+    /// Client requests for keys that this node does not replicate, since the count was last taken.
     detours: u64,
 }
 
-/// The world of one step, handed to every handler.
+/// The context of one step, passed to every handler.
 struct StepContext<'a, T> {
     now: Now,
     table: &'a mut T,
     out: &'a mut Output,
 }
 
-/// Who waits for an answer.
+/// The recipient of a reply.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Origin {
     /// A client of this shard.
@@ -267,11 +265,11 @@ enum Origin {
 }
 
 impl Shard {
-    /// A shard with what its node's log told of it. Until the first view arrives it refuses
-    /// everything.
+    /// Creates a shard from its recovered state. It refuses all requests until the first view
+    /// arrives.
     ///
     /// # Panics
-    /// When the numbers do not describe a shard.
+    /// When the shard index or the shard count is out of range.
     pub fn new(config: ShardConfig) -> Self {
         let ShardConfig { shard, shards, seed, sync, mut recovered, hint_bytes } = config;
         assert!(shards >= 1, "a node has at least one shard");
@@ -305,8 +303,8 @@ impl Shard {
         }
     }
 
-    /// These keys are about to be read, where it says so, or written: fetches what that needs of
-    /// their partitions.
+    /// Prefetches the partition state needed for these upcoming accesses. The flag is true for
+    /// reads.
     pub(crate) fn prefetch(&self, keys: &[(Token, bool)]) {
         let Some(layout) = self.layout() else { return };
         let partition = |(token, _): &(Token, bool)| token.partition(layout.partitions);
@@ -318,7 +316,7 @@ impl Shard {
         written.filter_map(|id| self.partitions.owned(id)).for_each(|it| it.clock().prefetch());
     }
 
-    /// Takes one input and appends to `out` what follows from it.
+    /// Handles one input and appends the resulting output to `out`.
     pub fn step<T: Table>(&mut self, now: Now, input: Input, table: &mut T, out: &mut Output) {
         let mut step = StepContext { now, table, out };
         match input {
@@ -351,29 +349,29 @@ impl Shard {
         due.into_iter().flatten().min()
     }
 
-    /// Whether a job has work, which [`Shard::work`] does a slice of.
+    /// Whether a background job has work for [`Shard::work`].
     pub fn has_work(&self) -> bool {
         self.has_pages()
     }
 
-    /// Does a slice of the jobs: at most `units` records.
+    /// Runs background jobs for at most `units` records.
     pub fn work<T: Table>(&mut self, now: Now, table: &mut T, out: &mut Output, units: u32) {
         let mut step = StepContext { now, table, out };
         self.work_on_pages(&mut step, units);
         self.run_loopback(&mut step);
     }
 
-    /// What it counted since it started.
+    /// The shard's counters since startup.
     pub fn counters(&self) -> Counters {
         self.counters
     }
 
-    /// Logged batches that this shard holds the log of: under way, or to be finished.
+    /// Number of batch logs on this shard, for batches in progress or awaiting replay.
     pub fn logged_batches(&self) -> usize {
         self.batches.logs.len()
     }
 
-    /// Operations and jobs that are not done yet, and inputs that wait for a key.
+    /// The number of unfinished operations and jobs, and the number of parked inputs.
     pub fn waiting(&self) -> (usize, usize) {
         let jobs = self.pages.len() + self.batches.locks.len();
         (self.operations.len() + jobs, self.queues.parked.len() + self.queues.behind.len())
@@ -406,7 +404,7 @@ impl Shard {
         self.on_message(step, from, message);
     }
 
-    /// Hands a message, which may have been parked meanwhile, to the one who knows what to do.
+    /// Dispatches a new or previously parked message to its handler.
     fn on_message<T: Table>(
         &mut self,
         step: &mut StepContext<'_, T>,
@@ -475,8 +473,8 @@ impl Shard {
         self.hand_off_fetched(step, token);
     }
 
-    /// Handles what this shard sent to itself, as far as it is durable, and what waited for keys
-    /// that a batch let go.
+    /// Handles this shard's messages to itself whose puts are durable, and reruns the inputs that
+    /// waited for newly released keys.
     fn run_loopback<T: Table>(&mut self, step: &mut StepContext<'_, T>) {
         loop {
             if let Some((token, queue)) = self.queues.freed.pop_front() {
@@ -522,7 +520,7 @@ impl Shard {
         self.send(step, depends_on, me, message);
     }
 
-    /// Answers whoever waits.
+    /// Sends a reply to its client, or to the shard that forwarded the request.
     fn answer<T: Table>(
         &mut self,
         step: &mut StepContext<'_, T>,
@@ -530,7 +528,7 @@ impl Shard {
         depends_on: Seq,
         reply: Reply,
     ) {
-        // It is moved many times on its way.
+        // Boxed because it is moved many times on its way out.
         let reply = Box::new(reply);
         match origin {
             Origin::Client(ticket) => step.out.replies.push((depends_on, ticket, reply)),
@@ -540,8 +538,8 @@ impl Shard {
         }
     }
 
-    /// Sends a reply that rests on a put, or `late` where that is not durable by `deadline`. A peer
-    /// that forwarded the request has a deadline of its own.
+    /// Sends a reply once its put is durable, or `late` if that has not happened by `deadline`. A
+    /// peer that forwarded the request enforces its own deadline.
     fn answer_by<T: Table>(
         &mut self,
         step: &mut StepContext<'_, T>,
@@ -570,18 +568,18 @@ impl Shard {
         self.view.as_ref().is_some_and(|view| view.reaches(node))
     }
 
-    /// The row of a partition; `None` where no layout is known or the partition lies outside it.
+    /// The replica set of a partition; `None` if there is no layout or no such partition.
     fn replica_set(&self, id: PartitionId) -> Option<ReplicaSet> {
         Some(ReplicaSet::new(self.layout()?.table.get(usize::from(id.0))?))
     }
 
-    /// What people call a node.
+    /// A node's display name.
     fn name(&self, node: NodeId) -> String {
         let role = self.layout().and_then(|layout| layout.roles.get(&node));
         role.map_or_else(|| node.to_string(), |role| role.name.clone())
     }
 
-    /// What a client is told where another shard would be told `why`.
+    /// Converts a peer refusal to a client fault.
     fn fault_of(&self, why: Nack) -> Fault {
         match why {
             Nack::Overloaded => coordinator::overloaded("too many inputs wait for the disk"),
@@ -594,7 +592,7 @@ impl Shard {
         }
     }
 
-    /// This node cannot do it now; nothing was changed.
+    /// The fault for a request that this node cannot serve now. Nothing was changed.
     fn unavailable_here(&self, why: &str) -> Fault {
         let name = self.me().map_or_else(String::new, |me| self.name(me));
         Fault::Unavailable { needed: 1, answered: 0, detail: format!("{name} {why}") }
@@ -602,7 +600,7 @@ impl Shard {
 }
 
 impl Late {
-    /// What the client is told.
+    /// The fault to send to the client.
     pub fn fault(self) -> Fault {
         match self {
             Self::TimedOut => Fault::TimedOut,

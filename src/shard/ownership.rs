@@ -1,4 +1,5 @@
-//! What a shard owns, and whether it may answer for it: both follow from the view.
+//! Partition ownership: derives from the cluster view which partitions this shard owns and whether
+//! it may serve them.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -73,8 +74,9 @@ impl Shard {
         }
     }
 
-    /// Takes over what the layout gives to this shard and it does not own yet, which is returned.
-    /// What it owns is to be rebuilt if the node has just heard of a loss.
+    /// Takes ownership of the partitions that the layout newly assigns to this shard, and returns
+    /// them. If the node has just detected data loss, the partitions that it already owns start
+    /// rebuilding.
     fn own_partitions(&mut self, view: &View, is_lost: bool) -> Vec<PartitionId> {
         let Some(layout) = &view.layout else { return Vec::new() };
         let is_healing = self.ownership.loss.is_some_and(|loss| !loss.is_rebuilt);
@@ -96,7 +98,8 @@ impl Shard {
                 }
                 continue;
             }
-            // The last copy of a partition has nobody to learn from: what is left counts.
+            // The only replica of a partition has no peer to rebuild from, so its surviving data
+            // counts.
             let state = if replica_set.len() == 1 { State::Ready } else { state };
             let clock = match state {
                 State::Ready => self.ownership.recovered.remove(&id).unwrap_or_default(),
@@ -114,8 +117,8 @@ impl Shard {
         taken
     }
 
-    /// Whether the node has just heard that its disk had forgotten something: then its partitions
-    /// are to be rebuilt.
+    /// Whether the node has just learned that its disk was rolled back, so that its partitions must
+    /// be rebuilt.
     fn notice_data_loss(&mut self, view: &View) -> bool {
         let Recall::Lost { since } = view.recall else { return false };
         if view.layout.is_none() || self.ownership.loss.is_some_and(|loss| loss.since == since) {
@@ -125,7 +128,7 @@ impl Shard {
         true
     }
 
-    /// Says so once all partitions are whole again after such a loss.
+    /// Reports once that all partitions have been rebuilt after a rollback.
     pub(super) fn report_rebuilt<T: Table>(&mut self, step: &mut StepContext<'_, T>) {
         let Some(DataLoss { since, is_rebuilt: false }) = self.ownership.loss else { return };
         if self.partitions.iter().all(|owned| !owned.is_rebuilding()) {

@@ -1,22 +1,22 @@
-//! The row of a partition as a value: rows are short, and are looked at for every request.
+//! The replica set (preference list) of a partition, stored inline because it is short and every
+//! request uses it.
 
 use std::ops::Deref;
 
 use crate::causality::NodeId;
 use crate::limits::REPLICAS_MAX;
 
-/// The owners of a partition in order of preference, by value: rows are short.
+/// The replicas of a partition in preference order.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct ReplicaSet {
     nodes: [NodeId; REPLICA_SET_MAX],
     len: usize,
 }
 
-/// The longest row.
+/// The maximum size of a replica set.
 pub(super) const REPLICA_SET_MAX: usize = REPLICAS_MAX as usize;
 
 impl ReplicaSet {
-    /// The row of these nodes.
     pub(super) fn new(nodes: &[NodeId]) -> Self {
         assert!(nodes.len() <= REPLICA_SET_MAX, "a row has at most {REPLICA_SET_MAX} nodes");
         let node = |index: usize| nodes.get(index).copied().unwrap_or_default();

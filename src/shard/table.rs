@@ -1,4 +1,4 @@
-//! What a shard needs of its storage. Implemented by the store; the consumer owns the interface.
+//! The storage interface that a shard needs. The store implements it.
 
 use serde::{Deserialize, Serialize};
 use smallvec::SmallVec;
@@ -8,38 +8,37 @@ use crate::causality::{Dot, Dots, Object, PartitionClock};
 use crate::hash::{BucketId, Key, PartitionId, Token};
 use crate::seq::Seq;
 
-/// Storage of one shard: reads what was put at once, and says later when it is durable.
+/// The storage of one shard. A put is readable at once and reported durable later.
 pub trait Table {
-    /// The object of a key as it was last put (stripped), and the put that the answer rests on.
+    /// The latest stored (stripped) object of a key, and the put that the result depends on.
     ///
-    /// `Cold` asks the disk for the record; when it is in memory (or known to be damaged) the
-    /// shell passes `Fetched` with the token of the key, and the same call right then is not
-    /// `Cold`.
+    /// `Cold` starts a disk read. When the record is in memory, or known to be corrupt, the shell
+    /// passes `Fetched` with the key's token, and the same call in that step is not `Cold`.
     fn get(&mut self, key: &Key) -> (Lookup, Seq);
 
-    /// How the newest record of a key came, of which `get` has just found the object.
+    /// The origin of a key's newest record. Call it right after `get` has found the object.
     fn cause(&mut self, key: &Key) -> Cause;
 
-    /// The event of the value of a key, where that is known without its record: `get` would find an
-    /// object that is [plain](Object::plain). `None` says nothing.
+    /// The dot of a key's value, if the index knows without reading the record that `get` would
+    /// find a [plain](Object::plain) object. `None` implies nothing.
     fn plain_event(&mut self, key: &Key) -> Option<Dot>;
 
-    /// Stores the records, all or none of them through any crash. Readable at once.
+    /// Stores the records atomically, even across a crash. They are readable at once.
     fn put(&mut self, batch: Batch) -> Seq;
 
-    /// Stores all that the clock of a partition knows, beyond the events of its records.
+    /// Persists a partition's whole clock, including events that none of its records carry.
     fn adopt(&mut self, partition: PartitionId, clock: &PartitionClock) -> Seq;
 
-    /// Appends to `out` at most `max` entries with tokens in `from..=to`, in token order, and
-    /// never ends between two entries of one token. From memory; keys without siblings included.
+    /// Appends to `out` about `max` entries with tokens in `from..=to`, in token order, never
+    /// splitting the entries of one token. Served from memory; includes tombstones.
     fn page(&mut self, from: Token, to: Token, max: usize, out: &mut Vec<IndexEntry>);
 
-    /// The key and object of an entry of `page`; `Cold` as in `get`. Of a key that is `Cold` or
-    /// `Unknown` only the token is known. `None` = it was replaced since, and the caller pages
-    /// again from its token.
+    /// The key and object of an entry from `page`; `Cold` as in `get`. For `Cold` and `Unknown`,
+    /// only the key's token is known. `None` means that the record has since been replaced, and the
+    /// caller must page again from its token.
     fn read(&mut self, entry: &IndexEntry) -> (Option<(Key, Lookup)>, Seq);
 
-    /// Tokens whose records were found damaged since the last call, or at the start.
+    /// Tokens whose records were found corrupt since the last call, or at startup.
     fn take_damaged(&mut self) -> Vec<Token>;
 
     /// Number of keys with at least one sibling.
@@ -48,32 +47,33 @@ pub trait Table {
     /// Bytes put and not yet durable.
     fn undurable_bytes(&self) -> usize;
 
-    /// Whether there is room only for deletes now: the disk is full but for its reserve.
+    /// Whether only deletes are allowed because the disk is full except for its reserve.
     fn is_full(&self) -> bool;
 
-    /// Whether there is room only for deletes now: the memory budget is used up.
+    /// Whether only deletes are allowed because the memory budget is used up.
     fn is_out_of_memory(&self) -> bool {
         false
     }
 }
 
-/// What a table knows of a key.
+/// The result of looking up a key.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Lookup {
-    /// Its object, stripped.
+    /// The key's stripped object.
     Found(Object),
-    /// It holds nothing.
+    /// The key is not stored.
     Absent,
-    /// Its record is damaged: what it said is not known.
+    /// The record is corrupt, so its contents are unknown.
     Unknown,
-    /// It must be read from the disk first, which has been asked.
+    /// The record is not in memory; a disk read has been started.
     Cold,
 }
 
-/// The records of one put: nearly always one, which stays where it was made until it is durable.
+/// The records of one put. There is nearly always one; boxing keeps it in place until it is
+/// durable.
 pub type Records = SmallVec<[Box<Record>; 1]>;
 
-/// Records that stand in the log as one.
+/// Records that are committed to the log atomically.
 #[derive(Clone, Debug)]
 pub struct Batch {
     /// At least one; no key twice.
@@ -83,12 +83,12 @@ pub struct Batch {
     pub group: Option<Group>,
 }
 
-/// A batch of several shards of one node.
+/// An atomic batch that spans several shards of one node.
 ///
-/// Two groups may stand in opposite orders at two shards, for nothing orders their `Apply`s. So a
-/// log that waited for the first group before it looked at the next would wait for ever: it commits
-/// at once the largest set of puts that is closed, which is to say that with every put it has all
-/// earlier ones of that shard, and with every part all parts of its group.
+/// Two shards may see two groups in opposite orders, because nothing orders their `Apply` messages.
+/// A log that waited for the first group before considering the next would deadlock. Instead it
+/// commits the largest closed set of puts at once: with every put, all earlier puts of that shard,
+/// and with every part, all parts of its group.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Group {
     /// The same in every part, and in no other batch of this process.
@@ -100,62 +100,63 @@ pub struct Group {
 /// One change of one key. Clocks are a fold over these.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Record {
-    /// Which key.
+    /// The changed key.
     pub key: Key,
     /// The partition in which its dots were minted.
     pub partition: PartitionId,
-    /// The whole object, stripped; void = the key need not be stored any more.
+    /// The whole object, stripped. If it is void, the key no longer needs to be stored.
     pub object: Object,
     /// Every dot that the clock of the partition gains.
     pub dots: Dots,
-    /// Siblings that this change took away.
+    /// The siblings that this change removed.
     pub removed: Dots,
-    /// The request that it carries out, where the client gave that an id.
+    /// The write's idempotency record, if the client gave a request id.
     pub stamp: Option<Stamp>,
-    /// How it came here, for people.
+    /// How the change reached this replica, for EXPLAIN.
     pub cause: Cause,
 }
 
 impl Record {
-    /// What a key holds, put again though no event has changed it.
+    /// A record that rewrites a key's object without a new dot.
     pub(super) fn without_event(key: Key, partition: PartitionId, object: Object) -> Self {
         let (dots, removed) = (Dots::new(), Dots::new());
         Self { key, partition, object, dots, removed, stamp: None, cause: Cause::Unsaid }
     }
 }
 
-/// What became of a request that its client gave an id.
+/// An idempotency record: the result of a request that has an id.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(try_from = "StampParts", into = "StampParts")]
 pub struct Stamp {
-    /// Its id.
+    /// The request id.
     pub id: RequestId,
-    /// When its leader wrote it, in milliseconds since the Unix epoch: tells old from new in a log.
+    /// When the leader applied the write, in milliseconds since the Unix epoch. It dates stamps in
+    /// a log.
     pub at_ms: u64,
-    /// The event that it became.
+    /// The dot of the write.
     pub dot: Dot,
-    /// What tells it from another request under the same id.
+    /// The fingerprint that distinguishes different requests with the same id.
     pub print: u64,
     /// Whether there was a live value before.
     pub existed: bool,
-    /// Whether it is a part of a logged batch: who finishes that may come with it much later.
+    /// Whether the write is part of a logged batch, which a replay may resend much later.
     pub owed: bool,
 }
 
 impl Stamp {
-    /// What is true of it, as bits of a byte.
+    /// Packs `existed` and `owed` into one byte.
     pub fn flags(&self) -> u8 {
         u8::from(self.existed) | u8::from(self.owed) << 1
     }
 
-    /// The same, read again: whether there was a value, and whether it is owed.
+    /// Unpacks `existed` and `owed`; `None` if unknown bits are set.
     pub fn of_flags(flags: u8) -> Option<(bool, bool)> {
         (flags < 4).then_some((flags & 1 != 0, flags & 2 != 0))
     }
 }
 
-/// A stamp in hints and sidecars. Its flags share a byte, so what was stored when there was only
-/// one of them is still read.
+/// The serialized form of a stamp in hints and sidecar index files. The flags share one byte, so
+/// data written when there was only one flag is still readable.
 type StampParts = (RequestId, u64, Dot, u64, u8);
 
 impl From<Stamp> for StampParts {
@@ -173,11 +174,11 @@ impl TryFrom<StampParts> for Stamp {
     }
 }
 
-/// A place of the index; opaque but for its token.
+/// An entry of the index; opaque except for its token.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct IndexEntry {
     /// The token of the key.
     pub token: Token,
-    /// Where the store finds it.
+    /// The record's location in the store.
     pub place: u64,
 }

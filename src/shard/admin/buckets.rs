@@ -1,5 +1,5 @@
-//! A client creates a bucket or changes its policy: the control plane is asked for it, and the
-//! client hears once the layout says so.
+//! Bucket creation and policy changes. The shard passes the change to the control plane and replies
+//! once it appears in the layout.
 
 use crate::api::{BucketChange, Fault, Op, Reply, Request};
 use crate::shard::dispatch::Operation;
@@ -7,7 +7,7 @@ use crate::shard::dispatch::operations::OperationId;
 use crate::shard::{Origin, Seq, Shard, StepContext, Table, Ticket};
 use crate::time::Mono;
 
-/// A change that is not in the layout yet.
+/// A bucket change that is waiting to appear in the layout.
 #[derive(Debug)]
 pub(in crate::shard) struct DefineOp {
     origin: Origin,
@@ -16,7 +16,7 @@ pub(in crate::shard) struct DefineOp {
 }
 
 impl Shard {
-    /// A client wants a bucket, or another policy for one.
+    /// Starts creating a bucket or changing its policy.
     pub(in crate::shard) fn begin_define<T: Table>(
         &mut self,
         step: &mut StepContext<'_, T>,
@@ -37,7 +37,7 @@ impl Shard {
         Ok(())
     }
 
-    /// The epoch of the layout if that has the change already; refused if it never will.
+    /// The layout's epoch if it already contains the change; an error if the change is invalid.
     fn defined(&self, change: &BucketChange) -> Result<Option<u64>, Fault> {
         let layout = self.layout().ok_or_else(|| self.no_cluster())?;
         let is_missing = layout.buckets.clone().change(change, layout.replicas)?;
@@ -50,7 +50,7 @@ impl DefineOp {
         self.deadline
     }
 
-    /// There is a new view.
+    /// Checks whether the new view contains the change.
     pub(in crate::shard) fn on_reach<T: Table>(
         self: Box<Self>,
         shard: &mut Shard,
@@ -59,14 +59,14 @@ impl DefineOp {
         let reply = match shard.defined(&self.change) {
             Ok(None) => return Some(self),
             Ok(Some(epoch)) => Reply::Defined { epoch },
-            // Another client was faster.
+            // A conflicting change was committed first.
             Err(fault) => Reply::Fault(fault),
         };
         shard.answer(step, self.origin, Seq(0), reply);
         None
     }
 
-    /// The client waits no longer. A ballot may be under way, and its outcome is not known.
+    /// Handles the timeout. A Paxos ballot may still be in flight, so the outcome is unknown.
     pub(in crate::shard) fn on_timer<T: Table>(
         self,
         shard: &mut Shard,

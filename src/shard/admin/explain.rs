@@ -1,6 +1,6 @@
-//! EXPLAIN: where a key lies, and what each member of its row holds of it, each by its own word.
+//! EXPLAIN: reports a key's placement and each replica's own view of the key.
 //!
-//! It needs nobody: a member that cannot be reached, or does not answer in time, is shown as such.
+//! It needs no quorum: a replica that is unreachable or times out is reported as such.
 
 use crate::api::{Cause, Explained, Fault, Holding, Op, Replica, Reply, Request};
 use crate::causality::{NodeId, Object};
@@ -12,18 +12,18 @@ use crate::shard::message::{CallId, Message};
 use crate::shard::{Lookup, Origin, Seq, Shard, StepContext, Table, Ticket};
 use crate::time::Mono;
 
-/// An explanation that waits for members.
+/// An EXPLAIN request that is waiting for replicas.
 #[derive(Debug)]
 pub(in crate::shard) struct ExplainOp {
     origin: Origin,
     deadline: Mono,
     explained: Explained,
-    /// Members that were asked and have not answered, by position in the row.
+    /// Replicas that have not answered yet, by position in the replica set.
     waiting: Vec<usize>,
 }
 
 impl Shard {
-    /// A client wants to know where a key lies.
+    /// Starts an EXPLAIN request.
     pub(in crate::shard) fn begin_explain<T: Table>(
         &mut self,
         step: &mut StepContext<'_, T>,
@@ -56,7 +56,7 @@ impl Shard {
         Ok(())
     }
 
-    /// Says what this replica holds of a key, in words.
+    /// Reports this replica's versions of a key.
     pub(in crate::shard) fn on_explain<T: Table>(
         &mut self,
         step: &mut StepContext<'_, T>,
@@ -107,12 +107,12 @@ impl Shard {
 }
 
 impl ExplainOp {
-    /// When it wants to be woken.
+    /// The time of the next timer event.
     pub(in crate::shard) fn wake(&self) -> Mono {
         self.deadline
     }
 
-    /// A member says what it holds.
+    /// Records one replica's report.
     pub(in crate::shard) fn on_holding<T: Table>(
         mut self,
         shard: &mut Shard,
@@ -129,7 +129,7 @@ impl ExplainOp {
         self.advance(shard, step)
     }
 
-    /// The time is up: what is known is shown.
+    /// Replies with the reports received before the timeout.
     pub(in crate::shard) fn on_timer<T: Table>(
         mut self,
         shard: &mut Shard,
@@ -139,7 +139,7 @@ impl ExplainOp {
         self.advance(shard, step)
     }
 
-    /// Other nodes can be reached now than before.
+    /// Stops waiting for replicas that became unreachable.
     pub(in crate::shard) fn on_reach<T: Table>(
         mut self,
         shard: &mut Shard,

@@ -1,9 +1,9 @@
-//! VERIFY by clocks: whether the replicas of some partitions know the same events.
+//! VERIFY by clocks: checks whether the replicas of some partitions have seen the same events.
 //!
-//! Each member says what it knows. What they know together is the mark; whoever lacks something of
-//! it is asked again for two seconds, for that may be on its way. Later writes do not move the
-//! mark, so replicas that are written to all the time can be found equal too. It needs nobody: a
-//! member that cannot be reached, or does not answer, is shown as such.
+//! Every replica reports its clock, and the join of these clocks is the target. A replica that
+//! lacks part of the target is polled for two more seconds, because the events may be in flight.
+//! Later writes do not move the target, so replicas under constant load can still be found equal.
+//! No quorum is needed: a replica that is unreachable or silent is reported as such.
 
 use crate::api::{Compared, Fault, Op, Reply, Request, Standing, VERIFIED_MAX, Verified};
 use crate::causality::{NodeId, PartitionClock};
@@ -17,14 +17,14 @@ use crate::shard::{
 };
 use crate::time::Mono;
 
-/// Time between two looks, and for the answers to one, in milliseconds.
+/// The polling interval, which is also the timeout of one poll, in milliseconds.
 const LOOK_MS: u64 = 500;
-/// Looks at who lacks something.
+/// Maximum number of polls.
 const LOOKS_MAX: u8 = 5;
-/// Questions of one partition: one for each member of a row.
+/// Request indexes per partition: one for each replica.
 const MEMBERS: usize = REPLICA_SET_MAX;
 
-/// A comparison of clocks that waits for members.
+/// A clock comparison that is waiting for replicas.
 #[derive(Debug)]
 pub(in crate::shard) struct VerifyClocksOp {
     id: OperationId,
@@ -36,30 +36,30 @@ pub(in crate::shard) struct VerifyClocksOp {
     next: Option<PartitionId>,
 }
 
-/// What is known of one partition.
+/// The comparison state of one partition.
 #[derive(Debug)]
 struct Looked {
     partition: PartitionId,
     replica_set: ReplicaSet,
-    /// What all members knew together at the first look.
+    /// The target: the join of all replicas' clocks at the first poll.
     mark: PartitionClock,
     members: Vec<Word>,
     equal_ms: u64,
 }
 
-/// What a member has said.
+/// One replica's response.
 #[derive(Debug)]
 enum Word {
-    /// Nothing yet.
+    /// No response yet.
     Asked,
-    /// What it knows.
+    /// The replica's clock.
     Clock(PartitionClock),
-    /// Nothing that counts.
+    /// No usable clock, and the reason.
     None(Standing),
 }
 
 impl Shard {
-    /// A client wants to know whether replicas are equal.
+    /// Starts a VERIFY request.
     pub(in crate::shard) fn begin_verify<T: Table>(
         &mut self,
         step: &mut StepContext<'_, T>,
@@ -93,7 +93,7 @@ impl Shard {
         Ok(())
     }
 
-    /// Says what this replica knows, and since when all others know the same.
+    /// Reports this replica's clock, and when it last found all other replicas equal.
     pub(in crate::shard) fn on_verify<T: Table>(
         &mut self,
         step: &mut StepContext<'_, T>,
@@ -110,7 +110,7 @@ impl Shard {
 }
 
 impl Shard {
-    /// Hands an answer to the machine that compares replicas for a client.
+    /// Routes a response to a VERIFY operation.
     pub(in crate::shard) fn on_compared<T: Table>(
         &mut self,
         step: &mut StepContext<'_, T>,
@@ -131,19 +131,19 @@ impl Shard {
             (Operation::VerifyKeys(operation), Message::ExplainReply { holding, .. }) => {
                 operation.on_holding(self, step, asked, holding).map(Operation::VerifyKeys)
             }
-            // An answer of another kind than was asked for: a forgery or a bug of that node.
+            // Ignore a response of the wrong type: it is forged, or the peer has a bug.
             (operation, _) => Some(operation),
         }
     }
 }
 
 impl VerifyClocksOp {
-    /// When it wants to be woken.
+    /// The time of the next timer event.
     pub(in crate::shard) fn wake(&self) -> Mono {
         self.next_look.min(self.deadline)
     }
 
-    /// A member says what it knows.
+    /// Records one replica's clock.
     pub(in crate::shard) fn on_clock<T: Table>(
         mut self: Box<Self>,
         shard: &mut Shard,
@@ -161,13 +161,13 @@ impl VerifyClocksOp {
         self.judge(shard, step)
     }
 
-    /// It is time to look again at who lacks something, or the time is up.
+    /// Polls the lagging replicas again, or finishes on timeout.
     pub(in crate::shard) fn on_timer<T: Table>(
         mut self: Box<Self>,
         shard: &mut Shard,
         step: &mut StepContext<'_, T>,
     ) -> Option<Box<Self>> {
-        // Who has not spoken by now is measured by what the others know.
+        // Set the target without the replicas that have not answered yet.
         self.set_marks();
         if step.now.mono >= self.deadline || self.looks >= LOOKS_MAX {
             return self.finish(shard, step);
@@ -176,7 +176,7 @@ impl VerifyClocksOp {
         self.look(shard, step)
     }
 
-    /// Other nodes can be reached now than before.
+    /// Stops waiting for replicas that became unreachable.
     pub(in crate::shard) fn on_reach<T: Table>(
         mut self: Box<Self>,
         shard: &mut Shard,
@@ -192,7 +192,7 @@ impl VerifyClocksOp {
         self.judge(shard, step)
     }
 
-    /// Asks everybody who has not said yet that it knows everything up to the mark.
+    /// Polls every replica that has not yet reported reaching the target.
     fn look<T: Table>(
         mut self: Box<Self>,
         shard: &mut Shard,
@@ -218,7 +218,7 @@ impl VerifyClocksOp {
         self.judge(shard, step)
     }
 
-    /// Once everybody has spoken, what all of them know together is what each must know.
+    /// Sets each partition's target, once, to the join of the reported clocks.
     fn set_marks(&mut self) {
         for looked in self.partitions.iter_mut().filter(|looked| looked.mark.is_empty()) {
             for word in &looked.members {

@@ -1,9 +1,9 @@
-//! VERIFY by keys: whether the replicas of a partition hold the same versions of every key.
+//! VERIFY by keys: checks whether the replicas of a partition hold the same versions of every key.
 //!
-//! Range by range everybody lists keys and events, without values. Keys that differ are looked at
-//! once more a moment later, for a write may have been on its way; then each member says what it
-//! holds and knows of them, which tells who of them is behind. So this finds what clocks cannot
-//! see: a record that rotted, or a replica that claims more than it holds.
+//! Range by range, each replica lists its keys and dots, without values. Keys that differ are
+//! rechecked after a delay, because a write may have been in flight. Each replica then reports its
+//! versions and vector clock for them, which shows which replica is behind. This finds what a clock
+//! comparison cannot: bit rot, or a clock that claims more than its replica holds.
 
 use std::collections::BTreeMap;
 
@@ -19,16 +19,16 @@ use crate::shard::message::{Message, PageOf};
 use crate::shard::{Origin, REPLICA_SET_MAX, ReplicaSet, Seq, Shard, StepContext, Table};
 use crate::time::{Hlc, Mono};
 
-/// Time after which keys that differ are looked at again, in milliseconds.
+/// Delay before differing keys are rechecked, in milliseconds.
 const SETTLING_MS: u64 = 2_000;
-/// Longest time for one list: it may have to be read from a slow disk.
+/// Timeout for one listing, which may have to be read from a slow disk.
 const PATIENCE_MS: u32 = 5 * WRITE_TIMEOUT_MS;
-/// Keys that are looked at again; of more it is only known that the lists differ.
+/// Maximum number of keys to recheck. Beyond that, it is only known that the listings differ.
 const SUSPECTS_MAX: usize = 1_000;
-/// Questions of one key: one for each member of a row.
+/// Request indexes per key: one for each replica.
 const MEMBERS: usize = REPLICA_SET_MAX;
 
-/// A comparison of keys that waits for members.
+/// A key comparison that is waiting for replicas.
 #[derive(Debug)]
 pub(in crate::shard) struct VerifyKeysOp {
     id: OperationId,
@@ -37,17 +37,17 @@ pub(in crate::shard) struct VerifyKeysOp {
     wake: Mono,
     partition: PartitionId,
     replica_set: ReplicaSet,
-    /// What each member listed of the range: keys with their events, and where its list ends.
+    /// Each replica's listing of the current range: keys with their dots, and where it stops.
     lists: Vec<Option<List>>,
     standings: Vec<Standing>,
-    /// Keys that differed, and what each member says of them now.
+    /// Keys that differed, with each replica's report from the recheck.
     suspects: BTreeMap<Key, Vec<Option<Holding>>>,
     stage: Stage,
     equal_ms: u64,
 }
 
 type List = (BTreeMap<Key, Vec<Dot>>, Option<Token>);
-/// A list as a member sends it.
+/// A listing as a replica sends it.
 type Listed = (Vec<(Key, Object)>, Option<Token>);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -93,12 +93,12 @@ impl Shard {
 }
 
 impl VerifyKeysOp {
-    /// When it wants to be woken.
+    /// The time of the next timer event.
     pub(in crate::shard) fn wake(&self) -> Mono {
         self.wake.min(self.deadline)
     }
 
-    /// Whether a member takes part: it can be reached, and answers.
+    /// Whether a replica still takes part: it is reachable and answering.
     fn counts(&self, member: usize) -> bool {
         matches!(self.standings[member], Standing::Equal | Standing::Behind(_))
     }
@@ -133,7 +133,7 @@ impl VerifyKeysOp {
         self.advance(shard, step)
     }
 
-    /// A member lists what it holds; `None` = it cannot.
+    /// Records a replica's listing; `None` if it refused.
     pub(in crate::shard) fn on_page<T: Table>(
         mut self: Box<Self>,
         shard: &mut Shard,
@@ -155,7 +155,7 @@ impl VerifyKeysOp {
         self.advance(shard, step)
     }
 
-    /// A member says what it holds of a key that differed.
+    /// Records a replica's report on a key that differed.
     pub(in crate::shard) fn on_holding<T: Table>(
         mut self: Box<Self>,
         shard: &mut Shard,
@@ -173,7 +173,7 @@ impl VerifyKeysOp {
         self.advance(shard, step)
     }
 
-    /// Keys that differed have had their time, or somebody is silent.
+    /// Starts the recheck, or times out silent replicas.
     pub(in crate::shard) fn on_timer<T: Table>(
         mut self: Box<Self>,
         shard: &mut Shard,
@@ -188,14 +188,14 @@ impl VerifyKeysOp {
             }
         }
         if step.now.mono >= self.deadline {
-            // The rest was not looked at: nobody may call it equal.
+            // The remaining keys were not compared, so no replica may be reported as equal.
             self.standings.iter_mut().for_each(|it| *it = Standing::Silent);
             return self.finish(shard, step);
         }
         self.advance(shard, step)
     }
 
-    /// Other nodes can be reached now than before.
+    /// Stops waiting for replicas that became unreachable.
     pub(in crate::shard) fn on_reach<T: Table>(
         mut self: Box<Self>,
         shard: &mut Shard,
@@ -243,7 +243,7 @@ impl VerifyKeysOp {
         Some(self)
     }
 
-    /// Notes the keys of the range that differ. Returns where the next range begins.
+    /// Records the differing keys of this range. Returns the start of the next range.
     fn find_suspects(&mut self) -> Option<Token> {
         let counted = (0..self.replica_set.len()).filter(|&member| self.counts(member));
         let lists: Vec<&List> = counted.filter_map(|member| self.lists[member].as_ref()).collect();
@@ -283,7 +283,7 @@ impl VerifyKeysOp {
         self.advance(shard, step)
     }
 
-    /// Counts for each member the keys of which it is behind.
+    /// Counts, for each replica, the keys on which it is behind.
     fn judge(&mut self) {
         for answers in self.suspects.values() {
             for (member, answer) in answers.iter().enumerate() {
@@ -298,7 +298,7 @@ impl VerifyKeysOp {
         }
         let is_equal = self.standings.iter().all(|it| *it == Standing::Equal);
         if is_equal && self.suspects.len() >= SUSPECTS_MAX {
-            // There may be more that differ, and those were not looked at again.
+            // More keys may differ, and those were not rechecked.
             self.standings.fill(Standing::Silent);
         }
     }
@@ -324,9 +324,9 @@ impl VerifyKeysOp {
     }
 }
 
-/// Whether a replica has never heard of a version that another one holds, or holds one that the
-/// other knows to be gone, or cannot read its own. Where both know the same and hold different
-/// things, one of them has lost something, and nobody can say which.
+/// Whether a replica has never seen a version that another holds, holds a version that the other
+/// has superseded, or cannot read its own record. Equal clocks with different siblings mean that
+/// one of the two lost data; there is no way to tell which, so both count as behind.
 fn is_behind(mine: &Holding, other: &Holding) -> bool {
     let Holding::Versions { siblings: mine, vector_clock: known, .. } = mine else { return true };
     let Holding::Versions { siblings: theirs, vector_clock, .. } = other else { return false };

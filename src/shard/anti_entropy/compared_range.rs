@@ -1,10 +1,10 @@
-//! What a replica may believe while its keys are compared with those of other members.
+//! The causal context that a replica may assume during a key-by-key comparison.
 //!
-//! Once a range of the partition has been merged with what the others hold, this replica knows of
-//! its keys whatever they knew when the comparison began. That must count from then on: a message
-//! that was under way for long could else bring back what they had seen deleted, and no clock would
-//! ever tell (the mistake `nofill` of the model of partition clocks). Above that range it must not
-//! count yet: an object that was missed here would be taken for a deleted one.
+//! Once a token range has been merged with the other replicas' data, its keys are covered by the
+//! clocks that those replicas had when the comparison began. This must apply immediately. Otherwise
+//! a long-delayed message could resurrect a value that they had seen deleted, and no clock would
+//! ever reveal it (the `nofill` bug in the model of partition clocks). Beyond the merged range it
+//! must not apply yet, or an object that this replica missed would look deleted.
 
 use std::collections::BTreeSet;
 use std::mem;
@@ -13,45 +13,45 @@ use crate::causality::VersionVector;
 use crate::hash::{Key, Token};
 use crate::planted::{Bug, planted};
 
-/// A comparison of all keys of a partition that is under way.
+/// The progress of a full key comparison of one partition.
 #[derive(Debug, Default)]
 pub(in crate::shard) struct Comparison {
-    /// What the others knew of every key when it began.
+    /// The other replicas' clock bases at the start of the comparison.
     known: VersionVector,
-    /// The first token that was not merged yet.
+    /// The first token that has not been merged yet.
     from: Token,
-    /// Whether there is none.
+    /// Whether the whole partition has been merged.
     is_done: bool,
-    /// Keys that were put since the range that is being compared was listed.
+    /// Keys written since the current range was listed.
     touched: BTreeSet<Key>,
 }
 
 impl Comparison {
-    /// Another member, whose keys will be read from now on, knows this much of them.
+    /// Adds the clock bases of a replica whose keys are about to be read.
     pub(in crate::shard) fn learn(&mut self, known: &VersionVector) {
         self.known.join(known);
     }
 
-    /// What is known of every key of this token, beside the clock of the partition.
+    /// The context that applies to this token's keys in addition to the partition clock.
     pub(in crate::shard) fn known_of(&self, token: Token) -> Option<&VersionVector> {
         let counts = self.is_merged(token) || planted(Bug::ComparedTooEarly);
         counts.then_some(&self.known)
     }
 
-    /// A key was put.
+    /// Records a write to a key.
     pub(in crate::shard) fn touch(&mut self, key: &Key) {
         if !self.is_merged(key.token) {
             self.touched.insert(key.clone());
         }
     }
 
-    /// The next range is about to be listed.
+    /// Called before the next range is listed.
     pub(super) fn begin_range(&mut self) {
         self.touched.clear();
     }
 
-    /// Everything below `from` is merged. Returns the keys there that were put meanwhile: they may
-    /// hold what the others had seen deleted.
+    /// Marks everything below `from` as merged. Returns the keys in that range that were written
+    /// meanwhile, since they may hold values that the other replicas had seen deleted.
     pub(in crate::shard) fn end_range(&mut self, from: Option<Token>) -> Vec<Key> {
         self.is_done = from.is_none();
         self.from = from.unwrap_or(self.from);

@@ -1,10 +1,10 @@
-//! Digests of clocks: how replicas that are equal find it out without a question.
+//! Clock digests, which let equal replicas detect that without exchanging messages.
 //!
-//! Once nothing has come to a partition for a round, its clock is hashed, and gossip carries these
-//! 64 bits to all members. Whoever has the same digest knows the same events. So after a burst of
-//! writes, or a restart, no message goes from replica to replica; and where two digests differ of
-//! partitions that are at rest, their clocks are compared at once. What changes all the time has no
-//! digest, because nobody else would ever have the same.
+//! When a partition has been idle for one round, its clock is hashed, and gossip carries the 64-bit
+//! digest to all members. Equal digests mean equal sets of events, so a burst of writes or a
+//! restart causes no replica-to-replica traffic. If the digests of idle partitions differ, their
+//! clocks are compared at once. A busy partition has no digest, because no other replica would ever
+//! match it.
 
 use super::{Pair, Shard, StepContext, Table};
 use crate::causality::NodeId;
@@ -12,20 +12,21 @@ use crate::hash::PartitionId;
 use crate::marks::sometimes;
 use crate::time::Now;
 
-/// Rounds between two looks for digests to say: what is written every second is said rarely.
+/// Rounds between publications, so that a partition written every second is rarely published.
 const SAY_ROUNDS: u32 = 2;
 
-/// What this replica makes of its own clock.
+/// The digest state of one local partition clock.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Own {
-    /// Events that it knew in the last round; `None` = there was none.
+    /// The clock's event count in the previous round; `None` before the first round.
     events: Option<u64>,
-    /// The digest of its clock, once that has been at rest.
+    /// The clock's digest, once the clock is idle.
     digest: Option<u64>,
 }
 
 impl Shard {
-    /// Says the digest of each clock that has come to rest. `true` = some are still to be said.
+    /// Publishes the digest of each clock that has become idle. Returns whether any remain
+    /// unpublished.
     pub(super) fn say_digests<T: Table>(&mut self, step: &mut StepContext<'_, T>) -> bool {
         let says = self.partitions.round.is_multiple_of(SAY_ROUNDS);
         let (mut said, mut is_left) = (Vec::new(), false);
@@ -54,7 +55,7 @@ impl Shard {
         is_left
     }
 
-    /// Another node says the digests of some of its partitions.
+    /// Records the digests that another node gossiped.
     pub(in crate::shard) fn on_digests(
         &mut self,
         now: Now,
@@ -71,7 +72,7 @@ impl Shard {
         }
     }
 
-    /// Compares what another member said with the own digest, if there is one now.
+    /// Compares a peer's digest with the local one, if both are current.
     fn weigh(&mut self, now: Now, pair: Pair, is_news: bool) {
         let (partition, _) = pair;
         let Some(owned) = self.partitions.owned(partition).filter(|owned| owned.is_ready()) else {

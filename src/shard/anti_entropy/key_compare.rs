@@ -1,14 +1,15 @@
-//! Compares all keys of a partition with what other members hold, where clocks say that something
-//! is missing here and nobody can name the keys; and where this replica lost an unknown part.
+//! Key-by-key anti-entropy. It runs when the clocks show missing events whose keys no replica can
+//! name, and when this replica has lost an unknown part of a partition.
 //!
-//! Range by range, in the order of the ring: everybody lists keys and events without values; what
-//! differs is read from the others, merged, and put here. In the end this replica takes over the
-//! clock that they had at the beginning, for then it holds what that says (rule R2). After damage
-//! it is Ready again, if it heard as many Ready members as meet every majority (rule R5), or all
-//! members: where several have lost something, nobody knows more than what is left at all of them.
+//! Range by range, in ring order, each replica lists its keys and dots without values. Keys that
+//! differ are read from the other replicas, merged and stored. Finally this replica adopts the
+//! clocks that the others had at the start, because it now holds everything they cover (rule R2).
+//! After corruption it becomes Ready again once it has heard from enough Ready replicas to
+//! intersect every majority (rule R5), or from all replicas: if several lost data, the union of
+//! what they still hold is all that can be known.
 //!
-//! Of a damaged record often only the token is known. Then that token alone is compared, with all
-//! other members, and nothing is taken over but the keys.
+//! For a corrupt record, often only the token is known. Then only that token is compared, against
+//! all other replicas, and only keys are adopted, not clocks.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::mem;
@@ -28,68 +29,68 @@ use crate::shard::partition::Partition;
 use crate::shard::{Seq, Shard, StepContext, Table};
 use crate::time::Mono;
 
-/// Keys that are merged at a time.
+/// Maximum number of keys being merged at once.
 const WINDOW: usize = 32;
-/// Longest time without any answer, in milliseconds: a list may have to be read from a slow disk.
+/// Inactivity timeout in milliseconds. A listing may have to be read from a slow disk.
 const PATIENCE_MS: u32 = 5 * WRITE_TIMEOUT_MS;
-/// Questions of one slot: one for each member of a row, this one included.
+/// Request indexes per slot: one for each replica, including this one.
 const MEMBERS: usize = 8;
-/// Slots that question numbers have room for; the first one is for lists.
+/// Number of slots that fit in the request index. Slot 0 is for listings.
 const SLOTS: usize = 65_536 / MEMBERS;
 
-/// A comparison that waits for answers.
+/// A key comparison that is waiting for responses.
 #[derive(Debug)]
 pub(in crate::shard) struct KeyCompareOp {
     id: OperationId,
     partition: PartitionId,
-    /// This node, then those that it compares itself with.
+    /// This node, followed by the replicas that it compares with.
     members: Vec<NodeId>,
-    /// Whether these are all members of the row, so that they can make good what is damaged here.
+    /// Whether `members` is the whole replica set, which is required to repair a corrupt record.
     is_of_all: bool,
-    /// The damaged token, where it is only about that one.
+    /// The corrupt token, if only that token is compared.
     only: Option<Token>,
-    /// Members that are being rebuilt themselves, by their numbers: they say what is left there.
+    /// Indexes of the replicas that are rebuilding too. They report only their surviving data.
     rebuilding: BTreeSet<usize>,
-    /// Whether another member holds a value of a key that was merged.
+    /// Whether another replica holds a value for any merged key.
     is_claimed: bool,
-    /// Where the range begins.
+    /// The start of the current range.
     from: Token,
-    /// Whether the first range is listed: what the others knew then is what counts.
+    /// Whether the first range has been listed. The clocks sent with it are the ones to adopt.
     has_begun: bool,
-    /// What each member holds in the range.
+    /// Each replica's listing of the current range.
     lists: Vec<Option<List>>,
-    /// Keys that differ.
+    /// Differing keys that are still to be merged.
     left: VecDeque<Key>,
-    /// Keys that are being merged, by their slots.
+    /// Keys being merged, by slot.
     merging: BTreeMap<usize, Merging>,
     slot: usize,
-    /// What the others knew when the first range was listed.
+    /// The join of the other replicas' clocks when the first range was listed.
     known: PartitionClock,
-    /// Events of the keys that were found here.
+    /// The dots of the keys found on this replica.
     held: PartitionClock,
     deadline: Mono,
 }
 
-/// What a member holds in a range.
+/// One replica's listing of a range.
 #[derive(Debug)]
 struct List {
-    /// Objects as they are stored, without values: the context is what the clock does not say.
+    /// Objects as stored (with stripped contexts), without values.
     items: BTreeMap<Key, Object>,
-    /// The first token that is not in it; `None` = the partition is at its end.
+    /// The first token after the listing; `None` at the end of the partition.
     next: Option<Token>,
 }
 
-/// A key that differs.
+/// A differing key that is being merged.
 #[derive(Debug)]
 struct Merging {
     key: Key,
     merged: Object,
-    /// Members that have not said yet what they hold.
+    /// Replicas that have not sent their object yet.
     asked: BTreeSet<usize>,
 }
 
 impl Shard {
-    /// Begins to compare a partition, or one damaged token of it, with some other members.
+    /// Starts comparing a partition, or one corrupt token in it, with `others`.
     pub(super) fn begin_comparing<T: Table>(
         &mut self,
         step: &mut StepContext<'_, T>,
@@ -124,7 +125,7 @@ impl Shard {
         self.wait(id, Some(Operation::KeyCompare(Box::new(comparing))));
     }
 
-    /// Nobody compares the keys of a partition any more.
+    /// Clears the comparison state of a partition.
     fn end_comparing(&mut self, partition: PartitionId) {
         self.anti_entropy.comparing.remove(&partition);
         if let Some(owned) = self.partitions.owned_mut(partition) {
@@ -134,12 +135,12 @@ impl Shard {
 }
 
 impl KeyCompareOp {
-    /// When it wants to be woken.
+    /// The time of the next timer event.
     pub(in crate::shard) fn wake(&self) -> Mono {
         self.deadline
     }
 
-    /// A member lists what it holds, from where the range begins.
+    /// Records a replica's listing of the current range.
     pub(in crate::shard) fn on_page<T: Table>(
         mut self: Box<Self>,
         shard: &mut Shard,
@@ -153,7 +154,7 @@ impl KeyCompareOp {
         }
         if let Some(why) = refusal {
             if why == Nack::Rebuilding {
-                // It is being rebuilt itself, and tells when that is over.
+                // That replica is rebuilding too, and will announce when it has finished.
                 shard.anti_entropy.refused.insert(self.partition);
             }
             return self.give_up(shard);
@@ -164,7 +165,7 @@ impl KeyCompareOp {
             let comparison = owned.comparison.as_mut().expect("it began with the first list");
             comparison.learn(&known.bases());
             self.known.join(&known);
-            // Whoever knows no event has no record that could be damaged.
+            // A replica with an empty clock has no record that could be corrupt.
             if known.is_empty() {
                 self.rebuilding.insert(request_index);
             }
@@ -178,7 +179,7 @@ impl KeyCompareOp {
         self.advance(shard, step)
     }
 
-    /// A member says what it holds of a key that differs.
+    /// Merges a replica's object for a differing key.
     pub(in crate::shard) fn on_read<T: Table>(
         mut self: Box<Self>,
         shard: &mut Shard,
@@ -193,7 +194,7 @@ impl KeyCompareOp {
         }
         let object = match answer {
             ReadAnswer::Object(object) => object,
-            // What is left there, and it claims nothing more.
+            // Its surviving data, which makes no further causal claim.
             ReadAnswer::Unknown(left)
                 if self.only.is_some() || self.rebuilding.contains(&member) =>
             {
@@ -209,7 +210,7 @@ impl KeyCompareOp {
         Some(self)
     }
 
-    /// What was merged is on stable storage here, or cannot be.
+    /// Handles the local acknowledgement or refusal of a merged object.
     pub(in crate::shard) fn on_ack<T: Table>(
         mut self: Box<Self>,
         shard: &mut Shard,
@@ -221,7 +222,7 @@ impl KeyCompareOp {
             return Some(self);
         }
         match refusal {
-            // A damaged record says that it is one, so its clock may know more.
+            // A corrupt record reports itself as corrupt, so the clock may safely run ahead of it.
             None | Some(Nack::Rebuilding) => {}
             Some(_) => return self.give_up(shard),
         }
@@ -229,12 +230,12 @@ impl KeyCompareOp {
         self.advance(shard, step)
     }
 
-    /// Nobody has answered for long.
+    /// Aborts after the inactivity timeout.
     pub(in crate::shard) fn on_timer(self: Box<Self>, shard: &mut Shard) -> Option<Box<Self>> {
         self.give_up(shard)
     }
 
-    /// Other nodes can be reached now than before.
+    /// Aborts if a participant became unreachable.
     pub(in crate::shard) fn on_reach(self: Box<Self>, shard: &mut Shard) -> Option<Box<Self>> {
         let is_lost = self.members.iter().any(|&node| !shard.reaches(node));
         if is_lost { self.give_up(shard) } else { Some(self) }
@@ -253,11 +254,11 @@ impl KeyCompareOp {
         self.deadline = step.now.mono.plus_ms(u64::from(PATIENCE_MS));
     }
 
-    /// Asks everybody what they hold, from where the range begins.
+    /// Requests every participant's listing from the start of the current range.
     fn list<T: Table>(mut self, shard: &mut Shard, step: &mut StepContext<'_, T>) -> Self {
         self.progress(step);
         self.lists = self.members.iter().map(|_| None).collect();
-        // From now on it is noted what is put: this replica lists its keys before others do.
+        // Track local writes from now on: this replica lists its keys before the others do.
         if self.only.is_none()
             && let Some(owned) = shard.partitions.owned_mut(self.partition)
         {
@@ -290,18 +291,19 @@ impl KeyCompareOp {
         self
     }
 
-    /// The first token behind the range that everybody has listed; `None` = there is none.
+    /// The first token after the range that all replicas have listed; `None` at the end of the
+    /// partition.
     fn end(&self) -> Option<Token> {
         self.lists.iter().flatten().filter_map(|list| list.next).min()
     }
 
-    /// Finds the keys of which another member knows more than this replica.
+    /// Finds the keys about which another replica knows more than this one.
     fn find_differences(&mut self, shard: &Shard) {
         let end = self.end();
         let mut lists = self.lists.iter().flatten();
         let Some(mine) = lists.next() else { return };
         let is_listed = |key: &&Key| end.is_none_or(|end| key.token < end);
-        // What this replica will know of every key, once it has taken over what the others knew.
+        // The bases that this replica will have once it adopts the other replicas' clocks.
         let mut clock = self.known.bases();
         let Some(owned) = shard.partitions.owned(self.partition) else { return };
         clock.join(&owned.clock().bases());
@@ -322,7 +324,7 @@ impl KeyCompareOp {
         self.left.extend(differing);
     }
 
-    /// Merges what is left of the range, then goes on with the next one.
+    /// Merges the rest of the current range, then moves on to the next.
     fn advance<T: Table>(
         mut self: Box<Self>,
         shard: &mut Shard,
@@ -339,7 +341,7 @@ impl KeyCompareOp {
             }
             if let Some(token) = self.only {
                 sometimes!("a damaged token was made good by all other members");
-                // Where nobody had anything, nothing was made good, and nobody misses it.
+                // No replica had a value, so there was nothing to repair and nothing is missing.
                 if !self.is_claimed {
                     shard.partitions.unclaimed.insert(token);
                 }
@@ -363,7 +365,7 @@ impl KeyCompareOp {
         None
     }
 
-    /// Asks every other member what it holds of a key.
+    /// Requests a key's object from every other participant.
     fn ask<T: Table>(&mut self, shard: &mut Shard, step: &mut StepContext<'_, T>, key: Key) {
         self.slot = self.slot % (SLOTS - 1) + 1;
         for (member, &node) in self.members.iter().enumerate().skip(1) {
@@ -382,7 +384,7 @@ impl KeyCompareOp {
         self.merging.insert(self.slot, Merging { key, merged: Object::default(), asked });
     }
 
-    /// Puts a key here once everybody has said what they hold of it.
+    /// Stores a merged key once every participant has sent its object.
     fn store<T: Table>(&mut self, shard: &mut Shard, step: &mut StepContext<'_, T>, slot: usize) {
         let Some(merging) = self.merging.get_mut(&slot).filter(|it| it.asked.is_empty()) else {
             return;
@@ -400,7 +402,7 @@ impl KeyCompareOp {
         shard.send_home(step, Seq(0), message);
     }
 
-    /// All keys are merged, and on stable storage: this replica knows what the others knew.
+    /// Adopts the other replicas' clocks, now that all keys are merged and durable.
     fn finish<T: Table>(mut self: Box<Self>, shard: &mut Shard, step: &mut StepContext<'_, T>) {
         let owned = shard.partitions.owned_mut(self.partition).expect("it is owned, see above");
         sometimes!("a replica compared its keys with another one", owned.is_ready());
@@ -415,10 +417,10 @@ impl KeyCompareOp {
     }
 }
 
-/// Whether another member holds an event of a key that is not held here; or knows one that is, and
-/// holds it no more; or knows of the key what no clock says. The last comes of a delete by a client
-/// who had seen more than its leader: with the event of the delete alone, what it deleted would
-/// stay here, or come back.
+/// Whether another replica holds a version that this one lacks, has superseded a version that this
+/// one holds, or has a context that no clock covers. The last case arises when a client that had
+/// seen more than its leader deletes the key. With only the delete's dot, the deleted value would
+/// survive here or be resurrected.
 fn knows_more(
     there: &Object,
     here: &Object,

@@ -1,16 +1,17 @@
-//! Anti-entropy: the members of a row tell one another what they know of a partition, and each
-//! sends the others what they lack. It never ends, and costs nothing once all are equal.
+//! Anti-entropy: the replicas of a partition exchange clocks and push each other the writes that
+//! are missing. It runs continuously and costs nothing while all replicas are equal.
 //!
-//! A replica that has learned something since it was last found equal to another member waits a
-//! moment for gossip to say that they are equal again (`digests`). Else it tells the other one its
-//! clock, and is told that of the other one. Each then sends the keys of the events that the other
-//! lacks, as any write is replicated: so a clock never says more than its keys show. What is
-//! younger than two seconds is left alone, for it is most likely on its way.
+//! When a replica has gained events since it was last equal to a peer, it first waits briefly for
+//! gossip to show that they are equal again (`digests`). Otherwise the two exchange clocks. Each
+//! then sends the keys of the events that the other lacks, through the normal replication path, so
+//! a clock never claims more than its keys reflect. Events younger than two seconds are skipped,
+//! because they are probably still in flight.
 //!
-//! Invariant: a clock that leaves this node is durable here. Two replicas are called equal only
-//! when neither knows an event that the other lacks.
+//! Invariant: a clock is durable before it leaves this node. Two replicas count as equal only when
+//! neither has an event that the other lacks.
+//!
 //! Source: Goncalves et al., "DottedDB: Anti-Entropy without Merkle Trees, Deletes without
-//! Tombstones", SRDS 2017, with partitions that are fixed.
+//! Tombstones", SRDS 2017, here with fixed partitions.
 
 mod compared_range;
 mod digests;
@@ -38,36 +39,35 @@ pub(super) use key_compare::KeyCompareOp;
 pub(super) use push::{MESSAGE_BYTES, PushOp, bytes_of};
 use rate_limit::RateLimit;
 
-/// Time between two rounds while there is anything to compare, in milliseconds.
+/// Interval between rounds while there is work, in milliseconds.
 const ROUND_MS: u64 = 500;
-/// Rounds after which an event that another member lacks is sent to it.
+/// Age in rounds at which an event is pushed to a replica that lacks it.
 const SETTLED_ROUNDS: u32 = 4;
-/// Time that gossip has to tell two replicas that they are equal, in milliseconds.
+/// Time allowed for gossip to show that two replicas are equal, in milliseconds.
 const GOSSIP_MS: u64 = 3_000;
-/// Shortest time between two exchanges of one partition with one member, in milliseconds.
+/// Minimum interval between clock exchanges for one partition and peer, in milliseconds.
 const AGAIN_MS: u64 = 2_000;
-/// Exchanges that one round begins: under constant load 1,024 partitions of three replicas are
-/// compared in turn within 16 s, at about one percent of a core.
+/// Maximum clock exchanges started per round. Under constant load, 1,024 partitions with three
+/// replicas are all compared within 16 s, at about one percent of a core.
 const EXCHANGES_MAX: usize = 64;
-/// Partitions whose keys are compared at a time: the lists of a thousand keys of each member are
-/// in memory.
+/// Maximum concurrent key comparisons. Each keeps a listing of 1,000 keys per replica in memory.
 const COMPARISONS_MAX: usize = 2;
 
-/// Time for which a replica that lacks something tells no other member so, in milliseconds: else
-/// each of them would send it the same.
+/// After showing one peer that it is behind, a replica waits this many milliseconds before showing
+/// another. Otherwise both would push the same data.
 const ONE_AT_A_TIME_MS: u64 = 1_000;
 
-/// A partition and another member of its row.
+/// A partition and one of its other replicas.
 type Pair = (PartitionId, NodeId);
 
-/// How a node finds out what replicas lack, and how fast it sends that.
+/// Anti-entropy settings: how a node finds missing writes and how fast it sends them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct SyncConfig {
-    /// Events that it can name at most, so that only their keys are sent to who missed them.
+    /// Capacity of the dot log, in events. For logged events, only the affected keys are sent.
     pub dots_named: usize,
-    /// Keys that are compared at a time, where clocks cannot name them; at most a page.
+    /// Keys per range in a key-by-key comparison; at most one page.
     pub range_keys: u16,
-    /// Bytes a second that it sends; each of its shards has its share.
+    /// The node's rate limit in bytes per second, divided among its shards.
     pub bytes_per_s: u64,
 }
 
@@ -81,24 +81,25 @@ impl Default for SyncConfig {
     }
 }
 
-/// What this shard knows of how its replicas stand to the others.
+/// The anti-entropy state of one shard.
 #[derive(Debug)]
 pub(super) struct AntiEntropy {
     pub(super) config: SyncConfig,
     pairs: BTreeMap<Pair, PeerState>,
-    /// What is made of the clocks of this shard.
+    /// The digest state of each local partition.
     own: BTreeMap<PartitionId, Own>,
-    /// Whom this shard told last that it lacks something of a partition, and when.
+    /// For each partition, the last peer that this shard asked for missing events, and when.
     told: BTreeMap<PartitionId, (NodeId, Mono)>,
     /// Partitions whose keys are being compared.
     comparing: BTreeSet<PartitionId>,
-    /// Tokens of damaged records, which the other members are to make good, and the keys there of
-    /// which somebody has spoken: a record may be too damaged to say its own.
+    /// Tokens of corrupt records to repair from the other replicas, with the keys seen at each
+    /// token. A record may be too corrupt to reveal its own key.
     damaged: BTreeMap<Token, BTreeSet<Key>>,
-    /// Partitions that others could not help with. It is tried again, but nobody is woken for it.
+    /// Partitions for which a peer refused to help. They are retried, but do not keep the timer
+    /// running.
     refused: BTreeSet<PartitionId>,
     divergence: Divergence,
-    /// When it was measured, for its speed.
+    /// When `divergence` was measured, to compute the repair rate.
     measured: Mono,
     next_round: Mono,
     /// Whether the next round has anything to do.
@@ -106,42 +107,42 @@ pub(super) struct AntiEntropy {
     pub(super) pace: RateLimit,
 }
 
-/// How far the other replicas are behind those of a shard, or of a node.
+/// Replica lag: how far the other replicas are behind this shard or node.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Divergence {
-    /// Partitions of which another member lacks something.
+    /// Number of partitions in which another replica is behind.
     pub partitions: u64,
-    /// Events that others lack.
+    /// Number of events that other replicas lack.
     pub events: u64,
-    /// By how many events a second that shrinks.
+    /// The rate at which that number shrinks, in events per second.
     pub healed_per_s: u64,
 }
 
-/// How two replicas stand to each other.
+/// The anti-entropy state for one partition and peer.
 #[derive(Clone, Copy, Debug, Default)]
 struct PeerState {
     /// When they last compared their clocks.
     compared: Option<Mono>,
-    /// The number of events that both knew when they were found equal.
+    /// The event count at which the two were found equal.
     equal: Option<u64>,
-    /// When that was the last time, in milliseconds since the Unix epoch; 0 = never.
+    /// When they were last found equal, in milliseconds since the Unix epoch; 0 means never.
     equal_ms: u64,
-    /// Events of this replica that the other one is known to have.
+    /// Number of this replica's events that the peer is known to have.
     known: u64,
-    /// The digest that the other one said last.
+    /// The peer's latest gossiped digest.
     said: Option<u64>,
-    /// When they are to compare their clocks, unless they are found equal before.
+    /// When to exchange clocks, unless the two are found equal first.
     due: Option<Mono>,
-    /// Whether the other one is being sent what it lacks.
+    /// Whether a push to the peer is in progress.
     is_sending: bool,
-    /// Whether it did not get all of that the last time: it may refuse one key for long.
+    /// Whether the last push was incomplete. A peer may keep refusing one key for a long time.
     is_in_arrears: bool,
-    /// When it was last sent all of that.
+    /// When the last complete push finished.
     sent: Option<Mono>,
 }
 
 impl PeerState {
-    /// Whether the two are to compare their clocks now.
+    /// Whether a clock exchange is due.
     fn is_due(&self, now: Mono) -> bool {
         let is_late = |compared: Mono| compared.plus_ms(AGAIN_MS) <= now;
         !self.is_sending
@@ -151,7 +152,7 @@ impl PeerState {
 }
 
 impl AntiEntropy {
-    /// Nothing is known yet; the shard is one of so many.
+    /// The initial state for one of `shards` shards.
     pub(super) fn new(config: SyncConfig, shards: u16) -> Self {
         Self {
             config,
@@ -169,7 +170,7 @@ impl AntiEntropy {
         }
     }
 
-    /// Whether a member is to be told now that something of a partition is lacking; it is, then.
+    /// Whether this peer may be asked for missing events now. If so, records that it was.
     fn may_ask(&mut self, (partition, node): Pair, now: Mono) -> bool {
         let told = self.told.get(&partition);
         let may_ask =
@@ -180,18 +181,18 @@ impl AntiEntropy {
         may_ask
     }
 
-    /// When a `Tick` is due for it.
+    /// When the next round is due, if one is needed.
     pub(super) fn deadline(&self) -> Option<Mono> {
         self.is_awake.then_some(self.next_round)
     }
 
-    /// This node answers for its replicas from now on. Whoever asked before heard that it does not,
-    /// and it has not looked at what they said: nobody was found equal yet.
+    /// Resets all equality results when this node starts serving its replicas. Peers that asked
+    /// earlier were told that it was not ready, and their clocks were never examined.
     pub(super) fn forget_who_is_equal(&mut self) {
         self.pairs.values_mut().for_each(|standing| standing.equal = None);
     }
 
-    /// Something was put, another member was made whole, or other nodes can be reached than before.
+    /// Schedules a round after a write, a peer's rebuild or a change in reachability.
     pub(super) fn wake(&mut self, now: Mono) {
         if !self.is_awake {
             self.refused.clear();
@@ -202,8 +203,7 @@ impl AntiEntropy {
 }
 
 impl Shard {
-    /// Compares the partitions of this shard with other members, those first that were not compared
-    /// for the longest time.
+    /// Runs one round if it is due, starting with the partitions that were compared least recently.
     pub(super) fn sync_on_time<T: Table>(&mut self, step: &mut StepContext<'_, T>) {
         if self.anti_entropy.deadline().is_none_or(|deadline| deadline > step.now.mono) {
             return;
@@ -223,7 +223,7 @@ impl Shard {
             .map(|(standing, pair)| (standing.compared, pair))
             .collect();
         due.sort_unstable();
-        // One member of each row at a time: the next one may have nothing to add then.
+        // Only one peer per partition at a time: the next one may then have nothing to add.
         let mut begun = BTreeSet::new();
         due.retain(|(_, (partition, _))| begun.insert(*partition));
         for (_, pair) in due.into_iter().take(EXCHANGES_MAX) {
@@ -233,8 +233,8 @@ impl Shard {
         self.repair_damaged(step);
     }
 
-    /// Compares the keys of partitions that have lost an unknown part with as many other members
-    /// as meet every majority that may have acknowledged a write.
+    /// Rebuilds partitions that lost unknown data, by comparing keys with enough other replicas to
+    /// intersect every majority that may have acknowledged a write.
     fn rebuild<T: Table>(&mut self, step: &mut StepContext<'_, T>) {
         let lost = self.partitions.iter().filter(|owned| owned.is_rebuilding());
         for partition in lost.map(Partition::id).collect::<Vec<_>>() {
@@ -246,8 +246,8 @@ impl Shard {
         }
     }
 
-    /// Compares the tokens of damaged records with all other members: only who has heard everybody
-    /// may say what a lost record held.
+    /// Repairs corrupt records by comparing their tokens with all other replicas. Only a replica
+    /// that has heard from all of them can know what a lost record held.
     fn repair_damaged<T: Table>(&mut self, step: &mut StepContext<'_, T>) {
         let tokens: Vec<Token> = self.anti_entropy.damaged.keys().copied().collect();
         for token in tokens {
@@ -255,8 +255,8 @@ impl Shard {
         }
     }
 
-    /// Goes on after a damaged token of a partition was made good: with many of them nobody should
-    /// wait for a round each.
+    /// Starts on the partition's next corrupt token right after one was repaired, so that many
+    /// corrupt records do not take one round each.
     fn make_next_good<T: Table>(&mut self, step: &mut StepContext<'_, T>, made_good: Token) {
         let (Some(layout), Some(me)) = (self.layout(), self.me()) else { return };
         let partition = made_good.partition(layout.partitions);
@@ -285,7 +285,7 @@ impl Shard {
         }
     }
 
-    /// Damage that was found since the last step is made good soon, though nobody reads there.
+    /// Schedules repair of newly found corruption, even if no client reads those keys.
     pub(super) fn note_found<T: Table>(&mut self, step: &mut StepContext<'_, T>) {
         for token in step.table.take_damaged() {
             self.anti_entropy.damaged.entry(token).or_default();
@@ -293,13 +293,13 @@ impl Shard {
         }
     }
 
-    /// The record of a key was found damaged.
+    /// Schedules repair of a key whose record is corrupt.
     pub(super) fn note_damaged(&mut self, now: Mono, key: &Key) {
         self.anti_entropy.damaged.entry(key.token).or_default().insert(key.clone());
         self.anti_entropy.wake(now);
     }
 
-    /// The other members of a row that can be reached, and how long the row is.
+    /// The other reachable replicas of a partition, and the size of its replica set.
     fn others_of(&self, partition: PartitionId) -> (Vec<NodeId>, usize) {
         let Some(replica_set) = self.replica_set(partition) else {
             return (Vec::new(), usize::MAX);
@@ -308,9 +308,9 @@ impl Shard {
         (replica_set.iter().copied().filter(is_other).collect(), replica_set.len())
     }
 
-    /// Writes that were known here took values away all the same. Their messages are older than a
-    /// loss of their leader, who has been given those values back since. The others hold them too,
-    /// and no clock says that they are gone: so they are told.
+    /// Forwards writes whose dots were already known here but that still removed values. Their
+    /// messages predate a data loss at their leader, which has since been given those values back.
+    /// The other replicas hold the values too, and no clock shows that they are gone.
     pub(super) fn pass_on<T: Table>(
         &mut self,
         step: &mut StepContext<'_, T>,
@@ -335,7 +335,7 @@ impl Shard {
         }
     }
 
-    /// Another member knows events that this replica lacks, and cannot name their keys.
+    /// Starts a key comparison with a peer that has events missing here but cannot name their keys.
     pub(super) fn on_compare_keys<T: Table>(
         &mut self,
         step: &mut StepContext<'_, T>,
@@ -349,8 +349,8 @@ impl Shard {
         }
     }
 
-    /// Begins to compare keys. `false` = not now: it was tried just before, or too many partitions
-    /// are at it.
+    /// Starts a key comparison. Returns `false` if one was attempted recently or too many are
+    /// running.
     fn compare_keys<T: Table>(
         &mut self,
         step: &mut StepContext<'_, T>,
@@ -370,12 +370,12 @@ impl Shard {
         true
     }
 
-    /// The pairs that may have become different since they were found equal, and can be compared.
+    /// The reachable pairs that may have diverged since they were last found equal.
     fn different(&mut self, now: Mono) -> Vec<Pair> {
         let (mut different, me) = (Vec::new(), self.me());
         for owned in self.partitions.iter().filter(|owned| owned.is_ready()) {
             let Some(replica_set) = self.replica_set(owned.id()) else { continue };
-            // Nobody needs them where a node is alone.
+            // Computed lazily: a single-node cluster never needs the count.
             let events = LazyCell::new(|| owned.clock().events());
             for (member, &node) in replica_set.iter().enumerate().filter(|it| Some(*it.1) != me) {
                 let pair = (owned.id(), node);
@@ -390,7 +390,8 @@ impl Shard {
         different
     }
 
-    /// Counts what others lack. What is younger than gossip needs is most likely not missing.
+    /// Measures replica lag. Differences younger than the gossip delay are ignored as probably in
+    /// flight.
     fn measure(&mut self, now: Mono) {
         let mut found = Divergence::default();
         for owned in self.partitions.iter().filter(|owned| owned.is_ready()) {
@@ -411,7 +412,7 @@ impl Shard {
         let before = self.anti_entropy.divergence;
         let passed_ms = now.ms_since(self.anti_entropy.measured).max(1);
         let healed = before.events.saturating_sub(found.events);
-        // Smoothed over some rounds, for people.
+        // Smoothed over several rounds, for display.
         found.healed_per_s = (3 * before.healed_per_s + healed * 1_000 / passed_ms) / 4;
         if found.events == 0 {
             found.healed_per_s = 0;
@@ -420,13 +421,13 @@ impl Shard {
         self.anti_entropy.measured = now;
     }
 
-    /// How far others are behind this shard.
+    /// How far the other replicas are behind this shard.
     pub fn divergence(&self) -> Divergence {
         self.anti_entropy.divergence
     }
 
-    /// When all other members of a row were last found equal to this replica, in milliseconds since
-    /// the Unix epoch; 0 = not since it started.
+    /// When all other replicas of a partition were last found equal to this one, in milliseconds
+    /// since the Unix epoch; 0 if not since this process started.
     pub(super) fn equal_ms(&self, partition: PartitionId) -> u64 {
         let Some(replica_set) = self.replica_set(partition) else { return 0 };
         let others = replica_set.iter().filter(|&&node| Some(node) != self.me());
@@ -434,7 +435,7 @@ impl Shard {
         others.map(|node| standing(node).map_or(0, |it| it.equal_ms)).min().unwrap_or(0)
     }
 
-    /// Neither of two replicas knows an event that the other one lacks.
+    /// Records that this replica and a peer have the same events.
     fn on_equal(&mut self, now: Now, pair: Pair) {
         let (partition, node) = pair;
         let member = self
@@ -451,7 +452,7 @@ impl Shard {
         standing.due = None;
     }
 
-    /// Tells another member what this replica knows.
+    /// Sends this replica's clock to a peer.
     fn compare<T: Table>(&mut self, step: &mut StepContext<'_, T>, pair: Pair, wants_answer: bool) {
         let (partition, node) = pair;
         let Some(owned) = self.partitions.owned(partition) else { return };
@@ -463,7 +464,7 @@ impl Shard {
         self.send(step, depends_on, node, message);
     }
 
-    /// Another member says what it knows: it is sent what it lacks.
+    /// Handles a peer's clock and pushes the events that it lacks.
     pub(super) fn on_clock_summary<T: Table>(
         &mut self,
         step: &mut StepContext<'_, T>,
@@ -488,7 +489,7 @@ impl Shard {
         }
         let standing = self.anti_entropy.pairs.entry(pair).or_default();
         let Some(theirs) = theirs.filter(|_| is_ready) else {
-            // Whoever is being rebuilt speaks up when it is whole.
+            // A rebuilding replica restarts the exchange when it has finished.
             standing.equal = Some(events);
             return self.anti_entropy.wake(step.now.mono);
         };
@@ -505,7 +506,8 @@ impl Shard {
         if they_lack <= missing.named {
             owned.log.names_all_for(member);
         }
-        // Who lacks the same right after it was sent that is not helped by sending faster.
+        // Back off: if the peer still lacks these keys just after a push, another push will not
+        // help.
         let was_sent = standing.sent.is_some_and(|sent| sent.plus_ms(AGAIN_MS) > step.now.mono);
         if standing.is_sending || was_sent {
             return;
@@ -520,7 +522,7 @@ impl Shard {
         }
     }
 
-    /// Hands an answer to the machine that brings replicas together.
+    /// Routes a response to an anti-entropy operation.
     pub(super) fn on_sync_answer<T: Table>(
         &mut self,
         step: &mut StepContext<'_, T>,
@@ -550,12 +552,12 @@ impl Shard {
             (Operation::KeyCompare(operation), Message::ReplicateAck { refusal, .. }) if is_own => {
                 operation.on_ack(self, step, request_index, refusal).map(Operation::KeyCompare)
             }
-            // An answer of another kind than was asked for: a forgery or a bug of that node.
+            // Ignore a response of the wrong type: it is forged, or the peer has a bug.
             (operation, _) => Some(operation),
         }
     }
 
-    /// Another member was sent what it lacked, or could not take it now.
+    /// Records the end of a push, complete or not.
     fn end_sending<T: Table>(&mut self, step: &mut StepContext<'_, T>, pair: Pair, has_all: bool) {
         let standing = self.anti_entropy.pairs.entry(pair).or_default();
         standing.is_sending = false;

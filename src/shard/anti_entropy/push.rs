@@ -1,8 +1,8 @@
-//! Sends another member the keys that changed by events which it lacks, a few at a time.
+//! Anti-entropy push: sends a peer the keys changed by the events that it lacks, through a window.
 //!
-//! Many keys go in one message, for a small value costs less than its envelope. What the member
-//! refuses because of one of its own records, or could not take in time, is sent once more, key by
-//! key.
+//! Keys are batched, because a small value costs less than its message overhead. If the peer
+//! refuses a batch because of one of its own records, or times out on it, the keys are resent one
+//! by one.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::mem;
@@ -20,47 +20,47 @@ use crate::shard::replica::Local;
 use crate::shard::{Seq, Shard, StepContext, Table};
 use crate::time::Mono;
 
-/// Messages that are under way at a time.
+/// Maximum messages in flight.
 const WINDOW: usize = 8;
-/// Keys of one message.
+/// Maximum keys per message.
 const KEYS_MAX: usize = 32;
-/// Bytes after which a message takes no further key.
+/// A message is full once it reaches this many bytes.
 const BYTES_MAX: usize = 64 * 1024;
-/// What a message, a key, a sibling and a dot cost on their way besides keys and values.
+/// Wire overhead of a message, an item, a sibling and a dot, excluding keys and values.
 pub(in crate::shard) const MESSAGE_BYTES: usize = 33;
 const ITEM_BYTES: usize = 14;
 const ENTRY_BYTES: usize = 24;
 const DOT_BYTES: usize = 10;
 
-/// What is sent to one member of one row.
+/// A push to one replica of one partition.
 #[derive(Debug)]
 pub(in crate::shard) struct PushOp {
     id: OperationId,
     pair: Pair,
     left: VecDeque<Change>,
-    /// What has to go alone.
+    /// Changes that must be sent in a message of their own.
     alone: VecDeque<Change>,
-    /// What is being read, by the number of its question.
+    /// Local reads in flight, by request index.
     reading: BTreeMap<usize, Change>,
     ready: Parcel,
-    /// What the member has not acknowledged, by the number of its question.
+    /// Unacknowledged messages, by request index.
     sent: BTreeMap<usize, Vec<Change>>,
     questions: u16,
-    /// Whether the member has taken all that it was sent.
+    /// Whether the peer has accepted everything so far.
     has_all: bool,
-    /// When it is given up, unless something comes back.
+    /// The inactivity deadline.
     deadline: Mono,
-    /// When more may be sent.
+    /// When the rate limit allows the next message.
     next: Option<Mono>,
 }
 
-/// What goes in the next message.
+/// The message being assembled.
 #[derive(Debug, Default)]
 struct Parcel {
-    /// Keys that it takes at most.
+    /// Maximum number of keys.
     keys_max: usize,
     items: Vec<ReplicaItem>,
-    /// What they are sent for.
+    /// The changes that `items` deliver.
     changes: Vec<Change>,
     bytes: usize,
     depends_on: Seq,
@@ -99,12 +99,12 @@ impl Shard {
 }
 
 impl PushOp {
-    /// When it wants to be woken.
+    /// The time of the next timer event.
     pub(in crate::shard) fn wake(&self) -> Mono {
         self.next.map_or(self.deadline, |next| next.min(self.deadline))
     }
 
-    /// A key was read that had to come from the disk, or was in use.
+    /// Handles a local read that had to wait for the disk or for a lock.
     pub(in crate::shard) fn on_read<T: Table>(
         mut self,
         shard: &mut Shard,
@@ -117,7 +117,7 @@ impl PushOp {
         self.progress(shard, step)
     }
 
-    /// The member has what it was sent on stable storage, or says why not.
+    /// Handles the peer's acknowledgement or refusal.
     pub(in crate::shard) fn on_ack<T: Table>(
         mut self,
         shard: &mut Shard,
@@ -131,13 +131,13 @@ impl PushOp {
         let Some(changes) = self.sent.remove(&request_index) else { return Some(self) };
         match refusal {
             None => {}
-            // Of one of these keys its record is damaged, or it cannot have the records of all of
-            // them in memory at a time.
+            // The peer's record of one of these keys is corrupt, or it cannot hold all their
+            // records in memory at once.
             Some(Nack::Rebuilding | Nack::Expired) if changes.len() > 1 => {
                 self.alone.extend(changes);
             }
             Some(Nack::Rebuilding | Nack::Expired) => self.has_all = false,
-            // It has no room now, and neither for what would follow.
+            // The peer cannot accept writes now, so abandon the rest too.
             Some(
                 Nack::Overloaded
                 | Nack::DiskFull
@@ -154,7 +154,7 @@ impl PushOp {
         self.progress(shard, step)
     }
 
-    /// More may be sent, or the member is silent.
+    /// Resumes after the rate limit, or gives up on a silent peer.
     pub(in crate::shard) fn on_timer<T: Table>(
         mut self,
         shard: &mut Shard,
@@ -166,7 +166,7 @@ impl PushOp {
         self.advance(shard, step)
     }
 
-    /// Other nodes can be reached now than before.
+    /// Gives up if the peer became unreachable.
     pub(in crate::shard) fn on_reach<T: Table>(
         mut self,
         shard: &mut Shard,
@@ -187,7 +187,7 @@ impl PushOp {
         self.sent.clear();
     }
 
-    /// Something came back: there is time for more.
+    /// Extends the deadline after a response, and continues.
     fn progress<T: Table>(
         mut self,
         shard: &mut Shard,
@@ -215,7 +215,7 @@ impl PushOp {
             self.next = shard.anti_entropy.pace.wait(step.now.mono);
             if self.next.is_some() {
                 if self.sent.is_empty() && self.reading.is_empty() {
-                    // Nobody is silent: others are sent something meanwhile.
+                    // Only the rate limit is holding this push back, so do not time out.
                     self.be_patient(step.now.mono);
                 }
                 return Some(self);
@@ -230,7 +230,7 @@ impl PushOp {
         Some(self)
     }
 
-    /// Reads what goes in the next message.
+    /// Reads the keys for the next message.
     fn read_more<T: Table>(&mut self, shard: &mut Shard, step: &mut StepContext<'_, T>) {
         if self.ready.items.is_empty() && self.reading.is_empty() {
             self.ready.keys_max = if self.alone.is_empty() { KEYS_MAX } else { 1 };
@@ -244,8 +244,7 @@ impl PushOp {
         }
     }
 
-    /// Reads what this replica holds of a key now, which reflects at least the events that are
-    /// missing there.
+    /// Reads a key's current object, which reflects at least the events that the peer lacks.
     fn read<T: Table>(&mut self, shard: &mut Shard, step: &mut StepContext<'_, T>, change: Change) {
         let (partition, _) = self.pair;
         match shard.read_here(step, partition, &change.key, u32::MAX, true) {
@@ -275,7 +274,7 @@ impl PushOp {
     /// Adds a key to the next message.
     fn pack(&mut self, change: Change, answer: ReadAnswer, depends_on: Seq) {
         let ReadAnswer::Object(object) = answer else {
-            // This replica cannot say what became of the key; another member can.
+            // This replica cannot read the key; another replica will send it.
             self.has_all = false;
             return;
         };
@@ -283,10 +282,10 @@ impl PushOp {
             return;
         }
         if self.ready.items.iter().any(|item| item.key == change.key) {
-            // A message names a key once.
+            // A message must not contain a key twice.
             return self.alone.push_back(change);
         }
-        // What the object shows need not be named beside it.
+        // Dots that the object itself carries need not be listed separately.
         let is_shown = |dot: &Dot| object.dots().any(|shown| shown == *dot);
         let dots = change.dots.iter().copied().filter(|dot| !is_shown(dot)).collect();
         let item = ReplicaItem { key: change.key.clone(), object, dots, stamp: change.stamp };
@@ -315,7 +314,7 @@ impl PushOp {
     }
 }
 
-/// Bytes that a key takes on its way, about.
+/// The approximate wire size of an item.
 pub(in crate::shard) fn bytes_of(item: &ReplicaItem) -> usize {
     let entries = item.object.entries.iter();
     let values: usize = entries.map(|entry| ENTRY_BYTES + entry.payload.len()).sum();

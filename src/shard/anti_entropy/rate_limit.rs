@@ -1,16 +1,16 @@
-//! How fast replicas are sent what they lack: so many bytes a second, however many lack something.
+//! The rate limit for anti-entropy: a fixed number of bytes per second, shared by all peers.
 
 use crate::time::Mono;
 
-/// What may be sent ahead of its time, and made up for afterwards, in microseconds of the pace:
-/// whoever waits is woken so rarely, and may be woken so late.
+/// The burst allowance, in microseconds of sending time. It also bounds how often a sender is
+/// woken, and how late it can be woken without losing throughput.
 const SLACK_US: u64 = 20_000;
 
-/// The pace of one shard.
+/// The rate limiter of one shard.
 #[derive(Debug)]
 pub(in crate::shard) struct RateLimit {
     bytes_per_s: u64,
-    /// When all that was sent would have been sent at that pace.
+    /// The time at which everything sent so far would have finished at the configured rate.
     paid: Mono,
 }
 
@@ -19,12 +19,12 @@ impl RateLimit {
         Self { bytes_per_s: bytes_per_s.max(1), paid: Mono(0) }
     }
 
-    /// When the next bytes may be sent; `None` = now.
+    /// When the next send is allowed; `None` means now.
     pub(in crate::shard) fn wait(&self, now: Mono) -> Option<Mono> {
         (self.paid.0 > now.0 + SLACK_US).then_some(self.paid)
     }
 
-    /// So many bytes are sent.
+    /// Accounts for sent bytes.
     pub(in crate::shard) fn spend(&mut self, now: Mono, bytes: usize) {
         let bytes = u64::try_from(bytes).unwrap_or(u64::MAX);
         let us = bytes.saturating_mul(1_000_000) / self.bytes_per_s;
@@ -43,7 +43,7 @@ mod tests {
         let (mut now, mut sent) = (Mono(77), 0);
         while now.0 < 10_000_077 {
             if let Some(at) = pace.wait(now) {
-                // No timer is exact.
+                // Timers fire late.
                 now = Mono(at.0 + 3_000);
             } else {
                 pace.spend(now, 5_000);

@@ -1,15 +1,16 @@
-//! The part of this shard in a batch of its node: holds keys until every shard holds its own, then
-//! writes them as one part of one group.
+//! Key locks for batches: a shard locks its keys of a batch until every shard has locked its own,
+//! then writes them as one part of an atomic log group.
 //!
-//! Invariants: a batch asks its shards in ascending order, and a shard takes its keys one by one in
-//! the order of the ring; so all batches of a node take their keys in one order, and none waits for
-//! another in a circle. A key is held before the next one is waited for, and what was read of it is
-//! kept: a large record may leave memory again before the next cold one has come. Once all shards
-//! hold, nothing can refuse any more.
+//! Invariants: a batch locks its shards in ascending order, and a shard locks its keys one by one
+//! in ring order. All batches on a node thus use the same lock order and cannot deadlock. Each key
+//! is locked before the next is awaited, and its object is retained, because a large record may be
+//! evicted before the next cold one arrives. Once all shards hold their locks, the batch cannot
+//! fail.
 //!
-//! The keys are let go when the part is put, not only when it is durable: who reads a new value is
-//! answered when the whole group is durable, and by then every other part was put too. So a reader
-//! that saw one new value finds no older value of another key of the batch at this node.
+//! Locks are released when the part is put, without waiting for durability. A read of a new value
+//! is answered only once the whole group is durable, by which time every other part has been put.
+//! So a reader that saw one new value never finds an older value of another key of the batch on
+//! this node.
 
 use std::collections::BTreeMap;
 
@@ -29,23 +30,23 @@ use crate::shard::replica::REPLICATED_BYTES_MAX;
 use crate::shard::table::{Group, Lookup, Record, Records};
 use crate::shard::{Seq, Shard, StepContext, Table, coordinator};
 
-/// A batch asks at most so many shards to hold.
+/// Maximum lock requests per batch: one for each shard.
 pub(in crate::shard) const HOLD_QUESTIONS: usize = SHARDS_MAX as usize;
 
-/// The batches that this shard has a part in.
+/// The batches in which this shard takes part.
 #[derive(Debug, Default)]
 pub(in crate::shard) struct BatchLocks {
     parts: BTreeMap<u64, Part>,
 }
 
-/// The names of a part.
+/// Identifies one shard's part of a batch.
 #[derive(Clone, Copy, Debug)]
 pub(in crate::shard) struct Address {
-    /// Names the answer once all keys are held.
+    /// The call to answer once all keys are locked.
     pub call: CallId,
     /// A partition of this shard.
     pub partition: PartitionId,
-    /// Names the batch among the shards of this node.
+    /// The batch's id within this node.
     pub batch: u64,
 }
 
@@ -55,13 +56,13 @@ struct Part {
     address: Address,
     /// Whether it is a part of a logged batch.
     is_owed: bool,
-    /// What is still to be held, the next one last.
+    /// Changes whose keys are not locked yet, the next one last.
     left: Vec<Change>,
-    /// What is held, each with the object that the table holds meanwhile.
+    /// Changes whose keys are locked, each with the key's stored object.
     taken: Vec<(Change, Object)>,
 }
 
-/// What happens to one key.
+/// The change to one key.
 #[derive(Debug)]
 enum Change {
     Put(PartitionId, Write),
@@ -69,7 +70,7 @@ enum Change {
 }
 
 impl Shard {
-    /// Begins to hold the keys of a batch.
+    /// Starts locking this shard's keys of a batch.
     pub(in crate::shard) fn on_hold<T: Table>(
         &mut self,
         step: &mut StepContext<'_, T>,
@@ -89,7 +90,8 @@ impl Shard {
                 .into_iter()
                 .map(|(partition, Item { key, value, expiry })| {
                     let (seen, hlc) = match kind {
-                        // Nobody can tell what it would have replaced then: clocks may be wrong.
+                        // A replay supersedes nothing: only wall clocks could tell what it would
+                        // have replaced, and they may be wrong.
                         BatchKind::Finish(logged) => (Seen::Upto(VersionVector::new()), logged),
                         BatchKind::Any | BatchKind::Isolated | BatchKind::Part => {
                             (Seen::All, self.clock.tick(step.now))
@@ -126,12 +128,12 @@ impl Shard {
         self.gather(step, address.batch);
     }
 
-    /// Goes on holding keys, until one is blocked or all are held.
+    /// Continues locking keys until one is blocked or all are locked.
     pub(in crate::shard) fn gather<T: Table>(&mut self, step: &mut StepContext<'_, T>, batch: u64) {
         let Some(mut part) = self.batches.locks.parts.remove(&batch) else { return };
         while let Some(change) = part.left.last() {
             let token = change.key().token;
-            // Two keys of one token are held as one.
+            // Keys with the same token share one lock.
             let is_held = part.taken.last().is_some_and(|(last, _)| last.key().token == token);
             if !is_held && self.queues.parked.blocks(token) {
                 sometimes!("a batch waited for a key");
@@ -142,7 +144,7 @@ impl Shard {
             let mut stored = match step.table.get(change.key()).0 {
                 Lookup::Found(object) => object,
                 Lookup::Absent => Object::default(),
-                // The last copy has nobody to learn from; a new value is better than none.
+                // The only replica has no peer to repair from; a new value is better than none.
                 Lookup::Unknown if row_len == 1 => Object::default(),
                 Lookup::Unknown => {
                     self.refuse(step, &part, Fault::Damaged { damaged: 1 });
@@ -158,7 +160,8 @@ impl Shard {
             }
             let mut change = part.left.pop().expect("it was there just now");
             if let Change::Put(_, write) = &mut change {
-                // Another try may have been done, or denied, while this one waited for its keys.
+                // Another attempt may have been applied, or the id fenced, while this one waited
+                // for locks.
                 if let Err(fault) = self.check_named(token, write.named)
                     && !(part.is_owed && is_reuse(&fault))
                 {
@@ -181,7 +184,7 @@ impl Shard {
         self.answer_hold(step, address, None);
     }
 
-    /// The keys of this part will not be held: too much waits, or the wait was too long.
+    /// Fails a part that cannot get its locks because the wait queue is full or it timed out.
     pub(in crate::shard) fn refuse_part<T: Table>(
         &mut self,
         step: &mut StepContext<'_, T>,
@@ -194,7 +197,7 @@ impl Shard {
         }
     }
 
-    /// Every shard holds: writes this part.
+    /// Writes this part, now that every shard holds its locks.
     pub(in crate::shard) fn on_apply<T: Table>(
         &mut self,
         step: &mut StepContext<'_, T>,
@@ -221,7 +224,7 @@ impl Shard {
             items.extend(item);
         }
         if records.is_empty() {
-            // The log waits for as many parts as there are shards, so an empty one would stop it.
+            // The log waits for one part per participating shard, so an empty part would stall it.
             records.extend(unchanged.map(Box::new));
         }
         let group = (parts > 1).then_some(Group { id: batch, parts });
@@ -230,7 +233,7 @@ impl Shard {
         self.send_home(step, depends_on, Message::Applied { call, items });
     }
 
-    /// The batch will not be done.
+    /// Releases the locks of an aborted batch.
     pub(in crate::shard) fn on_release(&mut self, from: NodeId, batch: u64) {
         if Some(from) == self.me()
             && let Some(part) = self.batches.locks.parts.remove(&batch)
@@ -239,8 +242,8 @@ impl Shard {
         }
     }
 
-    /// The record of a change, or the one that stands already where it changes nothing; and what
-    /// other nodes must merge.
+    /// Applies one change. Returns the new record (or as `Err` the unchanged one), and the item to
+    /// replicate.
     fn change<T: Table>(
         &mut self,
         step: &StepContext<'_, T>,
@@ -333,7 +336,7 @@ impl Shard {
         Ok(())
     }
 
-    /// Lets a part wait, behind what came before it, for a token that is blocked.
+    /// Parks a part in the queue of a blocked token.
     fn wait_for<T: Table>(
         &mut self,
         step: &mut StepContext<'_, T>,
@@ -375,14 +378,14 @@ fn is_reuse(fault: &Fault) -> bool {
 }
 
 impl BatchLocks {
-    /// Number of batches that this shard has a part in.
+    /// Number of batches in which this shard takes part.
     pub(in crate::shard) fn len(&self) -> usize {
         self.parts.len()
     }
 }
 
 impl Part {
-    /// The tokens that it holds, each once.
+    /// The distinct tokens that this part has locked.
     fn tokens(&self) -> Vec<Token> {
         let mut tokens: Vec<Token> =
             self.taken.iter().map(|(change, _)| change.key().token).collect();
@@ -405,12 +408,12 @@ impl Change {
         }
     }
 
-    /// Takes away the payloads of those siblings that this change will replace: a batch of ten
-    /// thousand keys would keep as many old values in memory while it waits. An empty part of one
-    /// would keep all of it.
+    /// Drops the payloads of the siblings that this change will replace. Otherwise a waiting batch
+    /// of 10,000 keys would pin as many old values in memory. The payload is replaced, because an
+    /// empty slice of it would still pin the whole buffer.
     fn leave_out_what_goes(&self, stored: &mut Object) {
         match self {
-            // Where an earlier try of this request has come through, the object stays as it is.
+            // If an earlier attempt of this request was applied, the object stays as it is.
             Self::Put(_, write) if write.done.is_some() => {}
             Self::Put(_, write) => {
                 let is_try = |rid: u64| write.rid != 0 && rid == write.rid;
@@ -440,8 +443,8 @@ mod tests {
     use crate::shard::table::Stamp;
     use crate::time::Hlc;
 
-    /// A request that was done before changes nothing, so the values that were written since then
-    /// stay, though it would have replaced them.
+    /// A duplicate request changes nothing, so values written since its first attempt must survive,
+    /// even though it would have replaced them.
     #[test]
     fn only_a_write_that_is_carried_out_lets_go_of_what_it_replaces() {
         let dot = Dot { actor: Actor(1), seq: 1 };

@@ -1,14 +1,13 @@
-//! Logs of batches whose keys lie on several groups of nodes, and who finishes them when their
-//! coordinator does not.
+//! The batch log, which makes a batch atomic across replica groups, and the timers that replay it
+//! when its coordinator fails.
 //!
-//! A log is an ordinary key of a bucket that no client can name: its name is the id of the
-//! request, its value holds the whole batch, and it is written and deleted by quorum like any other
-//! key. So it is as durable as what it promises, every member of its row comes to know it, and
-//! nothing is left of it in the end. A log that is still there after a while has lost its
-//! coordinator: a member of its row then finishes the batch (`coordinator/logged.rs`), the first
-//! one of the row first.
+//! A batch log is an ordinary key in a bucket that clients cannot name. The key is the request id
+//! and the value is the whole batch. It is written and deleted by quorum like any other key, so it
+//! is as durable as the writes that it promises, reaches all its replicas, and leaves nothing
+//! behind. A log that still exists after a timeout has lost its coordinator. One of its replicas
+//! then replays the batch (`logged.rs`); replicas take turns in preference order.
 //!
-//! Source: the batch log of Cassandra, where it is a table of its own; here it is a key.
+//! Source: Cassandra's batch log, which is a separate table rather than a key.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -24,44 +23,44 @@ use crate::shard::dedup::requests::Named;
 use crate::shard::{Shard, StepContext, Table};
 use crate::time::Mono;
 
-/// The bucket of the logs.
+/// The bucket that holds batch logs.
 pub const BATCH_LOG_BUCKET: BucketId = BucketId(u32::MAX);
 
-/// The first member of a row waits so long for a coordinator, each other one a step longer; in
-/// milliseconds.
+/// The first replica waits this many milliseconds before replaying a batch; each later replica
+/// waits one step longer.
 const PATIENCE_MS: u64 = 10_000;
 const PATIENCE_STEP_MS: u64 = 2_000;
-/// How long the coordinator may take, in milliseconds: it has given up before somebody finishes its
-/// batch, so no part is written late of a batch that was acknowledged.
+/// The coordinator's maximum timeout, in milliseconds. It gives up before any replica starts a
+/// replay, so an acknowledged batch is never replayed.
 pub(in crate::shard) const COORDINATOR_MS_MAX: u32 = 9_000;
-/// How long a node that comes back waits before it goes on with what it began itself: until its
-/// peers have been found, in milliseconds.
+/// Delay before a restarted node replays its own batches, in milliseconds: long enough to find its
+/// peers.
 const OWN_PATIENCE_MS: u64 = 2_000;
 const _: () = assert!((COORDINATOR_MS_MAX as u64) < PATIENCE_MS);
-/// Versions of the value of a log: all values end at one time, or each at its own.
+/// Batch log formats: one expiry shared by all items, or one per item.
 const VERSION_COMMON: u8 = 1;
 const VERSION_ENDS: u8 = 2;
 
-/// What a log says.
+/// The contents of a batch log.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(in crate::shard) struct BatchLog {
-    /// The request, whose mark all parts carry.
+    /// The request id, whose fingerprint all parts carry.
     pub(in crate::shard) request_id: RequestId,
-    /// What is written. No end is counted from now, for nobody knows when the batch is finished.
+    /// The writes. Their expiry times are absolute, because a replay may happen at any time.
     pub(in crate::shard) items: Vec<Item>,
 }
 
-/// The value of the key of a log. In version 2 the ends of the items follow.
+/// The stored form of a batch log. In version 2, the per-item expiries follow it.
 #[derive(Serialize, Deserialize)]
 struct Written {
     version: u8,
     request_id: RequestId,
     items: Vec<(Key, Bytes)>,
-    /// When all of them end; in version 2 it says nothing.
+    /// The shared expiry; unused in version 2.
     expiry: Expiry,
 }
 
-/// The logs that this shard holds, each with the time at which it finishes the batch.
+/// The batch logs on this shard, each with its replay time.
 #[derive(Debug, Default)]
 pub(in crate::shard) struct BatchLogs {
     due: BTreeMap<Key, Mono>,
@@ -81,7 +80,7 @@ impl BatchLog {
         Key::new(BATCH_LOG_BUCKET, Bytes::copy_from_slice(&request_id.0.to_be_bytes()))
     }
 
-    /// The value of its key.
+    /// Encodes the log as the value of its key.
     pub(in crate::shard) fn encode(&self) -> Bytes {
         let ends: Vec<Expiry> = self.items.iter().map(|item| item.expiry).collect();
         let expiry = ends.first().copied().unwrap_or_default();
@@ -97,7 +96,7 @@ impl BatchLog {
         encoded.expect("a batch in memory can be encoded").into()
     }
 
-    /// The log of this value; `None` = it is none of these versions.
+    /// Decodes a log; `None` if it is malformed or has an unknown version.
     pub(in crate::shard) fn decode(value: &[u8]) -> Option<Self> {
         let (written, rest) = postcard::take_from_bytes::<Written>(value).ok()?;
         let Written { version, request_id, items, expiry } = written;
@@ -113,8 +112,8 @@ impl BatchLog {
 }
 
 impl Shard {
-    /// Refuses a log whose id belongs to another request, as far as this shard remembers: once the
-    /// log is written, its parts are owed.
+    /// Refuses a batch log whose id this shard knows from a different request. The check must come
+    /// now, because once the log is written its parts must be applied.
     pub(in crate::shard) fn check_log(&self, value: Option<&Bytes>) -> Result<(), Fault> {
         let Some(log) = value.and_then(|value| BatchLog::decode(value)) else { return Ok(()) };
         let BatchLog { request_id, items } = log;
@@ -125,15 +124,15 @@ impl Shard {
     }
 }
 
-/// Refuses a log that would take the place of that of another batch: nobody would finish the parts
-/// of the first one.
+/// Refuses a batch log that would overwrite the log of a different batch, which would then never be
+/// completed.
 pub(in crate::shard) fn check_replaced(
     stored: &Object,
     value: Option<&Bytes>,
 ) -> Result<(), Fault> {
     let Some(new) = value.and_then(|value| BatchLog::decode(value)) else { return Ok(()) };
     let mut held = stored.entries.iter().filter_map(|entry| BatchLog::decode(&entry.payload));
-    // Two tries count their ends from different times.
+    // Ignore expiries: two attempts resolve the same TTL to different times.
     let is_same = |(one, other): (&Item, &Item)| one.key == other.key && one.value == other.value;
     let is_new = |log: BatchLog| {
         log.items.len() != new.items.len() || !log.items.iter().zip(&new.items).all(is_same)
@@ -151,26 +150,26 @@ impl BatchLogs {
         self.due.len()
     }
 
-    /// When the next batch is to be finished.
+    /// When the next replay is due.
     pub(in crate::shard) fn deadline(&self) -> Option<Mono> {
         self.timers.first().map(|(at, _)| *at)
     }
 
-    /// A log is held, whose batch is to be finished at this time.
+    /// Schedules the replay of a log.
     pub(in crate::shard) fn set(&mut self, log: Key, at: Mono) {
         self.forget(&log);
         self.timers.insert((at, log.clone()));
         self.due.insert(log, at);
     }
 
-    /// A log is gone.
+    /// Cancels the replay of a log.
     pub(in crate::shard) fn forget(&mut self, log: &Key) {
         if let Some((log, at)) = self.due.remove_entry(log) {
             self.timers.remove(&(at, log));
         }
     }
 
-    /// The log of a batch that is to be finished now.
+    /// Takes the next log whose replay is due.
     fn take_due(&mut self, now: Mono) -> Option<Key> {
         self.timers.first().filter(|(at, _)| *at <= now)?;
         let (_, log) = self.timers.pop_first()?;
@@ -180,7 +179,7 @@ impl BatchLogs {
 }
 
 impl Shard {
-    /// Takes note of the logs that this step has put or taken away.
+    /// Updates the replay timers for the logs that this step wrote or deleted.
     pub(in crate::shard) fn note_batch_logs<T: Table>(&mut self, step: &StepContext<'_, T>) {
         for (log, is_held) in self.partitions.take_batch_logs() {
             if !is_held {
@@ -192,14 +191,14 @@ impl Shard {
         }
     }
 
-    /// Takes note of a log that the disk held when this process started.
+    /// Schedules the replay of a log found on disk at startup.
     pub(in crate::shard) fn recall_batch_log(&mut self, now: Mono, log: Key, is_own: bool) {
         sometimes!("a batch was found in the log after a restart");
         let at = now.plus_ms(self.patience_with(&log, is_own));
         self.batches.logs.set(log, at);
     }
 
-    /// Finishes the batches whose coordinators have been away for too long.
+    /// Replays the batches whose coordinators have timed out.
     pub(in crate::shard) fn finish_batches<T: Table>(&mut self, step: &mut StepContext<'_, T>) {
         while let Some(log) = self.batches.logs.take_due(step.now.mono) {
             if planted(Bug::BatchLeftHalf) {
@@ -209,7 +208,7 @@ impl Shard {
         }
     }
 
-    /// How long the coordinator of a batch is waited for.
+    /// How long to wait for a batch's coordinator before replaying.
     fn patience_with(&self, log: &Key, is_own: bool) -> u64 {
         if is_own {
             return OWN_PATIENCE_MS;

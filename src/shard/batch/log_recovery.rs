@@ -1,5 +1,5 @@
-//! The logs of batches that the disk holds when a process starts: each partition that counts some
-//! is read once, as a page is read for anybody else, and this shard then knows whom to finish.
+//! Batch log recovery at startup: each partition that contains batch logs is scanned once, through
+//! the ordinary range read, so that this shard can schedule their replay.
 
 use bytes::Bytes;
 
@@ -14,10 +14,10 @@ use crate::shard::message::{Message, PageOf};
 use crate::shard::{Seq, Shard, StepContext, Table};
 use crate::time::Mono;
 
-/// The pause before a partition that could not be read is read again, in milliseconds.
+/// Retry delay for a partition that could not be read, in milliseconds.
 const AGAIN_MS: u64 = 10_000;
 
-/// The reading of the logs of one partition.
+/// A scan for the batch logs of one partition.
 #[derive(Debug)]
 pub(in crate::shard) struct LogRecoveryOp {
     id: OperationId,
@@ -27,7 +27,7 @@ pub(in crate::shard) struct LogRecoveryOp {
 }
 
 impl Shard {
-    /// A partition is owned from now on: reads the logs that it holds, if any.
+    /// Scans a newly owned partition for batch logs, if it has any.
     pub(in crate::shard) fn recall_batch_logs<T: Table>(
         &mut self,
         step: &mut StepContext<'_, T>,
@@ -44,12 +44,12 @@ impl Shard {
 }
 
 impl LogRecoveryOp {
-    /// When it wants to be woken.
+    /// The time of the next timer event.
     pub(in crate::shard) fn wake(&self) -> Mono {
         self.again
     }
 
-    /// Some of the logs, or why there are none.
+    /// Handles a page of batch logs, or a refusal.
     pub(in crate::shard) fn on_page<T: Table>(
         mut self,
         shard: &mut Shard,
@@ -58,7 +58,7 @@ impl LogRecoveryOp {
         is_refused: bool,
     ) {
         if is_refused {
-            // It cannot answer for the partition yet; the timer asks again.
+            // The partition is not readable yet; the timer retries.
             return shard.wait(self.id, Some(Operation::LogRecovery(self)));
         }
         let me = shard.me();

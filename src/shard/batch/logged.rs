@@ -1,15 +1,16 @@
-//! A batch whose keys lie on several groups of nodes: all of them or none, but not isolated.
+//! Logged batches, for keys that span several replica groups: atomic, but not isolated.
 //!
-//! Its coordinator first writes the whole batch as one key by quorum, the *log* (`batch_log.rs`);
-//! then every group its own part, as a batch of its own; then it deletes the log, and only then it
-//! acknowledges. Until the log is written a failure is a refusal; from then on the batch will be
-//! applied: by its coordinator, or by a member of the row of the log when the coordinator stays
-//! away. All tries carry the id of the request, so a part that was done is done once.
+//! The coordinator first writes the whole batch by quorum as one key, the *batch log* (`log.rs`).
+//! It then sends each group its part as an ordinary batch, deletes the log, and only then
+//! acknowledges. A failure before the log is written is a refusal. After that the batch will be
+//! applied, either by its coordinator or, if that fails, by a replica of the log. All attempts
+//! carry the request id, so each part is applied once.
 //!
-//! Invariants: one member leads a log, whatever happens: a second copy under a dot of its own could
-//! outlive the delete of the first. No log outlives the acknowledgement of its batch, so what is
-//! finished late was never acknowledged. Who finishes a batch late replaces nothing, for no
-//! clock can tell what is older than its log: the newest value is shown, the others stay beside it.
+//! Invariants: only one replica ever coordinates the write of a log, because a second copy with its
+//! own dot could survive the delete of the first. No log outlives the acknowledgement of its batch,
+//! so a replayed batch was never acknowledged. A replay supersedes nothing, because no clock can
+//! tell which values are older than the log: reads show the newest value and the others remain as
+//! siblings.
 
 use bytes::Bytes;
 
@@ -29,53 +30,53 @@ use crate::shard::dispatch::operations::OperationId;
 use crate::shard::{Origin, ReplicaSet, Seq, Shard, StepContext, Table};
 use crate::time::Mono;
 
-/// How long a coordinator waits before it writes a part again, in milliseconds.
+/// The coordinator's retry delay for a part, in milliseconds.
 const AGAIN_MS: u64 = 100;
-/// The same for a batch that nobody waits for.
+/// The retry delay during a replay, for which no client is waiting.
 const FINISH_AGAIN_MS: u64 = 1_000;
-/// How long finishing may take before it begins anew, in milliseconds.
+/// Timeout of one replay, in milliseconds.
 const FINISH_MS: u32 = 10_000;
-/// The pause before it does.
+/// Delay before a timed-out replay restarts.
 const FINISH_PAUSE_MS: u64 = 5_000;
-/// The question about the log; those about the parts follow.
+/// The request index used for the log.
 const LOG_QUESTION: usize = 0;
-/// The question about the first part.
+/// The request index of the first part.
 const FIRST_PART: usize = 1;
 
-/// A logged batch that this shard carries out.
+/// A logged batch that this shard coordinates or replays.
 #[derive(Debug)]
 pub(in crate::shard) struct LoggedBatchOp {
     id: OperationId,
-    /// Who waits; `None` = the batch is finished in place of its coordinator.
+    /// The waiting client; `None` in a replay.
     client: Option<Client>,
     log: Key,
-    /// What deletes the log: the token of its write, or of the read that found it.
+    /// The context for deleting the log, from its write or from the read that found it.
     context: Bytes,
     parts: Vec<Part>,
     stage: Stage,
     deadline: Mono,
 }
 
-/// Whose batch it is.
+/// The client of a logged batch.
 #[derive(Debug)]
 struct Client {
     origin: Origin,
     request_id: RequestId,
     count: u32,
-    /// What the parts that were written have said of their events.
+    /// The dots reported by the parts written so far.
     events: Vec<(PartitionId, Dot)>,
 }
 
-/// The keys of one group of nodes.
+/// The keys of one replica group.
 #[derive(Debug)]
 struct Part {
     place: KeyPlacement,
-    /// The batch of these keys, with the level and the id of the whole.
+    /// The sub-batch for these keys, with the whole batch's consistency level and request id.
     request: Request,
     progress: Progress,
 }
 
-/// How far a question has come.
+/// The state of one sub-request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Progress {
     Asked,
@@ -83,12 +84,12 @@ enum Progress {
     Done,
 }
 
-/// How far the whole has come.
+/// The phase of the whole batch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Stage {
     /// The log is being written.
     Logging,
-    /// Whether the log is still there is being read.
+    /// A replay is reading the log to check that it still exists.
     ReadOp,
     /// The parts are being written.
     Writing,
@@ -97,7 +98,7 @@ enum Stage {
 }
 
 impl Shard {
-    /// A client writes several keys, and no node that can be reached owns all of them.
+    /// Starts a logged batch, because no reachable node replicates all its keys.
     pub(in crate::shard) fn begin_logged_batch<T: Table>(
         &mut self,
         step: &mut StepContext<'_, T>,
@@ -146,7 +147,7 @@ impl Shard {
         Ok(())
     }
 
-    /// Finishes a batch whose log is held here, unless it turns out to be done.
+    /// Replays a batch whose log is stored here, unless it turns out to be complete.
     pub(in crate::shard) fn finish_batch<T: Table>(
         &mut self,
         step: &mut StepContext<'_, T>,
@@ -154,13 +155,14 @@ impl Shard {
     ) {
         let id = self.operations.open();
         let deadline = step.now.mono.plus_ms(u64::from(FINISH_MS));
-        // Should this come to nothing, it begins anew; where it succeeds, the log goes away.
+        // Schedule another replay in case this one fails. Success deletes the log and its timer.
         self.batches.logs.set(log.clone(), deadline.plus_ms(FINISH_PAUSE_MS));
         let (stage, context, parts) = (Stage::ReadOp, Bytes::new(), Vec::new());
         let operation =
             LoggedBatchOp { id, client: None, log: log.clone(), context, parts, stage, deadline };
-        // Strict: the log may have come to this node alone. Before a part is written a majority
-        // holds it, so that who looks after this one cannot take the batch for done.
+        // Read at `strict`, because the log may have reached only this node. A majority must hold
+        // it before any part is written, so that a later replay cannot mistake the batch for
+        // complete.
         let request = operation.about_log(step, Op::Get { key: log });
         let level = if planted(Bug::BatchLogOfOne) { request.level } else { Level::Strict };
         let request = Request { level, ..request };
@@ -171,7 +173,7 @@ impl Shard {
         }
     }
 
-    /// The parts of a batch, one for each set of nodes that owns some of its keys.
+    /// Splits a batch into one part for each distinct set of replicas.
     fn parts_of(&self, request: &Request, kind: BatchKind) -> Result<Vec<Part>, Fault> {
         let Op::Batch { items, .. } = &request.op else { unreachable!("the caller has a batch") };
         let mut groups = std::collections::BTreeMap::<Vec<NodeId>, (KeyPlacement, Vec<_>)>::new();
@@ -194,7 +196,7 @@ impl Shard {
 }
 
 impl LoggedBatchOp {
-    /// When it wants to be woken.
+    /// The time of the next timer event.
     pub(in crate::shard) fn wake(&self) -> Mono {
         let closing = match self.stage {
             Stage::Closing(progress) => Some(progress),
@@ -214,7 +216,7 @@ impl LoggedBatchOp {
         items.map(Item::bytes).sum()
     }
 
-    /// What became of the log, or of a part.
+    /// Handles the reply for the log or for a part.
     pub(in crate::shard) fn on_reply<T: Table>(
         mut self: Box<Self>,
         shard: &mut Shard,
@@ -223,7 +225,7 @@ impl LoggedBatchOp {
         reply: Reply,
     ) -> Option<Box<Self>> {
         if step.now.mono >= self.deadline {
-            // This node stood still, and somebody else may be finishing the batch.
+            // This node was paused, and another may be replaying the batch by now.
             return self.on_timer(shard, step);
         }
         match (self.stage, reply) {
@@ -272,7 +274,7 @@ impl LoggedBatchOp {
         }
     }
 
-    /// It is time to ask again, or to give up.
+    /// Retries the sub-requests that are due, or gives up at the deadline.
     pub(in crate::shard) fn on_timer<T: Table>(
         mut self: Box<Self>,
         shard: &mut Shard,
@@ -297,7 +299,7 @@ impl LoggedBatchOp {
         })
     }
 
-    /// The log was read: the batch is done, or is to be written.
+    /// Handles the read of the log: replays its parts, or stops if the log is gone.
     fn on_log<T: Table>(
         mut self: Box<Self>,
         shard: &mut Shard,
@@ -306,13 +308,13 @@ impl LoggedBatchOp {
     ) -> Option<Box<Self>> {
         if read.siblings.is_empty() {
             sometimes!("who was to finish a batch found it done");
-            // A replica that is being rebuilt may hold the log of a batch for ever.
+            // Stop the timer: a rebuilding replica might otherwise keep replaying this log forever.
             shard.batches.logs.forget(&self.log);
             return planted(Bug::BatchLogOfOne).then(|| self.close(shard, step));
         }
         self.context = read.context;
         for entry in read.siblings {
-            // A log that this version cannot read is left to those who can.
+            // Leave a log in an unknown format to nodes that can read it.
             let log = BatchLog::decode(&entry.payload)?;
             let BatchLog { request_id, items } = log;
             let kind = BatchKind::Finish(entry.hlc);
@@ -353,7 +355,7 @@ impl LoggedBatchOp {
         self.ask(shard, step, FIRST_PART + index, place, request);
     }
 
-    /// Everything is written: deletes the log.
+    /// Deletes the log after all parts are written.
     fn close<T: Table>(
         mut self: Box<Self>,
         shard: &mut Shard,
@@ -373,7 +375,7 @@ impl LoggedBatchOp {
         self
     }
 
-    /// Lets a member of a row do it, and tell this machine.
+    /// Forwards a sub-request to a replica; the reply comes back to this operation.
     fn ask<T: Table>(
         &self,
         shard: &mut Shard,
@@ -389,7 +391,7 @@ impl LoggedBatchOp {
         shard.forward(step, origin, place, Box::new(request), needed, left);
     }
 
-    /// A request about the log: by quorum, with the time that is left.
+    /// Builds a quorum request on the log with the remaining timeout.
     fn about_log<T>(&self, step: &StepContext<'_, T>, op: Op) -> Request {
         let left_ms = left_ms(step.now.mono, self.deadline);
         Request { level: Level::Quorum, left_ms, ..Request::new(op) }
@@ -405,7 +407,7 @@ impl LoggedBatchOp {
         Fault::OutcomeUnknown { request_id, detail: String::from(detail) }
     }
 
-    /// Tells the client, if one waits.
+    /// Reports a failure to the client, if there is one.
     fn fail<T: Table>(
         self: Box<Self>,
         shard: &mut Shard,

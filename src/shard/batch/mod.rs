@@ -1,14 +1,15 @@
-//! A batch: several keys, all or none of them, at one node that owns all of their partitions.
+//! Atomic batches whose keys are all replicated on one node.
 //!
-//! Its leader is a member of the row of every key; where none can be reached, the batch is logged
-//! first (`logged.rs`), or refused with `not_one_group`. The leader's shards hold their keys in
-//! ascending order, write them as one group of the log, and let go; then every other member is sent
-//! all of the items that it owns, and does the same with them. It is acknowledged when each row has
-//! as many members with all of its items on stable storage as the level asks for.
+//! The batch's leader is a replica of every key. If no such node is reachable, the batch uses a
+//! batch log (`logged.rs`) or fails with `not_one_group`. The leader's shards lock their keys in
+//! ascending order, write them as one atomic log group, and unlock. Every other replica is then
+//! sent the items that it owns and does the same. The batch is acknowledged when, in each replica
+//! set, as many replicas as the consistency level requires have all their items on stable storage.
 //!
-//! Messages between the shards of a node are neither lost nor doubled, and the shards die together;
-//! so nothing here is repeated, and a hold needs no deadline of its own: its batch is applied or
-//! released, and where a Release overtakes its Hold, the answer to the Hold is released again.
+//! Messages between the shards of a node are never lost or duplicated, and the shards crash
+//! together. So nothing here is retried, and locks need no timeout: every batch is either applied
+//! or released. If a `Release` overtakes its `Hold`, the response to the `Hold` triggers another
+//! `Release`.
 
 pub(super) mod locks;
 pub(super) mod log;
@@ -36,7 +37,7 @@ pub(super) struct Batches {
     pub(super) logs: log::BatchLogs,
 }
 
-/// A batch that the shards of this node carry out together.
+/// A batch that the shards of this node execute together.
 #[derive(Debug)]
 pub(super) struct BatchOp {
     id: OperationId,
@@ -49,52 +50,52 @@ pub(super) struct BatchOp {
     stage: Stage,
 }
 
-/// What one shard has to do.
+/// One shard's share of a batch.
 #[derive(Debug)]
 struct Part {
-    /// One of its partitions: the address of messages to it.
+    /// One of that shard's partitions, used to route messages to it.
     partition: PartitionId,
-    /// Sent when its turn comes.
+    /// The work, until it is sent with the lock request.
     work: Option<HoldWork>,
 }
 
-/// What the batch is for.
+/// This node's role in a batch.
 #[derive(Debug)]
 enum Goal {
-    /// A client's batch, led here.
+    /// This node is the leader of a client's batch.
     Write(Box<Writing>),
-    /// The batch of another leader, to be merged here.
+    /// This node merges a batch replicated by another leader.
     Merge { node: NodeId, call: CallId },
 }
 
 /// A client's batch.
 #[derive(Debug)]
 struct Writing {
-    /// `None` = it has its answer, and what is left is done for the other members.
+    /// `None` once the client has been answered; replication still continues.
     origin: Option<Origin>,
     request_id: RequestId,
     count: u32,
-    /// The different rows of its keys, each with the members that must have it.
+    /// The distinct replica sets of the keys, each with its write quorum.
     replica_sets: Vec<(ReplicaSet, usize)>,
-    /// What it became, where a session wants to know.
+    /// The resulting dots, if a session needs them.
     events: Option<Vec<(PartitionId, Dot)>>,
-    /// What to send elsewhere if a shard here refuses, and the nodes that could take it.
+    /// The request to forward if a local shard refuses, and the nodes that could take it.
     elsewhere: Option<Box<(KeyPlacement, Request, Vec<NodeId>)>>,
 }
 
-/// How far it has come.
+/// The phase of a batch.
 #[derive(Debug)]
 enum Stage {
-    /// The shards up to this one hold their keys or are about to.
+    /// Locking: the shards up to `last` hold their locks or have been asked to.
     Holding { last: usize },
-    /// They write; so many have not said that it is durable.
+    /// Writing: `left` shards have not yet reported their part durable.
     Applying { left: usize, items: Vec<(PartitionId, ReplicaItem)> },
-    /// The other members have been sent what they own.
+    /// Replicating: the other replicas have been sent their items.
     Spreading { members: Vec<(NodeId, Ack)> },
 }
 
 impl Shard {
-    /// A client writes several keys.
+    /// Starts a client's batch.
     pub(super) fn begin_batch<T: Table>(
         &mut self,
         step: &mut StepContext<'_, T>,
@@ -129,7 +130,7 @@ impl Shard {
         Ok(())
     }
 
-    /// Another node's client writes several keys, and this node is to lead.
+    /// Coordinates a batch that another node forwarded to this one.
     pub(super) fn on_forwarded_batch<T: Table>(
         &mut self,
         step: &mut StepContext<'_, T>,
@@ -146,7 +147,7 @@ impl Shard {
         self.lead_batch(step, origin, request, replica_sets, None)
     }
 
-    /// Another member led a batch; this node merges what it owns of it, all or nothing.
+    /// Atomically merges this node's share of a batch that another replica coordinated.
     pub(super) fn on_replicate_batch<T: Table>(
         &mut self,
         step: &mut StepContext<'_, T>,
@@ -171,8 +172,8 @@ impl Shard {
         self.hold(step, goal, bytes, left_ms, parts);
     }
 
-    /// The members that all rows of a batch have in common, as one row, which may be empty, at the
-    /// first key; and its different rows with the number of members that each of them needs.
+    /// Returns the nodes that replicate every key of a batch (possibly none), placed at the first
+    /// key's partition, and the batch's distinct replica sets with their write quorums.
     fn common_row(
         &self,
         request: &Request,
@@ -201,7 +202,7 @@ impl Shard {
         replica_sets: Vec<(ReplicaSet, usize)>,
         elsewhere: Option<(KeyPlacement, Request, Vec<NodeId>)>,
     ) -> Result<(), Fault> {
-        // What has no id yet comes no second time.
+        // A request without an id cannot be retried.
         let Request { request_id: given, attempt, .. } = request;
         let request_id = given.unwrap_or_else(|| self.new_request_id(step.now));
         let Op::Batch { items, kind } = request.op else {
@@ -230,7 +231,7 @@ impl Shard {
         Ok(())
     }
 
-    /// Whether this shard can carry out so many bytes more.
+    /// Fails if this many more bytes would exceed the shard's limit on batches in flight.
     pub(super) fn has_room_for(&self, bytes: usize) -> Result<(), Fault> {
         let under_way: usize = self
             .operations
@@ -260,7 +261,7 @@ impl Shard {
         Ok(())
     }
 
-    /// Deals the work out to the shards of this node.
+    /// Splits the work among the shards of this node.
     fn parts<I>(
         &self,
         items: Vec<I>,
@@ -296,17 +297,17 @@ impl Shard {
 }
 
 impl BatchOp {
-    /// When it wants to be woken.
+    /// The time of the next timer event.
     pub(super) fn wake(&self) -> Mono {
         let is_answered = match &self.goal {
             Goal::Write(writing) => writing.origin.is_none(),
             Goal::Merge { .. } => false,
         };
-        // What the shards have begun to write they will end, whenever the disk does.
+        // No timer is needed: the shards will finish their writes whenever the disk does.
         if is_answered { Mono(u64::MAX) } else { self.deadline }
     }
 
-    /// A shard holds its keys, or says why not.
+    /// Handles a shard's response to the lock request.
     pub(super) fn on_held<T: Table>(
         mut self: Box<Self>,
         shard: &mut Shard,
@@ -340,7 +341,7 @@ impl BatchOp {
         Some(self)
     }
 
-    /// A shard has written its part, and the whole group is durable.
+    /// Handles a shard's report that its part, and so the whole group, is durable.
     pub(super) fn on_applied<T: Table>(
         mut self: Box<Self>,
         shard: &mut Shard,
@@ -365,7 +366,7 @@ impl BatchOp {
         }
     }
 
-    /// A member has all of its items on stable storage, or says why not.
+    /// Handles a replica's acknowledgement or refusal.
     pub(super) fn on_ack<T: Table>(
         mut self: Box<Self>,
         shard: &mut Shard,
@@ -386,7 +387,7 @@ impl BatchOp {
         self.advance(shard, step)
     }
 
-    /// The time is up.
+    /// Handles the deadline.
     pub(super) fn on_timer<T: Table>(
         mut self: Box<Self>,
         shard: &mut Shard,
@@ -412,7 +413,7 @@ impl BatchOp {
         }
     }
 
-    /// Other nodes can be reached now than before.
+    /// Stops waiting for replicas that became unreachable.
     pub(super) fn on_reach<T: Table>(
         mut self: Box<Self>,
         shard: &mut Shard,
@@ -427,7 +428,7 @@ impl BatchOp {
         self.advance(shard, step)
     }
 
-    /// Asks a shard to hold its keys.
+    /// Asks a shard to lock its keys.
     fn ask<T: Table>(&mut self, shard: &mut Shard, step: &mut StepContext<'_, T>, index: usize) {
         let call = shard.operations.call(self.id, index);
         let batch = self.batch(shard);
@@ -437,7 +438,7 @@ impl BatchOp {
         shard.send_home(step, Seq(0), Message::Hold { call, partition, batch, work });
     }
 
-    /// Lets the first `count` shards let go.
+    /// Releases the locks of the first `count` shards.
     fn release<T: Table>(&self, shard: &mut Shard, step: &mut StepContext<'_, T>, count: usize) {
         let batch = self.batch(shard);
         for part in &self.parts[..count] {
@@ -445,7 +446,7 @@ impl BatchOp {
         }
     }
 
-    /// Nothing was done here; another node may be able to.
+    /// Handles a local refusal by forwarding the batch, if another node may be able to apply it.
     fn refuse<T: Table>(mut self, shard: &mut Shard, step: &mut StepContext<'_, T>, fault: Fault) {
         if let Goal::Write(writing) = &mut self.goal
             && may_succeed_elsewhere(&fault)
@@ -479,7 +480,7 @@ impl BatchOp {
         }
     }
 
-    /// Sends every other member what it owns of the batch.
+    /// Sends every other replica the items that it owns.
     fn spread<T: Table>(
         mut self: Box<Self>,
         shard: &mut Shard,
@@ -499,7 +500,7 @@ impl BatchOp {
         members.sort_unstable();
         members.dedup();
         members.retain(|&node| Some(node) != me);
-        // What was begun is worth ending even where its client has been told that it is unknown.
+        // Replicate even if the client has already been told that the outcome is unknown.
         let left_ms = left_ms(step.now.mono, self.deadline).max(1);
         for (index, &node) in members.iter().enumerate() {
             let owns = |id: PartitionId| {
@@ -516,7 +517,7 @@ impl BatchOp {
         self.advance(shard, step)
     }
 
-    /// Answers when every row has enough members, or cannot have them any more.
+    /// Replies once every replica set has reached its quorum, or one no longer can.
     fn advance<T: Table>(
         mut self: Box<Self>,
         shard: &mut Shard,
@@ -551,7 +552,7 @@ impl BatchOp {
         Some(self)
     }
 
-    /// It is durable here, and not on enough others.
+    /// Reports an unknown outcome: the batch is durable here but on too few other replicas.
     fn give_up<T: Table>(&mut self, shard: &mut Shard, step: &mut StepContext<'_, T>) {
         let Stage::Spreading { members } = &self.stage else {
             unreachable!("only a batch that was spread misses members");
@@ -572,7 +573,7 @@ impl BatchOp {
         self.answer_unknown(shard, step, &detail);
     }
 
-    /// Tells the client, once, that it is not known.
+    /// Tells the client, at most once, that the outcome is unknown.
     fn answer_unknown<T: Table>(
         &mut self,
         shard: &mut Shard,
@@ -587,13 +588,13 @@ impl BatchOp {
         }
     }
 
-    /// What the shards of this node call it.
+    /// The batch's id within this node.
     fn batch(&self, shard: &Shard) -> u64 {
         shard.operations.call(self.id, 0).0
     }
 }
 
-/// Questions 0 to 63 are Holds, the next ones Applies, and then come the members.
+/// Request indexes 0 to 63 are for `Hold`, the next 64 for `Apply`, and the rest for replicas.
 const MEMBER_QUESTIONS: usize = 2 * HOLD_QUESTIONS;
 
 pub(super) fn items(op: &Op) -> &[Item] {
@@ -613,9 +614,9 @@ pub(super) fn items(op: &Op) -> &[Item] {
     }
 }
 
-/// What a batch became: an event for each of its keys.
+/// The dot that the batch minted for each key.
 fn events_of(items: &[(PartitionId, ReplicaItem)]) -> Vec<(PartitionId, Dot)> {
-    // The first one of an item is that of its write; the others it replaced.
+    // An item's first dot is that of its write; any others are the versions that it replaced.
     items.iter().filter_map(|(id, item)| Some((*id, *item.dots.first()?))).collect()
 }
 
@@ -633,7 +634,7 @@ pub(super) fn check_for_doubles(items: &[Item]) -> Result<(), Fault> {
     }
 }
 
-/// What another node is told where a client would be told `fault`.
+/// Converts a client fault to the refusal sent to a peer.
 fn nack(fault: &Fault) -> Nack {
     match fault {
         Fault::Overloaded { .. } | Fault::OutOfMemory => Nack::Overloaded,

@@ -1,23 +1,24 @@
-//! Which writes were forwarded to this shard lately, so that none is led twice.
+//! Duplicate detection for forwarded writes, so that none is executed twice.
 
 use std::collections::{BTreeSet, VecDeque};
 
 use crate::causality::NodeId;
 use crate::shard::message::CallId;
 
-/// Calls of Forwards that came lately: a repeated one would write again what others have replaced
-/// since.
+/// The call ids of recent `Forward` messages. Executing a duplicate would rewrite a value that may
+/// have been replaced since.
 #[derive(Debug, Default)]
 pub(in crate::shard) struct Forwards {
     known: BTreeSet<(NodeId, CallId)>,
     order: VecDeque<(NodeId, CallId)>,
 }
 
-/// Forwards that are remembered. Links repeat nothing that was delivered, so a repeat comes soon.
+/// Number of call ids to remember. Links never resend a delivered message, so a duplicate arrives
+/// soon after the original.
 const FORWARDS_REMEMBERED: usize = 65_536;
 
 impl Forwards {
-    /// Whether this call was not seen lately; it is from now on.
+    /// Records a call, and returns whether it is new.
     pub(in crate::shard) fn is_news(&mut self, from: NodeId, call: CallId) -> bool {
         if !self.known.insert((from, call)) {
             return false;

@@ -1,10 +1,10 @@
-//! Writes that come a second time, or late.
+//! Duplicate and delayed writes.
 //!
-//! Who sends a write waits for so long, and then sends it again, to another member of the row. The
-//! first one may have stood still meanwhile, and finds it before all that it has missed: the second
-//! try, which was acknowledged, and what has replaced or deleted its value since. Written now, that
-//! would be back. So the leader of a write that is older than its sender is likely to be patient
-//! asks the others first whether one of them has led it.
+//! When a write times out, its sender retries at another replica. The first replica may have been
+//! paused, and may resume with the write queued ahead of everything that it missed: the
+//! acknowledged second attempt, and any later overwrite or delete. Applying the write then would
+//! resurrect its value. So if a write is old enough to have been retried, its leader first asks the
+//! other replicas whether one of them has already applied it.
 
 use super::requests::{Named, Tried};
 use crate::api::{Fault, Level, Request, RequestId};
@@ -23,11 +23,11 @@ use crate::shard::write::{Led, may_succeed_elsewhere, parts};
 use crate::shard::{Origin, ReplicaSet, Shard, Stamp, StepContext, Table};
 use crate::time::{Hlc, Mono, Now};
 
-/// A write of this age may have been sent to another member too, in milliseconds: clients wait for
-/// twice as long, and their clocks may be a little ahead.
+/// The age in milliseconds at which a write may also have been sent to another replica. Clients
+/// wait twice as long before retrying, and their clocks may be slightly ahead.
 pub(in crate::shard) const LATE_MS: u32 = 1_000;
 
-/// A late write, while others say whether they have led it.
+/// A late write that is waiting to hear whether another replica has applied it.
 #[derive(Debug)]
 pub(in crate::shard) struct LateWrite {
     place: KeyPlacement,
@@ -37,7 +37,7 @@ pub(in crate::shard) struct LateWrite {
 }
 
 impl Shard {
-    /// Refuses a write whose id belongs to another request.
+    /// Refuses a write whose id belongs to another request or is fenced.
     pub(in crate::shard) fn check_named(
         &self,
         token: Token,
@@ -57,7 +57,7 @@ impl Shard {
         }
     }
 
-    /// What an earlier try of a write became.
+    /// The idempotency record of an earlier attempt of this write, if any.
     pub(in crate::shard) fn done(&self, token: Token, named: Option<Named>) -> Option<Stamp> {
         if planted(Bug::RetryMakesASibling) {
             return None;
@@ -68,7 +68,7 @@ impl Shard {
         }
     }
 
-    /// Asks the others whether one of them has led a write.
+    /// Asks the other replicas whether one of them has already applied a late write.
     pub(in crate::shard) fn begin_late<T: Table>(
         &mut self,
         step: &mut StepContext<'_, T>,
@@ -84,7 +84,7 @@ impl Shard {
         Led::Asking
     }
 
-    /// This replica cannot lead a write after all; another one may.
+    /// Forwards a write that this replica cannot coordinate after all, or fails it if no other can.
     pub(in crate::shard) fn fail_or_pass_on<T: Table>(
         &mut self,
         step: &mut StepContext<'_, T>,
@@ -102,7 +102,7 @@ impl Shard {
         self.fail(step, origin, fault);
     }
 
-    /// Another member has led this write, and knows what to answer.
+    /// Hands over a write that another replica has already applied, since that one knows the reply.
     pub(in crate::shard) fn leave_to_others<T: Table>(
         &mut self,
         step: &mut StepContext<'_, T>,
@@ -116,7 +116,7 @@ impl Shard {
     }
 }
 
-/// Whether another member may have led a write of which this one knows nothing.
+/// Whether a write is old enough that another replica may have applied it unknown to this one.
 pub(in crate::shard) fn may_be_done(now: Now, named: Option<Named>, place: &KeyPlacement) -> bool {
     let id = named.map(|named| named.id);
     let made_ms = id.and_then(|id| id.unix_ms().or_else(|| id.unix_ms_of_node()));
@@ -125,18 +125,19 @@ pub(in crate::shard) fn may_be_done(now: Now, named: Option<Named>, place: &KeyP
     is_late && answers_needed(place) > 0
 }
 
-/// How many others must say that they have not led a write: at least one of every majority.
+/// How many other replicas must confirm that they have not applied a write: enough to intersect
+/// every majority.
 fn answers_needed(place: &KeyPlacement) -> usize {
     place.replica_set.len() - Level::Quorum.required(place.replica_set.len())
 }
 
 impl LateWrite {
-    /// The members of its key.
+    /// The replica set of the write's key.
     pub(in crate::shard) fn replica_set(&self) -> &ReplicaSet {
         &self.place.replica_set
     }
 
-    /// What they are asked.
+    /// The query to send to the other replicas.
     pub(in crate::shard) fn inquiry(&self) -> Inquiry {
         let patience_ms = u32::try_from(MEMBER_PATIENCE_MS).expect("it is short");
         Inquiry {
@@ -149,7 +150,7 @@ impl LateWrite {
         }
     }
 
-    /// One of them has led it, or `answered` of them have not.
+    /// Resumes the write, given whether another replica has applied it and how many have not.
     pub(in crate::shard) fn settle<T: Table>(
         mut self,
         shard: &mut Shard,
@@ -158,7 +159,7 @@ impl LateWrite {
         (is_done, answered): (bool, usize),
     ) {
         let (now, needed) = (step.now.mono, answers_needed(&self.place));
-        // After as long a wait what they said is as old as the write was.
+        // After such a long wait, the responses are as stale as the write was.
         let is_old = now >= self.deadline || now.ms_since(self.asked) >= u64::from(LATE_MS);
         self.request.left_ms = rest_ms(now, self.deadline);
         if !is_old && !is_done && answered >= needed {
@@ -178,9 +179,9 @@ impl LateWrite {
     }
 }
 
-/// When a write was made that has come from its coordinator, as far as timestamps go: one that was
-/// long on its way must not hide what was written since, of which its leader may not have heard.
-/// One that came before anybody else was asked counts as made now, for clocks differ.
+/// The timestamp for a forwarded write. A long-delayed write is backdated so that it cannot hide
+/// later writes that its leader has not seen. A write that arrives before any retry could have
+/// started gets the current time, because clocks differ.
 pub(in crate::shard) fn dated(now: Hlc, request: &Request, stored: &Object) -> Hlc {
     let made_ms = request.request_id.and_then(RequestId::unix_ms_of_node);
     let late_ms = made_ms.map(|made_ms| now.unix_ms().saturating_sub(made_ms));
@@ -189,10 +190,10 @@ pub(in crate::shard) fn dated(now: Hlc, request: &Request, stored: &Object) -> H
     now.min(Hlc::from_unix_ms(made_ms + 1).max(Hlc(held)))
 }
 
-/// The name of a write that may come a second time.
+/// The deduplication identity of a write that may be retried.
 pub(in crate::shard) fn named(request: &Request) -> Option<Named> {
     let id = request.request_id?;
-    // The log of a batch has the id of the batch, whose keys are what it names.
+    // A batch log shares the batch's id, which is tracked for the batch's own keys instead.
     if parts(&request.op).0.bucket == BATCH_LOG_BUCKET {
         return None;
     }

@@ -1,10 +1,10 @@
-//! OUTCOME: what became of a write, asked by the id that its client gave it.
+//! OUTCOME: looks up whether a write was applied, by its request id.
 //!
-//! Every member of the row of the key is asked. One that knows of the write settles it: applied.
-//! Otherwise a member that has forgotten nothing notes, durably, that it does not lead a write of
-//! this id any more. When all have, none has led it and none will: not applied, now or later. This
-//! is said only where every node owns every key. Elsewhere a batch may have been logged by other
-//! nodes and reach this row late, so the answer is that it is not known.
+//! Every replica of the key is asked. If one knows the write, it was applied. Otherwise, each
+//! replica that has forgotten nothing durably fences the id, promising never to coordinate that
+//! write. Once all have done so, the write was not applied and never will be. This conclusion holds
+//! only if every node replicates every key. In a larger cluster, other nodes may hold a batch log
+//! that reaches these replicas later, so the answer is "unknown".
 
 use super::late_writes::LateWrite;
 use super::requests::Refusal;
@@ -20,26 +20,26 @@ use crate::shard::partition::Partition;
 use crate::shard::{Lookup, Origin, Records, Seq, Shard, StepContext, Table, Ticket};
 use crate::time::Mono;
 
-/// A question about an outcome that waits for members.
+/// An outcome query that is waiting for replicas.
 #[derive(Debug)]
 pub(in crate::shard) struct OutcomeOp {
     origin: Origin,
     deadline: Mono,
     purpose: Purpose,
-    /// What each member said.
+    /// Each replica's response.
     members: Vec<(NodeId, Answer)>,
 }
 
-/// Who wants to know.
+/// The origin of an outcome query.
 #[derive(Debug)]
 enum Purpose {
-    /// A client. `true` = members note that they do not lead the write.
+    /// A client's query. If `true`, the replicas fence the request id.
     Tell(bool),
-    /// A member that is to lead the write, and has not heard of it.
+    /// A replica's check before it coordinates a late write that it does not know.
     Lead(LateWrite),
 }
 
-/// How far a member is.
+/// The state of the request to one replica.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Answer {
     Waiting,
@@ -47,25 +47,25 @@ enum Answer {
     Said(Recollection),
 }
 
-/// What is asked of one member.
+/// The outcome query sent to one replica.
 #[derive(Debug)]
 pub(in crate::shard) struct Inquiry {
-    /// Names the answer.
+    /// The call id for the response.
     pub call: CallId,
     /// The partition of the key.
     pub partition: PartitionId,
     /// The key of the write.
     pub key: Key,
-    /// Its id.
+    /// The write's request id.
     pub id: RequestId,
-    /// Whether the member may note that it does not lead it.
+    /// Whether the replica may fence the id.
     pub deny: bool,
-    /// Milliseconds within which an answer is of use.
+    /// Remaining timeout in milliseconds.
     pub left_ms: u32,
 }
 
 impl Shard {
-    /// A client asks what became of a write.
+    /// Starts an OUTCOME request.
     pub(in crate::shard) fn begin_outcome<T: Table>(
         &mut self,
         step: &mut StepContext<'_, T>,
@@ -82,7 +82,7 @@ impl Shard {
         Ok(())
     }
 
-    /// Asks all members but this one whether they have led a write that has come late.
+    /// Asks all other replicas whether they have applied a late write.
     pub(in crate::shard) fn inquire_of_others<T: Table>(
         &mut self,
         step: &mut StepContext<'_, T>,
@@ -120,7 +120,7 @@ impl Shard {
         self.wait(operation_id, operation.map(|operation| Operation::Outcome(Box::new(operation))));
     }
 
-    /// Says what this replica knows of a write.
+    /// Reports whether this replica knows a write.
     pub(in crate::shard) fn on_outcome<T: Table>(
         &mut self,
         step: &mut StepContext<'_, T>,
@@ -135,7 +135,7 @@ impl Shard {
             let answer = Recollection::Unsure;
             return self.send(step, Seq(0), from, Message::OutcomeReply { call, answer });
         };
-        // Whatever is known of a request rests on some put of its partition.
+        // Any knowledge of a request comes from some put of its partition, so wait for the newest.
         let depends_on = owned.newest();
         if self.dedup.requests.is_done(inquiry.key.token, id) {
             let answer = Recollection::Applied;
@@ -159,7 +159,7 @@ impl Shard {
         self.send(step, depends_on, from, Message::OutcomeReply { call, answer });
     }
 
-    /// Notes that a write of this id is not led here, if nothing speaks against it.
+    /// Fences a request id, if this replica is certain that it never saw the write.
     fn deny<T: Table>(&mut self, step: &mut StepContext<'_, T>, from: NodeId, inquiry: Inquiry) {
         let Inquiry { call, partition, key, id, .. } = inquiry;
         if self.dedup.requests.is_refused(key.token, id) {
@@ -201,12 +201,12 @@ impl Shard {
 }
 
 impl OutcomeOp {
-    /// When it wants to be woken.
+    /// The time of the next timer event.
     pub(in crate::shard) fn wake(&self) -> Mono {
         self.deadline
     }
 
-    /// A member says what it knows.
+    /// Records one replica's response.
     pub(in crate::shard) fn on_recollection<T: Table>(
         mut self,
         shard: &mut Shard,
@@ -222,7 +222,7 @@ impl OutcomeOp {
         self.advance(shard, step)
     }
 
-    /// The time is up.
+    /// Times out the replicas that have not answered.
     pub(in crate::shard) fn on_timer<T: Table>(
         mut self,
         shard: &mut Shard,
@@ -236,7 +236,7 @@ impl OutcomeOp {
         self.advance(shard, step)
     }
 
-    /// Other nodes can be reached now than before.
+    /// Stops waiting for replicas that became unreachable.
     pub(in crate::shard) fn on_reach<T: Table>(
         mut self,
         shard: &mut Shard,
@@ -280,7 +280,7 @@ impl OutcomeOp {
     }
 }
 
-/// Why it is not known.
+/// Explains why the outcome is unknown.
 fn why_not(shard: &Shard, members: &[(NodeId, Answer)], denies: bool) -> String {
     let silent = members.iter().filter(|(_, answer)| *answer == Answer::Silent);
     let silent: Vec<String> = silent.map(|(node, _)| shard.name(*node)).collect();

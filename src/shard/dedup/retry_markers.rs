@@ -1,12 +1,15 @@
-//! When the note of a retry (`causality/retry.rs`) may go: once no try can be hidden any more.
+//! Garbage collection of retry markers (`causality/retry.rs`). A marker may be dropped once no
+//! attempt of its request can still be hidden on another replica.
 //!
-//! New notes of a partition are settled together, by a *roll call*. It is over when every other
-//! member has told a clock that holds what this replica knew at its beginning, and this replica
-//! knows all that those clocks held: then whatever they had minted before they heard of the retry
-//! has met the note here. No time limit is part of that, so a member may be away for a year.
+//! A partition's new markers are settled together in a *roll call*. It completes when every other
+//! replica has reported a clock that covers this replica's clock at the start, and this replica has
+//! received every event in those clocks. Everything that they minted before hearing of the retry
+//! has then met the marker here. No time limit is involved, so a replica may be down for a year.
 //!
-//! All of this is in memory. A start finds the notes again, as it finds what ends. One for which
-//! there was no room here stays in its record until a start, or a put of its key, finds room again.
+//! This state lives only in memory. Startup finds the markers again, as it does expiry times. A
+//! marker that exceeds the tracking limit stays in its record until a restart, or a write to its
+//! key, finds room for it.
+//!
 //! Source: "causal stability", Baquero et al., "Pure Operation-Based Replicated Data Types", 2017.
 
 use std::collections::BTreeMap;
@@ -16,14 +19,15 @@ use crate::hash::Token;
 use crate::limits::RETRY_NOTES_WATCHED_MAX;
 use crate::shard::partition::dot_log::{Members, bit};
 
-/// Rounds of anti-entropy, of half a second, for which a settled note is remembered: the others
-/// go by it, and send it with every write of its key, until their own roll calls are over.
+/// Anti-entropy rounds (half a second each) for which a settled marker is remembered. Other
+/// replicas keep using it, and send it with every write of its key, until their own roll calls
+/// complete.
 const SETTLED_ROUNDS: u8 = 120;
-/// Rounds after which a roll call begins anew, if what the others told of has not come: it may be
-/// lost with the disk of the only one who had it.
+/// Rounds after which a roll call restarts if reported events have not arrived. They may have been
+/// lost with the disk of the only replica that had them.
 const PATIENCE_ROUNDS: u8 = 120;
 
-/// The notes in the records of one partition.
+/// The retry markers in one partition's records.
 #[derive(Debug, Default)]
 pub(in crate::shard) struct RetryMarkers {
     notes: BTreeMap<(Token, Dot), Stage>,
@@ -32,28 +36,28 @@ pub(in crate::shard) struct RetryMarkers {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Stage {
-    /// It waits for the next roll call.
+    /// The marker waits for the next roll call.
     New,
-    /// The roll call is about it.
+    /// The current roll call covers the marker.
     Called,
-    /// It may go, which is remembered for so many rounds more.
+    /// The marker may be dropped; this is remembered for the given number of rounds.
     Settled(u8),
 }
 
 #[derive(Debug)]
 struct RollCall {
-    /// What this replica knew when it began.
+    /// This replica's clock at the start of the roll call.
     ours: PartitionClock,
-    /// Members that have not told yet that they know as much.
+    /// Replicas that have not yet reported a clock covering `ours`.
     silent: Members,
-    /// What the others knew when they did.
+    /// The join of the clocks that they reported.
     theirs: PartitionClock,
-    /// Rounds since the last of them did.
+    /// Rounds since the last replica reported.
     waited: u8,
 }
 
 impl RetryMarkers {
-    /// A record with this context was put.
+    /// Tracks the markers in the context of a stored record.
     pub(in crate::shard) fn watch(&mut self, token: Token, ctx: &VersionVector) {
         for note in ctx.notes() {
             if self.notes.len() < RETRY_NOTES_WATCHED_MAX {
@@ -62,19 +66,20 @@ impl RetryMarkers {
         }
     }
 
-    /// There is a new try of this name, as a value keeps its name when it gets another end.
+    /// Restarts collection of a marker for a new attempt with this name. That can happen because a
+    /// value keeps its name when its expiry changes.
     pub(in crate::shard) fn unsettle(&mut self, token: Token, name: Actor) {
         let [first, last] = [0, u64::MAX].map(|seq| (token, Dot { actor: name, seq }));
         self.notes.range_mut(first..=last).for_each(|(_, stage)| *stage = Stage::New);
     }
 
-    /// The notes that the keys of a token have, or had until they were settled.
+    /// The markers of a token's keys, including recently settled ones.
     pub(in crate::shard) fn of(&self, token: Token) -> impl Iterator<Item = Dot> {
         let from = self.notes.range((token, Dot::default())..);
         from.map_while(move |(&(of, note), _)| (of == token).then_some(note))
     }
 
-    /// Takes the settled notes out of a context.
+    /// Removes the settled markers from a context.
     pub(in crate::shard) fn strip(&self, token: Token, ctx: &mut VersionVector) {
         if !self.notes.is_empty() {
             ctx.drop_notes(|note| {
@@ -83,12 +88,12 @@ impl RetryMarkers {
         }
     }
 
-    /// Whether the clock of the member of this number in its row is waited for.
+    /// Whether the roll call is waiting for the clock of the replica at index `member`.
     pub(in crate::shard) fn awaits(&self, member: usize) -> bool {
         self.call.as_ref().is_some_and(|call| call.silent & bit(member) != 0)
     }
 
-    /// The member of this number in its row tells its clock.
+    /// Records the clock of the replica at index `member`.
     pub(in crate::shard) fn on_clock(&mut self, member: usize, clock: &PartitionClock) {
         if self.awaits(member)
             && let Some(call) = self.call.as_mut().filter(|call| clock.lacks(&call.ours) == 0)
@@ -98,13 +103,13 @@ impl RetryMarkers {
         }
     }
 
-    /// Whether a further round has anything to do, though nothing else happens.
+    /// Whether another round is needed even if the partition is idle.
     pub(in crate::shard) fn wants_round(&self) -> bool {
         self.notes.values().any(|stage| matches!(stage, Stage::Settled(_)))
     }
 
-    /// A round has passed at a replica with this clock and these others in its row. Returns the
-    /// tokens whose notes may go from now on.
+    /// Advances one round, given the local clock and the other replicas. Returns the tokens whose
+    /// markers have just settled.
     pub(in crate::shard) fn on_round(
         &mut self,
         clock: &PartitionClock,

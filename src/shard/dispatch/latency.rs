@@ -1,14 +1,14 @@
-//! How long the answers of each node take: what patience with it is worth, and who is asked first.
+//! Per-node latency tracking, which sets adaptive timeouts, hedges reads and orders replicas.
 //!
-//! A node whose heartbeats come may still leave questions unanswered: the way of the data is
-//! another one, or its disk is stuck. After three such questions in a row the others of a row are
-//! asked before it, and every half second one request tries it as if nothing had happened (a
-//! *circuit* that is open, and half open). It is still asked where the others are not enough.
+//! A node that sends heartbeats may still fail to answer requests, because data takes a different
+//! path or its disk is stuck. After three unanswered requests in a row, a circuit breaker opens:
+//! the other replicas are asked first, and every half second one request probes the node
+//! (half-open). The node is still asked if the others are not enough.
 //!
-//! A running estimate of the 99th percentile per node, in integers: it climbs fast when an answer
-//! is slower than it, and sinks slowly, in proportion 99 to 1, when one is faster. Hence about one
-//! answer in a hundred lies above it. Source: ours, after the stochastic approximation of quantiles
-//! of Robbins and Monro, 1951.
+//! Each node has a running integer estimate of its 99th percentile. The estimate rises quickly on a
+//! slower response and falls slowly on a faster one, in a ratio of 99 to 1, so about one response
+//! in a hundred exceeds it. Source: ours, after the stochastic approximation of quantiles of
+//! Robbins and Monro, 1951.
 
 use std::collections::BTreeMap;
 
@@ -16,57 +16,57 @@ use crate::causality::NodeId;
 use crate::limits::{HEDGE_MS_MAX, MEMBER_PATIENCE_MS};
 use crate::time::Mono;
 
-/// What the estimate of a read begins with, in microseconds: slow for one machine room.
+/// The initial read estimate in microseconds: slow for a single data center.
 const READ_START_US: u64 = 10_000;
-/// What that of a write begins with, in microseconds: it waits for two disks, one after the
-/// other, and a write that is led twice costs more than one that is late.
+/// The initial write estimate in microseconds. A write waits for two disks in sequence, and a
+/// duplicated write costs more than a late one.
 const WRITE_START_US: u64 = 50_000;
-/// Below this an estimate says more about the scheduler than about the node, in microseconds.
+/// The minimum estimate in microseconds. Anything lower measures the scheduler, not the node.
 const FLOOR_US: u64 = 200;
-/// Shortest wait for a member before another one is asked in its place, in milliseconds.
+/// Minimum timeout before another replica is asked instead, in milliseconds.
 pub(in crate::shard) const PATIENCE_MS_MIN: u64 = 20;
-/// Questions in a row that a node leaves unanswered before the others are asked first.
+/// Consecutive unanswered requests that open the circuit breaker.
 const SILENCES_MAX: u32 = 3;
-/// Time between two requests that try such a node, in milliseconds.
+/// Interval between probes of a node with an open circuit, in milliseconds.
 const RETRY_MS: u64 = 500;
 /// Reads that earn one hedge: hedges may make up 5 % of all reads.
 const READS_PER_HEDGE: u32 = 20;
 /// Hedges that may be saved up.
 const HEDGES_SAVED_MAX: u32 = 10;
 
-/// What was measured of every node that was asked.
+/// Latency measurements for every node that was queried.
 #[derive(Debug, Default)]
 pub(in crate::shard) struct Latency {
     reads: BTreeMap<NodeId, u64>,
     writes: BTreeMap<NodeId, u64>,
-    /// Nodes that owe answers: how many in a row, and when one that owes too many is tried again.
+    /// For each unresponsive node, its consecutive timeouts and the time of the next probe.
     silent: BTreeMap<NodeId, (u32, Mono)>,
-    /// Earned reads; [`READS_PER_HEDGE`] of them pay for one hedge.
+    /// The hedge budget; [`READS_PER_HEDGE`] reads pay for one hedge.
     credit: u32,
 }
 
 impl Latency {
-    /// A node answered a read.
+    /// Records the latency of a read.
     pub(in crate::shard) fn note_read(&mut self, node: NodeId, sent: Mono, now: Mono) {
         self.silent.remove(&node);
         note(self.reads.entry(node).or_insert(READ_START_US), now.0.saturating_sub(sent.0));
     }
 
-    /// A node answered a write that it led.
+    /// Records the latency of a forwarded write.
     pub(in crate::shard) fn note_write(&mut self, node: NodeId, sent: Mono, now: Mono) {
         self.silent.remove(&node);
         note(self.writes.entry(node).or_insert(WRITE_START_US), now.0.saturating_sub(sent.0));
     }
 
-    /// A node has not answered a read yet. An answer that never comes is no sample, so its lateness
-    /// is one.
+    /// Records an overdue read. A response that never arrives yields no sample, so the time waited
+    /// so far counts as one.
     pub(in crate::shard) fn note_late_read(&mut self, node: NodeId, sent: Mono, now: Mono) {
         let silent = self.silent.remove(&node);
         self.note_read(node, sent, now);
         self.note_silence(node, silent, now);
     }
 
-    /// A node has not answered a write yet that it was to lead.
+    /// Records an overdue forwarded write.
     pub(in crate::shard) fn note_late_write(&mut self, node: NodeId, sent: Mono, now: Mono) {
         let silent = self.silent.remove(&node);
         self.note_write(node, sent, now);
@@ -78,8 +78,7 @@ impl Latency {
         self.silent.insert(node, (silences.saturating_add(1), now.plus_ms(RETRY_MS)));
     }
 
-    /// Moves those behind the others that leave questions unanswered, but for one that is to be
-    /// tried again.
+    /// Moves nodes with an open circuit to the end, except those that are due for a probe.
     pub(in crate::shard) fn put_silent_last(&mut self, nodes: &mut [NodeId], now: Mono) {
         if self.silent.is_empty() {
             return;
@@ -94,30 +93,30 @@ impl Latency {
         nodes.sort_by_cached_key(|node| self.silent.get_mut(node).is_some_and(is_open));
     }
 
-    /// When a read that was just sent to `node` is worth a hedge: min(p99, 50 ms).
+    /// When to hedge a read that was just sent to `node`: after min(p99, 50 ms).
     pub(in crate::shard) fn hedge_at(&self, node: NodeId, now: Mono) -> Mono {
         let p99 = self.reads.get(&node).copied().unwrap_or(READ_START_US);
         Mono(now.0 + p99.clamp(FLOOR_US, HEDGE_MS_MAX * 1_000))
     }
 
-    /// Until when a read at `node` is waited for before another member is asked.
+    /// When to stop waiting for a read at `node` and ask another replica.
     pub(in crate::shard) fn read_patience(&self, node: NodeId, now: Mono) -> Mono {
         let p99 = self.reads.get(&node).copied().unwrap_or(READ_START_US);
         patience(p99, now)
     }
 
-    /// Until when a write led by `node` is waited for before another member is asked.
+    /// When to stop waiting for a write forwarded to `node` and ask another replica.
     pub(in crate::shard) fn write_patience(&self, node: NodeId, now: Mono) -> Mono {
         let p99 = self.writes.get(&node).copied().unwrap_or(WRITE_START_US);
         patience(p99, now)
     }
 
-    /// A read begins.
+    /// Adds one read to the hedge budget.
     pub(in crate::shard) fn earn_hedge(&mut self) {
         self.credit = (self.credit + 1).min(READS_PER_HEDGE * HEDGES_SAVED_MAX);
     }
 
-    /// Whether a hedge may be sent now; it is paid for.
+    /// Takes one hedge from the budget, if it has one.
     pub(in crate::shard) fn spend_hedge(&mut self) -> bool {
         let rest = self.credit.checked_sub(READS_PER_HEDGE);
         self.credit = rest.unwrap_or(self.credit);

@@ -33,42 +33,42 @@ use operations::OperationId;
 /// An operation that waits for answers.
 #[derive(Debug)]
 pub(super) enum Operation {
-    /// A batch that this node leads, or merges.
+    /// A batch that this node coordinates or merges.
     Batch(Box<BatchOp>),
-    /// A batch that is logged first.
+    /// A batch that uses a batch log.
     LoggedBatch(Box<LoggedBatchOp>),
-    /// The logs that were held at the start.
+    /// The startup scan for batch logs.
     LogRecovery(LogRecoveryOp),
-    /// A write that another member leads.
+    /// A write forwarded to another replica.
     Forward(Box<ForwardOp>),
-    /// A write that this replica leads.
+    /// A write that this replica coordinates.
     Write(WriteOp),
     /// A read of one key.
     Read(Box<ReadOp>),
-    /// A page of the ring.
+    /// One page of a scan.
     Scan(Box<ScanOp>),
     /// A count of all keys.
     Count(Box<CountOp>),
-    /// A change of a bucket that the layout does not have yet.
+    /// A bucket change that is not in the layout yet.
     Define(Box<DefineOp>),
-    /// An explanation of a key.
+    /// An EXPLAIN request.
     Explain(Box<ExplainOp>),
-    /// Clocks of replicas that are compared for a client.
+    /// A VERIFY request that compares clocks.
     VerifyClocks(Box<VerifyClocksOp>),
-    /// Keys of replicas that are compared for a client.
+    /// A VERIFY request that compares keys.
     VerifyKeys(Box<VerifyKeysOp>),
-    /// A question about the outcome of a write.
+    /// A query for the outcome of a write.
     Outcome(Box<OutcomeOp>),
-    /// Keys that another member lacks.
+    /// An anti-entropy push.
     Push(PushOp),
-    /// The keys of a partition and those of other members.
+    /// An anti-entropy key comparison.
     KeyCompare(Box<KeyCompareOp>),
-    /// Hints on their way to the member that they are for.
+    /// A hinted handoff.
     Handoff(Handoff),
 }
 
 impl Shard {
-    /// Hands an answer to the machine that asked. One that nobody waits for is dropped.
+    /// Routes a response to its operation. Responses to finished operations are dropped.
     pub(super) fn on_answer<T: Table>(
         &mut self,
         step: &mut StepContext<'_, T>,
@@ -142,14 +142,14 @@ impl Shard {
             (operation @ (Operation::Push(_) | Operation::KeyCompare(_)), message) => {
                 self.on_sync_answer(step, operation, (request_index, from), message)
             }
-            // An answer of another kind than was asked for: a forgery or a bug of that node.
+            // Ignore a response of the wrong type: it is forged, or the peer has a bug.
             (operation, _) => Some(operation),
         };
         self.wait(id, operation);
     }
 
-    /// An answer to a machine that is gone. Only keys that a shard of this node still holds for it
-    /// must be let go: its Release overtook the Hold.
+    /// Handles a response to a finished operation. Only a granted lock needs action: the batch's
+    /// `Release` overtook its `Hold`, so the lock must be released again.
     fn answer_stray<T: Table>(
         &mut self,
         step: &mut StepContext<'_, T>,
@@ -165,7 +165,7 @@ impl Shard {
         }
     }
 
-    /// Wakes a machine whose time has come.
+    /// Fires an operation's timer.
     pub(super) fn on_timer<T: Table>(
         &mut self,
         step: &mut StepContext<'_, T>,
@@ -199,12 +199,12 @@ impl Shard {
         self.wait(id, operation);
     }
 
-    /// Tells a machine that other nodes can be reached now than before.
+    /// Tells an operation that the set of reachable nodes may have changed.
     pub(super) fn on_reach<T: Table>(&mut self, step: &mut StepContext<'_, T>, id: OperationId) {
         let Some(operation) = self.operations.take(id) else { return };
         let operation = match operation {
             Operation::Batch(operation) => operation.on_reach(self, step).map(Operation::Batch),
-            // The writes and reads that they wait for hear of it.
+            // Their sub-operations are notified directly.
             operation @ (Operation::LoggedBatch(_) | Operation::LogRecovery(_)) => Some(operation),
             Operation::Forward(operation) => operation.on_reach(self, step).map(Operation::Forward),
             Operation::Write(operation) => operation.on_reach(self, step).map(Operation::Write),

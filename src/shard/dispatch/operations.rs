@@ -1,9 +1,8 @@
-//! What is under way at a shard: machines that wait for answers, and the time at which each one
-//! wants to be woken.
+//! The table of a shard's in-flight operations and their timers.
 //!
-//! A call id names its machine: 40 bits of operation number, 16 bits of question, so an answer
-//! finds its way without a table. Operation numbers start at random, so an answer to a past life
-//! of the process finds nothing.
+//! A call id holds a 40-bit operation number and a 16-bit request index, so responses are routed
+//! without a separate lookup table. Operation numbers start at a random value, so a response meant
+//! for an earlier process matches nothing.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -12,14 +11,14 @@ use crate::shard::ShardId;
 use crate::shard::message::CallId;
 use crate::time::Mono;
 
-/// One operation that is under way.
+/// Identifies one in-flight operation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(in crate::shard) struct OperationId(u64);
 
 const QUESTION_BITS: u32 = 16;
 const OPERATION_MASK: u64 = (1 << 40) - 1;
 
-/// Every operation that is under way.
+/// All in-flight operations of a shard.
 #[derive(Debug)]
 pub(in crate::shard) struct Operations {
     shard: ShardId,
@@ -29,12 +28,12 @@ pub(in crate::shard) struct Operations {
 }
 
 impl OperationId {
-    /// The call that names question number `request_index` of this operation.
+    /// The call id for this operation's request number `request_index`.
     pub(in crate::shard) fn call(self, shard: ShardId, request_index: u16) -> CallId {
         CallId::new(shard, self.0 << QUESTION_BITS | u64::from(request_index))
     }
 
-    /// The operation and the number of the question that a call names.
+    /// Splits a call id into its operation and request index.
     pub(in crate::shard) fn of_call(call: CallId) -> (Self, u16) {
         let request_index = call.0 & u64::from(u16::MAX);
         let request_index = u16::try_from(request_index).expect("sixteen bits fit sixteen bits");
@@ -43,39 +42,39 @@ impl OperationId {
 }
 
 impl Operations {
-    /// Nothing is under way; the first operation has a random number.
+    /// An empty table whose operation numbers begin after the random `start`.
     pub(in crate::shard) fn new(shard: ShardId, start: u64) -> Self {
         Self { shard, running: BTreeMap::new(), timers: BTreeSet::new(), next: start }
     }
 
-    /// A new name.
+    /// Allocates an operation id.
     pub(in crate::shard) fn open(&mut self) -> OperationId {
         self.next = self.next.wrapping_add(1) & OPERATION_MASK;
         OperationId(self.next)
     }
 
-    /// The call that names question number `request_index` of an operation.
+    /// The call id for an operation's request number `request_index`.
     pub(in crate::shard) fn call(&self, id: OperationId, request_index: usize) -> CallId {
         let request_index =
             u16::try_from(request_index).expect("an operation asks less than 65,536 times");
         id.call(self.shard, request_index)
     }
 
-    /// Lets a machine wait for answers, and for `wake` at the latest.
+    /// Stores an operation until a response arrives or its timer fires at `wake`.
     pub(in crate::shard) fn wait(&mut self, id: OperationId, wake: Mono, operation: Operation) {
         let replaced = self.running.insert(id, (wake, operation));
         assert!(replaced.is_none(), "an operation waits once");
         self.timers.insert((wake, id));
     }
 
-    /// Takes a machine out, to hand it an answer.
+    /// Removes an operation so that it can handle an event.
     pub(in crate::shard) fn take(&mut self, id: OperationId) -> Option<Operation> {
         let (wake, operation) = self.running.remove(&id)?;
         self.timers.remove(&(wake, id));
         Some(operation)
     }
 
-    /// Takes out a machine whose time has come.
+    /// Removes an operation whose timer is due.
     pub(in crate::shard) fn take_due(&mut self, now: Mono) -> Option<(OperationId, Operation)> {
         let &(wake, id) = self.timers.first()?;
         if wake > now {
@@ -85,22 +84,22 @@ impl Operations {
         Some((id, operation))
     }
 
-    /// When the next machine wants to be woken.
+    /// When the next timer is due.
     pub(in crate::shard) fn deadline(&self) -> Option<Mono> {
         self.timers.first().map(|&(wake, _)| wake)
     }
 
-    /// The names of all operations, the oldest first.
+    /// The ids of all operations, oldest first.
     pub(in crate::shard) fn ids(&self) -> Vec<OperationId> {
         self.running.keys().copied().collect()
     }
 
-    /// Every machine that waits.
+    /// Every waiting operation.
     pub(in crate::shard) fn machines(&self) -> impl Iterator<Item = &Operation> {
         self.running.values().map(|(_, operation)| operation)
     }
 
-    /// Number of operations that are under way.
+    /// Number of operations in flight.
     pub(in crate::shard) fn len(&self) -> usize {
         self.running.len()
     }

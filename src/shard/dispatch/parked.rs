@@ -1,9 +1,8 @@
-//! Inputs that wait until a key can be used: its record is on its way from the disk, or a batch
-//! holds it.
+//! Per-key wait queues for inputs that are blocked on a disk read or on a batch's lock.
 //!
-//! Keys are told apart by their token only. Inputs wait in the order in which they came, and later
-//! ones that name the same token queue behind them, so a GET sees the SET that was sent before it.
-//! A parked input has changed nothing yet: it runs again from the start, or dies with its deadline.
+//! Keys are distinguished only by token. Inputs wait in arrival order, and later inputs for the
+//! same token queue behind them, so a GET sees the SET that was sent before it. A parked input has
+//! had no effect yet: it either reruns from the start or times out.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -21,23 +20,23 @@ use crate::time::Mono;
 pub(in crate::shard) enum Waiting {
     /// A client's request.
     Client {
-        /// Names the reply.
+        /// Identifies the request for its reply.
         ticket: Ticket,
-        /// What it asks.
+        /// The request.
         request: Box<Request>,
     },
-    /// Another shard's, or this shard's own, message.
+    /// A message from another shard, or from this one.
     Peer {
-        /// Which node.
+        /// The sending node.
         from: NodeId,
-        /// What it says.
+        /// The message.
         message: Message,
     },
-    /// A write whose leader has asked others already.
+    /// A write whose leader has already read from the other replicas.
     PreRead(PreRead),
-    /// This shard's part of a batch, which holds some of its keys already.
+    /// This shard's part of a batch, which may already hold some locks.
     Part {
-        /// Which batch.
+        /// The batch's id within this node.
         batch: u64,
     },
 }
@@ -80,12 +79,12 @@ pub(in crate::shard) struct Parked {
     next: u64,
 }
 
-/// What waits for one token.
+/// The wait queue of one token.
 #[derive(Debug, Default)]
 struct TokenQueue {
-    /// The record is on its way.
+    /// A disk read is in progress.
     cold: bool,
-    /// A batch holds a key of this token.
+    /// A batch has locked this token.
     held: bool,
     inputs: VecDeque<(u64, Mono, Waiting)>,
 }
@@ -97,24 +96,24 @@ impl Waiting {
 }
 
 impl Parked {
-    /// Whether inputs that name this token must queue.
+    /// Whether inputs for this token must queue.
     pub(in crate::shard) fn blocks(&self, token: Token) -> bool {
         !self.queues.is_empty() && self.queues.contains_key(&token)
     }
 
-    /// The record of this token is on its way from the disk.
+    /// Blocks a token until its record has been read from disk.
     pub(in crate::shard) fn await_record(&mut self, token: Token) {
         self.queues.entry(token).or_default().cold = true;
     }
 
-    /// A batch holds a key of this token until [`Parked::release`].
+    /// Locks a token until [`Parked::release`].
     pub(in crate::shard) fn hold(&mut self, token: Token) {
         let queue = self.queues.entry(token).or_default();
         assert!(!queue.held, "a key is held by one batch at a time");
         queue.held = true;
     }
 
-    /// Parks an input under a blocked token. Given back when too many wait already.
+    /// Parks an input under a blocked token, or returns it if too many are waiting.
     pub(in crate::shard) fn park(
         &mut self,
         token: Token,
@@ -131,7 +130,7 @@ impl Parked {
         Ok(())
     }
 
-    /// The record is in memory. `true` = the token is free, and its inputs are to be run.
+    /// Records that the disk read finished. Returns whether the token's inputs can now run.
     pub(in crate::shard) fn fetched(&mut self, token: Token) -> bool {
         self.queues.get_mut(&token).is_some_and(|queue| {
             queue.cold = false;
@@ -139,7 +138,7 @@ impl Parked {
         })
     }
 
-    /// The batch lets go. `true` = the token is free, and its inputs are to be run.
+    /// Unlocks a token. Returns whether its inputs can now run.
     pub(in crate::shard) fn release(&mut self, token: Token) -> bool {
         self.queues.get_mut(&token).is_some_and(|queue| {
             queue.held = false;
@@ -147,7 +146,7 @@ impl Parked {
         })
     }
 
-    /// Takes out everything that waits for a token, and frees it.
+    /// Removes and returns all inputs waiting for a token, and unblocks it.
     pub(in crate::shard) fn take(&mut self, token: Token) -> VecDeque<(u64, Mono, Waiting)> {
         let inputs = self.queues.remove(&token).unwrap_or_default().inputs;
         for &(number, deadline, _) in &inputs {
@@ -156,8 +155,8 @@ impl Parked {
         inputs
     }
 
-    /// Puts back what [`Parked::take`] gave and was not run: behind the input that was run last and
-    /// is blocked again, and before everything that comes later.
+    /// Requeues inputs from [`Parked::take`] that did not run. They go behind the input that just
+    /// blocked again, and ahead of all later arrivals.
     pub(in crate::shard) fn put_back(
         &mut self,
         token: Token,
@@ -170,7 +169,7 @@ impl Parked {
         queue.inputs.extend(inputs);
     }
 
-    /// Takes out an input whose time is up.
+    /// Removes an input that has timed out.
     pub(in crate::shard) fn take_due(&mut self, now: Mono) -> Option<Waiting> {
         let &(deadline, token, number) = self.deadlines.first()?;
         if deadline > now {
@@ -183,7 +182,7 @@ impl Parked {
         queue.inputs.remove(index).map(|(_, _, input)| input)
     }
 
-    /// When the next input dies.
+    /// When the next input times out.
     pub(in crate::shard) fn deadline(&self) -> Option<Mono> {
         self.deadlines.first().map(|&(deadline, ..)| deadline)
     }
@@ -195,7 +194,7 @@ impl Parked {
 }
 
 impl Shard {
-    /// Runs everything that waited for a token, in order, until something blocks it again.
+    /// Reruns a token's waiting inputs in order, until one blocks it again.
     pub(in crate::shard) fn run_again<T: Table>(
         &mut self,
         step: &mut StepContext<'_, T>,
@@ -203,7 +202,7 @@ impl Shard {
         queue: Queue,
     ) {
         let mut inputs = self.queues.of(queue).take(token);
-        // Merges first: who leads a write that another has led since must have heard of that.
+        // Run merges first, so that a leader learns if another replica has since applied its write.
         inputs.make_contiguous().sort_by_key(|(.., waiting)| !waiting.is_merge());
         while let Some((_, deadline, waiting)) = inputs.pop_front() {
             let left_ms = deadline.ms_since(step.now.mono);
@@ -230,7 +229,7 @@ impl Shard {
         }
     }
 
-    /// Lets an input wait for a token that is blocked.
+    /// Parks an input under a blocked token.
     pub(in crate::shard) fn park<T: Table>(
         &mut self,
         step: &mut StepContext<'_, T>,
@@ -251,7 +250,7 @@ impl Shard {
             Waiting::Client { request, .. } => request.left_ms,
             Waiting::PreRead(pre_read) => pre_read.request.left_ms,
             Waiting::Peer { message, .. } => message.left_ms().unwrap_or(READ_TIMEOUT_MS),
-            // Its batch ends before this, and lets it go.
+            // The batch times out sooner and releases the part.
             Waiting::Part { .. } => 2 * TIMEOUT_MS_MAX,
         };
         let deadline = step.now.mono.plus_ms(u64::from(left_ms));
@@ -260,7 +259,7 @@ impl Shard {
         }
     }
 
-    /// Tells whoever sent an input that nothing was done with it.
+    /// Tells the sender of a parked input that it was refused.
     pub(in crate::shard) fn refuse_waiting<T: Table>(
         &mut self,
         step: &mut StepContext<'_, T>,

@@ -1,5 +1,6 @@
-//! Gives the members of a row what was kept for one of them, as they can be reached: a few keys at
-//! a time, at the pace of anti-entropy. What all of them have acknowledged is taken away here.
+//! Hint delivery: sends the hints stored for one replica to all reachable replicas of each key, a
+//! few keys at a time, under the anti-entropy rate limit. A hint is deleted once all have
+//! acknowledged it.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
@@ -19,40 +20,40 @@ use crate::shard::partition::owned::Partitions;
 use crate::shard::{Lookup, Seq, Shard, StepContext, Table};
 use crate::time::Mono;
 
-/// Questions that are under way at a time, but for those of the last hint.
+/// Maximum requests in flight; the last hint's requests may exceed it.
 const WINDOW: usize = 32;
-/// Hints that are looked at in one step.
+/// Maximum hints examined in one step.
 const LOOKS_MAX: usize = 1_024;
-/// The pause after so many, in milliseconds.
+/// The pause after that many, in milliseconds.
 const PAUSE_MS: u64 = 1;
 
-/// The hints of one member on their way to all of their rows.
+/// A delivery pass over the hints stored for one target.
 #[derive(Debug)]
 pub(in crate::shard) struct Handoff {
     id: OperationId,
     target: NodeId,
-    /// The last hint that was looked at; they go in the order of their names.
+    /// The last hint examined; hints are delivered in key order.
     last: Option<Key>,
-    /// Hints whose record was asked for.
+    /// Hints whose records are being read from disk.
     reading: BTreeSet<Key>,
-    /// Questions that were not answered.
+    /// Unanswered requests.
     sent: BTreeMap<usize, Sent>,
-    /// Who has refused a part of which hint.
+    /// The hints of which a replica refused some part, each with that replica.
     refused: BTreeSet<(Key, NodeId)>,
-    /// Members that take nothing now.
+    /// Replicas that accept nothing at the moment.
     closed: BTreeSet<NodeId>,
     questions: u16,
     /// There is nothing more to send.
     is_closing: bool,
-    /// It took too long: what was not sent is sent by the next one.
+    /// The pass timed out; the next pass sends the rest.
     is_cut_short: bool,
-    /// When it is given up, unless something comes back.
+    /// The inactivity deadline.
     deadline: Mono,
-    /// When more may be sent.
+    /// When sending may resume.
     next: Option<Mono>,
 }
 
-/// A hint as it was then, on its way to a member of its row.
+/// One version of a hint in flight to one replica.
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct Sent {
     name: Key,
@@ -61,7 +62,7 @@ struct Sent {
 }
 
 impl Shard {
-    /// Begins to hand off what may be wanted by somebody who can be reached.
+    /// Starts a handoff for each target that is due.
     pub(in crate::shard) fn hand_off_on_time<T: Table>(&mut self, step: &mut StepContext<'_, T>) {
         if self.hints.next_look.is_none_or(|at| at > step.now.mono) {
             return;
@@ -109,7 +110,7 @@ impl Shard {
         self.wait(id, operation);
     }
 
-    /// A record is in memory in this very step, perhaps that of a hint which is to be sent.
+    /// Passes a record that was just read from disk to any handoff that is waiting for it.
     pub(in crate::shard) fn hand_off_fetched<T: Table>(
         &mut self,
         step: &mut StepContext<'_, T>,
@@ -127,8 +128,8 @@ impl Shard {
         }
     }
 
-    /// A member has all of a hint as it was at `seq`. Once every member has, it goes, unless it
-    /// says more by now.
+    /// Records that a replica has the whole hint as of `seq`. Once all replicas do, the hint is
+    /// deleted, unless it has changed since.
     fn on_delivered<T: Table>(
         &mut self,
         step: &mut StepContext<'_, T>,
@@ -155,16 +156,16 @@ impl Shard {
     }
 }
 
-/// Until other nodes can be reached, or there is something new.
+/// No timer: retry only when reachability changes or a new hint arrives.
 const NOT_BY_ITSELF: Mono = Mono(u64::MAX);
 
 impl Handoff {
-    /// When it wants to be woken.
+    /// The time of the next timer event.
     pub(in crate::shard) fn wake(&self) -> Mono {
         self.next.map_or(self.deadline, |next| next.min(self.deadline))
     }
 
-    /// A member has a hint on stable storage, or says why not.
+    /// Handles a replica's acknowledgement or refusal.
     pub(in crate::shard) fn on_ack<T: Table>(
         mut self,
         shard: &mut Shard,
@@ -184,11 +185,11 @@ impl Handoff {
                     shard.on_delivered(step, self.target, &sent);
                 }
             }
-            // Another member makes good what is damaged there; then it takes this too.
+            // Another replica will repair the corruption there; the hint is accepted afterwards.
             Some(Nack::Rebuilding | Nack::Expired) => {
                 self.refused.insert((sent.name, from));
             }
-            // It has no room now, and neither for what would follow.
+            // The replica cannot accept writes now, so skip it for the rest of this pass.
             Some(_) => {
                 self.refused.insert((sent.name, from));
                 self.closed.insert(from);
@@ -197,7 +198,7 @@ impl Handoff {
         self.progress(shard, step)
     }
 
-    /// More may be sent, or members are silent.
+    /// Resumes sending, or gives up on silent replicas.
     pub(in crate::shard) fn on_timer<T: Table>(
         mut self,
         shard: &mut Shard,
@@ -212,7 +213,7 @@ impl Handoff {
         self.advance(shard, step)
     }
 
-    /// Other nodes can be reached now than before.
+    /// Stops waiting for replicas that became unreachable.
     pub(in crate::shard) fn on_reach<T: Table>(
         mut self,
         shard: &mut Shard,
@@ -238,7 +239,7 @@ impl Handoff {
         self.progress(shard, step)
     }
 
-    /// Something came back: there is time for more.
+    /// Extends the deadline after a response, and continues.
     fn progress<T: Table>(
         mut self,
         shard: &mut Shard,
@@ -274,7 +275,7 @@ impl Handoff {
         Some(self)
     }
 
-    /// The hint after the last one, in the order of names.
+    /// The next hint in key order.
     fn next_name(&mut self, shard: &Shard) -> Option<Key> {
         let hints = &shard.hints.targets.get(&self.target)?.hints;
         let after = self.last.as_ref().map_or(Bound::Unbounded, Bound::Excluded);
@@ -283,7 +284,7 @@ impl Handoff {
         Some(name.clone())
     }
 
-    /// Sends a hint as it is now to those members of its row who can be reached and lack it.
+    /// Sends the current version of a hint to the reachable replicas that have not acknowledged it.
     fn send<T: Table>(&mut self, shard: &mut Shard, step: &mut StepContext<'_, T>, name: Key) {
         let kept = shard.hints.kept(self.target, &name);
         let (Some((_, key)), Some(kept), Some(layout)) = (parse(&name), kept, shard.layout())
@@ -310,7 +311,7 @@ impl Handoff {
             }
         };
         let Some(hint) = hint else {
-            // It is damaged, and with it one copy of the write is gone.
+            // The hint is corrupt, so this copy of the write is lost.
             sometimes!("a hint was lost to damage");
             return shard.hints.forget(self.target, &name);
         };
@@ -336,8 +337,8 @@ impl Handoff {
         }
     }
 
-    /// What was refused or not sent in time is tried again later, the rest when other nodes can be
-    /// reached.
+    /// Finishes the pass. Refused or timed-out hints are retried after a delay, and the rest when
+    /// reachability changes.
     fn end<T: Table>(self, shard: &mut Shard, step: &StepContext<'_, T>) {
         let Some(target) = shard.hints.targets.get_mut(&self.target) else { return };
         target.handoff = None;

@@ -1,17 +1,18 @@
-//! Hinted handoff: what this node keeps for members of rows that it does not belong to, until they
-//! have it.
+//! Hinted handoff: this node stores writes for replica sets that it is not part of, until their
+//! replicas have them.
 //!
-//! The leader of a write asks a node outside the row to keep it when a member does not acknowledge
-//! it (`coordinator/fallback.rs`). A hint is a record of the same log and index, in a bucket that
-//! no client can name: its key names the member and the key of the write, its value holds the
-//! object as its leader sent it. Hints of one key for one member are merged into one.
+//! When a replica does not acknowledge a write, the leader asks a fallback node to store a hint
+//! (`write/sloppy_quorum.rs`). A hint is a record in the normal log and index, in a bucket that
+//! clients cannot name. Its key holds the target replica and the written key; its value holds the
+//! object as the leader sent it. Hints for the same key and target are merged.
 //!
-//! Invariants: a hint goes only when every member of the row has acknowledged all of it, which says
-//! that it is durable there; never for its age, and never to make room. That is more than the
-//! member that it is for: where others have lost what the write had replaced, it alone still knows,
-//! and no clock would show that they differ. A node that keeps
-//! hints mints nothing for them and claims nothing: a context travels as its leader filled it. So
-//! a hint may be forgotten, doubled or delivered late without harm to causality.
+//! Invariants: a hint is deleted only when every replica has acknowledged all of it as durable,
+//! never because of age or to free space. Delivery to the target alone is not enough: if the others
+//! have lost track of what the write replaced, only the target would know, and no clock would
+//! reveal the difference. A fallback node mints no dots and makes no causal claims; the context
+//! travels as the leader filled it. So a hint can be lost, duplicated or delayed without harming
+//! causality.
+//!
 //! Source: `DeCandia` et al., "Dynamo", SOSP 2007, 4.6.
 
 mod handoff;
@@ -41,10 +42,11 @@ use crate::time::{Hlc, Mono};
 pub(super) use handoff::Handoff;
 use recovery::Recall;
 
-/// The bucket of hints. No client can name it, and nothing of it leaves its node as it is.
+/// The bucket that stores hints. Clients cannot name it, and its records are never replicated as
+/// such.
 pub const HINT_BUCKET: BucketId = BucketId(u32::MAX - 2);
 
-/// What hints may count on a node, in bytes; [`HINT_BYTES_DEFAULT`] by default.
+/// The limit on the total size of a node's hints, in bytes; [`HINT_BYTES_DEFAULT`] by default.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct HintBytes(pub u64);
 
@@ -54,28 +56,28 @@ impl Default for HintBytes {
     }
 }
 
-/// The version of the value of a hint.
+/// The format version of a stored hint.
 const VERSION: u8 = 1;
-/// Ids that a hint tells at most of writes that were passed on, each in a message of its own. The
-/// first ones matter: once a member is known to be away, it is not asked to lead any more.
+/// Maximum coordinator-generated request ids per hint; each is delivered in its own message. The
+/// earliest ones matter most, because a replica that is known to be down gets no more forwards.
 const PASSED_ON_MAX: usize = 16;
-/// Bytes of the name of a hint before the key: the member and the bucket.
+/// Length of a hint key's prefix: the target node id and the bucket.
 const NAME_BYTES: usize = 20;
-/// How long a hint is kept at least, in milliseconds: a member that was only slow is likely to have
-/// it by then, and takes it for a repetition.
+/// Delay before a new hint is delivered, in milliseconds. A replica that was merely slow probably
+/// has the write by then, and treats the hint as a duplicate.
 const YOUNG_MS: u64 = 1_000;
-/// Time until a member is tried again that did not take all, in milliseconds.
+/// Retry delay after an incomplete delivery, in milliseconds.
 const AGAIN_MS: u64 = 2_000;
 
-/// What a member of a row is still to be given of one key.
+/// The undelivered writes of one key for one replica.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 struct Hint {
     version: u8,
     /// The object, as filled by the leaders of the writes.
     object: Object,
-    /// Events that whoever merges this has heard of.
+    /// The dots that a replica has seen once it merges this hint.
     dots: Vec<Dot>,
-    /// The requests that these carry out, where their clients gave them ids.
+    /// The idempotency records of the writes that had request ids.
     stamps: Vec<Stamp>,
 }
 
@@ -83,69 +85,68 @@ struct Hint {
 #[derive(Debug)]
 pub(super) struct Hints {
     targets: BTreeMap<NodeId, Target>,
-    /// What all of them count, in bytes.
+    /// Total accounted size in bytes.
     bytes: u64,
     bytes_max: u64,
-    /// When it is looked next whether a member can be given its hints; `None` = when somebody can
-    /// be reached who could not.
+    /// When to next check for deliverable hints; `None` waits for a change in reachability.
     next_look: Option<Mono>,
-    /// What the log held at the start and was not looked at yet.
+    /// The progress of the startup scan for stored hints.
     recall: Option<Recall>,
-    /// Whether anything came or went since somebody looked.
+    /// Whether the statistics changed since they were last taken.
     has_news: bool,
 }
 
-/// What is kept for one member.
+/// The hints stored for one replica.
 #[derive(Debug, Default)]
 struct Target {
-    /// By their keys in the table.
+    /// Indexed by their storage keys.
     hints: BTreeMap<Key, Kept>,
     bytes: u64,
-    /// Hints that it has taken, since the start.
+    /// Hints delivered since this process started.
     delivered: u64,
-    /// Who gives them to it now.
+    /// The running handoff, if any.
     handoff: Option<OperationId>,
-    /// When it may be tried again.
+    /// When the next handoff may start.
     again: Mono,
     pace: RateLimit,
 }
 
-/// How many hints a member takes in a second.
+/// Measures the delivery rate in hints per second.
 #[derive(Clone, Copy, Debug, Default)]
 struct RateLimit {
-    /// The second of the last one, since the start.
+    /// The second of the latest delivery, on the monotonic clock.
     second: u64,
-    /// Hints taken in it, and in the one before.
+    /// Deliveries in that second; `before` counts the previous one.
     count: u64,
     before: u64,
 }
 
-/// One hint.
+/// The in-memory metadata of one hint.
 #[derive(Clone, Copy, Debug)]
 struct Kept {
-    /// What it counts.
+    /// The accounted size.
     bytes: u64,
-    /// The put that stored it: tells it from what it was before another write was merged into it.
+    /// The put that stored the hint. It changes when another write is merged in.
     seq: Seq,
-    /// Members of the row that have it, one bit each: the first has the lowest.
+    /// Bitmap of the replicas that have acknowledged the hint; bit 0 is the first replica.
     told: u8,
 }
 
-/// What a node keeps for another one, for people.
+/// Statistics on the hints stored for another node.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct HintsHeld {
     /// Number of keys.
     pub hints: u64,
-    /// What they count towards the bound, in bytes.
+    /// Their size as counted towards the limit, in bytes.
     pub bytes: u64,
-    /// Hints that the node has taken since this process started.
+    /// Hints delivered since this process started.
     pub delivered: u64,
-    /// Hints that it takes in a second now.
+    /// The current delivery rate in hints per second.
     pub per_s: u64,
 }
 
 impl HintsHeld {
-    /// What two shards keep together.
+    /// Adds the statistics of two shards.
     #[must_use]
     pub fn and(self, other: Self) -> Self {
         Self {
@@ -160,18 +161,20 @@ impl HintsHeld {
 impl Hint {
     fn of(item: ReplicaItem) -> Self {
         let ReplicaItem { key: _, object, mut dots, stamp } = item;
-        // Also those that another write replaces here, before the member has heard of them.
+        // Include the object's dots: a later write may replace them here before the target sees
+        // them.
         dots.extend(object.dots());
         Self { version: VERSION, object, dots, stamps: stamp.into_iter().collect() }
     }
 
-    /// The hint in the record of a table; `None` = it is none, or of a later version.
+    /// Decodes a stored hint; `None` if it is malformed or has a newer version.
     fn decode(stored: &Object) -> Option<Self> {
         let [entry] = stored.entries.as_slice() else { return None };
         postcard::from_bytes(&entry.payload).ok().filter(|hint: &Self| hint.version == VERSION)
     }
 
-    /// What the table stores. It is one value of an actor that nobody has, so no clock gains by it.
+    /// Encodes the hint as an object with one value. Its actor belongs to no node, so no clock
+    /// changes.
     fn encode(&self) -> Object {
         let payload = postcard::to_stdvec(self).expect("a hint in memory can be encoded").into();
         let dot = Dot { actor: Actor(0), seq: 1 };
@@ -179,7 +182,7 @@ impl Hint {
         Object { entries, ..Object::default() }
     }
 
-    /// The same with what another write of the key has brought.
+    /// Merges in the hint of a later write to the same key.
     fn and(mut self, later: Self) -> Self {
         self.object = merge(&self.object, &later.object);
         self.dots.extend(later.dots);
@@ -196,8 +199,8 @@ impl Hint {
         self
     }
 
-    /// What the member is sent. An item tells of one request, so there are as many as requests, and
-    /// at least one.
+    /// The items to send. Each item carries at most one idempotency record, so there is one item
+    /// per request, and at least one.
     fn items(self, key: &Key) -> Vec<ReplicaItem> {
         let Self { version: _, object, dots, stamps } = self;
         let item = |stamp| {
@@ -212,7 +215,7 @@ impl Hint {
     }
 }
 
-/// The key under which the hint of a write is stored: at the token of the key itself.
+/// The storage key of a hint. It has the same token as the written key.
 fn name(target: NodeId, key: &Key) -> Key {
     let mut bytes = BytesMut::with_capacity(NAME_BYTES + key.bytes.len());
     bytes.put_slice(&target.0);
@@ -221,7 +224,7 @@ fn name(target: NodeId, key: &Key) -> Key {
     Key::at(key.token, HINT_BUCKET, bytes.freeze())
 }
 
-/// The member that a hint is for, and the key of the write.
+/// Splits a hint's storage key into the target and the written key.
 fn parse(name: &Key) -> Option<(NodeId, Key)> {
     let (target, rest) = name.bytes.split_first_chunk::<16>()?;
     let (bucket, _) = rest.split_first_chunk::<4>()?;
@@ -230,33 +233,33 @@ fn parse(name: &Key) -> Option<(NodeId, Key)> {
     (name.bucket == HINT_BUCKET).then_some((NodeId(*target), key))
 }
 
-/// What a record keeps for another node; `None` = it is no hint. For those who look at a log from
-/// outside.
+/// The hinted write in a record, or `None` if the record is not a hint. For code that inspects a
+/// log.
 pub fn hinted(record: &Record) -> Option<ReplicaItem> {
     let (_, key) = parse(&record.key)?;
     let Hint { object, dots, .. } = Hint::decode(&record.object)?;
     Some(ReplicaItem { key, object, dots, stamp: None })
 }
 
-/// What a hint counts towards the bound: at least what its name takes in memory.
+/// A hint's accounted size: at least the memory that its key uses.
 fn cost(name: &Key, object: &Object) -> u64 {
     let payloads: usize = object.entries.iter().map(|entry| entry.payload.len()).sum();
     u64::try_from(name.bytes.len() + payloads).unwrap_or(u64::MAX).max(HINT_BYTES_LEAST)
 }
 
 impl Hints {
-    /// None yet; they may count so many bytes.
+    /// An empty set of hints with the given size limit.
     pub(super) fn new(bytes_max: u64) -> Self {
         let targets = BTreeMap::new();
         Self { targets, bytes: 0, bytes_max, next_look: None, recall: None, has_news: false }
     }
 
-    /// When a `Tick` is due for them.
+    /// When the next `Tick` is needed for hints.
     pub(super) fn deadline(&self) -> Option<Mono> {
         self.next_look
     }
 
-    /// What is kept for each node, and what was given to it.
+    /// The hint statistics for each target.
     fn held(&self) -> impl Iterator<Item = (NodeId, HintsHeld)> + '_ {
         self.targets.iter().map(|(&node, target)| {
             let hints = u64::try_from(target.hints.len()).unwrap_or(u64::MAX);
@@ -278,7 +281,7 @@ impl Hints {
         mem::take(&mut self.has_news).then(|| self.held().fold(HintsHeld::default(), sum))
     }
 
-    /// A hint is stored, or is there since before the start.
+    /// Registers a hint that was just stored or found at startup.
     fn note(&mut self, target: NodeId, name: Key, kept: Kept) {
         let held = self.targets.entry(target).or_default();
         let before = held.hints.insert(name, kept).map_or(0, |before| before.bytes);
@@ -287,7 +290,7 @@ impl Hints {
         self.bytes = self.bytes + kept.bytes - before;
     }
 
-    /// A hint is not there any more.
+    /// Unregisters a hint.
     fn forget(&mut self, target: NodeId, name: &Key) {
         let Some(held) = self.targets.get_mut(&target) else { return };
         if let Some(kept) = held.hints.remove(name) {
@@ -297,17 +300,17 @@ impl Hints {
         }
     }
 
-    /// What was stored of a hint last.
+    /// The metadata of a hint's latest version.
     fn kept(&self, target: NodeId, name: &Key) -> Option<Kept> {
         self.targets.get(&target)?.hints.get(name).copied()
     }
 
-    /// Looks at the members at this time, or earlier.
+    /// Schedules a delivery check for no later than `at`.
     fn look_at(&mut self, at: Mono) {
         self.next_look = Some(self.next_look.map_or(at, |next| next.min(at)));
     }
 
-    /// There is something new for a member at this time, or earlier.
+    /// Schedules a handoff to `target` for no later than `at`.
     fn try_again(&mut self, target: NodeId, at: Mono) {
         if let Some(target) = self.targets.get_mut(&target) {
             target.again = target.again.min(at);
@@ -315,7 +318,7 @@ impl Hints {
         self.look_at(at);
     }
 
-    /// Other nodes can be reached now than before.
+    /// Retries all targets now, because reachability may have changed.
     pub(super) fn on_reach(&mut self, now: Mono) {
         for target in self.targets.values_mut() {
             target.again = target.again.min(now);
@@ -325,7 +328,7 @@ impl Hints {
 }
 
 impl RateLimit {
-    /// The member has taken one more.
+    /// Counts one delivery.
     fn note(&mut self, now: Mono) {
         let second = now.0 / 1_000_000;
         if second != self.second {
@@ -335,13 +338,13 @@ impl RateLimit {
         self.count += 1;
     }
 
-    /// That of the last whole second, or of this one where it is higher already.
+    /// The count for the last full second, or for the current one if that is already higher.
     fn per_s(self) -> u64 {
         self.count.max(self.before)
     }
 }
 
-/// A write that another node is asked to keep for a member of its row.
+/// A request to store a hint for an unavailable replica.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Offer {
     pub(super) call: CallId,
@@ -352,17 +355,17 @@ pub(super) struct Offer {
 }
 
 impl Shard {
-    /// What it keeps for each other node.
+    /// This shard's hint statistics for each target node.
     pub fn hints(&self) -> impl Iterator<Item = (NodeId, HintsHeld)> + '_ {
         self.hints.held()
     }
 
-    /// What it keeps for all of them, if that has changed since the last call.
+    /// The totals over all targets, if they changed since the last call.
     pub fn take_hint_news(&mut self) -> Option<HintsHeld> {
         self.hints.take_news()
     }
 
-    /// Keeps a write for a member of its row, and acknowledges it when that is durable here.
+    /// Stores a hint, and acknowledges it once it is durable.
     pub(super) fn on_hint<T: Table>(
         &mut self,
         step: &mut StepContext<'_, T>,
@@ -416,7 +419,7 @@ impl Shard {
         let partition = offer.item.key.token.partition(layout.partitions);
         let replica_set = self.replica_set(partition).ok_or(Nack::NotOwner)?;
         let is_in_row = |node: Option<NodeId>| node.is_some_and(|node| replica_set.contains(&node));
-        // A member of the row keeps what it is sent as its own.
+        // A replica of the key stores writes as its own data, never as hints.
         if partition != offer.partition || !is_in_row(Some(offer.target)) || is_in_row(self.me()) {
             return Err(Nack::NotOwner);
         }
@@ -431,7 +434,7 @@ impl Shard {
     }
 }
 
-/// The record that stores a hint, or with a void object takes it away. No clock gains by it.
+/// The record that stores a hint, or deletes it if the object is void. It changes no clock.
 fn record(name: &Key, partition: PartitionId, object: Object) -> Record {
     let (dots, removed) = (Dots::new(), Dots::new());
     Record {
@@ -471,7 +474,7 @@ mod tests {
         assert_eq!(parse(&key), None);
     }
 
-    /// Stamps got a second flag in a byte of its own, and hints on a disk passed for damaged ones.
+    /// Regression test: a second stamp flag once took its own byte, so stored hints looked corrupt.
     #[test]
     fn a_hint_whose_stamps_had_one_flag_is_still_read() {
         let hint = Hint::of(item("v", 1, 8));

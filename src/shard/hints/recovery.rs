@@ -1,5 +1,5 @@
-//! The hints that the log holds when a process starts. Their names stand in their records, so these
-//! are read once, a few at a time; until then nothing of them is sent, and nothing is forgotten.
+//! Hint recovery at startup. Hint keys are stored only in their records, so those are read once, a
+//! few at a time. A hint is neither sent nor deleted until it has been read.
 
 use std::collections::BTreeSet;
 
@@ -8,22 +8,22 @@ use crate::hash::{PartitionId, Token};
 use crate::marks::sometimes;
 use crate::shard::{Lookup, Seq, Shard, StepContext, Table};
 
-/// Records that are read at a time.
+/// Maximum records read at once.
 const WINDOW: usize = 64;
 
-/// What is still to be looked at.
+/// The progress of the scan.
 #[derive(Debug, Default)]
 pub(super) struct Recall {
     /// Partitions with hints, the next one last.
     partitions: Vec<PartitionId>,
-    /// Where to go on in the next one.
+    /// The token at which to continue in the next partition.
     from: Token,
-    /// Tokens whose records were asked for.
+    /// Tokens whose records are being read from disk.
     cold: BTreeSet<Token>,
 }
 
 impl Shard {
-    /// Looks at the hints that the log held, once it is known which partitions are this node's.
+    /// Starts or continues the scan for stored hints, once the layout is known.
     pub(in crate::shard) fn recall_hints<T: Table>(&mut self, step: &mut StepContext<'_, T>) {
         let Some(layout) = self.layout() else { return };
         let count = layout.partitions;
@@ -56,7 +56,7 @@ impl Shard {
         }
     }
 
-    /// A record is in memory in this very step, perhaps that of a hint.
+    /// Continues the scan if it was waiting for this record.
     pub(in crate::shard) fn recall_fetched<T: Table>(
         &mut self,
         step: &mut StepContext<'_, T>,

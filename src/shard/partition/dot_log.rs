@@ -1,9 +1,11 @@
-//! Which key each recent event of a partition changed, as long as a member of its row may lack it.
+//! The dot log: maps each recent event of a partition to its key, for as long as a replica may lack
+//! it.
 //!
-//! A clock says which events another replica lacks; this log says which keys to send it. An event
-//! is forgotten as soon as every member is known to have it, and the oldest ones where there are
-//! too many: then the clock knows more than the log can name, and the keys have to be compared
-//! instead. So forgetting too early costs time, and never a value.
+//! A clock shows which events another replica lacks; this log says which keys to send. An event is
+//! dropped once every replica is known to have it, or earlier (oldest first) if the log is full.
+//! The log then cannot name every missing event, and anti-entropy falls back to comparing keys. So
+//! dropping an event too early costs time but never data.
+//!
 //! Source: the "dot-key map" of Goncalves et al., "DottedDB", SRDS 2017.
 
 use std::collections::{BTreeMap, VecDeque};
@@ -18,22 +20,23 @@ use crate::marks::sometimes;
 use crate::shard::dedup::requests::Named;
 use crate::shard::table::{Record, Stamp};
 
-/// Members of a row, one bit each: the first has the lowest.
+/// A bitmap over a replica set; bit 0 is the first replica.
 pub(in crate::shard) type Members = u8;
 
-/// Rounds of anti-entropy, of half a second, for which a write that was passed on is remembered.
+/// Anti-entropy rounds (half a second each) for which a coordinator-generated request id is still
+/// sent with its write.
 const PASSED_ON_ROUNDS: u32 = 120;
 
-/// The recent events of one partition, in the order in which this replica came to know them.
+/// The recent events of one partition, in the order in which this replica received them.
 #[derive(Debug, Default)]
 pub(in crate::shard) struct DotLog {
     events: VecDeque<Event>,
-    /// The other members of the row; where there are none, nothing is kept.
+    /// The other replicas. If there are none, nothing is logged.
     pub(in crate::shard) others: Members,
-    /// Most events that are kept.
+    /// Maximum number of events.
     max: usize,
-    /// Members that may lack events which are not named here: those from before the start, and what
-    /// was forgotten too early.
+    /// Replicas that may lack events missing from this log: those from before startup, and those
+    /// evicted early.
     unnamed: Members,
 }
 
@@ -41,15 +44,16 @@ pub(in crate::shard) struct DotLog {
 struct Event {
     dot: Dot,
     key: KeptKey,
-    /// The request that it carries out, where the client gave that an id.
+    /// The write's idempotency record, if it has a request id.
     stamp: Option<Box<Stamp>>,
-    /// The round in which it came.
+    /// The anti-entropy round in which the event arrived.
     round: u32,
-    /// Who is known to have it.
+    /// The replicas known to have the event.
     known_by: Members,
 }
 
-/// A copy of a key, whose own bytes may be a slice of a whole request. A short one lies in place.
+/// An owned copy of a key, since the original may be a slice that pins a whole request. Short keys
+/// are stored inline.
 #[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
 struct KeptKey {
     token: Token,
@@ -58,46 +62,46 @@ struct KeptKey {
     mark: u64,
 }
 
-/// What a replica lacks, as far as this one can name it.
+/// The logged events that another replica lacks.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(in crate::shard) struct Missing {
-    /// What it has to be sent.
+    /// The changes to send.
     pub(in crate::shard) changes: Vec<Change>,
-    /// Events that it lacks and that can be named, those included that may still be on their way.
+    /// Number of logged events that the replica lacks, including those that may still be in flight.
     pub(in crate::shard) named: u64,
 }
 
-/// Events that changed a key. As many stand together as one item of a Replicate can carry.
+/// Events that changed one key, grouped as far as one `Replicate` item can carry them.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(in crate::shard) struct Change {
-    /// Which key.
+    /// The changed key.
     pub(in crate::shard) key: Key,
     /// The events.
     pub(in crate::shard) dots: Vec<Dot>,
-    /// The request that one of them carries out.
+    /// The idempotency record of one of the events.
     pub(in crate::shard) stamp: Option<Stamp>,
 }
 
 impl DotLog {
-    /// For a partition that this row of nodes owns, `me` among them.
+    /// An empty log for a partition with this replica set, which includes `me`.
     pub(in crate::shard) fn new(replica_set: &[NodeId], me: NodeId, max: usize) -> Self {
         let others = (0..).zip(replica_set).filter(|(_, node)| **node != me);
         let others = others.fold(0, |members, (member, _)| members | bit(member));
         Self { events: VecDeque::new(), others, max, unnamed: 0 }
     }
 
-    /// This replica knows events that came to it by another way.
+    /// Records that this replica has events that are not in the log.
     pub(in crate::shard) fn note_unnamed(&mut self) {
         self.unnamed = self.others;
     }
 
-    /// The member of this number lacks nothing but what is named here.
+    /// Records that the log contains every event that the replica at index `member` lacks.
     pub(in crate::shard) fn names_all_for(&mut self, member: usize) {
         self.unnamed &= !bit(member);
     }
 
-    /// What some member may lack of the events of a key, and of those that a session has seen.
-    /// `None` = not all of that is named here.
+    /// Among a key's events and those that a session has seen, the ones that some replica may lack.
+    /// `None` if the log is incomplete.
     pub(in crate::shard) fn unsettled(
         &self,
         key: &Key,
@@ -112,7 +116,7 @@ impl DotLog {
         Some(unsettled)
     }
 
-    /// Takes note of what changed a key.
+    /// Logs the events of a record.
     pub(in crate::shard) fn note(&mut self, record: &Record, round: u32) {
         if self.others == 0 || record.dots.is_empty() {
             return;
@@ -129,7 +133,7 @@ impl DotLog {
         }
     }
 
-    /// The member of this number in its row knows what `clock` says.
+    /// Records the clock of the replica at index `member`, and drops events that all replicas have.
     pub(in crate::shard) fn learn(&mut self, member: usize, clock: &PartitionClock) {
         let (member, others) = (bit(member), self.others);
         self.events.retain_mut(|event| {
@@ -140,8 +144,8 @@ impl DotLog {
         });
     }
 
-    /// What a replica with this clock lacks. What came after round `settled` is counted and not
-    /// sent: it is most likely on its way.
+    /// The logged events that a replica with this clock lacks. Events newer than round `settled`
+    /// are counted but not sent, because they are probably in flight.
     pub(in crate::shard) fn missing(&self, clock: &PartitionClock, settled: u32) -> Missing {
         let mut named = 0;
         let mut changes: BTreeMap<&KeptKey, Vec<Change>> = BTreeMap::new();
@@ -156,7 +160,7 @@ impl DotLog {
     }
 }
 
-/// The member of this number in its row.
+/// The bit for the replica at index `member`.
 pub(in crate::shard) fn bit(member: usize) -> Members {
     const { assert!(REPLICAS_MAX as u32 <= Members::BITS) };
     1 << member
@@ -174,8 +178,8 @@ impl KeptKey {
 }
 
 impl Event {
-    /// Each stamp is a change of its own, and an old one of a write that was passed on is not worth
-    /// that: nobody comes with its id any more.
+    /// Adds this event to its key's changes. Each stamp needs a separate change, so an old
+    /// coordinator-generated one is dropped: its id will not be retried any more.
     fn add_to(&self, changes: &mut Vec<Change>, is_old: bool) {
         let stamp = self.stamp.as_deref().copied();
         let stamp = stamp.filter(|stamp| !(is_old && Named::of_stamp(stamp).is_passed_on()));
@@ -208,7 +212,7 @@ mod tests {
         clock
     }
 
-    /// A change of a key by the event `seq`, of a request of this id; 0 = without one.
+    /// A record in which event `seq` changes a key, under request `id` (0 for none).
     fn record(key: &str, seq: u64, id: u128) -> Record {
         let stamp = Stamp {
             id: RequestId(id),
@@ -229,7 +233,7 @@ mod tests {
         }
     }
 
-    /// The log of the second of three members.
+    /// The log of the second of three replicas.
     fn log(max: usize, records: &[Record]) -> DotLog {
         let replica_set = [1, 2, 3].map(|byte| NodeId([byte; 16]));
         let mut log = DotLog::new(&replica_set, replica_set[1], max);

@@ -1,14 +1,13 @@
-//! What ends, and when it is taken away for good; and what is left of deleted keys, which goes the
-//! same way once the clock of the partition covers it.
+//! Purges expired values, and garbage-collects tombstones once the partition clock covers them.
 //!
-//! Readers hide what is over; some time later every replica takes it away, by its own clock and by
-//! itself. That is no delete: no event is minted for it. The entry goes, its event stays covered by
-//! the clock of the partition, and so whoever still holds it loses it when the two are merged. Only
-//! the event that is over goes; a later write of the key is another event, and stays.
+//! Reads hide expired values. Some time later, each replica independently removes them by its own
+//! clock. This is not a delete and mints no dot. The partition clock still covers the removed
+//! entry, so a replica that still holds it drops it at the next merge. Only the expired version is
+//! removed; a later write of the key has its own dot and survives.
 //!
-//! Invariants: a key with something that ends is looked at no later than that needs, under the same
-//! rules as any input for it, so never while a batch holds it. What waits here is made of what the
-//! table holds, so a start finds it again. Source: ours, after the deletes of `DottedDB`.
+//! Invariants: a key with an expiry is examined no later than needed, under the same rules as any
+//! other input, so never while a batch has locked it. The schedule is derived from the table, so it
+//! is rebuilt at startup. Source: ours, after the deletes of `DottedDB`.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -20,24 +19,24 @@ use crate::shard::table::{Lookup, Record, Records, Table};
 use crate::shard::{Shard, StepContext};
 use crate::time::{Mono, Now};
 
-/// Pause between two slices where more is due than one takes.
+/// Pause between slices when more tokens are due than one slice handles.
 const SLICE_PAUSE_MS: u64 = 5;
 
-/// The tokens of keys with something that ends.
+/// The purge schedule: tokens whose keys have an expiry or a collectable context.
 #[derive(Debug, Default)]
 pub(in crate::shard) struct Expiring {
-    /// When each token is to be looked at, in milliseconds since the Unix epoch, the first one
-    /// first. Each stands here once.
+    /// When to examine each token, in milliseconds since the Unix epoch, earliest first. Each token
+    /// appears once.
     due: BTreeSet<(u64, Token)>,
     at: BTreeMap<Token, u64>,
-    /// Those whose record has been asked for.
+    /// Tokens whose records are being read from disk.
     cold: BTreeSet<Token>,
-    /// When the clock is looked at next; `None` = as soon as there is anything.
+    /// When to next check the wall clock; `None` means as soon as anything is scheduled.
     next_look: Option<Mono>,
 }
 
 impl Expiring {
-    /// A record was put, or is there at the start.
+    /// Schedules the earliest expiry of a record that was written or found at startup.
     pub(in crate::shard) fn note(&mut self, token: Token, object: &Object) {
         let ends = object.entries.iter().map(|entry| entry.expiry_ms).filter(|&ms| ms != 0).min();
         if let Some(expiry_ms) = ends {
@@ -45,12 +44,12 @@ impl Expiring {
         }
     }
 
-    /// Something of a token ends at `expiry_ms`.
+    /// Schedules the purge of a value that expires at `expiry_ms`.
     pub(in crate::shard) fn note_end(&mut self, token: Token, expiry_ms: u64) {
         self.look_at(token, expiry_ms.saturating_add(EXPIRED_KEPT_MS));
     }
 
-    /// A token is to be looked at when it is that late.
+    /// Schedules a token to be examined no later than `unix_ms`.
     pub(in crate::shard) fn look_at(&mut self, token: Token, unix_ms: u64) {
         let known = self.at.get(&token).copied();
         if known.is_some_and(|known| known <= unix_ms) {
@@ -70,12 +69,12 @@ impl Expiring {
         Some(token)
     }
 
-    /// When a `Tick` is due for it.
+    /// When the next `Tick` is needed for purging.
     pub(in crate::shard) fn deadline(&self) -> Option<Mono> {
         (!self.due.is_empty()).then(|| self.next_look.unwrap_or_default())
     }
 
-    /// Plans the next look: a wall clock may jump, so it is looked at now and then.
+    /// Schedules the next check. The interval is capped, because the wall clock may jump.
     fn plan(&mut self, now: Now) {
         self.next_look = self.due.first().map(|&(at_ms, _)| {
             let left_ms = at_ms.saturating_sub(now.unix_ms);
@@ -85,7 +84,7 @@ impl Expiring {
 }
 
 impl Shard {
-    /// Takes away what is over, a slice at a time.
+    /// Purges one slice of the tokens that are due.
     pub(in crate::shard) fn purge<T: Table>(&mut self, step: &mut StepContext<'_, T>) {
         if self.partitions.expiring.deadline().is_none_or(|deadline| deadline > step.now.mono) {
             return;
@@ -97,7 +96,7 @@ impl Shard {
         self.partitions.expiring.plan(step.now);
     }
 
-    /// A record is in memory in this very step, perhaps one that was to be looked at.
+    /// Resumes the purge of a token whose record was just read from disk.
     pub(in crate::shard) fn purge_fetched<T: Table>(
         &mut self,
         step: &mut StepContext<'_, T>,
@@ -114,7 +113,7 @@ impl Shard {
         let partition = token.partition(layout.partitions);
         let Some(owned) = self.partitions.owned(partition) else { return };
         let is_full = step.table.undurable_bytes() > UNDURABLE_BYTES_MAX;
-        // One that is being rebuilt does not know what it may say to be gone.
+        // A rebuilding replica has no clock with which to cover removed versions.
         if !owned.is_ready() || self.queues.parked.blocks(token) || is_full {
             sometimes!("what is over stayed because its key was in use", owned.is_ready());
             return self.purge_later(step, token);
@@ -134,7 +133,7 @@ impl Shard {
             let owned = self.partitions.owned(partition).expect("it is owned, see above");
             let until_ms = step.now.unix_ms.saturating_sub(EXPIRED_KEPT_MS);
             match owned.tidied(key.clone(), &object, until_ms) {
-                // A full disk has no room to write a value again for the sake of its context.
+                // On a full disk, do not rewrite a value just to shrink its context.
                 Some(record)
                     if step.table.is_full()
                         && record.removed.is_empty()
@@ -152,7 +151,7 @@ impl Shard {
         }
     }
 
-    /// Nothing of a record can go yet.
+    /// Reschedules a record from which nothing can be removed yet.
     fn keep_looking(&mut self, now: Mono, partition: PartitionId, key: &Key, object: &Object) {
         self.partitions.expiring.note(key.token, object);
         if object.ctx.has_notes() {

@@ -1,8 +1,8 @@
-//! The replica of one partition: its clock, and what it makes of writes and of what others send.
+//! One replica of one partition: its clock, and how it applies local and replicated writes.
 //!
-//! Invariants: a clock gains a dot in the same step in which the object that reflects it is put
-//! (I1), so clocks are folds over the log. A dot is minted once: the actor is new at every start,
-//! and the number only grows (I2).
+//! Invariants: the clock gains a dot in the same step that puts the object reflecting it (I1), so
+//! clocks are folds over the log. Each dot is minted once: the actor is new at every start, and its
+//! sequence number only grows (I2).
 
 pub(super) mod dot_log;
 pub(super) mod expiry;
@@ -30,12 +30,13 @@ use crate::planted::{Bug, planted};
 use dot_log::DotLog;
 pub(super) use write::{Made, Minted, Seen, Write};
 
-/// Whether a replica may answer for its partition.
+/// Whether a replica may serve its partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum State {
-    /// It knows everything that its clock says.
+    /// The replica holds everything that its clock covers.
     Ready,
-    /// It lost an unknown part: it stores what it is sent, and answers for nothing.
+    /// The replica lost an unknown part of its data. It accepts replicated writes but serves no
+    /// reads.
     Rebuilding,
 }
 
@@ -45,30 +46,30 @@ pub(super) struct Partition {
     id: PartitionId,
     clock: PartitionClock,
     state: State,
-    /// Its node has just started, and does not know yet whether its disk remembers everything.
+    /// The node has just started and has not finished checking its disk for a rollback.
     is_on_trial: bool,
     actor: Option<Actor>,
     /// The number of the last dot minted under `actor`.
     minted: u64,
-    /// The newest put of this partition: what a statement about the whole clock rests on.
+    /// The partition's newest put. It must be durable before the whole clock is reported.
     newest: Seq,
-    /// The newest put that took over what others knew: an event may be known by that alone.
+    /// The newest put that adopted other replicas' clocks. It may be the only record of an event.
     adopted: Seq,
-    /// What the other members of the row may lack.
+    /// The events that other replicas may lack.
     pub(super) log: DotLog,
-    /// Which notes of retries may go.
+    /// The garbage collection state of retry markers.
     pub(super) retries: RetryMarkers,
-    /// Set while its keys are compared with those of other members.
+    /// Set during a key-by-key comparison with other replicas.
     pub(super) comparison: Option<Box<Comparison>>,
-    /// Tokens of deleted keys of which a context is left, by an event that it names: superfluous
-    /// once the clock covers that. By actors, for of some an event may be lost for good.
+    /// Tombstones, indexed by one dot of their context; they can be collected once the clock covers
+    /// it. Grouped by actor, because some actor's event may be lost for good.
     residue: BTreeMap<Actor, BTreeSet<(u64, Token)>>,
-    /// While it is being rebuilt: tokens of keys that were put since the loss.
+    /// While rebuilding: the tokens written since the data loss.
     renewed: BTreeSet<Token>,
 }
 
 impl Partition {
-    /// A replica that knows what its clock says, and mints nothing yet.
+    /// A replica with this clock, which does not mint dots yet.
     pub(super) fn new(id: PartitionId, clock: PartitionClock, state: State, log: DotLog) -> Self {
         Self {
             id,
@@ -87,33 +88,33 @@ impl Partition {
         }
     }
 
-    /// Which partition it is a replica of.
     pub(super) fn id(&self) -> PartitionId {
         self.id
     }
 
-    /// Whether it answers for its keys.
+    /// Whether the replica may serve its keys.
     pub(super) fn is_ready(&self) -> bool {
         self.state == State::Ready && !self.is_on_trial
     }
 
-    /// Whether it lost an unknown part, and has not got everything back.
+    /// Whether the replica lost unknown data and has not recovered it yet.
     pub(super) fn is_rebuilding(&self) -> bool {
         self.state == State::Rebuilding
     }
 
-    /// Whether what is left here is all that its node will ever say of it, unless others help.
+    /// Whether the replica is rebuilding and past the rollback check, so that its surviving data is
+    /// all it will have without help from others.
     pub(super) fn has_forgotten(&self) -> bool {
         self.is_rebuilding() && !self.is_on_trial
     }
 
-    /// Its node waits for what others know of it, or has heard it.
+    /// Sets whether the node's rollback check is still running.
     pub(super) fn set_trial(&mut self, is_on_trial: bool) {
         self.is_on_trial = is_on_trial;
     }
 
-    /// Others know more of this node than its disk remembers: what the clock says was true once,
-    /// and may be less than this replica has acknowledged since. `log` is an empty one.
+    /// Discards the clock after a disk rollback and starts rebuilding. The clock was correct once,
+    /// but may be behind what this replica has since acknowledged. `log` must be empty.
     pub(super) fn forget(&mut self, log: DotLog) {
         assert!(
             self.actor.is_none(),
@@ -124,7 +125,7 @@ impl Partition {
         self.log = log;
     }
 
-    /// Why it may not mint; `None` = it may.
+    /// Why the replica cannot mint dots; `None` if it can.
     pub(super) fn why_not_minting(&self) -> Option<&'static str> {
         match (self.state, self.actor) {
             (State::Rebuilding, _) => Some("is being rebuilt after damage"),
@@ -133,7 +134,7 @@ impl Partition {
         }
     }
 
-    /// Whether a context names an event of this node that it has not minted yet: it is forged.
+    /// Whether a context names a dot of this node that has not been minted yet, and so is forged.
     pub(super) fn claims_the_future(&self, known: &VersionVector) -> bool {
         self.actor.is_some_and(|actor| {
             let mine = known.iter().filter(|(other, _)| other.tag() == actor.tag());
@@ -148,19 +149,19 @@ impl Partition {
         self.newest
     }
 
-    /// The newest put that took over what others knew.
+    /// The newest put that adopted other replicas' clocks.
     pub(super) fn adopted(&self) -> Seq {
         self.adopted
     }
 
-    /// What is known of the whole partition. A statement about it rests on [`Partition::newest`].
+    /// The partition clock. [`Partition::newest`] must be durable before it is reported.
     pub(super) fn clock(&self) -> &PartitionClock {
         &self.clock
     }
 
-    /// The object of a key of `token` with everything that this replica knows about it, in the step
-    /// that read it (rule R1). One that is being rebuilt fills from the siblings alone (rule R5),
-    /// until its keys were compared with those of others.
+    /// Fills the context of an object at `token`. Must be called in the step that read it (rule
+    /// R1). A rebuilding replica fills from the siblings alone (rule R5) until its keys have been
+    /// compared with other replicas.
     pub(super) fn filled(&self, token: Token, mut stored: Object) -> Object {
         if self.is_cut(token) {
             stored.ctx = VersionVector::new();
@@ -172,7 +173,7 @@ impl Partition {
         self.compared(token, object)
     }
 
-    /// The same with what a comparison of keys has told of it.
+    /// Adds the context that a running key comparison has established for this token.
     fn compared(&self, token: Token, mut object: Object) -> Object {
         let compared = self.comparison.as_ref().and_then(|comparison| comparison.known_of(token));
         if let Some(known) = compared {
@@ -181,37 +182,39 @@ impl Partition {
         object
     }
 
-    /// Whether the contexts of a token say nothing: they are what was left beside a clock that is
-    /// lost. Of two values that a delete had seen one would stay deleted, and the other not.
+    /// Whether a token's stored contexts are unusable because they were stripped against a clock
+    /// that is now lost. Using them could keep one deleted value deleted while resurrecting
+    /// another.
     pub(super) fn is_cut(&self, token: Token) -> bool {
         self.state == State::Rebuilding && !self.renewed.contains(&token)
     }
 
-    /// A key of this token was put.
+    /// Records a write to a key of this token.
     pub(super) fn note_put(&mut self, token: Token) {
         if self.is_cut(token) {
             self.renewed.insert(token);
         }
     }
 
-    /// The member of this number in its row knows exactly what this replica knows.
+    /// Records that the replica at index `member` has exactly this replica's events.
     pub(super) fn on_equal(&mut self, member: usize) {
         self.log.learn(member, &self.clock);
         self.log.names_all_for(member);
     }
 
-    /// What the session of a reader of a key must remember, and the put that this rests on.
+    /// The session clocks for a read of `key`, and the put that must be durable before they are
+    /// sent.
     pub(super) fn witness(&self, key: &Key, seen: &PartitionClock) -> (Witness, Seq) {
         let known = if self.is_ready() { self.clock.common(seen) } else { PartitionClock::new() };
         if let Some(unsettled) = self.log.unsettled(key, seen) {
             return (Witness { known, unsettled }, Seq(0));
         }
-        // What came of the key cannot be told from the rest, so the session takes all of it.
+        // The dot log cannot single out this key's events, so the session takes the whole clock.
         let unsettled = self.clock.clone();
         (Witness { known, unsettled }, self.newest)
     }
 
-    /// Takes over what other members knew, after all keys were merged with what they hold.
+    /// Adopts other replicas' clocks, after all keys have been merged with theirs.
     pub(super) fn adopt(&mut self, known: &PartitionClock) {
         self.clock.join(known);
         self.log.note_unnamed();
@@ -219,19 +222,19 @@ impl Partition {
         self.renewed.clear();
     }
 
-    /// Its clock was put as a whole.
+    /// Records the put that stored the whole clock.
     pub(super) fn on_adopted(&mut self, seq: Seq) {
         self.adopted = seq;
         self.on_put(seq);
     }
 
-    /// Something of it was put.
+    /// Records a put in this partition.
     pub(super) fn on_put(&mut self, seq: Seq) {
         assert!(seq >= self.newest, "puts are numbered in their order");
         self.newest = seq;
     }
 
-    /// A new event, which the clock has from now on: its record must be put in the same step.
+    /// Mints a dot and adds it to the clock. Its record must be put in the same step.
     fn next_dot(&mut self) -> Dot {
         let actor = self.actor.expect("nothing is minted before the epoch of the start is durable");
         self.minted += 1;
@@ -241,9 +244,9 @@ impl Partition {
         dot
     }
 
-    /// What the other members must merge of a change, in the step that made it. The events that it
-    /// replaced are not named, unless it is none itself: who missed one of them is sent it because
-    /// of its clock, and so hears of its request too.
+    /// The item that replicates a change; call it in the step that made the change. Replaced dots
+    /// are listed only if the change has no dot of its own. A replica that missed one of them gets
+    /// it through anti-entropy, together with its request id.
     pub(super) fn item(&self, record: &Record) -> ReplicaItem {
         let dots = if record.dots.is_empty() { &record.removed } else { &record.dots };
         let dots = dots.to_vec();
@@ -251,12 +254,12 @@ impl Partition {
         ReplicaItem { key: record.key.clone(), object, dots, stamp: record.stamp }
     }
 
-    /// Merges what another replica sent. `None` = there is no news in it, for object and clock.
+    /// Merges an item from another replica. Returns `None` if neither object nor clock changes.
     ///
-    /// `stored` is `None` where the record is damaged. Nothing is known of the key then, and
-    /// nothing may be claimed: filled with the clock, the empty object would say of every sibling
-    /// that it is gone, and take it away from all who still have it. A `stamp` that nothing was
-    /// known of is news too, and must be kept.
+    /// `stored` is `None` if the record is corrupt. Nothing is then known about the key, so the
+    /// object must not be filled: an empty object filled with the clock would claim that every
+    /// sibling is gone and delete it on all replicas that still have it. A new `stamp` also counts
+    /// as a change and must be stored.
     pub(super) fn absorb(
         &mut self,
         stored: Option<Object>,
@@ -284,9 +287,10 @@ impl Partition {
         dots.retain(|&dot| !self.clock.contains(dot));
         dots.sort_unstable();
         dots.dedup();
-        // A replica that is being rebuilt answers for nothing, so a context that only grew is no
-        // news to it; else every read that it is repaired by would write a record. But once its
-        // keys are compared it is about to take over clocks, and these do not say all of it.
+        // A rebuilding replica serves nothing, so it ignores a change that only grows the context;
+        // otherwise every read repair would write a record. During a key comparison the context
+        // does matter, because the clocks that the replica is about to adopt do not cover all of
+        // it.
         let is_news = match self.state {
             State::Rebuilding if self.comparison.is_none() => merged.entries != held.entries,
             State::Ready | State::Rebuilding => merged != held,
@@ -302,14 +306,15 @@ impl Partition {
         for &dot in &dots {
             self.clock.add(dot);
             if Some(dot.actor) == self.actor {
-                // Somebody remembers more of this actor than this replica does. That must never
-                // be; if it is, the number is at least not given away twice.
+                // Another replica has a dot of this actor that this one lacks. That should be
+                // impossible; if it happens, at least never reuse the number.
                 self.minted = self.minted.max(dot.seq);
             }
         }
         if drops_a_try(&held, &object, &dots) && self.is_ready() && self.actor.is_some() {
             sometimes!("a try that was left behind met its deletion");
-            // Others may have let go of the note, and keep the try: an event makes them hear of it.
+            // Other replicas may have collected the marker and still hold the attempt. A new dot
+            // makes anti-entropy send them this change.
             dots.push(self.next_dot());
             dots.sort_unstable();
         }
@@ -323,9 +328,9 @@ impl Partition {
         Some(Record { key, partition: self.id, object, dots, removed, stamp, cause })
     }
 
-    /// The record of a key without what was over at `unix_ms`, and without the context that the
-    /// clock covers by now; `None` = there was nothing of that. The clock covers what is taken away
-    /// too, so that it cannot come back from others.
+    /// The key's record without the values that had expired at `unix_ms` and without the context
+    /// that the clock now covers; `None` if there is nothing to remove. The clock also covers the
+    /// removed values, so other replicas cannot bring them back.
     pub(super) fn tidied(&self, key: Key, stored: &Object, unix_ms: u64) -> Option<Record> {
         let is_over = |entry: &&Entry| entry.is_over(unix_ms);
         let removed: Dots = stored.entries.iter().filter(is_over).map(|entry| entry.dot).collect();
@@ -346,8 +351,8 @@ impl Partition {
         Some(Record { removed, cause, ..Record::without_event(key, self.id, object) })
     }
 
-    /// A record is stored: notes whether it is what is left of a deleted key. A key that lives
-    /// loses its superfluous context when it is written again.
+    /// Tracks a stored record's retry markers, and the record itself if it is a tombstone. A live
+    /// key loses its redundant context at its next write.
     pub(super) fn note_residue(&mut self, key: &Key, object: &Object) {
         self.retries.watch(key.token, &object.ctx);
         if !object.entries.is_empty() || key.bucket == REFUSED_BUCKET {
@@ -360,8 +365,8 @@ impl Partition {
         }
     }
 
-    /// A round has passed. The tokens of keys of which less may be needed by now: the clock has
-    /// caught up, or notes of retries are settled.
+    /// Advances one round. Returns the tokens whose contexts may now shrink, because the clock has
+    /// caught up or retry markers have settled.
     pub(super) fn take_residue(&mut self) -> Vec<Token> {
         if !self.is_ready() || self.comparison.is_some() {
             return Vec::new();
@@ -392,8 +397,8 @@ impl Partition {
     }
 }
 
-/// Whether a note takes a try away where what is `held` meets what was `sent` with these `new`
-/// events, and the deletion is none of them.
+/// Whether merging `held` with `sent`, which brings the `new` dots, makes a retry marker drop an
+/// attempt, while the delete itself is not among those dots.
 fn drops_a_try(held: &Object, sent: &Object, new: &[Dot]) -> bool {
     if new.is_empty() {
         held.entries.iter().any(|entry| sent.ctx.deletes(entry))

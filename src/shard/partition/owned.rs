@@ -1,7 +1,7 @@
-//! The partitions that a shard owns, and the only way to the table.
+//! The partitions that a shard owns, and the only write path to the table.
 //!
-//! Nothing else in the shard calls [`Table::put`], so whatever must be noted of a record is noted
-//! here: which keys its events changed, when it ends, that the log of a batch came or went.
+//! Nothing else in the shard calls [`Table::put`], so all per-record bookkeeping happens here: the
+//! dot log, the expiry schedule, and the creation and deletion of batch logs.
 
 use std::collections::BTreeSet;
 use std::mem;
@@ -19,27 +19,27 @@ use crate::shard::table::{Batch, Group, Record, Records, Table};
 /// Every partition that this shard owns.
 #[derive(Debug)]
 pub(in crate::shard) struct Partitions {
-    /// Partition p stands at p / shards.
+    /// Partition p is at index p / shards.
     slots: Vec<Option<Partition>>,
     shard: u16,
     shards: u16,
-    /// Logs of batches that were put since somebody looked, and whether each is held now.
+    /// Batch logs put since the list was last taken, and whether each one now exists.
     batch_logs: Vec<(Key, bool)>,
-    /// What ends, of all that was put.
+    /// The purge schedule for all stored records.
     pub(in crate::shard) expiring: Expiring,
-    /// Tokens at which nothing was put since a damaged record was found there and no other member
-    /// held a key.
+    /// Tokens with a corrupt record for which no other replica held a key, and that have not been
+    /// written since.
     pub(in crate::shard) unclaimed: BTreeSet<Token>,
-    /// The round of anti-entropy: it tells old events from those on their way.
+    /// The current anti-entropy round, which separates old events from those still in flight.
     pub(in crate::shard) round: u32,
-    /// Whether anything was put since somebody looked.
+    /// Whether anything was put since the flag was last taken.
     has_news: bool,
-    /// The partitions of what is being put; kept for its room.
+    /// Scratch buffer for the partitions of the current put, reused to avoid allocation.
     ids: Vec<PartitionId>,
 }
 
 impl Partitions {
-    /// Of a shard that owns nothing yet.
+    /// The state of a shard that owns nothing yet.
     pub(in crate::shard) fn new(shard: u16, shards: u16) -> Self {
         assert!(shard < shards, "a shard is one of the shards of its node");
         Self {
@@ -55,7 +55,7 @@ impl Partitions {
         }
     }
 
-    /// The shard that every partition of this number belongs to.
+    /// The shard responsible for a partition.
     pub(in crate::shard) fn shard_of(&self, id: PartitionId) -> u16 {
         id.0 % self.shards
     }
@@ -70,7 +70,7 @@ impl Partitions {
         if self.is_of_this_shard(id) { self.slots.get(self.slot(id))?.as_ref() } else { None }
     }
 
-    /// A partition is about to be looked at.
+    /// Prefetches a partition into the CPU cache.
     pub(in crate::shard) fn prefetch(&self, id: PartitionId) {
         self.slots.get(self.slot(id)).into_iter().for_each(prefetch::fetch);
     }
@@ -101,7 +101,7 @@ impl Partitions {
         self.slots.iter_mut().flatten().for_each(|partition| partition.open(actor));
     }
 
-    /// Every partition that is owned here, to be changed.
+    /// Iterates mutably over the owned partitions.
     pub(in crate::shard) fn iter_mut(&mut self) -> impl Iterator<Item = &mut Partition> {
         self.slots.iter_mut().flatten()
     }
@@ -143,14 +143,13 @@ impl Partitions {
         seq
     }
 
-    /// Puts what is kept for others, of a partition that is not owned here, or takes it away. No
-    /// clock gains by it.
+    /// Stores or deletes a hint, which belongs to a partition not owned here. No clock changes.
     pub(in crate::shard) fn store_hint<T: Table>(table: &mut T, record: Record) -> Seq {
         assert!(record.dots.is_empty() && record.removed.is_empty(), "a hint is no event");
         table.put(Batch { records: [Box::new(record)].into(), group: None })
     }
 
-    /// Has those records looked at whose context may be superfluous.
+    /// Schedules a purge for the records whose contexts may have become redundant.
     pub(in crate::shard) fn tidy(&mut self) {
         for partition in self.slots.iter_mut().flatten() {
             for token in partition.take_residue() {
@@ -159,7 +158,7 @@ impl Partitions {
         }
     }
 
-    /// Takes over what other members of a row knew.
+    /// Adopts and persists other replicas' clocks for a partition.
     pub(in crate::shard) fn adopt<T: Table>(
         &mut self,
         table: &mut T,
@@ -177,7 +176,7 @@ impl Partitions {
         mem::take(&mut self.has_news)
     }
 
-    /// The logs of batches that were put since the last call, and whether each is held now.
+    /// The batch logs put since the last call, and whether each one now exists.
     pub(in crate::shard) fn take_batch_logs(&mut self) -> Vec<(Key, bool)> {
         mem::take(&mut self.batch_logs)
     }

@@ -1,4 +1,5 @@
-//! A write at its leader: what it replaces, the event that it becomes, and what a retry makes.
+//! Applies a write at its leader: picks the versions to replace, mints the dot, and deduplicates
+//! retries.
 
 use bytes::Bytes;
 
@@ -16,81 +17,80 @@ use crate::shard::message::ReplicaItem;
 use crate::shard::table::{Record, Stamp};
 use crate::time::Hlc;
 
-/// What the writer of a key has seen of it.
+/// The versions of a key that a writer has seen, and so replaces.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(in crate::shard) enum Seen {
-    /// All that its leader holds.
+    /// Every version that the leader holds.
     All,
     /// One sibling and no other.
     Only(Dot),
     /// These siblings and no others.
     These(Dots),
-    /// Everything up to here.
+    /// Every version that this version vector covers.
     Upto(VersionVector),
 }
 
 /// A write that its leader is about to make.
 #[derive(Clone, Debug)]
 pub(in crate::shard) struct Write {
-    /// Which key.
+    /// The key to write.
     pub key: Key,
     /// The new value; `None` = a delete.
     pub value: Option<Bytes>,
-    /// When it ends.
+    /// When the value expires.
     pub expiry: Expiry,
-    /// What it replaces.
+    /// The versions that the write replaces.
     pub seen: Seen,
-    /// When, for display.
+    /// The timestamp, which picks the displayed winner.
     pub hlc: Hlc,
-    /// The mark of its request; 0 = none.
+    /// The fingerprint of the request id; 0 if there is none.
     pub rid: u64,
-    /// The id of its request, where that may come a second time.
+    /// The deduplication identity, if the request may be retried.
     pub named: Option<Named>,
-    /// Whether another leader may have carried it out too.
+    /// Whether another leader may also have applied the write.
     pub attempt: Attempt,
-    /// What an earlier try of it became, as far as this replica remembers.
+    /// The idempotency record of an earlier attempt, if this replica has one.
     pub done: Option<Stamp>,
-    /// Whether only the end of the value changes, so that a retry may show it.
+    /// Whether only the expiry changes, so that a retry can still return the value.
     pub keeps_value: bool,
-    /// Whether losers stay, however many and old they are.
+    /// Whether losing siblings are kept regardless of their number and age.
     pub keeps_losers: bool,
 }
 
-/// A write that was made.
+/// The result of applying a write.
 #[derive(Clone, Debug)]
 pub(in crate::shard) struct Minted {
-    /// What it made.
+    /// The data to store and replicate.
     pub made: Made,
-    /// The event.
+    /// The dot of the write.
     pub dot: Dot,
-    /// Whether an earlier try had carried its request out.
+    /// Whether an earlier attempt had already applied the request.
     pub is_repeated: bool,
     /// Whether there was a live value before.
     pub existed: bool,
     /// The winner among the values that it replaced.
     pub previous: Option<Bytes>,
-    /// What the writer knew exactly, see [`Minted::seen`].
+    /// The writer's version vector; see [`Minted::seen`].
     known: VersionVector,
-    /// Siblings that are left.
+    /// Number of siblings after the write.
     pub siblings: usize,
-    /// Losers that went because there were too many, or they were too old.
+    /// Number of losing siblings dropped because they were too many or too old.
     pub dropped: usize,
 }
 
-/// What a write made.
+/// The data that a write produces.
 #[derive(Clone, Debug)]
 pub(in crate::shard) enum Made {
-    /// A change: its one record, as it must be put. [`Partition::item`] says what the other members
-    /// must merge.
+    /// A change, as the record to put. [`Partition::item`] builds the item to replicate.
     Change(Box<Record>),
-    /// No event, for its request had been done already: what the others must merge, and the record
-    /// to be put where the note of the retry is new.
+    /// No new dot, because the request was already applied. Holds the item to replicate, and a
+    /// record to put if the retry marker is new.
     Nothing(Box<ReplicaItem>, Option<Box<Record>>),
 }
 
 impl Minted {
-    /// What the writer may claim to have seen after its write: what it knew, and its own event, as
-    /// long as that does not cover a sibling that it was never shown.
+    /// The context to return to the writer: the one that it sent plus its own dot, unless that dot
+    /// would cover a sibling that the writer never saw.
     pub(in crate::shard) fn seen(&self) -> VersionVector {
         let object = match &self.made {
             Made::Change(record) => &record.object,
@@ -110,7 +110,7 @@ impl Minted {
         seen
     }
 
-    /// What is to be remembered of its request.
+    /// The idempotency record of the write.
     pub(in crate::shard) fn stamp(&self) -> Option<Stamp> {
         match &self.made {
             Made::Change(record) => record.stamp,
@@ -120,7 +120,7 @@ impl Minted {
 }
 
 impl Write {
-    /// The name that its value has at every try.
+    /// The name that all attempts of this write share.
     fn name(&self) -> Option<Actor> {
         self.value.as_ref().filter(|_| self.rid != 0).map(|value| Actor::of_tries(self.rid, value))
     }
@@ -153,7 +153,7 @@ impl Seen {
         }
     }
 
-    /// Takes the notes of retries out of a token: they are for a deletion alone.
+    /// Removes and returns the retry markers of a context token. Only deletes use them.
     fn take_notes(&mut self) -> VersionVector {
         let Self::Upto(known) = self else { return VersionVector::new() };
         let notes = known.notes().collect();
@@ -163,8 +163,8 @@ impl Seen {
 }
 
 impl Partition {
-    /// Makes a write: the clock has its dot when this returns, so its record must be put in the
-    /// same step.
+    /// Applies a write. The clock contains its dot on return, so its record must be put in the same
+    /// step.
     pub(in crate::shard) fn mint(
         &mut self,
         stored: Object,
@@ -172,7 +172,7 @@ impl Partition {
         unix_ms: u64,
     ) -> Minted {
         assert!(self.is_ready(), "only a Ready replica leads a write");
-        // What the clock says would be stripped again before the record is put.
+        // Skip filling from the clock: that part would be stripped again before the put.
         let mut held = self.compared(write.key.token, fill_from_siblings(stored));
         if let Some(stamp) = write.done {
             sometimes!("a retry was answered from memory");
@@ -187,7 +187,7 @@ impl Partition {
         let is_repeated = self.has_noted(&write, &held);
         if is_repeated {
             sometimes!("a retry found that its value had come and gone");
-            // Its answer must name an event: one that writes and replaces nothing.
+            // The reply needs a dot, so mint one that writes and replaces nothing.
             (write.value, write.seen, write.keeps_losers) = (None, Seen::These(Dots::new()), true);
         }
         self.retries.strip(write.key.token, &mut held.ctx);
@@ -202,7 +202,7 @@ impl Partition {
         let keeps_losers = keeps_losers || matches!(seen, Seen::Upto(_));
         let stamp = named.map(|named| stamp_of(named, dot, existed, unix_ms));
         let previous = replaced(&held, &seen, unix_ms);
-        // What is over before it begins leaves nothing behind but its event.
+        // A value that is already expired leaves only its dot behind.
         let register = |payload| Entry { expiry_ms, rid, ..Entry::register(dot, hlc, payload) };
         let entry = value.map(register).filter(|entry| !entry.is_over(unix_ms));
         let by_token = matches!(&seen, Seen::Upto(known) if !known.is_empty());
@@ -232,8 +232,9 @@ impl Partition {
         Minted { made, dot, is_repeated, existed, previous, known, siblings, dropped }
     }
 
-    /// Whether another try of a write was carried out: a note of its key says so, or did a moment
-    /// ago. This replica may never have been told its id, as where a read has repaired it.
+    /// Whether a current or recently settled retry marker shows that another attempt of this write
+    /// was applied. This replica may never have seen the request id, for example after a read
+    /// repair.
     pub(in crate::shard) fn has_noted(&self, write: &Write, held: &Object) -> bool {
         let mut notes = held.ctx.notes().chain(self.retries.of(write.key.token)).peekable();
         !write.keeps_value
@@ -241,7 +242,7 @@ impl Partition {
             && write.name().is_some_and(|name| notes.any(|note| note.actor == name))
     }
 
-    /// Notes the name of a write of which another member may hold a try that nobody knows of.
+    /// Adds a retry marker if another replica may hold an unknown attempt of this write.
     fn note_retry(&mut self, held: &mut Object, write: &Write, name: impl Fn() -> Option<Actor>) {
         let may_hide = write.attempt == Attempt::Again && write.named.is_some();
         if may_hide
@@ -254,7 +255,7 @@ impl Partition {
         }
     }
 
-    /// The answer to a request that this replica has done, or has been told of, before.
+    /// The result for a request that this replica already applied or received by replication.
     fn repeated(
         &mut self,
         mut held: Object,
@@ -274,7 +275,7 @@ impl Partition {
         let siblings = shown_count(&held);
         let existed = stamp.map_or(siblings > 1, |stamp| stamp.existed);
         let known = VersionVector::new();
-        // Whoever merges this object knows the event, or what came after it.
+        // A replica that merges this object has seen the dot, or a write that supersedes it.
         let item = ReplicaItem { key: write.key, object: held, dots: vec![dot], stamp };
         let (made, dropped) = (Made::Nothing(Box::new(item), noted), 0);
         Minted { made, dot, is_repeated: true, existed, previous, known, siblings, dropped }
@@ -297,7 +298,7 @@ fn twin(held: &Object, write: &Write) -> Option<Dot> {
         .map(|entry| entry.dot)
 }
 
-/// The winner among the values that a writer replaces who has seen this much.
+/// The winner among the live values that `seen` replaces.
 fn replaced(held: &Object, seen: &Seen, unix_ms: u64) -> Option<Bytes> {
     let goes = |entry: &&Entry| seen.replaces(entry) && !entry.is_over(unix_ms);
     let live = held.entries.iter().filter(goes);
@@ -305,11 +306,11 @@ fn replaced(held: &Object, seen: &Seen, unix_ms: u64) -> Option<Bytes> {
     winner.map(|entry| entry.payload.clone())
 }
 
-/// Takes out what the writer has seen as far as it is known exactly; the rest is a vector.
+/// Removes the siblings that `seen` names individually; a version vector is returned unchanged.
 ///
-/// A vector claims every earlier event of its actors. That is right for a reader who was shown all
-/// siblings, and wrong for one who was shown the winner only: the loser that the same actor minted
-/// just before would go with it, though nobody saw it.
+/// A vector covers every earlier event of its actors. That is right for a reader that saw all
+/// siblings, but wrong for one that saw only the winner: an earlier loser from the same actor would
+/// be removed without anyone having seen it.
 fn apart(mut held: Object, seen: Seen) -> (Object, VersionVector, Dots) {
     match seen {
         Seen::Upto(known) => (held, known, Dots::new()),
@@ -342,7 +343,7 @@ fn without_losers(
         return (held, Vec::new());
     }
     staying.sort_unstable();
-    // The winner is no loser: the new value, or the newest of what a delete leaves.
+    // Exempt the winner: the new value, or else the newest surviving sibling.
     let newest = staying.last().map(|&(hlc, dot, _)| (hlc, dot));
     if entry.is_none_or(|entry| newest.is_some_and(|newest| newest > (entry.hlc, entry.dot))) {
         staying.pop();

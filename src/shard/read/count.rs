@@ -1,9 +1,9 @@
-//! COUNT and DBSIZE: the number of live keys, added up over all partitions.
+//! COUNT and DBSIZE: the number of live keys, summed over all partitions.
 //!
-//! Each replica keeps its counts, so nothing is read. Of the members that the level asks for, the
-//! one that knows most events of the partition is believed, and of two that know equally many the
-//! larger count. So the sum is exact when every member has what was acknowledged, and otherwise off
-//! by no more than what the best-informed member of each partition lacks.
+//! Each replica maintains its counts, so no records are read. Among the replicas that the
+//! consistency level requires, the one with the most events wins, and ties go to the larger count.
+//! The sum is exact if every replica has all acknowledged writes. Otherwise the error is at most
+//! what each partition's most up-to-date replica lacks.
 
 use std::collections::BTreeMap;
 
@@ -18,10 +18,10 @@ use crate::shard::message::Message;
 use crate::shard::{Origin, ReplicaSet, Seq, Shard, StepContext, Table, Ticket};
 use crate::time::Mono;
 
-/// Partitions that are asked at once.
+/// Maximum partitions queried at once.
 const WINDOW: usize = 256;
 
-/// A count that waits for members.
+/// A count that is waiting for replicas.
 #[derive(Debug)]
 pub(in crate::shard) struct CountOp {
     id: OperationId,
@@ -30,33 +30,33 @@ pub(in crate::shard) struct CountOp {
     level: Level,
     r: Option<u8>,
     deadline: Mono,
-    /// When more members are asked where some were silent.
+    /// When to ask additional replicas in place of silent ones.
     next_ask: Mono,
-    /// Members that did not answer in time, so that each costs its patience once.
+    /// Replicas that timed out. They are asked last from then on, so each costs only one timeout.
     silent: Vec<NodeId>,
-    /// Partitions that are being asked.
+    /// Partitions being queried.
     open: BTreeMap<PartitionId, Tally>,
-    /// The next partition to ask; beyond the last one = all are.
+    /// The next partition to query; past the last one when all have been started.
     next: u32,
     partitions: u16,
     sum: u64,
 }
 
-/// What is known of one partition.
+/// The responses for one partition.
 #[derive(Debug)]
 struct Tally {
     replica_set: ReplicaSet,
     needed: usize,
-    /// Members that were not asked yet, the next one last.
+    /// Replicas not asked yet, the next one last.
     left: Vec<NodeId>,
     waiting: Vec<NodeId>,
     answers: usize,
-    /// Events known, and keys, of the best answer.
+    /// The event count and key count of the best response.
     best: (u64, u64),
 }
 
 impl Shard {
-    /// A client wants to know how many keys there are.
+    /// Starts a COUNT request.
     pub(in crate::shard) fn begin_count<T: Table>(
         &mut self,
         step: &mut StepContext<'_, T>,
@@ -85,7 +85,7 @@ impl Shard {
         Ok(())
     }
 
-    /// Says how many keys this replica holds.
+    /// Reports this replica's key count for a partition.
     pub(in crate::shard) fn on_count<T: Table>(
         &mut self,
         step: &mut StepContext<'_, T>,
@@ -107,12 +107,12 @@ impl Shard {
 }
 
 impl CountOp {
-    /// When it wants to be woken.
+    /// The time of the next timer event.
     pub(in crate::shard) fn wake(&self) -> Mono {
         self.next_ask.min(self.deadline)
     }
 
-    /// A member says how many keys it holds.
+    /// Records one replica's count.
     pub(in crate::shard) fn on_count<T: Table>(
         mut self: Box<Self>,
         shard: &mut Shard,
@@ -137,7 +137,7 @@ impl CountOp {
         self.advance(shard, step)
     }
 
-    /// Some members were silent for too long, or the time is up.
+    /// Asks additional replicas in place of silent ones, or fails at the deadline.
     pub(in crate::shard) fn on_timer<T: Table>(
         mut self: Box<Self>,
         shard: &mut Shard,
@@ -160,7 +160,7 @@ impl CountOp {
         self.advance(shard, step)
     }
 
-    /// Other nodes can be reached now than before.
+    /// Stops waiting for replicas that became unreachable.
     pub(in crate::shard) fn on_reach<T: Table>(
         mut self: Box<Self>,
         shard: &mut Shard,
@@ -220,7 +220,7 @@ impl CountOp {
         Ok(())
     }
 
-    /// Asks one more member about a partition. `false` = there is none left.
+    /// Asks one more replica about a partition. Returns `false` if none is left.
     fn ask_one<T: Table>(
         &mut self,
         shard: &mut Shard,
@@ -238,7 +238,7 @@ impl CountOp {
 }
 
 impl Tally {
-    /// Members that must still be asked.
+    /// Number of replicas that must still be asked.
     fn lacks(&self) -> usize {
         self.needed.saturating_sub(self.answers + self.waiting.len())
     }

@@ -1,4 +1,4 @@
-//! Why a read was refused, in words that name each member that is to blame.
+//! Errors for failed reads, which name each replica at fault.
 
 use super::{Answer, ReadOp};
 use crate::api::Fault;
@@ -8,7 +8,7 @@ use crate::shard::message::Nack;
 use crate::shard::{Shard, StepContext, Table};
 
 impl ReadOp {
-    /// Too few answers; says whose are missing and why.
+    /// Fails a read that has too few answers, saying which are missing and why.
     pub(super) fn fail<T: Table>(&mut self, shard: &mut Shard, step: &mut StepContext<'_, T>) {
         let answered = self.count(|answer| {
             matches!(answer, Answer::Object(_) | Answer::Digest(_) | Answer::Repaired)
@@ -17,7 +17,7 @@ impl ReadOp {
         let waiting = self.count(|answer| matches!(answer, Answer::Waiting));
         let damaged = self.count(|answer| matches!(answer, Answer::Unknown(_)));
         let overloaded = self.count(|answer| matches!(answer, Answer::Refused(Nack::Overloaded)));
-        // What is the matter is that without which it would have gone well.
+        // Report the cause without which the read would have succeeded.
         let fault = if self.behind_ms > 0 {
             self.stale(shard)
         } else if damaged > 0 && answered + waiting + damaged >= needed {
@@ -36,7 +36,7 @@ impl ReadOp {
         }
     }
 
-    /// Why a read was refused whose session has seen more than anybody who answered knows.
+    /// The fault for a session that has seen events that no responding replica has.
     fn stale(&self, shard: &Shard) -> Fault {
         sometimes!("a read was refused because no replica knew what its session had seen");
         let troubles = self.troubles(shard);
@@ -46,7 +46,7 @@ impl ReadOp {
         Fault::Stale { detail }
     }
 
-    /// What is the matter with each member that did not answer as it should.
+    /// Describes the problem with each replica that gave no usable answer.
     fn troubles(&self, shard: &Shard) -> Vec<String> {
         let asked = self.asked.iter();
         let asked = asked.filter_map(|asked| trouble(&asked.answer).map(|why| (asked.node, why)));
@@ -58,7 +58,7 @@ impl ReadOp {
     }
 }
 
-/// Why an answer does not count, to follow the name of a node.
+/// Why an answer does not count, as a phrase to follow a node name.
 fn trouble(answer: &Answer) -> Option<&'static str> {
     match answer {
         Answer::Waiting | Answer::Repairing => Some("did not answer in time"),

@@ -1,12 +1,12 @@
-//! A GET: enough members of the row say what they hold; where they differ, their objects are
-//! merged, and the stale ones are sent the result.
+//! Quorum reads: a GET queries enough replicas, merges their objects if they differ, and sends the
+//! result to the stale ones (read repair).
 //!
-//! The first member answers in full, the others may send a digest of a large value. Only answers
-//! of Ready replicas count, so absence is never concluded from a replica that lost something. A
-//! late member is hedged once, then passed over. Nothing is changed by a read, so all its failures
-//! are refusals.
+//! The first replica answers in full; the others may send a digest of a large value. Only answers
+//! from Ready replicas count, so a replica that lost data can never make a key look absent. A slow
+//! replica is hedged once and then bypassed. A read applies no write, so all its failures are
+//! refusals.
 //!
-//! What a session adds to that stands in `behind.rs`.
+//! `session.rs` adds the session guarantees.
 
 pub(super) mod count;
 mod errors;
@@ -35,8 +35,8 @@ use crate::planted::{Bug, planted};
 use crate::shard::dispatch::Operation;
 use crate::time::Mono;
 
-/// Payloads up to this many bytes travel in the first answer of every member; longer ones only
-/// from one of them.
+/// Every replica sends payloads up to this many bytes in its first answer; only one sends larger
+/// ones.
 const FULL_UP_TO: u32 = 4 * 1024;
 
 /// A read of one key that waits for answers.
@@ -47,73 +47,73 @@ pub(super) struct ReadOp {
     key: Key,
     place: KeyPlacement,
     needed: usize,
-    /// Whether it wants to know the context.
+    /// Whether the client wants the context token.
     context: bool,
-    /// Replicas on which what is shown must be durable before it is shown: 0 but for `strict`.
+    /// Replicas on which the result must be durable before the reply; 0 except at `strict`.
     durable_on: usize,
     deadline: Mono,
-    /// When one more member is asked.
+    /// When to ask one more replica.
     next_ask: Mono,
-    /// Whether the next one asked for lateness is a hedge, which has to be paid for.
+    /// Whether the next extra request is a hedge, which is charged to the hedge budget.
     hedges: bool,
-    /// Members that were not asked yet, in the order of asking.
+    /// Replicas not asked yet, in order.
     left: VecDeque<NodeId>,
-    /// In the order of their questions.
+    /// The requests sent, by request index.
     asked: Vec<Asked>,
-    /// The newest put of this shard that an answer rests on.
+    /// The newest local put that must be durable before the reply is sent.
     depends_on: Seq,
     /// The merged object that must become durable on more replicas first.
     repairing: Option<Object>,
-    /// The write that is to be led by what is found; `None` = it is shown.
+    /// For a read before a write, that write; `None` for a client read.
     learning: Option<Learning>,
-    /// What the session of the reader has seen of the partition, if it carries one.
+    /// The events of this partition that the reader's session has seen, if it has one.
     session: Option<Box<PartitionClock>>,
-    /// What that is to remember of the answers.
+    /// The events that the session must remember from the answers.
     unsettled: PartitionClock,
-    /// Enough members have answered, and did not know that: they are asked again after so many
-    /// milliseconds. 0 = that has not happened.
+    /// The delay in milliseconds before asking again, once a quorum has answered but is behind the
+    /// session; 0 until then.
     behind_ms: u64,
 }
 
-/// A read that has its answer.
+/// A completed read, ready to reply.
 struct End<'k> {
     origin: Origin,
     key: &'k Key,
     place: KeyPlacement,
     deadline: Mono,
     depends_on: Seq,
-    /// Whether it wants to know the context.
+    /// Whether the client wants the context token.
     context: bool,
     unsettled: PartitionClock,
 }
 
-/// A question and what came back.
+/// A request to one replica, and its answer.
 #[derive(Debug)]
 struct Asked {
     node: NodeId,
     sent: Mono,
     answer: Answer,
-    /// What it knows of all that the session of the reader has seen.
+    /// The session's events that this replica has.
     known: PartitionClock,
 }
 
 #[derive(Debug)]
 enum Answer {
     Waiting,
-    /// It cannot be reached any more.
+    /// The replica became unreachable.
     Lost,
     Object(Object),
     Digest([u8; 16]),
-    /// It lost its record, or is being rebuilt; and what is left of it.
+    /// The replica lost its record or is rebuilding; this is its surviving data.
     Unknown(Object),
     Refused(Nack),
-    /// It was sent the merged object, and this read waits for it to be durable there.
+    /// The replica was sent the merged object and has not acknowledged it yet.
     Repairing,
     Repaired,
 }
 
 impl Shard {
-    /// A client reads a key.
+    /// Starts a client read.
     pub(super) fn begin_read<T: Table>(
         &mut self,
         step: &mut StepContext<'_, T>,
@@ -124,7 +124,7 @@ impl Shard {
         self.read(step, origin, place, request, None)
     }
 
-    /// Reads the key of a request: to show it, or to write it by what is found.
+    /// Reads a request's key, either to reply with it or as the first step of a write.
     pub(super) fn read<T: Table>(
         &mut self,
         step: &mut StepContext<'_, T>,
@@ -136,7 +136,7 @@ impl Shard {
         let key = key_of(request);
         let needed = needed("r", request.r, request, &place.replica_set)?;
         self.check_reach(&place.replica_set, needed)?;
-        // A read that must see a majority durable must ask a majority, whatever `r` says.
+        // A strict read needs its result durable on a majority, so it asks one regardless of `r`.
         let durable_on = match request.level {
             Level::Strict => Level::Strict.required(place.replica_set.len()),
             Level::One | Level::Sloppy | Level::Quorum | Level::All => 0,
@@ -148,7 +148,7 @@ impl Shard {
         let now = step.now.mono;
         let deadline = now.plus_ms(u64::from(request.left_ms));
         let wants_context = request.context || learning.is_some();
-        // Where one answer is enough and this replica has it, nobody waits for anything.
+        // Fast path: one answer is enough and this replica can give it.
         if needed == 1
             && self.partitions.owned(place.partition).is_some()
             && let Local::Answer(ReadAnswer::Object(object), depends_on) =
@@ -199,12 +199,12 @@ impl Shard {
 }
 
 impl ReadOp {
-    /// When it wants to be woken.
+    /// The time of the next timer event.
     pub(super) fn wake(&self) -> Mono {
         self.deadline.min(self.next_ask)
     }
 
-    /// A member says what it holds.
+    /// Records one replica's answer.
     pub(super) fn on_answer<T: Table>(
         mut self: Box<Self>,
         shard: &mut Shard,
@@ -214,7 +214,7 @@ impl ReadOp {
         (answer, witness): (ReadAnswer, Option<Box<Witness>>),
     ) -> Option<Box<Self>> {
         if self.learning.is_some() && step.now.mono >= self.deadline {
-            // This node stood still: what was said then may be true no more.
+            // This node was paused, so the answers may be stale.
             self.fail(shard, step);
             return None;
         }
@@ -239,7 +239,7 @@ impl ReadOp {
         self.advance(shard, step).map(Box::new)
     }
 
-    /// A member that was sent the merged object has it on stable storage, or says why not.
+    /// Handles a replica's acknowledgement or refusal of a read repair.
     pub(super) fn on_ack<T: Table>(
         mut self: Box<Self>,
         shard: &mut Shard,
@@ -256,7 +256,7 @@ impl ReadOp {
         self.advance(shard, step).map(Box::new)
     }
 
-    /// An answer is late, or the time is up.
+    /// Asks another replica because an answer is late, or fails at the deadline.
     pub(super) fn on_timer<T: Table>(
         mut self: Box<Self>,
         shard: &mut Shard,
@@ -295,7 +295,7 @@ impl ReadOp {
         self.advance(shard, step).map(Box::new)
     }
 
-    /// Other nodes can be reached now than before.
+    /// Stops waiting for replicas that became unreachable.
     pub(super) fn on_reach<T: Table>(
         mut self: Box<Self>,
         shard: &mut Shard,
@@ -310,7 +310,7 @@ impl ReadOp {
         self.advance(shard, step).map(Box::new)
     }
 
-    /// Asks as many members as are needed, and replies when enough have answered.
+    /// Asks as many replicas as needed, and replies once enough have answered.
     fn advance<T: Table>(
         mut self,
         shard: &mut Shard,
@@ -337,7 +337,7 @@ impl ReadOp {
         }
     }
 
-    /// Asks one member; this replica itself without a message, unless the key is blocked here.
+    /// Asks one replica. The local replica is read without a message, unless the key is blocked.
     fn ask<T: Table>(
         &mut self,
         shard: &mut Shard,
@@ -388,7 +388,7 @@ impl ReadOp {
         shard.send(step, Seq(0), self.asked[request_index].node, message);
     }
 
-    /// Enough members answered: shows what they agree on, or merges what they differ in.
+    /// Resolves a quorum of answers: replies if they agree, and otherwise merges and repairs.
     fn resolve<T: Table>(
         mut self,
         shard: &mut Shard,
@@ -397,7 +397,7 @@ impl ReadOp {
         if self.is_about_events()
             && let Some(learning) = self.learning.take()
         {
-            // What was said holds no values, so nobody may be sent it.
+            // These answers carry no values, so they must not be used for read repair.
             let found = self.merged();
             learning.on_found(shard, step, (self.origin, self.place), self.deadline, found);
             return None;
@@ -414,7 +414,8 @@ impl ReadOp {
             self.show(shard, step, object);
             return None;
         }
-        // Without any object one of the digests is enough; else their contexts are needed too.
+        // With only digests, fetch one object. Otherwise fetch all, since their contexts are
+        // needed.
         let most = if first.is_some() { usize::MAX } else { 1 };
         if self.ask_in_full(shard, step, most) {
             return self.advance(shard, step);
@@ -430,8 +431,8 @@ impl ReadOp {
         self.repair(shard, step, merged, false)
     }
 
-    /// Too few members can answer. Where that is because some of them lost what they held, and all
-    /// others say what they hold, the lost is made good first; else the read fails.
+    /// Handles a shortage of usable answers. If some replicas lost their record and all the others
+    /// answer, the lost records are repaired first. Otherwise the read fails.
     fn heal<T: Table>(
         mut self,
         shard: &mut Shard,
@@ -466,7 +467,8 @@ impl ReadOp {
         self.repair(shard, step, merged, true)
     }
 
-    /// Asks those who sent a digest for their object, at most so many. Whether there were any.
+    /// Requests the full object from up to `most` replicas that sent a digest. Returns whether
+    /// there were any.
     fn ask_in_full<T: Table>(
         &mut self,
         shard: &mut Shard,
@@ -483,7 +485,7 @@ impl ReadOp {
         !digests.is_empty()
     }
 
-    /// Fills the object of this replica with the clock of now.
+    /// Refills the local object with the current clock. Only a planted bug does this.
     fn fill_again(&mut self, shard: &Shard) {
         let me = shard.me();
         for asked in self.asked.iter_mut().filter(|asked| Some(asked.node) == me) {
@@ -495,13 +497,13 @@ impl ReadOp {
         }
     }
 
-    /// Whether it wants to know of events and of no values.
+    /// Whether the read needs only dots, not values.
     fn is_about_events(&self) -> bool {
         self.learning.as_ref().is_some_and(Learning::needs_no_value)
     }
 
-    /// What is known when all objects are known. What is left at a member that lost something may
-    /// not say what it had replaced: it counts once everybody was heard who could.
+    /// Merges all answers. Surviving data on a replica that lost records may not show what it
+    /// replaced, so it counts only once every replica has answered.
     fn merged(&self) -> Object {
         let is_of_all = self.is_of_all();
         let counts = |asked: &&Asked| is_of_all || !matches!(asked.answer, Answer::Unknown(_));
@@ -509,7 +511,7 @@ impl ReadOp {
         objects.fold(Object::default(), |merged, object| merge(&merged, object))
     }
 
-    /// Whether all who answered hold the siblings that the member of this question holds.
+    /// Whether all answers have the same siblings as the answer at index `first`.
     fn agrees(&self, first: usize) -> bool {
         let Some(shown) = self.asked.get(first).and_then(|asked| object(&asked.answer)) else {
             return false;
@@ -529,8 +531,9 @@ impl ReadOp {
         })
     }
 
-    /// Whether a replica holds what is shown. Where a strict read shows nothing, it must know as
-    /// much too: who never heard of the delete may yet be sent the value, for the next read.
+    /// Whether a replica's object matches the result. If a strict read finds nothing, the contexts
+    /// must match too: a replica that missed the delete could still receive the value and show it
+    /// to the next read.
     fn is_same(&self, object: &Object, shown: &Object) -> bool {
         let is_gone = self.durable_on > 0 && shown.entries.is_empty();
         object.dots().eq(shown.dots()) && (!is_gone || object.ctx == shown.ctx)
@@ -543,7 +546,7 @@ impl ReadOp {
         end.show(shard, step, object, learning);
     }
 
-    /// When the member that is likely to be the last is late.
+    /// When to hedge: once the replica expected to be slowest is overdue.
     fn hedge_at(&self, shard: &Shard, now: Mono) -> Mono {
         if self.left.is_empty() {
             return self.deadline;
@@ -570,7 +573,8 @@ impl End<'_> {
             return learning.on_found(shard, step, (origin, place), deadline, object);
         }
         let merge = if object.entries.len() > 1 { shard.rule(key) } else { None };
-        // Who is shown all siblings as one replaces all of them.
+        // A reader that sees a merged value needs the context, so that its write replaces all
+        // siblings.
         let (context, vector_clock) = if context || merge.is_some() {
             (encode_context(place.partition, &object.cover()).into(), object.vector_clock())
         } else {
@@ -601,14 +605,14 @@ fn key_of(request: &Request) -> &Key {
 /// The siblings that a client is shown of an object at `unix_ms`, the winner first.
 fn shown(mut object: Object, unix_ms: u64) -> Vec<Entry> {
     if object.entries.len() > 1 {
-        // Of one value with two ends one is shown, and not that which is over.
+        // Hide expired copies first, so that of two copies of one value the live one is shown.
         object.hide_expired(unix_ms);
         object.entries = object.shown().into_iter().cloned().collect();
     }
     object.entries
 }
 
-/// What an answer holds, or what is left of it.
+/// The object in an answer, including the surviving data of a replica that lost records.
 fn object(answer: &Answer) -> Option<&Object> {
     match answer {
         Answer::Object(object) | Answer::Unknown(object) => Some(object),

@@ -1,4 +1,4 @@
-//! What a read sends to replicas that lack what others hold.
+//! Read repair: sends the merged object to the replicas that a read found stale.
 
 use super::{Answer, Asked, ReadOp};
 use crate::api::Cause;
@@ -9,8 +9,8 @@ use crate::shard::message::{Message, ReplicaItem};
 use crate::shard::{Shard, StepContext, Table};
 
 impl ReadOp {
-    /// Sends the merged object to those who lack it. Only `strict`, and a read that cannot do
-    /// without those who lost theirs, waits for them.
+    /// Sends the merged object to the replicas that lack it. The read waits for them only at
+    /// `strict`, or if it needs the replicas that lost their record to reach its quorum.
     pub(super) fn repair<T: Table>(
         mut self,
         shard: &mut Shard,
@@ -67,8 +67,9 @@ impl ReadOp {
         Some(self)
     }
 
-    /// Heals those who lost their record, where all others have said what they hold: a healed
-    /// replica claims to know all that its clock covers, so nobody may know more than it is told.
+    /// Repairs replicas that lost their record, but only if all replicas have answered. A repaired
+    /// replica claims everything that its clock covers, so no other replica may know more than the
+    /// repair says.
     pub(super) fn repair_unknown<T: Table>(
         &mut self,
         shard: &mut Shard,
@@ -110,7 +111,7 @@ impl ReadOp {
         shard.send(step, self.depends_on, self.asked[request_index].node, message);
     }
 
-    /// Whether every member of the row that holds something has said what.
+    /// Whether every replica has reported its state of the key.
     pub(super) fn is_of_all(&self) -> bool {
         let holds = |asked: &&Asked| match asked.answer {
             Answer::Object(_)

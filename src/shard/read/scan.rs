@@ -1,17 +1,17 @@
-//! A page of the whole ring: SCAN, KEYS and CONFLICTS.
+//! Paged scans of the whole ring: SCAN, KEYS and CONFLICTS.
 //!
-//! Token order is the same on all nodes and through all layouts, so the cursor is a token, any node
-//! continues any cursor, and a key that is there throughout appears exactly once. A page ends after
-//! a whole block of tokens; the low bits of its cursor say which cluster it belongs to. Partitions
-//! are asked in that order, several at a time: a window that grows while partitions turn out to be
-//! sparse, so that a ring of 1,024 almost empty ones takes a few rounds.
+//! Token order is the same on all nodes and in all layouts. So the cursor is a token, any node can
+//! continue any cursor, and a key that exists throughout the scan appears exactly once. A page ends
+//! on a token block boundary; the low bits of the cursor identify the cluster. Partitions are
+//! queried in ring order through a window that grows while they turn out to be sparse, so 1,024
+//! nearly empty partitions take only a few round trips.
 //!
-//! Of each partition as many members answer as the level asks for; their pages are merged key by
-//! key up to the token that all of them have reached. What a page does not name is absent there,
-//! and the bases of its clock say what of it is known to be gone.
+//! For each partition, as many replicas answer as the consistency level requires. Their pages are
+//! merged key by key, up to the token that all of them reached. A key missing from a replica's page
+//! is absent there, and the bases of that replica's clock say which of its versions are gone.
 //!
-//! When a partition cannot be answered for, or the time is up, the page ends in front of it; only
-//! a page without any progress is refused.
+//! If a partition is unavailable or the request times out, the page ends before that partition.
+//! Only a page that made no progress fails.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -28,41 +28,41 @@ use crate::shard::message::{Message, Nack, PageOf};
 use crate::shard::{Origin, ReplicaSet, Seq, Shard, StepContext, Table, Ticket};
 use crate::time::Mono;
 
-/// Partitions that are asked at once to begin with.
+/// Initial number of partitions queried at once.
 const WINDOW_MIN: usize = 4;
-/// Partitions that are asked at once at most.
+/// Maximum number of partitions queried at once.
 const WINDOW_MAX: usize = 256;
 
-/// A page that waits for members.
+/// A scan page that is waiting for replicas.
 #[derive(Debug)]
 pub(in crate::shard) struct ScanOp {
     id: OperationId,
     origin: Origin,
     scan: Scan,
-    /// What the cursors of this cluster carry.
+    /// The cluster tag that cursors carry.
     mark: u64,
     conflicts: bool,
     level: Level,
     r: Option<u8>,
     limit: usize,
     deadline: Mono,
-    /// Members that did not answer in time, so that each costs its patience once.
+    /// Replicas that timed out. They are asked last from then on, so each costs only one timeout.
     silent: Vec<NodeId>,
-    /// Partitions that are being asked, in ring order.
+    /// Partitions being queried, in ring order.
     arcs: VecDeque<Arc>,
-    /// The next partition to ask; beyond the last one = all are.
+    /// The next partition to query; past the last one when all have been started.
     next: u32,
     partitions: u16,
     window: usize,
-    /// Partitions that were read to their ends.
+    /// Number of partitions read completely.
     ended: usize,
     items: Vec<(Key, Object)>,
     bytes: usize,
-    /// Everything before this is in the page.
+    /// The page covers all tokens before this one.
     reached: Token,
 }
 
-/// The part of a partition that was not taken yet.
+/// The unread token range of one partition.
 #[derive(Debug)]
 struct Arc {
     partition: PartitionId,
@@ -70,12 +70,12 @@ struct Arc {
     needed: usize,
     from: Token,
     last: Token,
-    /// Which of the questions about this partition is open: later ones are of a later stretch.
+    /// The number of the current request round in this partition; each round reads a later range.
     round: usize,
-    /// Members that were not asked yet, the next one last.
+    /// Replicas not asked yet, the next one last.
     left: Vec<NodeId>,
     asked: Vec<Asked>,
-    /// When one more member is asked.
+    /// When to ask one more replica.
     next_ask: Mono,
 }
 
@@ -94,7 +94,7 @@ enum Answer {
 }
 
 impl Shard {
-    /// A client wants a page.
+    /// Starts a SCAN, KEYS or CONFLICTS page.
     pub(in crate::shard) fn begin_scan<T: Table>(
         &mut self,
         step: &mut StepContext<'_, T>,
@@ -120,13 +120,13 @@ impl Shard {
             | Op::Define(_)
             | Op::Explain { .. } => unreachable!("the caller matched a scan"),
         };
-        // One without a mark is a place that the client has chosen, or the shell for it.
+        // An untagged cursor is a position chosen by the client, or by the shell on its behalf.
         if ![0, mark].contains(&scan.cursor.mark()) {
             let text = "it is one of another cluster; start again with 0".to_string();
             return Err(Fault::BadCursor { text });
         }
         scan.cursor = scan.cursor.block();
-        // A key has conflicts at a replica; what other replicas make of them a read will show.
+        // List conflicts as one replica sees them; a read shows the result across replicas.
         let (level, r) = if conflicts { (Level::One, None) } else { (request.level, request.r) };
         let limit = usize::try_from(scan.limit).unwrap_or(usize::MAX).clamp(1, PAGE_KEYS_MAX);
         let operation = ScanOp {
@@ -157,13 +157,13 @@ impl Shard {
 }
 
 impl ScanOp {
-    /// When it wants to be woken.
+    /// The time of the next timer event.
     pub(in crate::shard) fn wake(&self) -> Mono {
         let asks = self.arcs.iter().filter(|arc| !arc.left.is_empty()).map(|arc| arc.next_ask);
         asks.min().map_or(self.deadline, |at| at.min(self.deadline))
     }
 
-    /// A member answers for a partition.
+    /// Records one replica's page for a partition.
     pub(in crate::shard) fn on_page<T: Table>(
         mut self: Box<Self>,
         shard: &mut Shard,
@@ -191,7 +191,7 @@ impl ScanOp {
         self.advance(shard, step)
     }
 
-    /// A member was silent for too long, or the time is up.
+    /// Asks additional replicas in place of silent ones, or ends the page at the deadline.
     pub(in crate::shard) fn on_timer<T: Table>(
         mut self: Box<Self>,
         shard: &mut Shard,
@@ -221,7 +221,7 @@ impl ScanOp {
         self.advance(shard, step)
     }
 
-    /// Other nodes can be reached now than before.
+    /// Stops waiting for replicas that became unreachable.
     pub(in crate::shard) fn on_reach<T: Table>(
         mut self: Box<Self>,
         shard: &mut Shard,
@@ -235,8 +235,8 @@ impl ScanOp {
         self.advance(shard, step)
     }
 
-    /// Asks what can be asked, takes what has come, and answers when the page is full, the ring is
-    /// done, or the next partition has nobody to answer for it.
+    /// Sends pending requests and consumes responses. Replies when the page is full, the ring is
+    /// exhausted, or the next partition is unavailable.
     fn advance<T: Table>(
         mut self: Box<Self>,
         shard: &mut Shard,
@@ -271,7 +271,7 @@ impl ScanOp {
         }
     }
 
-    /// Begins with as many partitions as the window has room for.
+    /// Opens partitions until the window is full.
     fn open_arcs<T: Table>(
         &mut self,
         shard: &mut Shard,
@@ -299,7 +299,7 @@ impl ScanOp {
         Ok(())
     }
 
-    /// Asks one more member for a partition.
+    /// Asks one more replica for a partition.
     fn ask_one<T: Table>(
         &mut self,
         shard: &mut Shard,
@@ -307,7 +307,7 @@ impl ScanOp {
         index: usize,
     ) {
         let wanted = self.limit.saturating_sub(self.items.len()).max(1);
-        // What stands behind the first partition may never be needed.
+        // Request less from later partitions, whose keys may never be needed.
         let limit = if index == 0 { wanted } else { (wanted / 8).max(16) };
         let arc = &mut self.arcs[index];
         let Some(node) = arc.left.pop() else { return };
@@ -325,7 +325,7 @@ impl ScanOp {
         shard.send(step, Seq(0), node, message);
     }
 
-    /// Takes the merged stretch of the first partition. `true` = the page is full.
+    /// Appends the merged range of the first partition. Returns whether the page is full.
     fn take(&mut self, shard: &Shard) -> bool {
         let arc = self.arcs.front_mut().expect("the caller looked at it");
         let (merged, next) = arc.merged();
@@ -355,7 +355,7 @@ impl ScanOp {
         is_full
     }
 
-    /// Opens the window for as many partitions as it seems to take, and at most twice as far.
+    /// Resizes the window to the estimated number of partitions still needed, at most doubling it.
     fn grow(&mut self) {
         let guess = |most: usize, so_far: usize| {
             let wanted = most.saturating_sub(so_far).saturating_mul(self.ended);
@@ -366,7 +366,7 @@ impl ScanOp {
         self.window = (2 * self.window).min(keys.min(bytes) + 1).clamp(1, WINDOW_MAX);
     }
 
-    /// Answers with what there is, or with the fault where there is nothing.
+    /// Replies with the keys collected, or with the fault if the scan made no progress.
     fn end<T: Table>(
         &mut self,
         shard: &mut Shard,
@@ -382,7 +382,7 @@ impl ScanOp {
             Some(fault) if next == self.scan.cursor => Reply::Fault(fault),
             Some(_) | None => {
                 let mut items = std::mem::take(&mut self.items);
-                // Here and not when they came: the page took its time.
+                // Check expiry now rather than on arrival, since the page took time to collect.
                 for (_, object) in &mut items {
                     object.hide_expired(step.now.unix_ms);
                 }
@@ -391,7 +391,7 @@ impl ScanOp {
                 if self.conflicts { conflicts(items, next) } else { self.page(shard, items, next) }
             }
         };
-        // Pages leave their shards, this one too, when what they rest on is durable.
+        // No durability dependency: every shard, this one too, sends only pages that are durable.
         shard.answer(step, self.origin, Seq(0), reply);
     }
 
@@ -408,12 +408,12 @@ impl ScanOp {
 }
 
 impl Arc {
-    /// Members that must still be asked.
+    /// Number of replicas that must still be asked.
     fn lacks(&self) -> usize {
         self.needed.saturating_sub(self.answers() + self.waiting().count())
     }
 
-    /// Members that have not answered yet.
+    /// The replicas that have not answered yet.
     fn waiting(&self) -> impl Iterator<Item = NodeId> {
         let waits = |asked: &&Asked| matches!(asked.answer, Answer::Waiting);
         self.asked.iter().filter(waits).map(|asked| asked.node)
@@ -424,7 +424,7 @@ impl Arc {
         self.asked.iter().filter(is_page).count()
     }
 
-    /// What the members hold together, up to the token that all of them have reached.
+    /// Merges the replicas' pages, up to the token that all of them reached.
     fn merged(&mut self) -> (BTreeMap<Key, Object>, Option<Token>) {
         let mut pages: Vec<(BTreeMap<Key, Object>, Object)> = Vec::new();
         let mut reached = None;
@@ -447,7 +447,7 @@ impl Arc {
         (merged, reached)
     }
 
-    /// Goes on from a token within the partition.
+    /// Starts the next round at a token within the partition.
     fn go_on(&mut self, next: Token, members: Vec<NodeId>) {
         self.from = next;
         self.round += 1;
@@ -455,7 +455,7 @@ impl Arc {
         self.left = members;
     }
 
-    /// Why this partition cannot be answered for.
+    /// The fault that explains why this partition is unavailable.
     fn fault(&self, shard: &Shard) -> Fault {
         let troubles: Vec<String> = self
             .replica_set
@@ -477,7 +477,7 @@ impl Arc {
     }
 }
 
-/// Whether a page of these keys would end within a block of tokens, if it ended before this one.
+/// Whether ending the page before `next` would split a token block.
 fn is_inside(items: &[(Key, Object)], next: Token) -> bool {
     items.last().is_some_and(|(last, _)| last.token.block() == next.block())
 }
@@ -485,8 +485,8 @@ fn is_inside(items: &[(Key, Object)], next: Token) -> bool {
 /// The cursor after the end of the ring.
 const DONE: Token = Token(0);
 
-/// A question names the partition and the stretch of it; a ring has at most 16,384 partitions, so
-/// sixteen bits of question hold four stretches before they repeat.
+/// A request index encodes the partition and the round. A ring has at most 16,384 partitions, so 16
+/// bits distinguish four rounds before they repeat.
 const QUESTION_STRIDE: usize = PARTITIONS_MAX as usize;
 const STRETCHES: usize = 4;
 

@@ -1,8 +1,8 @@
-//! A reader who carries a session has seen more than those who answered.
+//! Session guarantees for reads: read-your-writes and monotonic reads.
 //!
-//! Each event that the session has seen of the partition must be known to one of the replicas that
-//! answer: what they hold is merged, and so reflects what any of them knows. Else one more is
-//! asked, and then all again until the time is up.
+//! Every event that the session has seen in the partition must be known to at least one responding
+//! replica; the merged result then reflects it. Otherwise one more replica is asked, and then all
+//! of them repeatedly until the timeout.
 
 use super::{Answer, ReadOp};
 use crate::causality::PartitionClock;
@@ -12,15 +12,16 @@ use crate::shard::message::Witness;
 use crate::shard::{Shard, StepContext, Table};
 use crate::time::Mono;
 
-/// Time after which members that did not know what a session has seen are asked again, in
-/// milliseconds: what they lack is most likely on its way. It doubles each time, for answers that
-/// take longer than that would never meet.
+/// Initial delay before asking lagging replicas again, in milliseconds; the missing events are
+/// probably in flight. It doubles each time, or answers slower than the delay would never form a
+/// quorum.
 const CATCH_UP_MS: u64 = 25;
 
 impl ReadOp {
-    /// What a member that has answered says to the session of the reader. One that lost its record,
-    /// or is being rebuilt, vouches for nothing: it may have forgotten what the siblings that are
-    /// left there had replaced. These may be shown with the others, though no clock speaks of them.
+    /// Records the session clocks in a replica's answer. A replica that lost its record or is
+    /// rebuilding vouches for nothing, since it may have forgotten what its surviving siblings
+    /// replaced. The result may still include those siblings although no clock covers them, so the
+    /// session remembers their dots.
     pub(super) fn note_witness(&mut self, request_index: usize, witness: Option<Box<Witness>>) {
         let Some(witness) = witness else { return };
         let asked = &mut self.asked[request_index];
@@ -31,7 +32,7 @@ impl ReadOp {
         }
     }
 
-    /// Whether those who answered know together what the session of the reader has seen.
+    /// Whether the responding replicas together have every event that the session has seen.
     pub(super) fn knows_enough(&self) -> bool {
         let counts = |answer: &Answer| matches!(answer, Answer::Object(_) | Answer::Digest(_));
         let Some(seen) = self.session.as_ref().filter(|_| !planted(Bug::SessionIgnored)) else {
@@ -43,8 +44,8 @@ impl ReadOp {
         known.lacks(seen) == 0
     }
 
-    /// The members that answered do not know all that the session has seen: asks the next one, or,
-    /// where there is none, all of them again in a moment.
+    /// Handles answers that are behind the session: asks the next replica or, if none is left,
+    /// schedules a retry with all of them.
     pub(super) fn catch_up<T: Table>(
         mut self,
         shard: &mut Shard,
@@ -65,7 +66,7 @@ impl ReadOp {
         self.advance(shard, step)
     }
 
-    /// Asks every member that can be reached, whatever it has answered.
+    /// Asks every reachable replica again, regardless of its earlier answer.
     pub(super) fn ask_all_again<T: Table>(
         &mut self,
         shard: &mut Shard,

@@ -8,9 +8,9 @@
 /// A compiled pattern.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(in crate::shard) struct Glob {
-    /// For each byte the states that it leads on from, one bit per state, lowest word first.
+    /// For each byte, the bitmap of states that it advances, lowest word first.
     steps: Vec<Vec<u64>>,
-    /// States that every byte may stay in.
+    /// States with a self-loop on every byte.
     stars: Vec<u64>,
     /// Number of elements that consume one byte; the state of this number accepts.
     elements: usize,
@@ -20,8 +20,8 @@ pub(in crate::shard) struct Glob {
 type Class = [bool; 256];
 
 impl Glob {
-    /// Compiles a pattern. Every sequence of bytes is one: an unclosed `[` closes at the end, and
-    /// a `\` at the end stands for itself.
+    /// Compiles a pattern. Every byte sequence is valid: an unclosed `[` closes at the end, and a
+    /// trailing `\` is a literal.
     pub(in crate::shard) fn new(pattern: &[u8]) -> Self {
         let mut classes: Vec<Class> = Vec::new();
         let mut starred: Vec<usize> = Vec::new();
@@ -50,7 +50,7 @@ impl Glob {
         Self { steps, stars, elements: classes.len() }
     }
 
-    /// Whether the whole of `text` is of this pattern.
+    /// Whether the pattern matches the whole of `text`.
     pub(in crate::shard) fn matches(&self, text: &[u8]) -> bool {
         let mut states = vec![0_u64; self.stars.len()];
         states[0] = 1;
@@ -85,7 +85,7 @@ fn take_literal(rest: &mut &[u8]) -> u8 {
     byte
 }
 
-/// What stands behind a `[`, up to and including its `]`.
+/// Parses a character class after its `[`, up to and including its `]`.
 fn take_class(rest: &mut &[u8]) -> Class {
     let mut class = [false; 256];
     let negated = rest.first() == Some(&b'^');
@@ -155,7 +155,7 @@ mod tests {
         }
     }
 
-    /// The plainest matcher, which tries everything.
+    /// A naive backtracking matcher, used as the reference.
     fn tries_all(pattern: &[u8], text: &[u8]) -> bool {
         match (pattern, text) {
             ([b'*', rest @ ..], [_, tail @ ..]) => {

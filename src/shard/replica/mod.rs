@@ -1,8 +1,8 @@
-//! What a member of a row does when asked: merges what it is sent, and says what it holds.
+//! The replica side of reads and writes: merges replicated items and answers reads.
 //!
-//! A question that comes too late, or that this replica cannot answer, costs nothing and is
-//! refused with the reason. A replica that is being rebuilt stores and acknowledges what it is
-//! sent, and answers `Unknown` to every read.
+//! A request that has timed out, or that this replica cannot serve, is refused with a reason and
+//! costs no work. A rebuilding replica stores and acknowledges replicated writes, but answers
+//! `Unknown` to every read.
 
 pub(super) mod glob;
 pub(super) mod range_read;
@@ -20,31 +20,31 @@ use crate::marks::sometimes;
 use crate::planted::{Bug, planted};
 use crate::time::Mono;
 
-/// Replicates are refused above this: twice the bound for clients, so that a node which takes no
-/// more writes of its own still keeps its promises to others.
+/// The limit on undurable bytes above which replicated writes are refused. It is twice the limit
+/// for client writes, so a node that applies backpressure to clients still serves its peers.
 pub(super) const REPLICATED_BYTES_MAX: usize = 2 * UNDURABLE_BYTES_MAX;
 
-/// What this replica says about a key, now.
+/// The result of reading a key from the local replica.
 #[derive(Debug)]
 pub(super) enum Local {
-    /// An answer, and the put that it rests on.
+    /// The answer, and the put that must be durable before it is sent.
     Answer(ReadAnswer, Seq),
-    /// The key cannot be used yet: its record is on its way, or a batch holds it.
+    /// The key is blocked: its record is being read from disk, or a batch has locked it.
     Blocked,
 }
 
 /// The stored objects of some keys.
 enum Stored {
-    /// All of them, `None` for what is damaged, and the newest put that they rest on.
+    /// All objects (`None` for a corrupt record), and the newest put that they depend on.
     All(Vec<Option<Object>>, Seq),
-    /// One of them cannot be used yet; this is its position.
+    /// The key at this index is blocked.
     Blocked(usize),
-    /// One of them is damaged.
+    /// One of the records is corrupt.
     Damaged,
 }
 
 impl Shard {
-    /// Merges what another replica holds, and acknowledges it when it is durable here.
+    /// Merges items from another replica, and acknowledges them once they are durable.
     pub(super) fn on_replicate<T: Table>(
         &mut self,
         step: &mut StepContext<'_, T>,
@@ -89,7 +89,7 @@ impl Shard {
             .filter(|record| is_late(record))
             .map(|record| owned.item(record))
             .collect();
-        // A duplicate waits for the put that made it one.
+        // A duplicate is acknowledged only once the original put is durable.
         let depends_on = if records.is_empty() {
             depends_on.max(owned.adopted())
         } else {
@@ -99,7 +99,7 @@ impl Shard {
         self.pass_on(step, partition, depends_on, &late);
     }
 
-    /// Merges an item, and remembers the request that it carries out. `None` = no news.
+    /// Merges an item and records its request id. Returns `None` if nothing changed.
     pub(super) fn absorb(
         &mut self,
         now: Mono,
@@ -116,7 +116,7 @@ impl Shard {
         owned.absorb(stored, item, is_news)
     }
 
-    /// Says what this replica holds of a key.
+    /// Answers a peer's read of one key.
     pub(super) fn on_read<T: Table>(
         &mut self,
         step: &mut StepContext<'_, T>,
@@ -149,8 +149,7 @@ impl Shard {
         }
     }
 
-    /// What the session of a reader is to know of a key that this replica has answered for, in the
-    /// same step; and the put that this rests on.
+    /// The session clocks for a key that was read in this step, and the put that they depend on.
     pub(super) fn witness(
         &self,
         partition: PartitionId,
@@ -166,9 +165,9 @@ impl Shard {
         }
     }
 
-    /// What this replica holds of a key: the object filled in this very step, or its digest where
-    /// its payloads are longer than `full_up_to` together; for 0, the object without its payloads.
-    /// Who neither merges it nor wants to know its context may take a single value as it is stored.
+    /// Reads a key locally. Returns the object, filled in this step, or its digest if the payloads
+    /// total more than `full_up_to`; 0 returns the object without payloads. Without
+    /// `wants_context`, a single value is returned unfilled, so the caller must not merge it.
     pub(super) fn read_here<T: Table>(
         &mut self,
         step: &mut StepContext<'_, T>,
@@ -187,7 +186,7 @@ impl Shard {
             && owned.is_ready()
             && let Some(dot) = step.table.plain_event(key)
         {
-            // Who asks for no value costs no read of the disk.
+            // No value is wanted, so skip the disk read.
             let object = owned.filled(key.token, Object::of_event(dot));
             return Local::Answer(ReadAnswer::Object(object), owned.newest());
         }
@@ -266,7 +265,7 @@ impl Shard {
             }
             let plain = step.table.plain_event(&item.key);
             if let Some(dot) = plain.filter(|&dot| item.object.supersedes(dot)) {
-                // A value that is about to go need not be read.
+                // A value that is about to be replaced need not be read.
                 objects.push(Some(Object::of_event(dot)));
                 continue;
             }
@@ -296,10 +295,10 @@ impl Shard {
         Stored::All(objects, newest)
     }
 
-    /// Whether what all other members hold of a key may stand in for its damaged record. Once it
-    /// does, this replica claims to know of the key what its clock covers. So the others must have
-    /// been asked after the loss, as this replica does itself; or what they said must cover the
-    /// clock, for a repair can be late by a write and another loss.
+    /// Whether an object merged from all other replicas may replace a corrupt record. Afterwards
+    /// this replica claims everything that its clock covers for the key. So either the others were
+    /// asked after the loss, as in this replica's own repairs, or their context must cover the
+    /// clock, because a delayed repair may predate a write and another loss.
     fn heals(&self, from: NodeId, partition: PartitionId, item: &ReplicaItem) -> bool {
         let owned = self.partitions.owned(partition).expect("it was accepted as owned");
         Some(from) == self.me() || owned.clock().is_within(&item.object.ctx)
@@ -316,7 +315,7 @@ impl Shard {
         self.send(step, depends_on, to, Message::ReplicateAck { call, refusal });
     }
 
-    /// Tells the sender of a question that nothing was done with it. Answers are dropped.
+    /// Tells the sender of a request that it was refused. Responses are dropped.
     pub(super) fn refuse_message<T: Table>(
         &mut self,
         step: &mut StepContext<'_, T>,

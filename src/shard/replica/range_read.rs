@@ -1,12 +1,12 @@
-//! Pages: what this replica holds of a stretch of the ring, read record by record as a job.
+//! Range reads on one replica: a background job builds a page record by record.
 //!
-//! The index knows tokens only, so a page reads every record of its stretch, and the filters judge
-//! what was read. A record that is cold is waited for, a few of them at a time; meanwhile other
-//! inputs and other pages go on. A page ends after a whole token: when it is full, when it has
-//! looked at so many records that somebody should hear of it, or at the end of the partition.
+//! The index holds only tokens, so a page reads every record in its range and filters afterwards.
+//! Cold records are fetched a few at a time while other inputs and pages proceed. A page ends on a
+//! token boundary: when it is full, when it has examined enough records that it should report
+//! progress, or at the end of the partition.
 //!
-//! The clock is taken before the first record is read. So what the page does not
-//! name was absent at an instant at which this replica knew at least that much (as in rule R2).
+//! The clock is captured before the first record is read. So a key missing from the page was absent
+//! at a moment when this replica had at least that clock (as in rule R2).
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -21,33 +21,33 @@ use crate::shard::table::{IndexEntry, Lookup};
 use crate::shard::{HINT_BUCKET, REFUSED_BUCKET, Seq, Shard, StepContext, Table};
 use crate::time::Mono;
 
-/// Places that a page takes from the index at a time.
+/// Index entries fetched at a time.
 const LOOK_AHEAD: usize = 256;
-/// Records that a page may read in the step in which it is asked for.
+/// Records that a page may read in the step that requests it.
 const FIRST_RECORDS: usize = 32;
-/// Cold records of one page that are asked for at a time.
+/// Maximum concurrent disk reads per page.
 const READ_AHEAD: usize = 16;
-/// Records that a page looks at before it ends, however few of them it could take.
+/// Maximum records that a page examines, however few of them match.
 const PAGE_RECORDS_MAX: usize = 8 * PAGE_KEYS_MAX;
-/// Pages that are under way at a shard; more are refused.
+/// Maximum concurrent pages per shard; more are refused.
 const PAGES_MAX: usize = 1_024;
-/// What a key costs besides its bytes and values.
+/// Accounted overhead per key, in addition to its bytes and values.
 const KEY_OVERHEAD_BYTES: usize = 64;
-/// What it costs for each actor that its context names: one for every start of a member.
+/// Accounted size of each context entry. There is one for every start of a replica.
 const CONTEXT_ENTRY_BYTES: usize = 10;
 
-/// All pages that are under way.
+/// All range reads in progress.
 #[derive(Debug, Default)]
 pub(in crate::shard) struct Pages {
     jobs: BTreeMap<u64, Page>,
-    /// Those that can go on, the next one first.
+    /// Runnable pages, in order.
     ready: VecDeque<u64>,
-    /// Those that wait for a record of a token.
+    /// Pages waiting for a disk read, by token.
     cold: BTreeMap<Token, Vec<u64>>,
     next: u64,
 }
 
-/// One page.
+/// One range read in progress.
 #[derive(Debug)]
 struct Page {
     from: NodeId,
@@ -56,11 +56,11 @@ struct Page {
     filter: Filter,
     deadline: Mono,
     limit: usize,
-    /// Where the index is looked at next.
+    /// The next token to look up in the index.
     cursor: Token,
     /// The last token of the partition.
     last: Token,
-    /// Read or to be read, in token order.
+    /// The read-ahead buffer, in token order.
     ahead: VecDeque<(IndexEntry, Slot)>,
     known: PartitionClock,
     depends_on: Seq,
@@ -69,16 +69,16 @@ struct Page {
     looked_at: usize,
 }
 
-/// What is known of a record ahead.
+/// The state of a record in the read-ahead buffer.
 #[derive(Debug)]
 enum Slot {
     Unread,
     Cold,
-    /// `None` = the filter does not want it.
+    /// `None` if the filter rejected the record.
     Read(Option<(Key, Object)>),
 }
 
-/// Which keys a page takes.
+/// Selects the keys of a page.
 #[derive(Debug)]
 struct Filter {
     scan: Scan,
@@ -86,15 +86,15 @@ struct Filter {
     of: PageOf,
 }
 
-/// How a slice of a page ended.
+/// The result of one slice of work on a page.
 enum Slice {
-    /// It can go on.
+    /// The page has more work.
     More,
-    /// It waits for the records that it has asked for.
+    /// The page is waiting for disk reads.
     Cold,
-    /// There is nothing more to read; `None` = the partition is at its end.
+    /// The page is complete. Holds the next token, or `None` at the end of the partition.
     Full(Option<Token>),
-    /// A record is damaged, and other replicas may know what it said.
+    /// A record is corrupt, and other replicas may still have its contents.
     Damaged,
 }
 
@@ -162,13 +162,13 @@ impl Shard {
         let id = self.pages.next;
         self.pages.jobs.insert(id, page);
         self.pages.ready.push_back(id);
-        // Most pages of a large ring are short: they are answered at once.
+        // Most pages in a large ring are short, so try to answer in this step.
         let mut left = FIRST_RECORDS;
         self.work_on_page(step, &mut left);
         Ok(())
     }
 
-    /// Does a slice of the pages that are under way.
+    /// Runs one slice of the pages in progress.
     pub(in crate::shard) fn work_on_pages<T: Table>(
         &mut self,
         step: &mut StepContext<'_, T>,
@@ -180,12 +180,12 @@ impl Shard {
         }
     }
 
-    /// Whether a page can go on.
+    /// Whether any page is runnable.
     pub(in crate::shard) fn has_pages(&self) -> bool {
         !self.pages.ready.is_empty()
     }
 
-    /// A record is in memory in this very step: the pages that wait for it read it.
+    /// Lets waiting pages read a record in the step in which it arrived from disk.
     pub(in crate::shard) fn read_fetched<T: Table>(
         &mut self,
         step: &mut StepContext<'_, T>,
@@ -199,7 +199,7 @@ impl Shard {
                     slot.1 = Slot::Unread;
                 }
             }
-            // In the order of the ring: nothing else is read in this step.
+            // Keep ring order: read only this token in this step.
             let read = self.read_ahead(step, &mut page, id, Some(token));
             let goes_on = was_waiting && !page.is_waiting();
             self.pages.jobs.insert(id, page);
@@ -211,7 +211,7 @@ impl Shard {
         }
     }
 
-    /// Goes on with the page whose turn it is.
+    /// Runs the next runnable page.
     fn work_on_page<T: Table>(&mut self, step: &mut StepContext<'_, T>, left: &mut usize) {
         let Some(id) = self.pages.ready.pop_front() else { return };
         let Some(mut page) = self.pages.jobs.remove(&id) else { return };
@@ -297,7 +297,7 @@ impl Shard {
                 Some((_, Lookup::Unknown)) => self.damaged(page, token)?,
                 None if again == Some(token) => self.damaged(page, token)?,
                 None => {
-                    // It was replaced since the index was looked at.
+                    // The record was replaced after the index lookup.
                     again = Some(token);
                     page.look_again(step.table, token);
                     index = 0;
@@ -310,9 +310,10 @@ impl Shard {
         Ok(())
     }
 
-    /// What to do with a damaged record: the last copy has nobody who knows better, and a replica
-    /// that compares its keys with others lacks this one, so it is left out, as is one of which all
-    /// others hold nothing; else another member must answer, for it may hold what this one lost.
+    /// Decides how a page treats a corrupt record. It is omitted if this is the only replica, if
+    /// the page is for a key comparison that will treat it as missing, or if no other replica holds
+    /// the key. Otherwise the page fails, so that a replica that may still hold the value answers
+    /// instead.
     fn damaged(&self, page: &Page, token: Token) -> Result<Slot, Damaged> {
         let is_alone =
             self.replica_set(page.partition).is_some_and(|replica_set| replica_set.len() == 1);
@@ -354,7 +355,7 @@ impl Shard {
 }
 
 impl Pages {
-    /// Number of pages that are under way.
+    /// Number of pages in progress.
     pub(in crate::shard) fn len(&self) -> usize {
         self.jobs.len()
     }
@@ -374,7 +375,7 @@ impl Page {
         self.ahead.front().is_some_and(|(_, slot)| matches!(slot, Slot::Cold))
     }
 
-    /// Looks at the index from the cursor on. `false` = there is nothing more.
+    /// Fetches index entries from the cursor on. Returns `false` if there are no more.
     fn look_ahead(&mut self, table: &mut impl Table) -> bool {
         if self.cursor > self.last {
             return false;
@@ -382,7 +383,7 @@ impl Page {
         let mut found = Vec::new();
         table.page(self.cursor, self.last, LOOK_AHEAD, &mut found);
         let Some(last) = found.last() else { return false };
-        // Past the last token there is nothing: the end of the partition is the end of the ring.
+        // The next token overflows if this partition ends the ring.
         let next = last.token.0.checked_add(1).map(Token);
         self.ahead.extend(found.into_iter().map(|entry| (entry, Slot::Unread)));
         match next {
@@ -392,7 +393,7 @@ impl Page {
         true
     }
 
-    /// Looks at a token anew whose records were replaced.
+    /// Looks a token up again after its records were replaced.
     fn look_again(&mut self, table: &mut impl Table, token: Token) {
         let mut found = Vec::new();
         table.page(token, token, 1, &mut found);
@@ -408,7 +409,8 @@ impl Page {
         self.items.truncate(kept);
     }
 
-    /// Takes what was read, in order. `Some` = the page is full, and this token is not in it.
+    /// Moves read records into the page, in order. If it fills up, returns the first token not in
+    /// it.
     fn take(&mut self) -> Option<Token> {
         while let Some((entry, Slot::Read(_))) = self.ahead.front() {
             let token = entry.token;
@@ -430,7 +432,7 @@ impl Page {
 }
 
 impl Filter {
-    /// Keys without siblings are taken too: what they know is of use where pages are merged.
+    /// Tombstones match too, because their contexts are needed to merge pages.
     fn takes(&self, key: &Key, object: &Object) -> bool {
         if self.compares() {
             return key.bucket != REFUSED_BUCKET && key.bucket != HINT_BUCKET;
@@ -441,12 +443,13 @@ impl Filter {
             && (self.of == PageOf::Bucket || object.shown().len() > 1)
     }
 
-    /// Whether replicas are compared by it.
+    /// Whether the page is for a replica comparison.
     fn compares(&self) -> bool {
         matches!(self.of, PageOf::Replica | PageOf::Remains | PageOf::Token)
     }
 
-    /// The object as it travels: filled, but for who compares replicas and has the clock.
+    /// Prepares an object for sending. It is filled, except in a comparison, whose receiver has the
+    /// clock.
     fn cut(&self, owned: &Partition, token: Token, stored: Object) -> Object {
         let mut object = if self.compares() { stored } else { owned.filled(token, stored) };
         if self.of == PageOf::Remains && owned.is_cut(token) {

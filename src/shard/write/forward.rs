@@ -1,9 +1,10 @@
-//! A write that another member of the row leads: it is asked, and the next one when it is silent.
+//! Write forwarding: asks another replica to coordinate a write, and fails over to the next one on
+//! a timeout.
 //!
-//! All are asked under one request id: a slow one that has heard of the event of another when it
-//! comes to it writes nothing, and what two of them make shows once. From the moment at which one
-//! may have minted, no failure is a refusal any more, and only an answer to a question that says
-//! so counts: its leader has noted the retry (`causality/retry.rs`).
+//! All attempts use one request id. A slow replica that has already received another attempt writes
+//! nothing, and two attempts that both succeed read as one value. Once any replica may have minted
+//! a dot, a failure is no longer a refusal. From then on only the reply to a request flagged as a
+//! retry counts, because its leader has stored a retry marker (`causality/retry.rs`).
 
 use super::may_succeed_elsewhere;
 use crate::api::{Attempt, Fault, Op, Outcome, Reply, Request};
@@ -17,7 +18,7 @@ use crate::shard::message::Message;
 use crate::shard::{Origin, Seq, Shard, StepContext, Table};
 use crate::time::Mono;
 
-/// A write that another member leads.
+/// A write forwarded to another replica.
 #[derive(Debug)]
 pub(in crate::shard) struct ForwardOp {
     id: OperationId,
@@ -26,26 +27,27 @@ pub(in crate::shard) struct ForwardOp {
     request: Box<Request>,
     needed: usize,
     deadline: Mono,
-    /// When the next member is asked.
+    /// When to ask the next replica.
     next_ask: Mono,
-    /// Members that were not asked yet, the next one last.
+    /// Replicas not asked yet, the next one last.
     left: Vec<NodeId>,
     asked: Vec<Asked>,
 }
 
-/// A member that was asked to lead.
+/// One attempt at one replica.
 #[derive(Debug)]
 struct Asked {
     node: NodeId,
     sent: Mono,
-    /// What it was told of other tries.
+    /// Whether this attempt was flagged as a retry.
     attempt: Attempt,
-    /// What it said that was not the last word; `None` = no answer yet, and it may have written.
+    /// The replica's non-final reply. `None` if it has not answered, in which case it may have
+    /// written.
     answer: Option<Reply>,
 }
 
 impl Shard {
-    /// Lets another member lead.
+    /// Forwards a write to another replica.
     pub(in crate::shard) fn forward<T: Table>(
         &mut self,
         step: &mut StepContext<'_, T>,
@@ -70,12 +72,12 @@ impl Shard {
 }
 
 impl ForwardOp {
-    /// When it wants to be woken.
+    /// The time of the next timer event.
     pub(in crate::shard) fn wake(&self) -> Mono {
         self.deadline.min(self.next_ask)
     }
 
-    /// A leader says what became of the write.
+    /// Handles a leader's reply.
     pub(in crate::shard) fn on_reply<T: Table>(
         mut self: Box<Self>,
         shard: &mut Shard,
@@ -90,7 +92,8 @@ impl ForwardOp {
             shard.latency.note_write(from, asked.sent, step.now.mono);
         }
         match reply {
-            // It was slow, and the next one may be cut off with a try of its own by now.
+            // This leader was slow, and the next one may by now be partitioned away with its own
+            // attempt.
             Reply::Written(_) | Reply::BatchWritten { .. }
                 if asked.attempt != self.request.attempt =>
             {
@@ -109,13 +112,13 @@ impl ForwardOp {
                 asked.answer = Some(reply);
                 if self.is_waiting() { Some(self) } else { self.ask_next(shard, step) }
             }
-            // This one changed nothing; whoever was asked before may have.
+            // This leader changed nothing, but an earlier one may have.
             Reply::Unchanged { .. } => {
                 self.left.clear();
                 asked.answer = Some(reply);
                 if self.is_waiting() { Some(self) } else { self.give_up(shard, step) }
             }
-            // The leader has seen to it that this rests on durable puts before it left there.
+            // The leader sent this reply only after its puts were durable.
             Reply::Fault(_)
             | Reply::Written(_)
             | Reply::BatchWritten { .. }
@@ -133,7 +136,7 @@ impl ForwardOp {
         }
     }
 
-    /// A leader was silent for too long, or the time is up.
+    /// Fails over from a silent leader, or gives up at the deadline.
     pub(in crate::shard) fn on_timer<T: Table>(
         self: Box<Self>,
         shard: &mut Shard,
@@ -143,13 +146,13 @@ impl ForwardOp {
             return self.give_up(shard, step);
         }
         if let Some(last) = self.asked.last().filter(|last| last.answer.is_none()) {
-            // Else a slow disk would have every write led twice for ever.
+            // Raise the estimate, or a slow disk would cause every write to be duplicated forever.
             shard.latency.note_late_write(last.node, last.sent, step.now.mono);
         }
         self.ask_next(shard, step)
     }
 
-    /// Other nodes can be reached now than before.
+    /// Fails over or gives up if the current leader became unreachable.
     pub(in crate::shard) fn on_reach<T: Table>(
         self: Box<Self>,
         shard: &mut Shard,
@@ -160,7 +163,7 @@ impl ForwardOp {
             return Some(self);
         }
         if self.is_log() {
-            // Whether it was written will be seen when somebody finishes the batch.
+            // If the batch log was written, a replay will complete the batch.
             return self.give_up(shard, step);
         }
         if self.request.takes() {
@@ -170,7 +173,8 @@ impl ForwardOp {
         if self.left.is_empty() { Some(self) } else { self.ask_next(shard, step) }
     }
 
-    /// Asks the next member with the same request id; where none is left, waits for those asked.
+    /// Asks the next replica with the same request id. If none is left, waits for those already
+    /// asked.
     fn ask_next<T: Table>(
         mut self: Box<Self>,
         shard: &mut Shard,
@@ -191,8 +195,9 @@ impl ForwardOp {
             let message = Message::Forward { call, partition: self.place.partition, request };
             shard.send(step, Seq(0), node, message);
             self.asked.push(Asked { node, sent: now, attempt: self.request.attempt, answer: None });
-            // A batch is long, so a slow answer says nothing; it goes to the next one only when
-            // its leader cannot be reached. A second leader would show what the first has left.
+            // Batches are slow anyway, so they fail over only when the leader is unreachable. A
+            // write that returns the replaced value never fails over: a second leader would return
+            // the first attempt's result.
             self.next_ask = if self.is_batch() || self.is_log() || self.request.takes() {
                 self.deadline
             } else {
@@ -208,7 +213,7 @@ impl ForwardOp {
         matches!(self.request.op, Op::Batch { .. })
     }
 
-    /// Whether it is the log of a batch, which no second member may lead.
+    /// Whether this writes a batch log, which must never have a second leader.
     fn is_log(&self) -> bool {
         matches!(&self.request.op, Op::Put { key, .. } if key.bucket == BATCH_LOG_BUCKET)
     }
@@ -217,7 +222,8 @@ impl ForwardOp {
         self.asked.iter().any(|asked| asked.answer.is_none())
     }
 
-    /// Nobody else is asked: answers with what was said last, unless somebody wrote or may have.
+    /// Stops failing over. The outcome is unknown if a leader is still silent. Otherwise replies
+    /// with a success if there was one, or else with the last answer.
     fn give_up<T: Table>(
         mut self: Box<Self>,
         shard: &mut Shard,
@@ -240,11 +246,11 @@ impl ForwardOp {
         } else if let Some(answer) = answer {
             answer
         } else {
-            // Those that could be reached when the write came are gone since.
+            // The replicas that were reachable when the write arrived have since gone down.
             let now = shard.check_reach(&self.place.replica_set, self.needed);
             Reply::Fault(now.err().unwrap_or_else(|| unavailable(self.needed, 0, &[])))
         };
-        // The leader has seen to it that this rests on durable puts before it left there.
+        // The leader sent this reply only after its puts were durable.
         shard.answer(step, self.origin, Seq(0), reply);
         None
     }

@@ -1,9 +1,10 @@
-//! A PUT or DELETE: one Ready member of the row leads it, mints its dot, and sends it to all
-//! others; it is acknowledged when enough of them have it on stable storage.
+//! The write path for PUT and DELETE. One Ready replica, the write's *leader*, mints the dot and
+//! replicates the write; it is acknowledged when a quorum has it on stable storage. A leader acts
+//! for a single write and is not an elected primary.
 //!
-//! The coordinator leads itself where it can, else it forwards, and to the next member when the
-//! first is silent. From the moment at which a leader may have minted, no failure is a refusal any
-//! more: the outcome is unknown, and its key must be read first.
+//! The coordinator acts as the leader if it can. Otherwise it forwards the write, and fails over to
+//! the next replica on a timeout. Once a leader may have minted a dot, a failure is no longer a
+//! refusal: the outcome is unknown, and the client must read the key before writing it again.
 
 pub(super) mod forward;
 mod lead;
@@ -41,23 +42,23 @@ pub(super) struct WriteOp {
     deadline: Mono,
     depends_on: Seq,
     written: Written,
-    /// The other members, in the order of their questions.
+    /// The other replicas, by request index.
     members: Vec<(NodeId, Ack)>,
-    /// Set where other nodes may keep the write in the place of members.
+    /// Set if fallback nodes may store hints in place of replicas.
     fallbacks: Option<Box<Fallbacks>>,
 }
 
-/// What is known of a member that was sent a write.
+/// The acknowledgement state of one replica.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Ack {
     Waiting,
     Durable,
     Refused(Nack),
-    /// It cannot be reached any more; an acknowledgement may still be under way.
+    /// The replica became unreachable; an acknowledgement may still be in flight.
     Lost,
 }
 
-/// What a leader owes to whoever asked.
+/// The quorum that a write must reach and the reply that its sender expects.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Goal {
     pub(super) origin: Origin,
@@ -66,24 +67,24 @@ pub(super) struct Goal {
     needed: usize,
     level: Level,
     pub(super) left_ms: u32,
-    /// Whether it wants to see what the write replaced.
+    /// Whether the reply includes the replaced value.
     pub(super) previous: bool,
-    /// Whether it wants to know the context.
+    /// Whether the reply includes the context token.
     context: bool,
 }
 
-/// What became of an attempt to lead.
+/// The result of trying to coordinate a write on this replica.
 pub(super) enum Led {
-    /// It is under way, or answered.
+    /// The write is in progress or has been answered.
     Done,
-    /// Others are asked first; nothing was changed.
+    /// Other replicas are being queried first; nothing was changed.
     Asking,
-    /// The key cannot be used yet; nothing was changed.
+    /// The key is blocked; nothing was changed.
     Blocked,
 }
 
 impl Shard {
-    /// A client writes a key.
+    /// Starts a client's write.
     pub(super) fn begin_write<T: Table>(
         &mut self,
         step: &mut StepContext<'_, T>,
@@ -126,7 +127,7 @@ impl Shard {
         }
     }
 
-    /// Another shard's client writes a key, and this replica is to lead it.
+    /// Coordinates a write that another shard forwarded to this replica.
     pub(super) fn on_forward<T: Table>(
         &mut self,
         step: &mut StepContext<'_, T>,
@@ -163,7 +164,7 @@ impl Shard {
         self.on_led(step, (origin, partition), request, led);
     }
 
-    /// Lets a write wait that could not be led yet, and answers one that never will be.
+    /// Parks a blocked write, or replies to a failed one.
     pub(super) fn on_led<T: Table>(
         &mut self,
         step: &mut StepContext<'_, T>,
@@ -188,18 +189,18 @@ impl Shard {
         }
     }
 
-    /// Whether concurrent values of a key stay until somebody has seen them.
+    /// Whether a key's siblings are kept until a write supersedes them.
     pub(super) fn keeps_losers(&self, key: &Key) -> bool {
         let policy = self.layout().and_then(|layout| layout.buckets.policy(key.bucket));
         policy.is_some_and(|policy| policy.view == Concurrent::Siblings) || self.rule(key).is_some()
     }
 
-    /// What plain reads make of concurrent values of a key.
+    /// The merge rule that plain reads apply to a key's siblings.
     pub(super) fn rule(&self, key: &Key) -> Option<Merge> {
         self.layout()?.buckets.rule(key)
     }
 
-    /// Mints a write, and sees to it that it spreads.
+    /// Applies a write locally and replicates it.
     pub(super) fn write<T: Table>(
         &mut self,
         step: &mut StepContext<'_, T>,
@@ -218,7 +219,7 @@ impl Shard {
         self.spread(step, goal, minted, held_since);
     }
 
-    /// Stores a minted write, sends it to the other members, and answers when enough have it.
+    /// Stores a minted write, sends it to the other replicas, and replies once a quorum has it.
     fn spread<T: Table>(
         &mut self,
         step: &mut StepContext<'_, T>,
@@ -255,7 +256,7 @@ impl Shard {
             Made::Nothing(item, Some(noted)) if !step.table.is_full() => {
                 (self.partitions.store(step.table, [noted].into(), None), Some(*item))
             }
-            // On a full disk the note of the retry is left to the others.
+            // On a full disk, leave the retry marker to the other replicas.
             Made::Nothing(item, _) => (held_since, Some(*item)),
         };
         let id = self.operations.open();
@@ -263,7 +264,7 @@ impl Shard {
             needed > 1 && level == Level::Sloppy && self.has_fallbacks(&place.replica_set);
         let (count, kept) =
             (others.clone().count(), item.as_ref().filter(|_| may_fall_back).cloned());
-        // The last member is sent the item itself.
+        // The last replica gets the item itself instead of a clone.
         let copies = item.into_iter().flat_map(|item| iter::repeat_n(item, count));
         for ((request_index, node), item) in others.clone().enumerate().zip(copies) {
             let message = Message::Replicate {
@@ -274,7 +275,7 @@ impl Shard {
                 repair: false,
                 cause: Cause::Write,
             };
-            // It leaves once the write is durable here, so every acknowledgement implies ours.
+            // Sent only once the write is durable here, so every acknowledgement implies ours.
             self.send(step, depends_on, node, message);
         }
         let deadline = step.now.mono.plus_ms(u64::from(left_ms));
@@ -294,7 +295,7 @@ impl Shard {
             members,
             fallbacks,
         };
-        // Who cannot be reached is not waited for, where somebody else may take its place.
+        // Do not wait for unreachable replicas if a fallback node can take their place.
         let operation =
             if may_fall_back { operation.on_reach(self, step) } else { Some(operation) };
         self.wait(id, operation.map(Operation::Write));
@@ -302,12 +303,12 @@ impl Shard {
 }
 
 impl WriteOp {
-    /// When it wants to be woken.
+    /// The time of the next timer event.
     pub(super) fn wake(&self) -> Mono {
         self.fallbacks.as_ref().map_or(self.deadline, |nodes| nodes.wake().min(self.deadline))
     }
 
-    /// A member has the write on stable storage, or says why not.
+    /// Handles an acknowledgement or refusal from a replica or fallback node.
     pub(super) fn on_ack<T: Table>(
         mut self,
         shard: &mut Shard,
@@ -335,7 +336,8 @@ impl WriteOp {
         self.advance(shard, step)
     }
 
-    /// Members are silent, or the time is up: what was minted may yet spread.
+    /// Turns to fallback nodes for silent replicas, or gives up at the deadline. The write may
+    /// still spread.
     pub(super) fn on_timer<T: Table>(
         mut self,
         shard: &mut Shard,
@@ -351,7 +353,7 @@ impl WriteOp {
         self.give_up(shard, step)
     }
 
-    /// Other nodes can be reached now than before.
+    /// Stops waiting for nodes that became unreachable.
     pub(super) fn on_reach<T: Table>(
         mut self,
         shard: &mut Shard,
@@ -446,7 +448,7 @@ fn decode(id: PartitionId, token: &[u8]) -> Result<crate::causality::VersionVect
     decode_context(id, token).map_err(|error| Fault::BadContext { text: error.to_string() })
 }
 
-/// Whether another member may do what one has refused.
+/// Whether another replica might accept a write that one refused with this fault.
 pub(super) fn may_succeed_elsewhere(fault: &Fault) -> bool {
     match fault {
         Fault::Unavailable { .. }
@@ -454,7 +456,7 @@ pub(super) fn may_succeed_elsewhere(fault: &Fault) -> bool {
         | Fault::DiskFull
         | Fault::OutOfMemory
         | Fault::Damaged { .. }
-        // Another member may have done it, and know its answer.
+        // Another replica may have applied the write and know its reply.
         | Fault::RequestIdRefused { .. }
         | Fault::ShuttingDown => true,
         Fault::BadRequest { .. }
@@ -473,7 +475,7 @@ pub(super) fn may_succeed_elsewhere(fault: &Fault) -> bool {
         | Fault::NoBucket
         | Fault::BadBucket { .. }
         | Fault::RequestIdReused { .. }
-        // To pass it on would overload the next one.
+        // Forwarding would only overload the next replica.
         | Fault::Overloaded { .. }
         | Fault::TooManySiblings { .. }
         | Fault::TimedOut

@@ -25,20 +25,20 @@ use crate::shard::message::ReplicaItem;
 use crate::shard::{Origin, Seq, Shard, StepContext, Table};
 use crate::time::Mono;
 
-/// What the leader of a write has asked others of it.
+/// The queries that a write's leader has already made to other replicas.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(in crate::shard) enum Asked {
-    /// Nothing yet.
+    /// None yet.
     Nothing,
     /// What they hold of its key, but no majority answered.
     InVain,
-    /// Whether one of them has led it.
+    /// Whether one of them has already applied the write.
     Whether,
-    /// That, and what they hold of its key.
+    /// The same, plus their merged object for the key.
     What(Object),
 }
 
-/// A write whose leader asks others first.
+/// A write that is waiting for its read from other replicas.
 #[derive(Debug)]
 pub(in crate::shard) struct Learning {
     request: Box<Request>,
@@ -46,7 +46,7 @@ pub(in crate::shard) struct Learning {
     spare_ms: u32,
 }
 
-/// A write whose leader has asked others, and waits for its own record.
+/// A write that has queried other replicas and is waiting for its local record.
 #[derive(Clone, Debug)]
 pub(in crate::shard) struct PreRead {
     pub(in crate::shard) origin: Origin,
@@ -56,7 +56,7 @@ pub(in crate::shard) struct PreRead {
 }
 
 impl PreRead {
-    /// Its record is in memory.
+    /// Resumes the write once its record is in memory.
     pub(in crate::shard) fn go_on<T: Table>(
         self,
         shard: &mut Shard,
@@ -95,7 +95,7 @@ impl Shard {
         Ok(matches!(request.op, Op::Expire { .. }) || asks_others && !is_planted)
     }
 
-    /// Reads the key of a write before it is led.
+    /// Starts the read that precedes a write.
     pub(in crate::shard) fn begin_learning<T: Table>(
         &mut self,
         step: &mut StepContext<'_, T>,
@@ -132,27 +132,28 @@ impl Shard {
         Ok(request.left_ms.div_ceil(2).min(PRE_READ_PATIENCE_MS))
     }
 
-    /// The token of a request that has to wait for another one of its key.
+    /// The request's token, if it must queue behind a pending write to the same key.
     pub(in crate::shard) fn comes_behind(&self, request: &Request) -> Option<Token> {
         let token = request.op.key()?.token;
         self.queues.behind.blocks(token).then_some(token)
     }
 
-    /// What clients ask of this key waits until others have answered.
+    /// Queues client requests for this key until the other replicas have answered.
     pub(in crate::shard) fn hold_behind(&mut self, origin: Origin, token: Token) {
         if matches!(origin, Origin::Client(_)) && !self.queues.behind.blocks(token) {
             self.queues.behind.hold(token);
         }
     }
 
-    /// Those that wait for a write of a key may go on, whatever became of it.
+    /// Releases the requests queued behind a write, whatever its outcome.
     pub(in crate::shard) fn go_on_behind(&mut self, origin: Origin, token: Token) {
         if matches!(origin, Origin::Client(_)) && self.queues.behind.release(token) {
             self.queues.freed.push_back((token, Queue::PreRead));
         }
     }
 
-    /// Others have answered: the leader goes on, also after a wait for a record of its own.
+    /// Resumes a write after the other replicas have answered, or after a later wait for its
+    /// record.
     pub(in crate::shard) fn lead_again<T: Table>(
         &mut self,
         step: &mut StepContext<'_, T>,
@@ -163,7 +164,7 @@ impl Shard {
         let token = request.op.key().expect("it is about a key").token;
         let holds_key = !is_best_effort(&request) || asked == Asked::Whether;
         let led = if request.left_ms == 0 {
-            // Its client has given up, and may have sent it to another member.
+            // The client has timed out and may have retried at another replica.
             Err(Fault::TimedOut)
         } else {
             self.lead(step, origin, place, &mut request, asked.clone())
@@ -174,7 +175,7 @@ impl Shard {
         match led {
             Ok(Led::Done | Led::Asking) => {}
             Ok(Led::Blocked) => {
-                // After a longer wait what others have said is old.
+                // A longer wait would make the other replicas' answers stale.
                 request.left_ms = request.left_ms.min(LATE_MS);
                 let pre_read = PreRead { origin, request, place, asked };
                 self.park(step, token, Waiting::PreRead(pre_read));
@@ -183,7 +184,8 @@ impl Shard {
         }
     }
 
-    /// What this replica holds of a key, with what others do; and the put that this rests on.
+    /// Merges the local object with the one found on other replicas. Returns the result and the put
+    /// that it depends on.
     pub(in crate::shard) fn with_learned<T: Table>(
         &mut self,
         step: &mut StepContext<'_, T>,
@@ -193,7 +195,7 @@ impl Shard {
         found: Object,
     ) -> (Object, Seq) {
         if is_deletion {
-            // All of it is about to go, so nothing is stored: the disk may be full.
+            // Everything is about to be deleted, so store nothing; the disk may be full.
             let owned = self.partitions.owned(partition).expect("a leader owns the partition");
             return (merge(&owned.filled(key.token, stored), &found), held_since);
         }
@@ -213,27 +215,28 @@ impl Shard {
 }
 
 impl Learning {
-    /// The token of its key.
+    /// The token of the write's key.
     pub(in crate::shard) fn token(&self) -> Token {
         self.request.op.key().expect("it is about a key").token
     }
 
-    /// Its id, by which others may know of it.
+    /// The write's request id, which other replicas may already know.
     pub(in crate::shard) fn id(&self) -> Option<RequestId> {
         self.request.request_id
     }
 
-    /// Whether it needs to hear of all that is gone, also where those who answer hold the same.
+    /// Whether the write is a delete, which needs every replica's context even if their siblings
+    /// agree.
     pub(in crate::shard) fn is_deletion(&self) -> bool {
         matches!(self.request.op, Op::Delete { .. })
     }
 
-    /// Whether it is enough to know which values there are.
+    /// Whether the write needs only dots, not values.
     pub(in crate::shard) fn needs_no_value(&self) -> bool {
         self.is_deletion() && !self.request.previous
     }
 
-    /// Enough members have said what they hold.
+    /// Resumes the write with the object that a quorum returned.
     pub(in crate::shard) fn on_found<T: Table>(
         self,
         shard: &mut Shard,
@@ -268,7 +271,8 @@ impl Learning {
         }
     }
 
-    /// Another member has led it: now it would take away what came after.
+    /// Handles a write that another replica has already applied. Applying it again would remove
+    /// later writes.
     pub(in crate::shard) fn on_done<T: Table>(
         self,
         shard: &mut Shard,

@@ -13,7 +13,7 @@ use crate::shard::partition::{Seen, Write};
 use crate::shard::{Late, Seq, Shard, StepContext, Table};
 
 impl Shard {
-    /// Gives the value that is shown of a key another end, if it may have it.
+    /// Changes the expiry of the key's live winner, if the condition allows it.
     pub(in crate::shard) fn expire<T: Table>(
         &mut self,
         step: &mut StepContext<'_, T>,
@@ -42,7 +42,7 @@ impl Shard {
             write.expiry = if expiry_ms == 0 { Expiry::Never } else { Expiry::At(expiry_ms) };
             let is_deletion = (1..=unix_ms).contains(&expiry_ms);
             if write.keeps_losers && !is_deletion {
-                // All that are copies of this one, and nothing that was written beside it.
+                // Replace all copies of this value, but no concurrent sibling.
                 let copies = stored.entries.iter().filter(|entry| entry.mark() == write.rid);
                 write.seen = Seen::These(copies.map(|entry| entry.dot).collect());
             }

@@ -1,10 +1,10 @@
-//! Sloppy quorums: nodes outside the row that keep a write in the place of members which do not
-//! acknowledge it.
+//! Sloppy quorums: fallback nodes outside the replica set store a write in place of replicas that
+//! do not acknowledge it.
 //!
-//! A member does not when it refuses, cannot be reached, or is silent for longer than the longest
-//! patience. Then the next node of [`Layout::fallbacks`] keeps the write as a hint for it, durably,
-//! and hands it over when it can (`hints/`). A member of the row always leads, so a hint is never
-//! the only copy of an acknowledged write; where none can be reached, the write is refused.
+//! A replica is skipped if it refuses, is unreachable, or stays silent for the maximum per-replica
+//! timeout. The next node in [`Layout::fallbacks`] then durably stores a hint for it and delivers
+//! it later (`hints/`). The leader is always a replica, so a hint is never the only copy of an
+//! acknowledged write. If no replica is reachable, the write is refused.
 
 use super::Ack;
 use crate::api::{Fault, Level};
@@ -18,25 +18,25 @@ use crate::shard::message::{Message, Nack, ReplicaItem};
 use crate::shard::{ReplicaSet, Seq, Shard, StepContext, Table};
 use crate::time::Mono;
 
-/// The nodes outside the row that a write may be kept on.
+/// The fallback state of one sloppy write.
 #[derive(Debug)]
 pub(in crate::shard) struct Fallbacks {
     id: OperationId,
     place: KeyPlacement,
     item: ReplicaItem,
-    /// Questions before the first of these: those of the members.
+    /// Number of other replicas; request indexes for fallbacks start here.
     members: usize,
-    /// In the order of their questions: who was asked, and in whose place.
+    /// By request index: the fallback node, the replica that it stands in for, and its state.
     asked: Vec<(NodeId, NodeId, Ack)>,
-    /// Who was asked by this time has been silent for too long, be it member or fallback.
+    /// Unanswered requests below this index are overdue, whether to replicas or to fallbacks.
     late: usize,
-    /// When those who are silent by then are late.
+    /// When the currently unanswered requests become overdue.
     next_look: Mono,
 }
 
 impl Shard {
-    /// Refuses a write that too few nodes could take: members of the row, and for `sloppy` others
-    /// beside one of them.
+    /// Refuses a write if too few nodes are reachable. At `sloppy`, fallback nodes count too,
+    /// provided that one replica is reachable.
     pub(in crate::shard) fn check_write_reach(
         &self,
         place: &KeyPlacement,
@@ -57,14 +57,14 @@ impl Shard {
         self.layout().map(|layout| layout.fallbacks(place.partition)).unwrap_or_default()
     }
 
-    /// Whether there are nodes outside a row.
+    /// Whether the cluster has nodes outside this replica set.
     pub(in crate::shard) fn has_fallbacks(&self, replica_set: &ReplicaSet) -> bool {
         self.layout().is_some_and(|layout: &Layout| layout.roles.len() > replica_set.len())
     }
 }
 
 impl Fallbacks {
-    /// Of a write that was just sent to so many other members.
+    /// The state for a write that was just sent to `members` other replicas.
     pub(in crate::shard) fn new(
         id: OperationId,
         place: KeyPlacement,
@@ -76,12 +76,12 @@ impl Fallbacks {
         Box::new(Self { id, place, item, members, asked, late: 0, next_look })
     }
 
-    /// When it is looked who is silent.
+    /// When to next check for overdue requests.
     pub(in crate::shard) fn wake(&self) -> Mono {
         self.next_look
     }
 
-    /// Takes in an answer to a question beyond those of the members.
+    /// Records a fallback node's acknowledgement or refusal.
     pub(in crate::shard) fn on_ack(
         &mut self,
         request_index: usize,
@@ -95,7 +95,7 @@ impl Fallbacks {
         }
     }
 
-    /// Who is silent now is late.
+    /// Marks all unanswered requests as overdue.
     pub(in crate::shard) fn on_timer(&mut self, now: Mono) {
         if now >= self.next_look {
             self.late = self.members + self.asked.len();
@@ -103,7 +103,7 @@ impl Fallbacks {
         }
     }
 
-    /// Other nodes can be reached now than before.
+    /// Stops waiting for fallback nodes that became unreachable.
     pub(in crate::shard) fn on_reach(&mut self, shard: &Shard) {
         for (node, _, ack) in &mut self.asked {
             if *ack == Ack::Waiting && !shard.reaches(*node) {
@@ -112,18 +112,18 @@ impl Fallbacks {
         }
     }
 
-    /// Nodes that keep the write.
+    /// Number of fallback nodes that have stored the write.
     pub(in crate::shard) fn durable(&self) -> usize {
         self.asked.iter().filter(|(.., ack)| *ack == Ack::Durable).count()
     }
 
-    /// Nodes that were asked to, and may yet say that they do.
+    /// Number of fallback nodes that have not answered yet.
     pub(in crate::shard) fn waiting(&self) -> usize {
         self.asked.iter().filter(|(.., ack)| *ack == Ack::Waiting).count()
     }
 
-    /// Asks as many more nodes as are needed beside those who have the write, and those who are
-    /// likely to have it soon.
+    /// Asks enough fallback nodes to cover the `missing` acknowledgements, less those that are
+    /// still expected in time.
     pub(in crate::shard) fn ask<T: Table>(
         &mut self,
         shard: &mut Shard,
@@ -161,8 +161,8 @@ impl Fallbacks {
         }
     }
 
-    /// The member in whose place the next node is asked: one that has nobody yet, and those first
-    /// that are known not to have the write.
+    /// The replica that the next fallback stands in for: one without a fallback yet, preferring
+    /// those known to lack the write.
     fn target(&self, members: &[(NodeId, Ack)]) -> Option<NodeId> {
         let keeps = |ack: Ack| matches!(ack, Ack::Waiting | Ack::Durable);
         let has_one =
@@ -171,7 +171,7 @@ impl Fallbacks {
         open.min_by_key(|(_, ack)| *ack == Ack::Waiting).map(|(node, _)| *node)
     }
 
-    /// What is the matter with those that do not keep the write, in words.
+    /// Describes the problem with each fallback node that has not stored the write.
     pub(in crate::shard) fn troubles(&self, shard: &Shard) -> Vec<String> {
         let asked = self.asked.iter();
         asked.filter_map(|&(node, _, ack)| ack.trouble(&shard.name(node))).collect()
@@ -179,7 +179,7 @@ impl Fallbacks {
 }
 
 impl Ack {
-    /// Why it does not count, for people.
+    /// Why this acknowledgement does not count, for error messages.
     pub(in crate::shard) fn trouble(self, name: &str) -> Option<String> {
         match self {
             Self::Durable => None,
