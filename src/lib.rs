@@ -1,7 +1,12 @@
-//! Peerage: a key-value store of equals. The map of the crate is in ARCHITECTURE.md.
+//! Peerage: a masterless, Dynamo-style key-value store. ARCHITECTURE.md is the map of the crate.
+//!
+//! Applications use [`client`], and [`sim::application`] to test themselves against a simulated
+//! cluster. The modules `cli`, `load`, `marks`, `planted`, `shard`, `store`, `turn` and `wire` are
+//! internals and are hidden from this documentation; their paths still resolve.
 
 pub mod api;
 pub mod causality;
+#[doc(hidden)]
 pub mod cli;
 pub mod client;
 pub mod cluster;
@@ -9,17 +14,24 @@ pub mod config;
 mod encoding;
 pub mod hash;
 pub mod limits;
+#[doc(hidden)]
 pub mod load;
+#[doc(hidden)]
 pub mod marks;
+#[doc(hidden)]
 pub mod planted;
 mod prefetch;
 mod seq;
 pub mod server;
+#[doc(hidden)]
 pub mod shard;
 pub mod sim;
+#[doc(hidden)]
 pub mod store;
 pub mod time;
+#[doc(hidden)]
 pub mod turn;
+#[doc(hidden)]
 pub mod wire;
 
 /// Whether tests that measure take their full length.

@@ -10,6 +10,7 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
+use crate::encoding::Hex;
 use crate::hash::{digest, equal};
 use crate::limits::{AUTH_FAILURES_MAX, AUTH_FAILURES_MS};
 
@@ -142,8 +143,7 @@ impl Grant {
 
     /// Its line in the file, without the line end.
     pub fn line(&self) -> String {
-        let hex = self.digest.iter().fold(String::new(), |hex, byte| format!("{hex}{byte:02x}"));
-        format!("{hex} {} {}", self.role, self.name)
+        format!("{} {} {}", Hex(&self.digest), self.role, self.name)
     }
 
     fn parse(line: &str) -> Result<Self, &'static str> {

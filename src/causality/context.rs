@@ -11,6 +11,7 @@
 //! The empty token is valid too: "I have seen nothing".
 
 use super::{Actor, VersionVector};
+use crate::encoding::put_varint;
 use crate::hash::{PartitionId, crc16};
 use crate::limits::CONTEXT_BYTES_MAX;
 
@@ -40,10 +41,10 @@ pub fn encode_context(partition: PartitionId, seen: &VersionVector) -> Vec<u8> {
     let mut token = Vec::with_capacity(length);
     token.push(FORMAT);
     token.extend_from_slice(&partition.0.to_le_bytes());
-    push_varint(&mut token, count);
+    put_varint(&mut token, count);
     for (actor, seq) in seen.iter() {
         token.extend_from_slice(&actor.0.to_le_bytes());
-        push_varint(&mut token, seq);
+        put_varint(&mut token, seq);
     }
     let sum = crc16(&token);
     token.extend_from_slice(&sum.to_le_bytes());
@@ -92,16 +93,6 @@ fn varint_bytes(value: u64) -> usize {
         left >>= 7;
     }
     bytes
-}
-
-pub(super) fn push_varint(out: &mut Vec<u8>, mut value: u64) {
-    while value >= 0x80 {
-        let [low, ..] = value.to_le_bytes();
-        out.push(low | 0x80);
-        value >>= 7;
-    }
-    let [low, ..] = value.to_le_bytes();
-    out.push(low);
 }
 
 pub(super) fn take<'a, const N: usize>(rest: &mut &'a [u8]) -> Result<&'a [u8; N], ContextError> {

@@ -2,6 +2,7 @@
 
 use std::{fmt, mem};
 
+use crate::encoding::Hex;
 use serde::{Deserialize, Serialize};
 use smallvec::SmallVec;
 
@@ -163,7 +164,7 @@ impl FromIterator<Dot> for VersionVector {
 /// All 32 hexadecimal digits.
 impl fmt::Display for NodeId {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.0.iter().try_for_each(|byte| write!(f, "{byte:02x}"))
+        fmt::Display::fmt(&Hex(&self.0), f)
     }
 }
 

@@ -22,8 +22,9 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
-use super::context::{push_varint, take, take_varint};
+use super::context::{take, take_varint};
 use super::{Actor, PartitionClock};
+use crate::encoding::put_varint;
 use crate::hash::{PartitionId, Token, crc16};
 use crate::limits::SESSION_ENTRIES_MAX;
 
@@ -135,11 +136,11 @@ impl SessionToken {
             for (actor, base, above) in seen.parts() {
                 let place = actors.binary_search(&actor).expect("the list has every actor");
                 push_length(&mut token, place);
-                push_varint(&mut token, base);
+                put_varint(&mut token, base);
                 push_length(&mut token, above.len());
                 for &(word, bits) in above {
-                    push_varint(&mut token, word);
-                    push_varint(&mut token, bits);
+                    put_varint(&mut token, word);
+                    put_varint(&mut token, bits);
                 }
             }
         }
@@ -209,7 +210,7 @@ fn push_ascending<T>(list: &mut Vec<T>, next: T, key: impl Fn(&T) -> u64) -> Opt
 }
 
 fn push_length(token: &mut Vec<u8>, length: usize) {
-    push_varint(token, u64::try_from(length).expect("a length fits 64 bits"));
+    put_varint(token, u64::try_from(length).expect("a length fits 64 bits"));
 }
 
 #[cfg(test)]

@@ -18,6 +18,7 @@ use super::identity::node_id;
 use super::placement;
 use crate::api::{BucketChange, Buckets};
 use crate::causality::{NodeId, NodeTag, Ring};
+use crate::encoding::Hex;
 use crate::hash::{CURSOR_MARKS, PartitionId};
 use crate::limits;
 
@@ -219,7 +220,7 @@ impl Layout {
 
 impl fmt::Display for ClusterId {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.0.iter().try_for_each(|byte| write!(f, "{byte:02x}"))
+        fmt::Display::fmt(&Hex(&self.0), f)
     }
 }
 

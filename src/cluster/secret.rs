@@ -24,6 +24,7 @@ use thiserror::Error;
 
 use super::{ClusterId, Hello};
 use crate::causality::NodeId;
+use crate::encoding::Hex;
 use crate::hash::equal;
 
 /// Bytes of a secret, of a nonce, and of a proof.
@@ -153,7 +154,7 @@ impl Secret {
 
     /// Its 64 hexadecimal digits.
     pub fn to_hex(&self) -> String {
-        self.0.iter().fold(String::new(), |hex, byte| format!("{hex}{byte:02x}"))
+        Hex(&self.0).to_string()
     }
 
     fn context(&self, covered: &Covered) -> hmac::Context {

@@ -1,14 +1,13 @@
 //! What INFO, STATUS and RING show in JSON: this node, its cluster, the ring.
 
 use std::collections::BTreeMap;
-use std::fmt::Write;
 
 use bytes::BytesMut;
 use serde_json::{Map, Value, json};
 
 use crate::api::Bucket;
 use crate::causality::NodeId;
-use crate::cluster::{ClusterId, Health, Layout, Phase};
+use crate::cluster::{Health, Layout, Phase};
 use crate::wire::Facts;
 
 /// What a member without partitions should know about itself.
@@ -34,7 +33,7 @@ pub(super) fn put_info(out: &mut BytesMut, facts: &Facts<'_>) {
             "cluster_port": facts.cluster_port,
             "version": env!("CARGO_PKG_VERSION"),
             "id": view.me.to_string(),
-            "cluster": layout.map(|layout| cluster_name(layout.cluster)),
+            "cluster": layout.map(|layout| layout.cluster.to_string()),
             "members": layout.map_or(0, |layout| layout.roles.len()),
             "partitions_owned": layout.map_or(0, |layout| layout.owned_by(view.me)),
             "shards": facts.shards,
@@ -123,7 +122,7 @@ pub(super) fn put_status(out: &mut BytesMut, facts: &Facts<'_>) {
             "id": view.me.to_string(),
             "phase": phase,
             "detail": detail,
-            "cluster": layout.map(|layout| cluster_name(layout.cluster)),
+            "cluster": layout.map(|layout| layout.cluster.to_string()),
             "epoch": layout.map_or(0, |layout| layout.epoch),
             "partitions": layout.map(|layout| layout.partitions),
             "replicas": layout.map(|layout| layout.replicas),
@@ -238,13 +237,6 @@ fn arcs(layout: &Layout) -> Vec<Value> {
 
 fn name_of(layout: &Layout, node: NodeId) -> &str {
     layout.roles.get(&node).map_or("?", |role| role.name.as_str())
-}
-
-fn cluster_name(cluster: ClusterId) -> String {
-    cluster.0.iter().fold(String::new(), |mut name, byte| {
-        write!(name, "{byte:02x}").expect("a string takes any text");
-        name
-    })
 }
 
 fn put(out: &mut BytesMut, object: &Value) {

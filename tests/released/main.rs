@@ -1,0 +1,16 @@
+//! Programs written against release e919b45 keep working.
+//!
+//! Most of this test is that it compiles. `client.rs` and `lost_update.rs` are the examples of that
+//! release, byte for byte, and must not be edited.
+
+#[allow(dead_code, reason = "it needs a running node, so it is only compiled")]
+mod client;
+#[allow(dead_code, reason = "its main function runs more seeds than a test should")]
+mod lost_update;
+mod paths;
+
+#[test]
+fn the_released_simulation_example_still_finds_its_lost_update() {
+    let trial = lost_update::failure(false, 1..100).expect("an update is lost with some seed");
+    assert!(trial.verdict.is_err(), "{trial}");
+}
