@@ -1,5 +1,5 @@
-//! The client of the command line: flags for where to ask and for levels, and the library's client
-//! with its outcomes told in the words of this program, with the exit codes that they have.
+//! The CLI's client: connection and consistency-level flags, and a blocking wrapper around the
+//! library client that maps its errors to messages and exit codes.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -16,79 +16,79 @@ use crate::client::{self, Answer, Call, Error, Kind, Reason, Refused};
 use crate::config::Config;
 use crate::limits;
 
-/// Where to send requests and how to show what comes back.
+/// Connection and output flags.
 #[derive(Args, Clone, Debug)]
 pub(crate) struct ClientFlags {
-    /// Node to ask; several (repeated or with commas) are tried in turn
+    /// Node to connect to; several (repeated or comma-separated) are tried in order
     #[arg(long, value_name = "HOST:PORT", env = "PEERAGE_ADDR", value_delimiter = ',')]
     #[arg(default_value = "127.0.0.1:6379", hide_env_values = true, value_parser = parse_addr)]
     pub(crate) addr: Vec<String>,
-    /// Time that a request may take, 1 to 60000 [default: 1000 for reads, 2000 for writes]
+    /// Request timeout, 1 to 60000 [default: 1000 for reads, 2000 for writes]
     #[arg(long, value_name = "MS", env = "PEERAGE_TIMEOUT_MS", hide_env_values = true)]
     #[arg(value_parser = clap::value_parser!(u32).range(1..=i64::from(limits::TIMEOUT_MS_MAX)))]
     pub(crate) timeout_ms: Option<u32>,
-    /// File with the token to show; without it, the variable `PEERAGE_TOKEN`
+    /// File with the authentication token; if omitted, `PEERAGE_TOKEN` is used
     #[arg(long, value_name = "FILE", env = "PEERAGE_TOKEN_FILE", hide_env_values = true)]
     pub(crate) token_file: Option<PathBuf>,
-    /// File that keeps what was seen, from one command to the next: no read shows less than before,
-    /// whichever node answers; made where there is none
+    /// File that carries a session across commands, so that no read returns older data than before,
+    /// on any node; created if missing
     #[arg(long, value_name = "FILE", env = "PEERAGE_SESSION_FILE", hide_env_values = true)]
     pub(crate) session_file: Option<PathBuf>,
-    /// Bucket of the keys [default: default]
+    /// Bucket to use [default: default]
     #[arg(long, value_name = "NAME", env = "PEERAGE_BUCKET", hide_env_values = true)]
     pub(crate) bucket: Option<String>,
-    /// How results are written [default: table on a terminal, jsonl elsewhere]
+    /// Output format [default: table on a terminal, jsonl elsewhere]
     #[arg(long, short, value_name = "FORMAT", env = "PEERAGE_OUTPUT", hide_env_values = true)]
     pub(crate) output: Option<Format>,
 }
 
-/// How many replicas a read needs.
+/// Consistency flags of a read.
 #[derive(Args, Clone, Debug, Default)]
 pub(crate) struct ReadLevel {
-    /// Replicas that must answer [default: that of the bucket, which is sloppy unless it was set]
+    /// Read consistency level [default: the bucket's level, sloppy unless changed]
     #[arg(long, value_name = "LEVEL", env = "PEERAGE_LEVEL", hide_env_values = true)]
     level: Option<Level>,
-    /// Number of replicas that must answer, in place of that of the level
+    /// Number of replicas that must answer (R), overriding the level
     #[arg(short, value_name = "N")]
     r: Option<u8>,
 }
 
-/// How many replicas a write needs.
+/// Consistency flags of a write.
 #[derive(Args, Clone, Debug, Default)]
 pub(crate) struct WriteLevel {
-    /// Replicas on whose disks it must be [default: that of the bucket, sloppy unless it was set]
+    /// Write consistency level [default: the bucket's level, sloppy unless changed]
     #[arg(long, value_name = "LEVEL", env = "PEERAGE_LEVEL", hide_env_values = true)]
     level: Option<Level>,
-    /// Number of replicas on whose disks it must be, in place of that of the level
+    /// Number of replicas that must store the write durably (W), overriding the level
     #[arg(short, value_name = "N")]
     w: Option<u8>,
 }
 
-/// The levels as words of the command line.
+/// Values of `--level`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub(crate) enum Level {
     /// One replica
     One,
-    /// A majority; other nodes may keep a write for replicas that are away
+    /// Sloppy quorum: a majority, where other nodes may stand in for unreachable replicas
     Sloppy,
-    /// A majority
+    /// A majority of the replicas
     Quorum,
-    /// A majority, and what a read shows is durable on one
+    /// A majority; a read replies only once its result is durable on a majority
     Strict,
     /// Every replica
     All,
 }
 
-/// A client that is waited for.
+/// A blocking client.
 #[derive(Debug)]
 pub(crate) struct Client {
     runtime: Runtime,
     library: client::Client,
-    /// Where what it has seen is kept.
+    /// File that persists the session token.
     session_file: Option<PathBuf>,
 }
 
-/// HOST:PORT, or HOST with the default port.
+/// Parses HOST:PORT, or HOST with the default port.
 pub(crate) fn parse_addr(text: &str) -> Result<String, String> {
     let port = Config::default().port;
     match text.rsplit_once(':') {
@@ -121,18 +121,18 @@ impl ClientFlags {
         })
     }
 
-    /// The same, which waits so many milliseconds for an answer unless the user says otherwise.
+    /// Like `client`, but with `timeout_ms` as the default timeout.
     pub(crate) fn patient_client(&self, timeout_ms: u32) -> Result<Client, Failure> {
         let timeout_ms = self.timeout_ms.or(Some(timeout_ms));
         Self { timeout_ms, ..self.clone() }.client()
     }
 
-    /// The same for what is not about the keys of a bucket.
+    /// These flags without the bucket, for commands that do not access keys.
     pub(crate) fn outside_buckets(&self) -> Self {
         Self { bucket: None, ..self.clone() }
     }
 
-    /// The format asked for, or the one for where the output goes.
+    /// The requested output format, or the default for stdout.
     pub(crate) fn format(&self) -> Format {
         self.output.unwrap_or_else(Format::default_for_stdout)
     }
@@ -186,26 +186,26 @@ impl Client {
         Ok(Self { runtime: serve::runtime()?, library: client, session_file: None })
     }
 
-    /// Another client with the same settings, which begins with the node at this place, counted
-    /// round. Nobody but [`Client::join`] keeps what it sees.
+    /// Another client with the same settings, starting at the node with index `place` (modulo the
+    /// node count). Its session is saved only through [`Client::join`].
     pub(crate) fn apart(&self, place: usize) -> Result<Self, Failure> {
         let library = self.library.clone().starting_at(place);
         Ok(Self { runtime: serve::runtime()?, library, session_file: None })
     }
 
-    /// What it has seen, if it carries that.
+    /// The session token, if the client uses a session.
     pub(crate) fn session(&self) -> Option<&str> {
         self.library.session()
     }
 
-    /// Takes over what others have seen that were made with [`Client::apart`].
+    /// Merges and saves the sessions of clients created by [`Client::apart`].
     pub(crate) fn join(&mut self, seen: Vec<String>) -> Result<(), Failure> {
         self.library.join_sessions(seen.into_iter());
         self.keep_session()
     }
 
-    /// The reply to `call`, from the first node that does it. A read that found no such key is a
-    /// reply, told by [`Answer::is_not_found`].
+    /// Sends `call`, with failover to the next node. A missing key is a successful reply; see
+    /// [`Answer::is_not_found`].
     pub(crate) fn call(&mut self, call: &Call) -> Result<Answer, Failure> {
         let answer = self.runtime.block_on(self.library.call(call));
         if answer.is_ok() {
@@ -220,7 +220,7 @@ impl Client {
         })
     }
 
-    /// Writes down what was seen, for the next command.
+    /// Saves the session token for the next command.
     fn keep_session(&self) -> Result<(), Failure> {
         let (Some(file), Some(session)) = (&self.session_file, self.library.session()) else {
             return Ok(());
@@ -231,7 +231,7 @@ impl Client {
         })
     }
 
-    /// The outcomes of all calls, sent over one connection without waiting in between.
+    /// Pipelines the calls over one connection and returns their outcomes.
     pub(crate) fn pipeline(&mut self, calls: &[Call]) -> Vec<Result<Answer, Error>> {
         self.runtime.block_on(self.library.pipeline(calls))
     }
@@ -254,7 +254,7 @@ fn with_next_step(reason: &Reason) -> String {
     format!("{reason}{next_step}")
 }
 
-/// What a user of the command line can do about a refusal, where its text does not say so.
+/// CLI-specific advice for an error code whose message gives none.
 fn next_step(code: &str) -> &'static str {
     match code {
         "unavailable" => "; retry, or ask for fewer replicas with --level one",
@@ -269,7 +269,7 @@ fn next_step(code: &str) -> &'static str {
     }
 }
 
-/// What is left to be said about the effect of a refusal: nothing of a read, and nothing twice.
+/// The "nothing was applied" suffix, unless the call is a read or the message already says so.
 fn applied(kind: Kind, said: &str) -> &'static str {
     match kind {
         Kind::Write if !said.contains("nothing was applied") => " Nothing was applied.",
@@ -299,8 +299,8 @@ mod tests {
 
     use super::*;
 
-    /// A node that reads one line from each of `replies.len()` connections and answers with the
-    /// text, or closes the connection where there is none. Gives what it was asked.
+    /// A mock node that reads one line from each of `replies.len()` connections and sends the
+    /// reply, or closes the connection on `None`. The thread returns the requests.
     fn node(replies: &'static [Option<&'static str>]) -> (String, JoinHandle<Vec<String>>) {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let addr = listener.local_addr().unwrap().to_string();
@@ -324,7 +324,7 @@ mod tests {
         Client::new(addrs, timeout_ms).unwrap()
     }
 
-    /// An address where nobody can listen.
+    /// An address on which nothing can listen.
     fn nobody() -> String {
         String::from("127.0.0.1:0")
     }

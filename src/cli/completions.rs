@@ -1,4 +1,4 @@
-//! `completions`: what a shell needs to complete the commands and flags of `peerage`.
+//! `completions`: generates shell completion scripts.
 
 use std::io::{self, Write};
 
@@ -18,13 +18,13 @@ Examples:
 
 Write the file anew after an update. Keys are not completed: nothing is asked of a cluster.")]
 pub(crate) struct Completions {
-    /// For which shell
+    /// Shell to generate the script for
     shell: Shell,
 }
 
 impl Completions {
     pub(crate) fn run(&self) -> Result<(), Failure> {
-        // Into memory first: the generator panics where its output is closed.
+        // Generate into memory first: the generator panics if its output is closed.
         let mut script = Vec::new();
         clap_complete::generate(self.shell, &mut Cli::command(), "peerage", &mut script);
         io::stdout().lock().write_all(&script).map_err(Failure::output)

@@ -1,4 +1,4 @@
-//! How a command ends when it does not end well: what happened, and the exit code that says so.
+//! Command errors and their exit codes.
 
 use std::io;
 use std::process::ExitCode;
@@ -9,16 +9,16 @@ use thiserror::Error;
 /// what to do next.
 #[derive(Debug, Error)]
 pub(crate) enum Failure {
-    /// The operation failed and nothing of it was applied, or the text says what was. Exit code 1.
+    /// The operation failed. Nothing was applied unless the message says otherwise. Exit code 1.
     #[error("{0}")]
     Failed(String),
-    /// The command line, a variable or the settings file is wrong; nothing was done. Exit code 2.
+    /// An argument, environment variable or setting is invalid; nothing was done. Exit code 2.
     #[error("{0}")]
     Usage(String),
     /// It is not known whether the write was applied. Exit code 3.
     #[error("{0}")]
     Unknown(String),
-    /// The reader of the output has gone away, as `head` does: nobody is left to be told.
+    /// The output pipe was closed, for example by `head`. Nothing is reported.
     #[error("the output was closed")]
     OutputClosed,
 }
@@ -44,13 +44,13 @@ impl Failure {
         }
     }
 
-    /// A reply that cannot be understood.
+    /// A malformed reply.
     #[expect(clippy::needless_pass_by_value, reason = "it takes the place of the reason")]
     pub(crate) fn unreadable(why: String) -> Self {
         Self::Failed(format!("the node sent a reply that cannot be read: {why}"))
     }
 
-    /// Tells the user on stderr, and gives the exit code.
+    /// Prints the error to stderr and returns the exit code.
     pub(crate) fn report(&self) -> ExitCode {
         match self {
             Self::OutputClosed => {}

@@ -1,8 +1,8 @@
-//! The command line: `serve`, `dev` and everything that a user asks of a running cluster.
+//! The command line: `serve`, `dev`, and the client commands for a running cluster.
 //!
-//! Data commands speak newline-JSON to any node, as any other client does; they have no way in
-//! that others lack. Results go to stdout, everything else to stderr. Exit codes: 0 done, 1 the
-//! operation failed, 2 bad usage, 3 it is not known whether a write was applied.
+//! Data commands use the newline-JSON protocol like any other client, with no special access.
+//! Results go to stdout, everything else to stderr. Exit codes: 0 success, 1 the operation failed,
+//! 2 bad usage, 3 the outcome of a write is unknown.
 
 mod admin;
 mod bench;
@@ -61,7 +61,7 @@ struct Cli {
 enum Command {
     /// Run one node
     Serve(Box<serve::Serve>),
-    /// Run a whole cluster in this process, with a prompt to break and heal it
+    /// Run a whole cluster in this process, with a prompt for fault injection
     Dev(dev::Dev),
     /// Read a key
     Get(data::keys::Get),
@@ -71,43 +71,43 @@ enum Command {
     Del(data::keys::Del),
     /// Read several keys
     Mget(data::keys::Mget),
-    /// Write many keys at once, all or nothing
+    /// Write many keys as one atomic batch
     Bulk(data::bulk::Bulk),
     /// List keys
     Scan(data::scan::Scan),
-    /// Write JSON lines into the cluster
+    /// Import keys and values from JSON lines
     Import(data::import::Import),
-    /// Write the keys and values of the cluster as JSON lines
+    /// Export keys and values as JSON lines
     Export(data::export::Export),
     /// Show the cluster as a node sees it
     Status(admin::status::Status),
-    /// Show who owns which part of the ring
+    /// Show the ring: partitions and their replica sets
     Ring(admin::status::Ring),
-    /// Show where a key lies and what each replica holds of it
+    /// Show a key's replicas and the versions that each one holds
     Explain(admin::status::Explain),
-    /// Tell whether all replicas are equal, and who is behind
+    /// Check that replicas have converged, and show which ones lag
     Verify(admin::verify::Verify),
-    /// Tell what became of a write
+    /// Look up by request id whether a write was applied
     Outcome(data::outcome::Outcome),
-    /// List keys with several concurrent values
+    /// List keys that have siblings (concurrent values)
     Conflicts(admin::status::Conflicts),
-    /// Make, change and list buckets: named sets of keys with a policy each
+    /// Create, change and list buckets: key namespaces with their own policy
     Bucket(admin::bucket::BucketCommand),
-    /// Say how concurrent values are brought together, by what their keys begin with
+    /// Set and list the rules that merge siblings, by key prefix
     Policy(admin::policy::PolicyCommand),
-    /// Make a secret for the nodes of a cluster
+    /// Generate a cluster secret
     Secret(admin::secret::SecretCommand),
-    /// Make and list the tokens of clients
+    /// Create and list client authentication tokens
     Token(admin::token::TokenCommand),
-    /// Measure speed, and what is left after kill -9
+    /// Benchmark throughput, or test durability under kill -9
     Bench(bench::Bench),
-    /// Run whole clusters in virtual time, with everything going wrong that can
+    /// Run deterministic cluster simulations with fault injection
     Sim(sim::Sim),
-    /// Write what a shell needs to complete commands and flags
+    /// Generate a shell completion script
     Completions(completions::Completions),
 }
 
-/// Runs the command line of this process, and gives its exit code.
+/// Runs the command line of this process and returns its exit code.
 pub fn main() -> ExitCode {
     let args: Vec<OsString> = std::env::args_os().collect();
     if let Some(refusal) = unsupported::refusal(&args) {
@@ -116,8 +116,8 @@ pub fn main() -> ExitCode {
     let cli = match Cli::try_parse_from(args) {
         Ok(cli) => cli,
         Err(error) => {
-            // Help and version are such errors too, with exit code 0; where nobody reads them
-            // there is nothing left to do.
+            // Clap reports help and version as errors too, with exit code 0. If printing fails,
+            // there is nowhere to report that.
             let _ = error.print();
             return ExitCode::from(u8::try_from(error.exit_code()).unwrap_or(2));
         }
@@ -165,7 +165,7 @@ impl Command {
     }
 }
 
-/// Variables that stand for no flag: the filter of the log, and those of the tests.
+/// Environment variables without a flag: the log filter, test settings and credentials.
 const OWN_VARIABLES: [&str; 6] = [
     "PEERAGE_LOG",
     "PEERAGE_FULL",
@@ -175,7 +175,7 @@ const OWN_VARIABLES: [&str; 6] = [
     admin::token::VARIABLE,
 ];
 
-/// A misspelt variable would be a setting that is silently not made.
+/// Warns about unknown `PEERAGE_*` variables, because a typo would otherwise go unnoticed.
 fn warn_of_unknown_variables() {
     let known = known_variables(Cli::command());
     for (name, _) in std::env::vars_os() {
@@ -201,7 +201,7 @@ fn known_variables(mut cli: clap::Command) -> Vec<String> {
 fn show_logs(level: &str) {
     let filter =
         EnvFilter::try_from_env("PEERAGE_LOG").unwrap_or_else(|_unset| EnvFilter::new(level));
-    // Escape sequences in a file help nobody.
+    // Keep ANSI escapes out of log files.
     let colours = io::stderr().is_terminal();
     let logs = tracing_subscriber::fmt().with_env_filter(filter).with_ansi(colours);
     let _ = logs.with_writer(io::stderr).try_init();

@@ -1,4 +1,4 @@
-//! Free ports, and directories that go away: what nodes on this machine need for a while.
+//! Free ports and temporary directories for short-lived local nodes.
 
 use std::fs;
 use std::io;
@@ -7,9 +7,9 @@ use std::path::{Path, PathBuf};
 
 use super::failure::Failure;
 
-/// What is added to the port for clients to give the port for nodes.
+/// Offset from a node's client port to its cluster port.
 const CLUSTER_PORT_OFFSET: u16 = 1_000;
-/// Where the data lies, and whether it is removed at the end.
+/// A data directory, either given by the user or temporary.
 #[derive(Debug)]
 pub(crate) struct Directory {
     path: PathBuf,
@@ -17,7 +17,7 @@ pub(crate) struct Directory {
 }
 
 impl Directory {
-    /// The directory that was asked for, or a new one for `command` that can be removed.
+    /// Creates the requested directory, or else a temporary one named after `command`.
     pub(crate) fn new(asked: Option<&Path>, command: &str) -> Result<Self, Failure> {
         let failed = |path: &Path, error: &io::Error| {
             Failure::Failed(format!("cannot create {}: {error}", path.display()))
@@ -32,7 +32,7 @@ impl Directory {
             let path = std::env::temp_dir().join(format!("peerage-{command}-{process}-{attempt}"));
             match fs::create_dir(&path) {
                 Ok(()) => return Ok(Self { path, is_scratch: true }),
-                // Left behind by a process that had this number before.
+                // Left behind by an earlier process with the same pid.
                 Err(error) if error.kind() == io::ErrorKind::AlreadyExists && attempt < 100 => {
                     attempt += 1;
                 }
@@ -41,17 +41,16 @@ impl Directory {
         }
     }
 
-    /// Where it is.
     pub(crate) fn path(&self) -> &Path {
         &self.path
     }
 
-    /// Whether it will be removed.
+    /// Whether the directory is temporary.
     pub(crate) fn is_scratch(&self) -> bool {
         self.is_scratch
     }
 
-    /// Removes it with all that it holds, unless it was asked for.
+    /// Removes the directory and its contents, if it is temporary.
     pub(crate) fn remove(&mut self) {
         if std::mem::take(&mut self.is_scratch)
             && let Err(error) = fs::remove_dir_all(&self.path)
@@ -61,7 +60,7 @@ impl Directory {
     }
 }
 
-/// Ports for clients and for nodes: from `first` on, or free ones where that is 0.
+/// Client and cluster port pairs: consecutive from `first`, or free ports if `first` is 0.
 pub(crate) fn ports(first: u16, count: usize) -> Result<Vec<(u16, u16)>, Failure> {
     if first != 0 {
         let pair = |index: usize| {
@@ -72,7 +71,7 @@ pub(crate) fn ports(first: u16, count: usize) -> Result<Vec<(u16, u16)>, Failure
             Failure::Usage(format!("ports from {first} on do not fit; take a smaller --port"))
         });
     }
-    // Held together until all are known, so that none is given twice.
+    // Keep all listeners open until the end, so that no port is returned twice.
     let any = SocketAddr::from((Ipv4Addr::LOCALHOST, 0));
     let free = || TcpListener::bind(any).and_then(|held| Ok((held.local_addr()?.port(), held)));
     let held = (0..count * 2).map(|_| free()).collect::<Result<Vec<_>, _>>();

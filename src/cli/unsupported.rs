@@ -1,11 +1,11 @@
-//! What this version does not have yet, refused by name: with what it will be, and what to do
-//! until then. A flag that is ignored would be a promise that is not kept.
+//! Rejects commands and flags that are planned but not implemented, and names an alternative.
+//! Silently ignoring such a flag would mislead the user.
 
 use std::ffi::OsString;
 
 use super::failure::Failure;
 
-/// Commands of later versions.
+/// Planned commands.
 const COMMANDS: [(&str, &str); 11] = [
     ("top", "will show the cluster live; use `peerage status` until then"),
     ("cluster", "will plan and commit changes of the layout; nodes join by --seed until then"),
@@ -20,7 +20,7 @@ const COMMANDS: [(&str, &str); 11] = [
     ("config", "will check and show settings; `peerage serve --help` lists them"),
 ];
 
-/// Flags of later versions, of `serve` and `dev`.
+/// Planned flags of `serve` and `dev`.
 const FLAGS: [(&str, &str); 4] = [
     ("--http-port", "will serve HTTP, the console and metrics on a third port"),
     (
@@ -31,7 +31,7 @@ const FLAGS: [(&str, &str); 4] = [
     ("--primary", "will make this node the first primary; this version has no primary"),
 ];
 
-/// The refusal of a command line that uses what comes later.
+/// The error for a command line that uses a planned command or flag, if it does.
 pub(crate) fn refusal(args: &[OsString]) -> Option<Failure> {
     let mut words = args.iter().skip(1).map(|word| word.to_string_lossy());
     let command = words.next()?;

@@ -1,25 +1,26 @@
-//! Your own application against a simulated Peerage: is it right in every world that can be?
+//! Tests your own application against a simulated Peerage cluster, with fault injection.
 //!
-//! A program that is right on one machine may lose data on a store of siblings: two clients read,
-//! both write, and one of them forgets what the other wrote. A test on a laptop rarely meets that
-//! instant. Here it is met in seconds of work: five simulated nodes run the code of production for
-//! thirty virtual seconds, in which links lose and delay, power goes, disks fail and clocks jump,
-//! while the clients of your application ask and are answered through the protocol of production.
+//! A program that is correct on one machine may lose data on a store with siblings: two clients
+//! read, both write, and one update is lost. An ordinary test rarely hits that race, but the
+//! simulator finds it in seconds. Five simulated nodes run the production code for thirty virtual
+//! seconds, with message loss and delay, power loss, disk failures and clock jumps, while your
+//! application's clients send requests over the production protocol.
 //!
-//! # How
+//! # Usage
 //!
-//! Implement [`Application`] for a value that holds the state of all clients, each at its number:
+//! Implement [`Application`] for a value that holds the state of all clients, indexed by number:
 //!
-//! * [`Application::next`] says what client 0, 1, ... does now: [`Next::Ask`] a [`Question`],
-//!   [`Next::Wait`], or [`Next::Stop`]. It is called again when the answer has come. All chance
-//!   must come from the [`Draws`] that it is given; then a seed is one history, on every machine.
-//! * [`Application::answered`] hands over each [`Answer`]. Every question gets exactly one, be it
+//! * [`Application::next`] returns the next action of client 0, 1, ...: [`Next::Ask`] a
+//!   [`Question`], [`Next::Wait`], or [`Next::Stop`]. It is called again once the reply has
+//!   arrived. All randomness must come from the [`Draws`] argument, so that a seed produces the
+//!   same history on every machine.
+//! * [`Application::answered`] delivers each [`Answer`]. Every request gets exactly one, possibly
 //!   [`Answer::Unknown`].
-//! * [`Application::judge`] looks at what is there when the time is over, everything is mended and
-//!   all replicas agree, and says in words what is wrong with it.
+//! * [`Application::judge`] checks the final state, after all faults are healed and the replicas
+//!   have converged, and describes anything that is wrong with it.
 //!
-//! Then let [`first_failure`] run it over some seeds. What it returns names the seed; [`try_once`]
-//! with [`Options::swarm`] of that seed runs the same history again.
+//! Then run it over some seeds with [`first_failure`]. The result names the failing seed;
+//! [`try_once`] with [`Options::swarm`] of that seed replays the same history.
 //!
 //! ```
 //! use peerage::sim::application::{Answer, Application, Draws, End, Next, Question, first_failure};
@@ -58,20 +59,20 @@
 //! assert!(first_failure(1..3, || Notes([None, None])).is_none());
 //! ```
 //!
-//! `examples/lost_update.rs` is a whole one: a shopping cart that loses what was put into it, and
-//! the line that mends it.
+//! `examples/lost_update.rs` is a complete example: a shopping cart that loses items, and the
+//! one-line fix.
 //!
-//! # What to know
+//! # Notes
 //!
-//! * Times are virtual microseconds; waiting costs nothing. A seed takes about a tenth of a second.
-//! * Keys and values are text. Two writes of one value stay two writes: the world marks each value
-//!   on its way to the store and takes the mark off again.
-//! * A client asks one thing at a time and is connected to one node. When that dies, or now and
-//!   then anyway, it goes to another one, as a client behind a load balancer does.
-//! * That an answer is [`Answer::Refused`] says that nothing was written, now or later. After
-//!   [`Answer::Unknown`] the write may be there or not, and a judge must allow for both.
-//! * The promises of Peerage itself are checked in the same runs; where one is broken the
-//!   [`Trial`] says so, and that is our bug, not yours.
+//! * Times are virtual microseconds, so waiting is free. A seed takes about a tenth of a second.
+//! * Keys and values are text. Two writes of the same value remain distinct: the simulator adds a
+//!   unique suffix to each value on its way to the store and strips it on the way back.
+//! * A client has one request in flight and is connected to one node. It switches to another node
+//!   when that one dies, and occasionally at random, like a client behind a load balancer.
+//! * [`Answer::Refused`] means that the write was not applied and never will be. After
+//!   [`Answer::Unknown`] it may or may not have been applied, and your check must allow both.
+//! * Peerage's own invariants are checked in the same runs. If one is violated, the [`Trial`]
+//!   reports it; that is a bug in Peerage, not in your application.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -88,86 +89,87 @@ use super::world::{Happening, World};
 use crate::api::Level;
 use crate::hash::Key;
 
-/// Between the value of an application and the number that makes it unique.
+/// Separates an application's value from the suffix that makes it unique.
 const MARK: char = '~';
-/// Operations that each client of an application begins in a second, at most.
+/// Maximum operations per second of each application client.
 const PACE: u64 = 1_000;
 
-/// What is put to the test: the clients of a program that uses Peerage.
+/// The system under test: the clients of a program that uses Peerage.
 pub trait Application {
-    /// How many clients there are, 1 to 64. They are numbered from 0.
+    /// The number of clients, 1 to 64. They are numbered from 0.
     fn clients(&self) -> usize {
         4
     }
 
-    /// What a client does now. It waits for no answer.
+    /// The next action of a client that has no request in flight.
     fn next(&mut self, client: usize, draws: &mut Draws<'_>) -> Next;
 
-    /// The answer to the last question of a client.
+    /// Delivers the reply to a client's last request.
     fn answered(&mut self, client: usize, answer: Answer);
 
-    /// Whether what is there at the end is right; else what is wrong, in words.
+    /// Checks the final state.
     ///
     /// # Errors
-    /// The text of the verdict.
+    ///
+    /// A description of what is wrong with it.
     fn judge(&self, end: &End) -> Result<(), String>;
 }
 
-/// What a client does.
+/// A client's next action.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Next {
-    /// It asks, and is called again when it has the answer.
+    /// Send a request; the client is called again after the reply.
     Ask(Question),
-    /// It is called again after so many virtual microseconds.
+    /// Sleep for this many virtual microseconds.
     Wait(u64),
-    /// It is not called any more.
+    /// Stop this client.
     Stop,
 }
 
-/// One question to the store.
+/// A request to the store.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Question {
     request: Request,
     level: Level,
 }
 
-/// What the store answered.
+/// The store's reply to a request.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Answer {
-    /// What a key holds: the value that plain readers are shown first, then its siblings. Empty =
-    /// there is no such key.
+    /// The key's values: the winner that a plain read returns, then its siblings. Empty if the key
+    /// does not exist.
     Values(Vec<String>),
-    /// The write is durable on as many replicas as its level asks for.
+    /// The write is durable on as many replicas as its consistency level requires.
     Done,
-    /// Nothing was done, for the reason that this code names (see docs/protocols.md).
+    /// The request was not applied; the string is the error code (see docs/protocols.md).
     Refused(String),
-    /// Nobody can tell: the write may be there or not. A read that ends so has done no harm.
+    /// The outcome is unknown: a write may or may not have been applied. For a read it is harmless.
     Unknown,
 }
 
-/// What every key holds at the end, as all replicas say.
+/// The final value of every key, as read from all replicas.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct End {
     values: BTreeMap<Key, Vec<String>>,
 }
 
-/// The only chance that an application may use; it comes from the seed.
+/// The seeded random source; an application must use no other.
 #[derive(Debug)]
 pub struct Draws<'a>(&'a mut Xoshiro256PlusPlus);
 
 /// One run of an application.
 #[derive(Debug)]
 pub struct Trial {
-    /// Where all chance came from.
+    /// The seed of the run.
     pub seed: u64,
-    /// What the application says of the end.
+    /// The application's verdict on the final state.
     pub verdict: Result<(), String>,
-    /// The run, with the promises of Peerage that it broke, if any.
+    /// The run, including any violations of Peerage's own invariants.
     pub outcome: Outcome,
 }
 
-/// Runs an application over the random worlds of these seeds, one after the other, and returns the
-/// first run that was not right. `None` = all were.
+/// Runs an application under the random faults of each seed in turn, and returns the first failing
+/// run, or `None` if all pass.
 pub fn first_failure<A>(seeds: Range<u64>, application: impl Fn() -> A) -> Option<Trial>
 where
     A: Application + 'static,
@@ -175,9 +177,10 @@ where
     seeds.map(|seed| try_once(Options::swarm(seed), application())).find(|trial| !trial.is_right())
 }
 
-/// Runs an application once in the world of these options. Their clients are the application's.
+/// Runs an application once with these options. Its clients replace those of the options.
 ///
 /// # Panics
+///
 /// When the application has no clients, or more than 64.
 pub fn try_once(options: Options, application: impl Application + 'static) -> Trial {
     let clients = application.clients();
@@ -192,32 +195,32 @@ pub fn try_once(options: Options, application: impl Application + 'static) -> Tr
 }
 
 impl Question {
-    /// Reads a key with all its siblings. The context of the answer is kept for the client's next
+    /// Reads a key with all its siblings. The reply's causal context is kept for the client's next
     /// write of the key.
     pub fn get(key: impl Into<String>) -> Self {
         Self::of(Request::Get { key: named(key), siblings: true })
     }
 
-    /// Reads the one value that plain readers are shown, as a client that knows of no siblings.
+    /// Reads only the winning value, like a client that is unaware of siblings.
     pub fn plain_get(key: impl Into<String>) -> Self {
         Self::of(Request::Get { key: named(key), siblings: false })
     }
 
-    /// Writes a key, in place of what the client's last [`Question::get`] of it has shown; without
-    /// one, as a plain writer: in place of what was shown last on the connection, or of whatever
-    /// the leader of the write holds.
+    /// Writes a key, superseding the values that the client's last [`Question::get`] of it
+    /// returned. Without such a read it is a plain write, which supersedes the value last read on
+    /// the connection, or else everything that the coordinating replica holds.
     pub fn set(key: impl Into<String>, value: impl Into<String>) -> Self {
         let value = Bytes::from(value.into());
         let context = Context::LastRead;
         Self::of(Request::Set { key: named(key), value, context, ttl_us: 0 })
     }
 
-    /// Deletes a key, as far as the client's last [`Question::get`] of it has shown it.
+    /// Deletes the values that the client's last [`Question::get`] of the key returned.
     pub fn delete(key: impl Into<String>) -> Self {
         Self::of(Request::Delete { key: named(key), context: Context::LastRead })
     }
 
-    /// The same write with another idea of what its writer has seen.
+    /// Sets the causal context of a write.
     #[must_use]
     pub fn with_context(mut self, seen: Context) -> Self {
         if let Request::Set { context, .. } | Request::Delete { context, .. } = &mut self.request {
@@ -226,7 +229,7 @@ impl Question {
         self
     }
 
-    /// The same write of a value that ends after so many virtual microseconds, at least 1,000.
+    /// Sets the TTL of a write, in virtual microseconds (at least 1,000).
     #[must_use]
     pub fn ending_after(mut self, us: u64) -> Self {
         if let Request::Set { ttl_us, .. } = &mut self.request {
@@ -235,7 +238,7 @@ impl Question {
         self
     }
 
-    /// The same question at another level; without this, at `quorum`.
+    /// Sets the consistency level; the default is `quorum`.
     #[must_use]
     pub fn at(mut self, level: Level) -> Self {
         self.level = level;
@@ -248,22 +251,22 @@ impl Question {
 }
 
 impl End {
-    /// What a key holds, the value that plain readers are shown first; empty = there is no such
-    /// key.
+    /// The values of a key, winner first; empty if the key does not exist.
     pub fn values(&self, key: &str) -> &[String] {
         self.values.get(&named(key)).map(Vec::as_slice).unwrap_or_default()
     }
 
-    /// Every key that was written to or asked for, whether it still holds something or not.
+    /// Every key that was written or read, whether or not it still has a value.
     pub fn keys(&self) -> impl Iterator<Item = &[u8]> {
         self.values.keys().map(|key| key.bytes.as_ref())
     }
 }
 
 impl Draws<'_> {
-    /// A number from 0 up to, and without, `end`; all are equally likely.
+    /// A uniformly random number in `0..end`.
     ///
     /// # Panics
+    ///
     /// When `end` is 0.
     pub fn below(&mut self, end: u64) -> u64 {
         self.0.random_range(0..end)
@@ -271,8 +274,8 @@ impl Draws<'_> {
 }
 
 impl Trial {
-    /// Whether the application found the end right, and Peerage kept its promises. A run in which
-    /// disks lost every copy of something is no proof against either.
+    /// Whether the application's check passed and Peerage's invariants held. The application's
+    /// check is ignored if disk faults destroyed every copy of some write.
     pub fn is_right(&self) -> bool {
         let is_fair = self.outcome.tally.excused_keys == 0;
         self.outcome.violations.is_empty() && (self.verdict.is_ok() || !is_fair)
@@ -291,7 +294,7 @@ impl fmt::Display for Trial {
     }
 }
 
-/// An application in a world.
+/// The application that drives a simulation's clients.
 pub(super) struct Driver(pub(super) Box<dyn Application>);
 
 impl fmt::Debug for Driver {
@@ -301,12 +304,12 @@ impl fmt::Debug for Driver {
 }
 
 impl World {
-    /// Whether a client is one of an application.
+    /// Whether the application drives this client.
     pub(super) fn is_driven(&self, client: usize) -> bool {
         self.driver.is_some() && client < self.scenario.options.clients
     }
 
-    /// Lets the application say what a client does now.
+    /// Asks the application for a client's next action and performs it.
     pub(super) fn drive(&mut self, client: usize) {
         let Some(driver) = &mut self.driver else { return };
         match driver.0.next(client, &mut Draws(&mut self.chance.client)) {
@@ -322,7 +325,7 @@ impl World {
         }
     }
 
-    /// Hands the application what one of its clients was answered.
+    /// Passes a client's reply to the application.
     pub(super) fn tell_driver(&mut self, client: usize, answer: impl FnOnce() -> Answer) {
         if self.is_driven(client)
             && let Some(driver) = &mut self.driver
@@ -331,14 +334,14 @@ impl World {
         }
     }
 
-    /// A value that no other write has.
+    /// Adds a suffix that makes the value unique to this write.
     fn marked(&self, value: &Bytes) -> Bytes {
         let text = String::from_utf8_lossy(value);
         Bytes::from(format!("{text}{MARK}{}", self.writes + 1))
     }
 }
 
-/// A value as the application wrote it.
+/// Strips the unique suffix from a value.
 pub(super) fn unmarked(value: impl AsRef<[u8]>) -> String {
     let text = String::from_utf8_lossy(value.as_ref());
     text.rsplit_once(MARK).map_or_else(|| text.to_string(), |(plain, _)| String::from(plain))

@@ -1,5 +1,5 @@
-//! How soon replicas are equal after the network was cut in two, and what it costs: tests that
-//! measure. `PEERAGE_FULL=1` takes the sizes of docs/consistency.md.
+//! Measures the time and traffic that anti-entropy needs after a network partition heals.
+//! `PEERAGE_FULL=1` uses the sizes of docs/consistency.md.
 
 use std::collections::BTreeMap;
 
@@ -13,10 +13,10 @@ use crate::causality::Dot;
 use crate::hash::Key;
 use crate::is_full;
 
-/// Clients of each side; each asks one thing at a time.
+/// Clients on each side; each has one request in flight.
 const CLIENTS: usize = 40;
 
-/// Five nodes, cut in three and two, and as many writes on either side.
+/// Five nodes, partitioned into three and two, with `writes` writes on each side.
 fn cut_world(writes: usize, value_bytes: usize) -> World {
     let options = Options {
         nodes: 5,
@@ -48,7 +48,7 @@ fn cut_world(writes: usize, value_bytes: usize) -> World {
     world
 }
 
-/// Bytes of keys and values that some replica lacks and another one has.
+/// Total bytes of the keys and values that replicas are missing.
 fn difference(world: &mut World) -> usize {
     type Held = BTreeMap<Key, BTreeMap<Dot, Bytes>>;
     let disks: Vec<Held> = (0..5).map(|place| world.ledger.siblings(place)).collect();
@@ -69,7 +69,7 @@ fn difference(world: &mut World) -> usize {
 
 #[test]
 fn both_sides_of_a_cut_are_equal_soon_and_are_sent_little_more_than_they_lack() {
-    // What does not grow with the number of writes has less weight beside longer values.
+    // The short test uses longer values, so that fixed overhead weighs less.
     let (writes, value_bytes) = if is_full() { (10_000, 100) } else { (1_000, 400) };
     let mut world = cut_world(writes, value_bytes);
     let missing = difference(&mut world);

@@ -1,9 +1,9 @@
-//! The other shell: a world in which time, network, disks and crashes come from one seed.
+//! The deterministic simulator, in which time, network, disks and crashes all derive from one seed.
 //!
-//! The code of production runs in it unchanged: control plane, shards, log and codecs. A
-//! [`Scenario`] says what the world is like ([`Options`]), what goes wrong when and who asks what;
-//! [`run()`] runs it from the birth of the cluster to the verdict and returns an [`Outcome`]. Equal
-//! scenarios are equal runs, event by event.
+//! It is the second shell around the pure core, and runs the production control plane, shards, log
+//! and codecs unchanged. A [`Scenario`] describes the cluster ([`Options`]), the faults and the
+//! client requests. [`run()`] executes it from cluster bootstrap to the final checks and returns an
+//! [`Outcome`]. The same scenario always produces the same run, event by event.
 //!
 //! ```
 //! use peerage::sim::{self, Options, Scenario};
@@ -14,12 +14,13 @@
 //! assert!(outcome.acknowledged > 0);
 //! ```
 //!
-//! [`Scenario::random`] draws a run from a seed, with faults of every kind in about half of all
-//! seeds; [`Scenario::from_toml`] reads a file (docs/simulations.md), and [`shrink()`] makes a
-//! failing scenario smaller. To put a program of your own to the test, see [`application`].
+//! [`Scenario::random`] generates a scenario from a seed, with each kind of fault enabled in about
+//! half of all seeds (swarm testing). [`Scenario::from_toml`] reads a scenario file
+//! (docs/simulations.md), and [`shrink()`] minimises a failing scenario. To test your own program,
+//! see [`application`].
 //!
-//! Times are virtual, in microseconds; nodes have places from 0, and people call them n1, n2 and so
-//! on.
+//! Times are virtual, in microseconds. Nodes are indexed from 0 (their "place") and are named n1,
+//! n2 and so on in output.
 
 pub mod application;
 mod clients;

@@ -1,8 +1,9 @@
-//! One run from birth to verdict, in two phases.
+//! One simulation run, from cluster bootstrap to the final checks, in two phases.
 //!
-//! Safety: clients work while things go wrong. Then a core is healed, and liveness is demanded of
-//! it; then everybody, and what all replicas together answer is compared with the exact history.
-//! Source of the two phases: "VOPR", the simulator of `TigerBeetle`.
+//! In the safety phase, clients run while faults are injected. In the liveness phase, a core of
+//! nodes is healed and must serve requests. Finally all nodes are healed, and reads from all
+//! replicas are checked against the exact history. Source of the two phases: "VOPR", the simulator
+//! of `TigerBeetle`.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -21,56 +22,57 @@ use crate::hash::Key;
 use crate::marks::{self, Marks};
 use crate::planted;
 
-/// Longest time until a cluster is born, and until one that was mended answers again.
+/// Time limit for bootstrap, and for a healed cluster to serve again.
 const SETTLING_US: u64 = 20_000_000;
-/// Longest time until others have finished the batches of those who are gone.
+/// Time limit for other nodes to complete the logged batches of failed coordinators.
 const FINISHING_US: u64 = 60_000_000;
-/// Longest time until nodes have what others keep for them, once nothing goes wrong any more.
+/// Time limit for hinted handoff after the last fault.
 const HANDOFF_US: u64 = 30_000_000;
 /// Longer than any request may take.
 const STRAGGLERS_US: u64 = 5_000_000;
-/// Time in which the notes of retries are settled.
+/// Time allowed for the garbage collection of retry markers.
 const NOTES_US: u64 = 10_000_000;
-/// The bucket that a mended cluster is asked for.
+/// The bucket created to check that a healed cluster can agree on a layout.
 const LAST_BUCKET: &str = "last";
-/// Time between two looks at a condition that is waited for.
+/// Polling interval when waiting for a condition.
 const LOOK_US: u64 = 100_000;
 
-/// What a run came to.
+/// The result of a run.
 #[derive(Debug)]
 pub struct Outcome {
-    /// What it was made of.
+    /// The scenario that was run.
     pub scenario: Scenario,
-    /// What was asked and what went wrong, drawn or not, in the order of its time.
+    /// All requests and faults, scripted or random, in time order.
     pub recorded: Vec<Step>,
-    /// What was found to be broken; empty = everything held.
+    /// The invariant violations; empty if the run passed.
     pub violations: Vec<Violation>,
-    /// What happened, by numbers.
+    /// Counters of the run.
     pub tally: Tally,
-    /// Writes whose clients were told OK.
+    /// Number of acknowledged writes.
     pub acknowledged: usize,
-    /// Keys that more than one write competed for.
+    /// Number of keys that more than one write competed for.
     pub contended: usize,
-    /// The coverage marks that it hit.
+    /// The coverage points that the run reached.
     pub marks: Marks,
-    /// What happened.
+    /// The event trace.
     pub trace: Trace,
-    /// When the cluster was born, in virtual microseconds: steps count from there.
+    /// When bootstrap completed, in virtual microseconds; step times count from here.
     pub born_us: u64,
     /// Virtual time at the end, in microseconds.
     pub ended_us: u64,
 }
 
-/// Runs a scenario from the birth of its cluster to the verdict.
+/// Runs a scenario from cluster bootstrap to the final checks.
 ///
 /// # Panics
+///
 /// When its options name a bug in a build that has none.
 pub fn run(scenario: Scenario, keep_trace: bool) -> Outcome {
     planted::with(scenario.options.planted, || carry_out(World::new(scenario, keep_trace)))
 }
 
-/// Runs a scenario of which an application drives the clients. Gives the application back, and what
-/// each key holds in the end.
+/// Runs a scenario whose clients an application drives. Also returns the application and the final
+/// values of each key.
 pub(super) fn run_with(
     scenario: Scenario,
     driver: Driver,
@@ -83,7 +85,7 @@ pub(super) fn run_with(
     (come_to(world), driver, values)
 }
 
-/// How a scenario breaks a promise, if it does; the run ends there.
+/// Runs a scenario until it violates the invariant `promise`, and returns that violation, if any.
 pub(super) fn break_promise(scenario: Scenario, promise: &'static str) -> Option<Violation> {
     let violations = planted::with(scenario.options.planted, || {
         let mut world = World::new(scenario, false);
@@ -98,9 +100,9 @@ fn carry_out(mut world: World) -> Outcome {
     come_to(world)
 }
 
-/// Everything that happens in a world.
+/// Runs all phases of a simulation.
 pub(super) fn live(world: &mut World) {
-    // What this thread did before is not of this run.
+    // Discard coverage points from earlier runs on this thread.
     marks::take();
     world.disturb_birth();
     if world.wait(World::is_founded) {
@@ -117,7 +119,7 @@ pub(super) fn live(world: &mut World) {
     world.note_violations();
 }
 
-/// What has become of a world.
+/// Collects the outcome of a finished simulation.
 fn come_to(mut world: World) -> Outcome {
     world.tally.spared = world.budget.spared;
     world.tally.excused_keys = world.history.excused() as u64;
@@ -136,14 +138,14 @@ fn come_to(mut world: World) -> Outcome {
 }
 
 impl Outcome {
-    /// The scenario that does all of this again, with every draw written down.
+    /// A scenario that replays this run, with all random requests and faults as explicit steps.
     pub fn written_down(&self) -> Scenario {
         self.scenario.written_down(self.recorded.clone())
     }
 }
 
 impl World {
-    /// The time of the scenario, with what goes wrong and what clients do.
+    /// The safety phase: runs the workload and the faults for the scenario's duration.
     fn work(&mut self) {
         self.born_us = self.now_us;
         let until_us = self.now_us + self.scenario.options.duration_us;
@@ -161,7 +163,7 @@ impl World {
         self.recorded.sort_by_key(|step| step.at_us);
     }
 
-    /// Lets time pass until `holds`; `false` = it did not within [`SETTLING_US`].
+    /// Runs until `holds` is true. Returns `false` if that takes longer than [`SETTLING_US`].
     pub(super) fn wait(&mut self, holds: impl Fn(&Self) -> bool) -> bool {
         self.wait_long(SETTLING_US, holds)
     }
@@ -178,13 +180,13 @@ impl World {
         holds(self)
     }
 
-    /// Logs of batches that are held anywhere.
+    /// The number of batch logs on all nodes.
     fn logged_batches(&self) -> usize {
         let processes = self.machines.iter().filter_map(|machine| machine.process.as_ref());
         processes.map(Process::logged_batches).sum()
     }
 
-    /// Writes that nodes keep for others.
+    /// The number of hints on all nodes.
     fn hints(&self) -> u64 {
         self.machines
             .iter()
@@ -193,12 +195,12 @@ impl World {
             .sum()
     }
 
-    /// How every node stands, for people.
+    /// Describes the state of every node, for error messages.
     pub(super) fn states(&self) -> String {
         self.machines.iter().map(Machine::state).collect::<Vec<_>>().join("; ")
     }
 
-    /// Whether those that start first are one cluster.
+    /// Whether the founding nodes have formed one cluster.
     fn is_founded(&self) -> bool {
         self.is_one_cluster(&(0..self.founders()).collect::<Vec<_>>())
     }
@@ -221,7 +223,7 @@ impl World {
         })
     }
 
-    /// Compares every key, as all replicas know it, with its history.
+    /// The final checks: reads every key from all replicas and compares it with its history.
     fn judge(&mut self) {
         let mended_us = self.now_us;
         if !self.wait(|world| world.is_born() && world.clients.iter().all(Client::is_idle)) {
@@ -234,7 +236,7 @@ impl World {
             let text = self.states();
             return self.complain("V1 a mended cluster agrees on a layout", text);
         }
-        // Requests whose clients have given up may still be carried out, until their time is up.
+        // Requests whose clients have given up may still execute until their deadline.
         self.run_until(self.now_us + STRAGGLERS_US);
         if !self.wait_long(FINISHING_US, |world| world.logged_batches() == 0) {
             let text = format!("{} logs are left: {}", self.logged_batches(), self.states());
@@ -246,8 +248,8 @@ impl World {
         }
         self.await_equality();
         self.excuse_what_is_being_rebuilt();
-        // Twice: the first reading repairs, the second must find what the first one showed.
-        // Records are written again when their notes go: until then the cluster is not at rest.
+        // Read twice: the first round triggers read repair, and the second must find what the first
+        // returned. First wait for retry markers to be collected, because that rewrites records.
         self.run_until(self.noted_us.map_or(0, |at_us| at_us + NOTES_US).max(self.now_us));
         for round in 0..2 {
             self.verdicts.clear();
@@ -267,14 +269,14 @@ impl World {
                 return;
             }
         }
-        // What the second reading repaired is on its way to the disks.
+        // Wait for the second round's repairs to reach the disks.
         self.run_until(self.now_us + STRAGGLERS_US);
         self.check_converged();
         self.check_expected_values();
         self.look_at_rest();
     }
 
-    /// Compares the values that the scenario expects at the end with those that are there.
+    /// Compares the final values with the scenario's expectations.
     fn check_expected_values(&mut self) {
         for expectation in self.scenario.expects.clone() {
             let Expectation::Values(key, mut expected) = expectation else { continue };
@@ -289,7 +291,7 @@ impl World {
         }
     }
 
-    /// The keys that no verdict was given on yet.
+    /// The keys whose final read has not succeeded yet.
     fn undecided(&self) -> Vec<Key> {
         let expected = self.scenario.expects.iter().filter_map(|expectation| match expectation {
             Expectation::Values(key, _) => Some(key),
@@ -299,7 +301,7 @@ impl World {
         keys.into_iter().filter(|key| !self.verdicts.contains_key(*key)).cloned().collect()
     }
 
-    /// All of a batch or nothing of it was ever minted and kept.
+    /// Checks that each batch was stored entirely or not at all.
     fn check_batches(&mut self) {
         for batch in std::mem::take(&mut self.batches) {
             if let Some((key, text)) = self.history.half_done(&batch) {

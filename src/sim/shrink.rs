@@ -1,13 +1,14 @@
-//! Makes a failing scenario smaller, until nothing can be left out.
+//! The shrinker: minimises a failing scenario by delta debugging.
 //!
-//! Every candidate is a scenario like any other, and counts if it breaks the same promise. Leaving
-//! something out shifts the draws of what is left, so a small candidate is tried under a few seeds
-//! before it is given up. The order is that of the largest cuts: other keys, what happens after the
-//! violation, whole kinds of faults, whole clients, all but the last steps, families of chance,
-//! single steps, nodes, idle time, and then the world itself. Where many steps are left it tries
-//! detours: what makes a scenario larger at first may let it become smaller then.
-//! Source of the search over steps:
-//! Zeller and Hildebrandt, "Simplifying and Isolating Failure-Inducing Input", 2002.
+//! Each candidate is an ordinary scenario, and is accepted if it violates the same invariant.
+//! Removing something shifts the random draws of the rest, so a small candidate is tried with
+//! several seeds before it is rejected. The largest reductions come first: other keys, steps after
+//! the violation, whole fault kinds, whole clients, all but the last steps, random fault rates,
+//! single steps, nodes, idle time, and finally the options. If many steps remain, it tries detours:
+//! changes that first enlarge the scenario but may allow a smaller one.
+//!
+//! Source of the search over steps: Zeller and Hildebrandt, "Simplifying and Isolating
+//! Failure-Inducing Input", 2002.
 
 use std::collections::BTreeSet;
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -24,36 +25,36 @@ use super::world::network::{NetworkFaults, Place};
 use crate::api::Level;
 use crate::hash::Key;
 
-/// Time that is left after the last step, in microseconds.
+/// Run time after the last step, in microseconds.
 const TAIL_US: u64 = 1_000_000;
-/// Most seeds under which a candidate is tried.
+/// Maximum seeds per candidate.
 const SEEDS_MAX: usize = 8;
-/// The same once nothing else helps.
+/// Maximum seeds per candidate in the last phase.
 const SEEDS_AT_LAST: usize = 32;
-/// Steps of which nobody wants fewer badly enough for detours.
+/// A scenario with this few steps is not worth a detour.
 const ENOUGH: usize = 4;
-/// Bytes of values that let a few writes fill a segment.
+/// A value size at which a few writes fill a segment.
 const LONG_BYTES: usize = 8_000;
-/// Steps that a scenario may have to be looked at one by one.
+/// Steps are simplified one by one only in scenarios of up to this many steps.
 const FEW: usize = 40;
-/// Steps of candidates that are tried, over all their seeds, per candidate.
+/// Work budget per candidate: its steps times the seeds tried.
 const STEPS_PER_CANDIDATE: usize = 1_000;
 
-/// How far the search has come.
+/// The progress of a minimisation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Progress {
     /// Runs so far.
     pub runs: u64,
-    /// Faults that are left.
+    /// Faults remaining.
     pub faults: usize,
-    /// Operations that are left.
+    /// Operations remaining.
     pub operations: usize,
-    /// Nodes that are left.
+    /// Nodes remaining.
     pub nodes: usize,
 }
 
 impl Progress {
-    /// How large the scenario is: what happens in it, and where.
+    /// The scenario's size: its number of steps, then of nodes.
     pub fn size(&self) -> (usize, usize) {
         (self.faults + self.operations, self.nodes)
     }
@@ -62,18 +63,18 @@ impl Progress {
 /// The smallest scenario found.
 #[derive(Clone, Debug)]
 pub struct Shrunk {
-    /// It breaks the same promise.
+    /// The minimised scenario, which violates the same invariant.
     pub scenario: Scenario,
-    /// How it breaks it.
+    /// The violation that it produces.
     pub violation: Violation,
-    /// What it took, and what is left.
+    /// The runs spent and the final size.
     pub progress: Progress,
 }
 
-/// Makes a scenario smaller that breaks a promise; `None` = it breaks none.
+/// Minimises a failing scenario; `None` if it does not fail.
 ///
-/// `report` is told of each improvement and after every run; the search ends when it returns
-/// `false`, with what was found until then. Each run takes as long as the scenario at most.
+/// `report` is called after every run, including each improvement. If it returns `false`, the
+/// search stops with the best result so far. No run takes longer than the original scenario.
 pub fn shrink(scenario: Scenario, report: &mut dyn FnMut(Progress) -> bool) -> Option<Shrunk> {
     let outcome = run(scenario, false);
     let violation = outcome.violations.first()?.clone();
@@ -93,7 +94,7 @@ struct Search<'a> {
     violation: Violation,
     born_us: u64,
     runs: u64,
-    /// Most seeds under which a candidate is tried.
+    /// Maximum seeds per candidate.
     seeds_max: usize,
     is_over: bool,
     report: &'a mut dyn FnMut(Progress) -> bool,
@@ -122,8 +123,8 @@ impl Search<'_> {
         self.tighter();
     }
 
-    /// Changes something that makes no scenario smaller by itself, and goes on from there. Where
-    /// nothing comes of it, everything is as before.
+    /// Applies a change that does not shrink the scenario by itself, and minimises from there.
+    /// Rolls back unless the result is smaller.
     fn detour(&mut self, change: impl Fn(&mut Scenario)) {
         let size = self.size();
         if size.0 <= ENOUGH {
@@ -140,9 +141,9 @@ impl Search<'_> {
         }
     }
 
-    /// Leaves out steps and nodes until nothing goes any more.
+    /// Removes steps and nodes until no more can be removed.
     fn smaller(&mut self) {
-        // Fewer nodes allow fewer steps, and the other way round.
+        // Fewer nodes allow fewer steps, and vice versa.
         loop {
             let before = self.size();
             self.fewer_steps(|step| matches!(step.action, Action::Ask(_)));
@@ -165,7 +166,7 @@ impl Search<'_> {
             return;
         }
         let kinds = |step: &Step| match &step.action {
-            // What ends another fault has no sense without it, and goes with it.
+            // A recovery step is pointless without its fault, so drop them together.
             Action::Fault(Fault::Start(_)) => Some("crash"),
             Action::Fault(Fault::Heal | Fault::OneWay(..)) => Some("partition"),
             Action::Fault(fault) => Some(fault.word()),
@@ -179,7 +180,7 @@ impl Search<'_> {
         }
     }
 
-    /// Silences clients, and drops the questions about keys beside that of the violation.
+    /// Drops whole clients, and the requests for keys other than that of the violation.
     fn fewer_clients_and_keys(&mut self) {
         let clients: Vec<usize> = (0..self.best.clients.len()).collect();
         self.fewer_of(&clients, |operation, gone| gone.contains(&operation.client));
@@ -192,7 +193,7 @@ impl Search<'_> {
         });
     }
 
-    /// Leaves out all questions of some clients or keys, half of them at first.
+    /// Drops all requests of groups of clients or keys, starting with half of them.
     fn fewer_of<T: Clone>(&mut self, all: &[T], belongs: impl Fn(&Operation, &[T]) -> bool) {
         let mut left = all.to_vec();
         let mut chunk = left.len().div_ceil(2);
@@ -214,7 +215,7 @@ impl Search<'_> {
         }
     }
 
-    /// Keeps the last few steps only, of both sorts or of one; as few as possible.
+    /// Keeps only the last few steps, requests or faults, as few as possible.
     fn only_the_last(&mut self) {
         let sorts: [fn(&Step) -> bool; 3] = [
             |_| true,
@@ -239,7 +240,7 @@ impl Search<'_> {
         }
     }
 
-    /// Drops time in which nothing happens.
+    /// Removes idle time between steps.
     fn sooner(&mut self) {
         for longest_us in [20_000, 100_000, 500_000, 2_000_000] {
             let mut candidate = self.best.clone();
@@ -255,12 +256,12 @@ impl Search<'_> {
         }
     }
 
-    /// Drops every question that is not about the key of the violation.
+    /// Drops every request that does not involve the key of the violation.
     fn only_the_key(&mut self) {
         let key = self.violation.key.clone();
         let keeps = |step: &Step| match &step.action {
             Action::Fault(_) => true,
-            // A walk may be what missed the key.
+            // Keep scans, because the violation may be a scan that missed the key.
             Action::Ask(operation) => {
                 let is_walk = matches!(operation.request, Request::Scan { .. });
                 is_walk || operation.request.keys().contains(&&key)
@@ -269,12 +270,12 @@ impl Search<'_> {
         if !key.bytes.is_empty() {
             let mut candidate = self.best.clone();
             candidate.steps.retain(keeps);
-            // The largest cut of all is worth many more tries.
+            // This is the largest reduction, so it is worth many more seeds.
             self.attempt_under(4 * SEEDS_MAX, candidate);
         }
     }
 
-    /// Drops what comes after the violation, and then what comes last, as much as possible.
+    /// Drops the steps after the violation, and then as many trailing steps as possible.
     fn shorter(&mut self) {
         let born_us = self.born_us;
         let at_us = self.violation.at_us;
@@ -293,7 +294,7 @@ impl Search<'_> {
         }
     }
 
-    /// Turns off whole families of chance, and everything at once first.
+    /// Turns off random fault rates and unusual options: all rates at once, then one by one.
     fn calmer(&mut self) {
         let calm = Options::calm(self.best.options.seed);
         let all = |options: &mut Options| {
@@ -336,7 +337,7 @@ impl Search<'_> {
         }
     }
 
-    /// Leaves out steps of one sort, in chunks that become smaller.
+    /// Drops steps of one kind, in chunks of decreasing size.
     fn fewer_steps(&mut self, of: impl Fn(&Step) -> bool) {
         let count = |scenario: &Scenario| scenario.steps.iter().filter(|step| of(step)).count();
         let mut chunk = count(&self.best).div_ceil(2);
@@ -377,7 +378,7 @@ impl Search<'_> {
         }
     }
 
-    /// Asks plainly where that is enough.
+    /// Simplifies each request: `quorum` level, no context, no padding, one batch item.
     fn plainer(&mut self) {
         if self.best.steps.len() > FEW {
             return;
@@ -411,7 +412,7 @@ impl Search<'_> {
         }
     }
 
-    /// Drops clients that ask nothing.
+    /// Drops unused clients.
     fn tighter(&mut self) {
         let mut candidate = self.best.clone();
         let mut clients = Vec::new();
@@ -435,18 +436,19 @@ impl Search<'_> {
         self.attempt_other(candidate);
     }
 
-    /// Tries a candidate that may have as many steps as the best; equal ones are not tried.
+    /// Tries a candidate unless it equals the current best; it may have the same number of steps.
     fn attempt_other(&mut self, candidate: Scenario) -> bool {
         candidate != self.best && self.attempt(candidate)
     }
 
-    /// Runs a candidate; a small one, which takes little time, under a few seeds.
+    /// Runs a candidate, with several seeds if it is small and therefore fast.
     fn attempt(&mut self, candidate: Scenario) -> bool {
         let seeds = STEPS_PER_CANDIDATE / candidate.steps.len().max(1);
         self.attempt_under(seeds.clamp(1, self.seeds_max), candidate)
     }
 
-    /// Runs a candidate under so many seeds; one that breaks the promise is the best from now on.
+    /// Runs a candidate with up to `seeds` seeds. If it violates the invariant, it becomes the
+    /// best.
     fn attempt_under(&mut self, seeds: usize, mut candidate: Scenario) -> bool {
         let last_us = candidate.steps.last().map_or(0, |step| step.at_us);
         candidate.options.duration_us = candidate.options.duration_us.min(last_us + TAIL_US);
@@ -458,7 +460,7 @@ impl Search<'_> {
             candidate.options.seed = first.wrapping_add(ahead);
             let run =
                 AssertUnwindSafe(|| break_promise(candidate.clone(), self.violation.invariant));
-            // An assertion of the core that does not hold is another bug.
+            // A failed assertion in the core is a different bug.
             let broken = catch_unwind(run).unwrap_or_default();
             self.runs += 1;
             let is_broken = broken.is_some();
@@ -489,7 +491,7 @@ impl Search<'_> {
     }
 }
 
-/// What a client asks in a step, if it is one of a client.
+/// The request of a step, if it has one.
 fn question(step: &Step) -> Option<&Operation> {
     match &step.action {
         Action::Ask(operation) => Some(operation),
@@ -505,7 +507,7 @@ fn value_of(step: &mut Step) -> Option<&mut Bytes> {
     }
 }
 
-/// A value with as many dots behind it as make it so long.
+/// Pads a value with periods to `length` bytes, replacing any earlier padding.
 fn padded(value: &Bytes, length: usize) -> Bytes {
     let end = value.iter().rposition(|byte| *byte != b'.').map_or(0, |last| last + 1);
     let mut value = value[..end].to_vec();
@@ -513,7 +515,7 @@ fn padded(value: &Bytes, length: usize) -> Bytes {
     Bytes::from(value)
 }
 
-/// A step of a world with fewer nodes; `None` = it is about a node that is not there.
+/// Adapts a step to a cluster with fewer nodes; `None` if it needs a removed node.
 fn within(step: Step, nodes: usize) -> Option<Step> {
     let is_there = |place: &Place| *place < nodes;
     let Step { at_us, action } = step;
@@ -559,7 +561,7 @@ mod tests {
         Step { at_us, action: Action::Ask(operation) }
     }
 
-    /// Twenty writes, of which the last one is the reason that a key is not absent.
+    /// Twenty irrelevant writes, and a last one that violates the expectation of an absent key.
     fn failing() -> Scenario {
         let mut scenario = Scenario::of("shrinks", Options::calm(5));
         scenario.options.clients = 0;

@@ -1,5 +1,5 @@
-//! How many values a key that everybody writes has at a time, and how much its readers carry: a
-//! test that measures. `PEERAGE_FULL=1` takes the numbers of docs/testing.md.
+//! Measures the number of siblings and the context size of a key that all clients write.
+//! `PEERAGE_FULL=1` uses the sizes of docs/testing.md.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
@@ -17,13 +17,13 @@ use crate::is_full;
 const COUNTER: &str = "counter";
 const WRITERS: usize = 10;
 
-/// Writers that read a key, and then write it in place of what they were shown.
+/// Clients that repeat a read-modify-write of one key.
 struct Writers {
-    /// What each has still to write, ...
+    /// Remaining writes of each client.
     left: [usize; WRITERS],
-    /// ... and whether it has read.
+    /// Whether each client has done the read for its next write.
     has_read: [bool; WRITERS],
-    /// Most siblings that any of them was shown.
+    /// The largest number of siblings that a read returned.
     most: usize,
 }
 

@@ -1,8 +1,8 @@
-//! How strong the simulator is: in how many random seeds it finds a bug that was planted.
+//! Mutation testing for the simulator: how many random seeds detect a planted bug.
 //!
-//! A simulator that finds nothing may be blind. Here every run has a known mistake in it, so a run
-//! without a violation is a miss, and the share of misses says how much a clean run is worth.
-//! Source: mutation testing (`DeMillo`, Lipton, Sayward, 1978), turned on the oracles.
+//! A simulator that finds nothing may simply be blind. Here every run contains a known bug, so a
+//! run without a violation is a miss, and the miss rate shows how much a passing run is worth.
+//! Source: mutation testing (`DeMillo`, Lipton, Sayward, 1978), applied to the oracles.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -15,24 +15,24 @@ use sha2::{Digest as _, Sha256};
 use super::{Options, Scenario, run};
 use crate::planted::Bug;
 
-/// The name under which an assertion of the core counts as the finder of a bug.
+/// The invariant name reported when an assertion in the core detects a bug.
 pub const ASSERTION: &str = "an assertion of the core";
 
-/// How often a bug was found.
+/// Detection statistics of one bug.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Measured {
-    /// Seeds that were run.
+    /// Number of seeds run.
     pub tried: u64,
-    /// Of them those in which an oracle spoke.
+    /// Number of seeds that detected the bug.
     pub found: u64,
-    /// The first of these.
+    /// The first seed that detected it.
     pub first: Option<u64>,
-    /// In how many seeds each invariant was seen broken.
+    /// Number of seeds that violated each invariant.
     pub broken: BTreeMap<String, u64>,
 }
 
 impl Measured {
-    /// Adds what other seeds have shown.
+    /// Adds the results of other seeds.
     pub fn join(&mut self, other: &Self) {
         self.tried += other.tried;
         self.found += other.found;
@@ -42,23 +42,24 @@ impl Measured {
         }
     }
 
-    /// The invariant that was seen broken most often.
+    /// The invariant that was violated most often.
     pub fn finder(&self) -> Option<&str> {
         let most = self.broken.iter().max_by_key(|(_, times)| **times);
         most.map(|(invariant, _)| invariant.as_str())
     }
 }
 
-/// Runs one random seed with a bug in it.
+/// Runs one random seed with a planted bug.
 ///
 /// # Panics
+///
 /// When this build has no planted bugs.
 pub fn try_seed(bug: Bug, seed: u64) -> Measured {
     let mut scenario = Scenario::random(seed);
     scenario.options.planted = Some(bug);
     let names = match catch_unwind(AssertUnwindSafe(|| run(scenario, false))) {
         Ok(outcome) => outcome.violations.iter().map(|broken| broken.invariant).collect(),
-        // The core noticed by itself that it was about to do wrong.
+        // An assertion in the core caught the bug.
         Err(_) => vec![ASSERTION],
     };
     let broken: BTreeMap<String, u64> =
@@ -67,9 +68,10 @@ pub fn try_seed(bug: Bug, seed: u64) -> Measured {
     Measured { tried: 1, found: u64::from(found), first: found.then_some(seed), broken }
 }
 
-/// Runs random seeds with a bug in them, in order, until it was found `enough` times.
+/// Runs random seeds with a planted bug, in order, until it has been detected `enough` times.
 ///
 /// # Panics
+///
 /// When this build has no planted bugs.
 pub fn measure(bug: Bug, seeds: Range<u64>, enough: u64) -> Measured {
     let mut measured = Measured::default();
@@ -82,7 +84,7 @@ pub fn measure(bug: Bug, seeds: Range<u64>, enough: u64) -> Measured {
     measured
 }
 
-/// What random seeds are drawn from, in short: measurements of different mixes do not add up.
+/// A fingerprint of the random fault mix; results of different mixes must not be added up.
 pub fn mix() -> String {
     let drawn: Vec<Options> = (0..16).map(Options::swarm).collect();
     let digest = Sha256::digest(format!("{drawn:?}"));

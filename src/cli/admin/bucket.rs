@@ -1,4 +1,4 @@
-//! `bucket`: named sets of keys, each with the policy by which it is read and written.
+//! `bucket`: manages buckets, which are key namespaces with their own read and write policy.
 
 use std::io;
 
@@ -32,9 +32,9 @@ pub(crate) struct BucketCommand {
 
 #[derive(Subcommand, Debug)]
 enum What {
-    /// Make a bucket
+    /// Create a bucket
     Create(Change),
-    /// Change how a bucket is read and written; what is not named stays
+    /// Change a bucket's policy; settings that are not given keep their value
     Set(Change),
     /// List the buckets with their policies
     List {
@@ -55,29 +55,29 @@ struct Change {
 
 #[derive(Args, Debug)]
 struct PolicyFlags {
-    /// Replicas that take part where a request says nothing [default: sloppy]
+    /// Consistency level of requests that specify none [default: sloppy]
     #[arg(long, value_name = "LEVEL")]
     level: Option<Level>,
-    /// Replicas that must answer a read, in place of the level's number; 0 = the level's again
+    /// Read quorum R, overriding the level; 0 removes the override
     #[arg(short, value_name = "N")]
     r: Option<u8>,
-    /// Replicas on whose disks a write must be, in place of the level's number; 0 = the level's
+    /// Write quorum W, overriding the level; 0 removes the override
     #[arg(short, value_name = "N")]
     w: Option<u8>,
-    /// What becomes of concurrent values that nobody brings together [default: winner]
+    /// How unresolved concurrent values (siblings) are kept [default: winner]
     #[arg(long)]
     view: Option<View>,
-    /// Longest value; 0 = as long as the nodes take
+    /// Maximum value size; 0 uses the nodes' limit
     #[arg(long, value_name = "BYTES")]
     value_bytes_max: Option<u32>,
 }
 
-/// The views as words of the command line.
+/// Values of `--view`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 enum View {
-    /// The newest stays, and a few others for a week
+    /// Keep the newest value, and a few other siblings for a week
     Winner,
-    /// All stay until a write that has seen them; one that would make more than 64 is refused
+    /// Keep all siblings until a write supersedes them; refuse a write that would exceed 64
     Siblings,
 }
 
@@ -136,7 +136,7 @@ fn list(flags: &ClientFlags) -> Result<(), Failure> {
         buckets.ok_or_else(|| Failure::unreadable("the reply lists no buckets".into()))?;
     for bucket in buckets {
         let text = |name: &str| Cell::Text(bucket.text(name).unwrap_or_default());
-        // People are shown a word for what follows from the level or the nodes.
+        // Tables show "-" for a setting inherited from the level or the nodes.
         let nothing = if format == Format::Table { Cell::Text("-".into()) } else { Cell::Nothing };
         let number = |name: &str| bucket.number(name).map_or(nothing.clone(), Cell::Number);
         let row = [

@@ -1,4 +1,4 @@
-//! `policy`: rules by which plain reads bring concurrent values together.
+//! `policy`: merge rules, which resolve siblings on plain reads.
 
 use std::io;
 
@@ -33,28 +33,28 @@ pub(crate) struct PolicyCommand {
 
 #[derive(Subcommand, Debug)]
 enum What {
-    /// Say what becomes of concurrent values
+    /// Set the merge rule for a key prefix
     Set {
-        /// What the keys begin with; of several that fit a key the longest counts
+        /// Key prefix; the longest matching prefix wins
         prefix: String,
-        /// What a plain read makes of their values
+        /// How a plain read merges siblings
         rule: Rule,
         #[command(flatten)]
         client: ClientFlags,
     },
-    /// List the rules of all buckets
+    /// List the merge rules of all buckets
     List {
         #[command(flatten)]
         client: ClientFlags,
     },
 }
 
-/// The rules as words of the command line.
+/// Command-line names of the merge rules.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 enum Rule {
-    /// JSON arrays: every element once, those of the oldest value first
+    /// JSON arrays: set union, with the elements of the oldest value first
     Union,
-    /// JSON objects: every field; of a field that several have the newest
+    /// JSON objects: union of the fields; the newest value wins a conflicting field
     JsonMerge,
     /// Numbers: the largest
     Max,

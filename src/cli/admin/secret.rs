@@ -1,5 +1,5 @@
-//! The cluster secret: `peerage secret` makes one, `serve` reads it. It comes from a file or from a
-//! variable and never stands on a command line, where every user of the machine could read it.
+//! The cluster secret: `peerage secret` generates it and `serve` reads it. It comes from a file or
+//! an environment variable, never from an argument, which every local user could read.
 
 use std::fs::OpenOptions;
 use std::io::Write;
@@ -14,9 +14,9 @@ use crate::cli::failure::Failure;
 use crate::cluster::{SECRET_BYTES, Secret};
 use crate::config::Config;
 
-/// The variable that may hold the secret itself.
+/// Environment variable that holds the secret itself.
 pub(in crate::cli) const VARIABLE: &str = "PEERAGE_CLUSTER_SECRET";
-/// Longest file that is read as a secret, in bytes.
+/// Maximum size of a secret file.
 const FILE_BYTES_MAX: u64 = 4 * 1024;
 
 /// Arguments of `secret`.
@@ -30,7 +30,7 @@ Examples:
   peerage serve --cluster-secret-file cluster.secret
   export PEERAGE_CLUSTER_SECRET=$(peerage secret)   for a shell that starts all nodes")]
 pub(crate) struct SecretCommand {
-    /// File to write, which must not exist; without it the secret is printed
+    /// File to create, which must not exist; if omitted, the secret is printed
     file: Option<PathBuf>,
 }
 
@@ -47,7 +47,7 @@ impl SecretCommand {
     }
 }
 
-/// The secret that the settings name, if they do.
+/// Loads the configured cluster secret, if any.
 pub(in crate::cli) fn load(config: &Config) -> Result<Option<Secret>, Failure> {
     let given = std::env::var(VARIABLE).ok().filter(|text| !text.is_empty());
     choose(given, config.cluster_secret_file.as_deref())
@@ -82,7 +82,7 @@ pub(in crate::cli) fn print(line: &str) -> Result<(), Failure> {
         .map_err(|error| Failure::Failed(format!("cannot write to standard output: {error}")))
 }
 
-/// Bytes from the operating system that nobody can guess.
+/// Cryptographically secure random bytes from the operating system.
 pub(in crate::cli) fn random() -> Result<[u8; SECRET_BYTES], Failure> {
     let mut bytes = [0; SECRET_BYTES];
     SysRng
@@ -91,7 +91,7 @@ pub(in crate::cli) fn random() -> Result<[u8; SECRET_BYTES], Failure> {
     Ok(bytes)
 }
 
-/// Makes a file that only its owner can read.
+/// Creates a file that only its owner can read.
 fn create_private(path: &Path, text: &str) -> Result<(), Failure> {
     let mut options = OpenOptions::new();
     let made = options.write(true).create_new(true).mode(0o600).open(path);
@@ -99,7 +99,7 @@ fn create_private(path: &Path, text: &str) -> Result<(), Failure> {
         .map_err(|error| Failure::Failed(format!("cannot make {}: {error}", path.display())))
 }
 
-/// The text of a small file, with a warning where other users of the machine can read it too.
+/// Reads a small file, and warns if it is world-readable.
 pub(in crate::cli) fn read_private(path: &Path) -> Result<String, Failure> {
     let cannot =
         |error: std::io::Error| Failure::Usage(format!("cannot read {}: {error}", path.display()));
@@ -132,7 +132,7 @@ mod tests {
         assert_eq!(choose(None, None).unwrap(), None);
         let both = choose(Some(text.clone()), Some(&path)).unwrap_err();
         assert!(both.to_string().contains("give one of them"), "{both}");
-        // An old secret is never written over.
+        // An existing secret is never overwritten.
         assert!(command.run().is_err());
         assert_eq!(std::fs::read_to_string(&path).unwrap(), text);
         let short = choose(Some(String::from("00ff")), None).unwrap_err();

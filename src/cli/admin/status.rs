@@ -1,4 +1,4 @@
-//! `status`, `ring`, `explain` and `conflicts`: what the cluster is and what it holds.
+//! `status`, `ring`, `explain` and `conflicts`: inspect the cluster and its data.
 
 use std::ffi::OsString;
 use std::io::{self, Write};
@@ -52,7 +52,7 @@ Shows the slot, token and partition of a key, its owners in order of preference,
 them holds: the events (actor:number) of its versions, the newest first. All replicas of a key
 that nobody writes to show the same after a moment; a read mends those that differ.")]
 pub(crate) struct Explain {
-    /// Key to look at; it need not exist
+    /// Key to inspect; it need not exist
     key: OsString,
     /// KEY is in base64
     #[arg(long)]
@@ -72,11 +72,11 @@ Lists the keys that hold several values because their writers did not know of on
 first value of a key is the one that a plain read shows. To resolve one, read it with
 `peerage get KEY --siblings` and write it with `peerage set KEY VALUE --context TOKEN`.")]
 pub(crate) struct Conflicts {
-    /// Keys to show at most
+    /// Maximum number of keys to show
     #[arg(long, value_name = "N", default_value_t = 1_000)]
     #[arg(value_parser = clap::value_parser!(u64).range(1..))]
     limit: u64,
-    /// Where to begin: the cursor that a list before ended with
+    /// Resume from the cursor that an earlier listing printed
     #[arg(long, default_value_t = 0)]
     cursor: u64,
     #[command(flatten)]
@@ -91,7 +91,7 @@ impl Status {
     }
 }
 
-/// The reply to STATUS: for people a head, a table of members and the notes.
+/// Prints the STATUS reply. The table format has a header, the members and any notes.
 pub(crate) fn show_status(
     answer: &Answer,
     format: Format,
@@ -122,7 +122,7 @@ pub(crate) fn show_status(
     members.sort_by_cached_key(|member| member.text("name"));
     for member in members {
         let words = |name: &str| Cell::Text(member.text(name).unwrap_or_default());
-        // What this node sees itself comes first; then what the members agree on.
+        // The node's own reachability check takes precedence over gossiped health.
         let health = member.text("health");
         let state = match health.as_deref() {
             _ if member.claim("reachable") => "reachable",
@@ -153,7 +153,7 @@ pub(crate) fn show_status(
     Ok(())
 }
 
-/// How far other replicas are behind the asked node, where they are.
+/// Describes how far other replicas lag behind the queried node; `None` if they do not.
 fn divergence(answer: &Answer) -> Option<String> {
     let figures: Answer = serde_json::from_str(answer.raw("divergence")?.get()).ok()?;
     let figure = |name: &str| figures.number(name).unwrap_or_default();
@@ -206,7 +206,7 @@ impl Explain {
     }
 }
 
-/// What `explain` prints for people.
+/// The human-readable output of `explain`.
 pub(crate) fn explained(client: &mut Client, key: &[u8]) -> Result<String, Failure> {
     let answer = client.call(&explain(key))?;
     let mut out = Vec::new();
@@ -274,7 +274,7 @@ fn show_explained(
     Ok(())
 }
 
-/// A sentence for each version: what became of it, and why.
+/// Prints one sentence per version: whether it wins, was superseded or is a sibling, and why.
 fn tell_fates(answer: &Answer, out: &mut impl Write) -> Result<(), Failure> {
     let versions = objects(answer.list("versions"))?;
     if !versions.is_empty() {
@@ -325,7 +325,7 @@ impl Conflicts {
     }
 }
 
-/// A row for each value of a key; the first is the one that a plain read shows.
+/// One row per sibling; the first is the one that a plain read returns.
 fn conflict_rows(answer: &Answer, conflict: &Answer) -> Result<Vec<[Cell; 5]>, Failure> {
     let bytes = |object: &Answer, name: &str| {
         let raw = object.raw(name).ok_or_else(|| format!("a conflict has no {name}"));
@@ -345,7 +345,7 @@ fn conflict_rows(answer: &Answer, conflict: &Answer) -> Result<Vec<[Cell; 5]>, F
     siblings.iter().enumerate().map(row).collect()
 }
 
-/// The reply as the node sent it: for programs, and complete.
+/// Prints the node's complete reply as JSON.
 fn write_reply(answer: &Answer, out: &mut impl Write) -> Result<(), Failure> {
     writeln!(out, "{}", answer.to_json()).map_err(Failure::output)
 }
@@ -362,7 +362,7 @@ fn texts(answer: &Answer, name: &str) -> Vec<String> {
     list.iter().filter_map(|raw| serde_json::from_str(raw.get()).ok()).collect()
 }
 
-/// A pair of numbers as `first-last`, or the number where they are one.
+/// Formats a range as `first-last`, or as one number if both are equal.
 fn span(answer: &Answer, name: &str) -> String {
     let ends: Vec<String> =
         answer.list(name).unwrap_or_default().iter().map(|raw| raw.get().to_owned()).collect();

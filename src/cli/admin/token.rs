@@ -1,5 +1,6 @@
-//! Tokens of clients: `peerage token` makes and lists them, `serve` reads their digests, and the
-//! data commands show one. A token is printed once, where it is made; nodes keep its SHA-256 only.
+//! Client authentication tokens: `peerage token` creates and lists them, `serve` loads their
+//! digests, and the data commands present one. A token is printed only when it is created; nodes
+//! store only its SHA-256.
 
 use std::fs::OpenOptions;
 use std::io::Write;
@@ -15,9 +16,9 @@ use crate::api::{Grant, Role, Tokens, is_name};
 use crate::cli::failure::Failure;
 use crate::config::Config;
 
-/// The variable that may hold the token of the data commands.
+/// Environment variable that holds the token for the data commands.
 pub(in crate::cli) const VARIABLE: &str = "PEERAGE_TOKEN";
-/// Longest tokens file, in bytes; a thousand tokens have a tenth of it.
+/// Maximum size of a tokens file; a thousand tokens take a tenth of it.
 const FILE_BYTES_MAX: u64 = 1024 * 1024;
 
 /// Arguments of `token`.
@@ -40,18 +41,18 @@ pub(crate) struct TokenCommand {
 
 #[derive(Subcommand, Debug)]
 enum What {
-    /// Make a token, print it, and add its digest to the file
+    /// Create a token, print it, and add its digest to the file
     Create {
-        /// What people call it: up to 64 visible characters, not used by another token of the file
+        /// Token name: up to 64 printable characters, unique within the file
         name: String,
-        /// What it may do
+        /// Permissions of the token
         #[arg(long, default_value = "write")]
         role: RoleWord,
-        /// File to add it to; made where there is none
+        /// Tokens file to append to; created if missing
         #[arg(long, value_name = "FILE", env = "PEERAGE_TOKENS_FILE", hide_env_values = true)]
         tokens_file: PathBuf,
     },
-    /// List names and roles of the tokens of a file
+    /// List the names and roles of the tokens in a file
     List {
         /// File to read
         #[arg(long, value_name = "FILE", env = "PEERAGE_TOKENS_FILE", hide_env_values = true)]
@@ -59,14 +60,14 @@ enum What {
     },
 }
 
-/// The roles as words of the command line.
+/// Values of `--role`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 enum RoleWord {
-    /// Read keys, and ask about the cluster
+    /// Read keys and cluster status
     Read,
-    /// Write and delete too
+    /// Read, write and delete keys
     Write,
-    /// Everything, also what later versions add
+    /// All commands, including those added by later versions
     Admin,
 }
 
@@ -96,7 +97,7 @@ impl TokenCommand {
     }
 }
 
-/// The tokens that the settings name, if they do.
+/// Loads the configured tokens file, if any.
 pub(in crate::cli) fn load(config: &Config) -> Result<Option<Tokens>, Failure> {
     let Some(path) = &config.tokens_file else { return Ok(None) };
     let tokens = read(path)?;
@@ -111,7 +112,7 @@ pub(in crate::cli) fn load(config: &Config) -> Result<Option<Tokens>, Failure> {
     Ok(Some(tokens))
 }
 
-/// The token that the data commands show: of a file, or of the variable.
+/// The token that the data commands present: from `file`, or else from the environment.
 pub(in crate::cli) fn to_show(file: Option<&Path>) -> Result<Option<String>, Failure> {
     let text = match file {
         Some(path) => Some(super::secret::read_private(path)?),

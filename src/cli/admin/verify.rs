@@ -1,4 +1,4 @@
-//! `verify`: whether all replicas are equal, which are behind, and by how much.
+//! `verify`: checks that replicas have converged, and reports which ones lag and by how much.
 
 use std::collections::BTreeMap;
 use std::io::{self, Write};
@@ -12,11 +12,11 @@ use crate::cli::output::progress::Progress;
 use crate::cli::output::{Cell, Format, Printer};
 use crate::client::{Answer, Call};
 
-/// Partitions that are asked about at a time.
+/// Partitions per request.
 const PAGE: u64 = 64;
-/// Time for one answer unless the user says otherwise, in milliseconds.
+/// Default request timeout, in milliseconds.
 const TIMEOUT_MS: u32 = 30_000;
-/// Columns of the partitions that differ.
+/// Columns of the table of divergent partitions.
 const COLUMNS: &[&str] = &["partition", "equal_ms", "replica", "state", "lacks"];
 
 /// Arguments of `verify`.
@@ -32,18 +32,18 @@ arrive; later writes do not count. Shown are the partitions that are not equal, 
 and what each replica lacks: events (writes), or keys with --keys.
 Exit code 0: all replicas are equal. 1: some are not, or cannot say.")]
 pub(crate) struct Verify {
-    /// Compare the keys that replicas hold instead of what they say they know
+    /// Compare the stored keys instead of the partition clocks
     #[arg(long)]
     keys: bool,
     #[command(flatten)]
     client: ClientFlags,
 }
 
-/// What was found so far.
+/// Results accumulated over all pages.
 #[derive(Debug, Default)]
 struct Findings {
     partitions: u64,
-    /// The partitions that are not equal on all replicas.
+    /// The partitions whose replicas diverge.
     different: Vec<Different>,
 }
 
@@ -51,7 +51,7 @@ struct Findings {
 struct Different {
     partition: u64,
     equal_ms: u64,
-    /// Name, state and what it lacks.
+    /// Node name, state, and number of missing events or keys.
     replicas: Vec<(String, String, u64)>,
 }
 
@@ -80,7 +80,7 @@ impl Verify {
 }
 
 impl Findings {
-    /// Takes in a page; returns how many partitions it had.
+    /// Adds one page of results and returns its number of partitions.
     fn add(&mut self, answer: &Answer) -> u64 {
         let partitions = answer.objects("partitions").unwrap_or_default();
         for partition in &partitions {
@@ -103,7 +103,7 @@ impl Findings {
         found
     }
 
-    /// Of each node that is behind or cannot say: partitions, and what it lacks.
+    /// For each lagging or unresponsive node: affected partitions, and missing events or keys.
     fn nodes(&self) -> BTreeMap<&str, (u64, u64)> {
         let mut nodes = BTreeMap::new();
         let replicas = self.different.iter().flat_map(|different| &different.replicas);

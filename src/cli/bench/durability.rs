@@ -1,9 +1,9 @@
-//! `bench durability`: kill -9 under load, again and again, and a look at every key afterwards.
+//! `bench durability`: a crash test that repeats kill -9 under load and then verifies every key.
 //!
-//! Nodes of its own are killed while clients write: one of them in most rounds, all of them at
-//! once in every third. They start again on the data that they have, and every key that was written
-//! is read from all of its replicas. kill -9 takes a process and leaves the system: what an
-//! operating system had in its memory survives it. The loss of power is a matter for the simulator.
+//! It starts its own nodes and kills them while clients write: one node in most rounds, all of them
+//! in every third. The nodes restart on their data, and every written key is read from all of its
+//! replicas. The OS page cache survives kill -9, so this does not test power loss; the simulator
+//! does.
 
 use std::io;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -22,21 +22,21 @@ use crate::cli::output::progress::Progress;
 use crate::cli::output::{Cell, Format, Printer};
 use crate::client::{Answer, Call, Client, Error, Level};
 
-/// Keys, or batches, of one writer.
+/// Keys, or batches, per writer.
 const NAMES_PER_WRITER: usize = 100;
-/// Keys of a batch.
+/// Keys per batch.
 const BULK_KEYS: usize = 5;
-/// One in so many writers writes batches.
+/// One writer in this many writes batches.
 const BULK_WRITERS: usize = 4;
-/// How often a round that kills all nodes comes.
+/// One round in this many kills all nodes.
 const ROUND_OF_ALL: u32 = 3;
-/// Reads that are sent at once.
+/// Pipeline depth of the verification reads.
 const READS_AT_ONCE: usize = 100;
-/// Longest time that the reads of a round may take.
+/// Timeout for all verification reads of a round.
 const READ_WITHIN: Duration = Duration::from_mins(1);
-/// How long a writer waits after a refusal: no node may be there to be asked.
+/// Back-off after a refused write, since all nodes may be down.
 const REFUSED_PAUSE: Duration = Duration::from_millis(20);
-/// Complaints that are shown.
+/// Maximum number of violations to print.
 const COMPLAINTS_SHOWN: usize = 10;
 
 /// Arguments of `bench durability`.
@@ -53,17 +53,17 @@ Examples:
 
 Exit code 1: something acknowledged was lost, something refused was there, or half a batch.")]
 pub(crate) struct Durability {
-    /// Nodes to start
+    /// Number of nodes to start
     #[arg(long, value_name = "N", default_value_t = 3)]
     #[arg(value_parser = clap::value_parser!(u16).range(1..=9))]
     nodes: u16,
     #[command(flatten)]
     setup: NodeFlags,
-    /// Rounds, each with one kill at least
+    /// Number of rounds; each kills at least one node
     #[arg(long, value_name = "N", default_value_t = 5)]
     #[arg(value_parser = clap::value_parser!(u32).range(1..=1_000))]
     rounds: u32,
-    /// Clients that write; one in four writes batches
+    /// Number of writing clients; one in four writes batches
     #[arg(long, value_name = "N", default_value_t = 16)]
     #[arg(value_parser = clap::value_parser!(u16).range(1..=1_000))]
     clients: u16,
@@ -71,15 +71,15 @@ pub(crate) struct Durability {
     #[arg(long, value_name = "S", default_value_t = 2)]
     #[arg(value_parser = clap::value_parser!(u64).range(1..=3_600))]
     seconds: u64,
-    /// How results are written [default: table on a terminal, jsonl elsewhere]
+    /// Output format [default: table on a terminal, jsonl elsewhere]
     #[arg(long, short, value_name = "FORMAT")]
     output: Option<Format>,
 }
 
-/// What all writers know together.
+/// Write outcomes, shared by all writers.
 #[derive(Debug, Default)]
 struct Ledger {
-    /// By writer and name.
+    /// Indexed by writer, then by key or batch.
     fates: Vec<Vec<Fate>>,
     acked_writes: u64,
     acked_bulks: u64,
@@ -87,7 +87,7 @@ struct Ledger {
     unknown: u64,
 }
 
-/// What the reads have shown.
+/// Results of the verification reads.
 #[derive(Debug, Default)]
 struct Findings {
     lost: u64,
@@ -139,7 +139,7 @@ impl Durability {
         verdict(&findings)
     }
 
-    /// Load, kills in the middle of it, and the dead back again.
+    /// Runs one round: starts the load, kills the victims halfway through, and restarts them.
     async fn round(
         &self,
         nodes: &mut Nodes,
@@ -212,7 +212,7 @@ async fn write_until(
         if stop.load(Ordering::Relaxed) {
             return;
         }
-        // Where all keys rest there is nothing to do; others have their turn.
+        // Yield, or a writer whose keys are all paused would spin and starve the others.
         tokio::task::yield_now().await;
         let Some(number) = lock(&ledger).fates[writer][name].begin() else { continue };
         let outcome = client.call(&write(writer, name, number)).await;
@@ -227,7 +227,7 @@ fn is_bulk(writer: usize) -> bool {
     writer.is_multiple_of(BULK_WRITERS)
 }
 
-/// The keys that one fate is about. Those of a batch lie together.
+/// The keys that one `Fate` tracks. A batch's keys share a hash tag, and so a partition.
 fn keys(writer: usize, name: usize) -> Vec<String> {
     if is_bulk(writer) {
         (0..BULK_KEYS).map(|part| format!("{{bulk:{writer}:{name}}}{part}")).collect()
@@ -268,7 +268,7 @@ impl Ledger {
     }
 }
 
-/// Reads every key from all of its replicas, and judges it.
+/// Reads every key from all of its replicas and checks it against the model.
 async fn check(
     ledger: &Mutex<Ledger>,
     addrs: &[String],
@@ -313,7 +313,7 @@ async fn read(
         for (at, outcome) in waiting.iter().zip(client.pipeline(&calls).await) {
             match outcome {
                 Ok(answer) => numbers[*at] = Some(number(&answer)?),
-                // The replicas may not have found each other again.
+                // The replicas may not have reconnected yet, so retry until the deadline.
                 Err(error) if Instant::now() >= deadline => {
                     let text = format!("{} cannot be read from all replicas: {error}", keys[*at]);
                     return Err(Failure::Failed(text));

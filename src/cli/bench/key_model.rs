@@ -1,40 +1,40 @@
-//! What is known of a key under load, and whether what is read later can be.
+//! Model of a key under load: which values a later read may return.
 //!
-//! A key has one writer and its values are growing numbers. So what may be read after a crash is an
-//! interval: from the last number that was acknowledged to the last one tried, without those that
-//! were refused. After a write whose outcome is unknown its key rests until it was read, as such a
-//! write may still arrive.
+//! A key has one writer, which writes increasing numbers. After a crash, a read may return any
+//! number from the last acknowledged one to the last attempted one, except those that were refused.
+//! After a write with an unknown outcome, writes to the key pause until it has been read, because
+//! that write may still arrive.
 
 use std::collections::BTreeSet;
 
-/// A key, or the keys of one batch, which are written together.
+/// Model of one key, or of the keys of one batch, which are written together.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Fate {
     /// The last number that was acknowledged or read; 0: none.
     acked: u64,
     /// The last number that was sent.
     tried: u64,
-    /// Numbers that were refused since: they must never be seen.
+    /// Numbers refused since then, which must never be read.
     refused: BTreeSet<u64>,
-    /// Whether a write with an unknown outcome is about.
+    /// Whether writes are paused because one has an unknown outcome.
     rests: bool,
 }
 
-/// What reading it has shown.
+/// Result of checking a read against the model.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Verdict {
-    /// What had to be there was.
+    /// The value is one that the model allows.
     Kept,
-    /// Something acknowledged is gone.
+    /// An acknowledged write was lost.
     Lost,
-    /// Something is there that was refused, or never written.
+    /// The value was refused, or never written.
     Wrong,
-    /// The keys of one batch differ.
+    /// A batch was applied partially: its keys differ.
     Half,
 }
 
 impl Fate {
-    /// The number to write next; `None` while the key rests.
+    /// The number to write next; `None` while writes are paused.
     pub(crate) fn begin(&mut self) -> Option<u64> {
         if self.rests {
             return None;
@@ -43,24 +43,24 @@ impl Fate {
         Some(self.tried)
     }
 
-    /// The last number begun was acknowledged.
+    /// Records that the last write was acknowledged.
     pub(crate) fn on_acked(&mut self) {
         self.acked = self.tried;
         self.refused.clear();
     }
 
-    /// The last number begun was refused.
+    /// Records that the last write was refused.
     pub(crate) fn on_refused(&mut self) {
         self.refused.insert(self.tried);
     }
 
-    /// Nobody says what became of the last number begun.
+    /// Records that the outcome of the last write is unknown.
     pub(crate) fn on_unknown(&mut self) {
         self.rests = true;
     }
 
-    /// Judges what was read of each of its keys, 0 where a key is absent. What was read is the new
-    /// floor: it may not go again.
+    /// Checks the number read from each key (0 if absent). That number becomes the new lower bound:
+    /// later reads must not go back.
     pub(crate) fn judge(&mut self, found: &[u64]) -> Verdict {
         let first = found.first().copied().unwrap_or(0);
         let verdict = if found.iter().any(|&number| number != first) {
@@ -83,7 +83,7 @@ impl Fate {
 mod tests {
     use super::*;
 
-    /// A fate after numbers with these outcomes: acked, refused, unknown.
+    /// The model after writes with these outcomes: `a` acknowledged, `r` refused, `u` unknown.
     fn after(outcomes: &str) -> Fate {
         let mut fate = Fate::default();
         for outcome in outcomes.chars() {

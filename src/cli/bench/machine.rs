@@ -1,14 +1,14 @@
-//! What figures rest on: the machine, and how the nodes are set up.
+//! The benchmark environment: hardware and node configuration.
 
 use std::fs;
 use std::path::Path;
 
 use crate::client::{Call, Client};
 
-/// Facts with their names, as text.
+/// Name-value pairs that describe the environment.
 pub(crate) type Facts = Vec<(&'static str, String)>;
 
-/// The machine as Linux tells of it; what is not known is left out.
+/// Describes the machine from `/proc`, omitting anything unavailable.
 pub(crate) fn machine(data_dir: Option<&Path>) -> Facts {
     let read = |path: &str| fs::read_to_string(path).ok();
     let field = |text: &str, name: &str| {
@@ -33,7 +33,7 @@ pub(crate) fn machine(data_dir: Option<&Path>) -> Facts {
     facts.into_iter().filter_map(|(name, fact)| Some((name, fact?))).collect()
 }
 
-/// The set-up of nodes as the first of them tells it.
+/// The node configuration, as reported by the first node.
 pub(crate) async fn set_up(addrs: &[String]) -> Facts {
     let info = Client::new(addrs).call(&Call::read("INFO")).await;
     let mut facts = vec![("nodes", addrs.len().to_string())];
@@ -51,7 +51,7 @@ pub(crate) async fn set_up(addrs: &[String]) -> Facts {
     facts
 }
 
-/// `name: fact` after `name: fact`, for people.
+/// Formats the facts as one line of `name: fact` pairs.
 pub(crate) fn line(facts: &Facts) -> String {
     let words: Vec<String> = facts.iter().map(|(name, fact)| format!("{name}: {fact}")).collect();
     words.join("; ").replace('_', " ")
@@ -62,7 +62,7 @@ pub(crate) fn json(facts: &Facts) -> serde_json::Value {
     facts.iter().map(|(name, fact)| (*name, fact.as_str())).collect()
 }
 
-/// The type of the file system that holds a path: of the mount point that is its longest prefix.
+/// The file system type of `path`, from the mount point that is its longest prefix.
 fn file_system(mounts: &str, path: &Path) -> Option<String> {
     let mount = |line: &str| {
         let mut columns = line.split(' ').skip(1);

@@ -1,8 +1,8 @@
-//! `bench`: how fast, and how durable, on the machine that it is run on.
+//! `bench`: throughput and durability benchmarks on the local machine.
 //!
-//! Figures are told with what they rest on: the machine, the durability mode, how many nodes and
-//! shards. Where the generator shares the processors with the nodes, as on one machine it does, the
-//! figure to compare is what an operation costs the nodes, not how many there were in a second.
+//! Results are reported with their environment: machine, durability mode, and node and shard
+//! counts. When the load generator shares CPUs with the nodes, as it does on one machine, compare
+//! server CPU time per operation rather than operations per second.
 
 mod durability;
 mod key_model;
@@ -34,20 +34,20 @@ pub(crate) struct Bench {
 
 #[derive(Subcommand, Debug)]
 enum BenchCommand {
-    /// Measure operations a second, latencies, and what an operation costs the nodes
+    /// Measure throughput, latency and server CPU time per operation
     Throughput(throughput::Throughput),
-    /// Kill nodes under load, and look for every write that was acknowledged
+    /// Kill nodes under load and verify that no acknowledged write is lost
     Durability(durability::Durability),
 }
 
-/// How often progress is shown and states are looked at.
+/// Interval of progress updates and polling.
 const TICK: Duration = Duration::from_millis(200);
 
 impl Bench {
     pub(crate) fn run(&self) -> Result<(), Failure> {
         let runtime = serve::runtime()?;
         runtime.block_on(async {
-            // Nodes and directories are given back also when the user stops it all.
+            // Catch signals, so that nodes and directories are cleaned up on Ctrl-C too.
             let mut signals = StopSignals::new()?;
             let bench = async {
                 match &self.command {

@@ -1,4 +1,4 @@
-//! Nodes of a benchmark: processes of this program, with data in a directory that goes away.
+//! Benchmark nodes: child processes of this binary, with data in a temporary directory.
 
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};
@@ -13,35 +13,35 @@ use crate::cli::failure::Failure;
 use crate::cli::scratch::{Directory, ports};
 use crate::client::{Client, Level};
 
-/// Longest wait for nodes to answer.
+/// Timeout for the nodes to become ready.
 const READY_WITHIN: Duration = Duration::from_secs(30);
-/// A key that is read, and never written, to see whether a node answers.
+/// Key of the readiness probe; it is never written.
 const PROBE_KEY: &str = "peerage:bench:probe";
 
-/// How nodes are set up.
+/// Settings of the benchmark nodes.
 #[derive(Args, Clone, Debug)]
 pub(crate) struct NodeFlags {
-    /// Shard threads of each node [default: that of serve]
+    /// Shard threads per node [default: same as serve]
     #[arg(long, value_name = "S")]
     #[arg(value_parser = clap::value_parser!(u16).range(1..=64))]
     shards: Option<u16>,
-    /// When a write is acknowledged: always, interval or os
+    /// Durability mode: always, interval or os
     #[arg(long, value_name = "MODE", default_value = "always")]
     #[arg(value_parser = ["always", "interval", "os"])]
     durability: String,
-    /// Where the nodes keep their data [default: a new directory, removed at the end]
+    /// Data directory of the nodes [default: a temporary directory, removed on exit]
     #[arg(long, value_name = "DIR")]
     data_dir: Option<PathBuf>,
 }
 
 impl NodeFlags {
-    /// When a write is acknowledged.
+    /// The durability mode.
     pub(crate) fn durability(&self) -> &str {
         &self.durability
     }
 }
 
-/// Nodes that form one cluster. They are killed and their data is removed when this goes.
+/// The nodes of one cluster. Dropping this kills them and removes a temporary data directory.
 pub(crate) struct Nodes {
     directory: Directory,
     nodes: Vec<Process>,
@@ -55,7 +55,7 @@ struct Process {
 }
 
 impl Nodes {
-    /// Starts so many nodes, and waits until all of them answer.
+    /// Starts `count` nodes and waits until all are ready.
     pub(crate) async fn start(count: usize, flags: &NodeFlags) -> Result<Self, Failure> {
         let ports = ports(0, count)?;
         let directory = Directory::new(flags.data_dir.as_deref(), "bench")?;
@@ -68,34 +68,34 @@ impl Nodes {
         Ok(nodes)
     }
 
-    /// Where clients reach them.
+    /// The nodes' client addresses.
     pub(crate) fn addrs(&self) -> Vec<String> {
         self.nodes.iter().map(|node| node.addr.clone()).collect()
     }
 
-    /// Their process ids.
+    /// Process ids of the running nodes.
     pub(crate) fn pids(&self) -> Vec<u32> {
         self.nodes.iter().filter_map(|node| node.child.as_ref()).map(Child::id).collect()
     }
 
-    /// Where their data lies.
+    /// Parent of the nodes' data directories.
     pub(crate) fn data_dir(&self) -> &Path {
         self.directory.path()
     }
 
-    /// Ends a node by `kill -9`.
+    /// Kills a node with `kill -9`.
     pub(crate) fn kill(&mut self, index: usize) {
         self.nodes[index].kill();
     }
 
-    /// Starts a node that does not run, on the data that it has.
+    /// Starts a stopped node on its existing data.
     pub(crate) fn restart(&mut self, index: usize) -> Result<(), Failure> {
         let node = &mut self.nodes[index];
         let failed = |error| Failure::Failed(format!("cannot start a node: {error}"));
         let program = std::env::current_exe().map_err(failed)?;
         let mut command = Command::new(program);
         command.args(&node.arguments);
-        // What is set for the nodes of the user is not meant for these.
+        // Do not inherit settings that are meant for the user's own nodes.
         for (name, _) in std::env::vars_os() {
             if name.to_string_lossy().starts_with("PEERAGE_") {
                 command.env_remove(name);
@@ -107,7 +107,7 @@ impl Nodes {
         Ok(())
     }
 
-    /// Returns when every node answers for all replicas of a key.
+    /// Waits until every node serves a read at consistency level `all`.
     pub(crate) async fn wait_ready(&mut self) -> Result<(), Failure> {
         let all = async {
             for node in &mut self.nodes {
@@ -158,13 +158,13 @@ impl Process {
 
     fn kill(&mut self) {
         if let Some(mut child) = self.child.take() {
-            // It may have ended by itself; then there is nothing to kill, only to be waited for.
+            // The process may have exited already, in which case it only needs reaping.
             let _ = child.kill();
             let _ = child.wait();
         }
     }
 
-    /// Why the node has ended, if it has.
+    /// Why the node exited, if it did.
     fn ended(&mut self) -> Option<Failure> {
         let status = self.child.as_mut()?.try_wait().ok()??;
         let log = fs::read_to_string(&self.log).unwrap_or_default();

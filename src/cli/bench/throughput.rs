@@ -1,4 +1,4 @@
-//! `bench throughput`: closed loops over sizes, operations and protocols.
+//! `bench throughput`: closed-loop load for each data set size, operation and protocol.
 
 use std::io::{self, Write};
 use std::time::Duration;
@@ -15,13 +15,13 @@ use crate::cli::output::progress::Progress;
 use crate::cli::output::{Cell, Format, Printer};
 use crate::load::{self, Count, Json, Mix, Plan, Resp, Tally, Wire};
 
-/// Requests that a fill sends at once.
+/// Pipeline depth while preloading keys.
 const FILL_PIPELINE: usize = 64;
-/// Longest time that a fill may take.
+/// Timeout for preloading.
 const FILL_WITHIN: Duration = Duration::from_mins(10);
-/// Keys that are drawn from where there are none beforehand.
+/// Size of the key space when no keys are preloaded.
 const KEYS_OF_NOTHING: u64 = 1_000_000;
-/// Where the draws of keys start: the same in every run.
+/// Seed for key selection, the same in every run.
 const SEED: u64 = 1;
 
 /// Arguments of `bench throughput`.
@@ -39,62 +39,62 @@ Examples:
   peerage bench throughput --sizes 0,1000 --operations get,set --protocols resp --pipeline 16
   peerage bench throughput --nodes 3 --clients 16 --durability interval -o json")]
 pub(crate) struct Throughput {
-    /// Nodes to measure, in place of nodes of its own
+    /// Measure these running nodes instead of starting new ones
     #[arg(long, value_name = "HOST:PORT", value_delimiter = ',', value_parser = parse_addr)]
     #[arg(conflicts_with_all = ["nodes", "shards", "durability", "data_dir"])]
     addr: Vec<String>,
-    /// Nodes to start
+    /// Number of nodes to start
     #[arg(long, value_name = "N", default_value_t = 1)]
     #[arg(value_parser = clap::value_parser!(u16).range(1..=9))]
     nodes: u16,
     #[command(flatten)]
     setup: NodeFlags,
-    /// Keys beforehand; requests are for these keys. With 0 they are for a million absent ones
+    /// Numbers of keys to preload and then access; 0 accesses a million absent keys
     #[arg(long, value_name = "KEYS", value_delimiter = ',')]
     #[arg(default_values_t = [0, 1_000, 10_000, 100_000, 1_000_000])]
     sizes: Vec<u64>,
-    /// What to measure
+    /// Operations to measure
     #[arg(long, value_name = "OPERATION", value_delimiter = ',')]
     #[arg(default_values = ["get", "set", "mixed", "bulk"])]
     operations: Vec<Operation>,
-    /// Protocols to speak
+    /// Protocols to use
     #[arg(long, value_name = "PROTOCOL", value_delimiter = ',')]
     #[arg(default_values = ["json", "resp"])]
     protocols: Vec<Protocol>,
-    /// Connections
+    /// Number of connections
     #[arg(long, value_name = "N", default_value_t = 50)]
     #[arg(value_parser = clap::value_parser!(u16).range(1..=10_000))]
     clients: u16,
-    /// Requests that a connection sends at once
+    /// Pipeline depth of each connection
     #[arg(long, value_name = "N", default_value_t = 1)]
     #[arg(value_parser = clap::value_parser!(u16).range(1..=1_000))]
     pipeline: u16,
-    /// Bytes of a value
+    /// Value size in bytes
     #[arg(long, value_name = "N", default_value_t = 100)]
     value_bytes: usize,
-    /// Keys of a batch
+    /// Keys per batch
     #[arg(long, value_name = "N", default_value_t = 100)]
     #[arg(value_parser = clap::value_parser!(u16).range(1..=10_000))]
     bulk_keys: u16,
-    /// Seconds of each measurement
+    /// Duration of each measurement in seconds
     #[arg(long, value_name = "S", default_value_t = 2)]
     #[arg(value_parser = clap::value_parser!(u64).range(1..=3_600))]
     seconds: u64,
-    /// How results are written [default: table on a terminal, jsonl elsewhere]
+    /// Output format [default: table on a terminal, jsonl elsewhere]
     #[arg(long, short, value_name = "FORMAT")]
     output: Option<Format>,
 }
 
-/// What is measured.
+/// Values of `--operations`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 enum Operation {
     /// Reads
     Get,
     /// Writes
     Set,
-    /// Reads and writes, one half each
+    /// Half reads, half writes
     Mixed,
-    /// Batches, all or nothing
+    /// Atomic batches
     Bulk,
 }
 
@@ -102,7 +102,7 @@ enum Operation {
 enum Protocol {
     /// Newline-JSON
     Json,
-    /// RESP2, as Redis speaks it
+    /// RESP2, the Redis protocol
     Resp,
 }
 
@@ -125,10 +125,10 @@ const COLUMNS: [&str; 16] = [
     "failed",
 ];
 
-/// One measurement, with what it cost.
+/// One measurement and its CPU cost.
 struct Measured {
     tally: Tally,
-    /// On all nodes, where it can be read.
+    /// CPU time summed over all nodes, if available.
     server_cpu: Option<Duration>,
     generator_cpu: Option<Duration>,
 }
@@ -277,7 +277,7 @@ async fn measure(
     })
 }
 
-/// Runs the loops while the progress is shown, which comes forward by `units` in all.
+/// Runs the load while advancing the progress bar by `units` in total.
 async fn watched<W: Wire>(
     plan: &Plan,
     wire: impl Fn() -> W,
@@ -305,7 +305,7 @@ async fn watched<W: Wire>(
     }
 }
 
-/// The processes of this machine that serve these addresses; none if one of them is not known.
+/// The local processes that listen on these addresses; empty if any of them is unknown.
 fn pids_of(addrs: &[String]) -> Vec<u32> {
     let port = |addr: &String| addr.rsplit_once(':').and_then(|(_, port)| port.parse().ok());
     let pids: Option<Vec<u32>> =
@@ -329,7 +329,7 @@ fn percent(part: Duration, whole: Duration) -> String {
     format!("{} %", part.as_micros() * 100 / whole.as_micros().max(1))
 }
 
-/// Microseconds with two digits behind the point.
+/// CPU time per operation, in microseconds with two decimals.
 fn cpu_of_one(cpu: Duration, count: u64) -> Option<String> {
     let hundredths = u64::try_from(cpu.as_nanos()).ok()?.checked_div(count)? / 10;
     Some(format!("{}.{:02}", hundredths / 100, hundredths % 100))

@@ -1,4 +1,4 @@
-//! Keys and values as they come from the command line, from files and from stdin.
+//! Reads keys and values from arguments, files and stdin.
 
 use std::ffi::{OsStr, OsString};
 use std::io::Read;
@@ -10,7 +10,7 @@ use crate::cli::failure::Failure;
 use crate::cli::output::text;
 use crate::limits;
 
-/// The bytes of an argument, decoded if the user says that it is base64.
+/// The bytes of an argument, decoded from base64 if requested.
 pub(crate) fn bytes(argument: &OsStr, base64: bool) -> Result<Vec<u8>, Failure> {
     if !base64 {
         return Ok(argument.as_bytes().to_vec());
@@ -20,7 +20,7 @@ pub(crate) fn bytes(argument: &OsStr, base64: bool) -> Result<Vec<u8>, Failure> 
         .map_err(|why| Failure::Usage(format!("{}: {why}", text::printable(argument.as_bytes()))))
 }
 
-/// A life in seconds, as the protocol takes it.
+/// Validates a TTL in seconds, in the protocol's format.
 pub(crate) fn seconds(text: &str) -> Result<String, String> {
     match Expiry::after_seconds(text) {
         Some(_) => Ok(String::from(text)),
@@ -28,7 +28,7 @@ pub(crate) fn seconds(text: &str) -> Result<String, String> {
     }
 }
 
-/// The value of a write: from the argument, from stdin where that is `-`, or from a file.
+/// The value to write: from the argument, from stdin if the argument is `-`, or from a file.
 pub(crate) fn value(
     argument: Option<&OsString>,
     file: Option<&PathBuf>,
@@ -49,7 +49,7 @@ pub(crate) fn value(
     }
 }
 
-/// All that `source` holds. Nothing above the highest limit of any node is kept in memory.
+/// Reads all of `source`, but never buffers more than the largest value that any node accepts.
 fn read_bounded(source: impl Read, name: &str) -> Result<Vec<u8>, Failure> {
     let max = limits::VALUE_BYTES_CEILING;
     let bound = u64::try_from(max).expect("the bound fits 64 bits") + 1;

@@ -1,4 +1,4 @@
-//! `bulk`: many keys at once, all or nothing.
+//! `bulk`: writes an atomic batch.
 
 use std::collections::BTreeSet;
 use std::io::{self, BufRead, Write};
@@ -33,10 +33,10 @@ Exit code 1: nothing was applied. 3: it is not known whether it was applied, but
 pub(crate) struct Bulk {
     /// JSON lines to write; - reads stdin
     file: String,
-    /// Store every value as its JSON text, strings with their quotes
+    /// Store every value as JSON text, so strings keep their quotes
     #[arg(long)]
     json_values: bool,
-    /// Refuse the batch where a reader might see some of its keys new and others old
+    /// Refuse the batch unless it is isolated, so that no reader sees it partially applied
     #[arg(long)]
     isolated: bool,
     #[command(flatten)]
@@ -70,7 +70,7 @@ impl Bulk {
     }
 }
 
-/// The whole batch, within its limits. Nothing is sent unless every line is good.
+/// Reads the whole batch and checks its limits. Nothing is sent unless every line is valid.
 fn read_batch(mut source: impl BufRead, values: Values) -> Result<Vec<Line>, Failure> {
     let mut lines: Vec<Line> = Vec::new();
     let mut seen = BTreeSet::new();

@@ -1,4 +1,4 @@
-//! `export`: the whole cluster, or a part of it, as JSON lines.
+//! `export`: dumps all keys, or those that match a filter, as JSON lines.
 
 use std::fs::{self, File};
 use std::io::{self, BufWriter, IsTerminal, Write};
@@ -34,7 +34,7 @@ pub(crate) struct Export {
     /// File to write; - is stdout
     #[arg(default_value = "-")]
     file: String,
-    /// Write every value as the JSON that it is, not as a string
+    /// Write values as raw JSON instead of as strings
     #[arg(long)]
     json_values: bool,
     #[command(flatten)]
@@ -45,9 +45,9 @@ pub(crate) struct Export {
     client: ClientFlags,
 }
 
-/// Bits of a token that the progress bar leaves out: the rest fits any arithmetic on it.
+/// Low bits of a ring token that the progress bar drops, so that its arithmetic cannot overflow.
 const TOKEN_SHIFT: u32 = 44;
-/// Values left out that are shown; the rest are counted.
+/// Maximum number of skipped values to list; the rest are only counted.
 const FAILURES_SHOWN: u64 = 20;
 
 impl Export {
@@ -82,12 +82,12 @@ impl Export {
         Ok(())
     }
 
-    /// Writes a file that takes its name once it is whole, so that an export that is broken off
-    /// leaves an earlier one as it was.
+    /// Writes to a temporary file and renames it when complete, so that an aborted export leaves
+    /// the previous one intact.
     fn write_file(&self, path: &Path, progress: &Progress) -> Result<(u64, u64), Failure> {
         let found = fs::metadata(path).ok();
         if found.as_ref().is_some_and(|found| !found.is_file()) {
-            // A pipe or a device takes what comes.
+            // Write directly to a pipe or device.
             return self.write(BufWriter::new(create(path)?), progress);
         }
         let path = path.canonicalize().unwrap_or_else(|_| path.to_owned());
@@ -96,7 +96,7 @@ impl Export {
         let part = Path::new(&part);
         let file = create(part)?;
         if let Some(found) = found {
-            // Whoever may not read the earlier one may not read this one either.
+            // Keep the permissions of the file that is being replaced.
             file.set_permissions(found.permissions()).map_err(Failure::output)?;
         }
         let written = self.write(BufWriter::new(&file), progress).and_then(|counts| {
@@ -113,7 +113,7 @@ impl Export {
         written
     }
 
-    /// Writes every line; gives the number of lines and of values left out.
+    /// Writes all lines, and returns the numbers of written lines and skipped values.
     fn write(&self, mut out: impl Write, progress: &Progress) -> Result<(u64, u64), Failure> {
         let mut client = self.client.client()?;
         let values = Values::from_flag(self.json_values);

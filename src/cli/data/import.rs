@@ -1,4 +1,4 @@
-//! `import`: JSON lines into the cluster, over a few connections at once.
+//! `import`: loads JSON lines into the cluster over parallel connections.
 
 use std::fs;
 use std::io;
@@ -34,13 +34,13 @@ Exit code 1: the lines that are listed were not stored. 3: of some lines it is n
 pub(crate) struct Import {
     /// JSON lines to write; - reads stdin
     file: String,
-    /// Store every value as its JSON text, strings with their quotes
+    /// Store every value as JSON text, so strings keep their quotes
     #[arg(long)]
     json_values: bool,
     /// Skip the lines before this one
     #[arg(long, value_name = "LINE", default_value_t = 1)]
     from_line: u64,
-    /// Connections, spread over the nodes of --addr
+    /// Number of connections, spread over the nodes of --addr
     #[arg(long, value_name = "N", default_value_t = 4)]
     #[arg(value_parser = clap::value_parser!(u16).range(1..=64))]
     connections: u16,
@@ -50,7 +50,7 @@ pub(crate) struct Import {
     client: ClientFlags,
 }
 
-/// Failed lines that are shown; the rest are counted.
+/// Maximum number of failed lines to list; the rest are only counted.
 const FAILURES_SHOWN: usize = 20;
 
 impl Import {
@@ -70,7 +70,7 @@ impl Import {
         kept
     }
 
-    /// Reads lines to the end, or until the pipeline takes no more.
+    /// Feeds lines to the pipeline until the input ends or the pipeline aborts.
     fn feed(
         &self,
         mut source: Box<dyn io::BufRead + Send>,
@@ -114,7 +114,7 @@ impl Import {
     }
 }
 
-/// How the command ends.
+/// Maps the totals to the command's result.
 fn verdict(tally: &Tally) -> Result<(), Failure> {
     if let Some(stop) = &tally.stop {
         let text = format!(

@@ -1,15 +1,15 @@
-//! A key and its value as a JSON line: what `import` and `bulk` read and `export` writes.
+//! The JSON lines format that `import` and `bulk` read and `export` writes.
 //!
-//! A store holds bytes, and JSON has types. There are two ways across, and both lose nothing:
+//! The store holds bytes, whereas JSON has types. There are two lossless mappings:
 //!
-//! * text (the default): a string is its characters, any other value its compact JSON text; every
-//!   value is written back as a string. Whatever is exported so imports to the same bytes.
-//! * JSON (`--json-values` on both sides): every value is its compact JSON text, strings with their
-//!   quotes; it is written back as it is. Whatever is imported so exports to the same lines, where
-//!   the lines are compact, hold `key` and then `value`, and spell characters as `export` does.
+//! * text (the default): a string is stored as its characters, any other value as its compact JSON
+//!   text. Every value is exported as a string. Export followed by import restores the same bytes.
+//! * JSON (`--json-values` on both sides): every value is stored as its compact JSON text, strings
+//!   with their quotes, and exported verbatim. Import followed by export reproduces the lines if
+//!   they are compact, have `key` before `value`, and escape characters as `export` does.
 //!
-//! Bytes that are not UTF-8 are in base64 on both sides, in a line with `"encoding":"base64"`. A
-//! line may have a `ttl`; none is exported, for it would count anew.
+//! Bytes that are not UTF-8 use base64 in both directions, in a line with `"encoding":"base64"`. An
+//! input line may have a `ttl`. TTLs are not exported, because they would restart on import.
 
 use std::fs::File;
 use std::io::{self, BufRead, BufReader, Read};
@@ -25,24 +25,24 @@ use crate::client::Item;
 pub(crate) use crate::client::Record;
 use crate::limits;
 
-/// Longest line that is read: a value at the highest limit of any node, each byte escaped as six.
+/// Maximum line length: the largest value that any node accepts, with each byte escaped as six.
 const LINE_BYTES_MAX: usize = 6 * limits::VALUE_BYTES_CEILING + 64 * 1024;
 const READ_BYTES: usize = 256 * 1024;
 
-/// How JSON values become bytes and come back.
+/// The mapping between JSON values and stored bytes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Values {
-    /// Strings are their characters; values are written back as strings.
+    /// Strings are stored unquoted; all values are exported as strings.
     Text,
-    /// Every value is its compact JSON text, and is written back as it is.
+    /// Values are stored as compact JSON text and exported verbatim.
     Json,
 }
 
-/// A line of `import` and `bulk`: a record to write, and how long its value lasts.
+/// An input line of `import` or `bulk`: a record and its TTL.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Line {
     pub(crate) record: Record,
-    /// `None` = for ever.
+    /// `None` means no expiry.
     pub(crate) ttl: Option<Duration>,
 }
 
@@ -59,7 +59,7 @@ struct Fields<'a> {
 }
 
 impl Values {
-    /// What `--json-values` chooses.
+    /// The mapping that `--json-values` selects.
     pub(crate) fn from_flag(json_values: bool) -> Self {
         if json_values { Self::Json } else { Self::Text }
     }
@@ -80,7 +80,7 @@ impl Item for Line {
 }
 
 impl Line {
-    /// What a line says, or what is wrong with it.
+    /// Parses a line; the error says why it is invalid.
     pub(crate) fn parse(line: &str, values: Values) -> Result<Self, String> {
         let wrong = |why| format!("it is not a JSON object with key and value{why}");
         if !line.trim_start().starts_with('{') {
@@ -119,7 +119,8 @@ impl Line {
 }
 
 impl Record {
-    /// The record as a line without its newline, or why it has none.
+    /// Formats the record as a line without a newline. Fails if JSON is required and the value is
+    /// not JSON.
     pub(crate) fn line(&self, values: Values) -> Result<String, String> {
         let (key, value) = (std::str::from_utf8(&self.key), std::str::from_utf8(&self.value));
         let (Ok(key), Ok(value)) = (key, value) else {
@@ -144,7 +145,7 @@ impl Record {
     }
 }
 
-/// A field that is there, also where it is `null`.
+/// Deserializes a present field as `Some`, even if it is `null`.
 fn as_written<'de, D: Deserializer<'de>>(source: D) -> Result<Option<&'de RawValue>, D::Error> {
     <&RawValue>::deserialize(source).map(Some)
 }
@@ -161,7 +162,7 @@ fn field(raw: &RawValue, base64: bool) -> Result<Vec<u8>, String> {
     text::from_base64(&String::from_utf8_lossy(&bytes))
 }
 
-/// A file to read lines from; `-` is stdin.
+/// Opens an input file; `-` is stdin.
 pub(crate) fn open(file: &str) -> Result<Box<dyn BufRead + Send>, Failure> {
     if file == "-" {
         return Ok(Box::new(BufReader::with_capacity(READ_BYTES, io::stdin())));
@@ -171,8 +172,8 @@ pub(crate) fn open(file: &str) -> Result<Box<dyn BufRead + Send>, Failure> {
     Ok(Box::new(BufReader::with_capacity(READ_BYTES, opened)))
 }
 
-/// The next line that is not blank, without its line end, or what is wrong with it; `None` at the
-/// end. `number` counts lines from 1, the blank ones too.
+/// Reads the next non-blank line, or the reason why it is invalid; `None` at end of input. `number`
+/// counts lines from 1, including blank ones.
 pub(crate) fn next_line(
     source: &mut impl BufRead,
     number: &mut u64,

@@ -28,7 +28,7 @@ Without --output the value itself is written. A key that is not there is exit co
 pub(crate) struct Get {
     /// Key to read
     key: OsString,
-    /// Show every concurrent value and the context that a write needs to supersede them
+    /// Show all siblings (concurrent values) and the causal context that supersedes them
     #[arg(long)]
     siblings: bool,
     /// KEY is in base64
@@ -57,16 +57,16 @@ Exit code 1: not applied. 3: it is not known whether it was applied.")]
 pub(crate) struct Set {
     /// Key to write
     key: OsString,
-    /// Its new value; - reads stdin
+    /// Value to write; - reads stdin
     #[arg(allow_hyphen_values = true, required_unless_present = "value_file")]
     value: Option<OsString>,
     /// Read the value from this file
     #[arg(long, value_name = "FILE", conflicts_with = "value")]
     value_file: Option<PathBuf>,
-    /// Context token of the read that this write answers
+    /// Causal context from an earlier read; the write supersedes the values that it covers
     #[arg(long, value_name = "TOKEN", allow_hyphen_values = true)]
     context: Option<String>,
-    /// Seconds after which the value ends, with at most three decimals [default: never]
+    /// Time to live in seconds, with up to three decimals [default: no expiry]
     #[arg(long, value_name = "SECONDS", value_parser = argument::seconds)]
     ttl: Option<String>,
     /// KEY and VALUE are in base64
@@ -94,7 +94,7 @@ pub(crate) struct Del {
     /// Keys to delete
     #[arg(required = true)]
     keys: Vec<OsString>,
-    /// Context token of the read that this delete answers
+    /// Causal context from an earlier read; only the values that it covers are deleted
     #[arg(long, value_name = "TOKEN", allow_hyphen_values = true)]
     context: Option<String>,
     /// Keys are in base64
@@ -200,7 +200,7 @@ impl Del {
         let mut client = self.client.client()?;
         let mut written = Vec::with_capacity(keys.len());
         let mut ended = Ok(());
-        // One id for all keys: the next try of the command deletes none of them again.
+        // One request id for all keys, so that a retry of the command deletes none of them twice.
         let id = self.id.id()?;
         for key in keys {
             let call = with_context(Call::delete(&key), self.context.as_deref()).request_id(id);
@@ -237,7 +237,7 @@ impl Mget {
     }
 }
 
-/// All keys as they were meant, before anything is done with one of them.
+/// Decodes all keys up front, so that a bad key fails the command before anything is sent.
 fn decoded(keys: &[OsString], is_base64: bool) -> Result<Vec<Vec<u8>>, Failure> {
     keys.iter().map(|key| argument::bytes(key, is_base64)).collect()
 }
@@ -267,7 +267,7 @@ fn with_context(call: Call, context: Option<&str>) -> Call {
     }
 }
 
-/// What writes did: a sentence each, or rows where a format was asked for.
+/// Prints write results: one sentence each, or rows if a format was requested.
 fn show_written(
     written: &[(Vec<u8>, &str, Answer)],
     format: Option<Format>,
@@ -297,7 +297,7 @@ fn show_written(
     Ok(())
 }
 
-/// The value itself: byte by byte into a file or pipe, escaped and with a newline on a terminal.
+/// Prints a value: raw to a file or pipe, escaped and with a newline on a terminal.
 fn write_value(value: &[u8]) -> Result<(), Failure> {
     let mut out = io::stdout().lock();
     let written = if io::stdout().is_terminal() {

@@ -1,4 +1,4 @@
-//! `outcome`: what became of a write, by its id.
+//! `outcome`: looks up by request id whether a write was applied.
 
 use std::ffi::OsString;
 use std::io::{self, Write};
@@ -26,10 +26,10 @@ will take it. `unknown`: a replica did not answer, or may have forgotten it; ask
 key. Nodes remember a write for ten minutes.
 Exit code 0: applied. 1: not applied, now or later. 3: not known.")]
 pub(crate) struct Outcome {
-    /// Id of the write
+    /// Request id of the write
     #[arg(value_parser = parse)]
     id: RequestId,
-    /// Key that it was to write; one of them for `bulk`
+    /// Key of the write; for `bulk`, any one of its keys
     key: OsString,
     /// KEY is in base64
     #[arg(long)]

@@ -1,4 +1,4 @@
-//! Pages of keys in token order: what `scan` and `export` read.
+//! Pagination in token order, shared by `scan` and `export`.
 
 use std::ffi::OsString;
 
@@ -9,10 +9,10 @@ use crate::cli::client::{Client, ReadLevel};
 use crate::cli::failure::Failure;
 use crate::client::{Call, Page};
 
-/// Which keys to show.
+/// Key filter flags.
 #[derive(Args, Clone, Debug, Default)]
 pub(crate) struct Filter {
-    /// Only keys that begin with this
+    /// Only keys with this prefix
     #[arg(long, value_name = "PREFIX")]
     prefix: Option<OsString>,
     #[arg(
@@ -26,14 +26,14 @@ pub(crate) struct Filter {
     base64: bool,
 }
 
-/// What to read.
+/// Whether a page includes values.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Content {
     Keys,
     KeysAndValues,
 }
 
-/// The page from `cursor` on, of at most about `limit` keys.
+/// Fetches the page at `cursor`, with up to about `limit` keys.
 pub(crate) fn page(
     client: &mut Client,
     filter: &Filter,

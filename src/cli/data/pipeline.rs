@@ -1,8 +1,8 @@
-//! Many writes over a few connections, with a bound on what is in flight.
+//! The import pipeline: writes over parallel connections (lanes), with bounded data in flight.
 //!
-//! Each key belongs to one lane, and a lane sends one chunk at a time, so the writes of a key keep
-//! their order even where some of them are tried again. Every write carries its own value and
-//! nothing that was read, so sending it twice changes nothing.
+//! Each key maps to one lane, and a lane sends one chunk at a time, so the writes of a key stay in
+//! order even when some are retried. Writes are blind (they carry no causal context), so resending
+//! one is harmless.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
@@ -17,53 +17,53 @@ use crate::cli::output::progress::Progress;
 use crate::client::{Answer, Call, Error};
 use crate::hash;
 
-/// Writes of one lane that are sent without waiting for a reply.
+/// Pipeline depth: the maximum number of writes per chunk.
 const CHUNK_RECORDS_MAX: usize = 64;
-/// Bytes of keys and values after which a chunk is sent.
+/// A chunk is sent once its keys and values reach this size.
 const CHUNK_BYTES_MAX: usize = 1024 * 1024;
-/// Chunks that wait for a lane.
+/// Queue capacity of a lane, in chunks.
 const CHUNKS_WAITING_MAX: usize = 2;
-/// Rounds in a row without any progress after which the whole is broken off: about a minute.
+/// Consecutive rounds without progress after which the import aborts: about a minute.
 const ROUNDS_MAX: u32 = 36;
-/// The wait after the first such round, in milliseconds; it doubles up to the longest one.
+/// Initial back-off, in milliseconds; it doubles with each round that makes no progress.
 const BACK_OFF_MS: u64 = 50;
-/// The longest wait between two rounds, in milliseconds.
+/// Maximum back-off between rounds, in milliseconds.
 const BACK_OFF_MS_MAX: u64 = 2_000;
-/// Failures that are kept with their text.
+/// Maximum number of failure messages to keep.
 const FAILURES_KEPT: usize = 100;
 
-/// What became of the writes.
+/// Totals of an import.
 #[derive(Debug, Default)]
 pub(crate) struct Tally {
     /// Writes that were acknowledged.
     pub(crate) stored: u64,
-    /// Lines that were refused or could not be read.
+    /// Lines that were refused or could not be parsed.
     pub(crate) failed: u64,
-    /// Writes that were sent once more.
+    /// Writes that were resent.
     pub(crate) retried: u64,
-    /// The first of the failed lines, each with the reason.
+    /// The first failed lines, by line number, with the reason.
     pub(crate) failures: BTreeMap<u64, String>,
-    /// Why the whole was broken off, if it was.
+    /// Set if the import was aborted.
     pub(crate) stop: Option<Stop>,
-    /// What each lane has seen, where the client carries that.
+    /// Session token of each lane, if the client uses a session.
     pub(crate) seen: Vec<String>,
 }
 
-/// Why an import was broken off.
+/// Why and where an import was aborted.
 #[derive(Debug)]
 pub(crate) struct Stop {
-    /// What happened.
+    /// The error message.
     pub(crate) why: String,
     /// Every line before this one is stored or listed as failed.
     pub(crate) line: u64,
-    /// Whether it is unknown if some of the lines from there on were stored.
+    /// Whether any write from `line` on has an unknown outcome.
     pub(crate) unknown: bool,
 }
 
-/// The lanes, and what they have done.
+/// The lanes and their shared state.
 #[derive(Debug)]
 pub(crate) struct Pipeline<'a> {
-    /// Each lane has one like it; lane n begins with the n-th node, counted round.
+    /// Template for the lanes' clients; lane n starts at node n modulo the node count.
     client: &'a Client,
     level: &'a WriteLevel,
     lanes: usize,
@@ -73,15 +73,14 @@ pub(crate) struct Pipeline<'a> {
 #[derive(Debug, Default)]
 struct Shared {
     state: Mutex<State>,
-    /// Told when the state says stop.
+    /// Notified when the import aborts.
     stopped: Condvar,
 }
 
 #[derive(Debug, Default)]
 struct State {
     tally: Tally,
-    /// First lines of chunks that were begun and are not done, with the lane: the smallest one is
-    /// where to go on.
+    /// First line and lane of each unfinished chunk; the smallest is the line to resume from.
     pending: BTreeSet<(u64, usize)>,
 }
 
@@ -92,11 +91,11 @@ struct Item {
     bytes: u64,
     record: Record,
     ttl: Option<Duration>,
-    /// Whether some try of it may have stored it.
+    /// Whether an earlier attempt may have been applied.
     unknown: bool,
 }
 
-/// Takes records and deals them out to the lanes.
+/// Distributes records to the lanes.
 #[derive(Debug)]
 pub(crate) struct Feed<'a> {
     shared: &'a Shared,
@@ -105,7 +104,7 @@ pub(crate) struct Feed<'a> {
     chunks: Vec<Vec<Item>>,
 }
 
-/// What is to become of a record after a round.
+/// Outcome of one attempt to write a record.
 enum Verdict {
     Stored,
     Failed(String),
@@ -114,18 +113,18 @@ enum Verdict {
         after_ms: u64,
         unknown: bool,
     },
-    /// Nothing of this client will be taken.
+    /// The node will refuse every request of this client, so abort.
     Stop(String),
 }
 
 impl<'a> Pipeline<'a> {
-    /// `lanes` connections like that of `client`.
+    /// A pipeline of `lanes` connections with the settings of `client`.
     pub(crate) fn new(client: &'a Client, level: &'a WriteLevel, lanes: usize) -> Self {
         Self { client, level, lanes, shared: Shared::default() }
     }
 
-    /// Runs `read`, which gives its records to the feed, and sends them meanwhile. Returns when
-    /// every record has its outcome, or the whole was broken off.
+    /// Runs `read`, which feeds records, and sends them concurrently. Returns when every record has
+    /// an outcome or the import is aborted.
     pub(crate) fn run(
         &self,
         progress: &Progress,
@@ -149,7 +148,7 @@ impl<'a> Pipeline<'a> {
         })
     }
 
-    /// What became of it all.
+    /// The final totals.
     pub(crate) fn into_tally(self) -> Tally {
         self.shared.state.into_inner().expect("no lane panics").tally
     }
@@ -173,7 +172,7 @@ impl Shared {
         }
     }
 
-    /// The whole is broken off; the first reason is kept.
+    /// Aborts the import; the first reason wins.
     fn stop(&self, why: String) {
         let mut state = self.lock();
         let line = state.pending.first().map_or(1, |(line, _)| *line);
@@ -181,14 +180,14 @@ impl Shared {
         self.stopped.notify_all();
     }
 
-    /// A lane leaves these where they are, because the whole is broken off.
+    /// Records whether any write that a lane abandons on abort has an unknown outcome.
     fn leave(&self, left: &[Item]) {
         if let Some(stop) = &mut self.lock().tally.stop {
             stop.unknown |= left.iter().any(|item| item.unknown);
         }
     }
 
-    /// Waits between two rounds, but not longer than until somebody stops the whole.
+    /// Sleeps between rounds, waking early if the import aborts.
     fn back_off(&self, ms: u64) {
         let waited =
             self.stopped.wait_timeout_while(self.lock(), Duration::from_millis(ms), |state| {
@@ -199,7 +198,7 @@ impl Shared {
 }
 
 impl Feed<'_> {
-    /// One record, read from `bytes` bytes of a line. `false`: the whole was broken off.
+    /// Queues a record from an input line of `bytes` bytes. Returns `false` after an abort.
     pub(crate) fn give(&mut self, number: u64, bytes: u64, line: Line) -> bool {
         let Line { record, ttl } = line;
         let index = usize::from(hash::crc16(&record.key)) % self.lanes.len();
@@ -216,7 +215,7 @@ impl Feed<'_> {
         !self.shared.is_stopped()
     }
 
-    /// A line that is no record.
+    /// Records an invalid line.
     pub(crate) fn fail(&self, line: u64, why: String) {
         self.shared.fail(line, why);
         self.progress.advance(0, 0);
@@ -232,12 +231,12 @@ impl Feed<'_> {
 
     fn send(&mut self, lane: usize) -> bool {
         let chunk = std::mem::take(&mut self.chunks[lane]);
-        // A lane ends before its sender does only when the whole is broken off.
+        // A lane drops its receiver early only if the import is aborted.
         self.lanes[lane].send(chunk).is_ok() && !self.shared.is_stopped()
     }
 }
 
-/// One connection at a time, and the chunks that go over it.
+/// A worker that sends its chunks over one connection at a time.
 struct Lane<'a> {
     index: usize,
     level: &'a WriteLevel,
@@ -258,7 +257,7 @@ impl Lane<'_> {
         self.shared.lock().tally.seen.extend(self.client.session().map(String::from));
     }
 
-    /// Sends a chunk until every record of it has its outcome. `false`: the whole is broken off.
+    /// Retries a chunk until every record has an outcome. Returns `false` after an abort.
     fn finish(&mut self, mut left: Vec<Item>) -> bool {
         let mut idle_rounds = 0;
         while !left.is_empty() {
@@ -281,12 +280,13 @@ impl Lane<'_> {
         true
     }
 
-    /// Sends every item once. Gives those to send again, the last reason, and how long the nodes
-    /// want to be left alone.
+    /// Sends every item once. Returns the items to retry, the last error, and the longest
+    /// retry-after delay in milliseconds.
     fn round(&mut self, items: Vec<Item>) -> (Vec<Item>, Option<String>, u64) {
         let verdicts = self.send(&items);
         let mut again = Vec::new();
-        // A later write of a key must not be overtaken by an earlier one that is tried again.
+        // When a write is retried, resend the later writes of its key too, so that the last one
+        // wins.
         let mut keys_again = BTreeSet::new();
         let (mut last, mut longest_ms) = (None, 0);
         for (mut item, verdict) in items.into_iter().zip(verdicts) {
@@ -337,7 +337,7 @@ fn judge(outcome: Result<Answer, Error>) -> Verdict {
             unknown: error.is_unknown(),
         },
         Some("wrong_token" | "too_many_failures") => Verdict::Stop(error.to_string()),
-        // Every node would say the same: its address would tell nobody anything.
+        // Every node would return this error, so omit the node's address.
         Some(_) => Verdict::Failed(error.text().to_owned()),
     }
 }
@@ -349,11 +349,11 @@ mod tests {
 
     use super::*;
 
-    /// What a node is asked, in order, over all of its connections.
+    /// The keys and values that a mock node received, in order, over all connections.
     type Asked = Mutex<Vec<(String, String)>>;
 
-    /// A node that notes each SET and answers as `reply` says for the number of SETs so far; `None`
-    /// closes the connection. It serves connections until `connections` of them have ended.
+    /// A mock node that records each SET and answers with `reply(number of SETs so far)`; `None`
+    /// closes the connection. It returns after serving `connections` connections.
     fn serve(
         listener: &TcpListener,
         connections: usize,

@@ -1,4 +1,4 @@
-//! Ids of writes: `--request-id`, and those that commands make.
+//! Request ids (idempotency keys) of writes: given by `--request-id`, or generated.
 
 use clap::Args;
 
@@ -6,16 +6,15 @@ use crate::api::RequestId;
 use crate::cli::failure::Failure;
 use crate::client::{Call, new_request_id};
 
-/// The id of a write.
+/// The `--request-id` flag.
 #[derive(Args, Debug)]
 pub(crate) struct IdFlag {
-    /// Id of the write: the same at every try of it; each write has one of its own unless it is
-    /// given
+    /// Request id (idempotency key); reuse it to retry a write. Generated if omitted
     #[arg(long, value_name = "ID", value_parser = parse)]
     request_id: Option<RequestId>,
 }
 
-/// An id as it is written.
+/// Parses a request id.
 pub(in crate::cli) fn parse(text: &str) -> Result<RequestId, String> {
     RequestId::from_text(text)
         .ok_or_else(|| String::from("an id is 32 hexadecimal digits, not all zero, or a UUID"))
@@ -28,7 +27,7 @@ impl IdFlag {
         id.map_err(|error| Failure::Failed(error.to_string()))
     }
 
-    /// A write under that id; a new one has had no try before.
+    /// Attaches the id to a write. A generated id also marks the write as a first attempt.
     pub(crate) fn apply(&self, call: Call) -> Result<Call, Failure> {
         let call = call.request_id(self.id()?);
         Ok(if self.request_id.is_none() { call.first_try() } else { call })

@@ -1,4 +1,4 @@
-//! `scan`: keys of the whole cluster, in the order of the ring.
+//! `scan`: lists the keys of the whole cluster in ring order.
 
 use std::io;
 
@@ -24,11 +24,11 @@ names. A key that is there from the first page to the last is shown exactly once
 pub(crate) struct Scan {
     #[command(flatten)]
     filter: Filter,
-    /// Keys to show at most
+    /// Maximum number of keys to show
     #[arg(long, value_name = "N", default_value_t = 1_000)]
     #[arg(value_parser = clap::value_parser!(u64).range(1..))]
     limit: u64,
-    /// Where to begin: the cursor that a scan before ended with
+    /// Resume from the cursor that an earlier scan printed
     #[arg(long, default_value_t = 0)]
     cursor: u64,
     /// Show values too

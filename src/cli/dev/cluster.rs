@@ -1,4 +1,4 @@
-//! The nodes of a local cluster: started, killed, cut off and started again by their number.
+//! An in-process cluster whose nodes can be started, killed, partitioned and restarted by number.
 
 use std::fmt::Write;
 
@@ -15,32 +15,32 @@ use crate::client;
 use crate::config::Config;
 use crate::server::{LinkControl, Node, NodeOptions};
 
-/// Bytes of a log segment here: small, as several nodes share the disk of a laptop.
+/// Log segment size: small, because several nodes share a laptop's disk.
 const SEGMENT_BYTES: u64 = 8 * 1024 * 1024;
-/// Longest wait for nodes to answer.
+/// Timeout for the nodes to become ready.
 const READY_WITHIN: Duration = Duration::from_secs(20);
-/// Time after which a node that did not answer is asked again.
+/// Interval between readiness probes.
 const STEP: Duration = Duration::from_millis(100);
-/// A key that is read, and never written, to see whether a node answers.
+/// Key of the readiness probe; it is never written.
 const PROBE_KEY: &str = "peerage:dev:probe";
 
 /// The nodes, and the network between them.
 pub(crate) struct Cluster {
     slots: Vec<Slot>,
     links: LinkControl,
-    /// The cut that holds, as it was asked for.
+    /// Description of the current network partition, if any.
     cut: Option<String>,
     directory: Directory,
 }
 
-/// A place for a node: its settings, and the node while it runs.
+/// A node's settings, and the node itself while it runs.
 struct Slot {
     config: Config,
     node: Option<Node>,
 }
 
 impl Cluster {
-    /// A cluster as the arguments say, not yet started.
+    /// Configures a cluster from the arguments without starting it.
     pub(crate) fn new(dev: &Dev) -> Result<Self, Failure> {
         let ports = ports(dev.port, usize::from(dev.nodes))?;
         let directory = Directory::new(dev.data_dir.as_deref(), "dev")?;
@@ -73,14 +73,14 @@ impl Cluster {
         (1..=self.slots.len()).try_for_each(|number| self.restart(number))
     }
 
-    /// Starts the node `number` (from 1), which does not run.
+    /// Starts the stopped node `number` (counted from 1).
     pub(crate) fn restart(&mut self, number: usize) -> Result<(), Failure> {
         let links = self.links.clone();
         let slot = self.slot(number)?;
         if slot.node.as_ref().is_some_and(|node| node.failed().is_none()) {
             return Err(Failure::Failed(format!("n{number} runs already; kill it first")));
         }
-        // A node that failed by itself still holds its directory until it is let go.
+        // A failed node holds its directory lock until it is dropped.
         slot.node = None;
         let node =
             Node::start(slot.config.clone(), NodeOptions { links, ..NodeOptions::default() })
@@ -89,7 +89,7 @@ impl Cluster {
         Ok(())
     }
 
-    /// Ends the node `number` as the death of its process would.
+    /// Stops node `number` as if its process had crashed.
     pub(crate) fn kill(&mut self, number: usize) -> Result<(), Failure> {
         match self.slot(number)?.node.take() {
             Some(node) => {
@@ -100,7 +100,7 @@ impl Cluster {
         }
     }
 
-    /// Cuts the links between these groups of nodes.
+    /// Partitions the network into these groups of nodes.
     pub(crate) fn partition(&mut self, groups: &[Vec<usize>]) -> Result<(), Failure> {
         for number in groups.iter().flatten() {
             self.slot(*number)?;
@@ -113,13 +113,13 @@ impl Cluster {
         Ok(())
     }
 
-    /// Lets every node talk to every other again.
+    /// Heals the network partition.
     pub(crate) fn heal(&mut self) {
         self.links.heal();
         self.cut = None;
     }
 
-    /// A client of the node `number`, or of all running nodes in turn.
+    /// A client for node `number`, or one that fails over across all running nodes.
     pub(crate) fn client(&mut self, number: Option<usize>) -> Result<Client, Failure> {
         let addrs: Vec<String> = match number {
             Some(number) => match &self.slot(number)?.node {
@@ -136,8 +136,8 @@ impl Cluster {
         Client::new(&addrs, None)
     }
 
-    /// Waits until the node `number`, or every running node, answers a read, and reaches the others
-    /// that run unless links are cut.
+    /// Waits until node `number`, or every running node, serves a read and, unless the network is
+    /// partitioned, reaches the other running nodes.
     pub(crate) fn wait_until_ready(
         &self,
         runtime: &Runtime,
@@ -146,7 +146,7 @@ impl Cluster {
         let wanted = number.map(name);
         let is_wanted = |node: &&Node| wanted.as_ref().is_none_or(|name| node.name() == name);
         let mut waiting: Vec<&Node> = self.running().filter(is_wanted).collect();
-        // Links that are whole again are found to be so a moment later.
+        // Nodes notice a healed link only after a short delay.
         let is_running = |name: &str| self.running().any(|node| node.name() == name);
         let reaches_all = |node: &Node| {
             let view = node.view();
@@ -164,7 +164,7 @@ impl Cluster {
                     continue;
                 }
                 let mut views = node.views();
-                // A new view is a reason to ask again; the time of a step is the longest wait.
+                // Probe again when the cluster view changes, or after `STEP` at the latest.
                 let _ = tokio::time::timeout(STEP, views.changed()).await;
             }
         };
@@ -179,7 +179,7 @@ impl Cluster {
         })
     }
 
-    /// What is said when the cluster is up.
+    /// The banner printed once the cluster is ready.
     pub(crate) fn greeting(&self) -> String {
         let mut text = format!("a cluster of {} is ready:\n", self.slots.len());
         for node in self.running() {
@@ -195,7 +195,7 @@ impl Cluster {
         text
     }
 
-    /// The nodes as they see themselves, one a line, and the cut that holds.
+    /// One line per node with its own view of its state, then any network partition.
     pub(crate) fn status(&self) -> String {
         let mut text = String::new();
         for slot in &self.slots {
@@ -210,7 +210,7 @@ impl Cluster {
         text
     }
 
-    /// Stops every node in order; all of them at once, as each may wait for others.
+    /// Shuts all nodes down gracefully, in parallel because each may wait for the others.
     pub(crate) fn shutdown(&mut self) {
         std::thread::scope(|scope| {
             for node in self.slots.iter_mut().filter_map(|slot| slot.node.take()) {
@@ -234,7 +234,7 @@ impl Cluster {
 
 impl Drop for Cluster {
     fn drop(&mut self) {
-        // Whatever ended it, a scratch directory is removed after the nodes that use it.
+        // On every exit path, drop the nodes before removing their temporary directory.
         self.slots.clear();
         self.directory.remove();
     }

@@ -1,4 +1,4 @@
-//! `dev`: a whole cluster in one process, and a prompt to break and heal it.
+//! `dev`: a whole cluster in one process, with a prompt for fault injection.
 
 mod cluster;
 mod prompt;
@@ -32,14 +32,14 @@ pub(crate) struct Dev {
     #[arg(long, value_name = "N", default_value_t = 5)]
     #[arg(value_parser = clap::value_parser!(u16).range(1..=9))]
     nodes: u16,
-    /// Port for clients of the first node, the others follow; 1000 more are the ports for nodes. 0
-    /// takes free ones
+    /// Client port of the first node; the others count up from it, and cluster ports are 1000
+    /// higher. 0 picks free ports
     #[arg(long, default_value_t = 6379)]
     port: u16,
-    /// Where the nodes keep their data [default: a new directory, removed at the end]
+    /// Data directory of the nodes [default: a temporary directory, removed on exit]
     #[arg(long, value_name = "DIR")]
     data_dir: Option<PathBuf>,
-    /// Shard threads of each node
+    /// Shard threads per node
     #[arg(long, value_name = "S", default_value_t = 1)]
     #[arg(value_parser = clap::value_parser!(u16).range(1..=64))]
     shards: u16,
@@ -51,7 +51,7 @@ pub(crate) struct Dev {
 impl Dev {
     pub(crate) fn run(&self) -> Result<(), Failure> {
         let runtime = serve::runtime()?;
-        // Caught from here on, so that the directory is removed and the nodes stop in order.
+        // Catch signals from here on, so that the nodes shut down and the directory is removed.
         let mut signals = runtime.block_on(async { StopSignals::new() })?;
         let mut cluster = Cluster::new(self)?;
         cluster.start()?;

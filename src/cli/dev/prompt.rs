@@ -1,5 +1,5 @@
-//! The prompt of `dev`: commands from a terminal with editing and history, or from the lines of
-//! stdin.
+//! The `dev` prompt. It reads commands from a terminal, with line editing and history, or from
+//! piped stdin.
 
 use std::fmt::Write as _;
 use std::io::{self, BufRead, IsTerminal, Write as _};
@@ -16,7 +16,6 @@ use crate::cli::output::text;
 use crate::cli::serve;
 use crate::client::Call;
 
-/// What stands before each command.
 const PROMPT: &str = "dev> ";
 
 const HELP: &str = "\
@@ -37,9 +36,9 @@ const HELP: &str = "\
 /// Why the prompt ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Ended {
-    /// The user said so.
+    /// The user quit.
     Quit,
-    /// There are no more lines.
+    /// Stdin reached end of file.
     EndOfInput,
 }
 
@@ -77,7 +76,7 @@ fn run_terminal(cluster: &Mutex<Cluster>) -> Result<Ended, Failure> {
     loop {
         match editor.readline(PROMPT) {
             Ok(line) => {
-                // A line that cannot be kept in the history still runs.
+                // Run the line even if it cannot be added to the history.
                 let _ = editor.add_history_entry(&line);
                 if execute(cluster, &line)? {
                     return Ok(Ended::Quit);
@@ -103,7 +102,7 @@ fn run_lines(cluster: &Mutex<Cluster>) -> Result<Ended, Failure> {
     Ok(Ended::EndOfInput)
 }
 
-/// Runs one line and prints what came of it. `true`: the user wants to stop.
+/// Runs one line and prints its result. Returns `true` if the user quits.
 fn execute(cluster: &Mutex<Cluster>, line: &str) -> Result<bool, Failure> {
     let command = match parse(line) {
         Ok(Command::Quit) => return Ok(true),
@@ -143,7 +142,7 @@ fn perform(cluster: &mut Cluster, command: Command) -> Result<String, Failure> {
         }
         Command::Heal => {
             cluster.heal();
-            // The nodes find that out a moment later, and who asks at once would be told of a cut.
+            // Wait until the nodes notice, or the next command could still see the partition.
             cluster.wait_until_ready(&serve::runtime()?, None)?;
             Ok(String::from("every link is whole\n"))
         }
@@ -153,7 +152,7 @@ fn perform(cluster: &mut Cluster, command: Command) -> Result<String, Failure> {
         }
         Command::Wait(Some(time)) => {
             serve::runtime()?.block_on(async {
-                // Nothing is to happen: only the time is to pass.
+                // Sleep for the given time.
                 let _ = tokio::time::timeout(time, std::future::pending::<()>()).await;
             });
             Ok(String::new())
@@ -259,7 +258,7 @@ fn wait_time(seconds: &str) -> Result<Command, String> {
     }
 }
 
-/// A node by its number, as 2 or n2.
+/// Parses a node number, written as 2 or n2.
 fn node_number(word: &str) -> Result<usize, String> {
     let digits = word.trim().trim_start_matches('n');
     digits.parse().map_err(|_not_a_number| {
@@ -292,7 +291,7 @@ fn partition(groups: &str) -> Result<Command, String> {
     Ok(Command::Partition(parsed))
 }
 
-/// Writes to stdout at once.
+/// Writes to stdout and flushes.
 pub(crate) fn print(words: &str) -> Result<(), Failure> {
     let mut out = io::stdout().lock();
     let written = out.write_all(words.as_bytes()).and_then(|()| out.flush());

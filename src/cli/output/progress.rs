@@ -1,6 +1,6 @@
-//! How far a long command has come: a bar on a terminal, a line every few seconds elsewhere.
+//! Progress reporting: a bar on a terminal, a line every few seconds elsewhere.
 //!
-//! All of it goes to stderr, so that stdout carries nothing but results.
+//! Progress goes to stderr, so that stdout carries only results.
 
 use std::io::{self, IsTerminal};
 use std::sync::Mutex;
@@ -8,17 +8,17 @@ use std::time::Duration;
 
 use indicatif::{HumanCount, HumanDuration, ProgressBar, ProgressDrawTarget, ProgressStyle};
 
-/// Time between two lines where stderr is no terminal.
+/// Interval between progress lines when stderr is not a terminal.
 const LINE_PERIOD: Duration = Duration::from_secs(5);
 
 /// The progress of one command; shared by its threads.
 #[derive(Debug)]
 pub(crate) struct Progress {
     what: &'static str,
-    /// What is counted.
+    /// Name of the counted items, such as "keys".
     unit: &'static str,
     bar: ProgressBar,
-    /// Items so far, and when the last line was written; `None` where a bar is drawn.
+    /// The item count, and when the next line is due (`None` if a bar is drawn).
     items: Mutex<Items>,
 }
 
@@ -26,12 +26,12 @@ pub(crate) struct Progress {
 struct Items {
     count: u64,
     next_line: Option<Duration>,
-    /// How the work stands beside its count, for people.
+    /// Status text shown next to the count.
     stands: String,
 }
 
 impl Progress {
-    /// Progress of `what` through `length` units, where that is known, on stderr, counting keys.
+    /// Starts reporting on the command `what`, counting keys. `length` is the total work, if known.
     pub(crate) fn start(what: &'static str, length: Option<u64>) -> Self {
         Self::of(what, "keys", length)
     }
@@ -58,7 +58,7 @@ impl Progress {
         }
     }
 
-    /// Progress that is counted and not shown: where the results themselves fill the terminal.
+    /// Counts progress without showing it, for when the results themselves go to the terminal.
     pub(crate) fn silent(what: &'static str) -> Self {
         let bar = ProgressBar::with_draw_target(None, ProgressDrawTarget::hidden());
         let never = Some(Duration::MAX);
@@ -66,19 +66,19 @@ impl Progress {
         Self { what, unit: "keys", bar, items }
     }
 
-    /// `items` more are done, and the work stands at `position` of its length.
+    /// Counts `items` more and moves the bar to `position`.
     pub(crate) fn reach(&self, items: u64, position: u64) {
         self.bar.set_position(position);
         self.note(items);
     }
 
-    /// `items` more are done, which are `units` of the length.
+    /// Counts `items` more and advances the bar by `units`.
     pub(crate) fn advance(&self, items: u64, units: u64) {
         self.bar.inc(units);
         self.note(items);
     }
 
-    /// Says how the work stands from the next unit on.
+    /// Sets the status text, which is shown from the next update on.
     pub(crate) fn stand(&self, text: String) {
         self.items.lock().expect("no thread panics while it counts").stands = text;
     }
@@ -110,7 +110,7 @@ impl Progress {
         }
     }
 
-    /// Writes something else while the bar is out of the way.
+    /// Hides the bar while `write` runs.
     pub(crate) fn beside<T>(&self, write: impl FnOnce() -> T) -> T {
         self.bar.suspend(write)
     }
@@ -120,7 +120,7 @@ impl Progress {
         self.bar.elapsed()
     }
 
-    /// Ends the bar; gives what was reached, for the summary.
+    /// Clears the bar and returns the count, rate and duration for the summary.
     pub(crate) fn finish(&self) -> String {
         self.bar.finish_and_clear();
         let items = self.items.lock().expect("no thread panics while it counts");

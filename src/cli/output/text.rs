@@ -1,16 +1,16 @@
-//! Bytes and times as people see them: escapes for tables, dates. How JSON sees bytes is the
-//! client's business and told there.
+//! Human-readable formatting of bytes and times. The JSON encoding of bytes is in `client::json`.
 
 use std::fmt::Write;
 
 pub(crate) use crate::client::json::{base64, bytes_of, compact, from_base64, json_string};
 
-/// `bytes` on one line: control characters and what is not UTF-8 appear as escapes.
+/// Formats `bytes` on one line, escaping control characters and invalid UTF-8.
 pub(crate) fn printable(bytes: &[u8]) -> String {
     escaped(bytes, |character| character == '\\' || character.is_control())
 }
 
-/// As [`printable`], but line ends and tabs stay: nothing else in a value moves a terminal.
+/// Like [`printable`], but keeps newlines and tabs. No other control character reaches the
+/// terminal.
 pub(crate) fn printable_lines(bytes: &[u8]) -> String {
     escaped(bytes, |character| character.is_control() && character != '\n' && character != '\t')
 }
@@ -32,9 +32,9 @@ fn escaped(bytes: &[u8], is_escaped: impl Fn(char) -> bool) -> String {
     line
 }
 
-/// [`printable`], cut to `columns` characters with the length of the whole behind it.
+/// [`printable`], truncated to `columns` characters and then followed by the full length.
 pub(crate) fn printable_cut(bytes: &[u8], columns: usize) -> String {
-    // An escape only grows, so no more than this many bytes can be shown.
+    // Escaping never shortens the text, so at most this many bytes can be shown.
     let shown = bytes.get(..columns.saturating_mul(4)).unwrap_or(bytes);
     let line = printable(shown);
     if shown.len() == bytes.len() && line.chars().count() <= columns {
@@ -72,7 +72,7 @@ pub(crate) fn utc(unix_ms: u64) -> String {
 }
 
 const DAY_MS: u64 = 24 * 3_600_000;
-/// The last day of a timestamp of 48 bits; what lies behind it is no time of a node.
+/// The last day that a 48-bit timestamp can hold; no node produces a later time.
 const DAYS_MAX: u64 = (1 << 48) / DAY_MS;
 
 fn days_of(year: u64) -> u64 {

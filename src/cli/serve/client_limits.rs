@@ -1,43 +1,41 @@
-//! The settings that keep clients in bounds: how many, how long, how much memory.
+//! Client limits: connection counts, timeouts and buffer memory.
 
 use clap::Args;
 
 use crate::config::Config;
 
-/// Settings about clients that were given on the command line or as variables.
+/// Client limits given as flags or environment variables.
 #[derive(Args, Clone, Debug, Default)]
 #[command(next_help_heading = "Clients in bounds")]
 pub(crate) struct ClientSettings {
-    /// Connections of clients, as far as the limit of open files allows [default: 10000]
+    /// Maximum client connections, capped by the open-file limit [default: 10000]
     #[arg(long, value_name = "N", env = "PEERAGE_CONNECTIONS_MAX", hide_env_values = true)]
     connections_max: Option<usize>,
-    /// Connections from one address, of IPv6 from one /64 [default: 1000, this machine without
-    /// bound]
+    /// Maximum connections per IP address, or per /64 for IPv6 [default: 1000, unlimited for this
+    /// machine]
     #[arg(long, value_name = "N", hide_env_values = true)]
     #[arg(env = "PEERAGE_CONNECTIONS_PER_ADDRESS_MAX")]
     connections_per_address_max: Option<usize>,
-    /// Time for the first request of a connection to begin [default: 60000]
+    /// Timeout for a new connection to start its first request [default: 60000]
     #[arg(long, value_name = "MS", env = "PEERAGE_FIRST_REQUEST_MS", hide_env_values = true)]
     first_request_ms: Option<u64>,
-    /// Time to show a token, where the node asks for one [default: 10000]
+    /// Timeout for authentication, if the node requires tokens [default: 10000]
     #[arg(long, value_name = "MS", env = "PEERAGE_AUTH_MS", hide_env_values = true)]
     auth_ms: Option<u64>,
-    /// Time from the first byte of a request to its last; a second more for each 16 KiB that
-    /// arrive [default: 30000]
+    /// Timeout for receiving a whole request, extended by 1 s per 16 KiB received [default: 30000]
     #[arg(long, value_name = "MS", env = "PEERAGE_REQUEST_MS", hide_env_values = true)]
     request_ms: Option<u64>,
-    /// Time in which answers must be read; a second more for each 16 KiB that are
-    /// [default: 30000]
+    /// Timeout for a client to read its replies, extended by 1 s per 16 KiB read [default: 30000]
     #[arg(long, value_name = "MS", env = "PEERAGE_UNREAD_MS", hide_env_values = true)]
     unread_ms: Option<u64>,
-    /// Memory for parts of requests and unread answers of all connections, at least 16777216
+    /// Memory limit for the request and reply buffers of all connections, at least 16777216
     /// [default: 268435456]
     #[arg(long, value_name = "BYTES", env = "PEERAGE_CLIENT_BYTES_MAX", hide_env_values = true)]
     client_bytes_max: Option<usize>,
 }
 
 impl ClientSettings {
-    /// `base` with everything that was given in its place.
+    /// Overrides `base` with the settings that were given.
     pub(in crate::cli) fn over(&self, base: Config) -> Config {
         Config {
             connections_max: self.connections_max.unwrap_or(base.connections_max),

@@ -1,4 +1,4 @@
-//! `sim list-faults`: what can go wrong in a scenario, and which mistakes can be planted.
+//! `sim list-faults`: lists the faults that a scenario can inject, or the plantable bugs.
 
 use std::io;
 
@@ -17,15 +17,15 @@ Examples:
   peerage sim list-faults -o jsonl
   peerage sim list-faults --planted    mistakes that `--planted NAME` puts into the code")]
 pub(super) struct ListFaults {
-    /// List the mistakes that can be planted instead
+    /// List the bugs that can be planted instead
     #[arg(long)]
     planted: bool,
-    /// How the list is written [default: a table on a terminal, jsonl elsewhere]
+    /// Output format [default: table on a terminal, jsonl elsewhere]
     #[arg(long, short, value_enum)]
     output: Option<Format>,
 }
 
-/// What is told of each fault.
+/// Columns of the fault list.
 const COLUMNS: [&str; 4] = ["name", "of", "does", "takes"];
 
 impl ListFaults {
@@ -50,7 +50,7 @@ impl ListFaults {
             let takes = text(&takes.join(" "));
             printer.row(&[text(name), text(area.name()), text(does), takes])?;
         }
-        // What is wrong with these is what their writer says that it has seen.
+        // Client faults that consist in the causal context that a writer sends.
         for (word, _, does) in Context::ALL {
             let name = format!("context = \"{word}\"");
             let (name, does) = (text(&name), text(&format!("a writer {does}")));

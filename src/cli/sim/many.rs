@@ -1,5 +1,5 @@
-//! Many seeds on a few threads. Each seed is one run in one thread, and results are taken in the
-//! order of the seeds, so that the output does not depend on the number of threads.
+//! Runs many seeds in parallel. Each run is single-threaded, and results are collected in seed
+//! order, so the output does not depend on the number of threads.
 
 use std::collections::BTreeMap;
 use std::io::Write;
@@ -16,26 +16,26 @@ use crate::cli::output::progress::Progress;
 use crate::cli::serve;
 use crate::cli::serve::StopSignals;
 
-/// Seeds that broke a promise and are told at once; of more, only the number is told.
+/// Maximum number of failing seeds to report as they occur; the rest are only counted.
 const TOLD_MAX: usize = 10;
 
-/// What goes to stdout while the seeds run. What was broken is told on stderr where not here.
+/// Selects the stdout output during the runs. Violations go to stderr unless selected here.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Out {
-    /// What was broken.
+    /// Violations.
     Told,
     /// The hash of each run.
     Hashes,
-    /// Nothing: the summary stands alone, as JSON.
+    /// Nothing, so that stdout holds only the JSON summary.
     Nothing,
 }
 
-/// Cores of this machine, as far as they can be counted.
+/// The number of available cores, or 1 if unknown.
 pub(super) fn cores() -> usize {
     std::thread::available_parallelism().map_or(1, NonZero::get)
 }
 
-/// Runs the seeds, tells of those that broke a promise, and adds everything up.
+/// Runs the seeds, reports those with violations, and sums up the results.
 pub(super) fn run(
     source: &Source,
     seeds: Range<u64>,
@@ -81,7 +81,7 @@ fn ran(source: &Source, seed: u64) -> Ran {
     Ran::new(seed, source::attempt(source.scenario(Some(seed)), false))
 }
 
-/// Calls `work` with each seed on `jobs` threads, and `take` with the results in their order.
+/// Calls `work` for each seed on `jobs` threads, and `take` with the results in seed order.
 fn in_order<T: Send>(
     seeds: Range<u64>,
     jobs: usize,
@@ -116,7 +116,7 @@ fn in_order<T: Send>(
     });
 }
 
-/// A flag that Ctrl-C sets, which is told. A second Ctrl-C ends the process at once.
+/// Returns a flag that Ctrl-C sets, after which `told` is printed. A second Ctrl-C exits at once.
 pub(super) fn stop_flag(told: &'static str) -> Result<Arc<AtomicBool>, Failure> {
     let stop = Arc::new(AtomicBool::new(false));
     let flag = Arc::clone(&stop);

@@ -1,7 +1,7 @@
-//! `sim`: whole clusters in virtual time, from files that tell a story or from seeds.
+//! `sim`: deterministic cluster simulations, from scenario files or random seeds.
 //!
-//! Everything that a run decides is decided in [`crate::sim`]; here are the files, the threads and
-//! the words. Exit codes: 0 every promise held, 1 one was broken, 2 nothing could be run.
+//! The simulation itself is in [`crate::sim`]; this module handles files, threads and output. Exit
+//! codes: 0 all invariants held, 1 one was violated, 2 nothing could be run.
 
 mod builtin;
 mod faults;
@@ -43,17 +43,17 @@ pub(crate) struct Sim {
 
 #[derive(Subcommand, Debug)]
 enum SimCommand {
-    /// Run a scenario, or random ones, and say whether every promise held
+    /// Run a scenario file or random scenarios, and check the invariants
     Run(Box<run::Run>),
     /// Run a scenario twice and compare the runs event by event
     Replay(replay::Replay),
-    /// Make a failing run as small as it can be, and write it to a file
+    /// Minimise a failing run and write it to a scenario file
     Shrink(shrink::Shrink),
     /// List the built-in scenarios
     List(builtin::List),
-    /// List what can go wrong in a scenario
+    /// List the faults that a scenario can inject
     ListFaults(faults::ListFaults),
-    /// Measure in how many random seeds planted bugs are found
+    /// Measure how many random seeds detect each planted bug
     Strength(strength::Strength),
 }
 

@@ -1,4 +1,4 @@
-//! `sim replay`: a run is a history that happens again, and here is the proof or the difference.
+//! `sim replay`: checks determinism by running a scenario twice and reporting any difference.
 
 use std::path::{Path, PathBuf};
 
@@ -24,13 +24,13 @@ Examples:
 pub(super) struct Replay {
     #[command(flatten)]
     source: SourceFlags,
-    /// Run with this seed [default: that of the file, else 1]
+    /// Run with this seed [default: the file's seed, else 1]
     #[arg(long, value_name = "N")]
     seed: Option<u64>,
-    /// The hash that the run had before, in hexadecimal
+    /// Expected trace hash, in hexadecimal
     #[arg(long, value_name = "HASH")]
     expect_hash: Option<String>,
-    /// Write every event of the run, one a line
+    /// Write every event of the run to this file, one per line
     #[arg(long, value_name = "FILE")]
     events: Option<PathBuf>,
 }
@@ -75,7 +75,7 @@ fn write_events(path: &Path, outcome: &Outcome) -> Result<(), Failure> {
         .map_err(|error| Failure::Usage(format!("{} cannot be written: {error}", path.display())))
 }
 
-/// An event, in one line.
+/// Formats an event as one line.
 fn line(event: &TraceEvent) -> String {
     let lane = match event.lane {
         Lane::Node(place) => format!(" n{}", place + 1),
@@ -85,7 +85,7 @@ fn line(event: &TraceEvent) -> String {
     format!("{} us{lane} {}: {}", event.at_us, event.kind, event.text.escape_debug())
 }
 
-/// Where two runs part, with what happened there in each.
+/// Describes the first event at which two runs diverge.
 fn difference(one: &Outcome, other: &Outcome, at: u64) -> String {
     let event = |outcome: &Outcome| {
         let index = usize::try_from(at).expect("a trace fits memory");

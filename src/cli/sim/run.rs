@@ -1,4 +1,4 @@
-//! `sim run`: one scenario with its verdict, or many seeds with a summary.
+//! `sim run`: runs one scenario and prints its verdict, or many seeds and prints a summary.
 
 use std::io::{self, Write};
 use std::ops::Range;
@@ -10,7 +10,7 @@ use super::source::{self, Source, SourceFlags};
 use super::{many, verdict};
 use crate::cli::failure::Failure;
 
-/// Seeds of a run that names none.
+/// Default number of seeds.
 const SEEDS_DEFAULT: u64 = 100;
 
 /// Arguments of `sim run`.
@@ -36,13 +36,13 @@ pub(super) struct Run {
     /// Run this seed only
     #[arg(long, value_name = "N", conflicts_with_all = ["seeds", "from"])]
     seed: Option<u64>,
-    /// Run so many seeds [default: 100, or once where a file is given]
+    /// Number of seeds to run [default: 100, or a single run if a file is given]
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..))]
     seeds: Option<u64>,
-    /// The first of the seeds
+    /// First seed
     #[arg(long, value_name = "N", default_value_t = 1, requires = "seeds")]
     from: u64,
-    /// Threads that run seeds; the results are the same for any number [default: one a core]
+    /// Number of threads; it does not affect the results [default: one per core]
     #[arg(long, value_name = "J", value_parser = clap::value_parser!(u16).range(1..=1024))]
     jobs: Option<u16>,
     /// Print `SEED HASH` of each run on stdout, and everything else on stderr
@@ -51,17 +51,17 @@ pub(super) struct Run {
     /// List the coverage points that no seed reached [default: only from 1,000 seeds on]
     #[arg(long)]
     coverage: bool,
-    /// How the result is written
+    /// Output format
     #[arg(long, short, value_enum, default_value_t = Shape::Text)]
     output: Shape,
     #[command(flatten)]
     reports: verdict::Reports,
 }
 
-/// How a result is written.
+/// Values of `--output`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub(super) enum Shape {
-    /// Words for people
+    /// Human-readable text
     Text,
     /// One JSON object
     Json,
@@ -120,7 +120,7 @@ impl Run {
                 return Err(verdict::broken());
             }
         };
-        // The same run once more, for the one who asks why.
+        // Rerun a failure with the trace kept, so that the verdict can show a timeline.
         let keeps = self.reports.are_wanted() || outcome.violations.is_empty();
         let outcome = if keeps { Ok(outcome) } else { source::attempt(scenario, true) };
         let outcome = outcome.map_err(|panic| {

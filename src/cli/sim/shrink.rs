@@ -1,4 +1,4 @@
-//! `sim shrink`: from a run that fails to the smallest story that fails alike, as a file.
+//! `sim shrink`: minimises a failing run and writes the result as a scenario file.
 
 use std::fmt::Write as _;
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -15,10 +15,10 @@ use crate::cli::failure::Failure;
 use crate::cli::output::progress::Progress;
 use crate::sim::{self, Scenario, Shrunk};
 
-/// Where scenarios are kept that were found by chance.
+/// Default directory for minimised scenarios.
 const REGRESSIONS: &str = "simulations/regressions";
 
-/// A failing seed, the name of where it comes from, and the smallest scenario that fails alike.
+/// A failing seed, the name of its scenario, and the minimised scenario.
 type Found = (u64, String, Shrunk);
 
 /// Arguments of `sim shrink`.
@@ -39,20 +39,20 @@ nothing to make smaller; 1 a promise is broken, and the file was written; 2 noth
 pub(super) struct Shrink {
     #[command(flatten)]
     source: SourceFlags,
-    /// Run with this seed [default: that of the file, else 1]
+    /// Run with this seed [default: the file's seed, else 1]
     #[arg(long, value_name = "N")]
     seed: Option<u64>,
-    /// Make every failing run of so many seeds smaller, and keep the smallest
+    /// Minimise every failure among this many seeds, and keep the smallest
     #[arg(long, value_name = "N", conflicts_with = "seed")]
     #[arg(value_parser = clap::value_parser!(u64).range(1..))]
     seeds: Option<u64>,
-    /// The first of the seeds
+    /// First seed
     #[arg(long, value_name = "N", default_value_t = 1, requires = "seeds")]
     from: u64,
-    /// Most runs that are spent on one failing run, after which its smallest counts
+    /// Maximum number of runs spent on minimising one failure
     #[arg(long, value_name = "N", default_value_t = 20_000)]
     runs: u64,
-    /// Where the small scenario goes [default: simulations/regressions/NAME.toml]
+    /// Output file [default: simulations/regressions/NAME.toml]
     #[arg(long, value_name = "FILE")]
     to: Option<PathBuf>,
 }
@@ -88,7 +88,7 @@ impl Shrink {
         Err(Failure::Failed(String::from("a promise was broken; the file shows how")))
     }
 
-    /// How many of these seeds were run, and the smallest of those that fail. `None` = they hold.
+    /// Returns the number of seeds run and the smallest failure, or `None` if all passed.
     fn smallest(
         &self,
         source: &Source,
@@ -124,8 +124,8 @@ impl Shrink {
     }
 }
 
-/// The smallest scenario that fails alike, as long as `goes_on` says so of the runs until then.
-/// `None` = it does not fail; an error is what the core said when it panicked.
+/// Minimises `scenario` while `goes_on(runs so far)` is true. Returns `None` if the scenario
+/// passes, and the panic message as an error if the core panics.
 fn smaller(
     scenario: Scenario,
     progress: &Progress,
@@ -147,7 +147,7 @@ fn smaller(
     shrunk.map_err(|panic| source::panic_text(panic.as_ref()))
 }
 
-/// The file: where it comes from and what it breaks, then the scenario.
+/// The file's contents: a comment with the origin and the violation, then the scenario.
 fn heading(command: &str, shrunk: &Shrunk) -> String {
     let mut text = format!("# Made smaller from: {command}\n# Broke: ");
     let mut columns = 9;
@@ -162,7 +162,7 @@ fn heading(command: &str, shrunk: &Shrunk) -> String {
     format!("{}\n{}", text.trim_end(), shrunk.scenario.to_toml())
 }
 
-/// A name for a file: the letters and digits of the scenario's.
+/// A file name made from the letters and digits of the scenario's name.
 fn default_path(name: &str) -> PathBuf {
     let plain = |c: char| if c.is_ascii_alphanumeric() { c.to_ascii_lowercase() } else { '_' };
     let name: String = name.chars().map(plain).collect();

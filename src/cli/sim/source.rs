@@ -1,4 +1,4 @@
-//! What is run: a file or a random scenario, with which seed, and with which mistake planted.
+//! Scenario selection: a file or a random scenario, a seed, and an optional planted bug.
 
 use std::any::Any;
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -11,30 +11,30 @@ use crate::cli::failure::Failure;
 use crate::planted::{self, Bug};
 use crate::sim::{self, Outcome, Scenario};
 
-/// Flags that say what is run.
+/// Flags that select the scenario.
 #[derive(Args, Debug)]
 pub(super) struct SourceFlags {
     /// A scenario file in TOML, or a name from `sim list` [default: a random one, from its seed]
     file: Option<PathBuf>,
-    /// Plant this mistake in the code, to see whether it is found; `sim list-faults` names them
+    /// Plant this bug to test that the simulator detects it; see `sim list-faults --planted`
     #[arg(long, value_name = "NAME")]
     planted: Option<String>,
 }
 
-/// What is run, once it was read.
+/// The loaded scenario selection.
 #[derive(Clone, Debug)]
 pub(super) struct Source {
-    /// The words of the command line that name it, with a leading blank.
+    /// The arguments that reproduce this selection, with a leading space.
     words: String,
     scenario: Option<Scenario>,
     planted: Option<Bug>,
 }
 
-/// A run that came to its end, or the panic that ended it.
+/// The outcome of a completed run, or its panic message.
 pub(super) type Ending = Result<Box<Outcome>, String>;
 
 impl SourceFlags {
-    /// Reads the file, where there is one.
+    /// Reads the scenario file, if one was given.
     pub(super) fn read(&self) -> Result<Source, Failure> {
         let planted = self.planted.as_deref().map(planted_bug).transpose()?;
         let scenario = self.file.as_deref().map(load).transpose()?;
@@ -48,7 +48,7 @@ impl SourceFlags {
         Ok(Source { words, scenario, planted })
     }
 
-    /// Whether a file is named.
+    /// Whether a file was given.
     pub(super) fn has_file(&self) -> bool {
         self.file.is_some()
     }
@@ -72,26 +72,26 @@ impl Source {
         scenario
     }
 
-    /// The command that does it again with this seed.
+    /// The command line that reproduces the run with this seed.
     pub(super) fn command(&self, name: &str, seed: u64) -> String {
         format!("peerage sim {name}{} --seed {seed}", self.words)
     }
 }
 
-/// Runs a scenario. A panic of the core is an assertion that did not hold, and ends one run only.
+/// Runs a scenario. A panic in the core is a failed assertion and ends only this run.
 pub(super) fn attempt(scenario: Scenario, keep_trace: bool) -> Ending {
     let run = AssertUnwindSafe(|| sim::run(scenario, keep_trace));
     catch_unwind(run).map(Box::new).map_err(|panic| panic_text(panic.as_ref()))
 }
 
-/// What a panic said.
+/// Extracts the message of a panic.
 pub(super) fn panic_text(panic: &(dyn Any + Send)) -> String {
     let text = panic.downcast_ref::<String>().map(String::as_str);
     let text = text.or_else(|| panic.downcast_ref::<&str>().copied());
     String::from(text.unwrap_or("it panicked without a text"))
 }
 
-/// Reads a scenario, or tells everything that is wrong with the file.
+/// Reads a scenario file, reporting all of its errors at once.
 pub(super) fn load(path: &Path) -> Result<Scenario, Failure> {
     let name = path.display();
     // A file takes precedence over a built-in scenario of the same name.
@@ -122,7 +122,7 @@ fn planted_bug(name: &str) -> Result<Bug, Failure> {
     available(bug)
 }
 
-/// Only a build of its own can plant anything: the one that serves has no such lines.
+/// Fails unless this build has the `planted-bugs` feature; production builds omit that code.
 fn available(bug: Bug) -> Result<Bug, Failure> {
     if planted::AVAILABLE {
         return Ok(bug);

@@ -1,7 +1,8 @@
-//! `sim strength`: in how many random seeds each planted bug is found, and by what.
+//! `sim strength`: mutation testing for the simulator. It reports how many random seeds detect each
+//! planted bug, and through which invariant.
 //!
-//! Each bug runs its seeds in order, a few at a time; several bugs run side by side. What is done
-//! is in the state file, so a measurement that was interrupted goes on where it stood.
+//! Each bug runs its seeds in order, a few at a time, and several bugs run in parallel. Progress is
+//! checkpointed to the state file, so an interrupted measurement can resume.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -17,9 +18,9 @@ use crate::cli::output::{Cell, Format, Printer};
 use crate::planted::{AVAILABLE, Bug};
 use crate::sim::strength::{self, Measured};
 
-/// Seeds of a bug that are run before what they showed is saved.
+/// Seeds that a bug runs between checkpoints.
 const SEEDS_AT_ONCE: u64 = 5;
-/// How to get a build that can do it.
+/// Error message for a build without planted bugs.
 const HOW_TO_BUILD: &str = "\
 this build has no planted bugs, so it has nothing to measure; nothing was run. Build one that has:
   cargo run --release --features planted-bugs -- sim strength";
@@ -35,35 +36,35 @@ Examples:
 Needs a build with planted bugs: cargo run --release --features planted-bugs -- sim strength
 Exit codes: 0 every bug was found, 1 some were not, 2 this build or the command line is wrong.")]
 pub(crate) struct Strength {
-    /// Random seeds for each bug, from 1 on
+    /// Number of random seeds per bug, starting at seed 1
     #[arg(long, default_value_t = 2_000, value_parser = clap::value_parser!(u64).range(1..))]
     seeds: u64,
-    /// Leave a bug alone once it was found in so many seeds
+    /// Stop testing a bug once this many seeds have detected it
     #[arg(long, default_value_t = 10, value_parser = clap::value_parser!(u64).range(1..))]
     enough: u64,
     /// Only this bug; may be repeated
     #[arg(long = "bug", value_name = "NAME", value_parser = bug)]
     bugs: Vec<Bug>,
-    /// Threads; the number of cores if not given
+    /// Number of threads; one per core if omitted
     #[arg(long, value_parser = clap::value_parser!(u16).range(1..=1024))]
     jobs: Option<u16>,
-    /// File that keeps what is done
+    /// Checkpoint file, for resuming an interrupted measurement
     #[arg(long, value_name = "FILE")]
     state: Option<PathBuf>,
-    /// How the result is written
+    /// Output format
     #[arg(short, long, value_enum)]
     output: Option<Format>,
 }
 
-/// What a state file holds.
+/// Contents of the state file.
 #[derive(Debug, Serialize, Deserialize)]
 struct State {
-    /// What the seeds draw; a file of another mix would add up what does not belong together.
+    /// Identifies the fault mix; results of different mixes must not be added up.
     mix: String,
     bugs: BTreeMap<String, Measured>,
 }
 
-/// What the threads share.
+/// State shared by the threads.
 #[derive(Debug)]
 struct Work<'a> {
     command: &'a Strength,
@@ -84,7 +85,7 @@ impl Strength {
         };
         let work = Work { command: &self, state, busy: BTreeSet::new(), failed: None };
         let work = Mutex::new(work);
-        // A planted bug may run into an assertion, which is one way of being found.
+        // Silence panics: a failed assertion is one way to detect a planted bug.
         let usual = std::panic::take_hook();
         std::panic::set_hook(Box::new(|_| {}));
         std::thread::scope(|scope| {
@@ -140,7 +141,7 @@ impl Strength {
     }
 }
 
-/// One thread: takes a bug that nobody works on, runs a few of its seeds, and puts it back.
+/// Worker loop: takes an idle bug, runs a few of its seeds, and records the result.
 fn measure(work: &Mutex<Work<'_>>) {
     let lock = || work.lock().expect("no thread panics while it shares its work");
     loop {
@@ -152,8 +153,8 @@ fn measure(work: &Mutex<Work<'_>>) {
 }
 
 impl Work<'_> {
-    /// A bug to go on with: what is known of it, where its next seeds end, and how often it must
-    /// be found.
+    /// Picks the next bug. Also returns its results so far, the end of its next seed range, and the
+    /// number of detections required.
     fn take(&mut self) -> Option<(Bug, Measured, u64, u64)> {
         let Strength { seeds, enough, .. } = *self.command;
         let open = |bug: &&Bug| {
@@ -194,7 +195,7 @@ impl State {
     }
 }
 
-/// What a state file holds; nothing if there is none.
+/// Loads the state file, or returns an empty state if it does not exist.
 fn load(path: &Path) -> Result<State, Failure> {
     let wrong = |why: String| {
         let text = format!("{}: {why}; name another file, or remove it", path.display());
@@ -214,7 +215,7 @@ fn load(path: &Path) -> Result<State, Failure> {
     }
 }
 
-/// Writes the state beside the file and puts it in its place, so that no crash leaves half of it.
+/// Writes a temporary file and renames it, so that a crash cannot leave a partial state file.
 fn save(path: &Path, state: &State) -> io::Result<()> {
     let mut beside = path.as_os_str().to_owned();
     beside.push(".new");
@@ -259,7 +260,7 @@ mod tests {
         assert_eq!((bug, end), (Bug::TornFill, 6));
         work.put_back(bug, &measured(5, 1));
         let mut work = begin(load(&path).unwrap());
-        // The one with the fewest seeds comes first, and nobody else gets it meanwhile.
+        // The bug with the fewest seeds comes first, and only one thread gets it at a time.
         assert_eq!(work.take().unwrap().0, Bug::AckBeforeSync);
         let (bug, so_far, end, enough) = work.take().unwrap();
         assert_eq!((bug, so_far.tried, end, enough), (Bug::TornFill, 5, 11, 3));

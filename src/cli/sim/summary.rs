@@ -1,4 +1,4 @@
-//! What many seeds came to, added up.
+//! Aggregate statistics over many seeds.
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
@@ -15,12 +15,12 @@ use crate::sim::{Action, Tally};
 /// From this many seeds on, an unreached coverage point is worth reporting unasked.
 const LONG_RUN_SEEDS: u64 = 1_000;
 
-/// What is kept of one seed.
+/// The result of one seed.
 #[derive(Debug)]
 pub(super) struct Ran {
     pub(super) seed: u64,
     hash: Option<u128>,
-    /// What was broken, in words.
+    /// Descriptions of the violations.
     pub(super) broken: Vec<String>,
     tally: Tally,
     acknowledged: u64,
@@ -30,7 +30,7 @@ pub(super) struct Ran {
     marks: Marks,
 }
 
-/// The sum of many seeds.
+/// Totals over many seeds.
 #[derive(Debug)]
 pub(super) struct Summary {
     from: u64,
@@ -50,12 +50,12 @@ pub(super) struct Summary {
     virtual_us: u64,
     faults: BTreeMap<&'static str, u64>,
     marks: Marks,
-    /// Real time.
+    /// Wall-clock duration.
     pub(super) took: Duration,
 }
 
 impl Ran {
-    /// What is kept of a run.
+    /// Extracts the statistics of a run.
     pub(super) fn new(seed: u64, ending: Ending) -> Self {
         let outcome = match ending {
             Ok(outcome) => outcome,
@@ -92,12 +92,12 @@ impl Ran {
         }
     }
 
-    /// The hash of its events; a run that panicked has none.
+    /// The trace hash, or "panicked".
     pub(super) fn hash_text(&self) -> String {
         self.hash.map_or_else(|| String::from("panicked"), |hash| format!("{hash:032x}"))
     }
 
-    /// What is told of a seed that broke a promise.
+    /// The report for a seed with violations.
     pub(super) fn told(&self, again: &str) -> String {
         let mut text = format!("VIOLATED: seed {}\n", self.seed);
         for broken in self.broken.iter().take(3) {
@@ -158,12 +158,12 @@ impl Summary {
         }
     }
 
-    /// Seeds that broke a promise.
+    /// The number of seeds with violations.
     pub(super) fn broken(&self) -> usize {
         self.broken.len()
     }
 
-    /// Exit code 1 where a promise was broken, 2 where nothing ran.
+    /// Fails with exit code 1 if an invariant was violated, or 2 if nothing ran.
     pub(super) fn failure(&self) -> Result<(), Failure> {
         match (self.seeds, self.broken.len()) {
             (0, _) => Err(Failure::Usage(String::from("stopped before any seed came to its end"))),
@@ -174,7 +174,7 @@ impl Summary {
         }
     }
 
-    /// The sum for people.
+    /// The summary as text.
     pub(super) fn text(&self, source: &Source, coverage: bool) -> String {
         let mut text = self.headline(source);
         let mut row = |name: &str, value: String| {
@@ -233,7 +233,7 @@ impl Summary {
         }
     }
 
-    /// The sum for programs.
+    /// The summary as JSON.
     pub(super) fn json(&self) -> String {
         let violations: Vec<_> =
             self.broken.iter().map(|(seed, text)| json!({ "seed": seed, "text": text })).collect();
@@ -262,13 +262,13 @@ impl Summary {
         format!("{object}\n")
     }
 
-    /// Keys of which no node could know that a promise was broken, among those that matter.
+    /// Excused keys, whose loss no node could have detected, as a share of the contended keys.
     fn excused_share(&self) -> String {
         let parts = self.excused.saturating_mul(10_000) / self.contended.max(1);
         format!("{} ({}.{:02} % of those)", HumanCount(self.excused), parts / 100, parts % 100)
     }
 
-    /// A number and what it is for each seed.
+    /// Formats a total with its mean per seed.
     fn of_all(&self, count: u64) -> String {
         let each = count / self.seeds.max(1);
         format!("{} ({} a seed)", HumanCount(count), HumanCount(each))

@@ -1,4 +1,4 @@
-//! What one run came to, in words and as JSON, with the command that does it again.
+//! The verdict of one run, as text or JSON, with the command that reproduces it.
 
 use std::fmt::Write as _;
 use std::path::PathBuf;
@@ -11,13 +11,13 @@ use super::source::Source;
 use crate::cli::failure::Failure;
 use crate::sim::{Outcome, Scenario, report};
 
-/// Violations that are shown; the first ones tell, the others follow from them.
+/// Maximum number of violations to show; later ones usually follow from the first.
 const SHOWN_MAX: usize = 5;
 
-/// What writes a run, given the command that runs it again.
+/// Renders a report from a run and the command that reproduces it.
 type Report = fn(&Outcome, &str) -> String;
 
-/// Files that show one run.
+/// Flags for the report files of one run.
 #[derive(Args, Debug)]
 pub(super) struct Reports {
     /// Write the run as one self-contained HTML page
@@ -32,12 +32,12 @@ pub(super) struct Reports {
 }
 
 impl Reports {
-    /// Whether any is wanted, so that the run must keep its events.
+    /// Whether any report is requested, in which case the run must keep its trace.
     pub(super) fn are_wanted(&self) -> bool {
         self.html.is_some() || self.json.is_some() || self.shiviz.is_some()
     }
 
-    /// Writes what is wanted of a run that kept its trace.
+    /// Writes the requested reports for a run that kept its trace.
     pub(super) fn write(&self, outcome: &Outcome, replay: &str) -> Result<(), Failure> {
         let reports: [(&Option<PathBuf>, Report); 3] = [
             (&self.html, report::html),
@@ -54,7 +54,7 @@ impl Reports {
     }
 }
 
-/// The verdict for people; of a run that broke a promise and kept its trace, with the timeline.
+/// The verdict as text. It includes the timeline if the run failed and kept its trace.
 pub(super) fn text(source: &Source, outcome: &Outcome) -> String {
     let seed = outcome.scenario.options.seed;
     let mut text = headline(&outcome.scenario, outcome.violations.is_empty());
@@ -84,7 +84,7 @@ pub(super) fn text(source: &Source, outcome: &Outcome) -> String {
     text
 }
 
-/// The verdict for programs.
+/// The verdict as JSON.
 pub(super) fn json(outcome: &Outcome) -> String {
     let violations: Vec<_> = outcome
         .violations
@@ -109,24 +109,24 @@ pub(super) fn json(outcome: &Outcome) -> String {
     format!("{object}\n")
 }
 
-/// What is said of a run whose core panicked.
+/// The text verdict of a run in which the core panicked.
 pub(super) fn panicked(source: &Source, name: &str, seed: u64, panic: &str) -> String {
     format!("VIOLATED: {name}, seed {seed}\n  the core panicked: {panic}\n{}", again(source, seed))
 }
 
-/// The same for programs: a panic stands where other runs have what they violated.
+/// The JSON verdict of a run in which the core panicked; the panic is listed as a violation.
 pub(super) fn panicked_json(name: &str, seed: u64, panic: &str) -> String {
     let violation = json!({ "invariant": "no_panic", "key": "", "text": panic });
     let object = json!({ "name": name, "seed": seed, "held": false, "violations": [violation] });
     format!("{object}\n")
 }
 
-/// How a command ends that found something.
+/// The error that a command returns when it finds a violation.
 pub(super) fn broken() -> Failure {
     Failure::Failed(String::from("a promise was broken; the run above shows how"))
 }
 
-/// The commands for the one who wants to know more.
+/// The commands that reproduce and minimise the run.
 pub(super) fn again(source: &Source, seed: u64) -> String {
     let (run, shrink) = (source.command("run", seed), source.command("shrink", seed));
     format!("  again:   {run}\n  smaller: {shrink}\n")
@@ -135,7 +135,7 @@ pub(super) fn again(source: &Source, seed: u64) -> String {
 fn headline(scenario: &Scenario, held: bool) -> String {
     let word = if held { "held" } else { "VIOLATED" };
     let seed = scenario.options.seed;
-    // The name of a random scenario is that of its seed.
+    // The name of a random scenario already includes its seed.
     if scenario.name.ends_with(&format!("seed {seed}")) {
         format!("{word}: {}\n", scenario.name)
     } else {

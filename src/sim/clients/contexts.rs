@@ -1,5 +1,4 @@
-//! What writers say that they have seen: the context of a write, honest or forged, and what it
-//! entitles them to.
+//! Causal contexts of simulated writes, honest or forged, and which values each may supersede.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
@@ -10,17 +9,17 @@ use crate::sim::oracle::{Claim, Seen};
 use crate::sim::scenario::{Context, Forgery};
 use crate::sim::world::World;
 
-/// Farther than any node of a run ever counts.
+/// A counter value that no node reaches during a run.
 const FUTURE: u64 = 1 << 40;
 
-/// The context of a write.
+/// The causal context of a write.
 #[derive(Debug)]
 pub(in crate::sim) struct Claimed {
-    /// The field of the request; empty = it has none.
+    /// The request's JSON field; empty if the request has no context.
     pub(in crate::sim) field: String,
-    /// What it entitles the writer to.
+    /// The values that the write may supersede.
     pub(in crate::sim) claim: Claim,
-    /// Whether it is no token of this key, so that the write must be refused.
+    /// Whether the token is invalid for this key, so that the write must be refused.
     pub(in crate::sim) is_foreign: bool,
 }
 
@@ -29,15 +28,15 @@ impl Claimed {
         Self { field: format!(",\"context\":\"{token}\""), claim, is_foreign: false }
     }
 
-    /// A token that proves nothing, and is to be refused.
+    /// An invalid token, which the node must refuse.
     fn foreign(token: &str) -> Self {
         Self { is_foreign: true, ..Self::token(token, Claim::Known) }
     }
 }
 
 impl World {
-    /// The context of a write. `uses_shown`: without one, what was shown last on the connection
-    /// stands for it.
+    /// Builds the context of a write. With `uses_shown`, a write without a context implicitly uses
+    /// the last value read on the connection.
     pub(in crate::sim) fn claim(
         &mut self,
         client: usize,
@@ -55,7 +54,7 @@ impl World {
             Context::Forged(forgery) => self.forge(client, key, forgery),
         };
         claimed.unwrap_or_else(|| {
-            // A try through another node knows nothing of what this connection was shown.
+            // A retry through another node lacks this connection's implicit context.
             let is_once = self.id_of_write(client).is_none();
             let shown = self.clients[client].shown.remove(key).filter(|_| uses_shown && is_once);
             let claim = shown.map_or(Claim::Known, |value| {
@@ -65,7 +64,7 @@ impl World {
         })
     }
 
-    /// A token that no reply gave for this key; `None` = the client has nothing to make it from.
+    /// Forges a token that no reply gave for this key; `None` if the client has no material for it.
     fn forge(&self, client: usize, key: &Key, forgery: Forgery) -> Option<Claimed> {
         let partition = self.partition(key);
         let made = |seen: VersionVector| {

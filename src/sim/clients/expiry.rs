@@ -1,12 +1,12 @@
-//! How clients say when values end, and that one is to end at another time.
+//! TTL fields and EXPIRE/PERSIST requests of the simulated clients.
 
 use crate::hash::Key;
 use crate::sim::oracle::{Claim, WriteId};
 use crate::sim::world::World;
 
 impl World {
-    /// A client gives the value that is there another end: the write, and the fields by which it
-    /// asks for it. It always has an id, for its value does not tell what it makes.
+    /// Begins an EXPIRE or PERSIST, and returns the write and its request fields. It always has a
+    /// request id, because it has no unique value by which the oracle could identify it.
     pub(in crate::sim) fn expire(
         &mut self,
         client: usize,
@@ -29,7 +29,7 @@ impl World {
     }
 }
 
-/// The field that says when a value ends; nothing for never.
+/// The `ttl` request field; empty for no expiry.
 pub(in crate::sim) fn ttl(ttl_us: u64) -> String {
     let ms = ttl_us.div_ceil(1_000);
     if ms == 0 { String::new() } else { format!(",\"ttl\":{}.{:03}", ms / 1_000, ms % 1_000) }

@@ -1,8 +1,8 @@
-//! The clients: they speak newline-JSON, ask one thing at a time, and remember what they saw.
+//! Simulated clients. Each speaks newline-JSON, has one request in flight, and remembers its reads.
 //!
-//! What a client asks is an [`Operation`], whether a scenario names it or chance draws it. Every
-//! write of a key has a value of its own, so the world knows which write a node minted, and which
-//! one a reader was shown.
+//! Every request is an [`Operation`], either scripted by the scenario or generated at random. Each
+//! write of a key has a unique value, so the simulator can tell which write a node assigned a dot
+//! to and which write a read returned.
 
 pub(super) mod contexts;
 pub(super) mod expiry;
@@ -33,41 +33,40 @@ use retries::{Late, Tries, asks_for_previous};
 use scans::{Look, Replica};
 use sessions::Carried;
 
-/// Longest time that a client waits before it takes the outcome as unknown.
+/// Client timeout, after which the outcome counts as unknown.
 pub(super) const PATIENCE_US: u64 = 6_000_000;
 
-/// What is broken when an answer is not what a step says.
+/// The invariant that is reported when a reply differs from a step's `expect`.
 pub(super) const SCENARIO: &str = "the scenario expects";
 
 /// One client.
 #[derive(Debug)]
 pub(super) struct Client {
-    /// The node that it talks to, and in which life of it.
+    /// The connected node and the incarnation of its process.
     pub(super) connected: Option<(Place, u64)>,
-    /// Counts its connections: what is under way on an old one is lost.
+    /// Connection number; data in flight on an earlier connection is dropped.
     pub(super) session: u64,
     pending: Option<Pending>,
-    /// What it is to ask as soon as it waits for nothing.
+    /// Operations queued behind the pending one.
     waiting: VecDeque<Operation>,
-    /// What the clock of the node said when it sent the last answer, in milliseconds since the Unix
-    /// epoch.
+    /// The node's wall clock when it sent the last reply, in milliseconds since the Unix epoch.
     pub(super) told_ms: u64,
     operations: u64,
     pub(super) memory: BTreeMap<Key, Memory>,
-    /// The key whose token it was given last, until it has asked something else.
+    /// The key whose context token the client just received; cleared by its next operation.
     pub(super) learned: Option<Key>,
-    /// What the last plain read on this connection showed of a key.
+    /// The value of the last plain read of each key on this connection.
     pub(super) shown: BTreeMap<Key, Bytes>,
-    /// What it does to its next request.
+    /// A fault to inject into the next request.
     pub(super) next_is_half: Option<ClientFault>,
-    /// Whether it draws its operations, and goes on to do so.
+    /// Whether the client is still generating random operations.
     pub(super) draws: bool,
-    /// The write that it is sending again and again.
+    /// The write that is being retried.
     pub(super) tries: Option<Tries>,
     pub(super) carried: Carried,
 }
 
-/// What a client knows of a key: the token it was given, and what it stands for.
+/// A client's context token for a key, and the events that it stands for.
 #[derive(Clone, Debug)]
 pub(super) struct Memory {
     pub(super) token: String,
@@ -79,9 +78,9 @@ struct Pending {
     number: u64,
     began_us: u64,
     kind: Kind,
-    /// Whether its node was sent but a half of it: nothing of it may be carried out.
+    /// Whether only half of the request was sent, in which case it must not be executed.
     is_half: bool,
-    /// What the answer must be, and what is broken if it is not.
+    /// The expected reply, and the invariant to report if it differs.
     expect: Option<(Answered, &'static str)>,
 }
 
@@ -96,7 +95,7 @@ pub(super) enum Kind {
         key: Key,
         id: WriteId,
         firm: bool,
-        /// Whether its token is none of this key, so that it must be refused.
+        /// Whether the token is invalid for this key, so that the write must be refused.
         is_foreign: bool,
     },
     Bulk {
@@ -104,22 +103,22 @@ pub(super) enum Kind {
         ids: Vec<WriteId>,
         firm: bool,
     },
-    /// A walk over all keys, a count or an explanation.
+    /// A SCAN, COUNT or EXPLAIN.
     Look(Look),
-    /// What became of a write, which the tries said was its fate.
+    /// An OUTCOME query for a write; `fate` is the combined outcome of its attempts.
     Outcome {
         late: Late,
         fate: Fate,
     },
-    /// A write that was said not to be applied, and never to be.
+    /// A resend of a write after OUTCOME reported that it would never be applied.
     Late(Late),
-    /// The read at the end of a run, whose answer is the verdict.
+    /// The final read of a key, which the history is checked against.
     Verdict {
         key: Key,
     },
 }
 
-/// What every answer may say.
+/// The union of the fields of all replies.
 #[derive(Debug, Deserialize)]
 pub(super) struct Answer {
     pub(super) ok: bool,
@@ -170,15 +169,15 @@ impl Client {
         }
     }
 
-    /// Whether it waits for nothing.
+    /// Whether the client has no pending or queued operation.
     pub(super) fn is_idle(&self) -> bool {
         self.pending.is_none() && self.waiting.is_empty()
     }
 }
 
 impl World {
-    /// A client asks, or will as soon as it has the answer that it waits for, and the step that
-    /// does it again is written down.
+    /// Begins an operation, or queues it behind the pending one, and records it as a step for
+    /// replay.
     pub(super) fn on_operation(&mut self, operation: Operation) {
         let at_us = self.since_birth_us();
         self.recorded.push(Step { at_us, action: Action::Ask(operation.clone()) });
@@ -189,7 +188,7 @@ impl World {
         }
     }
 
-    /// An idle client asks; `promise` is broken where the answer is not what it must be.
+    /// Begins an operation on an idle client. An unexpected reply violates the invariant `promise`.
     pub(super) fn begin(&mut self, operation: Operation, promise: &'static str) {
         let client = operation.client;
         if !self.connect(client, operation.via) {
@@ -201,7 +200,7 @@ impl World {
                 self.history.violate(promise, &key, text);
             }
             self.tell_driver(client, || application::Answer::Refused(String::from("no_node")));
-            // Its values are spent: no write that comes later may have them.
+            // Skip its write numbers, so that no later write reuses its values.
             self.writes += operation.request.writes();
             return self.rest(client);
         }
@@ -215,7 +214,7 @@ impl World {
         self.ask(client, kind, expect.map(|expect| (expect, promise)), line);
     }
 
-    /// What a client is about to ask, and the line by which it does.
+    /// Builds the bookkeeping and the JSON line of a request.
     fn question(&mut self, client: usize, request: Request, level: Level) -> (Kind, String) {
         let word = level.name();
         let id = self.id_of_write(client);
@@ -258,13 +257,15 @@ impl World {
                 let require = if isolated { ",\"require\":\"isolated\"" } else { "" };
                 let fields = format!("\"level\":\"{word}\"{require}{}{named}", ttl(ttl_us));
                 let (kind, line) = self.bulk(client, &items, ttl_us, &fields, firm);
-                // A part whose leader's clock is ahead of its end is a delete: it leaves no value.
+                // With a TTL, an item becomes a delete if its coordinator's clock is past the
+                // expiry. It then leaves no value, so only batches without a TTL are checked for
+                // atomicity.
                 if let Kind::Bulk { ids, .. } = &kind
                     && ttl_us == 0
                 {
                     self.batches.push(ids.clone());
                 }
-                // Whether it is, where nobody demands it, depends on where the keys lie.
+                // Unless isolation is required, a batch is isolated only within one partition.
                 let homes: BTreeSet<PartitionId> =
                     items.iter().map(|(key, _)| self.partition(key)).collect();
                 if let Kind::Bulk { ids, .. } = &kind
@@ -294,7 +295,7 @@ impl World {
             self.clients[client].shown.remove(key);
             ids.push(self.begin_write(key, Some(value), Claim::Known));
             let (name, value) = (quoted(&key.bytes), quoted(value));
-            // Each third one outlives the others.
+            // Every third item gets a longer TTL than the others.
             let own = ttl(if index % 3 == 2 { 2 * ttl_us } else { 0 });
             fields.push(format!("{{\"key\":{name},\"value\":{value}{own}}}"));
         }
@@ -304,7 +305,7 @@ impl World {
         (Kind::Bulk { first, ids, firm }, line)
     }
 
-    /// Asks for a key as every replica knows it; the answer is the verdict over its history.
+    /// Sends the final read of a key, at level `all`; its history is checked against the reply.
     pub(super) fn ask_verdict(&mut self, client: usize, key: Key) {
         let place = self.chance.judge.random_range(0..self.machines.len());
         if self.connect(client, Some(place)) {
@@ -349,12 +350,12 @@ impl World {
         self.trace.resume(cause);
     }
 
-    /// Whether the connection of a client still stands.
+    /// Whether the client's connection is still open.
     pub(super) fn is_connected(&self, client: usize) -> bool {
         self.clients[client].connected.is_some_and(|(place, life)| self.is_alive(place, life))
     }
 
-    /// Connects a client to `via`, if it is not already. `false` = that node takes no requests.
+    /// Connects a client to `via` unless it already is. Returns `false` if the node is not serving.
     pub(super) fn connect(&mut self, client: usize, via: Option<Place>) -> bool {
         let connected = self.clients[client].connected.map(|(place, _)| place);
         if self.is_connected(client) && (via.is_none() || via == connected) {
@@ -372,7 +373,7 @@ impl World {
         accepts
     }
 
-    /// A client waits for nothing: what it is to ask next comes up.
+    /// Starts the next operation of a client that has become idle.
     pub(super) fn rest(&mut self, client: usize) {
         if let Some(tries) = self.clients[client].tries.take()
             && self.end_tries(client, tries)
@@ -405,7 +406,7 @@ impl World {
         key.token.partition(self.scenario.options.partitions)
     }
 
-    /// A node answered.
+    /// Handles a node's reply to a client.
     pub(super) fn on_answer(&mut self, client: usize, place: Place, life: u64, bytes: &[u8]) {
         if self.clients[client].connected != Some((place, life)) {
             return;
@@ -476,14 +477,14 @@ impl World {
         }
     }
 
-    /// An acknowledged write was asked what it replaced, and shows this.
+    /// Checks the previous value that an acknowledged write returned.
     fn check_previous(&mut self, key: &Key, id: WriteId, previous: Option<String>) {
         if let Some(value) = previous {
             self.history.replaced(self.partition(key), key, id, &Bytes::from(value));
         }
     }
 
-    /// The history hears of a write, unless its client sends it again and so knows no end yet.
+    /// Records a write's outcome in the history, unless further attempts may still change it.
     fn on_written(&mut self, client: usize, ids: &[WriteId], firm: bool, fate: Fate) {
         if fate == Fate::Acknowledged || self.clients[client].tries.is_none() {
             for &id in ids {
@@ -539,7 +540,7 @@ impl World {
         }
     }
 
-    /// A client has waited too long: that is a bug unless its node died or stood still meanwhile.
+    /// Handles a client timeout, which is a violation unless the node died or was paused meanwhile.
     pub(super) fn on_give_up(&mut self, client: usize, operation: u64) {
         let waits = self.clients[client].pending.as_ref().filter(|p| p.number == operation);
         let Some(pending) = waits.cloned() else { return };
@@ -564,7 +565,7 @@ impl World {
         }
     }
 
-    /// The process that clients were connected to is gone.
+    /// Disconnects the clients of a process that has died.
     pub(super) fn hang_up(&mut self, place: Place, life: u64) {
         for client in 0..self.clients.len() {
             if self.clients[client].connected == Some((place, life)) {
@@ -581,7 +582,7 @@ impl World {
         }
     }
 
-    /// A question will never be answered.
+    /// Handles a request that will never get a reply.
     fn on_silence(&mut self, client: usize, pending: &Pending) {
         self.tally.unknown += 1;
         if pending.fate_of_silence() == Fate::Refused && self.clients[client].tries.is_none() {
@@ -603,7 +604,8 @@ impl World {
 }
 
 impl Pending {
-    /// What silence says of it: half a request is no request, and a foreign token is never taken.
+    /// The outcome if no reply comes: unknown, except that a partial request or an invalid token
+    /// must never be applied.
     fn fate_of_silence(&self) -> Fate {
         let is_foreign = matches!(self.kind, Kind::Write { is_foreign: true, .. });
         if self.is_half || is_foreign { Fate::Refused } else { Fate::Open }
@@ -611,14 +613,14 @@ impl Pending {
 }
 
 impl Answer {
-    /// Whether members of the row alone have acknowledged a write: what other nodes keep for them
-    /// is not where a majority would find it.
+    /// Whether only home replicas acknowledged the write. A quorum read does not see hints on
+    /// fallback nodes.
     fn is_at_home(&self) -> bool {
         self.acks.is_none_or(|acks| acks.fallback == 0)
     }
 
     pub(super) fn fate(&self) -> Fate {
-        // An EXPIRE that had nothing to change has written nothing.
+        // An EXPIRE that changed nothing did not write.
         let is_done = self.ok && self.changed != Some(false);
         match (is_done, self.outcome.as_deref() == Some("unknown")) {
             (true, _) => Fate::Acknowledged,
@@ -627,7 +629,7 @@ impl Answer {
         }
     }
 
-    /// What an application hears of it.
+    /// Converts the reply for the application.
     fn told(&self, is_read: bool) -> application::Answer {
         let is_shown = is_read && (self.ok || self.is_absent());
         match self.fate() {
@@ -654,25 +656,25 @@ impl Answer {
         }
     }
 
-    /// Whether it says that there is no such key.
+    /// Whether the reply is "not found".
     fn is_absent(&self) -> bool {
         self.code.as_deref() == Some("not_found")
     }
 }
 
 impl Kind {
-    /// A look at all keys, or at all replicas of one; and the line that asks for it.
+    /// The bookkeeping and JSON line of a SCAN, COUNT or EXPLAIN.
     pub(super) fn look(look: Look) -> (Self, String) {
         let line = look.line();
         (Self::Look(look), line)
     }
 
-    /// Whether an application asks this, and hears the answer.
+    /// Whether the request is a client's own, whose reply goes to the application.
     fn is_asked_for(&self) -> bool {
         !matches!(self, Self::Verdict { .. } | Self::Outcome { .. } | Self::Late(_))
     }
 
-    /// The key that it is about; of a batch, the first.
+    /// The request's key; for a batch, the first.
     pub(super) fn key(&self) -> Key {
         match self {
             Self::Read { key, .. }
@@ -686,7 +688,7 @@ impl Kind {
         }
     }
 
-    /// The writes that it asks for.
+    /// The writes that the request contains.
     pub(super) fn writes(&self) -> &[WriteId] {
         match self {
             Self::Write { id, .. } => std::slice::from_ref(id),
@@ -700,7 +702,7 @@ impl Kind {
     }
 }
 
-/// Bytes as a JSON string. Keys and values of scenarios are text.
+/// Encodes bytes as a JSON string. Scenario keys and values are text.
 pub(super) fn quoted(bytes: &Bytes) -> String {
     serde_json::to_string(&String::from_utf8_lossy(bytes)).expect("text has a form in JSON")
 }

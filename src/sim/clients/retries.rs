@@ -1,10 +1,10 @@
-//! Writes that clients send several times: under one id, through one node after the other, whatever
-//! was answered; and at the end they ask what became of it, or take the id for another write. Where
-//! they are told that it was not applied, and never will be, they send it once more.
+//! Client retries. A client sends a write several times under one request id, through successive
+//! nodes and regardless of the replies. It then queries the outcome, or reuses the id for another
+//! write. If the outcome is "never applied", it sends the write once more.
 //!
-//! A write is refused only where every try was, for a refusal speaks of its own try. Invariants: A1
-//! (a leader carries a request out once, and no reader is shown it twice) and O2 (an outcome is
-//! true, now and later).
+//! A write counts as refused only if every attempt was, because a refusal covers only its own
+//! attempt. Invariants: A1 (a coordinator executes a request once, and no read returns it twice)
+//! and O2 (a reported outcome is true and stays true).
 
 use std::collections::BTreeSet;
 
@@ -18,37 +18,37 @@ use crate::sim::oracle::{Claim, Fate, WriteId};
 use crate::sim::world::World;
 use crate::sim::world::clock::UNIX_MS_START;
 
-/// What is broken where an outcome is not true.
+/// The invariant that a false outcome violates.
 const TRUE: &str = "O2 an outcome is true";
 
 /// A write that is sent more than once.
 #[derive(Clone, Debug)]
 pub(in crate::sim) struct Tries {
     id: RequestId,
-    /// By what it is decided what becomes of the id.
+    /// Fingerprint of the request; it decides whether and how the id is reused.
     mark: u64,
-    /// What is sent, and what it is.
+    /// The request line, followed by its bookkeeping.
     question: String,
     kind: Kind,
-    /// Tries that are left.
+    /// Attempts remaining.
     left: u8,
-    /// The node of the last one.
+    /// The node of the last attempt.
     place: usize,
     fates: Vec<Fate>,
 }
 
-/// A write whose tries have ended.
+/// A write whose attempts have all finished.
 #[derive(Clone, Debug)]
 pub(in crate::sim) struct Late {
-    /// Its key; of a batch, the first.
+    /// The write's key; for a batch, the first.
     pub(in crate::sim) key: Key,
     pub(in crate::sim) ids: Vec<WriteId>,
-    /// The line by which it was asked for.
+    /// The request line, for resending.
     pub(in crate::sim) question: String,
 }
 
 impl World {
-    /// The id that the next write of a client has, if it is to be sent more than once.
+    /// The request id of a client's next write, if retries are enabled.
     pub(in crate::sim) fn id_of_write(&self, client: usize) -> Option<RequestId> {
         let is_once = self.scenario.options.tries < 2 || self.is_driven(client);
         (!is_once).then(|| self.new_request_id(client))
@@ -61,7 +61,7 @@ impl World {
         RequestId::of_time(unix_ms, number)
     }
 
-    /// A client sends a write for the first time.
+    /// Records the first attempt of a write.
     pub(in crate::sim) fn begin_tries(
         &mut self,
         client: usize,
@@ -77,7 +77,7 @@ impl World {
         self.clients[client].tries = Some(tries);
     }
 
-    /// One try has ended. `true` = the client goes on with the same write.
+    /// Handles the end of an attempt. Returns `true` if the client has sent another one.
     pub(in crate::sim) fn on_try(&mut self, client: usize, fate: Fate) -> bool {
         let Some(mut tries) = self.clients[client].tries.take() else { return false };
         tries.fates.push(fate);
@@ -95,7 +95,7 @@ impl World {
         goes_on
     }
 
-    /// What became of a write, from what its tries were answered.
+    /// Combines the outcomes of all attempts into the outcome of the write.
     pub(in crate::sim) fn fate_of_tries(fates: &[Fate]) -> Fate {
         if fates.contains(&Fate::Acknowledged) {
             Fate::Acknowledged
@@ -106,7 +106,8 @@ impl World {
         }
     }
 
-    /// All tries have ended: the client asks for the outcome. `true` = it waits for that.
+    /// After the last attempt, queries the outcome or reuses the id. Returns `true` if the client
+    /// now waits for a reply.
     pub(in crate::sim) fn end_tries(&mut self, client: usize, tries: Tries) -> bool {
         let fate = Self::fate_of_tries(&tries.fates);
         let kind = &tries.kind;
@@ -115,7 +116,7 @@ impl World {
                 self.history.told(id, fate, self.now_us, false);
             }
         }
-        // What became of a batch is open as long as its log is held, so its id is taken more often.
+        // A batch stays undecided while its batch log exists, so reuse its id more often.
         let is_logged = matches!(kind, Kind::Bulk { .. }) && fate != Fate::Acknowledged;
         let share = if is_logged { 2 } else { 5 };
         if tries.mark.is_multiple_of(share) {
@@ -134,8 +135,8 @@ impl World {
         true
     }
 
-    /// The client takes the id of a write for another one, at the node of the last try. `true` = it
-    /// waits for the answer: a refusal, if its leader remembers the id.
+    /// Reuses a write's id for a different write, at the node of the last attempt. Returns `true`
+    /// if the client waits for the reply, which is a refusal if the coordinator remembers the id.
     fn reuse(&mut self, client: usize, tries: &Tries) -> bool {
         let Tries { id, mark, kind, place, .. } = tries;
         let Some(&first) = kind.writes().first() else { return false };
@@ -144,8 +145,9 @@ impl World {
         }
         let fields = format!("\"level\":\"quorum\",\"request_id\":\"{id}\"");
         let (kind, question) = if let Kind::Bulk { .. } = kind {
-            // On other keys, whose leaders need not know the id, and in half of the cases on one of
-            // the same. Nothing is drawn: a scenario that was recorded draws nothing either.
+            // Use other keys, whose coordinators need not know the id, and in half of the cases one
+            // of the original keys. Use no randomness, so that a recorded scenario replays
+            // identically.
             let keys = self.scenario.options.keys;
             let others = (0..2 + (mark >> 4) % 5).map(|at| key_of_write((mark >> 8) + at, keys));
             let same = (mark >> 7 & 1 == 0).then(|| kind.key());
@@ -168,7 +170,7 @@ impl World {
         true
     }
 
-    /// What a node says became of a write. `true` = the client sends it once more, and waits.
+    /// Checks an OUTCOME reply. Returns `true` if the client has resent the write and waits.
     pub(in crate::sim) fn on_outcome(
         &mut self,
         client: usize,
@@ -196,7 +198,7 @@ impl World {
         false
     }
 
-    /// A client sends a write although it was told that it never will be applied.
+    /// Resends a write after being told that it will never be applied.
     fn insist(&mut self, client: usize, late: Late) -> bool {
         let here = self.clients[client].connected.map_or(0, |(place, _)| place);
         let next = (here + 1) % self.machines.len();
@@ -208,8 +210,8 @@ impl World {
         true
     }
 
-    /// A write that never will be applied was sent once more. That it does not show is for the
-    /// history to say, which was told that it is refused.
+    /// Checks the reply to such a resend. The history already has the write as refused, and checks
+    /// that its value never appears.
     pub(in crate::sim) fn on_late(&mut self, late: &Late, fate: Fate) {
         let is_excused = late.ids.iter().any(|&id| self.history.was_not_stored_of(id));
         if fate == Fate::Acknowledged && !is_excused {
@@ -218,7 +220,7 @@ impl World {
         }
     }
 
-    /// A reader is shown each value once: every write has its own.
+    /// Checks that a read returns no value twice; every write has a unique value.
     pub(in crate::sim) fn check_doubles(&mut self, key: &Key, values: &[Bytes]) {
         let twice = values.iter().enumerate().find(|(at, value)| values[..*at].contains(value));
         if let Some((_, value)) = twice {
@@ -228,13 +230,13 @@ impl World {
     }
 }
 
-/// The value of one of the writes that take the id of this one.
+/// The value of a write that reuses the request id of `first`.
 fn again(first: WriteId, at: u64) -> Bytes {
     Bytes::from(format!("again{}.{at}", first.0))
 }
 
-/// The field by which a write asks for what it replaces: one in four does, by its number, so that
-/// a run that is written down asks alike.
+/// The request field that asks for the previous value. Every fourth write has it, chosen by write
+/// number so that a recorded run replays identically.
 pub(in crate::sim) fn asks_for_previous(id: WriteId) -> &'static str {
     if id.0.is_multiple_of(4) { ",\"previous\":true" } else { "" }
 }

@@ -1,5 +1,5 @@
-//! Looks at more than one key or replica: walks over all keys, counts and explanations; while
-//! clients work, and once more when everything is at rest.
+//! SCAN, COUNT and EXPLAIN requests and their checks, both under load and once the cluster is
+//! quiescent.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -13,47 +13,44 @@ use crate::sim::scenario::Answered;
 use crate::sim::world::World;
 use crate::sim::world::network::Place;
 
-/// Keys that are explained once everything is at rest.
+/// Number of keys to explain in the quiescent cluster.
 const EXPLAINED: usize = 3;
-/// Time that looks at a cluster at rest may take, and time between two glances at them.
+/// Time limit for the checks of the quiescent cluster, followed by their polling interval.
 const REST_US: u64 = 10_000_000;
 const GLANCE_US: u64 = 20_000;
-/// What is broken where something else is counted than there is.
+/// The invariant that a wrong count or listing violates.
 const COUNTED: &str = "C1 at rest all is counted and listed";
 
-/// A look.
+/// A SCAN, COUNT or EXPLAIN in progress.
 #[derive(Clone, Debug)]
 pub(in crate::sim) enum Look {
-    /// A walk over all keys; each page is asked of the next node.
+    /// A full scan; each page is requested from the next node.
     Walk {
-        /// Most keys of a page.
+        /// Maximum keys per page.
         limit: u32,
-        /// How many members of each row are asked.
         level: Level,
-        /// Where the next page begins.
+        /// Cursor of the next page.
         cursor: String,
-        /// What it has come by.
+        /// The keys listed so far.
         walk: Walk,
-        /// What it must list, where everything is at rest.
+        /// The exact result required, if the cluster is quiescent.
         exactly: Option<BTreeSet<Key>>,
     },
     /// A count of all keys.
     Count {
-        /// How many members of each row are asked.
         level: Level,
-        /// What it must be, where everything is at rest.
+        /// The exact result required, if the cluster is quiescent.
         exactly: Option<u64>,
     },
-    /// What every replica holds of a key.
+    /// An EXPLAIN of one key.
     Explain {
-        /// Of which key.
         key: Key,
-        /// Whether nothing is in flight, so that it must be what lies on the disks.
+        /// Whether the cluster is quiescent, so that the reply must match the disks exactly.
         at_rest: bool,
     },
 }
 
-/// What is said of a replica in an explanation.
+/// One replica's entry in an EXPLAIN reply.
 #[derive(Debug, Deserialize)]
 pub(in crate::sim) struct Replica {
     name: String,
@@ -68,13 +65,13 @@ struct Version {
 }
 
 impl Look {
-    /// A walk that begins now.
+    /// A scan that begins now.
     pub(in crate::sim) fn walk(limit: u32, level: Level, now_us: u64) -> Self {
         let (cursor, walk) = (String::from("0"), Walk::new(now_us, level != Level::One));
         Self::Walk { limit, level, cursor, walk, exactly: None }
     }
 
-    /// The line that asks for it, or for its next page.
+    /// The request line; for a scan, that of its next page.
     pub(in crate::sim) fn line(&self) -> String {
         match self {
             Self::Walk { limit, level, cursor, .. } => format!(
@@ -92,7 +89,7 @@ impl Look {
 }
 
 impl World {
-    /// A look, or a page of it, was answered. Returns what is still to be asked.
+    /// Checks a reply. Returns the scan if it has more pages.
     pub(in crate::sim) fn on_look(&mut self, look: Look, answer: &Answer) -> Option<Look> {
         if !answer.ok {
             return None;
@@ -112,7 +109,7 @@ impl World {
                     self.complain(COUNTED, text);
                 }
                 let partitions = self.scenario.options.partitions;
-                // What is over by now may be missing, with what it had replaced.
+                // Expired values may be missing by now, along with those that they superseded.
                 self.note_time();
                 self.history.walked(&walk, |key| key.token.partition(partitions));
             }
@@ -130,7 +127,7 @@ impl World {
         None
     }
 
-    /// Asks for the next page of a walk: the next node, if it takes requests.
+    /// Requests the next page of a scan, from the next node if that one is serving.
     pub(in crate::sim) fn go_on(
         &mut self,
         client: usize,
@@ -147,8 +144,8 @@ impl World {
         }
     }
 
-    /// What is said of a replica was written for this key, and is on its disk; at rest it is all
-    /// that lies there.
+    /// Checks that each reported version belongs to this key and is on that replica's disk. In a
+    /// quiescent cluster, the versions must match the disk exactly.
     fn check_explained(&mut self, key: &Key, at_rest: bool, replicas: &[Replica]) {
         let partition = self.partition(key);
         let names: BTreeMap<String, Place> = self
@@ -168,7 +165,7 @@ impl World {
             let known = self.history.events_of(key);
             let is_there = |text: &&str| {
                 known.iter().any(|&dot| {
-                    // What was said may be older than the disk that the node has by now.
+                    // The reply may predate the node's current disk.
                     self.is_on_disk(place, (partition, dot)) && dot.to_string() == **text
                 })
             };
@@ -188,11 +185,11 @@ impl World {
         }
     }
 
-    /// Counts, walks and explains once everything is at rest and every key was read: each replica
-    /// that counts knows all there is.
+    /// Runs COUNT, EXPLAIN and SCAN once the cluster is quiescent and every key has been read, so
+    /// that all replicas are up to date.
     pub(in crate::sim) fn look_at_rest(&mut self) {
         let is_rebuilding = self.machines.iter().any(|machine| machine.is_rebuilding);
-        // What ends while it is looked at is there for the one and gone for the other.
+        // A value could expire between two of the checks and make them disagree.
         if is_rebuilding || self.history.has_ends() {
             return;
         }
@@ -230,7 +227,7 @@ mod tests {
     use crate::sim::scenario::Scenario;
     use crate::sim::scenario::options::Options;
 
-    /// What is broken once a look at a cluster in which clients have worked was answered so.
+    /// The invariants that are violated if, in a cluster under load, a request gets this reply.
     fn broken(look: impl FnOnce(&World) -> (Look, String)) -> Vec<&'static str> {
         let mut world = World::new(Scenario::of("looks", Options::calm(5)), false);
         world.run_until(4_000_000);

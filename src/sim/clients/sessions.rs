@@ -1,8 +1,7 @@
-//! Clients that carry a session: each request has the token of the last answer, whichever node it
-//! goes to.
+//! Client sessions: each request carries the session token of the last reply, to any node.
 //!
-//! The world keeps beside each token the exact events that it stands for. Invariant S1: who carries
-//! it reads its own writes, and never anything that it was shown to be gone.
+//! The simulator tracks the exact events that each token stands for. Invariant S1: a session reads
+//! its own writes, and never reads a value that it has seen superseded (monotonic reads).
 
 use std::collections::BTreeMap;
 
@@ -13,7 +12,7 @@ use crate::hash::Key;
 use crate::sim::oracle::Witnessed;
 use crate::sim::world::World;
 
-/// What a client carries from node to node.
+/// A client's session token, and what the session has seen of each key.
 #[derive(Debug, Default)]
 pub(in crate::sim) struct Carried {
     token: String,
@@ -21,8 +20,8 @@ pub(in crate::sim) struct Carried {
 }
 
 impl World {
-    /// A request as its client sends it, if clients carry sessions. Judges do not: of what they
-    /// were shown some may be left at a replica only that cannot vouch for it yet.
+    /// Adds the session token to a request if sessions are enabled. Checker clients use none: a
+    /// value that they saw may survive only on a replica that cannot serve it yet.
     pub(in crate::sim) fn in_session(&self, client: usize, kind: &Kind, line: String) -> String {
         let takes_part = matches!(kind, Kind::Read { .. } | Kind::Write { .. } | Kind::Bulk { .. })
             && !self.judges().contains(&client);
@@ -34,7 +33,7 @@ impl World {
         }
     }
 
-    /// A client has an answer, and goes on from there.
+    /// Updates a client's session from a reply, and checks reads against it.
     pub(in crate::sim) fn on_session(&mut self, client: usize, kind: &Kind, answer: &Answer) {
         let Some(token) = &answer.session else { return };
         let mut carried = std::mem::take(&mut self.clients[client].carried);

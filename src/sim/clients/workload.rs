@@ -1,6 +1,6 @@
-//! Random work: what clients ask next, drawn from their stream.
+//! The random workload, generated from the clients' random stream.
 //!
-//! Values describe themselves: `w17` is the value of write 17 and of no other. A few are long, so
+//! Values identify their write: `w17` is the value of write 17 and of no other. A few are long, so
 //! that records span many sectors and small segments.
 
 use std::collections::BTreeSet;
@@ -14,13 +14,13 @@ use crate::sim::scenario::{Context, Forgery, ONLY_IF, Operation, Request};
 use crate::sim::world::network::Place;
 use crate::sim::world::{Happening, World};
 
-/// Where clients move on from key to key, they ask for one of so many at a time.
+/// With `moves_on`, the active window covers one key in this many.
 const MOVES: usize = 6;
-/// The longest that a drawn value may be: more than the largest page of a disk.
+/// Maximum size of a random value: larger than the largest disk page.
 pub(in crate::sim) const VALUE_BYTES_MAX: usize = 9_000;
 
 impl World {
-    /// Lets every client that draws its work begin.
+    /// Starts all clients that generate random operations.
     pub(in crate::sim) fn begin_work(&mut self) {
         for client in 0..self.clients.len() {
             if self.clients[client].draws {
@@ -29,7 +29,7 @@ impl World {
         }
     }
 
-    /// Lets every client stop after the operation of now, and ask in whole again.
+    /// Stops every client after its current operation, and cancels pending client faults.
     pub(in crate::sim) fn end_work(&mut self) {
         for client in &mut self.clients {
             client.draws = false;
@@ -37,7 +37,7 @@ impl World {
         }
     }
 
-    /// A client pauses before its next operation.
+    /// Schedules a client's next operation after a random think time.
     pub(in crate::sim) fn think(&mut self, client: usize) {
         let longest = self.scenario.options.pause_us();
         let delay = self.chance.client.random_range(1..=longest);
@@ -65,7 +65,7 @@ impl World {
         }
     }
 
-    /// The node of before, and now and then another one.
+    /// Picks a node: usually the current one, occasionally another.
     pub(in crate::sim) fn draw_via(&mut self, client: usize) -> Option<Place> {
         let roams = self.scenario.options.roams;
         let stays = self.is_connected(client) && self.chance.client.random_range(0..10_u8) >= roams;
@@ -100,7 +100,7 @@ impl World {
         }
     }
 
-    /// The key that a client has just read, where it finds that it should not be there.
+    /// Occasionally returns the key that the client has just read, to be deleted.
     fn draw_regret(&mut self, client: usize) -> Option<Key> {
         let regrets = self.scenario.options.regrets;
         let learned = self.clients[client].learned.take().filter(|_| regrets > 0)?;
@@ -110,7 +110,7 @@ impl World {
     fn draw_key(&mut self) -> Key {
         let mut number = self.draw_number();
         if self.scenario.options.skewed {
-            // Of 26 keys the first has a third of the draws, and the second half a 25th.
+            // With 26 keys, the first gets a third of the requests and the second half gets 1/25.
             for _ in 0..2 {
                 number = self.chance.client.random_range(0..=number);
             }
@@ -118,8 +118,8 @@ impl World {
         self.keys[number].clone()
     }
 
-    /// The number of a key. Where clients move on, a few are asked for at a time, and what becomes
-    /// of those of before is left to the replicas.
+    /// Picks a key index. With `moves_on`, it comes from a sliding window, so that only background
+    /// repair makes the earlier keys converge.
     fn draw_number(&mut self) -> usize {
         let (keys, options) = (self.keys.len(), &self.scenario.options);
         if !options.moves_on {
@@ -140,7 +140,7 @@ impl World {
         }
     }
 
-    /// The value of the next write but so many.
+    /// The value of the write whose number is `ahead` past the last one.
     fn draw_value(&mut self, ahead: u64) -> Bytes {
         let mut value = format!("w{}", self.writes + ahead);
         let large = self.scenario.options.large;
@@ -151,7 +151,7 @@ impl World {
         Bytes::from(value)
     }
 
-    /// How long the next value lasts; 0 = for ever.
+    /// The TTL of the next value; 0 means no expiry.
     fn draw_ttl(&mut self) -> u64 {
         let (ends, longest_us) = (self.scenario.options.ends, self.scenario.options.ttl_us);
         if ends == 0 || self.chance.client.random_range(0..100_u8) >= ends {
@@ -204,13 +204,13 @@ impl World {
     }
 }
 
-/// A key by its number, where none is drawn from this many keys.
+/// Maps a number to one of `keys` keys, without using randomness.
 pub(in crate::sim) fn key_of_write(number: u64, keys: usize) -> Key {
     let keys = u64::try_from(keys.max(2)).expect("a count fits 64 bits");
     key(usize::try_from(number % keys).expect("less than a count"))
 }
 
-/// A third of the keys share a tag, so that batches of one partition come up too.
+/// A third of the keys share a hash tag, so that single-partition batches occur too.
 pub(in crate::sim) fn key(number: usize) -> Key {
     Key::plain(if number.is_multiple_of(3) {
         format!("{{t}}{number}")

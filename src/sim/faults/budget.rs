@@ -1,12 +1,12 @@
-//! What a fault may destroy, so that the promises of the cluster still bind.
+//! The fault budget: limits on disk corruption, so that the durability guarantees still apply.
 //!
-//! A record is promised to outlive the loss of fewer copies than there are. So damage stays within
-//! a minority of the nodes of every row, never takes the last copy of a record that verifies, and
-//! spares what the control plane must remember: a node that forgot a promise to its cluster does
-//! not start again (docs/operations.md). Rows of one or two replicas have no minority and are
-//! spared. What a disk silently does not store cannot be weighed beforehand, for the other copies
-//! come later: such an event is excused if nothing is left of it and no other disk has stored its
-//! value, and its key is counted.
+//! A record is guaranteed to survive only while one copy remains. So corruption is confined to a
+//! minority of every replica set, never destroys the last intact copy of a record, and spares
+//! control-plane state: a node that has lost a Paxos promise does not restart (docs/operations.md).
+//! Replica sets of one or two have no minority and are never corrupted. A silently lost write
+//! cannot be budgeted in advance, because its other copies are written later. Such an event is
+//! excused if nothing is left of it and no other disk has stored its value, and its key is counted.
+//!
 //! Source of the rule: the fault atlas of Alagappan et al., "Protocol-Aware Recovery", FAST 2018.
 
 use std::collections::BTreeSet;
@@ -17,30 +17,30 @@ use crate::sim::world::network::Place;
 use crate::store::FileName;
 use crate::store::inspect::{Inspected, InspectedKind, InspectedSegment};
 
-/// What was destroyed so far, and what may still be.
+/// Tracks the corruption injected so far, to decide what else is allowed.
 #[derive(Debug, Default)]
 pub(in crate::sim) struct Budget {
-    /// Nodes whose disks have lost something, or pretended to store it.
+    /// Nodes whose disks have lost data or silently dropped a write.
     pub(in crate::sim) damaged: BTreeSet<Place>,
-    /// Nodes with rot in a log that was not read since.
+    /// Nodes whose log has not been replayed since it was corrupted.
     unread: BTreeSet<Place>,
-    /// Damage that was not done because the promises would not have survived it.
+    /// Number of faults skipped because they would have voided the guarantees.
     pub(in crate::sim) spared: u64,
 }
 
 impl Budget {
-    /// Whether the disk of a node may be damaged at all, in rows of so many replicas.
+    /// Whether a node's disk may be corrupted at all, given the replication factor.
     pub(in crate::sim) fn may_damage(&self, place: Place, replicas: usize) -> bool {
         let minority = replicas.saturating_sub(1) / 2;
         self.damaged.contains(&place) && minority > 0 || self.damaged.len() < minority
     }
 
-    /// A node has read its log from end to end: it knows of all rot that there was.
+    /// Records that a node has replayed its whole log, and so has detected any corruption.
     pub(in crate::sim) fn read(&mut self, place: Place) {
         self.unread.remove(&place);
     }
 
-    /// Whether these bytes of a file may be damaged, and are then taken as damaged.
+    /// Whether these bytes of a file may be corrupted; if so, charges them to the budget.
     pub(in crate::sim) fn takes(
         &mut self,
         ledger: &Ledger,
@@ -50,16 +50,16 @@ impl Budget {
         (file, bytes): (FileName, &Range<u64>),
     ) -> bool {
         if matches!(file, FileName::Sidecar(_)) {
-            // It is derived data: whatever becomes of it is no damage to the node.
+            // An index file is derived data, so corrupting it loses nothing.
             return true;
         }
         let may = self.may_damage(place, replicas)
             && match file {
-                // Of a record and of what proves that it was durable, one must be left: the end of
-                // a log that lost both is a torn tail for everybody.
+                // Either a record or the later one that proves it durable must survive: a log that
+                // has lost both looks like it has a torn tail.
                 FileName::Segment(_) if self.unread.contains(&place) => false,
                 FileName::Segment(_) => spares(ledger, place, places, (file, bytes)),
-                // It holds its list twice, and the segments have headers.
+                // The manifest stores its list twice, and segments have their own headers.
                 FileName::Manifest | FileName::ManifestNew => true,
                 FileName::Prepared(_) | FileName::Sidecar(_) => false,
             };
@@ -73,14 +73,14 @@ impl Budget {
     }
 }
 
-/// Whether nothing would be lost for good.
+/// Whether corrupting these bytes loses nothing permanently.
 fn spares(
     ledger: &Ledger,
     place: Place,
     places: usize,
     (file, bytes): (FileName, &Range<u64>),
 ) -> bool {
-    // A damaged header makes every record of the file unreadable if MANIFEST is damaged too.
+    // A corrupt header makes every record of the file unreadable if MANIFEST is corrupt too.
     if bytes.start < InspectedSegment::header_bytes() {
         return false;
     }
@@ -90,7 +90,7 @@ fn spares(
             ledger.is_replaced(place, found.lsn, &record.key)
                 || ledger.has_other_copy(place, places, record)
         }
-        // A node that lost an id denies nothing any more.
+        // A node that has lost a request id no longer reports any write as not applied.
         InspectedKind::Request(_)
         | InspectedKind::Clock(..)
         | InspectedKind::Commit

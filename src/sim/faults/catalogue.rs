@@ -1,7 +1,7 @@
-//! Every fault by its name: what it does, and what it needs to be told.
+//! The fault catalogue: the name, description and parameters of every fault.
 //!
-//! One table for `sim list-faults`, for the words of scenario files and for the documents. Random
-//! runs draw all of them.
+//! This one table serves `sim list-faults`, the scenario file parser and the docs. Random runs use
+//! all of its faults.
 
 use super::{
     Astray, ClientFault, Death, DiskFault, Dying, Fault, LinkFault, Names, NodeFault, Rotting,
@@ -12,17 +12,17 @@ use crate::sim::world::network::Place;
 /// One fault of [`CATALOGUE`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Kind {
-    /// Its word in scenario files.
+    /// The fault's name in scenario files.
     pub name: &'static str,
-    /// What it is a fault of.
+    /// The part of the system that the fault affects.
     pub area: Area,
-    /// What it does.
+    /// A one-line description.
     pub does: &'static str,
-    /// What it must be told, in this order.
+    /// Names and types of the parameters, in order.
     pub fields: &'static [(&'static str, Shape)],
 }
 
-/// What a fault is a fault of.
+/// The category of a fault.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Area {
     /// The network between nodes.
@@ -31,13 +31,13 @@ pub enum Area {
     Process,
     /// Disks.
     Disk,
-    /// What people do to nodes.
+    /// Operator actions.
     Operator,
-    /// What clients do.
+    /// Client misbehaviour.
     Client,
 }
 
-/// What a field of a fault holds.
+/// The type of a fault parameter.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Shape {
     /// A node.
@@ -50,15 +50,15 @@ pub enum Shape {
     Time,
     /// A client.
     Client,
-    /// A step of a wall clock in milliseconds, forward or back.
+    /// A signed wall-clock offset in milliseconds.
     Jump,
     /// A number.
     Number,
-    /// One of these words; where none is said it is the first.
+    /// One of these keywords; the first is the default.
     Word(&'static [&'static str]),
 }
 
-/// A field of a fault.
+/// The value of a fault parameter.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Part {
     /// See [`Shape::Node`].
@@ -276,14 +276,14 @@ pub const CATALOGUE: &[Kind] = &[
 ];
 
 impl Kind {
-    /// The fault of this name.
+    /// Looks up a fault by name.
     pub fn of(name: &str) -> Option<&'static Self> {
         CATALOGUE.iter().find(|kind| kind.name == name)
     }
 }
 
 impl Area {
-    /// Its name.
+    /// The category's name.
     pub fn name(self) -> &'static str {
         match self {
             Self::Network => "network",
@@ -296,12 +296,12 @@ impl Area {
 }
 
 impl Fault {
-    /// Its name in [`CATALOGUE`].
+    /// The fault's name in [`CATALOGUE`].
     pub fn word(&self) -> &'static str {
         self.parts().0
     }
 
-    /// Its name in [`CATALOGUE`], and its fields in the order that stands there.
+    /// The fault's name in [`CATALOGUE`], and its parameters in catalogue order.
     pub fn parts(&self) -> (&'static str, Vec<Part>) {
         match self {
             Self::Start(place) => ("start", vec![Part::Node(*place)]),
@@ -335,7 +335,7 @@ impl Fault {
         }
     }
 
-    /// The fault of this name with these fields; `None` = they do not fit it.
+    /// Builds a fault from its name and parameters; `None` if they do not match.
     pub fn of_parts(name: &str, parts: &[Part]) -> Option<Self> {
         Some(match (name, parts) {
             ("start", [Part::Node(place)]) => Self::Start(*place),

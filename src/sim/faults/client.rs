@@ -1,19 +1,18 @@
-//! What clients do that no node may suffer from: requests that end in the middle.
+//! Client faults: truncated requests.
 //!
-//! Half a request is no request. The world takes the bytes that its client did not send as proof
-//! that nothing of it may ever be carried out, and notes its writes as refused.
+//! A node must never execute a partial request, so the simulator records its writes as refused.
 
 use rand::RngExt as _;
 
 use super::Fault;
 use crate::sim::world::World;
 
-/// What a client does to its next request.
+/// A fault in a client's next request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ClientFault {
-    /// It sends the first half, and its connection dies.
+    /// The client sends the first half, then disconnects.
     HalfRequest,
-    /// It sends the first half, and nothing more until it hangs up.
+    /// The client sends the first half, then stalls until it times out.
     Silence,
 }
 

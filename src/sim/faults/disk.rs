@@ -1,4 +1,4 @@
-//! What goes wrong with a disk.
+//! Disk faults: bit rot, I/O errors, lost and misdirected writes, and full or slow disks.
 
 use std::collections::VecDeque;
 
@@ -14,125 +14,125 @@ use crate::sim::world::{Happening, World};
 use crate::store::FileName;
 use crate::store::inspect::{Inspected, InspectedSegment};
 
-/// Draws until a bit is found that may rot.
+/// Maximum attempts to find a bit that the fault budget allows to flip.
 const DRAWS_MAX: u32 = 20;
 
-/// Something that goes wrong with a disk. Times in microseconds.
+/// A disk fault. Times are in microseconds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum DiskFault {
-    /// A bit flips at rest.
+    /// Bit rot: a stored bit flips.
     Rot(Rotting),
-    /// The operation of this number from now on fails, 1 being the next.
+    /// The nth disk operation from now fails; 1 is the next.
     Error(u64),
-    /// Its node goes down once so many names of files have changed.
+    /// The node goes down after a given number of directory operations.
     Death(Death),
-    /// The next write is acknowledged, and lost or gone elsewhere.
+    /// The next write is acknowledged, but lost or misdirected.
     Astray(Astray),
-    /// A log segment is gone.
+    /// A log segment is deleted.
     LoseFile,
-    /// Only so many more bytes fit, for so long.
+    /// The disk is temporarily almost full.
     Full {
-        /// Bytes that still fit.
+        /// Free bytes remaining.
         room: u64,
-        /// For how long.
+        /// Duration of the fault.
         span_us: u64,
     },
-    /// Every operation takes up to so long, for so long.
+    /// Disk operations are temporarily slow.
     Slow {
-        /// Longest time of an operation.
+        /// Maximum latency of an operation.
         longest_us: u64,
-        /// For how long.
+        /// Duration of the fault.
         span_us: u64,
     },
-    /// No operation completes for so long.
+    /// No operation completes for this long.
     Stuck(u64),
 }
 
-/// A write of which the disk says that it is done.
+/// A write that the disk acknowledges but does not perform correctly.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Astray {
-    /// It never reaches the disk.
+    /// A lost write: it never reaches the disk.
     Lost,
-    /// It goes to another sector of its file.
+    /// A misdirected write: it lands in another sector of its file.
     Misdirected,
 }
 
-/// How a node goes down in the middle of a change of names, which no time that is drawn would meet.
+/// A crash triggered by a directory operation, a window that random crash times would not hit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Death {
-    /// Changes of names until then, at least 1. They are counted from the death before, where one
-    /// is due already.
+    /// Number of directory operations until the crash, at least 1. If another such crash is already
+    /// pending, counting starts after it.
     pub after: u64,
-    /// Which of them count.
+    /// The directory operations that count.
     pub of: Names,
-    /// What happens then.
+    /// The kind of crash.
     pub how: Dying,
-    /// How long it stays down, in microseconds.
+    /// Downtime in microseconds.
     pub back_us: u64,
 }
 
-/// Which changes of names count.
+/// The directory operations that count towards a crash.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Names {
-    /// Every file that is made, renamed or removed.
+    /// Any file creation, rename or removal.
     Any,
-    /// A new MANIFEST takes the place of the old one: what the log consists of changes.
+    /// Replacement of MANIFEST, which changes the log's set of segments.
     Manifest,
 }
 
 /// How a node goes down.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Dying {
-    /// Its process dies.
+    /// Process crash.
     Crash,
-    /// Its power goes.
+    /// Power loss.
     PowerLoss,
-    /// Its process dies, and the end of its log rots before it is back.
+    /// Process crash, followed by bit rot in the log's tail before the restart.
     Rot,
 }
 
-/// Where a bit rots.
+/// The location of bit rot.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Rotting {
     /// Anywhere in any file of the log.
     Anywhere,
-    /// In some record.
+    /// In any record.
     Record,
-    /// In the newest record of some key: most others are replaced already.
+    /// In the newest record of a key; most other records are already superseded.
     Newest,
-    /// Likewise, in what stands in front of it: its length, its number, what it is about.
+    /// In the header of such a record: its length, sequence number or subject.
     Header,
-    /// The whole sector in which such a record begins is zeros.
+    /// The whole sector in which such a record begins is zeroed.
     Sector,
-    /// In a record of a segment that is not appended to any more.
+    /// In a record of a sealed segment.
     Sealed,
-    /// In the last group of the log: nothing behind it may prove that it was ever stored.
+    /// In the log's last commit group, where no later record may prove that it was synced.
     Last,
 }
 
-/// What is wrong with a disk for a while.
+/// The active and pending faults of a disk.
 #[derive(Clone, Debug, Default)]
 pub(in crate::sim) struct Trouble {
     pub(in crate::sim) full_until_us: u64,
     slow_until_us: u64,
     slow_us: u64,
-    /// When the last operation is done that was begun when it was slow before.
+    /// When the last operation from the previous slow period completes.
     was_slow_until_us: u64,
     pub(in crate::sim) stuck_until_us: u64,
-    /// What becomes of the next write that the budget allows.
+    /// The fault for the next write that the budget allows.
     pub(in crate::sim) astray: Option<Astray>,
-    /// How its node goes down, one time after the other.
+    /// Pending crashes, in order.
     deaths: VecDeque<Death>,
 }
 
 impl Trouble {
-    /// When the last operation is done that was begun while the disk was slow or stuck.
+    /// When the last operation that began while the disk was slow or stuck completes.
     pub(in crate::sim) fn settled_us(&self, now_us: u64) -> u64 {
         let slowest_us = self.slow_until_us.min(now_us) + self.slow_us;
         self.stuck_until_us.max(slowest_us).max(self.was_slow_until_us)
     }
 
-    /// Longest time of an operation, if the disk is slow now.
+    /// Maximum latency of an operation, if the disk is slow now.
     pub(in crate::sim) fn slow_us(&self, now_us: u64) -> Option<u64> {
         (self.slow_until_us > now_us).then_some(self.slow_us)
     }
@@ -153,7 +153,7 @@ impl World {
             DiskFault::LoseFile => self.lose_file(place),
             DiskFault::Full { room, span_us } => {
                 self.tally.disks_full += 1;
-                // One that is full for long is not freed by a shorter time that begins meanwhile.
+                // A short disk-full fault must not end a longer one that is still active.
                 let until_us = &mut machine.trouble.full_until_us;
                 let is_full = *until_us > now_us;
                 *until_us = (*until_us).max(now_us + span_us);
@@ -174,7 +174,7 @@ impl World {
         }
     }
 
-    /// This name has changed in the directory of a node, which may be the end of it.
+    /// Counts a directory operation on `file`, which may trigger a pending crash.
     pub(in crate::sim) fn on_name(&mut self, place: Place, file: FileName) {
         let deaths = &mut self.machines[place].trouble.deaths;
         let counts = |death: &&mut Death| match death.of {
@@ -224,7 +224,7 @@ impl World {
                 } else {
                     self.machines[place].disk.rot(file, offset, chance.random());
                 }
-                // What looks torn is gone, and no node can know that it ever was there.
+                // Recovery discards what looks like a torn tail, and no node can detect that loss.
                 self.ledger.was_told_a_lie(place, &torn);
                 self.history.were_not_stored(place, torn);
                 self.ledger.spoil(place, file, &bytes);
@@ -274,7 +274,7 @@ impl World {
         Some((file, rng.random_range(offset..offset + length)))
     }
 
-    /// Deletes a segment that is not the newest: a log without its end is an older copy of it.
+    /// Deletes a segment other than the newest; losing the newest would amount to a rollback.
     fn lose_file(&mut self, place: Place) {
         let files = self.machines[place].disk.list().into_iter().map(|(file, _)| file);
         let mut files: Vec<FileName> =
@@ -290,7 +290,7 @@ impl World {
         }
     }
 
-    /// Whether these bytes may be damaged; if so, the budget takes them as damaged.
+    /// Whether these bytes may be corrupted; if so, charges them to the fault budget.
     pub(in crate::sim) fn may_damage(
         &mut self,
         place: Place,
@@ -302,7 +302,7 @@ impl World {
         self.budget.takes(&self.ledger, place, places, replicas, (file, bytes))
     }
 
-    /// One of the few disks of a run that forget: the budget would spare all others anyway.
+    /// Picks one of the run's few faulty disks; the budget would spare all others anyway.
     pub(super) fn draw_bad_disk(&mut self) -> Place {
         let nodes = self.machines.len();
         let minority = usize::from(self.scenario.options.replicas).saturating_sub(1) / 2;
@@ -310,8 +310,8 @@ impl World {
         (first + self.chance.fault.random_range(0..minority.max(1))) % nodes
     }
 
-    /// What rots on the disks of a run: most often one sort of things, so that a node which lost it
-    /// does not know what does not hide what becomes of smaller losses.
+    /// Picks the location of bit rot. Most runs stick to one kind, so that a loss whose extent the
+    /// node cannot determine does not mask the handling of smaller losses.
     fn draw_rotting(&mut self) -> Rotting {
         let sort = self.chance.at(Family::Damage, 1, 0, 0).random_range(0..4_u8);
         let drawn = match sort {
@@ -328,8 +328,8 @@ impl World {
         }
     }
 
-    /// Damage is found by who reads: some nodes are started anew soon after it. What rots while no
-    /// process is there may be the end of a log, which then looks torn.
+    /// Corruption is detected only on reading, so some nodes restart soon after it. Rot while the
+    /// node is down may hit the log's tail, which then looks torn.
     pub(super) fn draw_rot(&mut self) -> Vec<(u64, Fault)> {
         let place = self.draw_bad_disk();
         let rotting = self.draw_rotting();
@@ -345,16 +345,15 @@ impl World {
         }
     }
 
-    /// What the log has just said to be replaced is gone from its files, and what replaced it may
-    /// be the last that it wrote.
+    /// Corrupts the log's tail just after a manifest change. Superseded records are then gone from
+    /// the files, and the records that superseded them may be the last ones written.
     fn draw_torn_ends(&mut self, place: Place) -> Vec<(u64, Fault)> {
         let times = self.chance.fault.random_range(1..=3);
         (0..times).map(|_| self.draw_death(place, Names::Manifest, 2, Dying::Rot)).collect()
     }
 
-    /// Two deaths follow each other: the first life leaves names that are on no disk yet, and the
-    /// next one may lose them while it puts its directory in order. Most depends on that of
-    /// MANIFEST.
+    /// Generates pairs of crashes: the first leaves unsynced directory entries, which the second
+    /// may lose while recovery cleans up the directory. The entry of MANIFEST matters most.
     pub(super) fn draw_deaths(&mut self) -> Vec<(u64, Fault)> {
         let place = self.draw_place();
         let mut deaths = Vec::new();
@@ -369,7 +368,7 @@ impl World {
         deaths
     }
 
-    /// A death at one of the next so many names.
+    /// A crash at one of the next `most` directory operations.
     fn draw_death(&mut self, place: Place, of: Names, most: u64, how: Dying) -> (u64, Fault) {
         let after = self.chance.fault.random_range(1..=most);
         let back_us = self.chance.fault.random_range(1_000..500_000);
@@ -389,7 +388,7 @@ impl World {
         vec![(0, Fault::Disk(place, DiskFault::Astray(astray)))]
     }
 
-    /// Equal nodes fill alike: now and then most disks are full, until people make room.
+    /// Identical nodes fill up together, so sometimes most disks are full until space is freed.
     pub(super) fn draw_disk_full(&mut self) -> Vec<(u64, Fault)> {
         let nodes = self.machines.len();
         let first = self.draw_place();

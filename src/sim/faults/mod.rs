@@ -1,6 +1,7 @@
-//! What goes wrong in a run, as a list of events that is drawn before the run begins.
+//! Fault injection. The fault schedule is generated before the run begins.
 //!
-//! The list is data: a run replays it, and a shorter list is a smaller story of the same bug.
+//! The schedule is plain data: a run can replay it, and the shrinker can shorten it to a smaller
+//! reproduction of the same bug.
 
 pub(super) mod budget;
 mod catalogue;
@@ -30,42 +31,43 @@ use super::world::rng::Family;
 use super::world::{Happening, World};
 use crate::store::FileName;
 
-/// Something that goes wrong, or is mended.
+/// A fault, or the recovery from one.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Fault {
-    /// A process is started where there is none.
+    /// Starts the node's process if it is not running.
     Start(Place),
-    /// A process dies; its disk keeps what the operating system has.
+    /// Process crash; the OS page cache survives.
     Crash(Place),
-    /// Power goes, and with it what was not synced or some of it.
+    /// Power loss; some or all unsynced data is lost.
     PowerLoss(Vec<Place>, Unsynced),
-    /// Only nodes of one group can talk; a node of several groups is a bridge.
+    /// Network partition: only nodes in the same group can communicate. A node in several groups is
+    /// a bridge.
     Partition(Vec<Vec<Place>>),
-    /// Nothing passes from the first to the second.
+    /// One-way partition: drops all traffic from the first node to the second.
     OneWay(Place, Place),
-    /// All links are whole.
+    /// Heals all network partitions.
     Heal,
-    /// A node stands still for so many microseconds.
+    /// Pauses a node for this many microseconds.
     Pause(Place, u64),
-    /// A wall clock jumps by so many milliseconds.
+    /// Sets a node's wall-clock offset, in milliseconds.
     Clock(Place, i64),
-    /// Something is wrong with a disk.
+    /// A disk fault.
     Disk(Place, DiskFault),
-    /// Something is wrong on the way from the first to the second.
+    /// A fault on the link from the first node to the second.
     Link(Place, Place, LinkFault),
-    /// Something is wrong with a node, or done to it.
+    /// A node fault or operator action.
     Node(Place, NodeFault),
-    /// A client of this index does something to its next request.
+    /// A fault in the next request of the client with this index.
     Client(usize, ClientFault),
 }
 
 impl Fault {
-    /// Power goes at one node, and nobody can tell what of the unsynced is left.
+    /// Power loss at one node, which keeps a random part of its unsynced data.
     pub(super) fn power_loss(place: Place) -> Self {
         Self::PowerLoss(vec![place], Unsynced::Random)
     }
 
-    /// The nodes that it is about.
+    /// The nodes that the fault involves.
     pub fn places(&self) -> Vec<Place> {
         match self {
             Self::Node(place, NodeFault::Clone(of)) => vec![*place, *of],
@@ -83,11 +85,11 @@ impl Fault {
     }
 }
 
-/// Draws the events of one fault, each with its delay in microseconds.
+/// Generates the events of one fault, each with its delay in microseconds.
 type Draw = fn(&mut World) -> Vec<(u64, Fault)>;
 
 impl World {
-    /// Draws the faults of the next `span_us` microseconds, in the order of their time.
+    /// Generates the faults of the next `span_us` microseconds, sorted by time.
     pub(super) fn draw_faults(&mut self, span_us: u64) -> Vec<Step> {
         let options = self.scenario.options.clone();
         let mut steps = Vec::new();
@@ -110,7 +112,8 @@ impl World {
             ("client", options.client_every_us, Self::draw_client_fault),
         ];
         for (name, every_us, draw) in families.into_iter().filter(|family| family.1 > 0) {
-            // Its own stream: leaving out one family leaves the others as they were.
+            // Each fault family has its own random stream, so disabling one does not change the
+            // others.
             self.chance.draw_faults_of(name);
             let mut at_us = self.chance.fault.random_range(0..2 * every_us);
             while at_us < span_us {
@@ -120,13 +123,14 @@ impl World {
                 at_us += self.chance.fault.random_range(1..2 * every_us);
             }
         }
-        // What would be mended later than the end is mended by the end.
+        // Drop recoveries scheduled after the end; the end of the run heals everything.
         steps.retain(|step| step.at_us <= span_us);
         steps.sort_by_key(|step| step.at_us);
         steps
     }
 
-    /// Lets things go wrong while the cluster is being born, and mends them: then birth is due.
+    /// Injects faults during cluster bootstrap and then heals them, after which bootstrap must
+    /// complete.
     pub(super) fn disturb_birth(&mut self) {
         let span_us = self.scenario.options.birth_trouble_us;
         if span_us == 0 {
@@ -154,8 +158,8 @@ impl World {
         }
     }
 
-    /// Mends everything that can be mended, and waits for those that stand still. Who has a damaged
-    /// disk is started anew: it forgets what it only remembers, and must find out what is wrong.
+    /// Heals all recoverable faults and waits for paused nodes. A node with a corrupt disk is
+    /// restarted, so that it loses its in-memory state and must detect the corruption.
     pub(super) fn mend(&mut self) {
         for place in self.budget.damaged.clone() {
             self.stop(place);
@@ -178,12 +182,13 @@ impl World {
             self.machines[place].disk.mend();
             self.machines[place].trouble = Trouble::default();
             if self.budget.damaged.contains(&place) {
-                // They would spare it the reading of what is damaged.
+                // Remove the index files, which would let recovery skip the corrupt records.
                 self.machines[place].disk.lose_files(|file| matches!(file, FileName::Sidecar(_)));
             }
             self.start(place);
         }
-        // What waited for them was put off until then, and would come late to a node that works.
+        // Events for paused nodes and slow disks were deferred until then. Let them run now, or
+        // they would reach a healthy node late.
         self.run_until(settled_us);
     }
 

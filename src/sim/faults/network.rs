@@ -1,4 +1,4 @@
-//! What goes wrong between nodes, beside what befalls single messages by chance.
+//! Network partitions and link faults. Random per-message faults are in `world/network.rs`.
 
 use rand::RngExt as _;
 use rand::seq::SliceRandom as _;
@@ -7,12 +7,12 @@ use super::Fault;
 use crate::sim::world::World;
 use crate::sim::world::network::Place;
 
-/// Something that goes wrong on the way from one node to another.
+/// A fault on the link from one node to another.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum LinkFault {
-    /// For so many microseconds nothing arrives; then all of it does, in the order of its sending.
+    /// Holds back all messages for this many microseconds, then delivers them in order.
     Clog(u64),
-    /// The next message arrives in part, and its connection breaks.
+    /// Truncates the next message and breaks its connection.
     CutShort,
 }
 
@@ -46,7 +46,8 @@ impl World {
                 left.push(bridge);
                 Fault::Partition(vec![left, other.to_vec()])
             }
-            // Each sees itself and two neighbours: a majority of five, and each another one.
+            // A ring: each node sees itself and two neighbours, a different majority of five for
+            // each.
             2 if nodes > 2 => Fault::Partition(
                 (0..nodes).map(|index| vec![places[index], places[(index + 1) % nodes]]).collect(),
             ),
@@ -58,7 +59,7 @@ impl World {
         vec![(0, fault), (heals_us, Fault::Heal)]
     }
 
-    /// The same borders come and go.
+    /// The same partition repeatedly appears and heals.
     fn flapping(&mut self, fault: &Fault) -> Vec<(u64, Fault)> {
         let mut at_us = 0;
         let mut faults = Vec::new();
@@ -71,8 +72,8 @@ impl World {
         faults
     }
 
-    /// A node is cut off, dies there, comes back to the others, and is cut off again before it has
-    /// told them all that it did alone.
+    /// A node is isolated, crashes, rejoins, and is isolated again before it has replicated
+    /// everything that it wrote alone.
     fn alone_twice(&mut self, place: Place, others: &[Place]) -> Vec<(u64, Fault)> {
         let alone = Fault::Partition(vec![vec![place], others.to_vec()]);
         let ends = [Fault::Crash(place), Fault::Heal, Fault::Start(place), alone.clone()];

@@ -1,4 +1,4 @@
-//! What goes wrong with processes and clocks, and what operators do to nodes.
+//! Process faults, clock faults and operator actions.
 
 use rand::RngExt as _;
 
@@ -13,32 +13,32 @@ use crate::sim::world::host::Machine;
 use crate::sim::world::network::Place;
 use crate::sim::world::process::Process;
 
-/// Something that goes wrong with a node.
+/// A fault of one node, or an operator action on it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum NodeFault {
-    /// Every turn takes so many times as long, for so many microseconds.
+    /// Slows down every event-loop iteration for a while.
     Slow {
-        /// How many times.
+        /// Slowdown factor.
         factor: u64,
-        /// For how long.
+        /// Duration in microseconds.
         span_us: u64,
     },
-    /// The wall clock gains so many parts in a million of the time from now on, or loses them.
+    /// Clock drift from now on, in parts per million; negative values lose time.
     Drift(i64),
-    /// The wall clock stands still for so many microseconds, and jumps to where it should be.
+    /// Freezes the wall clock for this many microseconds; it then jumps forward to catch up.
     Freeze(u64),
-    /// The process is started anew with so many shards.
+    /// Restarts the process with this many shards.
     Reshard(u64),
-    /// It is asked for a bucket of this number.
+    /// Asks the node to create the bucket with this number.
     Bucket(u64),
     /// The data directory is emptied.
     Wipe,
-    /// A copy is made of the data directory.
+    /// Takes a backup of the data directory.
     Backup,
-    /// The data directory is replaced by the copy, if there is one.
+    /// Restores the data directory from the backup, if there is one.
     Restore,
-    /// Until something else goes wrong or is mended, a process with a copy of the data directory of
-    /// this node runs in its place, at its address.
+    /// Runs the faulted node, at its own address, from a copy of this node's data directory. It
+    /// lasts until the next fault or recovery.
     Clone(Place),
 }
 
@@ -88,15 +88,15 @@ impl World {
         }
     }
 
-    /// A client wants a bucket of this name from a node, and waits ten seconds for it.
+    /// Asks a node to create a bucket, with a timeout of ten seconds.
     pub(in crate::sim) fn ask_for_bucket(&mut self, place: Place, name: String) {
         let change = BucketChange { name, creates: true, ..BucketChange::default() };
         let input = cluster::Input::Change { change, left_ms: CHANGE_TIMEOUT_MS };
         self.with(place, |process, now, out| process.on_control(now, input, out));
     }
 
-    /// Starts a node from a copy of the directory of another one, which holds its identity too. The
-    /// judges take no notice of what it puts: a copy may answer for nothing.
+    /// Starts a node from a copy of another node's directory, and so with that node's identity. The
+    /// oracles ignore the clone's puts, because no guarantee may depend on a clone.
     fn clone_directory(&mut self, place: Place, of: Place) {
         if !self.may_copy(place, of) {
             self.budget.spared += 1;
@@ -114,9 +114,9 @@ impl World {
         self.start(place);
     }
 
-    /// Whether a node may run from a copy of another one: while all other nodes run and reach the
-    /// first, they can tell the two apart. Where they cannot, two disks count as one, and nobody
-    /// can know which of them has what was acknowledged.
+    /// Whether a node may run as a clone of another. All other nodes must be running and reach the
+    /// original, so that they can tell the two apart. Otherwise two disks count as one, and it is
+    /// impossible to know which of them holds an acknowledged write.
     fn may_copy(&self, place: Place, of: Place) -> bool {
         let node = self.machines[of].node;
         let knows = |machine: &Machine| {
@@ -132,8 +132,8 @@ impl World {
             && others.all(|(_, machine)| knows(machine))
     }
 
-    /// Closes all links to a machine that is about to be another node: who hears of their end later
-    /// would take it for that of the links to that node.
+    /// Closes all links to a host that is about to change identity. A peer that noticed the close
+    /// later would attribute it to the link to the new identity.
     fn cut_loose(&mut self, place: Place) {
         for other in 0..self.machines.len() {
             if self.machines[other].links.contains_key(&place) {
@@ -142,7 +142,7 @@ impl World {
         }
     }
 
-    /// Gives the node that was started from the directory of another one its own again.
+    /// Gives a node that runs as a clone its own directory and identity back.
     pub(super) fn end_copy(&mut self) {
         let Some(place) = self.machines.iter().position(|machine| machine.own.is_some()) else {
             return;
@@ -158,8 +158,8 @@ impl World {
         self.start(place);
     }
 
-    /// Whether the disk of a node may be replaced by one that holds so much. Every other member
-    /// must know, for good, that it held more: what nobody remembers, no node can notice.
+    /// Whether a node's disk may be replaced by one with the extent `holds`. Every other member
+    /// must durably know that the node held more, or the rollback would be undetectable.
     fn may_replace_disk(&mut self, place: Place, holds: Extent) -> bool {
         let replicas = usize::from(self.scenario.options.replicas).min(self.machines.len());
         let node = self.machines[place].node;
@@ -199,8 +199,8 @@ impl World {
         }
         let mut faults = vec![(0, Fault::Crash(place))];
         let mut at_us = back_us;
-        // Now and then it dies again while it reads its log, or soon after, several times; or its
-        // power goes, and what the life before had not synced goes too.
+        // Sometimes the node crashes again during or soon after log replay, up to three times. Or
+        // it loses power, which also drops data that the previous process had not synced.
         let again = self.chance.fault.random_range(0..12_u64).saturating_sub(8);
         for _ in 0..again {
             faults.push((at_us, Fault::Start(place)));
@@ -239,8 +239,8 @@ impl World {
         vec![(0, fault)]
     }
 
-    /// A disk that is emptied, that comes from a copy which was made some time before, or of which
-    /// somebody deletes a file.
+    /// An operator mistake: a wiped disk, a clone, a restore from an older backup, or a deleted
+    /// file.
     pub(super) fn draw_operator(&mut self) -> Vec<(u64, Fault)> {
         let place = self.draw_bad_disk();
         let later_us = self.chance.fault.random_range(6_000_000..20_000_000);
@@ -254,7 +254,7 @@ impl World {
                 if self.chance.fault.random() {
                     return vec![backup, restore];
                 }
-                // It starts where nobody can tell it what it has forgotten, and hears that later.
+                // Restart it isolated, so that it learns about the rollback only later.
                 let others = (0..self.machines.len()).filter(|&other| other != place).collect();
                 let alone = Fault::Partition(vec![vec![place], others]);
                 let heals_us = later_us + self.chance.fault.random_range(1_000_000..6_000_000);
@@ -268,8 +268,8 @@ impl World {
         }
     }
 
-    /// A majority chooses a bucket, and a disk of it is emptied while its node meets only those who
-    /// have not heard of the choice. With its vote they would be a majority for another one.
+    /// A majority decides on a bucket. One of its nodes is then wiped while it reaches only nodes
+    /// that missed the decision; with its vote they could decide a conflicting layout.
     fn draw_lost_vote(&mut self, place: Place) -> Vec<(u64, Fault)> {
         let (mut knows, mut others): (Vec<_>, Vec<_>) = (0..self.machines.len())
             .filter(|&other| other != place)
@@ -292,7 +292,8 @@ impl World {
         ]
     }
 
-    /// Two nodes may be asked for one bucket.
+    /// Creates a bucket, sometimes with a concurrent request at a second node, possibly for the
+    /// same name.
     pub(super) fn draw_bucket(&mut self) -> Vec<(u64, Fault)> {
         let number = self.chance.fault.random_range(0..20);
         let mut asked = vec![(0, Fault::Node(self.draw_place(), NodeFault::Bucket(number)))];

@@ -1,4 +1,4 @@
-//! Each fault does what it says, seen in a small world without chance.
+//! Tests that each fault has its documented effect, in a small cluster without random faults.
 
 use super::{
     Astray, ClientFault, Death, DiskFault, Dying, Fault, LinkFault, Names, NodeFault, Rotting,
@@ -12,7 +12,7 @@ use crate::sim::world::network::Place;
 use crate::sim::world::rng::Family;
 use crate::store::{DiskOp, FileName};
 
-/// A cluster of three in which clients have worked for a while.
+/// A three-node cluster that has been under load for a while.
 fn world() -> World {
     let mut world = World::new(Scenario::of("faults", Options::calm(5)), false);
     world.run_until(4_000_000);
@@ -124,7 +124,7 @@ fn a_slow_disk_takes_its_time_and_an_error_ends_the_process() {
     let trouble = &world.machines[0].trouble;
     assert_eq!(trouble.slow_us(world.now_us), Some(900_000));
     assert_eq!(trouble.slow_us(world.now_us + 1_000_000), None);
-    // An error that strikes a read ends nothing: that is tried again.
+    // A failed read is retried and does not stop the process, so repeat the fault.
     while world.tally.ended == 0 && world.now_us < 9_000_000 {
         world.on_fault(Fault::Disk(1, DiskFault::Error(1)));
         world.run_until(world.now_us + 1_000);
@@ -152,7 +152,7 @@ fn a_node_goes_down_at_the_name_that_was_told_and_comes_back() {
     assert!(world.machines[1].life > life, "it is back");
 }
 
-/// What was written last rots while its node is away: a start takes it for torn.
+/// The log's tail rots while the node is down, so recovery takes it for a torn tail.
 #[test]
 fn the_end_of_a_log_rots_when_its_node_dies_at_a_new_manifest() {
     let mut world = world();
@@ -197,7 +197,7 @@ fn a_node_comes_back_with_other_shards_with_nothing_or_with_its_old_memory() {
     let mut world = world();
     world.on_fault(Fault::Node(0, NodeFault::Backup));
     world.on_fault(Fault::Node(0, NodeFault::Reshard(3)));
-    // The others must have noted that it holds more than its copy.
+    // The other nodes must have recorded that it holds more than its backup.
     world.run_until(20_000_000);
     assert_eq!(shards(&world, 0), 3);
     let copy = world.machines[0].backup.as_ref().map(|(disk, _)| disk.list());
@@ -217,8 +217,8 @@ fn a_clogged_way_and_a_message_cut_short_break_no_promise() {
     assert!(world.history.violations().is_empty(), "{:?}", world.history.violations());
 }
 
-/// The oracle of convergence leaves out no node for its damage: a process that has nothing but its
-/// disk must have found it, and reads must have healed it.
+/// The convergence oracle does not exempt corrupt nodes: a restarted process must detect the
+/// corruption from its disk alone, and reads must repair it.
 #[test]
 fn a_damaged_node_starts_anew_when_things_are_mended_and_must_be_equal_too() {
     let mut world = world();
@@ -259,7 +259,7 @@ fn half_a_request_is_never_carried_out_and_its_client_goes_on() {
     assert!(world.clients.iter().all(crate::sim::clients::Client::is_idle));
 }
 
-/// A write of a judge, who has nothing else to do.
+/// A write by a checker client, which is otherwise idle.
 fn write(world: &World, context: Context) -> Operation {
     let client = world.judges().start;
     let request = Request::Set { key: Key::plain("forged"), value: "1".into(), context, ttl_us: 0 };

@@ -1,7 +1,7 @@
-//! C1: replicas become equal by themselves, and stay so when their keys are read.
+//! Convergence oracle, invariant C1: replicas converge without reads, and are equal after reads.
 //!
-//! What they hold is read from their disks. So that a damaged disk is not hidden by a process which
-//! remembers what it had written there, the world starts such nodes anew before it compares.
+//! Replica contents are read from the disks. Nodes with corrupt disks are restarted before the
+//! comparison, so that in-memory state cannot hide the corruption.
 
 use std::collections::BTreeMap;
 
@@ -15,14 +15,14 @@ use crate::sim::world::World;
 use crate::sim::world::network::Place;
 use crate::sim::world::process::Process;
 
-/// Longest time until replicas are equal once nothing goes wrong any more.
+/// Time limit for convergence after the last fault.
 const HEALING_US: u64 = 30_000_000;
-/// Time between two looks at their disks.
+/// Polling interval for comparing the disks.
 const GLANCE_US: u64 = 1_000_000;
 
 impl World {
-    /// What only replicas hold that are being rebuilt, nobody can be shown until they are: a write
-    /// of level `one` may be among it.
+    /// Excuses events held only by replicas that are being rebuilt, since no read can return them
+    /// until the rebuild ends. A write of level `one` may be among them.
     pub(in crate::sim) fn excuse_what_is_being_rebuilt(&mut self) {
         let places = 0..self.machines.len();
         let (rebuilding, ready): (Vec<Place>, Vec<Place>) =
@@ -36,7 +36,7 @@ impl World {
         }
     }
 
-    /// Lets time pass until replicas are equal, if the scenario says how long that may take.
+    /// Waits for convergence within the scenario's time limit, if it sets one.
     pub(in crate::sim) fn await_expected_equality(&mut self, mended_us: u64) {
         for expectation in self.scenario.expects.clone() {
             let Expectation::Converged(within_us) = expectation else { continue };
@@ -45,11 +45,11 @@ impl World {
         }
     }
 
-    /// Lets time pass until all replicas hold the same, though nobody reads.
+    /// Waits for the replicas to converge without any reads.
     pub(in crate::sim) fn await_equality(&mut self) {
-        // A replica that lost its clock does not know what its siblings had replaced. In rows of up
-        // to three it hears all others before it counts again; in longer ones those it did not hear
-        // find out when the key is read.
+        // A replica that lost its clock does not know what its siblings superseded. With a
+        // replication factor of up to three it hears from all others before it counts again. With
+        // more, those that it did not hear from find out only when the key is read.
         if self.scenario.options.replicas > 3 && !self.budget.damaged.is_empty() {
             return;
         }
@@ -57,7 +57,7 @@ impl World {
         self.complain_of("C1 replicas become equal by themselves", differences);
     }
 
-    /// Lets time pass until replicas are equal. Returns what still differs at this time.
+    /// Runs until the replicas converge, or until `end_us`. Returns the remaining differences.
     fn differences_until(&mut self, end_us: u64) -> Vec<(Key, String)> {
         loop {
             let differences = self.differences(false);
@@ -68,7 +68,7 @@ impl World {
         }
     }
 
-    /// Compares what lies on the disks of the row of each key.
+    /// Compares the disks of each key's replica set.
     pub(in crate::sim) fn check_converged(&mut self) {
         let differences = self.differences(true);
         self.complain_of("C1 replicas that were read are equal", differences);
@@ -80,7 +80,7 @@ impl World {
         }
     }
 
-    /// The keys of which two replicas hold different siblings, and what they hold.
+    /// The keys for which two replicas hold different siblings, each with a description.
     fn differences(&mut self, were_read: bool) -> Vec<(Key, String)> {
         let process = self.machines[0].process.as_ref();
         let layout = process.and_then(Process::view).and_then(|view| view.layout.clone());
@@ -91,12 +91,12 @@ impl World {
         let mut found = Vec::new();
         for key in self.history.keys() {
             let row = layout.row(self.partition(key)).iter();
-            // One that is being rebuilt holds what it is sent, and answers for nothing.
+            // Skip replicas that are being rebuilt: they accept writes but serve no reads.
             let places: Vec<Place> = row
                 .filter_map(|node| self.places.get(node).copied())
                 .filter(|place| !self.machines[*place].is_rebuilding)
                 .collect();
-            // What is over goes from each replica at its own time.
+            // Each replica removes expired values at its own time.
             let held = |place: &Place| {
                 let mut held = disks[*place].get(key).cloned().unwrap_or_default();
                 held.retain(|dot, _| !self.history.is_over(key, *dot));
@@ -106,8 +106,8 @@ impl World {
                 }
                 held
             };
-            // A record that is too damaged to say its key answers that it is damaged until somebody
-            // asks for the key, where the others have nothing that would name it.
+            // If a record is too corrupt to name its key and no other replica holds that key, it
+            // stays reported as damaged until a client asks for the key.
             let is_lost = |place: &Place| self.budget.damaged.contains(place);
             let is_absent = |place: &Place| is_lost(place) || held(place).is_empty();
             if !were_read && places.iter().any(is_lost) && places.iter().all(is_absent) {

@@ -1,8 +1,8 @@
-//! O1: nothing leaves a node before the put that it rests on is durable; W3: nothing wrong is
-//! shipped; and what clients are told is on as many disks as they were told.
+//! Durability oracle. O1: no output leaves a node before the put that it depends on is durable, and
+//! an acknowledged write is on as many disks as its reply says. W3: no wrong value is sent.
 //!
-//! What is durable is read from the disks of the world. The numbers by which nodes hold things back
-//! are not looked at: they are what is judged.
+//! Durability is read from the simulated disks. The sequence numbers by which nodes hold back
+//! output are under test, so the oracle does not use them.
 
 use serde::Deserialize;
 
@@ -12,44 +12,41 @@ use crate::hash::{Key, PartitionId};
 use crate::sim::world::World;
 use crate::sim::world::network::Place;
 
-/// What a message that leaves a node says of its sender.
+/// A claim that an outgoing message makes about its sender's state.
 #[derive(Clone, Debug)]
 pub(in crate::sim) enum Statement {
-    /// It knows these events of a key, and this object of it.
+    /// The sender knows these events and this object of a key.
     Knows {
-        /// Where.
         partition: PartitionId,
-        /// Of which key.
         key: Key,
-        /// Events beside those of the object.
+        /// Events in addition to those of the object.
         dots: Vec<Dot>,
-        /// What it knows.
         object: Object,
-        /// Whether it says that it holds all of this itself; else it may have it from another node,
-        /// which answers for it, and only its own events must be on its disk.
+        /// Whether the sender claims to store all of this itself. Otherwise it may be relaying
+        /// another node's data, and only its own events must be on its disk.
         holds: bool,
     },
-    /// These events are durable there.
+    /// These events are durable on the sender.
     Durable(Vec<(PartitionId, Dot)>),
-    /// These events of a key are durable there, as a hint for a member of its row.
+    /// These events of a key are durable on the sender, as a hint for one of the key's replicas.
     Kept(PartitionId, Key, Vec<Dot>),
-    /// All that its clock says of a partition is durable there.
+    /// Everything that this partition clock covers is durable on the sender.
     Clock(PartitionId, PartitionClock),
 }
 
-/// On how many disks a write is, as its answer says.
+/// The number of durable copies that a write's reply reports.
 #[derive(Clone, Copy, Debug, Default, Deserialize)]
 pub(in crate::sim) struct Acks {
-    /// Those of members of its row.
+    /// Copies on home replicas.
     pub(in crate::sim) home: usize,
-    /// Those of nodes that keep it for such members.
+    /// Hints on fallback nodes.
     pub(in crate::sim) fallback: usize,
 }
 
 const O1: &str = "O1 nothing leaves before it is durable";
 
 impl World {
-    /// A message is about to leave a node.
+    /// Checks a claim of a message that is about to leave a node.
     pub(in crate::sim) fn check_leaving(&mut self, place: Place, statement: &Statement) {
         match statement {
             Statement::Knows { partition, key, dots, object, holds } => {
@@ -93,7 +90,8 @@ impl World {
         }
     }
 
-    /// Contexts are not judged: one that is on disk may cover an event whose late arrival is not.
+    /// Contexts are not checked: a durable one may cover an event whose late arrival is not durable
+    /// yet.
     fn check_known(&mut self, (place, partition, key): (Place, PartitionId, &Key), told: &[Dot]) {
         let early =
             told.iter().find(|dot| self.ledger.in_memory(place, (partition, **dot)).is_some());
@@ -115,8 +113,8 @@ impl World {
         }
     }
 
-    /// A client is told that a write is durable on so many members of the row, and that so many
-    /// other nodes keep it.
+    /// Checks that an acknowledged write is on as many home replicas and fallback nodes as
+    /// reported.
     pub(in crate::sim) fn check_acknowledged(
         &mut self,
         key: &Key,
@@ -145,7 +143,7 @@ impl World {
         let is_enough = |&(on, kept): &(usize, usize)| on >= home && kept >= fallback;
         let copies = self.history.dots_of(id).map(|dot| {
             let own = count(&[dot]);
-            // Whoever has something that came after it need not have it.
+            // A node that holds a successor of the event need not hold the event itself.
             if is_enough(&own) { own } else { count(&self.history.heirs(partition, key, dot)) }
         });
         let copies: Vec<(usize, usize)> = copies.collect();
@@ -159,12 +157,12 @@ impl World {
         }
     }
 
-    /// Whether the disk of a node has held an event for another one, or said that it did.
+    /// Whether a node's disk has held an event as a hint, or a disk falsely acknowledged it.
     fn is_kept(&self, place: Place, key: &Key, event: (PartitionId, Dot)) -> bool {
         self.ledger.has_kept(place, key, event.1) || self.history.was_not_stored(event)
     }
 
-    /// Whether the disk of a node has held an event, or said that it did.
+    /// Whether a node's disk has held an event, or a disk falsely acknowledged it.
     pub(in crate::sim) fn is_on_disk(&self, place: Place, event: (PartitionId, Dot)) -> bool {
         self.ledger.has_held(place, event)
             || self.ledger.had_stored(place, event)

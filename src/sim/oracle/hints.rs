@@ -1,4 +1,4 @@
-//! H1: what a node keeps for a member of a row goes only once every member of that row has it.
+//! Hinted handoff oracle, invariant H1: a hint is deleted only once all home replicas have it.
 
 use std::collections::BTreeMap;
 
@@ -10,11 +10,11 @@ use crate::sim::world::World;
 use crate::sim::world::network::Place;
 use crate::sim::world::process::Process;
 
-/// What each node has put last of each of its hints, by the name of the hint.
+/// The latest contents of each hint, by node and hint key.
 pub(in crate::sim) type Hinted = BTreeMap<(Place, Key), ReplicaItem>;
 
 impl World {
-    /// A node puts a hint, or takes one away.
+    /// Tracks a put of a hint, and checks its deletion.
     pub(in crate::sim) fn check_hint(&mut self, place: Place, record: &Record) {
         if record.key.bucket != HINT_BUCKET {
             return;
@@ -29,7 +29,7 @@ impl World {
         let (Some(item), Some(layout)) = (self.hinted.remove(&name), layout) else { return };
         let row = layout.row(record.partition).iter();
         let members: Vec<Place> = row.filter_map(|node| self.places.get(node).copied()).collect();
-        // What never was on its disk went with a crash, and nobody counts on it.
+        // Events that never reached the disk were lost in a crash, and nothing depends on them.
         let events = item.object.dots().chain(item.dots.iter().copied());
         let was_kept = |&dot: &Dot| self.ledger.has_kept_as(place, &item.key, &record.key, dot);
         let kept: Vec<Dot> = events.filter(was_kept).collect();
@@ -56,7 +56,7 @@ mod tests {
     use crate::sim::scenario::Scenario;
     use crate::sim::scenario::options::Options;
 
-    /// A hint that knows of two events of `k`, and names some of them.
+    /// A hint whose context covers two events of `k` and which lists `named` as its dots.
     fn item(named: &[Dot]) -> ReplicaItem {
         let ctx = dots().into_iter().collect();
         let object = Object { ctx, ..Object::default() };
@@ -67,8 +67,8 @@ mod tests {
         [1, 2].map(|seq| Dot { actor: Actor(7), seq })
     }
 
-    /// Whether it is a violation that n1 gives up a hint of two events that was in its memory,
-    /// where its disk has held these of them under `name`.
+    /// Whether it is a violation for n1 to delete an in-memory hint of two events, if its disk has
+    /// held the events `named` under the hint key `name`.
     fn complains(name: &'static [u8], named: &[Dot]) -> bool {
         let mut world = World::new(Scenario::of("hints", Options::calm(3)), false);
         world.run_until(4_000_000);
@@ -88,8 +88,8 @@ mod tests {
         !world.history.violations().is_empty()
     }
 
-    /// Power takes what a hint had gained last. Nobody counts on that, though another hint of the
-    /// key holds it (random seed 477), or the context of what is left covers it (1041).
+    /// Power loss drops a hint's latest events. Nothing depends on them, even if another hint of
+    /// the key holds them (random seed 477) or the surviving context covers them (seed 1041).
     #[test]
     fn a_hint_owes_only_what_its_own_records_named() {
         assert!(complains(b"one", &dots()));

@@ -1,7 +1,7 @@
-//! Invariant P2: of one epoch there is one layout, and what a layout has the later ones have too.
+//! Layout oracle, invariant P2: each epoch has one layout, and later layouts keep earlier buckets.
 //!
-//! Seen is what nodes show of themselves when something goes wrong or is waited for. Two layouts of
-//! one epoch are two clusters that take each other for one.
+//! Layouts are sampled at every fault and while the simulator waits for a condition. Two layouts
+//! for one epoch are a split brain.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -11,18 +11,18 @@ use crate::sim::world::World;
 use crate::sim::world::network::Place;
 use crate::sim::world::process::Process;
 
-/// The layouts that nodes have shown.
+/// The layouts observed so far.
 #[derive(Debug, Default)]
 pub(in crate::sim) struct Layouts {
     by_epoch: BTreeMap<u64, Arc<Layout>>,
-    /// What each node showed last and was found to be right.
+    /// The last layout of each node that passed the check.
     last: BTreeMap<Place, Arc<Layout>>,
 }
 
 impl Layouts {
-    /// What is wrong with the layout of a node, if anything is.
+    /// Checks a node's layout and describes any violation.
     fn broken(&mut self, place: Place, layout: &Arc<Layout>) -> Option<String> {
-        // Most nodes show what they showed before, and nothing is to be compared twice.
+        // A node's layout is usually unchanged, so skip comparing it again.
         if self.last.get(&place).is_none_or(|last| !Arc::ptr_eq(last, layout)) {
             let known = self.by_epoch.entry(layout.epoch).or_insert_with(|| Arc::clone(layout));
             if known != layout {
@@ -43,7 +43,7 @@ impl Layouts {
 }
 
 impl World {
-    /// Compares the layouts that nodes have now with one another and those of before.
+    /// Compares the nodes' current layouts with each other and with earlier ones.
     pub(in crate::sim) fn look_at_layouts(&mut self) {
         let views = (0..).zip(&self.machines).filter_map(|(place, machine)| {
             Some((place, Arc::clone(layout_of(machine.process.as_ref()?)?)))

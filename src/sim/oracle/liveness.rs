@@ -1,5 +1,6 @@
-//! The second phase of a run: some nodes are healed, and they must answer for what they hold a
-//! majority of, while the others stay away. A safe store that answers nobody is no store.
+//! Liveness oracle, the second phase of a run. A subset of the nodes (the core) is healed while the
+//! rest stay down, and must serve every key for which it has a quorum. Safety alone could be met by
+//! never answering.
 
 use rand::RngExt as _;
 use rand::seq::SliceRandom as _;
@@ -11,24 +12,23 @@ use crate::sim::scenario::{Answered, Context, Operation, Request};
 use crate::sim::world::World;
 use crate::sim::world::network::Place;
 
-/// Time in which failure detection finds out what is broken, and links are made anew.
+/// Time allowed for failure detection and reconnection.
 const DETECTION_US: u64 = 3_000_000;
-/// Longest time until a healed core has answered everything it is asked.
+/// Time limit for the healed core to answer all requests.
 const CORE_ANSWERS_US: u64 = 20_000_000;
-/// Time between two looks at who waits for an answer.
+/// Polling interval for pending requests.
 const LOOK_US: u64 = 100_000;
-/// Keys that nobody else writes, to see that the core takes writes.
+/// Number of fresh keys written to check that the core accepts writes.
 const PROBES: usize = 8;
-/// With disks whose operations take so long, a request may reach its deadline though all is well.
+/// At this disk latency or more, a request may time out in a healthy cluster.
 const SLOW_DISK_US: u64 = 100_000;
-/// What an answer says then; the last where the replicas that answered in time are damaged.
+/// The error codes of such a timeout; `damaged` if only corrupt replicas answered in time.
 const LATE: [&str; 4] = ["unavailable", "timed_out", "outcome_unknown", "damaged"];
-/// What is broken when the core does not answer.
+/// The invariant that an unresponsive core violates.
 const PROMISE: &str = "V1 a healed core answers";
 
-/// Questions of judges that were answered too late, or with the advice to ask again. Where a disk
-/// takes a tenth of a second for everything, a deadline may pass now and then; but the core has to
-/// answer.
+/// Checker requests to retry after a timeout or a retryable error. If every disk operation takes
+/// 100 ms, an occasional timeout is acceptable, but the core must answer eventually.
 #[derive(Debug, Default)]
 pub(in crate::sim) struct Retries {
     until_us: u64,
@@ -36,11 +36,11 @@ pub(in crate::sim) struct Retries {
 }
 
 impl World {
-    /// Heals a majority of the nodes, stops the rest, and demands answers for every key of which
-    /// the core holds a majority. In a part of the runs the core is everybody.
+    /// Heals a majority of the nodes, stops the rest, and requires replies for every key for which
+    /// the core has a quorum. In some runs the core is the whole cluster.
     pub(in crate::sim) fn demand_liveness(&mut self) {
         let nodes = self.machines.len();
-        // A node that has not joined yet may know only nodes that would stay away.
+        // A node that has not joined yet may know only nodes that would stay down.
         let has_a_core = self.scenario.options.core_first && self.scenario.options.newcomers == 0;
         let smallest = if has_a_core { nodes / 2 + 1 } else { nodes };
         let mut core: Vec<Place> = (0..nodes).collect();
@@ -66,7 +66,7 @@ impl World {
     fn question_core(&mut self, core: &[Place]) {
         let mut questions = self.questions(core);
         let end_us = self.now_us + CORE_ANSWERS_US;
-        // The last answer must come before the end.
+        // Stop retrying early enough for the last reply to arrive before the deadline.
         self.retries.until_us = end_us - PATIENCE_US;
         let judges = self.judges();
         while self.now_us < end_us {
@@ -89,8 +89,8 @@ impl World {
         self.complain(PROMISE, text);
     }
 
-    /// A read of every key, and a write of some new ones, where the core holds a majority of the
-    /// replicas that count.
+    /// A read of every key and writes of some new keys, restricted to those for which the core has
+    /// a quorum of intact replicas.
     fn questions(&self, core: &[Place]) -> Vec<Request> {
         let reads = self.history.keys().cloned();
         let reads = reads.map(|key| Request::Get { key, siblings: true });
@@ -106,8 +106,8 @@ impl World {
         Request::Set { key, value, context: Context::Absent, ttl_us: 0 }
     }
 
-    /// Whether a judge takes an answer of the core that is not what it must be for a call to ask
-    /// again, and has the time.
+    /// Queues a retry of a checker request that timed out on slow disks, if time remains. Returns
+    /// whether it did.
     pub(in crate::sim) fn is_asked_again(
         &mut self,
         promise: &str,
@@ -134,8 +134,8 @@ impl World {
         true
     }
 
-    /// Whether a majority of the row of a key lies in the core, without counting replicas that have
-    /// lost something.
+    /// Whether the core contains a majority of a key's replica set, not counting replicas that have
+    /// lost data.
     fn holds_majority(&self, core: &[Place], key: &Key) -> bool {
         let process = self.machines[core[0]].process.as_ref();
         let layout = process.and_then(|process| process.view()?.layout.clone());

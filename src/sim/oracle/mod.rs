@@ -1,7 +1,7 @@
-//! What must hold in every run, checked by what the world can see and no node can.
+//! Oracles: invariant checkers that use the simulator's global view, which no node has.
 //!
-//! One file for each oracle. It looks at the world when something happens or at the end, and says
-//! `history.violate` or `complain` with the number and the words of the promise that is broken.
+//! Each oracle has its own file. It runs on an event or at the end of the run, and calls
+//! `history.violate` or `complain` with the id and name of the violated invariant.
 
 mod converged;
 mod durable_output;

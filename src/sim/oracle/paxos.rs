@@ -1,30 +1,31 @@
-//! Invariant P1: what an acceptor has promised to others binds it in every later life.
+//! Paxos oracle, invariant P1: an acceptor keeps its promises across restarts.
 //!
-//! Two layouts of one epoch can be decided only where an acceptor forgets a promise. That takes two
-//! proposers at the wrong instant; this oracle needs but the forgetting.
+//! Two layouts can be decided for one epoch only if an acceptor forgets a promise. That also needs
+//! two proposers at just the wrong moment, whereas this oracle catches the forgotten promise
+//! itself.
 
 use std::collections::BTreeMap;
 
 use crate::cluster::message::Ballot;
 use crate::sim::world::network::Place;
 
-/// The highest promise that each node has told another one: in which decision, to which ballot.
+/// The highest promise that each node has sent: the Paxos instance and the ballot.
 #[derive(Debug, Default)]
 pub(in crate::sim) struct Promises(BTreeMap<Place, (u64, Ballot)>);
 
 impl Promises {
-    /// A node tells another one what it promises.
+    /// Records a promise that a node has sent.
     pub(in crate::sim) fn told(&mut self, place: Place, decision: u64, ballot: Ballot) {
         let highest = self.0.entry(place).or_default();
         *highest = (*highest).max((decision, ballot));
     }
 
-    /// The disk of a node was replaced: it cannot know what it has promised.
+    /// Forgets the promises of a node whose disk was replaced.
     pub(in crate::sim) fn forget(&mut self, place: Place) {
         self.0.remove(&place);
     }
 
-    /// What is wrong with a node that starts and remembers this promise, if anything is.
+    /// Checks the promise that a restarted node has recovered, and describes any violation.
     pub(in crate::sim) fn broken(
         &self,
         place: Place,

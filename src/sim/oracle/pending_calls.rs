@@ -1,4 +1,5 @@
-//! What a node was asked, so that an observer understands what its answers say.
+//! Tracks the peer requests that a node has received, so that the oracles can interpret its
+//! responses.
 
 use std::collections::BTreeMap;
 
@@ -9,16 +10,16 @@ use crate::hash::{Key, PartitionId};
 use crate::shard::Message;
 use crate::shard::message::{CallId, ReadAnswer, ReplicaItem};
 
-/// Questions that are remembered; those that nobody answers go when there are more.
+/// Maximum number of tracked requests; beyond it, unanswered ones are evicted.
 const QUESTIONS_MAX: usize = 4_096;
 
-/// The questions that were put to a node and are not answered yet.
+/// The peer requests that a node has received and not answered yet.
 #[derive(Debug, Default)]
 pub(in crate::sim) struct Questions(BTreeMap<(NodeId, CallId), Question>);
 
 #[derive(Debug)]
 enum Question {
-    /// The last: whether its values are wanted too.
+    /// The flag says whether the read asks for values too.
     Read(PartitionId, Key, bool),
     Replicate(Vec<(PartitionId, Dot)>),
     Hint(PartitionId, Key, Vec<Dot>),
@@ -26,7 +27,7 @@ enum Question {
 }
 
 impl Questions {
-    /// A message came in.
+    /// Records an incoming message if it is a request.
     pub(in crate::sim) fn note(&mut self, from: NodeId, message: &Message) {
         let (call, question) = match message {
             Message::Read { call, partition, key, full_up_to, .. } => {
@@ -73,7 +74,7 @@ impl Questions {
         self.0.insert((from, *call), question);
     }
 
-    /// What a message to another node, which is on its way, says of its sender.
+    /// The claims that an outgoing message makes about its sender.
     pub(in crate::sim) fn statements(&mut self, to: NodeId, message: Message) -> Vec<Statement> {
         match message {
             Message::Replicate { partition, items, .. } => {
@@ -132,7 +133,7 @@ impl Questions {
     }
 }
 
-/// What a leader says that sends this, or who passes it on.
+/// The claim of a coordinator or relay that sends this item.
 fn knows(partition: PartitionId, item: ReplicaItem) -> Statement {
     let ReplicaItem { key, object, dots, .. } = item;
     Statement::Knows { partition, key, dots, object, holds: false }

@@ -1,8 +1,8 @@
-//! W1 to W6: what a node makes of its disk.
+//! Crash recovery oracle, invariants W1 to W6.
 //!
-//! A start finds everything that its disk held (W1). What a crash or a loss of power leaves is no
-//! damage (W2, W6): only a disk that lost something of what it had stored, or that was misread, may
-//! be found damaged. A failed write or sync ends the process (W4), and a full disk does not (W5).
+//! Recovery finds everything that was durable (W1). A crash or power loss never looks like
+//! corruption (W2, W6): only a disk that lost stored data or misread it may be reported as corrupt.
+//! A failed write or fsync stops the process (W4), but a full disk does not (W5).
 
 use std::collections::BTreeMap;
 
@@ -13,7 +13,7 @@ use crate::sim::world::network::Place;
 use crate::store::{Damage, DiskError};
 
 impl World {
-    /// A process found its log.
+    /// Checks the result of a process's log replay.
     pub(in crate::sim) fn check_recovery(
         &mut self,
         place: Place,
@@ -37,7 +37,7 @@ impl World {
         }
     }
 
-    /// An operation that was to store something has failed, and its process had its say.
+    /// Checks that a process has stopped after handling a failed write or fsync.
     pub(in crate::sim) fn check_failure(&mut self, (place, life): (Place, u64), what: &str) {
         if self.is_alive(place, life) {
             let text = format!("n{} goes on after {what} failed", place + 1);
@@ -45,7 +45,7 @@ impl World {
         }
     }
 
-    /// A process ended by itself.
+    /// Checks the reason for which a process stopped itself.
     pub(in crate::sim) fn check_end(&mut self, place: Place, why: &str) {
         if why.contains(&DiskError::Full.to_string()) {
             let text = format!("n{} ended: {why}", place + 1);

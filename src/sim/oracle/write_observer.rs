@@ -1,5 +1,4 @@
-//! What the world sees of the writes of its nodes: which event each put minted, and whether a disk
-//! has it.
+//! Observes the nodes' puts: the event that each one minted, and whether it is durable.
 
 use std::collections::BTreeMap;
 
@@ -19,24 +18,24 @@ use crate::sim::world::network::Place;
 use crate::sim::world::process::{Effect, Process};
 use crate::store::Damage;
 
-/// Place, life, shard, number.
+/// Identifies a put: node, process incarnation, shard and sequence number.
 pub(in crate::sim) type PutId = (Place, u64, u16, Seq);
 
-/// A put of which it is not known yet whether a disk has it.
+/// A put that is not yet known to be durable.
 #[derive(Debug)]
 pub(in crate::sim) struct Undurable {
-    /// The events that its disk does not have yet.
+    /// The events that are not on the node's disk yet.
     dots: Vec<(PartitionId, Dot)>,
-    /// What it takes away because it is over.
+    /// The expired events that the put removes.
     dropped: Vec<(PartitionId, Dot)>,
-    /// The batch over several shards that it is a part of.
+    /// The cross-shard batch that the put belongs to.
     group: Option<u64>,
-    /// The events of it, where events are kept.
+    /// The put's trace events, if the trace is kept.
     kept: Vec<EventId>,
 }
 
 impl Effect {
-    /// Whether it tells the judges what a node has and knows, and does nothing else.
+    /// Whether the effect only reports a node's state to the oracles.
     pub(in crate::sim) fn is_testimony(&self) -> bool {
         let is_of_log = matches!(self, Self::Put(..) | Self::Durable(..) | Self::Recovered(..));
         is_of_log || matches!(self, Self::BeganAnew | Self::Promised(..) | Self::Recalled(..))
@@ -44,7 +43,7 @@ impl Effect {
 }
 
 impl World {
-    /// Tells the history what a node put: what it minted, and what it stores once durable.
+    /// Records a put in the history: the event that it minted, and those it stores once durable.
     pub(in crate::sim) fn on_put(
         &mut self,
         place: Place,
@@ -53,7 +52,8 @@ impl World {
         seq: Seq,
         batch: &Batch,
     ) {
-        // An older actor of this node is only remembered, by others: its record was damaged here.
+        // Only the current actor mints. A dot of an older one was relearned from peers after
+        // corruption here.
         let actor = self.actor(place);
         self.note_time();
         let mut stored = Vec::new();
@@ -88,7 +88,7 @@ impl World {
                     write: entry.and_then(|entry| self.write_of(&record.key, &entry.payload)),
                 });
             }
-            // A node that begins anew is told what an older record on its disk says too.
+            // A node that is being rebuilt also receives events that are already on its disk.
             let events = record.dots.iter().map(|&dot| (record.partition, dot));
             stored.extend(events.filter(|event| self.ledger.is_new(place, *event)));
             self.check_dropped(place, record);
@@ -107,22 +107,22 @@ impl World {
             .insert((place, life, shard, seq), Undurable { dots: stored, dropped, group, kept });
     }
 
-    /// Tells the history how late it is by any clock. Clocks run on, but for faults; those tell it
-    /// before they set one.
+    /// Passes the most advanced wall clock to the history. Clocks only advance, except through
+    /// faults, which call this before they change a clock.
     pub(in crate::sim) fn note_time(&mut self) {
         let clocks = self.machines.iter().map(|machine| machine.clock.unix_ms(self.now_us));
         let latest = clocks.max().unwrap_or_default();
         self.history.note_time(latest);
     }
 
-    /// Whether the wall clock of a node has leapt so far that the losers of a run are too old.
+    /// Whether a node's clock has jumped so far ahead that all losing siblings have aged out.
     fn has_leapt(&self, place: Place) -> bool {
         u64::try_from(self.machines[place].clock.skew_ms)
             .is_ok_and(|ahead| ahead > LOSER_AGE_MS_MAX)
     }
 
-    /// What a replica has taken away because it was over, and knows to be gone, it does not take
-    /// back. One whose disk lost something, or was misread, may not know.
+    /// Checks that a replica does not take back a value that it removed as expired. A replica whose
+    /// disk lost or misread data is exempt.
     fn check_dropped(&mut self, place: Place, record: &Record) {
         if self.budget.damaged.contains(&place) || self.machines[place].disk.misreads > 0 {
             return;
@@ -135,13 +135,13 @@ impl World {
         }
     }
 
-    /// Under which name a node mints now.
+    /// The actor under which a node currently mints dots.
     pub(in crate::sim) fn actor(&self, place: Place) -> Option<Actor> {
         let process = self.machines[place].process.as_ref();
         process.and_then(Process::view).and_then(|view| view.actor)
     }
 
-    /// The write whose value this is.
+    /// The write that has this value.
     fn write_of(&self, key: &Key, value: &Bytes) -> Option<WriteId> {
         self.values.get(&(key.clone(), value.clone())).copied()
     }
@@ -162,7 +162,7 @@ impl World {
         }
     }
 
-    /// Keeps which directions of the network are cut now.
+    /// Traces the directed links that are currently cut.
     pub(in crate::sim) fn keep_cuts(&mut self) {
         let network = &self.network;
         self.trace.keep(self.now_us, Lane::World, "cuts", || Said {
@@ -171,7 +171,7 @@ impl World {
         });
     }
 
-    /// Keeps the promises that were found broken since the last call.
+    /// Traces the violations found since the last call.
     pub(in crate::sim) fn note_violations(&mut self) {
         while let Some(violation) = self.history.violations().get(self.violations_noted) {
             let (facts, text) = (Facts::Violation(self.violations_noted), violation.to_string());
@@ -183,7 +183,8 @@ impl World {
         }
     }
 
-    /// A process found its log: of what its predecessors put last, each put is there or not.
+    /// Checks after log replay that each unsynced batch of earlier processes survived entirely or
+    /// not at all.
     pub(in crate::sim) fn on_recovered(
         &mut self,
         place: Place,
@@ -203,7 +204,7 @@ impl World {
         let mut batches: BTreeMap<(u64, u64), Vec<(PartitionId, Dot)>> = BTreeMap::new();
         for put in doubtful {
             let Some(Undurable { dots, group, .. }) = self.undurable.remove(&put) else { continue };
-            // A put that is no part of a group is a batch of its own; numbers of groups are random.
+            // A put outside any group is its own batch; group ids are random.
             let batch = (put.1, group.unwrap_or_else(|| put.3.0 << 8 | u64::from(put.2)));
             batches.entry(batch).or_default().extend(dots);
         }
@@ -222,15 +223,15 @@ impl World {
         }
     }
 
-    /// The clocks of a node have gaps now that they had not when objects were stripped of what the
-    /// clocks said, so what it knew to be gone may be news to it.
+    /// Records that a node lost data. Its clocks now have gaps that were not there when object
+    /// contexts were stripped against them, so it may accept superseded values again.
     pub(in crate::sim) fn forget(&mut self, place: Place) {
         self.history.forgot(place);
         self.ledger.forget_dropped(place);
     }
 }
 
-/// Whether a write may have dropped losers, so that what is left is just below a cap.
+/// Whether a write may have dropped losing siblings, because what remains is just below a limit.
 fn is_at_the_cap(record: &Record) -> bool {
     let entries = &record.object.entries;
     let bytes: usize = entries.iter().map(|entry| entry.payload.len()).sum();
@@ -245,9 +246,9 @@ mod tests {
     use crate::sim::scenario::Scenario;
     use crate::sim::scenario::options::Options;
 
-    /// A node whose disk had forgotten something began anew, and was told an event of its own whose
-    /// record was still there, together with a new one. It died before that was durable, found the
-    /// old event alone, and was said to have torn a batch.
+    /// A node that was rebuilt after data loss received one of its own events, which was still on
+    /// disk, together with a new one. It crashed before the put was durable and recovered only the
+    /// old event. That must not be reported as a partial batch.
     #[test]
     fn only_events_that_are_new_to_a_disk_come_all_or_not_at_all() {
         for (is_on_disk, expected) in [(true, 0), (false, 1)] {

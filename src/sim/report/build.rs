@@ -1,4 +1,4 @@
-//! Makes the story of a run from the events that it kept.
+//! Builds the report data (`Story`) from the kept trace of a run.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -16,10 +16,10 @@ use crate::sim::run::Outcome;
 use crate::sim::trace::payload::{Facts, Parcel, Told};
 use crate::sim::trace::{self, EventId, TraceEvent};
 
-/// The lane of network and verdict.
+/// The lane for network events and violations.
 const WORLD: usize = 0;
 
-/// What a story is built from, and what is known of it so far.
+/// The inputs of a report and the state built so far.
 struct Builder<'a> {
     outcome: &'a Outcome,
     events: &'a [TraceEvent],
@@ -27,24 +27,24 @@ struct Builder<'a> {
     focus: Focus,
     names: Names,
     lanes: BTreeMap<trace::Lane, usize>,
-    /// The row that each told event became.
+    /// The report row of each included trace event.
     row_of: BTreeMap<EventId, usize>,
     rows: Vec<Row>,
-    /// The newest event and row of each lane.
+    /// The newest row of each lane.
     newest: BTreeMap<usize, usize>,
-    /// The question that each client waits for.
+    /// The row of each client's pending request.
     asks: BTreeMap<usize, usize>,
-    /// The keys that are told of, and those that came up so far.
+    /// The keys to include, followed by those seen so far.
     wanted: BTreeSet<Key>,
     told_keys: Vec<Key>,
-    /// What the last read of the key showed.
+    /// The values that the last read of the focus key returned.
     shown_last: Vec<String>,
     cut_now: Option<Cut>,
     cuts: Vec<Cut>,
     gaps: Vec<Gap>,
 }
 
-/// The story of a run that kept its trace, of at most `rows_max` rows.
+/// Builds a report of at most `rows_max` rows from a run that kept its trace.
 pub(super) fn build(outcome: &Outcome, replay: &str, rows_max: usize) -> Story {
     let events = outcome.trace.events();
     let names = Names::of(events);
@@ -78,7 +78,7 @@ pub(super) fn build(outcome: &Outcome, replay: &str, rows_max: usize) -> Story {
 }
 
 impl Builder<'_> {
-    /// The lanes that are told of: the world, clients, those who judge, and all nodes.
+    /// Creates the lanes: the network, the clients and checker clients that appear, and all nodes.
     fn draw_lanes(&mut self, ids: &[EventId]) -> Vec<Lane> {
         let scenario = &self.outcome.scenario;
         let mut lanes = vec![Lane { name: String::from("network"), kind: LaneKind::World }];
@@ -119,7 +119,7 @@ impl Builder<'_> {
         self.lanes.get(&trace::Lane::Node(place)).copied().unwrap_or(WORLD)
     }
 
-    /// Adds the row of an event, if it makes one.
+    /// Adds the row for an event, if it has one.
     fn tell(&mut self, id: EventId) {
         let event = &self.events[id.0];
         let Some(lane) = self.lanes.get(&event.lane).copied() else { return };
@@ -189,7 +189,7 @@ impl Builder<'_> {
         if row.kind == RowKind::Violation {
             row.parents.extend(self.rows_of_named_versions());
             if event.cause.is_none() {
-                // It was found when all was over, in what the last reads had shown.
+                // The violation was detected at the end of the run, from the final reads.
                 let is_answer = |row: &&Row| row.kind == RowKind::Answer && row.tone == Tone::Ok;
                 row.parents.extend(self.rows.iter().rev().find(is_answer).map(|row| row.id));
             }
@@ -202,8 +202,8 @@ impl Builder<'_> {
         self.rows.push(row);
     }
 
-    /// The row of an event, or of the last one before it on its lane that has a row. What the
-    /// network does brings about nothing by itself.
+    /// The row of an event, or else of the last earlier event on its lane that has one. Events on
+    /// the network lane do not cause each other, so it has no such fallback.
     fn row_before(&self, cause: EventId) -> Option<usize> {
         let lane = self.events[cause.0].lane;
         match lane {
@@ -217,8 +217,8 @@ impl Builder<'_> {
         }
     }
 
-    /// Where the versions that the violation names were minted, and where their writers were
-    /// told: the oracle compares these with what it found.
+    /// The rows in which the versions named by the violation were minted and acknowledged; the
+    /// oracle compared those with what it found.
     fn rows_of_named_versions(&self) -> Vec<usize> {
         let mut rows = Vec::new();
         for (id, row) in &self.row_of {
@@ -240,7 +240,7 @@ impl Builder<'_> {
         rows
     }
 
-    /// The places of the keys of an event among those of the story.
+    /// The indexes of an event's keys in the report's key list.
     fn keys_told(&mut self, id: EventId) -> Vec<usize> {
         let mut places = Vec::new();
         for key in self.keys[id.0].iter().filter(|key| self.wanted.contains(key)) {
@@ -361,7 +361,7 @@ impl Builder<'_> {
         Row { kind: RowKind::Put, tone, title, notes, ..row }
     }
 
-    /// The network is cut otherwise than before.
+    /// Handles a change in the set of cut links.
     fn cut(&mut self, row: Row, pairs: &[(usize, usize)]) -> Option<Row> {
         let pairs: Vec<(usize, usize)> =
             pairs.iter().map(|(from, to)| (self.node(*from), self.node(*to))).collect();
@@ -381,7 +381,7 @@ impl Builder<'_> {
         Some(Row { tone: Tone::Bad, title, ..row })
     }
 
-    /// A fault that no other row tells of.
+    /// The row for a fault, unless another row already shows it.
     fn fault(&mut self, row: Row, fault: &Fault) -> Option<Row> {
         let is_told = matches!(
             fault,
@@ -406,7 +406,7 @@ impl Builder<'_> {
         Some(Row { lane, tone: Tone::Bad, title: fault_in_words(fault), ..row })
     }
 
-    /// What befalls a node.
+    /// The row for a node's start, stop or other incident.
     fn befall(&mut self, row: Row, event: &TraceEvent) -> Row {
         let caused_by = event.cause.map(|cause| &self.events[cause.0]);
         let open = self.gaps.iter_mut().find(|gap| gap.lane == row.lane && gap.to_us == i64::MAX);
@@ -434,7 +434,7 @@ impl Builder<'_> {
         }
     }
 
-    /// What is still open ends with the story.
+    /// Closes the partitions and outages that are still open at the last row.
     fn end(&mut self) {
         let end_us = self.rows.last().map_or(0, |row| row.at_us);
         self.cuts.extend(self.cut_now.take().map(|cut| Cut { to_us: end_us, ..cut }));
@@ -443,7 +443,7 @@ impl Builder<'_> {
         }
     }
 
-    /// The versions of the key of the story.
+    /// The versions of the focus key.
     fn versions(&self) -> Vec<Version> {
         let mut versions: Vec<Version> = Vec::new();
         let mut replaced_by_any = Vec::new();

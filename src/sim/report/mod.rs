@@ -1,9 +1,9 @@
-//! What a run leaves for people and tools: a text timeline, one page with the space-time diagram,
-//! JSON, and a log for `ShiViz`.
+//! Reports of a run: a text timeline, an HTML page with a space-time diagram, JSON, and a `ShiViz`
+//! log.
 //!
-//! Each is a function from the outcome of a run that kept its trace to text, so the same seed
-//! gives the same bytes. All four tell one [`Story`]: what mattered to the key of the first
-//! violation, or, where everything held, to the key that was put most often.
+//! Each is a pure function from the outcome of a run that kept its trace to text, so the same seed
+//! gives the same bytes. All four render one [`Story`]: the events that affected the key of the
+//! first violation or, if there was none, the most written key.
 
 mod build;
 mod names;
@@ -23,27 +23,27 @@ pub use story::{
     VersionState,
 };
 
-/// Most rows of the page and of JSON: more are no picture any more, and a page stays below 1 MB.
+/// Maximum rows in HTML and JSON reports, which keeps the diagram legible and the page below 1 MB.
 const ROWS_MAX: usize = 1_200;
-/// Most rows of a timeline.
+/// Maximum rows in a text timeline.
 const TIMELINE_ROWS_MAX: usize = 400;
 
-/// The story of a run, as data. `replay` is the command that runs it again.
+/// The report data of a run. `replay` is the command that reproduces it.
 pub fn story(outcome: &Outcome, replay: &str) -> Story {
     build::build(outcome, replay, ROWS_MAX)
 }
 
-/// The story as plain text, one row an event, one column a lane.
+/// The report as plain text, with one row per event and one column per lane.
 pub fn timeline(outcome: &Outcome, replay: &str) -> String {
     timeline::text(&build::build(outcome, replay, TIMELINE_ROWS_MAX))
 }
 
-/// The story as one page that needs no network.
+/// The report as a self-contained HTML page.
 pub fn html(outcome: &Outcome, replay: &str) -> String {
     page::text(&story(outcome, replay))
 }
 
-/// The story as JSON, pretty-printed: [`FORMAT`] and [`VERSION`] say how to read it.
+/// The report as pretty-printed JSON; [`FORMAT`] and [`VERSION`] identify its schema.
 pub fn json(outcome: &Outcome, replay: &str) -> String {
     let story = story(outcome, replay);
     let mut text = serde_json::to_string_pretty(&story).expect("a story is plain data");
@@ -51,8 +51,8 @@ pub fn json(outcome: &Outcome, replay: &str) -> String {
     text
 }
 
-/// The story as a log with vector clocks that `ShiViz` reads. Its first line is the expression
-/// that parses it.
+/// The report as a `ShiViz` log with vector clocks. Its first line is the regular expression that
+/// parses it.
 pub fn shiviz(outcome: &Outcome, replay: &str) -> String {
     shiviz::text(&story(outcome, replay))
 }

@@ -1,5 +1,5 @@
-//! Short names for dots: `n2.17` is event 17 of the second node, `n2b.3` one of its second life
-//! that minted anything, and so on.
+//! Short names for dots: `n2.17` is event 17 of the second node, `n2b.3` is event 3 of that node's
+//! second incarnation that minted anything, and so on.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -8,16 +8,16 @@ use crate::sim::trace::payload::Facts;
 use crate::sim::trace::{Lane, TraceEvent};
 use crate::sim::world::network::Place;
 
-/// What actors are called.
+/// Short names of actors.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Names {
     actors: BTreeMap<Actor, String>,
-    /// Every dot that was minted, by its name in logs; the longest first.
+    /// Every minted dot with its name in logs, longest first.
     dots: Vec<(String, Dot)>,
 }
 
 impl Names {
-    /// The names of everything that was minted in these events.
+    /// Names every actor that minted a dot in these events.
     pub(super) fn of(events: &[TraceEvent]) -> Self {
         let mut minted: BTreeMap<Place, Vec<Actor>> = BTreeMap::new();
         let mut dots = BTreeSet::new();
@@ -40,18 +40,18 @@ impl Names {
             }
         }
         names.dots = dots.into_iter().map(|dot| (dot.to_string(), dot)).collect();
-        // Of two names of which one begins with the other, the longer is looked for first.
+        // Match longer names first, because one name may be a prefix of another.
         names.dots.sort_by_key(|(name, _)| std::cmp::Reverse(name.len()));
         names
     }
 
-    /// What a dot is called.
+    /// The short name of a dot.
     pub(super) fn dot(&self, dot: Dot) -> String {
         let known = self.actors.get(&dot.actor);
         known.map_or_else(|| dot.to_string(), |actor| format!("{actor}.{}", dot.seq))
     }
 
-    /// A text in which dots have their short names.
+    /// Replaces the dots in a text by their short names.
     pub(super) fn rename(&self, text: &str) -> String {
         self.dots
             .iter()
@@ -59,7 +59,7 @@ impl Names {
             .fold(text.to_owned(), |text, (name, dot)| text.replace(name, &self.dot(*dot)))
     }
 
-    /// The dots that a text names.
+    /// The dots that a text mentions.
     pub(super) fn named_in(&self, text: &str) -> BTreeSet<Dot> {
         let mut left = text.to_owned();
         let mut found = BTreeSet::new();
@@ -73,7 +73,7 @@ impl Names {
     }
 }
 
-/// `b` for the second life, `z` for the 26th, then by number.
+/// `b` for the second incarnation, `z` for the 26th, then a number.
 fn letters(index: usize) -> String {
     let letter = u8::try_from(index).ok().and_then(|index| b'a'.checked_add(index));
     match letter {

@@ -1,4 +1,4 @@
-//! The page: the space-time diagram with its data and its script in one file.
+//! The HTML report: the space-time diagram, its data and its script in one file.
 
 use super::story::Story;
 
@@ -6,8 +6,8 @@ const HTML: &str = include_str!("page.html");
 const CSS: &str = include_str!("page.css");
 const SCRIPT: &str = include_str!("page.js");
 
-/// The page of a story. Text of the run only ever stands inside the JSON, in which `<` is written
-/// as an escape, so no key or value can end the script or begin a tag.
+/// Renders the page. Text from the run appears only inside the JSON, where `<` is escaped, so no
+/// key or value can close the script or open a tag.
 pub(super) fn text(story: &Story) -> String {
     let data = serde_json::to_string(story).expect("a story is plain data");
     let data = data.replace('<', "\\u003c").replace('\u{2028}', "\\u2028");

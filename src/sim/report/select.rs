@@ -1,8 +1,8 @@
-//! Which events of a run belong to a story.
+//! Selects the trace events that a report includes.
 //!
-//! A question names its key and its answer does not, so the keys of answers are those of the
-//! question that they belong to. What is left out where there are too many: the oldest events that
-//! do not touch a version which the violation names.
+//! A request names its key but a response does not, so a response inherits the keys of its request.
+//! If there are too many events, the oldest that touch no version named by the violation are
+//! dropped.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -15,32 +15,31 @@ use crate::sim::trace::payload::Facts;
 use crate::sim::trace::{EventId, Lane, TraceEvent};
 use crate::sim::world::network::Place;
 
-/// What a story is about.
+/// The subject of a report.
 #[derive(Clone, Debug)]
 pub(super) struct Focus {
-    /// The key.
     pub(super) key: Key,
-    /// The event in which the oracle found it broken.
+    /// The event in which the oracle detected the violation.
     pub(super) violation: Option<EventId>,
-    /// The versions that the oracle names.
+    /// The versions that the violation names.
     pub(super) dots: BTreeSet<Dot>,
-    /// For which keys they were minted.
+    /// The keys of those versions.
     keys: BTreeSet<Key>,
-    /// Their values, as questions write them.
+    /// Their values, formatted as in request text.
     values: Vec<String>,
 }
 
-/// The events that are told, and how many are not.
+/// The selected events, and the number omitted.
 #[derive(Clone, Debug)]
 pub(super) struct Selection {
     pub(super) ids: Vec<EventId>,
     pub(super) left_out: usize,
-    /// The keys that are told of.
+    /// The keys that the report covers.
     pub(super) keys: BTreeSet<Key>,
 }
 
 impl Focus {
-    /// The key of the first violation; of a run that held, the key that was put most often.
+    /// The key of the first violation, or the most written key if there was none.
     pub(super) fn of(outcome: &Outcome, keys: &[Vec<Key>], names: &Names) -> Self {
         let events = outcome.trace.events();
         let found = (0..).zip(events).find(|(_, event)| event.kind == "violation");
@@ -66,7 +65,7 @@ fn key_of_dots(events: &[TraceEvent], dots: &BTreeSet<Dot>) -> Option<Key> {
     minted_of(events, dots).first().and_then(|(event, _)| event.keys.first().cloned())
 }
 
-/// Where these versions were minted, and with which values.
+/// The events that minted these versions, with their values.
 fn minted_of<'a>(
     events: &'a [TraceEvent],
     dots: &BTreeSet<Dot>,
@@ -133,7 +132,7 @@ pub(super) fn keys_of(events: &[TraceEvent]) -> Vec<Vec<Key>> {
     found
 }
 
-/// The events of a story of at most `rows_max` rows.
+/// Selects at most `rows_max` events.
 pub(super) fn select(
     events: &[TraceEvent],
     keys: &[Vec<Key>],
@@ -145,7 +144,7 @@ pub(super) fn select(
     let wanted = wanted(&events[..end], keys, focus, rows_max);
     let (mut must, mut may) = (Vec::new(), Vec::new());
     let mut vital = BTreeSet::new();
-    // Clients that wait for what became of a version that the violation names.
+    // Clients waiting for the outcome of a write that the violation names.
     let mut writers = BTreeSet::new();
     for (index, event) in events.iter().enumerate().take(end) {
         let id = EventId(index);
@@ -168,7 +167,7 @@ pub(super) fn select(
         let arrives = matches!(event.facts, Facts::Arrived { .. })
             && event.cause.is_some_and(|sent| vital.contains(&sent));
         if event.at_us < born_us {
-            // How the cluster came to be is another story.
+            // Omit cluster bootstrap.
         } else if arrives || writes || befalls(event) || is_vital(&event.facts, focus) {
             vital.insert(id);
             must.push(id);
@@ -184,7 +183,7 @@ pub(super) fn select(
     Selection { left_out: told - ids.len(), ids, keys }
 }
 
-/// The key of the story, and others whose events fit beside it.
+/// The focus key, and other keys whose events fit within the row limit.
 fn wanted<'a>(
     events: &[TraceEvent],
     keys: &'a [Vec<Key>],
@@ -207,12 +206,12 @@ fn wanted<'a>(
     wanted
 }
 
-/// Whether it befalls a node or the network, whatever the key.
+/// Whether the event affects a node or the network, regardless of key.
 fn befalls(event: &TraceEvent) -> bool {
     matches!(event.kind, "start" | "stop" | "fault" | "cuts" | "ended" | "damage" | "disk error")
 }
 
-/// Whether it touches a version that the violation names, or is the violation.
+/// Whether the event is the violation or touches a version that it names.
 fn is_vital(facts: &Facts, focus: &Focus) -> bool {
     let touches =
         |mut dots: Box<dyn Iterator<Item = &Dot> + '_>| dots.any(|dot| focus.dots.contains(dot));

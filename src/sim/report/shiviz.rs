@@ -1,7 +1,7 @@
-//! The log that `ShiViz` draws: for each event a line of text and a line with host and clock.
+//! The `ShiViz` log: for each event, a line of text and a line with its host and vector clock.
 //!
-//! The first line is the regular expression to paste as its parser, the second is empty: there is
-//! one execution. Source of the format: the wiki of `ShiViz`, "Log format".
+//! The first line is the regular expression to paste as the parser. The second is empty, because
+//! there is only one execution. Source of the format: the wiki of `ShiViz`, "Log format".
 
 use std::fmt::Write as _;
 
@@ -9,7 +9,7 @@ use super::story::Story;
 
 const PARSER: &str = r"(?<event>.*)\n(?<host>\S*) (?<clock>{.*})";
 
-/// The log of a story.
+/// Renders the log.
 pub(super) fn text(story: &Story) -> String {
     let mut log = format!("{PARSER}\n\n");
     let hosts: Vec<String> = story.lanes.iter().map(|lane| lane.name.replace(' ', "-")).collect();

@@ -1,53 +1,53 @@
-//! The story of a run: what mattered to one key, from the kept events to its violation.
+//! The report data model: the events that affected one key, up to the violation.
 //!
-//! A story is data that every form of report draws from. Its rows are the events of the key, and
-//! what befell nodes and network; talk of the control plane carries no values and is left out. Each
-//! row names the rows right before it, so its causal past is a walk. Invariants: parents have
-//! smaller ids than their row; the rows of one lane follow one another, those of the world too.
+//! Every report format renders a `Story`. Its rows are the key's events plus node and network
+//! faults. Control-plane messages carry no values and are omitted. Each row lists its immediate
+//! predecessors, so its causal past is a graph traversal. Invariants: a row's parents have smaller
+//! ids, and the rows of each lane, including the world lane, form a chain.
 
 use serde::Serialize;
 
 /// Name of the format.
 pub const FORMAT: &str = "peerage-trace";
-/// Grows when a reader of an older version would misread a story.
+/// Format version, incremented when a reader of an older version would misread a report.
 pub const VERSION: u32 = 1;
 
-/// What there is to tell of a run.
+/// The report data of a run.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct Story {
     /// [`FORMAT`].
     pub format: &'static str,
     /// [`VERSION`].
     pub version: u32,
-    /// What people call the run.
+    /// The scenario's name.
     pub name: String,
-    /// The seed of every draw.
+    /// The seed of the run.
     pub seed: u64,
-    /// The command that runs it again.
+    /// The command that reproduces the run.
     pub replay: String,
-    /// The hash of all events, those that are left out here among them.
+    /// The trace hash over all events, including those omitted here.
     pub hash: String,
-    /// Whether every promise was kept.
+    /// Whether all invariants held.
     pub held: bool,
-    /// The verdict in words.
+    /// The verdict as text.
     pub verdict: String,
-    /// What the world was made of, by name and in words.
+    /// The scenario's options, as pairs of name and formatted value.
     pub options: Vec<(&'static str, String)>,
-    /// What happened, by numbers.
+    /// Counters of the run.
     pub tally: Vec<(&'static str, u64)>,
-    /// The key that the story is about.
+    /// The key that the report focuses on.
     pub key: String,
-    /// Every key that its rows are about.
+    /// Every key that the rows refer to.
     pub keys: Vec<String>,
-    /// Nodes and clients, in the order in which they are drawn; the world is the first.
+    /// Nodes and clients in drawing order; the world lane is first.
     pub lanes: Vec<Lane>,
-    /// What happened, in its order.
+    /// The events in chronological order.
     pub rows: Vec<Row>,
-    /// Events that are left out, because there were too many.
+    /// Number of events omitted because of the row limit.
     pub left_out: usize,
-    /// When which directions of the network were cut.
+    /// The network partitions.
     pub cuts: Vec<Cut>,
-    /// When which node did not run.
+    /// The periods in which a node was down or paused.
     pub gaps: Vec<Gap>,
     /// The versions of the key, in the order in which they were minted.
     pub versions: Vec<Version>,
@@ -55,58 +55,58 @@ pub struct Story {
     pub violation: Option<Past>,
 }
 
-/// A column of the picture.
+/// A column of the space-time diagram.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct Lane {
-    /// What people call it.
+    /// The lane's label.
     pub name: String,
-    /// What it is.
+    /// The kind of participant.
     pub kind: LaneKind,
 }
 
-/// What a lane is.
+/// The kind of participant that a lane shows.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "lowercase")]
 pub enum LaneKind {
-    /// Network and verdict.
+    /// Network events and violations.
     World,
     /// A client of the scenario.
     Client,
-    /// A client that only asks at the end how a key stands.
+    /// A checker client, which sends requests only at the end of the run.
     Judge,
     /// A node.
     Node,
 }
 
-/// What sort of event a row is.
+/// The kind of event in a row.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "lowercase")]
 pub enum RowKind {
-    /// A client asks.
+    /// A client sends a request.
     Ask,
-    /// A node has the question.
+    /// A node receives the request.
     Question,
-    /// A node answers.
+    /// A node sends the reply.
     Reply,
-    /// A client has its answer, or learns that none will come.
+    /// A client receives the reply, or gives up on it.
     Answer,
     /// A message leaves a node.
     Send,
-    /// It arrives.
+    /// A message arrives at a node.
     Arrive,
-    /// It arrives where nobody takes it.
+    /// A message arrives for a connection that no longer exists.
     Unheard,
-    /// A node holds a version, or holds it no more.
+    /// A node adds or removes a version.
     Put,
-    /// What it holds is durable.
+    /// A node's puts become durable.
     Durable,
     /// A process starts.
     Start,
-    /// A process is gone.
+    /// A process stops.
     Stop,
-    /// Something else goes wrong, or is mended.
+    /// Any other fault, or the recovery from one.
     Fault,
-    /// A promise is broken.
+    /// An invariant is violated.
     Violation,
 }
 
@@ -114,104 +114,104 @@ pub enum RowKind {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Tone {
-    /// As any other.
+    /// The default colour.
     #[default]
     Plain,
-    /// It succeeded.
+    /// Success.
     Ok,
     /// Nothing was applied.
     Refused,
-    /// Nobody can tell.
+    /// The outcome is unknown.
     Unknown,
-    /// A version is born.
+    /// A new version is created.
     Born,
-    /// Versions stand side by side.
+    /// The key has siblings.
     Siblings,
-    /// Something is wrong.
+    /// A fault or violation.
     Bad,
 }
 
 /// One event.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct Row {
-    /// Its place in [`Story::rows`].
+    /// The row's index in [`Story::rows`].
     pub id: usize,
-    /// Microseconds since the birth of the cluster.
+    /// Microseconds since cluster bootstrap.
     pub at_us: i64,
-    /// Its place in [`Story::lanes`].
+    /// The index of its lane in [`Story::lanes`].
     pub lane: usize,
-    /// What sort of event it is.
+    /// The kind of event.
     pub kind: RowKind,
-    /// How it is coloured.
+    /// The row's colour.
     pub tone: Tone,
-    /// A few words.
+    /// A short description.
     pub title: String,
-    /// More, line by line.
+    /// Detail lines.
     pub notes: Vec<String>,
-    /// Places in [`Story::keys`].
+    /// Indexes into [`Story::keys`].
     pub keys: Vec<usize>,
-    /// The rows right before it: of its lane, and what came from elsewhere.
+    /// The immediate predecessors: the previous row of its lane, and causes on other lanes.
     pub parents: Vec<usize>,
     /// The row whose message arrives here.
     pub from: Option<usize>,
-    /// The lane that a message is for.
+    /// The destination lane of a message.
     pub to: Option<usize>,
-    /// Whether it never reached it.
+    /// Whether the message was lost.
     pub lost: bool,
-    /// For a question the row of its answer.
+    /// For a request, the row of its reply.
     pub until: Option<usize>,
 }
 
-/// A time in which directions of the network were cut.
+/// A network partition: a period in which some directed links were cut.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct Cut {
-    /// When it began.
+    /// Start time, in microseconds since cluster bootstrap.
     pub from_us: i64,
-    /// When it was over.
+    /// End time, in microseconds since cluster bootstrap.
     pub to_us: i64,
-    /// From lane to lane, what did not pass.
+    /// The cut links, as source and destination lanes.
     pub pairs: Vec<(usize, usize)>,
-    /// In words.
+    /// A description of the partition.
     pub title: String,
 }
 
-/// A time in which a node did not run.
+/// A period in which a node was down or paused.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct Gap {
-    /// Which lane.
+    /// The node's lane.
     pub lane: usize,
-    /// When it began.
+    /// Start time, in microseconds since cluster bootstrap.
     pub from_us: i64,
-    /// When it was over.
+    /// End time, in microseconds since cluster bootstrap.
     pub to_us: i64,
-    /// Whether the process was there and stood still.
+    /// Whether the process was paused rather than down.
     pub paused: bool,
 }
 
 /// One version of the key.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct Version {
-    /// What it is called here.
+    /// The version's short name in this report.
     pub name: String,
-    /// What it is called in logs.
+    /// The version's dot, as printed in logs.
     pub dot: String,
-    /// Its value; `None` = a delete.
+    /// The value; `None` for a delete.
     pub value: Option<String>,
     /// The row that minted it.
     pub row: usize,
-    /// The versions that it took the place of.
+    /// The versions that it superseded.
     pub replaces: Vec<String>,
-    /// What became of it.
+    /// The version's final state.
     pub state: VersionState,
 }
 
-/// What became of a version.
+/// The final state of a version.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "lowercase")]
 pub enum VersionState {
-    /// It was shown by the last read of the story.
+    /// The last read in the report returned it.
     Live,
-    /// Another one took its place.
+    /// Another version superseded it.
     Replaced,
     /// The violation names it.
     Wronged,
@@ -219,18 +219,18 @@ pub enum VersionState {
     Unseen,
 }
 
-/// A row and everything that happened before it.
+/// A row and its causal past.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct Past {
-    /// Which row.
+    /// The row's id.
     pub row: usize,
-    /// Its causal past, itself last.
+    /// The ids of the rows in its causal past, ending with the row itself.
     pub past: Vec<usize>,
 }
 
 impl Story {
-    /// For each row how many rows of each lane it may know of: vector clocks (Mattern, "Virtual
-    /// Time and Global States of Distributed Systems", 1988).
+    /// The vector clock of each row: the number of rows of each lane in its causal past (Mattern,
+    /// "Virtual Time and Global States of Distributed Systems", 1988).
     pub fn clocks(&self) -> Vec<Vec<usize>> {
         let mut clocks: Vec<Vec<usize>> = Vec::with_capacity(self.rows.len());
         for row in &self.rows {
@@ -246,7 +246,7 @@ impl Story {
         clocks
     }
 
-    /// Every row that may have brought `row` about, and `row` itself, by their clocks.
+    /// The causal past of `row`, including itself, computed from the vector clocks.
     pub fn past(&self, row: usize) -> Vec<usize> {
         let clocks = self.clocks();
         let known = &clocks[row];

@@ -1,4 +1,4 @@
-//! Stories of short runs: whole, the same for the same seed, and safe to show.
+//! Tests that reports of short runs are complete, deterministic and safely escaped.
 
 use std::collections::BTreeSet;
 
@@ -12,8 +12,8 @@ use crate::sim::{
     Action, Context, Expectation, Fault, Operation, Options, Request, Scenario, Step, run,
 };
 
-/// Two clients write one key on both sides of a cut; a node dies and comes back. With `expects`,
-/// the run ends in a violation.
+/// Two clients write one key on both sides of a network partition, and a node crashes and restarts.
+/// With `expects`, the run ends in a violation.
 fn scenario(key: &str, expects: Option<&str>) -> Scenario {
     let options = Options { clients: 0, duration_us: 1_500_000, ..Options::calm(7) };
     let mut scenario = Scenario::of("two sides", options);
@@ -50,7 +50,7 @@ fn broken() -> Outcome {
     outcome
 }
 
-/// What stands in the page as data.
+/// The JSON embedded in the page.
 fn data_of(page: &str) -> Value {
     let (_, rest) = page.split_once("id=\"data\">").expect("the page has its data");
     let (data, _) = rest.split_once("</script>").expect("the data ends");

@@ -1,22 +1,22 @@
-//! The story as plain text: time runs down, each lane is a column, and what happened stands beside.
+//! The text timeline: time runs down, each lane is a column, and descriptions are on the right.
 
 use std::fmt::Write as _;
 
 use super::story::{Lane, LaneKind, Row, RowKind, Story};
 use super::words::span;
 
-/// Columns of a line; what is longer is cut off.
+/// Maximum line width; longer lines are truncated.
 const COLUMNS_MAX: usize = 160;
-/// Columns of the time.
+/// Width of the time column.
 const TIME_COLUMNS: usize = 13;
-/// From this time on in which nothing happened, a line says so.
+/// An idle period at least this long gets its own line.
 const PAUSE_US: i64 = 500_000;
 
-/// What each mark stands for.
+/// The legend of the symbols.
 const LEGEND: &str = "o asks or is answered, * hears or sends, # holds a version, = is durable, \
                       x is lost, X dies, ^ starts, ! goes wrong, a gap: no process";
 
-/// The timeline of a story.
+/// Renders the timeline.
 pub(super) fn text(story: &Story) -> String {
     let mut lines = Lines::new(story);
     let mut text = format!("{}: {}\n{}\n", story.name, story.replay, story.verdict);
@@ -40,12 +40,12 @@ pub(super) fn text(story: &Story) -> String {
     text
 }
 
-/// Where the lanes stand, and which of them have a process now.
+/// The lanes' positions, and which of them have a running process.
 struct Lines<'a> {
     story: &'a Story,
     /// The column of each lane.
     columns: Vec<usize>,
-    /// The first column behind the lanes.
+    /// The first column after the lanes.
     width: usize,
     alive: Vec<bool>,
 }
@@ -64,7 +64,7 @@ impl<'a> Lines<'a> {
         Self { story, columns, width, alive: vec![true; story.lanes.len()] }
     }
 
-    /// The heads of the columns.
+    /// The header line.
     fn names(&self) -> String {
         let mut line = blank(self.width);
         for (lane, column) in self.story.lanes.iter().zip(&self.columns) {
@@ -119,7 +119,7 @@ impl<'a> Lines<'a> {
         finish(line, &self.words(row))
     }
 
-    /// A line on which nothing happens.
+    /// A line that shows only the lanes.
     fn lanes(&self) -> Vec<u8> {
         let mut line = blank(self.width);
         let drawn = self.story.lanes.iter().zip(&self.columns).zip(&self.alive);
@@ -203,7 +203,7 @@ fn place(line: &mut [u8], column: usize, text: &str) {
     }
 }
 
-/// Draws from one column to another, with a head beside the latter.
+/// Draws an arrow from one column to another.
 fn arrow(line: &mut [u8], from: usize, to: usize, right: &str, left: &str) {
     let (low, high) = (from.min(to), from.max(to));
     if high <= low + 1 {

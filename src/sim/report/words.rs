@@ -1,4 +1,4 @@
-//! Words for what a run was made of and came to.
+//! Human-readable descriptions of a run's options, faults and counters.
 
 use std::collections::BTreeSet;
 
@@ -8,10 +8,10 @@ use crate::sim::faults::{
 use crate::sim::run::Outcome;
 use crate::sim::scenario::options::Options;
 
-/// Most pairs that are named one by one.
+/// Maximum number of node pairs to list individually.
 const PAIRS_MAX: usize = 4;
 
-/// Which lanes cannot talk: `n1 n2 | n3` where the network falls into parts, else pair by pair.
+/// Describes the cut links: as `n1 n2 | n3` for a clean partition, else pair by pair.
 pub(super) fn cut_in_words(
     pairs: &[(usize, usize)],
     nodes: &BTreeSet<usize>,
@@ -44,7 +44,7 @@ pub(super) fn cut_in_words(
     named.collect::<Vec<_>>().join(", ")
 }
 
-/// What the world was made of; what was left out of it is not named.
+/// Describes the options, omitting disabled faults.
 pub(super) fn options_in_words(options: &Options) -> Vec<(&'static str, String)> {
     let (network, disk) = (&options.network, &options.disk);
     let mut words = vec![
@@ -88,7 +88,7 @@ pub(super) fn options_in_words(options: &Options) -> Vec<(&'static str, String)>
     words
 }
 
-/// A fault in words, without the nodes that it is about.
+/// Describes a fault without naming its nodes.
 pub(super) fn fault_in_words(fault: &Fault) -> String {
     match fault {
         Fault::Pause(_, span_us) => format!("stands still for {}", span(*span_us)),
@@ -161,7 +161,7 @@ fn disk_fault_in_words(fault: &DiskFault) -> String {
     }
 }
 
-/// What happened, by numbers.
+/// The run's main counters.
 pub(super) fn tally_in_words(outcome: &Outcome) -> Vec<(&'static str, u64)> {
     let tally = &outcome.tally;
     vec![
@@ -175,7 +175,7 @@ pub(super) fn tally_in_words(outcome: &Outcome) -> Vec<(&'static str, u64)> {
     ]
 }
 
-/// A length of time in words.
+/// Formats a duration.
 pub(super) fn span(us: u64) -> String {
     match us {
         0..1_000 => format!("{us} us"),

@@ -1,9 +1,8 @@
-//! What a run is made of: the world it happens in, what goes wrong when, who asks what, and what is
-//! expected of it.
+//! Scenarios: the cluster options, faults, client requests and expectations of a run.
 //!
-//! A random run begins with empty lists and writes down whatever its clients asked and whatever
-//! went wrong. What it wrote down is a scenario too, which replays the run; so a failing run can be
-//! made smaller by leaving out steps, and kept as a file.
+//! A random run starts with no steps and records every request and fault. That record is itself a
+//! scenario, which replays the run. So a failing run can be minimised by dropping steps, and saved
+//! as a file.
 
 pub(super) mod file;
 pub(super) mod options;
@@ -18,128 +17,128 @@ use crate::api::Level;
 use crate::hash::{Fingerprint, Key};
 use options::Options;
 
-/// One run, to the last draw: two runs of equal scenarios are equal, event by event.
+/// The complete input of a run: equal scenarios produce identical runs, event by event.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Scenario {
-    /// What people call it.
+    /// The scenario's name.
     pub name: String,
-    /// The world: nodes, links, disks, and what is drawn on top of the steps.
+    /// Nodes, links and disks, and the random load and faults added to the steps.
     pub options: Options,
-    /// The clients that steps name by their index here.
+    /// Client names; steps refer to clients by their index here.
     pub clients: Vec<String>,
-    /// What happens, in the order of its time.
+    /// The scripted steps, in time order.
     pub steps: Vec<Step>,
-    /// What must hold at the end, beside the promises that are always checked.
+    /// Final expectations, in addition to the invariants that are always checked.
     pub expects: Vec<Expectation>,
 }
 
-/// Something that happens at its time.
+/// A scheduled action.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Step {
-    /// Microseconds since the cluster was born.
+    /// Microseconds since cluster bootstrap.
     pub at_us: u64,
-    /// What happens.
+    /// The action to perform.
     pub action: Action,
 }
 
-/// What can happen in a step.
+/// The action of a step.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Action {
-    /// Something goes wrong, or is mended.
+    /// A fault, or the recovery from one.
     Fault(Fault),
-    /// A client asks something.
+    /// A client request.
     Ask(Operation),
 }
 
-/// One question of a client.
+/// One request of a client.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Operation {
-    /// Index of the client in [`Scenario::clients`]. A client that still waits for an answer asks
-    /// as soon as it has it.
+    /// Index of the client in [`Scenario::clients`]. If the client has a request in flight, this
+    /// one is sent after it.
     pub client: usize,
-    /// The node it asks; `None` = the one that it is connected to, else the first.
+    /// The node to send it to; `None` means the connected node, or else the first.
     pub via: Option<Place>,
-    /// What it asks.
+    /// The request.
     pub request: Request,
-    /// Level of consistency.
+    /// The consistency level.
     pub level: Level,
-    /// What the answer must be; `None` = anything that keeps the promises.
+    /// The expected reply; `None` accepts any reply that violates no invariant.
     pub expect: Option<Answered>,
 }
 
-/// What a client can ask.
+/// A client request.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Request {
-    /// Reads a key: the one value that a plain reader is shown, or all siblings with a context.
+    /// Reads a key: either the winning value, or all siblings with a causal context.
     Get {
-        /// Of which key.
+        /// The key to read.
         key: Key,
-        /// Whether all siblings are asked for.
+        /// Whether to return all siblings.
         siblings: bool,
     },
-    /// Writes a value that no other write of the key in the scenario has.
+    /// Writes a value, which must be unique among the scenario's writes of the key.
     Set {
-        /// Of which key.
+        /// The key to write.
         key: Key,
         /// The value.
         value: Bytes,
-        /// What the writer says it has seen.
+        /// The causal context to send.
         context: Context,
-        /// How long the value lasts, in whole milliseconds as microseconds; 0 = for ever.
+        /// The TTL in microseconds, a whole number of milliseconds; 0 means no expiry.
         ttl_us: u64,
     },
-    /// Deletes what the context covers.
+    /// Deletes the values that the context covers.
     Delete {
-        /// Which key.
+        /// The key to delete.
         key: Key,
-        /// What the deleter says it has seen.
+        /// The causal context to send.
         context: Context,
     },
-    /// Gives the value that is there another end.
+    /// Changes the expiry of the current value.
     Expire {
-        /// Of which key.
+        /// The key to change.
         key: Key,
-        /// How long it lasts from now on, as that of [`Request::Set`]; 0 = for ever.
+        /// The new TTL, as in [`Request::Set`]; 0 means no expiry.
         ttl_us: u64,
-        /// What must be true of the end that it has: a word of [`ONLY_IF`].
+        /// The condition on the current expiry, one of [`ONLY_IF`].
         only_if: &'static str,
     },
-    /// Writes several keys, all or none.
+    /// Writes an atomic batch.
     Bulk {
-        /// Keys, each once, and their values.
+        /// Distinct keys and their values.
         items: Vec<(Key, Bytes)>,
-        /// Whether it is to be refused where no node owns all of its keys.
+        /// Whether to require isolation, which is refused if no node owns all of the keys.
         isolated: bool,
-        /// How long they last, as that of [`Request::Set`].
+        /// The TTL, as in [`Request::Set`].
         ttl_us: u64,
     },
-    /// Walks all keys, page by page; each page is asked of the next node.
+    /// Scans all keys, requesting each page from the next node.
     Scan {
-        /// Most keys of a page.
+        /// Maximum keys per page.
         limit: u32,
     },
-    /// Asks how many keys there are.
+    /// Counts the keys.
     Count,
-    /// Asks what every replica holds of a key.
+    /// Asks every replica for its versions of a key.
     Explain {
-        /// Of which key.
+        /// The key to explain.
         key: Key,
     },
 }
 
-/// The conditions of [`Request::Expire`], in the words of Redis; empty = none.
+/// The conditions of [`Request::Expire`], named as in Redis; empty means unconditional.
 pub const ONLY_IF: [&str; 6] = ["", "nx", "xx", "gt", "lt", "xx lt"];
 
-/// What a writer says that it has seen.
+/// The causal context that a writer sends.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Context {
-    /// Nothing is said: the rule for plain writers applies.
+    /// No context: the rule for plain writes applies.
     Absent,
-    /// An empty context: it has seen nothing.
+    /// An empty context: the writer has seen nothing.
     Empty,
-    /// The context of the client's last read of the key with siblings, however old it is; as
-    /// [`Context::Absent`] where there was none. It is stale where others have written since, and
-    /// used again where the client itself has.
+    /// The context from the client's last read of the key with siblings, however old, or
+    /// [`Context::Absent`] if there was none. It is stale if others have written since, and reused
+    /// if the client itself has.
     LastRead,
     /// A token that no reply gave for this key.
     Forged(Forgery),
@@ -148,19 +147,19 @@ pub enum Context {
 /// A token that a client made up, or took from elsewhere.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Forgery {
-    /// A token of another cluster: it names events that never were here.
+    /// A token from another cluster, which names events that never existed here.
     OtherCluster,
-    /// It names events of some member that are still to come. That member refuses it as a leader;
-    /// through others the key may lose what it covers, and no other key does.
+    /// A token that names future events of a member. That member refuses it when it coordinates the
+    /// write. Through other nodes, this key may lose the covered values, but no other key may.
     Future,
     /// The token of the client's last read of another key.
     OtherKey,
-    /// The token of the client's last read of the key, with one letter changed.
+    /// The token of the client's last read of the key, with one character changed.
     Damaged,
 }
 
 impl Context {
-    /// Every context by its word in scenario files, and what a writer says by it.
+    /// Every context, with its name in scenario files and a description.
     pub const ALL: [(&'static str, Self, &'static str); 7] = [
         ("absent", Self::Absent, "says nothing: the rule for plain writers applies"),
         ("empty", Self::Empty, "says that it has seen nothing"),
@@ -184,51 +183,51 @@ impl Context {
     ];
 }
 
-/// What an answer must be.
+/// The expected reply to a request.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Answered {
-    /// It succeeds.
+    /// The request succeeds.
     Ok,
-    /// It is refused: nothing was applied.
+    /// The request is refused, and nothing was applied.
     Refused,
-    /// Nobody can tell: no answer, or one that says so.
+    /// The outcome is unknown: there is no reply, or the reply says so.
     Unknown,
-    /// A read that shows exactly these values, in any order; none = the key is absent.
+    /// A read returns exactly these values, in any order; empty means that the key is absent.
     Values(Vec<Bytes>),
 }
 
-/// What must hold once everything is mended and every client has its answer.
+/// A condition that must hold once all faults are healed and all requests are answered.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Expectation {
-    /// All replicas of every key answer alike within so many microseconds of the mending.
+    /// The replicas of every key converge within this many microseconds of healing.
     Converged(u64),
-    /// A key holds exactly these values, in any order; none = it is absent.
+    /// A key has exactly these values, in any order; empty means that it is absent.
     Values(Key, Vec<Bytes>),
 }
 
 impl Scenario {
-    /// The random run of a seed, with faults of every family in about half of all seeds.
+    /// The random scenario of a seed; each fault family is enabled in about half of all seeds.
     pub fn random(seed: u64) -> Self {
         Self::of(format!("random seed {seed}"), Options::swarm(seed))
     }
 
-    /// A world in which nothing happens but what its options draw.
+    /// A scenario without steps, with only the random load and faults of its options.
     pub fn of(name: impl Into<String>, options: Options) -> Self {
         let (clients, steps, expects) = (Vec::new(), Vec::new(), Vec::new());
         Self { name: name.into(), options, clients, steps, expects }
     }
 
-    /// Number of steps in which something goes wrong.
+    /// Number of fault steps.
     pub fn faults(&self) -> usize {
         self.steps.iter().filter(|step| matches!(step.action, Action::Fault(_))).count()
     }
 
-    /// Number of questions that clients ask in steps.
+    /// Number of request steps.
     pub fn operations(&self) -> usize {
         self.steps.len() - self.faults()
     }
 
-    /// The same world, where everything that was drawn on top is written down instead.
+    /// The same scenario with its random load and faults replaced by these recorded steps.
     pub(super) fn written_down(&self, steps: Vec<Step>) -> Self {
         let mut clients = self.clients.clone();
         clients.extend((1..=self.options.clients).map(|number| format!("c{number}")));
@@ -238,7 +237,7 @@ impl Scenario {
 }
 
 impl Request {
-    /// Every key that it is about.
+    /// The keys that the request names.
     pub fn keys(&self) -> Vec<&Key> {
         match self {
             Self::Get { key, .. }
@@ -251,8 +250,8 @@ impl Request {
         }
     }
 
-    /// A number of its own, whatever else is asked in the run: what is decided by it stays so when
-    /// other steps are left out.
+    /// A fingerprint of this request alone, so that decisions based on it stay the same when the
+    /// shrinker drops other steps.
     pub(super) fn mark(&self) -> u64 {
         let mut print = Fingerprint::default();
         for key in self.keys() {
@@ -271,7 +270,7 @@ impl Request {
         print.finish()
     }
 
-    /// Number of its writes, each of which has a name in the history.
+    /// Number of writes in the request; each gets its own id in the history.
     pub(super) fn writes(&self) -> u64 {
         match self {
             Self::Set { .. } | Self::Delete { .. } | Self::Expire { .. } => 1,

@@ -1,7 +1,7 @@
-//! What a random run is made of, drawn from its seed.
+//! Simulation options, and their random generation from a seed.
 //!
-//! Swarm sampling: each family of faults is absent in about half of the seeds, so that what one
-//! family hides another run shows. Source: Groce et al., "Swarm Testing", ISSTA 2012.
+//! Swarm testing: each fault family is disabled in about half of the seeds, so that a bug that one
+//! family masks shows up in another run. Source: Groce et al., "Swarm Testing", ISSTA 2012.
 
 use rand::rngs::Xoshiro256PlusPlus;
 use rand::{RngExt as _, SeedableRng as _};
@@ -13,11 +13,11 @@ use crate::shard::SyncConfig;
 use crate::sim::world::disk::DiskFaults;
 use crate::sim::world::network::NetworkFaults;
 
-/// Everything that a run needs beside its seed. Times in virtual microseconds.
+/// The parameters of a run. Times are in virtual microseconds.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[expect(clippy::struct_excessive_bools, reason = "each holds or not, whatever the others say")]
 pub struct Options {
-    /// Where all chance of the run comes from.
+    /// The seed of all randomness in the run.
     pub seed: u64,
     /// Nodes, 1 to 16.
     pub nodes: usize,
@@ -25,111 +25,109 @@ pub struct Options {
     pub shards: u16,
     /// Partitions of the ring.
     pub partitions: u16,
-    /// Copies of each key.
+    /// The replication factor.
     pub replicas: u8,
-    /// Time between two rounds of gossip of a node, in whole milliseconds.
+    /// Gossip interval, a whole number of milliseconds.
     pub gossip_us: u64,
-    /// Bytes of a log segment.
+    /// Size of a log segment.
     pub segment_bytes: u64,
-    /// Bytes of records that a node keeps in memory; it reads all others from its disk.
+    /// Size of a node's record cache; other records are read from disk.
     pub cache_bytes: usize,
-    /// Events that a node can name to who missed them; the keys of others have to be compared.
+    /// Size of the dot log, in events. Anti-entropy falls back to comparing keys for older ones.
     pub dots_named: usize,
-    /// Keys that replicas compare at a time, at most a page.
+    /// Keys per round of anti-entropy key comparison, at most one page.
     pub range_keys: u16,
-    /// What a node may keep for others that did not acknowledge it, in bytes.
+    /// Maximum size of a node's hints, in bytes.
     pub hint_bytes: u64,
-    /// How long clients work and faults happen, after the birth of the cluster.
+    /// Duration of the load and faults, from cluster bootstrap.
     pub duration_us: u64,
-    /// Clients that draw what they ask, each with one operation under way at a time.
+    /// Number of random clients, each with one request in flight at a time.
     pub clients: usize,
-    /// How many operations they begin in a second, all together, while every answer comes at once.
+    /// Total request rate of the random clients, assuming instant replies.
     pub ops_per_s: u64,
-    /// Of ten operations that a client draws, how many go through another node than the last one.
+    /// Random operations, out of ten, for which the client picks a new node.
     pub roams: u8,
-    /// Keys that clients compete for.
+    /// Number of keys that the random clients use.
     pub keys: usize,
-    /// Of ten keys that clients have just read, how many they delete at once.
+    /// Reads, out of ten, after which the client deletes the key at once.
     pub regrets: u8,
-    /// Whether some keys are asked for often and others hardly ever.
+    /// Whether key popularity is skewed rather than uniform.
     pub skewed: bool,
-    /// Whether clients move on from key to key: those of before stay as they are.
+    /// Whether clients use a sliding window of keys, leaving earlier keys untouched.
     pub moves_on: bool,
-    /// Of a hundred operations that clients draw, how many are bulks.
+    /// Percentage of random operations that are batches.
     pub bulks: u8,
-    /// Of ten bulks that clients draw, how many wait for one replica only, besides those that do
-    /// anyway.
+    /// Random batches, out of ten, that are forced to level `one`, besides those that draw that
+    /// level anyway.
     pub hasty: u8,
-    /// Of a hundred writes that clients draw, how many write what ends.
+    /// Percentage of random writes that have a TTL.
     pub ends: u8,
-    /// How long what ends lasts at most.
+    /// Maximum TTL.
     pub ttl_us: u64,
-    /// How often clients send each write, under one id and through one node after the other.
+    /// Attempts per write, sent under one request id through successive nodes.
     pub tries: u8,
-    /// Whether clients carry what they have seen from node to node. Then they ask for fewer
-    /// replicas.
+    /// Whether clients use session tokens. If so, they use level `one` more often.
     pub sessions: bool,
-    /// How links behave.
+    /// Network latency and fault rates.
     pub network: NetworkFaults,
-    /// How disks behave.
+    /// Disk fault rates and capacity.
     pub disk: DiskFaults,
-    /// Longest time of one disk operation.
+    /// Maximum latency of a disk operation.
     pub disk_us: u64,
-    /// Whether at the end some nodes stay down until a healed majority has answered without them.
+    /// Whether some nodes stay down at the end until a healed majority has shown liveness.
     pub core_first: bool,
-    /// Times that a node dies while the cluster is about to be born.
+    /// Number of node crashes during cluster bootstrap.
     pub birth_crashes: usize,
-    /// Mean time between two faults of each kind; 0 = never.
+    /// Mean time between process crashes. For this and the other fault intervals, 0 means never.
     pub crash_every_us: u64,
-    /// Likewise: power goes at one or more nodes.
+    /// Mean time between power losses, at one or more nodes.
     pub power_every_us: u64,
-    /// Likewise: the network falls apart for a while.
+    /// Mean time between network partitions.
     pub partition_every_us: u64,
-    /// Likewise: a node stands still for a while.
+    /// Mean time between process pauses.
     pub pause_every_us: u64,
-    /// Likewise: a wall clock jumps.
+    /// Mean time between wall-clock faults.
     pub clock_every_us: u64,
     /// Largest jump of a wall clock, in milliseconds.
     pub clock_jump_ms: i64,
-    /// The mistake that the core suffers from, in a build that can plant one.
+    /// The bug planted in the core; requires a build with planted bugs.
     pub planted: Option<Bug>,
-    /// Likewise: the way from one node to another is clogged, or a message on it is cut short.
+    /// Mean time between link faults: a clogged link or a truncated message.
     pub link_every_us: u64,
-    /// Likewise: a node is slow for a while.
+    /// Mean time between node slowdowns.
     pub slow_node_every_us: u64,
-    /// Likewise: a node is started anew with other settings.
+    /// Mean time between restarts with different settings.
     pub settings_every_us: u64,
-    /// Likewise: the disk of a node is emptied, or replaced by an older copy.
+    /// Mean time between operator mistakes, such as wiping a disk or restoring an old backup.
     pub operator_every_us: u64,
-    /// Likewise: a node is asked for a new bucket, on which all must agree.
+    /// Mean time between bucket creations, which require consensus on a new layout.
     pub layout_every_us: u64,
-    /// How long things go wrong before the cluster is born; then they are mended.
+    /// Duration of the faults during cluster bootstrap, after which they are healed.
     pub birth_trouble_us: u64,
-    /// Likewise: a bit rots on some disk.
+    /// Mean time between bit rot faults.
     pub rot_every_us: u64,
-    /// Likewise: one operation of a disk fails.
+    /// Mean time between disk I/O errors.
     pub disk_error_every_us: u64,
-    /// Likewise: a write is acknowledged, and lost or gone elsewhere.
+    /// Mean time between lost or misdirected writes.
     pub astray_every_us: u64,
-    /// Likewise: a disk is full for a while.
+    /// Mean time between disk-full periods.
     pub disk_full_every_us: u64,
-    /// Likewise: a disk is slow or stuck for a while.
+    /// Mean time between periods in which a disk is slow or stuck.
     pub slow_disk_every_us: u64,
-    /// Likewise: a client sends half a request.
+    /// Mean time between truncated client requests.
     pub client_every_us: u64,
-    /// Of a thousand writes that clients draw, how many carry a token that nobody gave them.
+    /// Random writes, per thousand, that carry a forged context token.
     pub forgeries: u16,
-    /// Of a thousand operations that clients draw, how many are walks over all keys, counts and
-    /// explanations.
+    /// Random operations, per thousand, that are SCAN, COUNT or EXPLAIN.
     pub looks: u16,
-    /// Of a thousand values that clients draw, how many have up to 9 KiB.
+    /// Random values, per thousand, that are large (up to 9 KiB).
     pub large: u16,
-    /// Nodes that start after the birth of the cluster; they join it, and hold nothing.
+    /// Number of nodes that join after bootstrap; they own no partitions.
     pub newcomers: usize,
 }
 
 impl Options {
-    /// A run in which nothing goes wrong.
+    /// Options for a run without faults.
     pub fn calm(seed: u64) -> Self {
         Self {
             seed,
@@ -188,17 +186,17 @@ impl Options {
         }
     }
 
-    /// Longest pause of a client between two operations.
+    /// Maximum think time of a client between two operations.
     pub(in crate::sim) fn pause_us(&self) -> u64 {
         (2_000_000 * self.clients as u64 / self.ops_per_s.max(1)).max(2)
     }
 
-    /// Number of nodes that start first, one at least.
+    /// Number of founding nodes, at least one.
     pub(in crate::sim) fn founders(&self) -> usize {
         self.nodes.saturating_sub(self.newcomers).max(1)
     }
 
-    /// The same world, where nothing is drawn on top of what a scenario says.
+    /// The same options without random clients or random faults.
     pub(in crate::sim) fn without_draws(self) -> Self {
         Self {
             clients: 0,
@@ -222,7 +220,7 @@ impl Options {
         }
     }
 
-    /// The run of a seed: every family of faults is in it or not by the toss of a coin.
+    /// Random options for a seed; a coin toss enables or disables each fault family.
     pub fn swarm(seed: u64) -> Self {
         let mut rng = Xoshiro256PlusPlus::seed_from_u64(seed);
         let mut options = Self::calm(seed);
@@ -267,18 +265,18 @@ impl Options {
             if rng.random() { rng.random_range(500_000..=5_000_000) } else { 0 };
         options.forgeries = [0, 0, 10, 50][rng.random_range(0..4)];
         options.large = [0, 10, 40, 150][rng.random_range(0..4)];
-        // The others must have rows of their own without it.
+        // The founding nodes must be enough to fill the replica sets without the newcomer.
         let may_come_later = options.replicas < 4 && rng.random_range(0..4_u8) == 0;
         options.newcomers = usize::from(may_come_later);
         options.looks = [0, 10, 30, 100][rng.random_range(0..4)];
         options.tries = [1, 1, 2, 3][rng.random_range(0..4)];
         options.dots_named = [16, DOTS_NAMED_MAX, DOTS_NAMED_MAX][rng.random_range(0..3)];
         options.sessions = rng.random();
-        // What is written last of a key is what its replicas must agree on by themselves.
+        // For a rarely used key, replicas must converge on the last write without client traffic.
         options.skewed = rng.random();
         options.roams = [1, 1, 5][rng.random_range(0..3)];
         options.hasty = [0, 0, 8][rng.random_range(0..3)];
-        // In a log that hardly grows nothing comes after what matters for long.
+        // With a slow-growing log, important records stay in the tail for a long time.
         if rng.random_range(0..8_u8) == 0 {
             options.ops_per_s /= 10;
         }
@@ -294,7 +292,7 @@ impl Options {
         options.in_theme(rng.random_range(0..16))
     }
 
-    /// Some worlds are about one thing, which the others hardly ever come to.
+    /// Some seeds use a theme that targets a situation which the general mix rarely reaches.
     fn in_theme(self, theme: u8) -> Self {
         match theme {
             0 => self.with_batches_on_full_disks(),
@@ -306,7 +304,7 @@ impl Options {
         }
     }
 
-    /// Most disks are full and slow while batches are logged, so that few nodes have their logs.
+    /// Most disks are full and slow while batches are logged, so few nodes hold each batch log.
     fn with_batches_on_full_disks(self) -> Self {
         Self {
             segment_bytes: 16 * 1024,
@@ -320,7 +318,7 @@ impl Options {
         }
     }
 
-    /// Nothing but the end of logs rots, right after long values have let one be compacted.
+    /// The only fault is rot in the log's tail, right after large values have triggered compaction.
     fn with_an_end_that_rots(self) -> Self {
         Self {
             nodes: self.nodes,
@@ -336,7 +334,7 @@ impl Options {
         }
     }
 
-    /// Somebody empties a disk, restores an old copy of it or deletes a file, again and again.
+    /// Operators repeatedly wipe a disk, restore an old backup or delete a file.
     fn with_careless_operators(self) -> Self {
         Self {
             nodes: self.nodes,
@@ -355,8 +353,8 @@ impl Options {
         }
     }
 
-    /// Clients delete on one side of a cut what they have just read on the other. Nobody can name
-    /// what others missed or keeps it for them, so that replicas have to compare their keys.
+    /// Clients delete on one side of a network partition a key that they just read on the other.
+    /// The dot log and hints are disabled, so anti-entropy must compare keys.
     fn with_regrets(self) -> Self {
         Self {
             nodes: self.nodes,
@@ -375,7 +373,7 @@ impl Options {
         }
     }
 
-    /// Members are often away. Of what others keep for them some has no room, and some rots.
+    /// Replicas are often unreachable; some of their hints exceed the size limit, and some rot.
     fn with_hints_that_rot(self) -> Self {
         Self {
             replicas: 3,
@@ -390,7 +388,7 @@ impl Options {
     }
 }
 
-/// Errors that end the process: it never tries again what failed.
+/// Draws disk error rates. A failed write or fsync stops the process and is never retried.
 fn draw_disk(disk: &mut DiskFaults, rng: &mut Xoshiro256PlusPlus) {
     let mut chance = |most: u32| {
         let drawn = rng.random_range(0..=most);
@@ -399,7 +397,7 @@ fn draw_disk(disk: &mut DiskFaults, rng: &mut Xoshiro256PlusPlus) {
     disk.write_error = chance(1_000);
     disk.sync_error = chance(1_000);
     disk.open_error = chance(10_000);
-    // A bit that is misread counts as rot where the second look is wrong too.
+    // A misread bit counts as corruption if the second read is wrong too.
     disk.read_error = chance(1_000);
     disk.read_flip = chance(1_000);
 }
@@ -411,7 +409,7 @@ fn draw_network(network: &mut NetworkFaults, rng: &mut Xoshiro256PlusPlus) {
         if rng.random() { drawn } else { 0 }
     };
     network.loss = chance(100_000);
-    // Of those that lose anything a few lose so much that hardly a question has all its answers.
+    // A few lossy runs lose so much that hardly any request gets all of its responses.
     if network.loss > 80_000 {
         network.loss = 200_000;
     }

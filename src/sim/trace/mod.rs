@@ -1,15 +1,15 @@
-//! What happened, as a rolling hash that two runs can compare and, on demand, as a list in which
-//! each event names what brought it about.
+//! The event trace: a rolling hash for comparing runs and, on demand, a list of events with their
+//! causes.
 //!
-//! The hash takes in every event of the world with its time, place, kind and payload, so two runs
-//! that differ anywhere differ from there on. A mark every 1,024 events lets a comparison find the
-//! block of the first difference without keeping the events.
+//! The hash covers the time, lane, kind and payload of every event, so two runs that diverge
+//! anywhere differ from there on. A checkpoint of the hash every 1,024 events lets a comparison
+//! find the block of the first difference without keeping the events.
 //!
-//! What happened before what (Lamport, "Time, Clocks, and the Ordering of Events in a Distributed
-//! System", CACM 1978): the events of one lane follow one another, over all lives of a node, for
-//! its disk outlives its processes; and each event follows its cause on another lane, which the
-//! world carries in its queue beside the bytes, never in them. The world itself is no lane: two
-//! faults do not bring one another about. Invariant: a cause has a smaller id than its effect.
+//! Happened-before order (Lamport, "Time, Clocks, and the Ordering of Events in a Distributed
+//! System", CACM 1978): the events of one lane are ordered, even across restarts, because a node's
+//! disk outlives its processes. Each event also follows its cause on another lane, which the event
+//! queue carries beside the message bytes, never in them. World events are not ordered: one fault
+//! does not cause another. Invariant: a cause has a smaller id than its effect.
 
 pub(super) mod payload;
 
@@ -20,62 +20,62 @@ use super::world::network::Place;
 use crate::hash::Key;
 use payload::{Facts, Said};
 
-/// Events between two marks.
+/// Number of events between hash checkpoints.
 pub const MARK_EVENTS: u64 = 1_024;
 
-/// The number of a kept event, in the order in which they happened.
+/// The index of a kept event, in chronological order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct EventId(pub usize);
 
-/// Where an event happens.
+/// The participant at which an event happens.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Lane {
     /// At a node.
     Node(Place),
     /// At a client.
     Client(usize),
-    /// To the network or to all; and what the oracles find.
+    /// The network or the whole cluster; also used for violations.
     World,
 }
 
 /// One event of a run.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TraceEvent {
-    /// Virtual microseconds since the beginning.
+    /// Virtual microseconds since the start.
     pub at_us: u64,
-    /// Where.
+    /// Where the event happened.
     pub lane: Lane,
-    /// What kind of event it is, from a fixed list of words.
+    /// The kind of event, from a fixed list of names.
     pub kind: &'static str,
-    /// The rest, for people.
+    /// A human-readable description.
     pub text: String,
-    /// The keys that it is about.
+    /// The keys involved.
     pub keys: Vec<Key>,
-    /// What brought it about, where that is not merely what its lane did before.
+    /// The event's cause, if that is not simply the previous event of its lane.
     pub cause: Option<EventId>,
-    /// The rest, for programs.
+    /// Structured details.
     pub facts: Facts,
 }
 
-/// The record of a run.
+/// The event trace of a run.
 #[derive(Clone, Debug)]
 pub struct Trace {
     hash: u128,
     events: u64,
     marks: Vec<u128>,
     kept: Option<Vec<TraceEvent>>,
-    /// What is happening now came of this.
+    /// The cause of the next event.
     cause: Option<EventId>,
 }
 
 impl Trace {
-    /// An empty record; `keep` = with the events themselves.
+    /// An empty trace. With `keep`, it stores the events as well as their hash.
     pub fn new(keep: bool) -> Self {
         let kept = keep.then(Vec::new);
         Self { hash: OFFSET, events: 0, marks: Vec::new(), kept, cause: None }
     }
 
-    /// Takes in one event. `text` is made only where events are kept.
+    /// Hashes and records one event. `text` is called only if events are kept.
     pub fn note(
         &mut self,
         at_us: u64,
@@ -96,7 +96,8 @@ impl Trace {
         self.keep(at_us, lane, kind, || Said::text(text()));
     }
 
-    /// Keeps, where events are kept, one that follows from those which the hash takes in.
+    /// Stores an event, if events are kept, without hashing it. It must be determined by hashed
+    /// events.
     pub(super) fn keep(
         &mut self,
         at_us: u64,
@@ -111,24 +112,24 @@ impl Trace {
         self.cause = Some(id);
     }
 
-    /// Says more of the event that was kept last.
+    /// Replaces the details of the last kept event.
     pub(super) fn explain(&mut self, said: impl FnOnce() -> Said) {
         let Some(last) = self.kept.as_mut().and_then(|kept| kept.last_mut()) else { return };
         let Said { text, keys, facts } = said();
         *last = TraceEvent { text, keys, facts, ..last.clone() };
     }
 
-    /// What brought about whatever happens next.
+    /// The cause of the next event.
     pub(super) fn cause(&self) -> Option<EventId> {
         self.cause
     }
 
-    /// Something begins to happen that came of `cause`.
+    /// Sets the cause of the next event.
     pub(super) fn resume(&mut self, cause: Option<EventId>) {
         self.cause = cause;
     }
 
-    /// The events that `event` may have been brought about by, and itself.
+    /// The causal past of `event`, including itself.
     pub fn causal_past(&self, event: EventId) -> BTreeSet<EventId> {
         let before = self.before_on_lane();
         let mut past = BTreeSet::new();
@@ -143,7 +144,7 @@ impl Trace {
         past
     }
 
-    /// For each event the one before it on its lane.
+    /// Each event's predecessor on its lane.
     fn before_on_lane(&self) -> Vec<Option<EventId>> {
         let mut last = std::collections::BTreeMap::new();
         let before = (0..).zip(self.events()).map(|(index, event)| match event.lane {
@@ -163,18 +164,18 @@ impl Trace {
         self.events
     }
 
-    /// Whether nothing has happened.
+    /// Whether the trace has no events.
     pub fn is_empty(&self) -> bool {
         self.events == 0
     }
 
-    /// The events, where they are kept.
+    /// The kept events; empty if events are not kept.
     pub fn events(&self) -> &[TraceEvent] {
         self.kept.as_deref().unwrap_or_default()
     }
 
-    /// The number of the first event by which two kept records differ, or of the first block of
-    /// [`MARK_EVENTS`] where only their marks can tell. `None` = they are equal.
+    /// The index of the first differing event if both traces keep their events, else the start of
+    /// the first differing block of [`MARK_EVENTS`]. `None` if they are equal.
     pub fn first_difference(&self, other: &Self) -> Option<u64> {
         if self.hash == other.hash && self.events == other.events {
             return None;
@@ -222,7 +223,7 @@ impl From<Option<Place>> for Lane {
     }
 }
 
-/// Lanes as people number them, from 1; the world has no name.
+/// Nodes and clients are numbered from 1; the world lane has no name.
 impl fmt::Display for Lane {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
@@ -233,7 +234,7 @@ impl fmt::Display for Lane {
     }
 }
 
-/// Offset and prime of the 128-bit FNV hash; mixing words instead of bytes is ours.
+/// Offset and prime of the 128-bit FNV hash. Unlike FNV, the trace mixes words instead of bytes.
 const OFFSET: u128 = 0x6c62_272e_07bb_0142_62b8_2175_6295_c58d;
 const PRIME: u128 = 0x0000_0000_0100_0000_0000_0000_0000_013b;
 

@@ -1,8 +1,7 @@
-//! What a kept event says beside its time and place: its words for people, and the facts from which
-//! reports draw.
+//! Details of kept trace events: human-readable text, and structured facts for reports.
 //!
-//! All of it is made from the bytes that crossed a hop and only where events are kept, so a run
-//! that keeps nothing pays nothing.
+//! They are decoded from the bytes actually sent, and only if events are kept, so other runs pay
+//! nothing for them.
 
 use std::fmt::Write as _;
 
@@ -19,118 +18,118 @@ use crate::sim::faults::Fault;
 use crate::sim::world::network::Place;
 use crate::wire::peer::{self, Frame};
 
-/// Longest text of a value that reports show in full.
+/// Reports truncate values longer than this.
 const TEXT_BYTES_MAX: usize = 60;
 
-/// What a kept event is given to say.
+/// The details of a kept event.
 #[derive(Clone, Debug, Default)]
 pub(in crate::sim) struct Said {
-    /// For people.
+    /// A human-readable description.
     pub(in crate::sim) text: String,
-    /// The keys that it is about.
+    /// The keys involved.
     pub(in crate::sim) keys: Vec<Key>,
-    /// For programs.
+    /// Structured details.
     pub(in crate::sim) facts: Facts,
 }
 
 impl Said {
-    /// Words alone.
+    /// Details that consist only of text.
     pub(in crate::sim) fn text(text: impl Into<String>) -> Self {
         Self { text: text.into(), ..Self::default() }
     }
 }
 
-/// The facts of an event.
+/// The structured details of a trace event.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub enum Facts {
-    /// There is no more to it than its text.
+    /// The event has only its text.
     #[default]
     Nothing,
-    /// A client asks a node.
+    /// A client sends a request to a node.
     Asked {
-        /// Which node.
+        /// The destination node.
         place: Place,
-        /// Whether its answer is part of the verdict over the run.
+        /// Whether it is one of the run's final reads.
         verdict: bool,
     },
-    /// A question of a client is there.
+    /// A node receives a client's request.
     Heard {
-        /// Whose.
+        /// The client's index.
         client: usize,
     },
-    /// An answer leaves a node, arrives at its client, or never will.
+    /// A reply leaves a node or reaches its client, or the client gives up on it.
     Answered {
-        /// Whose question it answers.
+        /// The client's index.
         client: usize,
-        /// What it says of the outcome.
+        /// The reported outcome.
         outcome: Told,
-        /// The values that it shows.
+        /// The values returned.
         values: Vec<String>,
     },
-    /// A message between nodes leaves.
+    /// A node sends a message to another node.
     Sent {
-        /// For whom.
+        /// The destination node.
         to: Place,
-        /// Number of copies that will arrive, if they find somebody.
+        /// Number of copies that the network will deliver.
         copies: usize,
-        /// Whether the network is cut there.
+        /// Whether the link is cut.
         cut: bool,
-        /// What is in it; `None` = talk of the control plane.
+        /// The contents; `None` for a control-plane message.
         parcel: Option<Parcel>,
     },
     /// A message between nodes arrives.
     Arrived {
-        /// From whom.
+        /// The sending node.
         from: Place,
-        /// Whether a process is there that takes it.
+        /// Whether a process is there to receive it.
         heard: bool,
     },
     /// A node puts an object into its table, and hands it to its log.
     Put {
-        /// The new event, where this node leads the write.
+        /// The new event, if this node coordinates the write.
         minted: Option<Dot>,
-        /// Events of the key that were not known here before.
+        /// Events of the key that are new to this node.
         learnt: Vec<Dot>,
-        /// Siblings that are not kept any more.
+        /// Siblings that the put removes.
         replaced: Vec<Dot>,
-        /// Siblings that are kept, with their values.
+        /// The remaining siblings, with their values.
         held: Vec<(Dot, Bytes)>,
     },
     /// These puts are durable.
     Durable(Vec<EventId>),
-    /// From here on nothing passes from the first to the second of each.
+    /// The directed links that are cut from now on.
     Cuts(Vec<(Place, Place)>),
-    /// Something goes wrong, or is mended.
+    /// A fault, or the recovery from one.
     Fault(Fault),
-    /// A promise is broken: which of the outcome's violations it is.
+    /// A violation, by its index in the outcome's list.
     Violation(usize),
 }
 
-/// What a client is told of the outcome.
+/// The outcome reported to a client.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Told {
-    /// It succeeded.
+    /// The request succeeded.
     Ok,
     /// Nothing was applied.
     Refused,
-    /// Nobody can tell.
+    /// The outcome is unknown.
     Unknown,
 }
 
-/// What a message between shards says.
+/// A summary of a message between shards.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Parcel {
-    /// Its name, as people say it.
+    /// The message's name in reports.
     pub name: &'static str,
-    /// Matches an answer to its question.
+    /// Matches a response to its request.
     pub call: Option<CallId>,
-    /// Whether it answers.
+    /// Whether the message is a response.
     pub answers: bool,
-    /// Values that it carries.
+    /// The values that the message carries.
     pub carries: Vec<(Key, Dot, Bytes)>,
 }
 
-/// What a client asks, from the line that it sends.
+/// Describes a request that a client sends, from its JSON line.
 pub(in crate::sim) fn asked(line: &[u8], place: Place, verdict: bool) -> Said {
     let question: Value = serde_json::from_slice(line).unwrap_or_default();
     let text_of = |value: &Value, field: &str| value[field].as_str().map(str::to_owned);
@@ -157,12 +156,12 @@ pub(in crate::sim) fn asked(line: &[u8], place: Place, verdict: bool) -> Said {
     Said { text, keys, facts: Facts::Asked { place, verdict } }
 }
 
-/// What a node is asked.
+/// Describes a request that a node receives.
 pub(in crate::sim) fn heard(line: &[u8], client: usize) -> Said {
     Said { facts: Facts::Heard { client }, ..asked(line, 0, false) }
 }
 
-/// What a node answers. The question knows the keys.
+/// Describes a reply. Its keys are taken from the request later.
 pub(in crate::sim) fn answered(bytes: &[u8], client: usize) -> Said {
     let answer: Value = serde_json::from_slice(bytes).unwrap_or_default();
     let outcome = match (answer["ok"].as_bool(), answer["outcome"].as_str()) {
@@ -185,13 +184,13 @@ pub(in crate::sim) fn answered(bytes: &[u8], client: usize) -> Said {
     Said { text, keys: Vec::new(), facts: Facts::Answered { client, outcome, values } }
 }
 
-/// No answer will come to a client.
+/// Describes a request that gets no reply.
 pub(in crate::sim) fn silence(client: usize) -> Said {
     let facts = Facts::Answered { client, outcome: Told::Unknown, values: Vec::new() };
     Said { facts, ..Said::text("no answer") }
 }
 
-/// What a frame says that leaves.
+/// Describes an outgoing frame.
 pub(in crate::sim) fn sent(bytes: &[u8], to: Place, copies: usize, cut: bool) -> Said {
     let parcel = match peer::decode(&mut BytesMut::from(bytes)) {
         Ok(Some(Frame::Shard(message))) => Some(message),
@@ -207,7 +206,7 @@ pub(in crate::sim) fn sent(bytes: &[u8], to: Place, copies: usize, cut: bool) ->
     Said { text, keys, facts: Facts::Sent { to, copies, cut, parcel } }
 }
 
-/// What a node puts.
+/// Describes a put.
 pub(in crate::sim) fn put(record: &Record, minted: Option<Dot>) -> Said {
     let held: Vec<(Dot, Bytes)> = entries(&record.object).collect();
     let values: Vec<String> =
@@ -234,7 +233,7 @@ fn entries(object: &Object) -> impl Iterator<Item = (Dot, Bytes)> + '_ {
     })
 }
 
-/// A value as people are shown it: how a long one begins tells it from all others.
+/// Truncates a long value for display; its prefix identifies it.
 fn short(value: &str) -> String {
     match value.split_at_checked(TEXT_BYTES_MAX) {
         Some((start, rest)) if !rest.is_empty() => {
@@ -244,12 +243,12 @@ fn short(value: &str) -> String {
     }
 }
 
-/// What goes wrong, or is mended.
+/// Describes a fault.
 pub(in crate::sim) fn fault(fault: &Fault) -> Said {
     Said { facts: Facts::Fault(fault.clone()), ..Said::text(format!("{fault:?}")) }
 }
 
-/// The keys of a message, as far as it names them, and what it carries.
+/// The keys that a message names, and a summary of its contents.
 fn open(message: &Message) -> (Vec<Key>, Parcel) {
     let (name, call, answers) = name_of(message);
     let mut keys = Vec::new();
@@ -285,7 +284,7 @@ fn open(message: &Message) -> (Vec<Key>, Parcel) {
             keys.push(key.clone());
         }
         Message::ReadReply { answer: ReadAnswer::Object(object), .. } => {
-            // The question knows the key.
+            // The key is in the request, not the response.
             let key = Key::plain("");
             carries.extend(entries(object).map(|(dot, value)| (key.clone(), dot, value)));
         }
@@ -308,7 +307,7 @@ fn open(message: &Message) -> (Vec<Key>, Parcel) {
     (keys, Parcel { name, call, answers, carries })
 }
 
-/// What people call a message, which call it belongs to, and whether it answers.
+/// A message's name in reports, its call id, and whether it is a response.
 fn name_of(message: &Message) -> (&'static str, Option<CallId>, bool) {
     match message {
         Message::Forward { call, .. } => ("forward", Some(*call), false),

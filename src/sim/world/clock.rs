@@ -1,5 +1,5 @@
-//! The wall clock of one computer: it may be wrong, run fast or slow, or stand still. What measures
-//! spans of time is another clock, and right.
+//! A host's simulated wall clock, which may be skewed, drift or freeze. The monotonic clock is
+//! separate and always correct.
 
 /// Unix time at which every simulation begins, in milliseconds: 2026-01-01T00:00:00Z.
 pub(in crate::sim) const UNIX_MS_START: u64 = 1_767_225_600_000;
@@ -7,27 +7,27 @@ pub(in crate::sim) const UNIX_MS_START: u64 = 1_767_225_600_000;
 /// A wall clock.
 #[derive(Clone, Copy, Debug, Default)]
 pub(in crate::sim) struct WallClock {
-    /// By how much it is ahead, in milliseconds.
+    /// Offset from true time, in milliseconds.
     pub(in crate::sim) skew_ms: i64,
-    /// Since when it gains how many parts in a million.
+    /// Start time and rate of the drift, in parts per million.
     drift: (u64, i64),
-    /// From when until when it stands still.
+    /// Start and end time of a freeze.
     frozen: Option<(u64, u64)>,
 }
 
 impl WallClock {
-    /// It gains so many parts in a million from now on.
+    /// Sets the drift from now on, in parts per million.
     pub(in crate::sim) fn drift(&mut self, now_us: u64, ppm: i64) {
         self.skew_ms += self.gained_ms(now_us);
         self.drift = (now_us, ppm);
     }
 
-    /// It stands still for so long.
+    /// Freezes the clock for `span_us`.
     pub(in crate::sim) fn freeze(&mut self, now_us: u64, span_us: u64) {
         self.frozen = Some((now_us, now_us + span_us));
     }
 
-    /// What it shows, in milliseconds since the Unix epoch.
+    /// The clock's reading, in milliseconds since the Unix epoch.
     pub(in crate::sim) fn unix_ms(&self, now_us: u64) -> u64 {
         let seen_us = match self.frozen {
             Some((from_us, until_us)) if now_us < until_us => from_us.min(now_us),

@@ -1,14 +1,15 @@
-//! A disk that forgets as real ones do.
+//! A simulated disk with realistic crash behaviour.
 //!
-//! Two images of everything: what the process sees (the page cache) and what is on stable storage.
-//! A dead process leaves both alone. A loss of power leaves of the unsynced writes a random subset,
-//! sector by sector, in any order; and of the unsynced names a random prefix (ordered), or a random
-//! subset, as the file system is drawn.
+//! It keeps two images of everything: the page cache, which the process sees, and stable storage. A
+//! process crash leaves both intact. A power loss keeps a random subset of the unsynced sectors, in
+//! any order. Of the unsynced directory operations it keeps a random prefix or a random subset,
+//! depending on the simulated file system.
 //!
-//! What else it does on purpose: reads, writes, syncs and names that fail (after a failed sync the
-//! pages count as clean, as on ext4 and XFS: a second sync would lie), no space, bits flipped at
-//! rest or in one read, a write that goes elsewhere or nowhere, a lost file. How long it takes is
-//! the business of the world.
+//! Other injected faults: failing reads, writes, fsyncs and directory operations; a full disk; bit
+//! flips at rest or in one read; lost and misdirected writes; and lost files. After a failed fsync
+//! the pages count as clean, as on ext4 and XFS, so a second fsync would falsely succeed. Latency
+//! is modelled by the world, not here.
+//!
 //! Source of the model: Alagappan et al., "Protocol-Aware Recovery", FAST 2018, and Pillai et al.,
 //! "All File Systems Are Not Created Equal", OSDI 2014.
 
@@ -22,13 +23,13 @@ use rand::rngs::Xoshiro256PlusPlus;
 use super::network::strikes;
 use crate::store::{DiskDone, DiskError, DiskOp, FileName};
 
-/// What a disk keeps or loses as one.
+/// The sector size: the unit that a disk writes atomically.
 pub const SECTOR_BYTES: usize = 512;
 
-/// What a loss of power leaves of what was written and not synced.
+/// The unsynced data that survives a power loss.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Unsynced {
-    /// Some of it: each sector by itself, and names as [`DiskFaults::names_reorder`] says.
+    /// A random subset of sectors, and directory operations as [`DiskFaults::names_reorder`] says.
     Random,
     /// Nothing.
     None,
@@ -36,27 +37,27 @@ pub enum Unsynced {
     All,
 }
 
-/// How often what goes wrong, each a chance in a million per operation; and how much room there is.
+/// A disk's capacity and its fault rates, in parts per million per operation.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct DiskFaults {
     /// A read returns an error.
     pub read_error: u32,
     /// A write returns an error; a part of it may have reached the page cache.
     pub write_error: u32,
-    /// A sync returns an error, and what it should have stored is gone though the cache has it.
+    /// An fsync fails; its data never reaches stable storage, although it stays in the page cache.
     pub sync_error: u32,
-    /// One bit of what a read returns is wrong; the next read is right.
+    /// A read returns one flipped bit; the next read is correct.
     pub read_flip: u32,
-    /// A file is not opened: the process has too many open.
+    /// Creating a file fails with "too many open files".
     pub open_error: u32,
-    /// Names that were not synced may survive a loss of power in any combination.
+    /// Whether unsynced directory operations may survive a power loss in any combination.
     pub names_reorder: bool,
-    /// Bytes that fit.
+    /// Capacity in bytes.
     pub capacity: u64,
 }
 
 impl Default for DiskFaults {
-    /// A disk that does what it says.
+    /// A disk without faults.
     fn default() -> Self {
         Self {
             read_error: 0,
@@ -73,28 +74,28 @@ impl Default for DiskFaults {
 /// The disk of one node. It outlives the processes that use it.
 #[derive(Clone, Debug, Default)]
 pub struct SimDisk {
-    /// What goes wrong from now on.
+    /// The current fault rates.
     pub faults: DiskFaults,
     inodes: BTreeMap<u64, Inode>,
     next_inode: u64,
     names: BTreeMap<FileName, u64>,
     stable_names: BTreeMap<FileName, u64>,
-    /// Changes of `names` since the last sync of the directory, in order.
+    /// Changes to `names` since the last directory fsync, in order.
     unsynced_names: Vec<NameChange>,
-    /// How many operations are left until one fails.
+    /// Number of operations until the injected failure.
     fails_in: Option<u64>,
-    /// Where the next write goes instead of its place; it is acknowledged all the same.
+    /// Loses or misdirects the next write, which is still acknowledged.
     astray: Option<Instead>,
-    /// Reads that failed or returned a wrong bit, since somebody last looked.
+    /// Reads that failed or returned a flipped bit, since the counter was last reset.
     pub(in crate::sim) misreads: u64,
 }
 
-/// Where a write goes that does not go to its place.
+/// The destination of a lost or misdirected write.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Instead {
-    /// It never reaches the disk.
+    /// The write never reaches the disk.
     Nowhere,
-    /// To this offset of the same file.
+    /// The write lands at this offset of the same file.
     At(u64),
 }
 
@@ -112,19 +113,19 @@ enum NameChange {
     Unbind(FileName),
 }
 
-/// What a damaged disk did, for the trace and the budget of the world.
+/// A corrupted byte range, for the trace and the fault budget.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Damage {
-    /// Which file.
+    /// The affected file.
     pub file: FileName,
-    /// Where.
+    /// Offset of the first affected byte.
     pub offset: u64,
     /// How many bytes may be wrong.
     pub bytes: u64,
 }
 
 impl SimDisk {
-    /// Carries out one operation, at the instant when the world lets it complete.
+    /// Performs one operation, at its simulated completion time.
     pub fn perform(
         &mut self,
         op: DiskOp,
@@ -186,7 +187,8 @@ impl SimDisk {
         }
     }
 
-    /// Power goes: unsynced sectors and names survive at random.
+    /// Simulates a power loss; `unsynced` selects the sectors and directory operations that
+    /// survive.
     pub fn lose_power(&mut self, unsynced: Unsynced, rng: &mut Xoshiro256PlusPlus) {
         for inode in self.inodes.values_mut() {
             inode.lose_power(unsynced, rng);
@@ -208,7 +210,7 @@ impl SimDisk {
         self.collect();
     }
 
-    /// A byte of a file that `eligible` approves, each file and each of its bytes as likely as any.
+    /// Picks a uniformly random `eligible` file, and a uniformly random byte in it.
     pub fn draw_byte(
         &self,
         rng: &mut Xoshiro256PlusPlus,
@@ -234,7 +236,7 @@ impl SimDisk {
         }
     }
 
-    /// Bytes at rest are zeros from now on, in both images.
+    /// Zeroes a byte range, in both images.
     pub fn blank(&mut self, file: FileName, bytes: &Range<u64>) {
         let Ok(inode) = self.inode(file) else { return };
         let place = |offset| usize::try_from(offset).expect("a simulated offset fits memory");
@@ -244,30 +246,30 @@ impl SimDisk {
         }
     }
 
-    /// From now on it does what it says; what is damaged stays damaged.
+    /// Stops injecting faults; existing corruption remains.
     pub fn mend(&mut self) {
         self.faults = DiskFaults { names_reorder: self.faults.names_reorder, ..Default::default() };
         self.fails_in = None;
         self.astray = None;
     }
 
-    /// The `nth` operation from now on fails, 1 being the next.
+    /// Makes the `nth` operation from now fail; 1 is the next.
     pub fn fail_call(&mut self, nth: u64) {
         self.fails_in = Some(nth.max(1));
     }
 
-    /// The next write does not go to its place, though the disk will say that it is done.
+    /// Loses or misdirects the next write, which is still acknowledged.
     pub fn lead_astray(&mut self, instead: Instead) {
         self.astray = Some(instead);
     }
 
-    /// What is on stable storage under a name that the process sees.
+    /// The contents on stable storage of a file that the process can see.
     pub fn stable(&self, file: FileName) -> Option<&[u8]> {
         let inode = self.names.get(&file)?;
         Some(&self.inodes.get(inode)?.stable)
     }
 
-    /// These files are gone, names and all, from both images.
+    /// Deletes these files and their directory entries from both images.
     pub fn lose_files(&mut self, is_lost: impl Fn(FileName) -> bool) {
         self.names.retain(|&file, _| !is_lost(file));
         self.stable_names.retain(|&file, _| !is_lost(file));
@@ -279,7 +281,7 @@ impl SimDisk {
         self.names.values().map(|inode| self.inodes[inode].cache.len() as u64).sum()
     }
 
-    /// Every name that the process sees, with the length of its file.
+    /// Every file that the process can see, with its length.
     pub fn list(&self) -> Vec<(FileName, u64)> {
         self.names
             .iter()
@@ -391,7 +393,7 @@ impl SimDisk {
         self.unsynced_names.push(change);
     }
 
-    /// Forgets files that no name can lead to any more, now or after a loss of power.
+    /// Frees inodes that no directory entry can reach, now or after a power loss.
     fn collect(&mut self) {
         let mut reachable: Vec<u64> =
             self.names.values().chain(self.stable_names.values()).copied().collect();

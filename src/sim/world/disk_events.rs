@@ -1,4 +1,4 @@
-//! What happens at a disk of the world: the operation, and what an observer learns from it.
+//! Performs disk operations and reports their effects to the ledger and the history.
 
 use std::ops::Range;
 
@@ -13,7 +13,7 @@ use super::rng::Family;
 use crate::sim::faults::Astray;
 use crate::store::{DiskDone, DiskError, DiskOp, FileName};
 
-/// What an operation does to the files of a disk, for who watches them.
+/// The effect of an operation on a disk's files, as the ledger sees it.
 enum Change {
     Gone(FileName),
     Written(FileName, Range<u64>),
@@ -40,7 +40,7 @@ impl Change {
 }
 
 impl World {
-    /// Lets a disk carry out an operation, and notes what lies on it then.
+    /// Performs a disk operation and updates the ledger.
     pub(in crate::sim) fn perform(
         &mut self,
         place: Place,
@@ -82,7 +82,7 @@ impl World {
         result
     }
 
-    /// Lets a write go where it should not, if one is to and the budget allows it for this one.
+    /// Loses or misdirects this write, if such a fault is pending and the budget allows it.
     fn lead_astray(&mut self, place: Place, file: FileName, offset: u64, parts: &[Bytes]) {
         let Some(astray) = self.machines[place].trouble.astray else { return };
         let bytes = parts.concat();

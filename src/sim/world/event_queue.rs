@@ -1,9 +1,7 @@
-//! What is to happen, in the order of its time; what is due at one instant, in the order in which
-//! it was planned.
+//! The discrete-event queue, ordered by time and then by insertion.
 //!
-//! Only numbers are moved about when something is added or taken: the events, which are large, lie
-//! still beside them. When, how many were planned before, and in which slot an event lies are one
-//! number, because the heap compares two of them at each of its steps.
+//! The heap holds only keys; the events, which are large, stay in a slab. Time, insertion number
+//! and slot are packed into one integer, because the heap compares two keys at every step.
 
 use std::cmp::Reverse;
 use std::collections::BinaryHeap;
@@ -24,7 +22,7 @@ impl<T> Default for EventQueue<T> {
 }
 
 impl<T> EventQueue<T> {
-    /// Plans an event.
+    /// Schedules an event.
     pub(in crate::sim) fn plan(&mut self, at_us: u64, event: T) {
         self.planned = self.planned.checked_add(1).expect("no run has 2^32 events");
         let slot = self.free.pop().unwrap_or_else(|| {
@@ -36,7 +34,7 @@ impl<T> EventQueue<T> {
         self.order.push(Reverse(u128::from(at_us) << 64 | u128::from(order)));
     }
 
-    /// Takes the next event if it is due at `until_us` or before, with its time.
+    /// Pops the next event and its time, if it is due by `until_us`.
     pub(in crate::sim) fn take_due(&mut self, until_us: u64) -> Option<(u64, T)> {
         let Reverse(next) = *self.order.peek()?;
         let at_us = u64::try_from(next >> 64).expect("half of 128 bits is 64 bits");

@@ -1,4 +1,4 @@
-//! One computer of the world: its disk, its clock, and the process that runs on it now.
+//! A simulated host: its disk, its clock and its current process.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -18,44 +18,44 @@ use crate::sim::faults::Trouble;
 use crate::sim::scenario::options::Options;
 use crate::store::{DiskOp, IoId, LogConfig};
 
-/// Time between two rounds of the scrub, in milliseconds: some in each run.
+/// Scrub interval in milliseconds, short enough for several rounds per run.
 const SCRUB_MS: u64 = 5_000;
 
-/// One computer: what outlives its processes, and the process of now.
+/// A host: the state that outlives restarts, and the current process.
 #[derive(Debug)]
 pub(in crate::sim) struct Machine {
     pub(in crate::sim) process: Option<Process>,
-    /// Number of the process of now, or of the last one.
+    /// Incarnation number of the current or last process.
     pub(in crate::sim) life: u64,
     pub(in crate::sim) disk: SimDisk,
-    /// Operations of its log that its disk has not carried out yet.
+    /// Disk operations of the log that have not completed yet.
     pub(in crate::sim) in_flight: Vec<(IoId, DiskOp)>,
     pub(in crate::sim) trouble: Trouble,
     pub(in crate::sim) settings: Settings,
-    /// Its name in the cluster: the digest of its key.
+    /// The node id: the digest of its key.
     pub(in crate::sim) node: NodeId,
     pub(in crate::sim) clock: WallClock,
-    /// Until when its turns take how many times as long.
+    /// End time and factor of a slowdown.
     pub(in crate::sim) slow: (u64, u64),
-    /// Shards of its next process.
+    /// Shard count of the next process.
     pub(in crate::sim) shards: u16,
-    /// A copy of its data directory, and how much that holds.
+    /// A backup of the data directory, and its extent.
     pub(in crate::sim) backup: Option<(SimDisk, Extent)>,
-    /// The identity and data directory that it has put aside for a clone of those of another node.
+    /// The host's own identity and data directory, set aside while it runs as a clone.
     pub(in crate::sim) own: Option<([u8; 32], SimDisk)>,
-    /// When the process of now was started, and how often in a row one ended soon after its start.
+    /// Start time of the current process, and the number of consecutive short-lived processes.
     pub(in crate::sim) started: (u64, u32),
     pub(in crate::sim) paused_until_us: u64,
-    /// Whom there are links to.
+    /// Open links, by peer.
     pub(in crate::sim) links: BTreeMap<Place, Link>,
     pub(in crate::sim) dials: BTreeSet<String>,
     pub(in crate::sim) turns: Shards,
     pub(in crate::sim) wakes_at: Option<u64>,
-    /// Whether it stays down until the judges let it up.
+    /// Whether the liveness check keeps the node down.
     pub(in crate::sim) is_kept_down: bool,
-    /// Whether the process of now has lost it does not know what, and so counts towards no read.
+    /// Whether the process has lost unidentified data, and so does not count towards read quorums.
     pub(in crate::sim) is_rebuilding: bool,
-    /// Why the last process ended by itself.
+    /// Why the last process stopped itself.
     pub(in crate::sim) ended: Option<String>,
 }
 
@@ -65,7 +65,7 @@ impl Machine {
             .chain_update(options.seed.to_le_bytes())
             .chain_update(b"identity")
             .chain_update(place.to_le_bytes());
-        // Each names the next one as its seed: a ring. Those that come later name the first.
+        // Each founder's seed is the next founder, forming a ring. Newcomers use the first node.
         let founders = options.founders();
         let next = if place < founders { (place + 1) % founders } else { 0 };
         let seeds = if next == place { Vec::new() } else { vec![format!("n{}:7379", next + 1)] };
@@ -109,7 +109,7 @@ impl Machine {
         }
     }
 
-    /// How it stands, for people.
+    /// Describes the node's state, for error messages.
     pub(in crate::sim) fn state(&self) -> String {
         let view = self.process.as_ref().and_then(Process::view);
         let seen = view.map_or_else(String::new, |view| {
@@ -136,7 +136,7 @@ impl Machine {
             cache_bytes: options.cache_bytes,
             memory_bytes: usize::MAX,
             scrub_ms: Some(SCRUB_MS),
-            // The more compactions, the more is found.
+            // Compact as often as possible, which finds more bugs.
             calm_ms: 0,
             seed,
         };

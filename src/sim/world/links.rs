@@ -1,8 +1,8 @@
-//! Links between simulated nodes: greetings, frames, and word that the other end is gone.
+//! Simulated peer connections: handshakes, frames and resets.
 //!
-//! As with sockets, a link belongs to one life of each end. What arrives for a connection that a
-//! node does not know is answered by a reset, as a kernel does, and a frame that does not parse
-//! closes the link on both sides.
+//! Like a socket, a link belongs to one process incarnation at each end. Data for an unknown
+//! connection is answered with a reset, as a kernel does, and a frame that does not parse closes
+//! the link on both sides.
 
 use bytes::{Bytes, BytesMut};
 use rand::RngExt as _;
@@ -20,42 +20,42 @@ use crate::sim::trace::payload;
 use crate::sim::trace::payload::{Facts, Said};
 use crate::wire::peer::{self, Frame};
 
-/// Time between two attempts to reach an address.
+/// Interval between connection attempts.
 const REDIAL_US: u64 = 100_000;
 
-/// What the secret of the cluster is drawn for, and the nonces of a dial.
+/// Random-stream keys for the cluster secret and for handshake nonces.
 const SECRET: u64 = 0x5ec2_e700_0000_0000;
 const NONCE: u64 = 0x0a0c_e000_0000_0000;
 
 /// One end of a link.
 #[derive(Clone, Copy, Debug)]
 pub(in crate::sim) struct Link {
-    /// The life of the process at the other end.
+    /// The incarnation of the process at the other end.
     pub(in crate::sim) life: u64,
-    /// The epoch that it greeted with.
+    /// The epoch in the peer's handshake.
     generation: u32,
-    /// When it was made here.
+    /// When the link was established at this end.
     since_us: u64,
-    /// When the other end has it too: nothing that is sent here arrives before.
+    /// When the other end has established it too; nothing sent from here arrives earlier.
     whole_us: u64,
 }
 
 impl Link {
-    /// Whether word that a link to this life is gone, sent at that time, is about this link and not
-    /// about one before it.
+    /// Whether a reset from incarnation `life`, sent at `sent_us`, refers to this link rather than
+    /// an earlier one.
     pub(in crate::sim) fn is_meant(&self, life: u64, sent_us: u64) -> bool {
         self.life == life && self.since_us <= sent_us
     }
 }
 
-/// Where a handshake stands.
+/// A handshake message.
 #[derive(Clone, Debug)]
 pub(in crate::sim) enum Step {
-    /// The dialler says who it is.
+    /// The dialler identifies itself.
     Hello(String, Bytes),
-    /// The dialled node says who it is, or why it does not talk.
+    /// The dialled node identifies itself or refuses.
     Back(String, Result<Bytes, cluster::Refusal>),
-    /// The dialler admits it too.
+    /// The dialler accepts, which completes the handshake.
     Done(Bytes),
 }
 
@@ -71,10 +71,10 @@ impl World {
         let cut = !self.network.passes(place, to);
         self.keep(Lane::Node(place), "send", || payload::sent(&bytes, to, copies.len(), cut));
         for (left, copy) in (0..copies.len()).rev().zip(copies.iter()) {
-            // The last copy is the message itself.
+            // The last copy takes the original buffer.
             let mut bytes = if left == 0 { std::mem::take(&mut bytes) } else { bytes.clone() };
             if copy.cut_short {
-                // The rest never comes: the receiver gives up on it.
+                // The rest never arrives, so the receiver drops the connection.
                 bytes.truncate(bytes.len() / 2);
             }
             if let Some(bit) = copy.flipped_bit.filter(|bit| *bit / 8 < bytes.len() as u64) {
@@ -88,8 +88,8 @@ impl World {
         }
     }
 
-    /// Where the link of a node to another one leads. Where a directory was cloned, two machines
-    /// are one node.
+    /// Finds the link from `place` to a node. With a cloned directory, two hosts have the same node
+    /// id.
     fn linked(&self, place: Place, node: NodeId) -> Option<(Place, Link)> {
         let links = &self.machines[place].links;
         let usual = self.places.get(&node).and_then(|to| links.get_key_value(to));
@@ -98,16 +98,16 @@ impl World {
         found.or_else(|| links.iter().find(|(to, _)| is_node(to))).map(|(to, link)| (*to, *link))
     }
 
-    /// What the network makes of so many bytes from one node to another.
+    /// Decides the delay, loss and duplication of a message of this size.
     fn pass(&mut self, from: Place, to: Place, bytes: usize) -> Copies {
         let what = ((to as u64) << 32) | bytes as u64;
         let mut chance = self.chance.at(Family::Network, from, self.now_us, what);
         self.network.send(from, to, bytes, self.now_us, &mut chance)
     }
 
-    /// A frame arrives, sent in one life of its sender to one life of its receiver. One for a past
-    /// life of the receiver goes unheard: until nodes remember request ids, a leader that refused a
-    /// write before it died would else make it now.
+    /// Delivers a frame, which is addressed from one process incarnation to another. A frame for an
+    /// earlier incarnation is dropped. Otherwise, without a remembered request id, a coordinator
+    /// could apply a write that it refused before it crashed.
     pub(in crate::sim) fn on_frame(
         &mut self,
         place: Place,
@@ -120,7 +120,7 @@ impl World {
         if !self.is_alive(place, to_life) || !is_linked {
             let facts = Facts::Arrived { from, heard: false };
             self.keep(Lane::Node(place), "unheard", || Said { facts, ..Said::default() });
-            // What a kernel does with bytes for a connection that it does not know.
+            // Reset the connection, as a kernel does for data on an unknown connection.
             return self.reset(from, from_life, place, to_life);
         }
         self.note(place, "frame", &bytes);
@@ -135,7 +135,7 @@ impl World {
         }
     }
 
-    /// Tells a node, if word can reach it, that its link to `from` is gone.
+    /// Sends `place` a reset for its link to `from`; the network may lose it.
     pub(in crate::sim) fn reset(&mut self, place: Place, life: u64, from: Place, from_life: u64) {
         if let Some(copy) = self.pass(from, place, 0).first() {
             let sent_us = self.now_us;
@@ -170,7 +170,7 @@ impl World {
         if known.is_some() {
             self.unlink(place, to);
         }
-        // A node is linked once, and the latest start of another one is that one.
+        // Keep one link per node id, to the host that started last.
         let is_same = |at: Place| at != to && self.machines[at].node == hello.node;
         let mut links = self.machines[place].links.iter();
         if let Some((at, rival)) = links.find(|(at, _)| is_same(**at)).map(|(at, it)| (*at, *it)) {
@@ -187,7 +187,7 @@ impl World {
         self.with(place, |process, now, out| process.on_control(now, input, out));
     }
 
-    /// Tries to reach an address, and plans the next try.
+    /// Dials an address and schedules the next attempt.
     pub(in crate::sim) fn on_dial(&mut self, place: Place, life: u64, addr: String) {
         if !self.is_alive(place, life) || !self.machines[place].dials.contains(&addr) {
             return;
@@ -201,7 +201,7 @@ impl World {
         }
     }
 
-    /// What a node says to the one at an address, if there is one and no link to it yet.
+    /// The first handshake message for an address, if a host is there and there is no link yet.
     fn hello_to(&self, place: Place, addr: &str) -> Option<(Place, Step)> {
         let to = place_of(addr).filter(|&to| to < self.machines.len())?;
         if self.machines[place].links.contains_key(&to) {
@@ -211,7 +211,7 @@ impl World {
         Some((to, Step::Hello(addr.to_owned(), bytes)))
     }
 
-    /// Returns when it arrives, or now if it never does.
+    /// Sends a handshake message. Returns its arrival time, or the current time if it is lost.
     fn greet(&mut self, from: Place, life: Option<u64>, place: Place, step: Step) -> u64 {
         let delay_us = if from == place {
             Some(1)
@@ -282,7 +282,7 @@ impl World {
         }
     }
 
-    /// Both ends of a dial prove that they hold the secret of the cluster.
+    /// Both ends prove that they hold the cluster secret.
     fn prove(&self, place: Place, from: Place, dialler: &Hello, answerer: &Hello) {
         let secret = Secret::new(self.chance.at(Family::Process, 0, 0, SECRET).random());
         let what = NONCE ^ from as u64;
@@ -323,9 +323,9 @@ mod tests {
     use crate::sim::scenario::options::Options;
     use crate::sim::world::World;
 
-    /// Frames came before the greeting that completes their link, the receiver said that it knew no
-    /// such link, and that word closed the next one: links of some clusters never stood for long
-    /// (random seed 581 with buckets).
+    /// Frames must not overtake the handshake that completes their link. Otherwise the receiver
+    /// resets the unknown link, the reset closes the next link, and links keep flapping (random
+    /// seed 581 with buckets).
     #[test]
     fn links_stand_though_messages_overtake_each_other() {
         for seed in 0..8 {

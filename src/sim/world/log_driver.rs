@@ -1,5 +1,5 @@
-//! The log of a simulated process, driven as its thread drives it in production: when something
-//! came for it, and when it is due. It has nothing to do in between.
+//! Drives a simulated process's log as the log thread does in production: on new input and at its
+//! deadline, and never in between.
 
 use super::process::Effect;
 use crate::cluster::ControlRecord;
@@ -7,16 +7,16 @@ use crate::shard::{Seq, ShardId};
 use crate::store::{Disk, DiskDone, DiskError, DiskOp, Event, IoId, Log, LogBatch, LogConfig};
 use crate::time::{Mono, Now};
 
-/// A log, and whether it has something to do.
+/// A log, and whether it has pending work.
 #[derive(Debug)]
 pub(in crate::sim) struct LogSeat {
     log: Log,
-    /// Something came for it since it was last pumped.
+    /// Whether input has arrived since the last `pump`.
     has_news: bool,
     due: Option<Mono>,
 }
 
-/// Collects what the log wants of its disk.
+/// Collects the log's disk operations.
 struct Port<'a>(&'a mut Vec<Effect>);
 
 impl Disk for Port<'_> {
@@ -26,7 +26,7 @@ impl Disk for Port<'_> {
 }
 
 impl LogSeat {
-    /// A log that recovers what its disk holds.
+    /// A log that starts by recovering from its disk.
     pub(in crate::sim) fn new(config: LogConfig) -> Self {
         Self { log: Log::new(config), has_news: true, due: None }
     }
@@ -51,7 +51,7 @@ impl LogSeat {
         self.log.hand_control(seq, record);
     }
 
-    /// Lets the log begin what it can begin now, and returns what it has to say.
+    /// Lets the log start any work that is ready, and returns its events.
     pub(in crate::sim) fn pump(&mut self, now: Now, out: &mut Vec<Effect>) -> Vec<Event> {
         let is_due = self.due.is_some_and(|due| due <= now.mono);
         if !is_due && !std::mem::take(&mut self.has_news) {
@@ -63,7 +63,7 @@ impl LogSeat {
         self.log.take_events()
     }
 
-    /// When it is due even if nothing comes for it.
+    /// The log's next deadline.
     pub(in crate::sim) fn deadline(&self) -> Option<Mono> {
         self.due
     }

@@ -1,6 +1,6 @@
-//! The world: one queue of events in virtual time, and everything that they happen to.
+//! The simulated world: a discrete-event loop in virtual time over hosts, network and clients.
 //!
-//! Nothing here knows what a node should do; that is the business of the oracles.
+//! This module does not judge the nodes' behaviour; the oracles do.
 
 pub(super) mod clock;
 pub(super) mod disk;
@@ -43,17 +43,17 @@ use network::{Network, Place};
 use process::{Effect, Process, Shards};
 use rng::{Family, SimRng};
 
-/// Time until a process that ended by itself is started again, ...
+/// Delay before a process that stopped itself is restarted.
 const RESTART_US: u64 = 500_000;
-/// ... twice as long each time that it lived for less than this, ...
+/// The restart delay doubles each time a process runs for less than this.
 const SHORT_LIFE_US: u64 = 5_000_000;
-/// ... but so often at most.
+/// Maximum number of doublings of the restart delay.
 const DOUBLINGS_MAX: u32 = 3;
-/// Clients that ask nothing before the end, and then how every key stands.
+/// Number of checker clients, which send only the requests of the final checks.
 const JUDGES: usize = 4;
-/// Time within which a cluster is born once its nodes are all there.
+/// Time that bootstrap takes once all nodes are running.
 const BIRTH_US: u64 = 1_300_000;
-/// Longest time between two inputs of a shard that may become one turn.
+/// Maximum delay before a shard's turn; inputs that arrive meanwhile share that turn.
 const TURN_US: u64 = 40;
 
 /// A simulated cluster with its clients.
@@ -62,7 +62,7 @@ pub struct World {
     pub(super) scenario: Scenario,
     pub(super) now_us: u64,
     agenda: EventQueue<Scheduled>,
-    /// Room for what a process wants, kept from one event to the next.
+    /// Reusable buffer for a process's effects.
     effects: Vec<Effect>,
     pub(super) machines: Vec<Machine>,
     pub(super) network: Network,
@@ -72,98 +72,98 @@ pub struct World {
     pub(super) trace: Trace,
     pub(super) chance: SimRng,
     pub(super) tally: Tally,
-    /// The keys that clients draw, by their numbers: where they lie is worked out once.
+    /// The random clients' keys by index, so that their tokens are computed only once.
     pub(super) keys: Vec<Key>,
-    /// Writes that clients began.
+    /// Number of writes that clients have begun.
     pub(super) writes: u64,
-    /// Batches that clients sent: all of each or nothing must be there.
+    /// The batches that clients sent, for the atomicity check.
     pub(super) batches: Vec<Vec<WriteId>>,
-    /// Which write each value is of.
+    /// The write that each value belongs to.
     pub(super) values: BTreeMap<(Key, Bytes), WriteId>,
-    /// Keys whose history was judged, and what they hold.
+    /// The results of the final reads.
     pub(super) verdicts: BTreeMap<Key, Vec<Bytes>>,
     pub(super) retries: Retries,
-    /// When the cluster was born: the steps of scenarios count from there.
+    /// When bootstrap completed; step times count from here.
     pub(super) born_us: u64,
-    /// The promise that the run is about: once it is broken, nothing more happens.
+    /// If set, the run stops as soon as this invariant is violated.
     pub(super) wanted: Option<&'static str>,
-    /// What went wrong and what was asked, as the steps that would do it again.
+    /// All faults and requests so far, as steps that replay them.
     pub(super) recorded: Vec<ScenarioStep>,
-    /// What nodes keep for others.
+    /// The hints that nodes hold.
     pub(super) hinted: Hinted,
-    /// What nodes put that was not durable when last heard of.
+    /// Puts that are not yet known to be durable.
     pub(super) undurable: BTreeMap<PutId, Undurable>,
-    /// When a record with notes of retries was put last.
+    /// When a record with retry markers was last put.
     pub(super) noted_us: Option<u64>,
-    /// What acceptors have told others that they promise.
+    /// The Paxos promises that acceptors have sent.
     pub(super) promises: Promises,
-    /// What nodes have agreed on.
+    /// The layouts that nodes have agreed on.
     pub(super) layouts: Layouts,
-    /// Who says what the clients do that would draw their work otherwise.
+    /// The application that drives the clients in place of the random workload.
     pub(super) driver: Option<Driver>,
-    /// Number of violations that the trace has.
+    /// Number of violations already in the trace.
     pub(super) violations_noted: usize,
-    /// What lies on the disks.
+    /// The contents of the disks.
     pub(super) ledger: Ledger,
-    /// What may be destroyed.
+    /// The limits on injected corruption.
     pub(super) budget: Budget,
 }
 
-/// What a run did, by numbers.
+/// Counters of a run.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Tally {
-    /// Events that entered the core of a node: turns, what disks did, frames, requests, deadlines,
-    /// changes of links.
+    /// Events that entered a node's core: turns, disk completions, frames, requests, timers and
+    /// link changes.
     pub events: u64,
     /// Operations that clients began.
     pub operations: u64,
-    /// Answers that said OK.
+    /// Successful replies.
     pub ok: u64,
-    /// Answers that said that nothing was applied.
+    /// Replies that said that nothing was applied.
     pub refused: u64,
     /// Operations whose outcome is not known.
     pub unknown: u64,
-    /// Writes of which a node said that they never were applied.
+    /// Writes that OUTCOME reported as never applied.
     pub not_applied: u64,
-    /// Processes that died.
+    /// Process crashes.
     pub crashes: u64,
-    /// Processes that ended by themselves, because their disk failed.
+    /// Processes that stopped themselves because their disk failed.
     pub ended: u64,
-    /// Times that power went at a node.
+    /// Power losses, counted per node.
     pub power_losses: u64,
-    /// Times that the network fell apart.
+    /// Network partitions.
     pub partitions: u64,
-    /// Times that a node stood still.
+    /// Process pauses.
     pub pauses: u64,
-    /// Jumps of wall clocks.
+    /// Wall-clock faults.
     pub clock_jumps: u64,
-    /// Ways that were clogged.
+    /// Clogged links.
     pub clogs: u64,
-    /// Messages that were cut short with their connection.
+    /// Messages truncated by a broken connection.
     pub cut_short: u64,
-    /// Times that a node was slow.
+    /// Node slowdowns.
     pub slow_nodes: u64,
-    /// Disks that were emptied, or replaced by an older copy.
+    /// Disks that were wiped or restored from a backup.
     pub disks_replaced: u64,
-    /// Bits that rotted.
+    /// Bit rot faults.
     pub rotten_bits: u64,
-    /// Operations of disks that were made to fail.
+    /// Injected disk I/O errors.
     pub disk_errors: u64,
-    /// Writes that were acknowledged, and lost or gone elsewhere.
+    /// Lost or misdirected writes.
     pub writes_astray: u64,
     /// Times that a disk was full.
     pub disks_full: u64,
     /// Times that a disk was slow or stuck.
     pub disks_slow: u64,
-    /// Requests that their clients sent in half.
+    /// Truncated client requests.
     pub half_requests: u64,
-    /// Reads of clients that carry a session, with an answer.
+    /// Completed reads within a session.
     pub session_reads: u64,
-    /// Walks over all keys that came to their end.
+    /// Completed scans.
     pub walks: u64,
-    /// Damage that was not done, because the promises would not have survived it.
+    /// Faults skipped because they would have exceeded the fault budget.
     pub spared: u64,
-    /// Keys whose promises were broken by what no node could know.
+    /// Keys with a violation caused by data loss that no node could detect.
     pub excused_keys: u64,
     /// Messages between nodes.
     pub messages: u64,
@@ -174,52 +174,52 @@ pub struct Tally {
 #[derive(Debug)]
 struct Scheduled {
     event: Happening,
-    /// The kept event that it came of.
+    /// The trace event that caused it.
     cause: Option<EventId>,
 }
 
-/// What can happen. Tens of thousands are moved about in each run: what is large is boxed.
+/// A scheduled event. A run moves tens of thousands of them, so large payloads are boxed.
 #[derive(Debug)]
 pub(super) enum Happening {
-    /// An operation of the log completes.
+    /// A disk operation of the log completes.
     Disk { place: Place, life: u64, id: IoId },
-    /// A cold record arrives.
+    /// A read of an uncached record completes.
     Read { place: Place, life: u64, shard: u16, id: ReadId, op: DiskOp },
-    /// A shard takes its turn.
+    /// A shard runs one event-loop iteration.
     Turn { place: Place, life: u64, shard: u16 },
-    /// A deadline is due.
+    /// A timer fires.
     Wake { place: Place, life: u64, due_us: u64 },
     /// A frame arrives.
     Frame { place: Place, from: Place, lives: (u64, u64), bytes: Bytes },
-    /// A node tries to reach an address.
+    /// A node dials an address.
     Dial { place: Place, life: u64, addr: String },
-    /// A greeting arrives: at the dialled node, back at the dialler, and the go-ahead.
+    /// One of the three handshake messages arrives.
     Greeting { place: Place, life: Option<u64>, from: Place, from_life: u64, step: Box<Step> },
-    /// The other end of a link is gone.
+    /// A connection reset arrives.
     Reset { place: Place, life: u64, from: Place, from_life: u64, sent_us: u64 },
-    /// Bytes of a client arrive at a node.
+    /// A client's bytes arrive at a node.
     ToNode { place: Place, life: u64, client: usize, session: u64, bytes: Bytes },
-    /// Bytes of a node arrive at a client.
+    /// A node's bytes arrive at a client.
     ToClient { client: usize, session: u64, place: Place, life: u64, bytes: Bytes },
     /// A client begins its next operation.
     Client { client: usize },
-    /// A client gives up waiting.
+    /// A client's request times out.
     GiveUp { client: usize, operation: u64 },
-    /// Something goes wrong, or is mended.
+    /// A fault, or the recovery from one.
     Fault(Fault),
-    /// A client is to ask something.
+    /// A scripted client request.
     Ask(Box<Operation>),
 }
 
 impl World {
-    /// A world in which nothing has happened yet; every node starts within the first 100 ms.
+    /// A new simulation, in which every founding node starts within the first 100 ms.
     pub fn new(scenario: Scenario, keep_trace: bool) -> Self {
         let options = &scenario.options;
         let chance = SimRng::new(options.seed);
         let machines: Vec<Machine> =
             (0..options.nodes).map(|place| Machine::new(place, options)).collect();
         let places = (0..).zip(&machines).map(|(place, m)| (m.node, place)).collect();
-        // Those that steps name, those that draw their work, and a few who only ask at the end.
+        // Scripted clients first, then random clients, then checker clients.
         let named = scenario.clients.len();
         let drawing = named + options.clients;
         let clients = (0..drawing + JUDGES)
@@ -270,12 +270,12 @@ impl World {
         world
     }
 
-    /// Number of nodes that start first; those behind them come later, and join.
+    /// Number of founding nodes; the remaining nodes join later.
     pub(super) fn founders(&self) -> usize {
         self.scenario.options.founders()
     }
 
-    /// Lets those join that come later, while clients work.
+    /// Schedules the newcomers to start while the workload runs.
     pub(super) fn start_newcomers(&mut self) {
         for place in self.founders()..self.machines.len() {
             let mut chance = self.chance.at(Family::Process, place, 0, 0);
@@ -284,8 +284,8 @@ impl World {
         }
     }
 
-    /// Lets nodes die and come back while the cluster is about to be born: promises are made then.
-    /// One dies when all have been together for about as long as a birth takes.
+    /// Crashes and restarts nodes during bootstrap, when Paxos promises are being made. Each crash
+    /// comes after all nodes have been up for about as long as bootstrap takes.
     fn trouble_birth(&mut self) {
         let mut at_us = 0;
         for index in 0..self.scenario.options.birth_crashes {
@@ -300,7 +300,7 @@ impl World {
         }
     }
 
-    /// Lets everything happen that is due until `until_us`.
+    /// Processes all events that are due by `until_us`.
     pub fn run_until(&mut self, until_us: u64) {
         while !self.is_decided() {
             let Some((at_us, next)) = self.agenda.take_due(until_us) else { break };
@@ -318,13 +318,13 @@ impl World {
         self.now_us = until_us;
     }
 
-    /// Whether the promise is broken that the run is about.
+    /// Whether the invariant in `wanted` has been violated.
     fn is_decided(&self) -> bool {
         let broken = self.history.violations();
         self.wanted.is_some_and(|wanted| broken.iter().any(|found| found.invariant == wanted))
     }
 
-    /// What node `place` sees of time.
+    /// The clocks of node `place`.
     pub(super) fn now(&self, place: Place) -> Now {
         let unix_ms = self.machines[place].clock.unix_ms(self.now_us);
         Now { mono: Mono(self.now_us), unix_ms }
@@ -335,13 +335,13 @@ impl World {
         self.agenda.plan(self.now_us + delay_us, Scheduled { event, cause });
     }
 
-    /// Whether the process of `place` lives and is in this life.
+    /// Whether incarnation `life` of the process at `place` is running.
     pub(super) fn is_alive(&self, place: Place, life: u64) -> bool {
         let machine = &self.machines[place];
         machine.process.is_some() && machine.life == life
     }
 
-    /// When an event may happen that is for a node which stands still now.
+    /// The time to defer an event to, if its node is paused or its disk is stuck.
     fn postponed(&self, event: &Happening) -> Option<u64> {
         let place = match event {
             Happening::Disk { place, .. }
@@ -394,7 +394,7 @@ impl World {
                 }
             }
             Happening::Wake { place, life, due_us } => {
-                // One that an earlier wake has overtaken wakes nobody.
+                // Ignore a timer that an earlier one has replaced.
                 if self.is_alive(place, life) && self.machines[place].wakes_at == Some(due_us) {
                     self.machines[place].wakes_at = None;
                     self.with(place, Process::on_wake);
@@ -440,12 +440,12 @@ impl World {
         }
     }
 
-    /// The clients that ask nothing before the end.
+    /// The indexes of the checker clients.
     pub(super) fn judges(&self) -> std::ops::Range<usize> {
         self.clients.len() - JUDGES..self.clients.len()
     }
 
-    /// Plans steps, of which the times count from now.
+    /// Schedules steps, with times relative to now.
     pub(super) fn plan(&mut self, steps: Vec<ScenarioStep>) {
         for ScenarioStep { at_us, action } in steps {
             let happening = match action {
@@ -456,7 +456,7 @@ impl World {
         }
     }
 
-    /// How long the cluster has been there, in microseconds.
+    /// Microseconds since cluster bootstrap.
     pub(super) fn since_birth_us(&self) -> u64 {
         self.now_us - self.born_us
     }
@@ -466,12 +466,12 @@ impl World {
             .note(self.now_us, Some(place), kind, payload, || payload.escape_ascii().to_string());
     }
 
-    /// Keeps an event which follows from those that are noted.
+    /// Adds an event to the kept trace without hashing it.
     pub(super) fn keep(&mut self, lane: Lane, kind: &'static str, said: impl FnOnce() -> Said) {
         self.trace.keep(self.now_us, lane, kind, said);
     }
 
-    /// Lets the process of a node do something, and carries out what it wants.
+    /// Calls `act` on a node's process and applies the resulting effects.
     pub(super) fn with(
         &mut self,
         place: Place,
@@ -483,8 +483,8 @@ impl World {
         let mut effects = std::mem::take(&mut self.effects);
         act(process, now, &mut effects);
         for effect in effects.drain(..) {
-            // A process that has ended wants nothing more. A copy of another node speaks for
-            // nobody: its disk goes, and that of its place comes back.
+            // Drop the effects of a process that has stopped. Also hide a clone's state from the
+            // oracles: its disk will be discarded, and the host's own restored.
             let machine = &self.machines[place];
             let is_heard = machine.own.is_none() || !effect.is_testimony();
             if machine.process.is_some() && is_heard {
@@ -495,7 +495,7 @@ impl World {
         self.plan_wake(place);
     }
 
-    /// Makes sure that the process is woken at its deadline.
+    /// Schedules a timer for the process's next deadline.
     fn plan_wake(&mut self, place: Place) {
         let machine = &mut self.machines[place];
         let process = machine.process.as_ref();
@@ -514,7 +514,7 @@ impl World {
         let life = self.machines[place].life;
         match effect {
             Effect::Disk(id, op) => {
-                // Those that are under way tell it from others of the same instant.
+                // The number of operations in flight distinguishes draws made at the same instant.
                 let under_way = self.machines[place].in_flight.len() as u64;
                 let delay = self.disk_delay(place, under_way);
                 self.machines[place].in_flight.push((id, op));
@@ -584,7 +584,7 @@ impl World {
         }
     }
 
-    /// What a supervisor waits before it starts a process again that ended by itself.
+    /// The supervisor's back-off before it restarts a process that stopped itself.
     fn restart_us(&mut self, place: Place) -> u64 {
         let (started_us, short_lives) = self.machines[place].started;
         let short = self.now_us - started_us < SHORT_LIFE_US;
@@ -599,7 +599,7 @@ impl World {
         self.chance.at(Family::Disk, place, self.now_us, what << 8).random_range(50..=longest)
     }
 
-    /// Microseconds that bytes take between a client and its node.
+    /// Latency between a client and its node, in microseconds.
     pub(super) fn wire_us(&self, client: usize) -> u64 {
         self.chance.at(Family::Wire, client, self.now_us, 0).random_range(50..200)
     }
@@ -633,7 +633,7 @@ impl World {
         }
     }
 
-    /// Starts a process on a machine that has none.
+    /// Starts a process on a host that has none.
     pub(super) fn start(&mut self, place: Place) {
         if self.machines[place].process.is_some() || self.machines[place].is_kept_down {
             return;
@@ -657,7 +657,7 @@ impl World {
         self.trace.resume(cause);
     }
 
-    /// Ends the process of a machine at once; what was under way on its disk is done or not.
+    /// Kills a host's process. Each disk operation in flight completes or not, at random.
     pub(super) fn stop(&mut self, place: Place) {
         let machine = &mut self.machines[place];
         if machine.process.take().is_none() {
@@ -673,7 +673,7 @@ impl World {
         let mut chance = self.chance.at(Family::Disk, place, self.now_us, 4);
         for (_, op) in in_flight {
             if chance.random() {
-                // Nobody is left to hear of it.
+                // No process is left to receive the result.
                 let _ = self.perform(place, op, &mut chance);
             }
         }
@@ -687,7 +687,7 @@ impl World {
     }
 }
 
-/// The name of an operation after which a process relies on what it stored; `None` = of no such.
+/// Names an operation that durability depends on; `None` for other operations.
 fn stores(op: &DiskOp) -> Option<&'static str> {
     match op {
         DiskOp::Write { .. } => Some("a write"),

@@ -1,8 +1,8 @@
-//! The network between simulated nodes: what is sent may be late, lost, doubled, reordered,
-//! corrupted, or cut off, in one direction or both.
+//! The simulated network. Messages may be delayed, lost, duplicated, reordered or corrupted, and
+//! links may be cut in one or both directions.
 //!
-//! A message is bytes; the codecs of production wrote them and will read them. The world asks
-//! [`Network::send`] when the bytes arrive, and delivers them then.
+//! Messages are bytes in the production wire format. The world asks [`Network::send`] for their
+//! arrival times and delivers them then.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Deref;
@@ -10,38 +10,38 @@ use std::ops::Deref;
 use rand::RngExt as _;
 use rand::rngs::Xoshiro256PlusPlus;
 
-/// The place of a node in the world, from 0.
+/// The index of a simulated node, from 0.
 pub type Place = usize;
 
-/// How the network behaves; chances in a million, times in microseconds.
+/// Network latency and fault rates. Probabilities are in parts per million, times in microseconds.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct NetworkFaults {
-    /// Shortest delay.
+    /// Minimum delay.
     pub delay_min_us: u64,
-    /// Longest delay of most messages.
+    /// Maximum delay, except for stragglers.
     pub delay_max_us: u64,
-    /// Chance of a straggler.
+    /// Probability that a message is a straggler.
     pub straggler: u32,
-    /// A straggler's delay is up to this many times the longest.
+    /// A straggler's delay is up to this many times the maximum.
     pub straggler_factor: u64,
-    /// Chance that a message is lost.
+    /// Probability that a message is lost.
     pub loss: u32,
-    /// Chance that it arrives twice.
+    /// Probability that a message is duplicated.
     pub dup: u32,
-    /// Chance that one of its bits is flipped on the way.
+    /// Probability that a message has a flipped bit.
     pub corrupt: u32,
-    /// Chance that it arrives once more up to 15 seconds later, or only then if it was lost:
-    /// perhaps in another life of both its ends.
+    /// Probability that a stale copy arrives up to 15 seconds later, even if the original was lost.
+    /// Both ends may have restarted by then.
     pub stale: u32,
-    /// Messages under way from one node to another; more are lost. 0 = any number.
+    /// Maximum messages in flight per directed link; more are dropped. 0 means unlimited.
     pub queue: u64,
 }
 
-/// The latest that a stale message arrives.
+/// Maximum delay of a stale copy.
 const STALE_US_MAX: u64 = 15_000_000;
 
 impl Default for NetworkFaults {
-    /// A good local network: 0.1 to 1 ms, nothing lost.
+    /// A good local network: 0.1 to 1 ms of delay and no loss.
     fn default() -> Self {
         Self {
             delay_min_us: 100,
@@ -57,45 +57,44 @@ impl Default for NetworkFaults {
     }
 }
 
-/// The most that one message may arrive: doubled, and once more much later.
+/// Maximum deliveries of one message: the original, a duplicate and a stale copy.
 const COPIES_MAX: usize = 3;
 
-/// One copy of a message on its way.
+/// One in-flight copy of a message.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Copy {
     /// Microseconds until it arrives.
     pub delay_us: u64,
-    /// The bit of it that is flipped on the way, counted from its beginning.
+    /// The index of the bit to flip, if any.
     pub flipped_bit: Option<u64>,
-    /// Whether only a part of it arrives, and its connection breaks.
+    /// Whether the message is truncated, which breaks its connection.
     pub cut_short: bool,
 }
 
-/// All copies of one message. They are asked for at every message, and need no memory of their own.
+/// All copies of one message, stored inline to avoid an allocation per message.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Copies {
     copies: [Copy; COPIES_MAX],
     count: usize,
 }
 
-/// All links of the world.
+/// The state of all simulated links.
 #[derive(Clone, Debug, Default)]
 pub struct Network {
-    /// How links behave that are not cut.
+    /// The behaviour of links that are not cut.
     pub faults: NetworkFaults,
-    /// Directions in which nothing passes.
+    /// The directed links that are cut.
     cut: BTreeSet<(Place, Place)>,
-    /// Ways on which everything waits until a time, and how much does.
+    /// Clogged links: the release time and the number of held messages.
     clogs: BTreeMap<(Place, Place), (u64, u64)>,
-    /// Ways on which the next message is cut short.
+    /// Links whose next message is truncated.
     cutting: BTreeSet<(Place, Place)>,
-    /// When the messages arrive that are under way, where their number is bounded.
+    /// Arrival times of the messages in flight, tracked only if the queue is bounded.
     under_way: BTreeMap<(Place, Place), Vec<u64>>,
 }
 
 impl Network {
-    /// When, if ever, `bytes` bytes from one node reach another: once, several times, or not at
-    /// all.
+    /// Decides when a message of `bytes` bytes arrives: once, several times, or never.
     pub fn send(
         &mut self,
         from: Place,
@@ -142,17 +141,17 @@ impl Network {
         under_way.extend(sent.iter().map(|copy| now_us + copy.delay_us));
     }
 
-    /// Lets everything wait that goes this way, until a time.
+    /// Holds back all messages on a directed link until `until_us`.
     pub fn clog(&mut self, from: Place, to: Place, until_us: u64) {
         self.clogs.insert((from, to), (until_us, 0));
     }
 
-    /// Lets only a part of the next message arrive that goes this way.
+    /// Truncates the next message on a directed link.
     pub fn cut_short(&mut self, from: Place, to: Place) {
         self.cutting.insert((from, to));
     }
 
-    /// Whether anything passes in this direction.
+    /// Whether the directed link is not cut.
     pub fn passes(&self, from: Place, to: Place) -> bool {
         !self.cut.contains(&(from, to))
     }
@@ -168,8 +167,8 @@ impl Network {
         self.cut_one_way(other, one);
     }
 
-    /// Cuts whatever crosses the borders of these groups. A node in none of them is alone; one in
-    /// several is a bridge between them.
+    /// Partitions the network into these groups. A node in no group is isolated; a node in several
+    /// is a bridge between them.
     pub fn partition(&mut self, groups: &[Vec<Place>], nodes: usize) {
         self.heal();
         for from in 0..nodes {
@@ -183,14 +182,14 @@ impl Network {
         }
     }
 
-    /// Joins everything again.
+    /// Heals all partitions and link faults.
     pub fn heal(&mut self) {
         self.cut.clear();
         self.clogs.clear();
         self.cutting.clear();
     }
 
-    /// The directions that are cut, in order.
+    /// The directed links that are cut, in order.
     pub fn cuts(&self) -> impl Iterator<Item = (Place, Place)> + '_ {
         self.cut.iter().copied()
     }
@@ -226,7 +225,8 @@ impl Deref for Copies {
     }
 }
 
-/// Whether something with this chance in a million happens. Draws nothing where it cannot.
+/// Returns `true` with a probability of `per_million` in a million. Consumes no randomness if that
+/// is 0.
 pub(in crate::sim) fn strikes(rng: &mut Xoshiro256PlusPlus, per_million: u32) -> bool {
     per_million > 0 && rng.random_range(0..1_000_000_u32) < per_million
 }

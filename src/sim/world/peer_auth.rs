@@ -1,8 +1,8 @@
-//! The door between simulated nodes: where a dial arrives, both ends prove the cluster secret to
-//! each other, as production does and through its codec, before a greeting is looked at.
+//! Peer authentication in the simulator. Before a handshake is processed, both ends prove the
+//! cluster secret to each other, using the production protocol and codec.
 //!
-//! The whole exchange happens at that instant: a connection that breaks in the middle of it is one
-//! that was never made, and the network decides about that before.
+//! The whole exchange is instantaneous. A connection that breaks during it is equivalent to one
+//! that was never made, which the network has already decided.
 
 use bytes::BytesMut;
 use rand::RngExt as _;
@@ -11,10 +11,11 @@ use rand::rngs::Xoshiro256PlusPlus;
 use crate::cluster::{Claim, Exchange, Hello, Next, Nonce, Said, Secret};
 use crate::wire::peer::{self, Entry};
 
-/// Lets the dialler prove itself to the answerer, and the answerer to the dialler.
+/// Runs mutual authentication between the dialler and the answerer.
 ///
 /// # Panics
-/// When nodes of one cluster do not let each other in, or as somebody else.
+///
+/// When nodes of one cluster reject or misidentify each other.
 pub(in crate::sim) fn pass(
     secret: &Secret,
     dialler: &Hello,
@@ -44,7 +45,7 @@ fn claim(hello: &Hello) -> Claim {
     Claim { node: hello.node, cluster: hello.cluster }
 }
 
-/// What one end makes of what the other said, through the bytes of production.
+/// Passes a message to one end through the production codec.
 fn hear(exchange: &mut Exchange, said: Said) -> Next {
     let mut bytes = BytesMut::new();
     peer::encode_entry(&said, &mut bytes);

@@ -1,7 +1,7 @@
-//! One life of one simulated node: the parts of production, driven as production drives them.
+//! One process incarnation of a simulated node: the production components, driven as in production.
 //!
-//! What a thread, a socket or a file would do is an [`Effect`], which the world carries out at the
-//! instant of its choice. Bytes cross every hop through the codecs of production.
+//! Anything that a thread, socket or file would do becomes an [`Effect`], which the world performs
+//! at a time of its choice. Every hop goes through the production codecs.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -31,10 +31,10 @@ use crate::turn::{HeldBack, Turn, Worker};
 use crate::wire::peer::{self, Frame, Greeting, Link};
 use crate::wire::{Call, Connection, Facts, Gauges};
 
-/// Room for a greeting, which is dialled with several times a second.
+/// Buffer size for a handshake message; a dialler builds several per second.
 const GREETING_BYTES: usize = 512;
 
-/// What a life of a node is started with.
+/// The startup configuration of a process.
 #[derive(Clone, Debug)]
 pub(in crate::sim) struct Birth {
     pub(in crate::sim) settings: Settings,
@@ -45,16 +45,16 @@ pub(in crate::sim) struct Birth {
     pub(in crate::sim) config: Config,
 }
 
-/// What a process wants from the world.
+/// An action that a process requests from the world, or a report to the oracles.
 #[derive(Debug)]
 pub(in crate::sim) enum Effect {
-    /// An operation of the log on the disk.
+    /// A disk operation of the log.
     Disk(IoId, DiskOp),
-    /// A cold record for a shard.
+    /// A disk read of an uncached record, for a shard.
     Read(u16, ReadRequest),
-    /// What the next frame says of this node.
+    /// A claim that the next frame makes about this node, for the durability oracle.
     States(Box<Statement>),
-    /// The link to another node is to be closed: nothing came over it for too long.
+    /// Close the link to another node, which has been silent for too long.
     Close(NodeId),
     /// A frame for another node.
     Send(NodeId, Bytes),
@@ -68,51 +68,51 @@ pub(in crate::sim) enum Effect {
     Put(u16, Seq, Batch),
     /// Every put of a shard up to here is durable.
     Durable(u16, Seq),
-    /// Recovery found this damage, and these clocks.
+    /// Recovery found this corruption and these clocks.
     Recovered(Box<Damage>, BTreeMap<PartitionId, PartitionClock>),
-    /// The node heard from others that its disk has forgotten something: its clocks say nothing.
+    /// Peers told the node that its disk was rolled back, so its clocks are void.
     BeganAnew,
-    /// The control plane told another node what it promises: in which decision, to which ballot.
+    /// The control plane sent a Paxos promise: the instance and the ballot.
     Promised(u64, Ballot),
-    /// What the control plane remembers of its promises when it starts from a whole log.
+    /// The promise that the control plane recovered from an intact log.
     Recalled(u64, Ballot),
-    /// The process cannot go on.
+    /// The process stops with this fatal error.
     Ended(String),
 }
 
-/// Some shards of a node, which has at most 64: one bit each.
+/// A bit set of a node's shards, of which there are at most 64.
 #[derive(Clone, Copy, Debug, Default)]
 pub(in crate::sim) struct Shards(u64);
 
-/// One life of one node.
+/// One process incarnation of a node.
 #[derive(Debug)]
 pub(in crate::sim) struct Process {
     log: LogSeat,
     birth: Birth,
     running: Option<Running>,
-    /// Room for what leaves after a turn, kept from one to the next.
+    /// Reusable buffer for a turn's output.
     turn: Turn,
 }
 
-/// What there is once the log is recovered.
+/// The state that exists once the log is recovered.
 #[derive(Debug)]
 struct Running {
     cluster: Cluster,
-    /// When the control plane has something to do though nothing happens.
+    /// The control plane's next deadline.
     control_due: Option<Mono>,
     output: cluster::Output,
     held: HeldBack<(NodeId, cluster::Message)>,
-    /// Room for those that may leave now.
+    /// Reusable buffer for the messages that may be sent now.
     ready: Vec<(NodeId, cluster::Message)>,
     control_durable: Seq,
     lanes: Vec<Lane>,
     view: Option<Arc<View>>,
     me: NodeId,
     guests: BTreeMap<usize, Guest>,
-    /// Room for the frame or the answers that are being written.
+    /// Reusable buffer for encoding a frame or replies.
     frame: BytesMut,
-    /// Number of the next call; of all connections, so that a late reply to a connection that is
-    /// gone meets no call of the next one.
+    /// Number of the next call. It is shared by all connections, so that a late reply for a closed
+    /// connection cannot match a call of the next one.
     next_call: u64,
     questions: Questions,
     write_seq: AtomicU64,
@@ -120,15 +120,15 @@ struct Running {
     started_unix_ms: u64,
 }
 
-/// One shard, and what waits for its next turn.
+/// One shard and its queued inputs.
 #[derive(Debug)]
 struct Lane {
     worker: Worker,
     inbox: VecDeque<Input>,
-    /// Room for the inputs of one turn.
+    /// Reusable buffer for the inputs of one turn.
     taken: VecDeque<Input>,
     durable: Seq,
-    /// When its next turn is due though nothing happens: only a turn changes that.
+    /// The shard's next deadline; only a turn changes it.
     due: Option<Mono>,
 }
 
@@ -141,7 +141,7 @@ struct Guest {
 }
 
 impl Shards {
-    /// Returns whether it was not among them.
+    /// Adds a shard, and returns whether it was absent.
     pub(in crate::sim) fn insert(&mut self, shard: u16) -> bool {
         let is_new = !self.contains(shard);
         self.0 |= 1 << shard;
@@ -158,7 +158,7 @@ impl Shards {
 }
 
 impl Process {
-    /// Writes that it keeps for other nodes.
+    /// The number of hints that the node holds.
     pub(in crate::sim) fn hints(&self) -> u64 {
         let lanes = self.running.iter().flat_map(|running| &running.lanes);
         lanes.flat_map(|lane| lane.worker.hints()).map(|(_, held)| held.hints).sum()
@@ -170,7 +170,7 @@ impl Process {
         lanes.map(|lane| lane.worker.logged_batches()).sum()
     }
 
-    /// A process that has just been started: it recovers its log first.
+    /// Starts a process, which begins by recovering its log.
     pub(in crate::sim) fn start(birth: Birth, now: Now, out: &mut Vec<Effect>) -> Self {
         let log = LogSeat::new(birth.log.clone());
         let mut process = Self { log, birth, running: None, turn: Turn::default() };
@@ -178,7 +178,7 @@ impl Process {
         process
     }
 
-    /// An operation of the log is done.
+    /// Handles the completion of a disk operation of the log.
     pub(in crate::sim) fn on_disk(
         &mut self,
         now: Now,
@@ -190,7 +190,7 @@ impl Process {
         self.drive(now, out);
     }
 
-    /// A cold record was read.
+    /// Handles the completed read of an uncached record.
     pub(in crate::sim) fn on_read(
         &mut self,
         shard: u16,
@@ -203,7 +203,7 @@ impl Process {
         out.push(Effect::Turn(shard));
     }
 
-    /// A deadline is due.
+    /// Handles a timer.
     pub(in crate::sim) fn on_wake(&mut self, now: Now, out: &mut Vec<Effect>) {
         if let Some(running) = &mut self.running {
             if running.control_due.is_some_and(|deadline| deadline <= now.mono) {
@@ -218,10 +218,10 @@ impl Process {
         self.drive(now, out);
     }
 
-    /// When something is due even if nothing happens. Shards in `turns` have their turn ahead, so
-    /// nobody needs to wake them.
+    /// The process's next deadline. Shards in `turns` already have a turn scheduled and are
+    /// ignored.
     pub(in crate::sim) fn deadline(&self, turns: Shards) -> Option<Mono> {
-        // Asked after every event: plain numbers are compared in a few instructions.
+        // This runs after every event, so compare plain numbers rather than options.
         const NEVER: Mono = Mono(u64::MAX);
         let mut due = self.log.deadline().unwrap_or(NEVER);
         if let Some(running) = &self.running {
@@ -270,7 +270,7 @@ impl Process {
         self.drive(now, out);
     }
 
-    /// The first frame of this node on a link.
+    /// The node's handshake frame.
     pub(in crate::sim) fn greeting(&self) -> Option<Bytes> {
         let cluster = &self.running.as_ref()?.cluster;
         let hello = cluster.may_greet().then(|| cluster.hello())?;
@@ -278,7 +278,7 @@ impl Process {
         Some(encode(&Frame::Hello(Greeting::new(Link::Control, hello)), room))
     }
 
-    /// Whether this node talks to the one that greeted it so; else why not, as a frame.
+    /// Accepts a peer's handshake, or returns the reason for refusing it.
     pub(in crate::sim) fn admit(
         &mut self,
         now: Now,
@@ -299,7 +299,7 @@ impl Process {
         admitted
     }
 
-    /// Something happened to the links.
+    /// Passes an input, such as a link change, to the control plane.
     pub(in crate::sim) fn on_control(
         &mut self,
         now: Now,
@@ -312,7 +312,8 @@ impl Process {
         }
     }
 
-    /// Bytes of another node. `false` = they are not frames, and the link must be closed.
+    /// Handles bytes from a peer. Returns `false` if they are no valid frame, which closes the
+    /// link.
     pub(in crate::sim) fn on_frame(
         &mut self,
         now: Now,
@@ -335,7 +336,7 @@ impl Process {
         }
     }
 
-    /// Bytes of a client. Answers follow as effects, in order.
+    /// Handles bytes from a client. Replies follow as effects, in order.
     pub(in crate::sim) fn on_client(
         &mut self,
         now: Now,
@@ -359,29 +360,28 @@ impl Process {
         running.flush(now, client, &self.birth, out);
     }
 
-    /// A client's connection is gone.
+    /// Handles a client disconnect.
     pub(in crate::sim) fn on_hangup(&mut self, client: usize) {
         if let Some(running) = &mut self.running {
             running.guests.remove(&client);
         }
     }
 
-    /// Whether the log has said of the epoch of this start, its first record, that it is durable.
+    /// Whether the log has reported this process's epoch, its first record, as durable.
     pub(in crate::sim) fn is_epoch_durable(&self) -> bool {
         self.running.as_ref().is_some_and(|running| running.control_durable > Seq(0))
     }
 
-    /// The most that this node will always know to have been on the disk of another one.
+    /// The largest extent of `node`'s disk that this node has durably recorded.
     pub(in crate::sim) fn remembers(&self, node: NodeId) -> Extent {
         self.running.as_ref().map_or_else(Extent::default, |it| it.cluster.remembers(node))
     }
 
-    /// How much its disk holds.
+    /// The extent of this node's disk: how much it holds.
     pub(in crate::sim) fn extent(&self) -> Extent {
         self.running.as_ref().map_or_else(Extent::default, |it| it.cluster.extent())
     }
 
-    /// Number of its shards.
     #[cfg(test)]
     pub(in crate::sim) fn shards(&self) -> usize {
         usize::from(self.birth.shards)
@@ -392,7 +392,7 @@ impl Process {
         self.running.as_ref()?.view.as_ref()
     }
 
-    /// Lets the log go on, and passes on what it has to say.
+    /// Pumps the log and handles its events until it has no more.
     fn drive(&mut self, now: Now, out: &mut Vec<Effect>) {
         loop {
             let events = self.log.pump(now, out);
@@ -500,7 +500,7 @@ impl Lane {
         Self { worker, inbox, taken, durable: Seq(0), due }
     }
 
-    /// One turn, with as many inputs as it may take; the others wait for the next one.
+    /// Runs one turn with up to `TURN_INPUTS_MAX` inputs; the rest wait for the next turn.
     fn turn(&mut self, now: Now, turn: &mut Turn) {
         std::mem::swap(&mut self.inbox, &mut self.taken);
         if self.taken.len() > TURN_INPUTS_MAX {
@@ -512,7 +512,7 @@ impl Lane {
 }
 
 impl Running {
-    /// One step of the control plane, and all that comes of it.
+    /// Runs one step of the control plane and handles its output.
     fn control(
         &mut self,
         now: Now,
@@ -569,7 +569,7 @@ impl Running {
         self.control(now, cluster::Input::Durable { upto }, log, out);
     }
 
-    /// Sends what the control plane says and may leave now.
+    /// Sends the control-plane messages whose records are durable.
     fn send_control(&mut self, out: &mut Vec<Effect>) {
         for (node, message) in self.ready.drain(..) {
             if let cluster::Message::PaxPromise { instance, ballot, .. } = message {
@@ -579,7 +579,7 @@ impl Running {
         }
     }
 
-    /// Passes a message on: to another shard of this node, or to another node.
+    /// Routes a message to another shard of this node, or to another node.
     fn pass(&mut self, to: NodeId, message: Message, out: &mut Vec<Effect>) {
         if to == self.me {
             self.deliver(to, message, out);
@@ -594,7 +594,7 @@ impl Running {
         }
     }
 
-    /// Hands a message to the shard that it is for. `false` = there is no such shard.
+    /// Queues a message for its shard. Returns `false` if there is no such shard.
     fn deliver(&mut self, from: NodeId, message: Message, out: &mut Vec<Effect>) -> bool {
         let shards = u16::try_from(self.lanes.len()).expect("a node has at most 64 shards");
         let shard = match message.route() {
@@ -669,8 +669,8 @@ impl Running {
     }
 }
 
-/// The bytes of a frame, which is written in `room` first: the world keeps many frames under way,
-/// and a copy takes no more memory than it needs.
+/// Encodes a frame in the scratch buffer `room` and returns an exact-size copy, because the world
+/// keeps many frames in flight.
 fn encode(frame: &Frame, room: &mut BytesMut) -> Bytes {
     room.clear();
     peer::encode(frame, room).expect("no message of a simulation is longer than a frame");
@@ -688,7 +688,7 @@ fn unticket(ticket: Ticket) -> (usize, u64, u32) {
     (client, (ticket.0 >> 16) & 0xf_ffff_ffff, slot)
 }
 
-/// The place of the machine that a simulated address names.
+/// The index of the host at a simulated address.
 pub(in crate::sim) fn place_of(addr: &str) -> Option<Place> {
     addr.strip_prefix('n')?.split(':').next()?.parse::<usize>().ok()?.checked_sub(1)
 }

@@ -1,45 +1,44 @@
-//! Where chance comes from.
+//! The simulator's seeded randomness.
 //!
-//! What clients do, what goes wrong and what the judges ask is drawn from a stream each, in
-//! advance or one after the other. Whatever befalls a single message, disk operation or turn is a
-//! function of the seed and of when and where it happens. So a run from which something is left
-//! out goes on as it was wherever that makes no difference, which is what makes small failing
-//! scenarios findable.
+//! The workload, the fault schedule and the checker clients each have their own sequential stream.
+//! Randomness for a single message, disk operation or turn is instead a function of the seed, the
+//! time and the place. So when a step is removed, the rest of the run stays the same wherever that
+//! step had no effect, which makes shrinking possible.
 
 use rand::SeedableRng as _;
 use rand::rngs::Xoshiro256PlusPlus;
 use sha2::{Digest as _, Sha256};
 
-/// All chance of a run.
+/// All random streams of a run.
 #[derive(Debug)]
 pub(in crate::sim) struct SimRng {
     seed: u64,
     keys: [u64; 5],
-    /// What clients that draw their work do.
+    /// The stream for the random workload.
     pub(in crate::sim) client: Xoshiro256PlusPlus,
-    /// What goes wrong when.
+    /// The stream for the fault schedule.
     pub(in crate::sim) fault: Xoshiro256PlusPlus,
-    /// Whom the judges ask.
+    /// The stream from which the final checks pick nodes.
     pub(in crate::sim) judge: Xoshiro256PlusPlus,
 }
 
-/// A family of things that befall what happens.
+/// A domain of keyed randomness.
 #[derive(Clone, Copy, Debug)]
 pub(in crate::sim) enum Family {
-    /// A message between nodes: its delay, its loss.
+    /// Delay and loss of a message between nodes.
     Network,
-    /// An operation of a disk: how long it takes, whether it fails.
+    /// Latency and failure of a disk operation.
     Disk,
-    /// A process: its seed, when its turns come up.
+    /// A process's seed and the timing of its turns.
     Process,
-    /// Bytes between a client and a node.
+    /// Latency between a client and a node.
     Wire,
-    /// Where damage strikes.
+    /// The location of corruption.
     Damage,
 }
 
 impl SimRng {
-    /// The chance of a seed.
+    /// Derives all streams from a seed.
     pub(in crate::sim) fn new(seed: u64) -> Self {
         let key = |name| {
             let first = digest(seed, name).first_chunk().copied();
@@ -55,14 +54,13 @@ impl SimRng {
         }
     }
 
-    /// What goes wrong next is drawn from the stream of this kind of fault alone, so that leaving
-    /// out one kind leaves the others as they were.
+    /// Switches `fault` to the stream of this fault kind, so that disabling one kind does not
+    /// change the others.
     pub(in crate::sim) fn draw_faults_of(&mut self, kind: &str) {
         self.fault = Xoshiro256PlusPlus::from_seed(digest(self.seed, kind));
     }
 
-    /// What befalls something of a family, by its place (of a node or client), its time and what
-    /// else tells it from others.
+    /// A generator keyed by domain, node or client index, time, and the discriminator `what`.
     pub(in crate::sim) fn at(
         &self,
         family: Family,

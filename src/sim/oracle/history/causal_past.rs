@@ -1,4 +1,5 @@
-//! What the writer of a new event knew of: its past, copies of it, and what it may have known.
+//! The causal past of a new event: what its writer knew, copies of that, and what it may have
+//! known.
 
 use std::collections::BTreeSet;
 
@@ -7,7 +8,7 @@ use crate::causality::{Dot, VersionVector};
 use crate::hash::{Key, PartitionId};
 
 impl History {
-    /// What those who made the events that one replaced knew of, and these events.
+    /// The superseded events together with their causal pasts.
     pub(super) fn past_of(
         &mut self,
         partition: PartitionId,
@@ -30,8 +31,8 @@ impl History {
         past
     }
 
-    /// Of the past of a new event, what its leader does not know to be gone: neither what it
-    /// replaced says so, nor the token of its writer.
+    /// The part of a new event's past that its coordinator does not know to be superseded, either
+    /// from the events that it replaced or from the writer's token.
     pub(super) fn hearsay_of(&self, mint: &Mint<'_>, past: &Dots) -> Dots {
         let events =
             mint.replaced.iter().filter_map(|dot| self.events.get(&(mint.partition, *dot)));
@@ -46,8 +47,8 @@ impl History {
         past.iter().filter(|dot| !is_known(dot)).copied().collect()
     }
 
-    /// What those who made these events knew of, or of a copy of it, whoever has forgotten it
-    /// since; without what is in `past` anyway.
+    /// The pasts of these events and the retry copies of those pasts, even if nodes have since
+    /// forgotten them, excluding anything in `past`.
     pub(super) fn copies_of(&self, partition: PartitionId, dots: &[Dot], past: &Dots) -> Dots {
         let events = dots.iter().filter_map(|dot| self.events.get(&(partition, *dot)));
         let known = events.flat_map(|event| {
@@ -56,7 +57,7 @@ impl History {
         known.collect()
     }
 
-    /// Whether an event was replaced by one of which nobody knows that any more.
+    /// Whether `dot` was superseded by an event whose past all nodes have forgotten.
     pub(super) fn is_past_of_forgotten(
         &self,
         partition: PartitionId,
@@ -67,7 +68,7 @@ impl History {
         events.any(|event| event.past_is_forgotten && event.past.contains(&dot))
     }
 
-    /// What the deletes of a key that are not answered yet say that they have seen.
+    /// The events that the key's unanswered deletes claim to have seen.
     pub(super) fn claimed_by_deletes(&self, key: &Key) -> Dots {
         let ids = self.keys.get(key).into_iter().flat_map(|facts| &facts.deletes);
         ids.filter_map(|id| self.writes.get(id))
@@ -82,8 +83,8 @@ impl History {
     }
 }
 
-/// Adds what a writer was surely shown. A token names that, and not what it had replaced: of this
-/// only what some node still knows.
+/// Adds the events that a writer certainly read. A token names those but not their pasts, so a past
+/// is added only if some node still knows it.
 pub(super) fn join_shown<'a>(
     past: &mut Dots,
     shown: &Dots,

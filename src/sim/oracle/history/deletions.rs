@@ -1,11 +1,12 @@
-//! Deletions: what was acknowledged before one began is gone once that is acknowledged too.
+//! Delete oracle: a value acknowledged before a delete began is gone once the delete is
+//! acknowledged.
 //!
-//! A deletion without a context is about whatever is there, also what its leader has not heard of
-//! yet. The other invariants speak of what a leader knew, and would not miss it.
+//! A delete without a context covers every existing value, including those that its coordinator has
+//! not seen yet. The other invariants consider only what the coordinator knew, and would miss this.
 //!
-//! A deletion that knew of one try of a request may take the others away too, and must once the
-//! request was acknowledged (docs/consistency.md, "A try that was left behind"). The limit that
-//! is told there, of notes a key, excuses a value that was tried twice; that is counted.
+//! A delete that saw one attempt of a request may remove the other attempts too, and must do so if
+//! the request was acknowledged (see docs/consistency.md). The limit on retry markers per key,
+//! documented there, excuses a value that was attempted twice; such keys are counted.
 
 use bytes::Bytes;
 
@@ -17,8 +18,8 @@ use crate::limits::RETRY_NOTES_MAX;
 const GONE: &str = "T2 what is deleted is gone";
 
 impl History {
-    /// A reader of a majority is shown these values of a key. Nodes that have lost something may
-    /// have lost the deletion.
+    /// Checks a quorum read for deleted values. Skipped after any data loss, which may have
+    /// included the delete.
     pub(super) fn check_deletions(
         &mut self,
         partition: PartitionId,
@@ -47,7 +48,7 @@ impl History {
         }
     }
 
-    /// A replica has put this, perhaps with notes of retries.
+    /// Records an object that a replica has put, with any retry markers.
     pub(in crate::sim) fn put(&mut self, key: &Key, object: &Object) {
         let Some(facts) = self.keys.get_mut(key) else { return };
         facts.was_crowded |= object.ctx.notes().count() >= RETRY_NOTES_MAX;
@@ -57,8 +58,8 @@ impl History {
         }
     }
 
-    /// Whether some deletion may have known of an event; or knew of another try of it, or of what
-    /// had replaced it, and has said so in a note.
+    /// Whether a delete may have seen this event. It also counts if a delete saw another attempt of
+    /// the event or of its successor, and recorded that in a retry marker.
     pub(super) fn is_deleted(&self, partition: PartitionId, facts: &Facts, dot: Dot) -> bool {
         let knows = |other: &Dot| {
             *other == dot
@@ -72,7 +73,7 @@ impl History {
         facts.deleted.contains(&dot) || taken.any(knows)
     }
 
-    /// Whether a value was written and acknowledged before this time, and never since.
+    /// Whether a value was written and acknowledged before `than_us`, and not written again since.
     fn is_older(&self, partition: PartitionId, facts: &Facts, value: &Bytes, than_us: u64) -> bool {
         let is_older = |dot: &Dot| {
             let event = self.events.get(&(partition, *dot)).filter(|it| it.at_us < than_us);
@@ -83,7 +84,8 @@ impl History {
     }
 }
 
-/// Whether a write was acknowledged before this time by so many that every majority knows of it.
+/// Whether a write was acknowledged before `before_us` by enough replicas for every quorum read to
+/// see it.
 fn is_firm(write: &Write, before_us: u64) -> bool {
     write.firm_since_us.is_some_and(|at| at < before_us)
 }

@@ -1,5 +1,5 @@
-//! A set of events as one sorted row: what a write knew of is copied and joined with every write
-//! that follows it, which a tree takes several times as long for.
+//! A set of dots stored as a sorted vector. A write's causal past is copied and merged for every
+//! later write, which takes several times as long with a tree.
 
 use std::fmt;
 
@@ -15,22 +15,22 @@ impl Dots {
         self.0.len()
     }
 
-    /// Whether there is none.
+    /// Whether the set is empty.
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
 
-    /// Whether an event is among them.
+    /// Whether the set contains `dot`.
     pub fn contains(&self, dot: &Dot) -> bool {
         self.0.binary_search(dot).is_ok()
     }
 
-    /// The events, in their order.
+    /// The events in ascending order.
     pub fn iter(&self) -> std::slice::Iter<'_, Dot> {
         self.0.iter()
     }
 
-    /// Those that the other set does not have.
+    /// The events that are not in `others`.
     pub fn difference<'a>(&'a self, others: &'a Self) -> impl Iterator<Item = &'a Dot> {
         let mut others = others.iter().peekable();
         self.iter().filter(move |dot| {
@@ -46,18 +46,18 @@ impl Dots {
         }
     }
 
-    /// Adds those of another set. Nearly always one of two holds the other.
+    /// Set union. Nearly always, one of the two sets contains the other.
     pub fn join(&mut self, others: &Self) {
         let before = self.len();
         let new: Vec<Dot> = others.difference(self).copied().collect();
         self.0.extend(new);
         if before < self.len() {
-            // Two sorted runs: this merges them.
+            // The sort merges the two sorted runs.
             self.0.sort();
         }
     }
 
-    /// Leaves out those that are not to be kept.
+    /// Keeps only the events for which `keeps` returns `true`.
     pub fn retain(&mut self, keeps: impl FnMut(&Dot) -> bool) {
         self.0.retain(keeps);
     }

@@ -1,9 +1,9 @@
-//! E1: nothing is shown after its time, by the clock of the node that answers; E2: what a replica
-//! has taken away because it was over does not come back to it.
+//! Expiry oracle. E1: no value is returned after its expiry time, by the answering node's clock.
+//! E2: a value that a replica has removed as expired does not come back to that replica.
 //!
-//! What is over by any clock may be gone, for replicas take it away by their own clocks
-//! (docs/consistency.md, "Values that end"). Then it counts as deleted, together with what it had
-//! replaced: from the first instant at which any clock says so, and only if it was written by then.
+//! A value that has expired by any node's clock may be gone, because each replica uses its own
+//! clock (see docs/consistency.md). From the first instant at which any clock says so, and only if
+//! it was written by then, the value counts as deleted, along with everything that it superseded.
 
 use bytes::Bytes;
 
@@ -15,7 +15,7 @@ use crate::hash::{Key, PartitionId};
 const E1: &str = "E1 nothing is shown after its time";
 
 impl History {
-    /// The latest that any clock shows now.
+    /// Sets the time to the most advanced wall clock of any node, and expires values accordingly.
     pub fn note_time(&mut self, unix_ms: u64) {
         self.unix_ms = unix_ms;
         while let Some(entry) = self.ends.first_entry().filter(|entry| *entry.key() <= unix_ms) {
@@ -25,15 +25,15 @@ impl History {
         }
     }
 
-    /// Whether some value was written that ends.
+    /// Whether any value was written with a TTL.
     pub(in crate::sim) fn has_ends(&self) -> bool {
         !self.ends.is_empty() || self.keys.values().any(|facts| !facts.over.is_empty())
     }
 
-    /// A value that was made twice has two ends, each by the clock of its leader, and may be over
-    /// at either of them (docs/consistency.md): of two tries a reader is shown the last. So it is
-    /// where a write comes again through a leader that has not heard of the other end which its
-    /// value has got; whoever gave it that end knew of the one before.
+    /// Marks an event and its duplicates as expired. A value that was written twice has two expiry
+    /// times, one by each coordinator's clock, and may expire at either (docs/consistency.md): a
+    /// read returns the later of two attempts. The same holds if a retry goes through a coordinator
+    /// that has missed a change of the value's expiry; that change superseded the earlier expiry.
     fn end(&mut self, (partition, dot): Event) {
         for dot in self.others_of((partition, dot)).into_iter().chain([dot]) {
             let Some(minted) = self.events.get(&(partition, dot)) else { continue };
@@ -44,7 +44,7 @@ impl History {
         }
     }
 
-    /// The other events that made the value of this one, and knew nothing of it.
+    /// The events that wrote the same value as this one and do not have it in their past.
     fn others_of(&self, (partition, dot): Event) -> Vec<Dot> {
         let Some(minted) = self.events.get(&(partition, dot)) else { return Vec::new() };
         let facts = self.keys.get(&minted.key);
@@ -56,8 +56,9 @@ impl History {
         copies.into_iter().flatten().copied().filter(|other| !knows(other)).collect()
     }
 
-    /// A value was made once more: where it was over before, and its maker did not know, it still
-    /// is. So it is where it was over for the leader of an earlier try, which made a delete of it.
+    /// Schedules a new event's expiry. It is expired at once if a copy of its value that its
+    /// coordinator did not know has expired, or if an earlier attempt expired on arrival and became
+    /// a delete.
     pub(super) fn end_again(&mut self, event: Event, request: Option<RequestId>) {
         let Some(minted) = self.events.get(&event) else { return };
         if minted.expiry_ms != 0 {
@@ -74,8 +75,8 @@ impl History {
         }
     }
 
-    /// The leader of another try found that its value was over before it was written: all that is
-    /// left of that try is a delete.
+    /// Records an attempt whose value had expired on arrival at its coordinator, and so became a
+    /// delete.
     pub(super) fn end_at_once(&mut self, key: &Key, dot: Dot, request: RequestId) {
         let Some(facts) = self.keys.get_mut(key) else { return };
         facts.valueless.insert(request, self.unix_ms);
@@ -89,14 +90,14 @@ impl History {
         }
     }
 
-    /// Whether an event is over by any clock.
+    /// Whether an event has expired by any node's clock.
     pub(in crate::sim) fn is_over(&self, key: &Key, dot: Dot) -> bool {
         self.keys.get(key).is_some_and(|facts| facts.over.contains(&dot))
     }
 
-    /// A node whose clock said `unix_ms` showed these values of a key: each was made by some event
-    /// that was not over for it, and that no other end of the value had replaced which the reader
-    /// must have seen.
+    /// Checks the values returned by a node whose clock read `unix_ms`. Each must come from an
+    /// event that had not expired by that clock, and that was not superseded by an expiry change
+    /// which the reader must have seen.
     pub fn check_living(
         &mut self,
         partition: PartitionId,
@@ -124,8 +125,8 @@ impl History {
         }
     }
 
-    /// Whether one of these copies of a value had replaced this one, only to change its end, and
-    /// whoever read it must have known.
+    /// Whether one of these copies of a value superseded `dot` only to change its expiry, and the
+    /// reader must have seen that.
     fn has_other_end(
         &self,
         partition: PartitionId,
@@ -150,7 +151,7 @@ mod tests {
 
     const HOME: PartitionId = PartitionId(0);
 
-    /// A value without an end, and one that ends at 100 and took its place; both acknowledged.
+    /// A value without a TTL, superseded by one that expires at 100; both are acknowledged.
     fn history() -> (History, Key, [Bytes; 2]) {
         let key = Key::plain("k");
         let mut history = History::default();
@@ -221,8 +222,9 @@ mod tests {
         assert_eq!(found(&history), [E1]);
     }
 
-    /// The leader of the first try had a fast clock, which was right again when another one made
-    /// the value; the delete took that away (`expiry_under_clock_skew.toml`, seed 665).
+    /// The first attempt's coordinator had a fast clock, which was correct again when another node
+    /// wrote the value. The first attempt's delete removed it (`expiry_under_clock_skew.toml`, seed
+    /// 665).
     #[test]
     fn a_try_is_over_where_an_earlier_one_was_before_it_was_written() {
         for (expiry_ms, request, is_over) in

@@ -1,12 +1,12 @@
-//! What forged tokens take away: nobody can protect the values that they cover.
+//! Forged context tokens: the values that they cover cannot be protected.
 
 use super::{Facts, History};
 use crate::causality::Dot;
 use crate::hash::{Key, PartitionId};
 
 impl History {
-    /// Whether a writer of the key forged a token that covers this event. It is gone where the
-    /// token has come first, and stays where the event has, until somebody reads both.
+    /// Whether a forged token for the key covers this event. The event is dropped on replicas that
+    /// got the token first and stays on those that got the event first, until a read merges both.
     pub(in crate::sim) fn is_forged_away(
         &self,
         partition: PartitionId,
@@ -16,8 +16,8 @@ impl History {
         self.keys.get(key).is_some_and(|facts| self.is_forfeit(partition, facts, dot))
     }
 
-    /// Whether a forged token of a write of the key covers this event, or one that replaced it:
-    /// then both are gone where the token has come.
+    /// Whether a forged token for the key covers this event or one that superseded it. Both are
+    /// then dropped wherever the token arrives.
     pub(super) fn is_forfeit(&self, partition: PartitionId, facts: &Facts, dot: Dot) -> bool {
         let knows = |other: &Dot| {
             self.events.get(&(partition, *other)).is_some_and(|event| event.may_know(dot))

@@ -1,10 +1,11 @@
-//! The exact causal history of every key: which write knew of which, what was promised of it, and
-//! what must therefore still be there.
+//! The history checker: the exact causal history of every key, and the values that must therefore
+//! survive.
 //!
-//! Nodes reason with clocks and contexts; this oracle keeps the plain sets that those stand for.
-//! It learns of a write when its leader mints it (dot, what it replaced) and when its client is
-//! told the outcome. Invariants D1 (nothing acknowledged is lost), D2 (siblings are exact), D3 (a
-//! dot names one write), T1 (nothing deleted returns) and the promise of REFUSED.
+//! Nodes use compact clocks and contexts; this oracle keeps the explicit sets that those stand for.
+//! It learns of a write when the coordinating replica (leader) mints its dot, and when the client
+//! gets the outcome. Invariants: D1 (no acknowledged write is lost), D2 (siblings are exact), D3 (a
+//! dot identifies one write), T1 (no deleted value returns), and that a refused write is never
+//! applied.
 
 mod causal_past;
 mod deletions;
@@ -35,66 +36,66 @@ use crate::shard::BATCH_LOG_BUCKET;
 use crate::sim::world::network::Place;
 use causal_past::join_shown;
 
-/// One operation of a client that writes: a retry has the id of what it retries.
+/// Identifies a client write; all attempts of a write share one id.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct WriteId(pub u64);
 
-/// What the client was told.
+/// The outcome of a write, as reported to its client.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Fate {
-    /// Nothing yet, or that the outcome is unknown.
+    /// No reply yet, or the outcome is unknown.
     Open,
-    /// It is durable on as many replicas as were asked for.
+    /// The write is durable on the requested number of replicas.
     Acknowledged,
-    /// It was not applied and never will be.
+    /// The write was not applied and never will be.
     Refused,
 }
 
-/// What a writer said that it knew.
+/// The causal context that a writer claimed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Claim {
-    /// Whatever its leader held.
+    /// No context: everything that the coordinating replica held.
     Known,
-    /// What it was shown, with all that this had replaced: its token says so.
+    /// A context token: the values that the writer read, and everything that they superseded.
     Seen(Seen),
-    /// The one value that it was shown, with all that this may have replaced. A leader that has
-    /// not heard of the event keeps it as a sibling: no vector can name an event without its
-    /// predecessors.
+    /// An implicit context: the one value that the writer read, and anything that it may have
+    /// superseded. A coordinator that has not seen the event keeps it as a sibling, because a
+    /// version vector cannot name an event without its predecessors.
     Shown(Dots),
-    /// Whatever its token covers, now or later, which nobody gave it: what the key loses by that
-    /// is the doing of the writer. Other keys lose nothing.
+    /// A forged token, which covers these present or future events. The writer is to blame for any
+    /// resulting loss in this key; other keys must lose nothing.
     Forged(VersionVector),
 }
 
-/// What a reader knows who was shown some values.
+/// The causal knowledge of a client that has read some values.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Seen {
-    /// Events that it saw for certain: those of values which were written once.
+    /// Events that the client certainly saw: those of values that were written only once.
     pub surely: Dots,
-    /// These, all copies of values that retries made several times, for it saw one of each, and all
-    /// that they had replaced.
+    /// Upper bound: those events, all copies of values that retries duplicated (the client saw one
+    /// of each), and everything that they superseded.
     pub at_most: Dots,
 }
 
-/// Who was shown some values of a key with all its siblings.
+/// A read that returned all siblings of a key.
 #[derive(Clone, Copy, Debug)]
 pub struct Reader {
-    /// When it asked.
+    /// When the read began.
     pub began_us: u64,
-    /// Whether it asked a majority.
+    /// Whether it was a quorum read.
     pub majority: bool,
 }
 
-/// A broken promise, in words.
+/// A violation of an invariant.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Violation {
-    /// Which invariant.
+    /// The invariant's id and name.
     pub invariant: &'static str,
-    /// The key that it is about.
+    /// The affected key.
     pub key: Key,
-    /// What happened.
+    /// A description of the violation.
     pub text: String,
-    /// When it came to light, in virtual microseconds.
+    /// When it was detected, in virtual microseconds.
     pub at_us: u64,
 }
 
@@ -105,58 +106,59 @@ pub struct History {
     events: BTreeMap<Event, Minted>,
     keys: BTreeMap<Key, Facts>,
     violations: Vec<Violation>,
-    /// What time it is.
+    /// The current virtual time.
     pub now_us: u64,
-    /// Events that a disk said it had stored, and had not: no node could know of it.
+    /// Events that a disk acknowledged without storing, which no node could detect.
     unstored: BTreeSet<Event>,
-    /// Nodes that have lost records, and with them perhaps the ids of requests.
+    /// Nodes that have lost records, and possibly request ids with them.
     forgetful: BTreeSet<Place>,
-    /// Keys of which a promise is broken for that reason alone.
+    /// Keys whose violations are due only to such undetectable loss.
     excused: BTreeSet<Key>,
-    /// Events that end, by the time at which they do, until a clock has reached it.
+    /// Events that have yet to expire, by expiry time.
     ends: BTreeMap<u64, Vec<Event>>,
-    /// The latest that any clock shows.
+    /// The most advanced wall clock of any node.
     unix_ms: u64,
-    /// Whether every row has one member, so that batches are isolated from the first read on.
+    /// Whether every replica set has one member, so that batches are isolated from the first read
+    /// on.
     pub(in crate::sim) rows_are_single: bool,
-    /// Writes that have an id, under which they may come again.
+    /// Writes with a request id, under which they may be retried.
     named: BTreeMap<WriteId, RequestId>,
-    /// Those that only change when a value ends, by their ids: the value does not tell them.
+    /// Writes that only change an expiry, by request id, since their value does not identify them.
     renewals: BTreeMap<(Key, RequestId), WriteId>,
-    /// Those that are parts of a batch, and owed once it is logged.
+    /// Writes of a batch, which must be applied once the batch is logged.
     owed: BTreeSet<WriteId>,
 }
 
 /// Dots are minted per partition.
 type Event = (PartitionId, Dot);
 
-/// What there is to know of one key.
+/// The history of one key.
 #[derive(Clone, Debug, Default)]
 struct Facts {
     dots: Dots,
     by_value: BTreeMap<Bytes, Dots>,
     writes: Vec<WriteId>,
-    /// Those that write no value. A leader's record does not tell which of them it carries out.
+    /// The deletes. A coordinator's record does not say which of them it executes.
     deletes: Vec<WriteId>,
-    /// Where its events were minted.
+    /// The key's partition.
     home: Option<PartitionId>,
-    /// Whatever some event of the key knew of.
+    /// The union of the causal pasts of the key's events.
     replaced: Dots,
-    /// Whatever some delete of the key may have known of.
+    /// Every event that some delete of the key may have seen.
     deleted: Dots,
-    /// The same at the last delete: what has only come to its end takes no other try away.
+    /// `deleted` as of the last real delete: mere expiry does not remove other attempts.
     named: Dots,
-    /// Every sibling that a replica has put, ...
+    /// Every sibling that a replica has put.
     entries: BTreeMap<Dot, Entry>,
-    /// ... and every note of a retry.
+    /// Every retry marker that a replica has put.
     notes: VersionVector,
-    /// Whether it has had as many notes of retries as a key takes.
+    /// Whether the key has reached the limit on retry markers.
     was_crowded: bool,
-    /// Events that are over by some clock.
+    /// Events that have expired by some node's clock.
     over: Dots,
-    /// Requests of which a leader made no value, and the latest that any clock showed then.
+    /// Requests that a coordinator turned into a delete, with the most advanced clock at that time.
     valueless: BTreeMap<RequestId, u64>,
-    /// What forged tokens of writes of the key cover.
+    /// The events that forged tokens for this key cover.
     forged: VersionVector,
 }
 
@@ -164,12 +166,13 @@ struct Facts {
 struct Write {
     key: Key,
     claim: Claim,
-    /// When its client sent it first.
+    /// When the client sent the first attempt.
     began_us: u64,
     fate: Fate,
-    /// When it was acknowledged by so many replicas that every read of a majority must see it.
+    /// When enough replicas acknowledged it that every quorum read must see it.
     firm_since_us: Option<u64>,
-    /// When another write of its batch was shown in a row of one, so that it must be seen as well.
+    /// With a single replica: when another write of its batch was read, making this one visible
+    /// too.
     due_since_us: Option<u64>,
     /// All writes of its batch, if that is isolated.
     batch: Vec<WriteId>,
@@ -181,62 +184,62 @@ struct Minted {
     key: Key,
     /// `None` = a delete.
     value: Option<Bytes>,
-    /// When it ends, in milliseconds since the Unix epoch; 0 = never.
+    /// Expiry time in milliseconds since the Unix epoch; 0 means never.
     expiry_ms: u64,
-    /// Every event of this key that it knew of.
+    /// The causal past: every event of this key that the writer knew of.
     past: Dots,
-    /// Those of its past that only its writer had seen to be gone, beyond what a token covers: its
-    /// leader may hold them beside it until it meets one who knows.
+    /// The part of the past that only the writer saw superseded and that its token does not cover.
+    /// The coordinator may keep these as siblings until it syncs with a replica that knows better.
     hearsay: Dots,
-    /// What it may have known of beside: enough to excuse that something is gone, not enough to
-    /// say that it must be.
+    /// Other events that the writer may have known of. They are allowed to be gone, but not
+    /// required to be.
     perhaps: Dots,
-    /// Copies of what it knew of, beside its past: retries make the value that a reader is shown
-    /// several times, and its token covers those that it saw.
+    /// Retry duplicates of events in the past. Retries write one value several times, and a
+    /// reader's token covers the copies that it saw.
     copies: Dots,
     write: Option<WriteId>,
     at_us: u64,
     /// Whether some disk has stored it.
     stored: bool,
-    /// Whose disks have it, and know so.
+    /// Nodes that hold the event on disk and have not lost track of it.
     holders: BTreeSet<Place>,
     /// Nodes whose disks have stored the value.
     copied: BTreeSet<Place>,
-    /// Whether all who knew what it had replaced have forgotten it. A value of it that is left
-    /// somewhere may spread again, beside what it had replaced.
+    /// Whether all nodes that knew this event's past have forgotten it. A surviving copy of its
+    /// value may then spread again as a sibling of the values that it superseded.
     past_is_forgotten: bool,
-    /// Whether some of them have. What they pass on since then does not say what it had replaced,
-    /// until they meet one who knows.
+    /// Whether some of those nodes have. They replicate the event without its past until they sync
+    /// with a node that knows it.
     past_is_disputed: bool,
 }
 
-/// An event as its leader minted it.
+/// A new event, as created by the replica that coordinated its write.
 #[derive(Clone, Copy, Debug)]
 pub struct Mint<'a> {
-    /// The node of its leader.
+    /// The coordinating node.
     pub place: Place,
-    /// Where.
+    /// The key's partition.
     pub partition: PartitionId,
-    /// Its name.
+    /// The dot that identifies the event.
     pub dot: Dot,
-    /// Of which key.
+    /// The key written.
     pub key: &'a Key,
-    /// `None` = a delete.
+    /// The value written; `None` for a delete.
     pub value: Option<&'a Bytes>,
-    /// When it ends, in milliseconds since the Unix epoch; 0 = never.
+    /// Expiry time in milliseconds since the Unix epoch; 0 means never.
     pub expiry_ms: u64,
-    /// The siblings that it took away.
+    /// The siblings that the event superseded.
     pub replaced: &'a [Dot],
-    /// Whether it may have taken away losers that nobody had seen, because there were too many.
+    /// Whether the sibling limit may have made it drop losing siblings that no client had seen.
     pub at_the_cap: bool,
-    /// The id of the request that it carries out, if its client gave one.
+    /// The request id, if the client sent one.
     pub request: Option<RequestId>,
-    /// The write that it carries out, where the value tells.
+    /// The client write that it executes, if the value identifies one.
     pub write: Option<WriteId>,
 }
 
 impl History {
-    /// A client is about to send a write.
+    /// Records that a client is about to send a write.
     pub fn begin(&mut self, id: WriteId, key: Key, claim: Claim, deletes: bool) {
         let facts = self.keys.entry(key.clone()).or_default();
         facts.writes.push(id);
@@ -259,7 +262,7 @@ impl History {
         self.writes.insert(id, write);
     }
 
-    /// These writes are one batch, which is isolated if it is not refused.
+    /// Records that these writes form a batch that is isolated unless it is refused.
     pub fn batch(&mut self, ids: &[WriteId]) {
         for id in ids {
             if let Some(write) = self.writes.get_mut(id) {
@@ -268,7 +271,7 @@ impl History {
         }
     }
 
-    /// A leader minted an event.
+    /// Records and checks a newly minted event.
     pub fn minted(&mut self, mint: Mint<'_>) {
         let mint = self.by_renewal(mint);
         let Mint { partition, dot, key, .. } = mint;
@@ -281,8 +284,8 @@ impl History {
         let mut copies = self.copies_of(partition, mint.replaced, &past);
         let mut perhaps =
             if mint.value.is_none() { self.claimed_by_deletes(key) } else { Dots::default() };
-        // What another event had replaced is gone for every writer, also where its leader has not
-        // heard of that yet: a token covers it through the events that came after.
+        // Any writer may replace an event that is already superseded, even if its coordinator does
+        // not know that yet: a token covers the event through its successors.
         let gone: Dots =
             mint.replaced.iter().filter(|other| self.is_gone(key, **other)).copied().collect();
         let nothing = Dots::default();
@@ -345,7 +348,7 @@ impl History {
         self.end_again((partition, dot), mint.request);
     }
 
-    /// A disk has stored this event.
+    /// Records that a disk has stored this event.
     pub fn stored(&mut self, place: Place, partition: PartitionId, dot: Dot) {
         if let Some(event) = self.events.get_mut(&(partition, dot)) {
             event.stored = true;
@@ -353,15 +356,16 @@ impl History {
         }
     }
 
-    /// A disk has stored the value of this event.
+    /// Records that a disk has stored the value of this event.
     pub fn copied(&mut self, place: Place, partition: PartitionId, dot: Dot) {
         if let Some(event) = self.events.get_mut(&(partition, dot)) {
             event.copied.insert(place);
         }
     }
 
-    /// A node found damage: nobody may rely on what it knew to be gone, nor on those who found some
-    /// before, for what they are told while they are rebuilt goes with their next start.
+    /// Records that a node found corruption, so its knowledge of superseded events is unreliable.
+    /// So is that of nodes with earlier corruption: what they learn during a rebuild is lost on
+    /// restart.
     pub fn forgot(&mut self, place: Place) {
         self.forgetful.insert(place);
         for event in self.events.values_mut() {
@@ -373,12 +377,12 @@ impl History {
         }
     }
 
-    /// The events that a write became.
+    /// The events that a write produced.
     pub(in crate::sim) fn dots_of(&self, id: WriteId) -> impl Iterator<Item = Dot> + '_ {
         self.writes.get(&id).into_iter().flat_map(|write| write.dots.iter().copied())
     }
 
-    /// Whether an event is known to be the write of another value than this.
+    /// Whether this event is known to have written something other than `value`.
     pub(in crate::sim) fn is_other_value(
         &self,
         partition: PartitionId,
@@ -389,7 +393,8 @@ impl History {
         event.is_some_and(|event| event.value.as_ref() != Some(value))
     }
 
-    /// The client was told. `firm`: every later read of a majority must see it.
+    /// Records the outcome reported to the client. `firm` means that every later quorum read must
+    /// see the write.
     pub fn told(&mut self, id: WriteId, fate: Fate, at_us: u64, firm: bool) {
         if let Some(write) = self.writes.get_mut(&id) {
             write.fate = fate;
@@ -398,7 +403,7 @@ impl History {
         }
     }
 
-    /// Everything that a reader knows who was shown these values of a key.
+    /// The causal knowledge of a client that has read these values of a key.
     pub fn seen_by(&self, partition: PartitionId, key: &Key, values: &[Bytes]) -> Seen {
         let (mut seen, nothing) = (Seen::default(), Dots::default());
         let Some(facts) = self.keys.get(key) else { return seen };
@@ -422,14 +427,15 @@ impl History {
         self.keys.get(key).map(|facts| facts.dots.iter().copied().collect()).unwrap_or_default()
     }
 
-    /// A reader was shown these siblings of a key: each was minted for it. A read of a majority
-    /// must also know of every write that was firm when it began (Q1, a regular register), and in a
-    /// row of one of every write of a batch of which anybody was shown another one by then (B1).
-    /// `reader` is `None` for those that see but one sibling.
+    /// Checks a read that returned these siblings: each must have been written to the key. A quorum
+    /// read must also reflect every write that a quorum acknowledged before it began (Q1, a regular
+    /// register). With a single replica, it must reflect every write of a batch from which any
+    /// other write had been read by then (B1). `reader` is `None` for reads that return only one
+    /// sibling.
     ///
-    /// That siblings are exact is judged when a key has settled: a token names what was shown and
-    /// not what that had replaced, so a leader that missed the latter keeps it until it hears of
-    /// it.
+    /// Exactness of the siblings is checked only after convergence. A token names the values read
+    /// but not those that they superseded, so a coordinator may keep the latter until it learns of
+    /// that.
     pub fn shown(
         &mut self,
         partition: PartitionId,
@@ -465,7 +471,7 @@ impl History {
         }
     }
 
-    /// Whoever asks from now on must see the other writes of the batches of these values.
+    /// Requires all later reads to see the other writes of these values' batches.
     fn is_due(&mut self, partition: PartitionId, key: &Key, values: &[Bytes]) {
         let Some(facts) = self.keys.get(key) else { return };
         let dots = values.iter().filter_map(|value| facts.by_value.get(value)).flatten();
@@ -478,8 +484,8 @@ impl History {
         }
     }
 
-    /// A write that was firm or due when a read began which was shown these values, and which
-    /// neither they nor any delete know of.
+    /// A write that had to be visible when the read began, but that neither the returned values nor
+    /// any delete descend from.
     fn missed(
         &self,
         partition: PartitionId,
@@ -512,13 +518,13 @@ impl History {
         Some((id, write.dots.clone()))
     }
 
-    /// What a key holds once everything that is left has met: exactly the events that are left and
-    /// that no other event which is left knew of.
+    /// Checks a key's values after convergence. They must be exactly the surviving events that no
+    /// other surviving event supersedes.
     pub fn settled(&mut self, partition: PartitionId, key: &Key, values: &[Bytes]) {
         let Some(facts) = self.keys.get(key) else { return };
         let known = self.known_of(partition, facts);
         let replacers = |dot: Dot| {
-            // A token says what its reader was shown, not what that had replaced.
+            // A token names the values read, not those that they superseded.
             let is_forgotten = self.is_past_of_forgotten(partition, facts, dot);
             let knows = move |event: &Minted| {
                 event.past.contains(&dot) && !(is_forgotten && event.hearsay.contains(&dot))
@@ -538,12 +544,12 @@ impl History {
             let write = event.write.and_then(|id| self.writes.get(&id));
             let fate = write.map_or(Fate::Open, |write| write.fate);
             if live.contains(&dot) {
-                // A retry, or who changes its end, makes a value twice; one of the copies may have
-                // been replaced.
+                // A retry or an expiry change writes a value twice, and one copy may have been
+                // superseded.
                 let copies = event.value.as_ref().and_then(|value| facts.by_value.get(value));
                 let mut copies = copies.into_iter().flatten().copied();
-                // Of a write that a disk has lost unnoticed only its event may be left, or its
-                // value in a later record: neither says what it had replaced.
+                // Of a silently lost write, only its dot may survive, or its value in a later
+                // record. Neither says what it superseded.
                 let is_lost = |it: &Dot| self.unstored.contains(&(partition, *it));
                 let replacer = |copy| replacers(copy).find(|it| !is_lost(it));
                 if copies.clone().all(|copy| replacer(copy).is_some()) {
@@ -580,8 +586,8 @@ impl History {
         }
     }
 
-    /// What is wrong with a batch of which some writes are stored and others are not. Where a disk
-    /// said that it had stored a part, and had not, its keys are excused.
+    /// Checks batch atomicity, and describes the violation if only some of the writes are stored.
+    /// If a disk acknowledged a part without storing it, the keys are excused instead.
     pub fn half_done(&mut self, batch: &[WriteId]) -> Option<(Key, String)> {
         for id in batch {
             let Some((key, dots)) = self.writes.get(id).map(|w| (w.key.clone(), w.dots.clone()))
@@ -611,7 +617,7 @@ impl History {
         self.keys.keys().filter(|key| key.bucket != BATCH_LOG_BUCKET)
     }
 
-    /// Number of writes whose clients were told OK.
+    /// Number of acknowledged writes.
     pub fn acknowledged(&self) -> usize {
         self.writes.values().filter(|write| write.fate == Fate::Acknowledged).count()
     }
@@ -621,24 +627,24 @@ impl History {
         self.keys.values().filter(|facts| facts.dots.len() > 1).count()
     }
 
-    /// What was found to be broken, in the order of its finding.
+    /// The violations, in order of detection.
     pub fn violations(&self) -> &[Violation] {
         &self.violations
     }
 
-    /// Notes a broken promise that another oracle found.
+    /// Records a violation that another oracle found.
     pub fn violate(&mut self, invariant: &'static str, key: &Key, text: String) {
         let at_us = self.now_us;
         self.violations.push(Violation { invariant, key: key.clone(), text, at_us });
     }
 
-    /// Whether an event was replaced by another one, or is over by some clock.
+    /// Whether an event was superseded, or has expired by some node's clock.
     fn is_gone(&self, key: &Key, dot: Dot) -> bool {
         let facts = self.keys.get(key);
         facts.is_some_and(|facts| facts.replaced.contains(&dot) || facts.over.contains(&dot))
     }
 
-    /// The events of a key of which some node still knows what they replaced.
+    /// The events of a key whose causal past some node still knows.
     fn known_of(&self, partition: PartitionId, facts: &Facts) -> Vec<(Dot, &Minted)> {
         let events = facts.dots.iter().filter_map(|&dot| {
             let event = self.events.get(&(partition, dot))?;
@@ -648,9 +654,9 @@ impl History {
         events.filter(|(_, event)| is_known(event)).collect()
     }
 
-    /// Whether an acknowledged event may be gone: something that replaced it is live, or is a
-    /// delete, or was replaced in its turn. An event that was lost with the memory of its leader
-    /// excuses nothing.
+    /// Whether an acknowledged event may be absent: an event that superseded it is live, is a
+    /// delete, or was superseded in turn. An event lost with its coordinator's memory excuses
+    /// nothing.
     fn is_excused(&self, partition: PartitionId, facts: &Facts, dot: Dot, live: &Dots) -> bool {
         let knows = |other: &Dot| {
             self.events.get(&(partition, *other)).is_some_and(|event| event.may_know(dot))

@@ -1,4 +1,4 @@
-//! What an acknowledged write says that it replaced.
+//! Checks the previous value that an acknowledged write returns.
 
 use bytes::Bytes;
 
@@ -6,9 +6,9 @@ use super::{History, WriteId};
 use crate::hash::{Key, PartitionId};
 
 impl History {
-    /// An acknowledged write says that it replaced `value`: it must have known of it. A record does
-    /// not tell which delete it carries out, so of a delete some one must have. (That a write shows
-    /// nothing is not judged: what it replaced may have ended before.)
+    /// Checks that `value`, which a write returned as its previous value, is in its causal past. A
+    /// record does not say which delete it executes, so for a delete any delete's past will do.
+    /// Returning no previous value is not checked, because that value may have expired.
     pub fn replaced(&mut self, partition: PartitionId, key: &Key, id: WriteId, value: &Bytes) {
         let (Some(facts), Some(write)) = (self.keys.get(key), self.writes.get(&id)) else { return };
         let events = write.dots.iter().filter_map(|dot| self.events.get(&(partition, *dot)));

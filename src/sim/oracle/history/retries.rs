@@ -1,9 +1,9 @@
-//! Writes that clients send several times under one id.
+//! Idempotency oracle, for writes that clients retry under one request id.
 //!
-//! Invariant A1: a leader that remembers an id, also from before its last start, carries out one
-//! request under it, once; but a batch that is logged is carried out whatever else its id was used
-//! for meanwhile. Two leaders may carry out one request each, and readers are shown one of the two
-//! (docs/protocols.md, "Request ids").
+//! Invariant A1: a coordinator that remembers an id, even from before a restart, executes one
+//! request under it, once. The exception is a logged batch, which is executed whatever else its id
+//! has been used for meanwhile. Two coordinators may each execute the request, and reads then
+//! return one of the two results (docs/protocols.md, "Request ids").
 
 use super::{History, Mint, WriteId};
 use crate::api::RequestId;
@@ -13,7 +13,7 @@ use crate::hash::{Key, PartitionId};
 const ONCE: &str = "A1 a leader carries a request out once";
 
 impl History {
-    /// These writes are one request with an id.
+    /// Records that these writes form one request with this id.
     pub(in crate::sim) fn named(&mut self, ids: &[WriteId], request: RequestId) {
         self.named.extend(ids.iter().map(|id| (*id, request)));
         if ids.len() > 1 {
@@ -21,14 +21,14 @@ impl History {
         }
     }
 
-    /// This write only changes when the value ends that is there, and has this id.
+    /// Records that this write, with this request id, only changes the expiry of the current value.
     pub(in crate::sim) fn keeps_value(&mut self, key: &Key, id: WriteId, request: RequestId) {
         self.renewals.insert((key.clone(), request), id);
         self.named.insert(id, request);
     }
 
-    /// What a leader minted, by the write that it carries out: the value of one that only changes
-    /// an end is that of another write.
+    /// Attributes an event to the right write. An expiry change carries another write's value, so
+    /// it is identified by its request id.
     pub(super) fn by_renewal<'a>(&self, mint: Mint<'a>) -> Mint<'a> {
         let request = mint
             .request
@@ -37,7 +37,7 @@ impl History {
         Mint { write: renewal.copied().or(mint.write), ..mint }
     }
 
-    /// A leader is about to carry out a write.
+    /// Checks that a coordinator does not execute a request id twice.
     pub(super) fn check_once(&mut self, mint: &Mint<'_>) {
         let Some(id) = mint.write.filter(|id| self.named.contains_key(id)) else { return };
         let is_same = |dot: &Dot| *dot != mint.dot && self.remembers(mint, *dot);
@@ -47,7 +47,7 @@ impl History {
             return self.violate(ONCE, mint.key, text);
         }
         if self.owed.contains(&id) {
-            // Its log was written before the other request came here with the id.
+            // Its batch log was written before the other request with this id arrived.
             return;
         }
         let others = self.keys.get(mint.key).into_iter().flat_map(|facts| &facts.writes);
@@ -59,8 +59,8 @@ impl History {
         }
     }
 
-    /// Whether the leader of a write must know of an event that it made earlier: it made it since
-    /// it started, or it has it on its disk and nothing there was ever lost.
+    /// Whether the coordinator must remember an event that it minted earlier: either since its last
+    /// start, or on a disk that has never lost data.
     fn remembers(&self, mint: &Mint<'_>, earlier: Dot) -> bool {
         let event = (mint.partition, earlier);
         let is_kept = self.events.get(&event).is_some_and(|event| {
@@ -70,7 +70,7 @@ impl History {
         earlier.actor == mint.dot.actor || is_own && is_kept && !self.unstored.contains(&event)
     }
 
-    /// An event of a key, and those that knew of it when they were minted.
+    /// An event and all events that have it in their causal past.
     pub(in crate::sim) fn heirs(&self, partition: PartitionId, key: &Key, dot: Dot) -> Vec<Dot> {
         let knows = |other: &Dot| {
             let event = self.events.get(&(partition, *other));
@@ -79,7 +79,7 @@ impl History {
         self.events_of(key).into_iter().filter(knows).collect()
     }
 
-    /// Whether a disk said that it had stored an event of this write, and had not.
+    /// Whether a disk acknowledged an event of this write without storing it.
     pub(in crate::sim) fn was_not_stored_of(&self, id: WriteId) -> bool {
         self.dots_of(id).any(|dot| self.unstored.iter().any(|(_, other)| *other == dot))
     }
@@ -94,8 +94,8 @@ mod tests {
     use crate::hash::PartitionId;
     use crate::sim::oracle::{Claim, Violation};
 
-    /// What is found of a write that its leader carries out again after its restart, where it had
-    /// `stored` the first try, and may have lost something.
+    /// The violations if a coordinator executes a write again after a restart, depending on whether
+    /// it `stored` the first attempt and whether it `forgot` data.
     fn again_after_restart(stored: bool, forgot: bool) -> Vec<Violation> {
         let (key, value, partition) = (Key::plain("k"), Bytes::from("v"), PartitionId(0));
         let mut history = History::default();

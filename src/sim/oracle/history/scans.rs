@@ -1,8 +1,8 @@
-//! What a walk over all keys must come by.
+//! Scan oracle: the keys that a full scan must list.
 //!
-//! A key that is there from the beginning of the walk to its end is listed, and no key is listed
-//! twice (docs/consistency.md). It is there for certain where a write of it was acknowledged by a
-//! majority before the walk began, and no delete until its end knows of that write.
+//! A key that exists throughout the scan is listed, and no key is listed twice
+//! (docs/consistency.md). A key certainly exists if a quorum acknowledged a write of it before the
+//! scan began, and no delete up to the end of the scan has seen that write.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -10,23 +10,24 @@ use super::{Dots, Facts, History, WriteId};
 use crate::causality::Dot;
 use crate::hash::{Key, PartitionId};
 
-/// A walk, as its client sees it.
+/// A full scan, as its client sees it.
 #[derive(Clone, Debug)]
 pub struct Walk {
     began_us: u64,
-    /// Whether a majority of each row was asked, so that nothing acknowledged may be missing.
+    /// Whether the scan reads a quorum of each replica set, and so must see all acknowledged
+    /// writes.
     majority: bool,
     /// How often each key was listed.
     listed: BTreeMap<Key, u32>,
 }
 
 impl Walk {
-    /// A walk that begins now.
+    /// A scan that begins at `began_us`.
     pub fn new(began_us: u64, majority: bool) -> Self {
         Self { began_us, majority, listed: BTreeMap::new() }
     }
 
-    /// A page lists a key.
+    /// Records a key that a page lists.
     pub fn comes_by(&mut self, key: Key) {
         *self.listed.entry(key).or_default() += 1;
     }
@@ -38,7 +39,7 @@ impl Walk {
 }
 
 impl History {
-    /// A walk came to its end.
+    /// Checks a completed scan.
     pub fn walked(&mut self, walk: &Walk, home: impl Fn(&Key) -> PartitionId) {
         let mut found = Vec::new();
         for (key, times) in &walk.listed {
@@ -66,7 +67,7 @@ impl History {
         }
     }
 
-    /// A write of a value that was firm by then, and of which no delete knows.
+    /// A write that a quorum acknowledged before `since_us` and that no delete has seen.
     fn stays(&self, home: PartitionId, facts: &Facts, since_us: u64) -> Option<(WriteId, &Dots)> {
         let writes = facts.writes.iter().filter_map(|id| Some((*id, self.writes.get(id)?)));
         let is_gone =

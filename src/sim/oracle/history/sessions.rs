@@ -1,4 +1,4 @@
-//! S1: who carries a session reads its own writes, and is never shown what it has seen to be gone.
+//! Session oracle, invariant S1: read-your-writes and monotonic reads.
 
 use bytes::Bytes;
 
@@ -8,19 +8,19 @@ use crate::hash::{Key, PartitionId};
 
 const S1: &str = "S1 a session never goes back";
 
-/// What the session of one client has seen of a key.
+/// The events of one key that a client's session has seen.
 #[derive(Clone, Debug, Default)]
 pub struct Witnessed {
-    /// Events that it made, or whose values it was shown.
+    /// Events that the session wrote or read.
     seen: Dots,
-    /// Events that it was shown to be gone.
+    /// Events that the session has seen superseded.
     gone: Dots,
 }
 
 impl Witnessed {
-    /// A write of this client was acknowledged: it became one of these events.
+    /// Records an acknowledged write of this client, which produced one of these events.
     pub(in crate::sim) fn note_written(&mut self, dots: &Dots) {
-        // Which one of several tries was acknowledged, nobody knows.
+        // With several attempts, it is unknown which one was acknowledged.
         if dots.len() == 1 {
             self.seen.extend(dots);
         }
@@ -28,13 +28,13 @@ impl Witnessed {
 }
 
 impl History {
-    /// The key of a write, and what it became.
+    /// The key of a write and the events that it produced.
     pub(in crate::sim) fn write(&self, id: WriteId) -> Option<(Key, Dots)> {
         self.writes.get(&id).map(|write| (write.key.clone(), write.dots.clone()))
     }
 
-    /// A client that carries a session was shown these values of a key: all siblings, or the winner
-    /// alone.
+    /// Checks and records a session's read of a key: all siblings if `has_all`, else only the
+    /// winner.
     pub(in crate::sim) fn witness_read(
         &mut self,
         partition: PartitionId,
@@ -48,7 +48,7 @@ impl History {
             values.iter().filter_map(|value| facts.by_value.get(value)).collect();
         let shown: Dots = copies.iter().copied().flatten().copied().collect();
         let event = |dot: &Dot| self.events.get(&(partition, *dot));
-        // A value that was made more than once may be another copy than that which is gone.
+        // If a value was written more than once, the copy read may not be the superseded one.
         let is_only = |dot: &Dot| {
             let value = event(dot).and_then(|event| event.value.as_ref());
             value.and_then(|value| facts.by_value.get(value)).is_none_or(|dots| dots.len() == 1)
@@ -79,7 +79,7 @@ impl History {
             .flat_map(|event| event.past.difference(&event.hearsay).copied())
             .collect();
         if has_all {
-            // What ends is hidden by one clock and shown by another.
+            // A value with a TTL may be expired by one node's clock and live by another's.
             let ends = |dot: &Dot| event(dot).is_some_and(|event| event.expiry_ms != 0);
             gone.extend(witnessed.seen.iter().filter(|dot| !shown.contains(dot) && !ends(dot)));
         }
@@ -104,7 +104,7 @@ mod tests {
 
     const HOME: PartitionId = PartitionId(0);
 
-    /// Two values of a key, of which the second took the place of the first.
+    /// Two values of a key; the second superseded the first.
     fn history() -> (History, Key, [Bytes; 2]) {
         let (mut history, key) = (History::default(), Key::plain("k"));
         let values = ["old", "new"].map(Bytes::from);
@@ -132,9 +132,9 @@ mod tests {
         history.violations().iter().map(|violation| violation.text.as_str()).collect()
     }
 
-    /// A leader held the first value when somebody wrote there who had seen the second one. His
-    /// token covers that alone, so the first stayed beside the third until the leader met a replica
-    /// that knew better. A session that was shown the third was said to go back.
+    /// A coordinator holds the first value when a client that has read the second writes there. The
+    /// token covers only the second, so the first stays as a sibling of the third until replicas
+    /// sync. A session that reads the third and then both has not gone back in time.
     #[test]
     fn what_only_a_writer_knew_to_be_gone_may_be_shown_beside_his_value() {
         let (mut history, key, [old, _]) = history();
@@ -173,8 +173,9 @@ mod tests {
         assert!(found(&history)[0].ends_with("is back that was gone"), "{:?}", found(&history));
     }
 
-    /// A node had both values, and after damage only the newer one, which it passed on. Others who
-    /// know that it had replaced the older one were away (random seed 6 with hints).
+    /// A node had both values, kept only the newer one after corruption, and replicated it. The
+    /// nodes that knew that it superseded the older one were unreachable (random seed 6 with
+    /// hints).
     #[test]
     fn what_a_damaged_replica_has_forgotten_may_come_back_and_is_counted() {
         let (mut history, key, [old, new]) = history();
@@ -186,7 +187,7 @@ mod tests {
         assert_eq!((found(&history), history.excused()), (vec![""; 0], 1));
     }
 
-    /// An excuse is one for what came back, and for nothing else in the same read.
+    /// The excuse covers only the value that came back, not other violations in the same read.
     #[test]
     fn what_is_missed_beside_an_excused_value_is_found() {
         let (mut history, key, [old, new]) = history();

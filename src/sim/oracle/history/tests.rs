@@ -1,4 +1,4 @@
-//! Each promise is found broken where it is, and nowhere else.
+//! Tests that the history checker reports each violation, and gives no false positives.
 
 use super::*;
 use crate::causality::{Actor, Object};
@@ -14,8 +14,8 @@ fn value(id: u64) -> Bytes {
     Bytes::from(id.to_string())
 }
 
-/// Two writes of one key, `1` and `2`; the second replaced `replaced`. Both were stored, and
-/// acknowledged firmly at time 10.
+/// Two writes of one key, `1` and `2`; the second superseded `replaced`. Both were stored, and
+/// acknowledged by a quorum at time 10.
 fn two_writes(replaced: &[Dot], claim: Claim) -> (History, Key) {
     let key = Key::plain("k");
     let mut history = History::default();
@@ -87,9 +87,9 @@ fn a_refused_write_must_never_be_there() {
     assert_eq!(history.violations()[0].invariant, "V1 refused is never applied");
 }
 
-/// The one node that knew what the second write had replaced has lost that knowledge to rot. Who
-/// writes on top of what is left of it does not know it either, nor who was shown it before the
-/// loss and writes after it: tokens do not say what a value has replaced (random seed 1266).
+/// Bit rot erases the only record of what the second write superseded. A later write on top of it
+/// does not know that either, even if its client read the value before the loss, because tokens do
+/// not carry a value's past (random seed 1266).
 #[test]
 fn what_a_rotten_log_forgot_is_not_known_to_those_who_write_on_top_of_it() {
     for [before, after] in [[false, false], [true, false], [false, true]] {
@@ -124,8 +124,8 @@ fn what_a_rotten_log_forgot_is_not_known_to_those_who_write_on_top_of_it() {
     }
 }
 
-/// A value lies on two nodes, of which one was being rebuilt when it came. Both start anew and know
-/// no more what it had replaced, which the others still hold (random seed 566).
+/// A value is on two nodes, one of which received it during a rebuild. Both restart and forget what
+/// it superseded, which the other nodes still hold (random seed 566).
 #[test]
 fn who_is_being_rebuilt_remembers_nothing_for_others() {
     for rebuilt in [false, true] {
@@ -142,9 +142,9 @@ fn who_is_being_rebuilt_remembers_nothing_for_others() {
     }
 }
 
-/// A disk wrote the second value astray. Its node found that when it read it, took over what the
-/// others held, and told them of the event: all that is left of it (random seed 9108). Or a later
-/// record holds its value too, and not what it had replaced (1253).
+/// A disk misdirected the write of the second value. Its node detected that on reading, copied the
+/// other replicas' data, and told them of the dot, which is all that remains (random seed 9108). Or
+/// a later record also holds the value, without what it superseded (seed 1253).
 #[test]
 fn what_a_write_had_replaced_that_a_disk_lost_may_be_back() {
     for live in [&[1][..], &[1, 2]] {
@@ -155,8 +155,8 @@ fn what_a_write_had_replaced_that_a_disk_lost_may_be_back() {
     }
 }
 
-/// One disk pretended to store a value. Its node claimed all the same to know of it, and took it
-/// away from the others (random seed 430).
+/// One disk silently dropped a value. Its node still claimed to know the event, and so removed the
+/// value from the other replicas (random seed 430).
 #[test]
 fn a_disk_that_lies_excuses_no_loss_of_what_another_one_has_stored() {
     for has_copy in [false, true] {
@@ -193,7 +193,7 @@ fn found(history: &History) -> Vec<&'static str> {
     history.violations().iter().map(|violation| violation.invariant).collect()
 }
 
-/// What a forged token covers is unprotected in its key, and nothing else is.
+/// Only the events that a forged token covers, in its own key, are unprotected.
 #[test]
 fn a_forged_token_excuses_the_loss_of_what_it_covers_and_of_nothing_else() {
     let [one, two] = [dot(1, 1), dot(2, 1)];
@@ -204,7 +204,7 @@ fn a_forged_token_excuses_the_loss_of_what_it_covers_and_of_nothing_else() {
     check(&[], covers(dot(3, 9)), &[2], &["D1 nothing acknowledged is lost"]);
 }
 
-/// Two writes of two keys, made by one batch that is not answered yet.
+/// Two writes of two keys, from one batch that has no reply yet.
 fn batch() -> (History, [Key; 2]) {
     let keys = ["a", "b"].map(Key::plain);
     let mut history = History::default();
@@ -301,7 +301,7 @@ fn a_value_that_outlives_its_deletion_is_found() {
     assert!(shown(31, true, 20, true).is_empty(), "somebody has lost something");
 }
 
-/// Write 3 is tried twice. One try replaces write 2, and a deletion knows only of the other.
+/// Write 3 is attempted twice. One attempt supersedes write 2, and a delete sees only the other.
 #[test]
 fn a_deletion_excuses_what_another_try_had_replaced_only_by_its_note() {
     for is_noted in [true, false] {

@@ -1,4 +1,4 @@
-//! The records of one file, as an observer of the disk reads them.
+//! The records of one segment file, parsed independently of the node that wrote them.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -9,40 +9,40 @@ use crate::shard::message::ReplicaItem;
 use crate::shard::{Record, hinted};
 use crate::store::inspect::{Inspected, InspectedKind, InspectedSegment};
 
-/// Zeros with which a record may end: as much behind the last byte that is none is searched too.
+/// A record may end in this many zeros, so parse this far past the last non-zero byte.
 const ZEROS_MAX: usize = 1_024;
 
-/// What replicas of one node are said to know, by partition.
+/// The clocks found on one node's disk, by partition.
 pub(super) type Clocks = BTreeMap<PartitionId, PartitionClock>;
 
-/// What one node keeps for others: by key, and by the name of the hint.
+/// The hinted events on one node's disk, by key and then by hint key.
 pub(super) type Kept = BTreeMap<Key, BTreeMap<Key, BTreeSet<Dot>>>;
 
 /// The records of one file.
 #[derive(Debug)]
 pub(super) struct Shelf {
     pub(super) segment: InspectedSegment,
-    /// In the order in which they stand there.
+    /// In file order.
     pub(super) records: Vec<Inspected>,
-    /// Where the last whole group ends.
+    /// End offset of the last complete commit group.
     pub(super) end: u64,
-    /// Nothing was ever written from here on.
+    /// High-water mark of all writes to the file.
     pub(super) written: u64,
-    /// Whether a part of an unfinished group lies behind its end, without the first record.
+    /// Whether part of a torn commit group follows `end`, without its first record.
     pub(super) ends_in_a_hole: bool,
 }
 
 impl Shelf {
-    /// A file of which nothing is taken in yet.
+    /// A file from which no records have been read yet.
     pub(super) fn new(segment: InspectedSegment, stable: &[u8]) -> Self {
         let (records, end) = (Vec::new(), InspectedSegment::header_bytes());
         let written = (stable.len() - zeros_behind(stable).saturating_sub(ZEROS_MAX)) as u64;
         Self { segment, records, end, written, ends_in_a_hole: false }
     }
 
-    /// Takes in the whole groups that follow, and returns their events. A group is whole if it has
-    /// its end, or if something proves that it was synced: a later record, or that of number `next`
-    /// in another file.
+    /// Reads the next complete commit groups and returns their events. A group is complete if it
+    /// has its commit record, or if a later record proves that it was synced: one in this file, or
+    /// the record with LSN `next` in another file.
     pub(super) fn read_on(
         &mut self,
         stable: &[u8],
@@ -60,7 +60,7 @@ impl Shelf {
             let proved = after_sync.map(|record| record.group).max().unwrap_or(0);
             let is_end = |record: &Inspected| matches!(record.contents, InspectedKind::Commit);
             if !self.segment.is_cold() {
-                // What a loss of power left of a group may have its end, and holes before it.
+                // After a power loss, a group may have its commit record but holes before it.
                 let mut next = None;
                 let torn = found.iter().position(|record| {
                     let (lsn, group) = next.unwrap_or((record.lsn, record.lsn));
@@ -91,7 +91,7 @@ impl Shelf {
         events
     }
 
-    /// Notes every hint among its records.
+    /// Adds every hint among the file's records to `kept`.
     pub(super) fn note_hints(&self, kept: &mut Kept) {
         for record in &self.records {
             if let InspectedKind::Key(put) = &record.contents {
@@ -111,8 +111,7 @@ impl Shelf {
     }
 }
 
-/// With how many zeros some bytes end. Most of a new segment is nothing else, so whole blocks are
-/// looked at first.
+/// The number of trailing zeros. A new segment is mostly zeros, so compare whole blocks first.
 fn zeros_behind(bytes: &[u8]) -> usize {
     const BLOCK: [u8; 256] = [0; 256];
     let blocks = bytes.rchunks_exact(BLOCK.len()).take_while(|block| **block == BLOCK).count();
@@ -120,14 +119,14 @@ fn zeros_behind(bytes: &[u8]) -> usize {
     bytes.len() - rest.len() + rest.iter().rev().take_while(|byte| **byte == 0).count()
 }
 
-/// A record is on a disk; it may be a hint.
+/// Adds a durable record to `kept` if it is a hint.
 fn note_hint(kept: &mut Kept, record: &Record) {
     if let Some(item) = hinted(record) {
         note_kept(kept, &record.key, &item);
     }
 }
 
-/// A hint is on a disk, under this name.
+/// Adds a durable hint to `kept` under the hint key `name`.
 pub(super) fn note_kept(kept: &mut Kept, name: &Key, item: &ReplicaItem) {
     let events = kept.entry(item.key.clone()).or_default().entry(name.clone()).or_default();
     events.extend(item.object.dots().chain(item.dots.iter().copied()));

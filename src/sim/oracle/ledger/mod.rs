@@ -1,8 +1,10 @@
-//! What lies on the disks, read from their stable images and not from what nodes say of them.
+//! The ledger: the contents of all disks, parsed from their durable images rather than reported by
+//! the nodes.
 //!
-//! After each sync the new bytes of the file are searched for whole groups of records. So the world
-//! knows for itself which events a disk holds, and oracles can ask whether what a node says, and
-//! what it tells its clients, rests on a disk; and which copies are left that a fault may take.
+//! After each fsync, the file's new bytes are scanned for complete commit groups. The simulator
+//! thus knows independently which events each disk holds. Oracles use this to check that messages
+//! and replies are backed by durable data, and fault injection uses it to see which copies it may
+//! destroy.
 
 mod file_records;
 
@@ -25,26 +27,26 @@ use file_records::{Clocks, Kept, Shelf};
 /// An event: dots are minted per partition.
 pub(in crate::sim) type Event = (PartitionId, Dot);
 
-/// What lies on all disks.
+/// The contents of all disks.
 #[derive(Debug, Default)]
 pub(in crate::sim) struct Ledger {
     shelves: BTreeMap<(Place, FileName), Shelf>,
     /// Events that a disk has held at any time.
     held: BTreeMap<Place, BTreeSet<Event>>,
-    /// Events that disks have held which were replaced since.
+    /// Events held by a node's earlier disks, which have since been replaced.
     replaced: BTreeMap<Place, BTreeSet<Event>>,
-    /// Events that a disk has held at any time for members of their row.
+    /// Events that a disk has held as hints at any time.
     kept: BTreeMap<Place, Kept>,
-    /// Clocks that a disk has held: replicas take over what others knew.
+    /// Clocks that a disk has held; replicas adopt clocks from each other.
     clocks: BTreeMap<Place, Clocks>,
     /// Events that processes put and that their disks do not hold yet.
     in_memory: BTreeMap<Place, BTreeMap<Event, Key>>,
-    /// Events that a node has taken away because they were over, and its disk has stored that.
+    /// Expired events whose removal is durable on a node.
     dropped: BTreeMap<Place, BTreeSet<Event>>,
 }
 
 impl Ledger {
-    /// A process put a record: it is in memory from now on.
+    /// Records a put, whose events are in memory only until they are synced.
     pub(in crate::sim) fn put(&mut self, place: Place, record: &Record) {
         let held = self.held.entry(place).or_default();
         let in_memory = self.in_memory.entry(place).or_default();
@@ -55,24 +57,24 @@ impl Ledger {
         }
     }
 
-    /// The disk of a node has stored that these events, which are over, were taken away.
+    /// Records that the removal of these expired events is durable on a node.
     pub(in crate::sim) fn dropped(&mut self, place: Place, events: Vec<Event>) {
         if !events.is_empty() {
             self.dropped.entry(place).or_default().extend(events);
         }
     }
 
-    /// Whether a node has taken away an event because it was over.
+    /// Whether a node has durably removed an event because it expired.
     pub(in crate::sim) fn has_dropped(&self, place: Place, event: Event) -> bool {
         self.dropped.get(&place).is_some_and(|dropped| dropped.contains(&event))
     }
 
-    /// A node was damaged: nobody knows what it knows to be gone.
+    /// Forgets a node's removals after corruption, which may have erased them.
     pub(in crate::sim) fn forget_dropped(&mut self, place: Place) {
         self.dropped.remove(&place);
     }
 
-    /// The process is gone, and with it what was in its memory.
+    /// Forgets the in-memory events of a process that has died.
     pub(in crate::sim) fn forget_memory(&mut self, place: Place) {
         self.in_memory.remove(&place);
     }
@@ -87,31 +89,31 @@ impl Ledger {
         self.in_memory.get(&place).into_iter().flat_map(BTreeMap::keys)
     }
 
-    /// Whether a node has put an event never before, as far as its disk and its process know.
+    /// Whether an event is new to a node: neither on its disk nor in its memory.
     pub(in crate::sim) fn is_new(&self, place: Place, event: Event) -> bool {
         !self.has_held(place, event) && self.in_memory(place, event).is_none()
     }
 
-    /// A disk holds an event, without a record of it.
+    /// Marks an event as held by a disk, without a record.
     #[cfg(test)]
     pub(in crate::sim) fn hold(&mut self, place: Place, event: Event) {
         self.held.entry(place).or_default().insert(event);
     }
 
-    /// Whether the disk of a node has held an event at any time, or known it by a clock.
+    /// Whether a node's disk has ever held an event, or a clock that covers it.
     pub(in crate::sim) fn has_held(&self, place: Place, event: Event) -> bool {
         let clock = self.clocks.get(&place).and_then(|clocks| clocks.get(&event.0));
         self.held.get(&place).is_some_and(|held| held.contains(&event))
             || clock.is_some_and(|clock| clock.contains(event.1))
     }
 
-    /// Whether the disk of a node has held an event of a key for a member of its row at any time.
+    /// Whether a node's disk has ever held an event of a key as a hint.
     pub(in crate::sim) fn has_kept(&self, place: Place, key: &Key, dot: Dot) -> bool {
         let known = self.kept.get(&place).and_then(|kept| kept.get(key));
         known.is_some_and(|known| known.values().any(|known| known.contains(&dot)))
     }
 
-    /// The same of one hint, by its name.
+    /// Like `has_kept`, but only for the hint with the key `name`.
     pub(in crate::sim) fn has_kept_as(
         &self,
         place: Place,
@@ -123,7 +125,7 @@ impl Ledger {
         known.is_some_and(|known| known.contains(&dot))
     }
 
-    /// The disk of a node holds a hint.
+    /// Marks a hint as held by a node's disk.
     #[cfg(test)]
     pub(in crate::sim) fn keep(&mut self, place: Place, name: &Key, item: &ReplicaItem) {
         file_records::note_kept(self.kept.entry(place).or_default(), name, item);
@@ -134,7 +136,7 @@ impl Ledger {
         self.held.get(&place).into_iter().flatten()
     }
 
-    /// Something was written to a file: what stood from there on is not what stands there.
+    /// Records a write to a file, which invalidates the records from that offset on.
     pub(in crate::sim) fn on_write(&mut self, place: Place, file: FileName, bytes: &Range<u64>) {
         if let Some(shelf) = self.shelves.get_mut(&(place, file)) {
             shelf.cut(bytes.start);
@@ -142,8 +144,8 @@ impl Ledger {
         }
     }
 
-    /// A file was synced. Returns the events that its disk holds now and did not hold before, and
-    /// whether with the value that they wrote.
+    /// Records an fsync. Returns the events that are newly on the disk, each with whether its value
+    /// is there too.
     pub(in crate::sim) fn on_sync(
         &mut self,
         place: Place,
@@ -162,8 +164,8 @@ impl Ledger {
         events
     }
 
-    /// Takes in what a file holds that is not known yet, and returns its events. `next` is the
-    /// number of the first record that must stand elsewhere.
+    /// Reads a file's new records and returns their events. `next` is the first LSN that belongs to
+    /// another file.
     fn read(
         &mut self,
         place: Place,
@@ -185,28 +187,28 @@ impl Ledger {
                 entry.insert(Shelf::new(segment, stable))
             }
         };
-        // What a compaction wrote has its name since it was whole, and no order of numbers.
+        // Compaction output is renamed only when complete, and is not in LSN order.
         let is_in_place = shelf.segment.is_cold() && matches!(file, FileName::Segment(_));
         let next = if is_in_place { Some(u64::MAX) } else { next };
         let clocks = self.clocks.entry(place).or_default();
         shelf.read_on(stable, (clocks, self.kept.entry(place).or_default()), next)
     }
 
-    /// A file has another name.
+    /// Records a file rename.
     pub(in crate::sim) fn on_rename(&mut self, place: Place, from: FileName, to: FileName) {
         if let Some(shelf) = self.shelves.remove(&(place, from)) {
             self.shelves.insert((place, to), shelf);
         }
     }
 
-    /// A file is gone.
+    /// Records a file removal.
     pub(in crate::sim) fn on_remove(&mut self, place: Place, file: FileName) {
         self.shelves.remove(&(place, file));
     }
 
-    /// The events that a write to a file would store. `None` = it is not known what it writes, or
-    /// more would be lost with it: of a value that lies on this disk only, the newest record
-    /// counts, though an older one holds it too; and so it does of what this record replaces.
+    /// The events that a write to a file would store. `None` if its contents are unknown, or if
+    /// losing it would lose more than those events. That is so if this disk has the only copy of a
+    /// value that the record carries over or supersedes: only the newest record of a key counts.
     pub(in crate::sim) fn events_of(
         &self,
         place: Place,
@@ -233,9 +235,9 @@ impl Ledger {
         events_in(found.iter()).filter(|_| found.iter().all(spares))
     }
 
-    /// The events of the groups that a start will take for torn, and not for damaged, once these
-    /// bytes of a file are: those at the end of the log of which no later record proves that they
-    /// were synced. `None` = something that matters would go with them.
+    /// The events that recovery will discard as a torn tail, rather than report as corrupt, if
+    /// these bytes are corrupted. They are those of the final commit groups that no later record
+    /// proves synced. `None` if something essential would be lost with them.
     pub(in crate::sim) fn torn_by(
         &self,
         place: Place,
@@ -246,10 +248,10 @@ impl Ledger {
             return Some(Vec::new());
         };
         if shelf.ends_in_a_hole && shelf.records.last().is_some_and(|last| last.touches(bytes)) {
-            // The two holes would be one, and whatever was torn there would count as damaged.
+            // The two holes would merge, and the torn group would then count as corruption.
             return None;
         }
-        // A proof that goes with them proves nothing.
+        // A record that is itself corrupted proves nothing.
         let is_left = |record: &&Inspected| !record.touches(bytes);
         let proofs = shelf.records.iter().filter(|record| record.after_sync).filter(is_left);
         let proved = proofs.map(|record| record.group).max().unwrap_or(0);
@@ -259,15 +261,15 @@ impl Ledger {
         events_in(shelf.records.iter().filter(|record| record.group >= torn))
     }
 
-    /// A disk said that it has stored these events, and has not: nobody can know.
+    /// Records that a disk acknowledged these events without storing them, which is undetectable.
     pub(in crate::sim) fn was_told_a_lie(&mut self, place: Place, events: &[Event]) {
         if let Some(in_memory) = self.in_memory.get_mut(&place) {
             in_memory.retain(|event, _| !events.contains(event));
         }
     }
 
-    /// These bytes of a file are damaged: the records that they touch are no copies any more, and
-    /// of a hint that was among them the disk owes others only what is left.
+    /// Records corruption of these bytes. The affected records no longer count as copies, and the
+    /// node is responsible only for the hints that remain.
     pub(in crate::sim) fn spoil(&mut self, place: Place, file: FileName, bytes: &Range<u64>) {
         if let Some(shelf) = self.shelves.get_mut(&(place, file)) {
             shelf.records.retain(|record| !record.touches(bytes));
@@ -279,14 +281,15 @@ impl Ledger {
         self.kept.insert(place, kept);
     }
 
-    /// Reads a disk anew: power was lost. What it holds by chance counts once it is synced.
+    /// Rereads a disk after a power loss. Unsynced data that happened to survive counts once it is
+    /// synced.
     pub(in crate::sim) fn read_anew(&mut self, place: Place, node: NodeId, disk: &SimDisk) {
         let past: Vec<FileName> = self.shelves_of(place).map(|(file, _)| file).collect();
         for file in past {
             self.shelves.remove(&(place, file));
         }
-        // Once a segment is followed by another, all that it holds counts up to there, though the
-        // end of its last group may have rotted.
+        // If a segment has a successor, all its records before the successor's first LSN count,
+        // even if its last commit record has rotted.
         let mut next = None;
         let files: BTreeSet<FileName> = disk.list().into_iter().map(|(file, _)| file).collect();
         for file in files.into_iter().rev() {
@@ -296,13 +299,13 @@ impl Ledger {
         }
     }
 
-    /// Files of a disk are gone: it owes others only what is left of their hints.
+    /// Rereads a disk that has lost files; the node is responsible only for the hints that remain.
     pub(in crate::sim) fn after_loss(&mut self, place: Place, node: NodeId, disk: &SimDisk) {
         self.kept.remove(&place);
         self.read_anew(place, node, disk);
     }
 
-    /// The disk of a node was replaced: whatever the one before has held counts no more.
+    /// Records that a node's disk was replaced, so the old disk's contents no longer count.
     pub(in crate::sim) fn replace(&mut self, place: Place, node: NodeId, disk: &SimDisk) {
         self.clocks.remove(&place);
         self.dropped.remove(&place);
@@ -331,13 +334,13 @@ impl Ledger {
         self.held(place).filter(is_alone).copied().collect()
     }
 
-    /// Whether the last group that a disk holds of a file ends behind a byte: what stands further
-    /// on is being written, and nobody can tell yet what its loss would mean.
+    /// Whether a byte lies within a file's complete commit groups. Later bytes are still being
+    /// written, so the effect of losing them is not known yet.
     pub(in crate::sim) fn is_settled(&self, place: Place, file: FileName, byte: u64) -> bool {
         self.shelves.get(&(place, file)).is_none_or(|shelf| byte < shelf.end)
     }
 
-    /// The records that `bytes` of a file touch; `None` = it is not known what stands there.
+    /// The records that overlap `bytes` of a file; `None` if the file's contents are unknown.
     pub(in crate::sim) fn touched(
         &self,
         place: Place,
@@ -358,7 +361,7 @@ impl Ledger {
             .collect()
     }
 
-    /// The records of the last group that a node appended: file, offset, length.
+    /// The records of the last commit group that a node appended: file, offset, length.
     pub(in crate::sim) fn all_last(&self, place: Place) -> Vec<(FileName, u64, u64)> {
         let Some((file, shelf)) = self.newest_of(place) else { return Vec::new() };
         let last = shelf.records.iter().map(|record| record.group).max();
@@ -381,7 +384,7 @@ impl Ledger {
         newest.into_values().map(|(_, lies)| lies).collect()
     }
 
-    /// Whether a newer record of its key lies on the same disk.
+    /// Whether the same disk holds a record of `key` that is newer than `lsn`.
     pub(in crate::sim) fn is_replaced(&self, place: Place, lsn: u64, key: &Key) -> bool {
         self.shelves_of(place).flat_map(|(_, shelf)| &shelf.records).any(|found| {
             found.lsn > lsn
@@ -415,8 +418,8 @@ impl Ledger {
         newest.into_iter().map(|(key, (_, record))| (key, record)).collect()
     }
 
-    /// Whether other disks than that of `place` hold every sibling that this record holds, and the
-    /// events that it stands for: a delete is nothing but its event.
+    /// Whether disks other than that of `place` hold all of this record's siblings and events.
+    /// Events matter because a delete has no value.
     pub(in crate::sim) fn has_other_copy(
         &self,
         place: Place,
@@ -427,7 +430,7 @@ impl Ledger {
             && self.have_other_copies(place, places, &record.key, record.object.dots())
     }
 
-    /// Whether other disks than that of `place` have held every event that this record stands for.
+    /// Whether disks other than that of `place` have held every event of this record.
     fn others_have_held(&self, place: Place, places: usize, record: &Record) -> bool {
         let others = || (0..places).filter(|&other| other != place);
         let is_held = |dot: &Dot| {
@@ -437,7 +440,7 @@ impl Ledger {
         record.dots.iter().all(is_held)
     }
 
-    /// Whether other disks than that of `place` hold these siblings of a key.
+    /// Whether disks other than that of `place` hold these siblings of a key.
     fn have_other_copies(
         &self,
         place: Place,
@@ -453,7 +456,7 @@ impl Ledger {
         })
     }
 
-    /// The values that the disk of a node holds of each key, by their events.
+    /// The siblings of each key on a node's disk, by dot.
     pub(in crate::sim) fn siblings(&self, place: Place) -> BTreeMap<Key, BTreeMap<Dot, Bytes>> {
         let newest = self.newest(place).into_iter();
         newest
@@ -464,7 +467,7 @@ impl Ledger {
             .collect()
     }
 
-    /// What a node appends to. One that was made and not used yet proves nothing.
+    /// A node's active segment. One that was created but is still empty is ignored.
     fn newest_of(&self, place: Place) -> Option<(FileName, &Shelf)> {
         let is_in_use = |shelf: &Shelf| !shelf.segment.is_cold() && !shelf.records.is_empty();
         self.shelves_of(place).filter(|(_, shelf)| is_in_use(shelf)).last()
@@ -481,13 +484,13 @@ fn is_log_of_batch(record: &Record) -> bool {
     record.key.bucket == BATCH_LOG_BUCKET && !record.object.entries.is_empty()
 }
 
-/// The events that records hold; `None` = one of them holds something else that matters.
+/// The events in these records; `None` if one of them holds other essential state.
 fn events_in<'a>(records: impl Iterator<Item = &'a Inspected>) -> Option<Vec<Event>> {
     let mut events = Vec::new();
     for found in records {
         match &found.contents {
-            // Of a write that no disk has any more the key is excused. With the log of a batch half
-            // of the batch would go, and its keys look as if nothing had happened to them.
+            // The key of a write that no disk holds any more is excused. But losing a batch log
+            // loses half of the batch, whose keys then look untouched.
             InspectedKind::Key(record) if is_log_of_batch(record) => return None,
             InspectedKind::Key(record) => {
                 events.extend(record.dots.iter().map(|&dot| (record.partition, dot)));
@@ -511,8 +514,8 @@ mod tests {
     use crate::sim::world::World;
     use crate::time::Hlc;
 
-    /// What a disk may forget without a trace: a value, and the end of a batch, but not its log.
-    /// Random seed 296 found half a batch whose log had rotted at the end of the log of its node.
+    /// A disk may silently lose a value or a batch's completion, but not a batch log. Random seed
+    /// 296 found a partial batch whose batch log had rotted in the tail of its node's log.
     #[test]
     fn the_log_of_a_batch_is_never_lost_without_a_trace() {
         let dot = Dot { actor: Actor(1), seq: 1 };
@@ -533,8 +536,9 @@ mod tests {
         assert_eq!(events_in([record(log(), true)].iter()), None);
     }
 
-    /// The end of the last group of a full segment rots, and power goes. A start counts the group,
-    /// for the next segment proves that it was synced; random seed 84 found a world that did not.
+    /// The last commit record of a sealed segment rots, and power is lost. Recovery keeps the
+    /// group, because the next segment proves that it was synced, and so must the ledger (random
+    /// seed 84).
     #[test]
     fn a_group_that_a_later_segment_proves_needs_no_end() {
         let options = Options { segment_bytes: 16 * 1024, ..Options::calm(3) };
@@ -556,7 +560,7 @@ mod tests {
         assert_eq!(world.ledger.shelves[&(0, file)].records.len(), held);
     }
 
-    /// After five seconds of work on three calm nodes.
+    /// Three fault-free nodes after five seconds of load.
     fn worked() -> World {
         let mut world = World::new(Scenario::of("work", Options::calm(3)), false);
         world.run_until(4_000_000);
@@ -565,8 +569,8 @@ mod tests {
         world
     }
 
-    /// A sector holds the last groups of a log and all that proves that they were synced. When it
-    /// rots, a start takes all of them for torn (random seed 1397).
+    /// One sector holds the log's last commit groups and every record that proves them synced. If
+    /// it rots, recovery treats all of them as a torn tail (random seed 1397).
     #[test]
     fn a_proof_that_rots_with_its_groups_proves_nothing() {
         let ledger = worked().ledger;
@@ -580,8 +584,8 @@ mod tests {
         assert_eq!(ledger.torn_by(0, file, &bytes), events);
     }
 
-    /// A loss of power took the beginning of a group of the control plane, then the record before
-    /// it rotted. No start can tell that from a promise in a dead sector (random seed 990).
+    /// A power loss took the start of a control-plane commit group, and then the preceding record
+    /// rotted. Recovery cannot tell that from a Paxos promise in a dead sector (random seed 990).
     #[test]
     fn rot_spares_the_record_before_the_hole_of_a_torn_group() {
         let mut world = worked();
@@ -594,8 +598,8 @@ mod tests {
         assert_eq!(world.ledger.torn_by(0, file, &before), None);
     }
 
-    /// The newest record of a key counts. Where it holds the only copy of an older value, a disk
-    /// that does not store it takes that value too (random seed 51246).
+    /// Only the newest record of a key counts. If it carries the only copy of an older value,
+    /// losing the write loses that value too (random seed 51246).
     #[test]
     fn the_only_copy_of_an_older_value_is_not_lost_with_a_newer_one() {
         let mut world = worked();
@@ -621,8 +625,8 @@ mod tests {
         assert_eq!(ledger.events_of(0, 3, (file, offset), bytes), None);
     }
 
-    /// A write replaced the only copy of a value, and the disk did not store it. Its record does
-    /// not say what it replaces, so both were lost at once (random seeds 1172 and 1664).
+    /// A write superseded the only copy of a value, and the disk lost the write. Its record does
+    /// not say what it supersedes, so both were lost at once (random seeds 1172 and 1664).
     #[test]
     fn the_only_copy_of_a_value_is_not_lost_with_what_replaces_it() {
         let mut world = worked();

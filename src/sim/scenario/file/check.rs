@@ -1,4 +1,4 @@
-//! What a file says that cannot be true together.
+//! Detects contradictions within a scenario file.
 
 use std::collections::BTreeMap;
 
@@ -8,13 +8,13 @@ use super::fields::Desk;
 use crate::hash::Key;
 use crate::sim::scenario::{Action, Answered, Expectation, Request, Step};
 
-/// A write of the file.
+/// A write step of the file.
 struct Write {
     at_us: u64,
     refused: bool,
 }
 
-/// Whether a question can have this answer at all.
+/// Checks that the expected reply is possible for the request.
 pub(super) fn answer_fits(
     desk: &Desk<'_>,
     at: usize,
@@ -42,8 +42,8 @@ pub(super) fn answer_fits(
     }
 }
 
-/// Says what contradicts itself. `is_told`: nobody writes anything but in steps, so a value that no
-/// step writes cannot be read.
+/// Reports contradictory steps and expectations. `is_told` means that there are no random clients,
+/// so a value that no step writes cannot be read.
 pub(super) fn contradictions(
     desk: &Desk<'_>,
     is_told: bool,
@@ -70,7 +70,7 @@ pub(super) fn contradictions(
     ends(desk, is_told, &writes, expects);
 }
 
-/// Every write of a value, which must be the only one of its key.
+/// Collects the writes, and checks that no value is written twice to one key.
 fn writes<'s>(
     desk: &Desk<'_>,
     steps: &'s [(usize, Step)],
@@ -102,7 +102,7 @@ fn writes<'s>(
     writes
 }
 
-/// The expectations of the end, against one another and against the writes.
+/// Checks the final expectations against each other and against the writes.
 fn ends(
     desk: &Desk<'_>,
     is_told: bool,

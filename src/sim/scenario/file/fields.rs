@@ -1,4 +1,4 @@
-//! Tables of a file, field by field: what is there is taken, what is missing or left over is told.
+//! Typed access to TOML tables that reports missing, unknown and invalid fields.
 
 use std::cell::RefCell;
 
@@ -8,22 +8,22 @@ use toml::de::{DeTable, DeValue};
 use super::Complaint;
 use super::literals;
 
-/// A value with its place in the text.
+/// A value with its position in the text.
 pub(super) type Value<'t> = Spanned<DeValue<'t>>;
 
-/// Where complaints are collected.
+/// Collects parse errors.
 #[derive(Debug)]
 pub(super) struct Desk<'t> {
     text: &'t str,
     complaints: RefCell<Vec<(usize, String)>>,
 }
 
-/// One table, of which each field is taken once.
+/// A table that tracks which of its fields were read.
 #[derive(Debug)]
 pub(super) struct Fields<'t> {
-    /// What it is, for complaints: `the step`.
+    /// The table's name in error messages, such as `the step`.
     pub(super) what: String,
-    /// Where it begins.
+    /// Byte offset of the table.
     pub(super) at: usize,
     table: &'t DeTable<'t>,
     known: Vec<&'static str>,
@@ -34,12 +34,12 @@ impl<'t> Desk<'t> {
         Self { text, complaints: RefCell::default() }
     }
 
-    /// Something is wrong at this byte of the text.
+    /// Reports an error at this byte offset.
     pub(super) fn say(&self, at: usize, text: impl Into<String>) {
         self.complaints.borrow_mut().push((at, text.into()));
     }
 
-    /// Everything that was said, in the order of the text.
+    /// All reported errors, in text order.
     pub(super) fn into_complaints(self) -> Vec<Complaint> {
         let mut complaints = self.complaints.into_inner();
         complaints.sort();
@@ -49,12 +49,12 @@ impl<'t> Desk<'t> {
         complaints.into_iter().map(placed).collect()
     }
 
-    /// The value of `reading`, or its error at this place.
+    /// Returns the value of `reading`, or reports its error at this offset.
     pub(super) fn read<T>(&self, at: usize, reading: Result<T, String>) -> Option<T> {
         reading.map_err(|text| self.say(at, text)).ok()
     }
 
-    /// A value that must be text.
+    /// Reads a string.
     pub(super) fn text(&self, value: &'t Value<'t>) -> Option<&'t str> {
         let DeValue::String(text) = value.get_ref() else {
             return self.wrong(value, "a text in quotes");
@@ -62,7 +62,7 @@ impl<'t> Desk<'t> {
         Some(text)
     }
 
-    /// A value that must be text with at least one letter.
+    /// Reads a non-empty string.
     pub(super) fn name(&self, value: &'t Value<'t>) -> Option<&'t str> {
         let text = self.text(value)?;
         if text.is_empty() {
@@ -71,7 +71,7 @@ impl<'t> Desk<'t> {
         (!text.is_empty()).then_some(text)
     }
 
-    /// A value that must be a whole number within bounds.
+    /// Reads an integer within bounds.
     pub(super) fn number(&self, value: &'t Value<'t>, min: u64, max: u64) -> Option<u64> {
         let DeValue::Integer(digits) = value.get_ref() else {
             return self.wrong(value, "a whole number");
@@ -89,7 +89,7 @@ impl<'t> Desk<'t> {
         number
     }
 
-    /// A value that must be a chance: a number from 0 to 1.
+    /// Reads a probability from 0 to 1, in parts per million.
     pub(super) fn chance(&self, value: &'t Value<'t>) -> Option<u32> {
         let digits = match value.get_ref() {
             DeValue::Float(digits) => Some(digits.as_str()),
@@ -103,7 +103,7 @@ impl<'t> Desk<'t> {
         self.read(value.span().start, literals::chance(digits?))
     }
 
-    /// A value that must be true or false.
+    /// Reads a boolean.
     pub(super) fn flag(&self, value: &'t Value<'t>) -> Option<bool> {
         let DeValue::Boolean(flag) = value.get_ref() else {
             return self.wrong(value, "true or false");
@@ -111,7 +111,7 @@ impl<'t> Desk<'t> {
         Some(*flag)
     }
 
-    /// A value that must be a time.
+    /// Reads a duration, in microseconds.
     pub(super) fn time(&self, value: &'t Value<'t>, max: u64) -> Option<u64> {
         let DeValue::String(text) = value.get_ref() else {
             return self.wrong(value, "a time with its unit, as \"5s\"");
@@ -119,7 +119,7 @@ impl<'t> Desk<'t> {
         self.read(value.span().start, literals::time_us(text, max))
     }
 
-    /// A value that must be a list.
+    /// Reads an array.
     pub(super) fn list(&self, value: &'t Value<'t>) -> Option<&'t [Value<'t>]> {
         let DeValue::Array(items) = value.get_ref() else {
             return self.wrong(value, "a list in []");
@@ -127,7 +127,7 @@ impl<'t> Desk<'t> {
         Some(&items[..])
     }
 
-    /// A value that must be one of these words.
+    /// Reads one of the `known` keywords.
     pub(super) fn word(
         &self,
         value: &'t Value<'t>,
@@ -163,7 +163,7 @@ impl<'t> Fields<'t> {
         Self { what: what.into(), at, table, known: Vec::new() }
     }
 
-    /// The fields of a value that must be a table.
+    /// Reads a value as a table.
     pub(super) fn of(
         desk: &Desk<'t>,
         what: impl Into<String>,
@@ -175,13 +175,13 @@ impl<'t> Fields<'t> {
         Some(Self::new(what, value.span().start, table))
     }
 
-    /// A field that may be missing.
+    /// An optional field.
     pub(super) fn take(&mut self, name: &'static str) -> Option<&'t Value<'t>> {
         self.known.push(name);
         self.table.get(name)
     }
 
-    /// A field that must be there.
+    /// A required field.
     pub(super) fn need(&mut self, desk: &Desk<'t>, name: &'static str) -> Option<&'t Value<'t>> {
         let value = self.take(name);
         if value.is_none() {
@@ -190,7 +190,7 @@ impl<'t> Fields<'t> {
         value
     }
 
-    /// Names whatever was not taken.
+    /// Reports every field that was not read as unknown.
     pub(super) fn end(self, desk: &Desk<'t>) {
         for key in self.table.keys() {
             let name: &str = key.get_ref();

@@ -1,17 +1,18 @@
-//! The small words of a file: times, chances and names, to and from text, without a float.
+//! Parses and formats the literals of a scenario file (durations, probabilities and names) without
+//! floating point.
 
-/// The longest time that a file may name: a day.
+/// The maximum duration in a file: one day.
 pub(super) const TIME_US_MAX: u64 = 24 * 3_600_000_000;
-/// The farthest that a wall clock may jump, in milliseconds: ten years.
+/// The maximum wall-clock jump, in milliseconds: ten years.
 pub(super) const JUMP_MS_MAX: u64 = 10 * 365 * 24 * 3_600_000;
 
-/// Units of time and their microseconds; the first that fits is written.
+/// Time units and their length in microseconds.
 const UNITS: [(&str, u64); 5] =
     [("us", 1), ("ms", 1_000), ("s", 1_000_000), ("min", 60_000_000), ("h", 3_600_000_000)];
-/// A chance of one.
+/// A probability of 1, in parts per million.
 const CERTAIN: u32 = 1_000_000;
 
-/// The microseconds of a time such as `5s`, `1.5ms` or `2min`, up to `max`.
+/// Parses a duration such as `5s`, `1.5ms` or `2min` into microseconds, up to `max`.
 pub(super) fn time_us(text: &str, max: u64) -> Result<u64, String> {
     let split = text.find(|c: char| c.is_ascii_alphabetic()).unwrap_or(text.len());
     let (number, unit) = (text[..split].trim(), &text[split..]);
@@ -42,7 +43,7 @@ pub(super) fn time_us(text: &str, max: u64) -> Result<u64, String> {
     u64::try_from(us).ok().filter(|us| *us <= max).ok_or_else(too_long)
 }
 
-/// The milliseconds of a jump such as `10min` or `-1h`.
+/// Parses a clock jump such as `10min` or `-1h` into milliseconds.
 pub(super) fn jump_ms(text: &str) -> Result<i64, String> {
     let size = text.strip_prefix('-').unwrap_or(text);
     let us = time_us(size, JUMP_MS_MAX * 1_000)?;
@@ -53,7 +54,7 @@ pub(super) fn jump_ms(text: &str) -> Result<i64, String> {
     Ok(if size == text { ms } else { -ms })
 }
 
-/// A time as people write it: exact, with the largest unit that leaves no fraction, or seconds.
+/// Formats a duration exactly: in whole `s`, `ms` or `us` if possible, else in fractional seconds.
 pub(super) fn time_text(us: u64) -> String {
     match us {
         us if us.is_multiple_of(1_000_000) => format!("{}s", us / 1_000_000),
@@ -66,13 +67,13 @@ pub(super) fn time_text(us: u64) -> String {
     }
 }
 
-/// A jump as people write it.
+/// Formats a clock jump.
 pub(super) fn jump_text(ms: i64) -> String {
     let sign = if ms < 0 { "-" } else { "" };
     format!("{sign}{}", time_text(ms.unsigned_abs().saturating_mul(1_000)))
 }
 
-/// Chances in a million of a number from 0 to 1, such as `0.01`.
+/// Parses a probability such as `0.01` into parts per million.
 pub(super) fn chance(text: &str) -> Result<u32, String> {
     let (whole, fraction) = text.split_once('.').unwrap_or((text, "0"));
     let fraction = fraction.trim_end_matches('0');
@@ -88,14 +89,14 @@ pub(super) fn chance(text: &str) -> Result<u32, String> {
     }
 }
 
-/// A chance as a number from 0 to 1.
+/// Formats a probability as a number from 0 to 1.
 pub(super) fn chance_text(per_million: u32) -> String {
     let text = format!("{}.{:06}", per_million / CERTAIN, per_million % CERTAIN);
     let short = text.trim_end_matches('0');
     if short.ends_with('.') { format!("{short}0") } else { String::from(short) }
 }
 
-/// `; did you mean ...?` with the nearest of the words, else all of them.
+/// `; did you mean ...?` with the closest known word, or else a list of all of them.
 pub(super) fn hint(word: &str, known: &[&str]) -> String {
     let nearest = known.iter().min_by_key(|candidate| distance(word, candidate));
     match nearest {
@@ -107,7 +108,7 @@ pub(super) fn hint(word: &str, known: &[&str]) -> String {
     }
 }
 
-/// Letters to add, drop or change until one word is the other (Levenshtein).
+/// The Levenshtein edit distance.
 fn distance(one: &str, other: &str) -> usize {
     let other: Vec<char> = other.chars().collect();
     let mut row: Vec<usize> = (0..=other.len()).collect();
@@ -123,7 +124,7 @@ fn distance(one: &str, other: &str) -> usize {
     row[other.len()]
 }
 
-/// Text as a TOML string. The escapes of JSON are escapes of TOML, which asks for one more.
+/// Quotes a TOML string. JSON escapes are valid in TOML, which also requires DEL to be escaped.
 pub(super) fn quoted(text: &str) -> String {
     serde_json::Value::from(text).to_string().replace('\u{7f}', "\\u007f")
 }

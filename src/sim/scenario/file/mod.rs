@@ -1,8 +1,8 @@
-//! Scenarios as files: TOML to be read, written and kept by people.
+//! Scenario files in TOML.
 //!
-//! Reading is a function of the text: a scenario comes out, or everything that is wrong with the
-//! text, each with its line. Writing is its inverse: what was written reads as what it was.
-//! docs/simulations.md describes the format.
+//! Parsing is a pure function of the text. It returns a scenario, or all errors with their line
+//! numbers. Serialising is its inverse, so scenarios round-trip. docs/simulations.md describes the
+//! format.
 
 mod check;
 mod fields;
@@ -20,18 +20,17 @@ use toml::de::DeTable;
 use super::Scenario;
 use fields::Desk;
 
-/// Something that is wrong with a file.
+/// An error in a scenario file.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Complaint {
-    /// In which line, from 1.
+    /// The line number, starting at 1.
     pub line: usize,
-    /// What it is and, where that can be guessed, what was meant.
+    /// The message, with a suggested correction where possible.
     pub text: String,
 }
 
 impl Scenario {
-    /// The scenario of a text, or everything that is wrong with the text, in the order of its
-    /// lines.
+    /// Parses a scenario, or returns all errors in line order.
     pub fn from_toml(text: &str) -> Result<Self, Vec<Complaint>> {
         let (table, errors) = DeTable::parse_recoverable(text);
         let desk = Desk::new(text);
@@ -39,7 +38,7 @@ impl Scenario {
             let at = error.span().map_or(0, |span| span.start);
             desk.say(at, error.message().replace('\n', ", "));
         }
-        // What was understood of a broken text would be a guess.
+        // Do not interpret text with syntax errors; the result would be guesswork.
         let scenario = errors.is_empty().then(|| steps::scenario(table.get_ref(), &desk));
         let complaints = desk.into_complaints();
         match scenario {
@@ -48,7 +47,7 @@ impl Scenario {
         }
     }
 
-    /// The text of the scenario. Keys and values must be text, as all that clients draw is.
+    /// Serialises the scenario. Keys and values must be text, as all random ones are.
     pub fn to_toml(&self) -> String {
         write::scenario(self)
     }

@@ -1,5 +1,5 @@
-//! The world of a scenario, as a table of its settings: section, name, bounds, and where the value
-//! lies. Reading, writing and hints all follow this one table.
+//! The table of scenario settings: section, name, bounds and the field of `Options`. Parsing,
+//! serialising and suggestions all use it.
 
 use std::collections::BTreeMap;
 
@@ -11,15 +11,15 @@ use crate::sim::Options;
 
 /// One setting.
 pub(super) struct Setting {
-    /// The table that it stands in; empty = before all tables.
+    /// The TOML table that contains it; empty for the top level.
     section: &'static str,
     name: &'static str,
-    /// Smallest and largest number; for times in microseconds.
+    /// Minimum and maximum; durations are in microseconds.
     bounds: (u64, u64),
     slot: for<'a> fn(&'a mut Options) -> Slot<'a>,
 }
 
-/// Where the value of a setting lies, and what kind of value it is.
+/// A typed reference to a setting's field.
 enum Slot<'a> {
     Byte(&'a mut u8),
     Short(&'a mut u16),
@@ -34,21 +34,21 @@ enum Slot<'a> {
 
 /// The tables of settings, in the order in which they are written.
 pub(super) const SECTIONS: [&str; 4] = ["cluster", "network", "disk", "random"];
-/// The largest whole number of TOML.
+/// The largest TOML integer.
 const NUMBER_MAX: u64 = i64::MAX.unsigned_abs();
-/// Bounds of what has none of its own: any number, any time, a chance.
+/// Bounds of settings that have none of their own: numbers, probabilities and durations.
 const ANY: (u64, u64) = (0, NUMBER_MAX);
 const ANY_TIME: (u64, u64) = (0, TIME_US_MAX);
-/// A wait of less than this between two faults would be all that ever happens.
+/// Bounds of fault intervals; with a shorter one, faults would crowd out everything else.
 const EVERY: (u64, u64) = (10_000, TIME_US_MAX);
 
-/// Mean time between two faults of a kind that is only named.
+/// Default mean interval of a fault that is listed in `faults`.
 const USUAL_EVERY_US: u64 = 5_000_000;
-/// What part of the messages one strikes that is only named, in a million.
+/// Default probability of a message fault that is listed in `faults`, in parts per million.
 const USUAL_CHANCE: u32 = 10_000;
 
-/// Every setting. What is not here cannot be said in a file; the round trip of random scenarios
-/// is a test, so nothing that varies can be forgotten.
+/// Every setting that a file can contain. A round-trip test of random scenarios ensures that no
+/// randomised option is missing.
 pub(super) const SETTINGS: &[Setting] = &[
     setting("", "nodes", (1, 16), |o| Slot::Size(&mut o.nodes)),
     setting("", "seed", (0, u64::MAX), |o| Slot::Long(&mut o.seed)),
@@ -134,7 +134,7 @@ const fn setting(
     Setting { section, name, bounds, slot }
 }
 
-/// The world of a file that says nothing: nobody asks and nothing goes wrong but by its steps.
+/// The default options of a file: no random clients and no random faults.
 pub(super) fn silent() -> Options {
     Options { clients: 0, ..Options::calm(1) }
 }
@@ -153,8 +153,8 @@ pub(super) fn read<'t>(
     }
 }
 
-/// Lets what `faults` names happen at the pace of [`USUAL_EVERY_US`] and [`USUAL_CHANCE`], unless
-/// a setting of its own gives it another one.
+/// Enables the faults listed in `faults` at [`USUAL_EVERY_US`] or [`USUAL_CHANCE`], unless their
+/// own setting gives a rate.
 pub(super) fn named_faults<'t>(desk: &Desk<'t>, value: &'t Value<'t>, options: &mut Options) {
     let names: Vec<&str> = SETTINGS.iter().filter_map(|setting| setting.fault(options)).collect();
     for word in desk.list(value).unwrap_or_default() {
@@ -181,14 +181,14 @@ pub(super) fn written(options: &Options) -> BTreeMap<&'static str, Vec<String>> 
     lines
 }
 
-/// The names of the settings of a section.
+/// The section and name of every setting.
 #[cfg(test)]
 pub(super) fn names() -> impl Iterator<Item = (&'static str, &'static str)> {
     SETTINGS.iter().map(|setting| (setting.section, setting.name))
 }
 
 impl Setting {
-    /// The fault that happens once this is set, as `faults` names it.
+    /// The name in `faults` of the fault that this setting enables.
     fn fault(&self, options: &mut Options) -> Option<&'static str> {
         let is_of_links =
             self.section == "network" && matches!((self.slot)(options), Slot::SimRng(_));
@@ -244,7 +244,7 @@ fn store<T: TryFrom<u64>>(slot: &mut T, number: Option<u64>) {
 }
 
 impl Slot<'_> {
-    /// The value as the file has it.
+    /// The value in file syntax.
     fn text(&self) -> String {
         match self {
             Self::Byte(number) => number.to_string(),

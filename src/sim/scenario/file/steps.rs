@@ -1,4 +1,4 @@
-//! From the tables of a file to the steps, questions and expectations of a scenario.
+//! Parses the steps, requests and expectations of a scenario file.
 
 use std::collections::BTreeSet;
 
@@ -18,23 +18,23 @@ use crate::sim::scenario::{
 };
 use crate::sim::{CATALOGUE, Fault, Kind, Options, Part, Place, Shape};
 
-/// What a client can ask.
+/// The kinds of client request.
 const QUESTIONS: [&str; 8] = ["get", "set", "delete", "expire", "bulk", "scan", "count", "explain"];
-/// Keys of a page of a walk, where a step does not say.
+/// Default page size of a scan.
 pub(super) const PAGE_KEYS: u32 = 10;
-/// What an answer may be, but for the values of a read.
+/// The expected outcomes, apart from a read's list of values.
 const ANSWERS: [&str; 3] = ["ok", "refused", "unknown"];
-/// Longest value that is given by its size, in bytes.
+/// Maximum `size` of a value, in bytes.
 const SIZE_MAX: u64 = 1024 * 1024;
-/// What a file may ask of the end.
+/// The kinds of final expectation.
 const CHECKS: [&str; 2] = ["converged", "siblings"];
 
-/// What a step may do.
+/// The valid values of a step's `do`.
 pub(super) fn words() -> Vec<&'static str> {
     CATALOGUE.iter().map(|kind| kind.name).chain(QUESTIONS).collect()
 }
 
-/// What the steps of a file are read against.
+/// The context in which steps are parsed.
 struct Reader {
     nodes: usize,
     duration_us: u64,
@@ -44,7 +44,7 @@ struct Reader {
     listed: bool,
 }
 
-/// The scenario of a file; what is wrong is said to the desk.
+/// Parses a scenario, reporting errors to `desk`.
 pub(super) fn scenario<'t>(table: &'t DeTable<'t>, desk: &Desk<'t>) -> Scenario {
     let mut top = Fields::new("the file", 0, table);
     let name = top.need(desk, "name").and_then(|value| desk.name(value)).unwrap_or_default();
@@ -70,7 +70,7 @@ pub(super) fn scenario<'t>(table: &'t DeTable<'t>, desk: &Desk<'t>) -> Scenario 
     Scenario { name: String::from(name), options, clients: reader.clients, steps, expects }
 }
 
-/// Reads the tables of settings, and gives the level of questions that name none.
+/// Parses the settings tables and returns the default consistency level.
 fn sections<'t>(desk: &Desk<'t>, top: &mut Fields<'t>, options: &mut Options) -> Level {
     let mut usual = Level::default();
     for section in settings::SECTIONS {
@@ -95,7 +95,7 @@ fn sections<'t>(desk: &Desk<'t>, top: &mut Fields<'t>, options: &mut Options) ->
     usual
 }
 
-/// The tables of a list that may be missing.
+/// The tables of an optional array.
 fn tables<'t>(
     desk: &Desk<'t>,
     list: Option<&'t Value<'t>>,
@@ -118,7 +118,7 @@ fn bytes<'t>(desk: &Desk<'t>, value: &'t Value<'t>) -> Option<Bytes> {
     desk.text(value).map(|text| Bytes::copy_from_slice(text.as_bytes()))
 }
 
-/// A list of values, each once.
+/// A list of distinct values.
 fn values<'t>(desk: &Desk<'t>, value: &'t Value<'t>) -> Option<Vec<Bytes>> {
     let mut seen = BTreeSet::new();
     let mut values = Vec::new();
@@ -132,7 +132,7 @@ fn values<'t>(desk: &Desk<'t>, value: &'t Value<'t>) -> Option<Vec<Bytes>> {
     Some(values)
 }
 
-/// One `[[expect]]`, with its place in the text.
+/// One `[[expect]]`, with its byte offset.
 fn expectation<'t>(desk: &Desk<'t>, value: &'t Value<'t>) -> Option<(usize, Expectation)> {
     let mut fields = Fields::of(desk, "the expectation", value)?;
     if let Some(at) = fields.take("at") {
@@ -167,7 +167,7 @@ impl Reader {
         }
     }
 
-    /// One `[[step]]`, with its place in the text.
+    /// One `[[step]]`, with its byte offset.
     fn step<'t>(&mut self, desk: &Desk<'t>, value: &'t Value<'t>) -> Option<(usize, Step)> {
         let mut fields = Fields::of(desk, "the step", value)?;
         let at_us = fields.need(desk, "at").and_then(|value| self.moment(desk, value));
@@ -198,7 +198,7 @@ impl Reader {
 
     fn fault<'t>(&mut self, desk: &Desk<'t>, word: &str, fields: &mut Fields<'t>) -> Option<Fault> {
         let kind = Kind::of(word)?;
-        // All are read before any is missed, so that every mistake is told at once.
+        // Read all fields before returning early, so that all errors are reported at once.
         let mut parts = Vec::new();
         for (name, shape) in kind.fields {
             let part = match (fields.take(name), shape) {
@@ -312,7 +312,7 @@ impl Reader {
         })
     }
 
-    /// The place of a node such as `n1`.
+    /// The index of a node such as `n1`.
     fn node<'t>(&self, desk: &Desk<'t>, value: Option<&'t Value<'t>>) -> Option<Place> {
         let value = value?;
         let name = desk.text(value)?;
@@ -328,7 +328,7 @@ impl Reader {
         place
     }
 
-    /// A list of nodes, each once.
+    /// A list of distinct nodes.
     fn nodes<'t>(&self, desk: &Desk<'t>, value: &'t Value<'t>) -> Option<Vec<Place>> {
         let list = desk.list(value)?;
         if list.is_empty() {
@@ -345,7 +345,7 @@ impl Reader {
         Some(places)
     }
 
-    /// The groups of a partition; a node may stand in several, as a bridge.
+    /// The groups of a network partition; a node in several groups is a bridge.
     fn groups<'t>(&self, desk: &Desk<'t>, value: &'t Value<'t>) -> Option<Vec<Vec<Place>>> {
         let list = desk.list(value)?;
         if list.is_empty() {
@@ -362,7 +362,7 @@ fn context<'t>(desk: &Desk<'t>, value: Option<&'t Value<'t>>) -> Context {
     known.map_or(Context::Absent, |(_, context, _)| context)
 }
 
-/// A value with dots behind it, until it has this size.
+/// Pads a value with periods to `size` bytes.
 fn sized<'t>(desk: &Desk<'t>, value: Option<Bytes>, size: Option<&'t Value<'t>>) -> Option<Bytes> {
     let Some(size) = size else { return value };
     let (at, size) = (size.span().start, desk.number(size, 1, SIZE_MAX)?);
@@ -374,7 +374,7 @@ fn sized<'t>(desk: &Desk<'t>, value: Option<Bytes>, size: Option<&'t Value<'t>>)
     Some(Bytes::from(value))
 }
 
-/// How long a value lasts; 0 = for ever.
+/// Parses a TTL; 0 means no expiry.
 fn ttl<'t>(desk: &Desk<'t>, value: Option<&'t Value<'t>>) -> u64 {
     let Some(value) = value else { return 0 };
     let us = desk.time(value, TIME_US_MAX).unwrap_or_default();
@@ -384,7 +384,7 @@ fn ttl<'t>(desk: &Desk<'t>, value: Option<&'t Value<'t>>) -> u64 {
     us
 }
 
-/// The items of a bulk: pairs of a key and a value, each key once.
+/// The items of a batch: key-value pairs with distinct keys.
 fn bulk<'t>(desk: &Desk<'t>, value: &'t Value<'t>) -> Option<Vec<(Key, Bytes)>> {
     let list = desk.list(value)?;
     let mut items: Vec<(Key, Bytes)> = Vec::new();
@@ -411,7 +411,7 @@ fn bulk<'t>(desk: &Desk<'t>, value: &'t Value<'t>) -> Option<Vec<(Key, Bytes)>> 
     Some(items)
 }
 
-/// What an answer must be: a word, or the values that a read shows.
+/// The expected reply: an outcome, or the values that a read returns.
 fn answer<'t>(desk: &Desk<'t>, value: &'t Value<'t>) -> Option<Answered> {
     if matches!(value.get_ref(), DeValue::Array(_)) {
         return values(desk, value).map(Answered::Values);

@@ -1,4 +1,4 @@
-//! What was written reads as what it was, and what is wrong is told with its line.
+//! Tests that scenarios round-trip and that errors are reported with their line.
 
 use std::collections::BTreeSet;
 
@@ -24,7 +24,7 @@ fn place() -> impl Strategy<Value = Place> {
     0..NODES
 }
 
-/// A few nodes, each once.
+/// A few distinct nodes.
 fn places() -> impl Strategy<Value = Vec<Place>> {
     proptest::sample::subsequence((0..NODES).collect::<Vec<_>>(), 1..=NODES).prop_shuffle()
 }
@@ -50,12 +50,12 @@ fn fault() -> impl Strategy<Value = Fault> {
     ]
 }
 
-/// Text with all that needs an escape.
+/// Text with every kind of character that needs escaping.
 fn text() -> impl Strategy<Value = Bytes> {
     "[a-z\"\\\\\u{0}-\u{20}\u{7f}\u{e9}{}']{1,8}".prop_map(Bytes::from)
 }
 
-/// A question; the number makes its values differ from all others.
+/// A random request.
 fn request() -> impl Strategy<Value = Request> {
     let key = || text().prop_map(Key::plain);
     let context = || select(Context::ALL.map(|(_, context, _)| context).to_vec());
@@ -117,7 +117,7 @@ fn scenario() -> impl Strategy<Value = Scenario> {
     )
 }
 
-/// The same steps without those that write a value which another one has written.
+/// Drops the steps that write a value that an earlier step wrote to the same key.
 fn with_values_of_their_own(steps: Vec<Step>) -> Vec<Step> {
     let mut seen = BTreeSet::new();
     let is_new = |step: &Step| match &step.action {
@@ -177,7 +177,7 @@ fn a_run_that_was_written_to_a_file_is_the_same_run() {
     }
 }
 
-/// A file in which something is wrong, and all that is told of it: each line and some words.
+/// Checks that a file yields exactly these errors, each given by its line and a substring.
 #[track_caller]
 fn check_refused(text: &str, expected: &[(usize, &str)]) {
     let complaints = Scenario::from_toml(text).expect_err("something is wrong with it");
@@ -189,7 +189,7 @@ fn check_refused(text: &str, expected: &[(usize, &str)]) {
     }
 }
 
-/// A file of one step with these fields, from its line 3.
+/// Checks a file with one step, whose fields start at line 3.
 #[track_caller]
 fn check_step(fields: &str, expected: &[(usize, &str)]) {
     check_refused(&format!("name = \"x\"\n[[step]]\n{fields}"), expected);

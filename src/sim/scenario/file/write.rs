@@ -1,4 +1,4 @@
-//! From a scenario to the text of a file that says the same.
+//! Serialises a scenario as TOML.
 
 use std::fmt::Write as _;
 
@@ -14,7 +14,7 @@ use crate::sim::scenario::{
 };
 use crate::sim::{Fault, Kind, Part, Place};
 
-/// So many dots at the end of a value are written as its size.
+/// A value with at least this many trailing periods is written with `size` instead.
 const DOTS_MIN: usize = 40;
 
 /// The text of a scenario.
@@ -68,7 +68,7 @@ fn step_lines(step: &Step, clients: &[String]) -> String {
     lines
 }
 
-/// The word of a fault and its fields.
+/// The name and fields of a fault.
 fn fault_fields(fault: &Fault, clients: &[String]) -> (&'static str, Vec<(&'static str, String)>) {
     let (word, parts) = fault.parts();
     let kind = Kind::of(word).expect("every fault is in the catalogue");
@@ -85,7 +85,7 @@ fn fault_fields(fault: &Fault, clients: &[String]) -> (&'static str, Vec<(&'stat
     (word, kind.fields.iter().map(|(name, _)| *name).zip(texts).collect())
 }
 
-/// The word of a question and its fields.
+/// The name and fields of a request.
 fn operation_fields(
     operation: &Operation,
     clients: &[String],
@@ -145,7 +145,7 @@ fn operation_fields(
     (word, fields)
 }
 
-/// A value without the dots behind it, and how long it is with them, if they are many.
+/// Splits a heavily padded value into its unpadded text and its full size.
 fn sized(value: &Bytes) -> (String, Option<String>) {
     let dots = value.iter().rev().take_while(|byte| **byte == b'.').count();
     if dots < DOTS_MIN {
