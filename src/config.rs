@@ -1,6 +1,6 @@
-//! Every setting of a node: unit, default, range, and why one would change it.
+//! The node's configuration: each setting with its unit, default and range.
 //!
-//! Flags win over `PEERAGE_*` variables, which win over the TOML file, which wins over these
+//! Flags override `PEERAGE_*` variables, which override the TOML file, which overrides these
 //! defaults.
 
 use std::net::{IpAddr, Ipv4Addr};
@@ -10,42 +10,42 @@ use serde::{Deserialize, Serialize};
 
 use crate::limits;
 
-/// When a write is acknowledged.
+/// The durability level (fsync policy): when a write is acknowledged.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Durability {
-    /// After its bytes are on stable storage (fdatasync). Survives the loss of power.
+    /// After the write is fsynced (fdatasync). Survives a power loss.
     #[default]
     Always,
-    /// After its bytes are with the operating system, which is told to store them every 50 ms.
-    /// Survives the death of the process; the loss of power may take the last 50 ms.
+    /// After the write reaches the page cache, with an fsync every 50 ms. Survives a process crash;
+    /// a power loss may lose the last 50 ms.
     Interval,
-    /// After its bytes are with the operating system, which stores them when it pleases.
+    /// After the write reaches the page cache; the operating system decides when to flush it.
     Os,
 }
 
-/// One node.
+/// The settings of one node.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct Config {
-    /// Name shown to people; unique in the cluster. Default: HOST:PORT.
+    /// The human-readable node name, unique in the cluster. Default: HOST:PORT.
     pub node_id: Option<String>,
-    /// Where everything that the node must remember lies.
+    /// The directory for all of the node's persistent state.
     pub data_dir: PathBuf,
     /// Address to listen on; beyond loopback it needs a secret and tokens.
     pub host: IpAddr,
-    /// Address or name by which other nodes, and clients that know the cluster, reach this node.
-    /// Default: `host`, which says nothing where it stands for every address of the machine.
+    /// The address or host name advertised to other nodes and cluster-aware clients. Default:
+    /// `host`; required if `host` is a wildcard address.
     pub advertise_host: Option<String>,
     /// Port for clients (newline-JSON and RESP). 0 = any free one.
     pub port: u16,
     /// Port for other nodes. Default: `port` + 1000. 0 = any free one.
     pub cluster_port: Option<u16>,
-    /// `HOST:CLUSTER_PORT` of other nodes. None: a new cluster of one.
+    /// Seed nodes, as `HOST:CLUSTER_PORT`. If empty, a new node bootstraps a single-node cluster.
     pub seeds: Vec<String>,
-    /// File with the cluster secret, which every node of the cluster must prove that it holds.
+    /// The file with the cluster secret, which authenticates the nodes to each other.
     pub cluster_secret_file: Option<PathBuf>,
-    /// File with the digests of the tokens of clients.
+    /// The file with the digests of the client tokens.
     pub tokens_file: Option<PathBuf>,
     /// Whether other machines may reach the node without a secret or tokens.
     pub insecure_i_know: bool,
@@ -53,37 +53,38 @@ pub struct Config {
     pub zone: String,
     /// Shard threads, 1 to 64. Default: cores - 1, at least 1.
     pub shards: Option<u16>,
-    /// When a write is acknowledged.
+    /// The durability level (fsync policy).
     pub durability: Durability,
-    /// Copies of each key, 1 to 7; fixed at the birth of the cluster for now.
+    /// The replication factor, 1 to 7; currently fixed at cluster bootstrap.
     pub replicas: u8,
-    /// Partitions of the ring, a power of two up to 16,384; fixed at the birth of the cluster.
+    /// The number of ring partitions, a power of two up to 16,384; fixed at cluster bootstrap.
     pub partitions: u16,
     /// Longest value in bytes, up to 16 MiB.
     pub value_bytes_max: usize,
-    /// Bytes to which log segments grow with the store.
+    /// The size in bytes up to which log segments grow with the store.
     pub segment_bytes: u64,
-    /// Bytes a second that the node sends to others that missed something, 64 KiB or more.
+    /// The anti-entropy rate limit in bytes per second, 64 KiB or more.
     pub sync_bytes_per_s: u64,
-    /// Connections of clients.
+    /// The maximum number of client connections.
     pub connections_max: usize,
-    /// Connections of clients from one address; of IPv6 from one /64. Default: 1,000, and no bound
-    /// for this machine.
+    /// The maximum number of client connections per address (per /64 for IPv6). Default: 1,000, and
+    /// unlimited for loopback.
     pub connections_per_address_max: Option<usize>,
-    /// Milliseconds in which the first request of a connection must begin.
+    /// The timeout for a connection's first request to begin, in milliseconds.
     pub first_request_ms: u64,
-    /// Milliseconds in which a client must show its token, where one is needed.
+    /// The authentication timeout in milliseconds, if a token is required.
     pub auth_ms: u64,
-    /// Milliseconds from the first byte of a request to its last; large ones have more.
+    /// The timeout from a request's first byte to its last, in milliseconds; extended for large
+    /// ones.
     pub request_ms: u64,
-    /// Milliseconds in which answers must be read; who reads on has more.
+    /// The timeout for a client to read its replies, in milliseconds; progress extends it.
     pub unread_ms: u64,
-    /// Bytes that all connections of clients may keep: parts of requests, unread answers.
+    /// The memory limit for all client buffers (partial requests, unread replies), in bytes.
     pub client_bytes_max: usize,
-    /// Bytes of memory that the node may take. Default: 60 % of what the machine, or the control
-    /// group of the process, has.
+    /// The node's memory budget in bytes. Default: 60 % of the machine's memory or the cgroup
+    /// limit.
     pub memory_bytes: Option<u64>,
-    /// Bytes of writes that the node keeps for others which did not acknowledge them.
+    /// The limit on stored hints (hinted handoff), in bytes.
     pub hint_bytes_max: u64,
     /// Whether the `debug` flag of requests injects faults.
     pub allow_fault_injection: bool,

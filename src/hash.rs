@@ -1,8 +1,8 @@
-//! Where a key lies: hash slot, token, partition; and the small checksums that need no crate.
+//! Key placement on the ring (hash slot, token, partition), and small hash helpers.
 //!
 //! The slot is exactly that of Redis Cluster (CRC16/XMODEM of the hash tag or the key, modulo
-//! 16,384), so cluster-aware clients find an owner by themselves. The token puts the slot first:
-//! a partition is a run of neighbouring slots, and ring order is token order.
+//! 16,384), so cluster-aware clients can route requests themselves. A token starts with its slot,
+//! so a partition is a range of adjacent slots, and ring order is token order.
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -12,9 +12,9 @@ use sha2::{Digest, Sha256};
 /// Number of hash slots, as in Redis Cluster.
 pub const SLOTS: u16 = 16_384;
 
-/// Bytes that SHA-256 takes in at a time.
+/// The block size of SHA-256, in bytes.
 const SHA256_BLOCK: usize = 64;
-/// Where it begins (FIPS 180-4, 5.3.3).
+/// The initial hash value of SHA-256 (FIPS 180-4, 5.3.3).
 const SHA256_START: [u32; 8] = [
     0x6a09_e667,
     0xbb67_ae85,
@@ -25,10 +25,10 @@ const SHA256_START: [u32; 8] = [
     0x1f83_d9ab,
     0x5be0_cd19,
 ];
-/// Longest key that fits one block with its bucket, the mark of its end and the length.
+/// The longest key that fits in one block with its bucket id, the padding byte and the length.
 const KEY_IN_BLOCK_MAX: usize = SHA256_BLOCK - 4 - 1 - 8;
 
-/// The name of the bucket that is always there.
+/// The name of the bucket that always exists.
 pub const DEFAULT_BUCKET: &str = "default";
 
 /// A named set of keys with one policy; 0 is `default`.
@@ -38,12 +38,13 @@ pub const DEFAULT_BUCKET: &str = "default";
 pub struct BucketId(pub u32);
 
 impl BucketId {
-    /// The first of the numbers under which nodes keep what is their own: no name has one.
+    /// The first id reserved for internal buckets; no name maps to one.
     const OWN: u32 = 1 << 31;
 
-    /// The bucket of this name. `default` is 0; the number of another one is 31 bits of the SHA-256
-    /// of its name, so whoever reads a request knows where its keys lie and needs no table. A
-    /// cluster has no two buckets of one number.
+    /// The id of the bucket with this name.
+    ///
+    /// `default` is 0. Any other id is 31 bits of the SHA-256 of the name, so a request's keys can
+    /// be placed without a lookup table. A cluster never has two buckets with the same id.
     pub fn named(name: &str) -> Self {
         if name == DEFAULT_BUCKET {
             return Self(0);
@@ -52,7 +53,7 @@ impl BucketId {
         Self((u32::from_be_bytes([a, b, c, d]) % Self::OWN).max(1))
     }
 
-    /// Whether it holds what nodes keep for themselves.
+    /// Whether this is an internal bucket, which nodes use for their own records.
     pub fn is_own(self) -> bool {
         self.0 >= Self::OWN
     }
@@ -70,7 +71,7 @@ pub struct Token(pub u64);
 )]
 pub struct PartitionId(pub u16);
 
-/// The first 8 bytes of SHA-256 over some parts, each behind its length.
+/// A 64-bit fingerprint: the first 8 bytes of SHA-256 over a sequence of length-prefixed parts.
 #[derive(Clone, Debug, Default)]
 pub struct Fingerprint(Sha256);
 
@@ -81,25 +82,25 @@ impl Fingerprint {
         self.0.update(part);
     }
 
-    /// The sum of all parts, in order.
+    /// The fingerprint of all parts, in order.
     pub fn finish(self) -> u64 {
         let whole = self.0.finalize();
         u64::from_le_bytes(*whole.first_chunk().expect("a SHA-256 digest has 32 bytes"))
     }
 }
 
-/// Two words as one, so that pairs which count up, each by itself, do not meet; `low` itself where
+/// Folds two words into one, so that pairs of small counters do not collide. Returns `low` if
 /// `high` is 0. Source: Knuth's multiplicative hashing.
 pub fn fold(high: u64, low: u64) -> u64 {
     high.wrapping_mul(0x9e37_79b9_7f4a_7c15) ^ low
 }
 
-/// Low bits of a token that its cursor leaves out. 53 are left, which stay whole also where a
-/// client keeps every number as a float.
+/// The low token bits that a scan cursor omits. The remaining 53 are exact even in clients that
+/// store every number as a float.
 const CURSOR_CUT_BITS: u32 = 11;
-/// Bits above them that hold the mark of a cluster.
+/// The bits above those, which hold the cluster tag.
 const CURSOR_MARK_BITS: u32 = 5;
-/// Marks that there are, with 0 for none.
+/// The number of possible cluster tags in a cursor, including 0 for none.
 pub const CURSOR_MARKS: u64 = 1 << CURSOR_MARK_BITS;
 
 impl Token {
@@ -127,37 +128,37 @@ impl Token {
         (Self(first), Self(first | (u64::MAX >> 14)))
     }
 
-    /// The first token of the block of 65,536 that this one lies in. Pages end between two blocks,
-    /// so the rest of a cursor is free to say whose it is.
+    /// The first token of this token's block of 65,536. Scan pages end at block boundaries, which
+    /// leaves a cursor's low bits free for the cluster tag.
     #[must_use]
     pub fn block(self) -> Self {
         const BITS: u32 = CURSOR_CUT_BITS + CURSOR_MARK_BITS;
         Self(self.0 >> BITS << BITS)
     }
 
-    /// The place that goes on at the block of this token, with the mark of its cluster.
+    /// The scan position at the start of this token's block, with the cluster tag `mark`.
     #[must_use]
     pub fn with_mark(self, mark: u64) -> Self {
         Self(self.block().0 | mark << CURSOR_CUT_BITS)
     }
 
-    /// The mark of such a place; 0 = it has none.
+    /// The cluster tag of a scan position; 0 = none.
     pub fn mark(self) -> u64 {
         self.cursor() % CURSOR_MARKS
     }
 
-    /// The number by which clients know such a place.
+    /// The cursor that clients see for this scan position.
     pub fn cursor(self) -> u64 {
         self.0 >> CURSOR_CUT_BITS
     }
 
-    /// The place that clients know by this number, if there is one.
+    /// The scan position for a client's cursor, if the cursor is in range.
     pub fn at_cursor(cursor: u64) -> Option<Self> {
         let place = Self(cursor << CURSOR_CUT_BITS);
         (place.cursor() == cursor).then_some(place)
     }
 
-    /// The hash slot in front of this token.
+    /// The hash slot: the token's top 14 bits.
     pub fn slot(self) -> u16 {
         u16::try_from(self.0 >> 50).expect("the first 14 bits of a token are its slot")
     }
@@ -175,20 +176,20 @@ impl PartitionId {
     }
 }
 
-/// A key with its place on the ring.
+/// A key with its position on the ring.
 ///
-/// Ordered and compared by token first, so ordered collections of keys walk the ring.
+/// Keys are ordered by token first, so sorted collections of keys follow the ring.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(from = "(Token, BucketId, Bytes)", into = "(Token, BucketId, Bytes)")]
 pub struct Key {
-    /// Where it lies.
+    /// The key's position on the ring.
     pub token: Token,
     /// The bucket that it belongs to.
     pub bucket: BucketId,
-    /// The bytes that the client calls it by; may be empty.
+    /// The key as the client gave it; may be empty.
     pub bytes: Bytes,
-    /// What tells it from other keys of its token: 62 other bits of the digest that the token is
-    /// of. The two lowest are zero.
+    /// The fingerprint that distinguishes keys with the same token: 62 further bits of the token's
+    /// digest. The two lowest bits are zero.
     pub mark: u64,
 }
 
@@ -199,7 +200,8 @@ impl Key {
         Self { token: token_of(head, &bytes), bucket, bytes, mark }
     }
 
-    /// The key `bytes` of `bucket` at a place that is known, or that it shares with another one.
+    /// The key `bytes` of `bucket` at a given token, either already known or shared with another
+    /// key.
     pub fn at(token: Token, bucket: BucketId, bytes: Bytes) -> Self {
         let [_, mark] = digest_of(bucket, &bytes);
         Self { token, bucket, bytes, mark }
@@ -234,7 +236,7 @@ fn token_of(head: u64, key: &[u8]) -> Token {
     Token(u64::from(slot(key)) << 50 | head >> 14)
 }
 
-/// The first 64 bits of SHA-256(bucket as LE u32, key), and the mark of the key.
+/// The first 64 bits of SHA-256(bucket as LE u32, key), and the key's fingerprint.
 fn digest_of(bucket: BucketId, key: &[u8]) -> [u64; 2] {
     let bucket = bucket.0.to_le_bytes();
     let [a, b, c, d] = if key.len() <= KEY_IN_BLOCK_MAX {
@@ -248,8 +250,8 @@ fn digest_of(bucket: BucketId, key: &[u8]) -> [u64; 2] {
     [u64::from(a) << 32 | u64::from(b), mark & !3]
 }
 
-/// The first words of the SHA-256 of a bucket and a key that fit one block. Most do, and what is
-/// needed for longer ones takes as much time again as the digest.
+/// The first words of the SHA-256 of a bucket and key that fit in one block. Most keys do, and the
+/// general streaming interface would double the cost.
 fn digest_of_short(bucket: [u8; 4], key: &[u8]) -> [u32; 4] {
     let mut block = [0; SHA256_BLOCK];
     block[..4].copy_from_slice(&bucket);
@@ -266,8 +268,8 @@ fn digest_of_short(bucket: [u8; 4], key: &[u8]) -> [u32; 4] {
 
 /// CRC16/XMODEM: polynomial 0x1021, initial value 0, nothing reflected.
 ///
-/// Four bytes in one step: each is looked up with as many zeros behind it as bytes follow, so only
-/// the first two wait for the step before. Source: Kounavis and Berry, "Slicing-by-N" (2005).
+/// Processes four bytes per step, using one table for each byte position, so only the first two
+/// lookups depend on the previous step. Source: Kounavis and Berry, "Slicing-by-N" (2005).
 pub fn crc16(bytes: &[u8]) -> u16 {
     let [last, third, second, first] = &CRC16_TABLES;
     let (steps, rest) = bytes.as_chunks::<4>();
@@ -289,7 +291,7 @@ pub fn digest(bytes: &[u8]) -> [u8; 32] {
     Sha256::digest(bytes).into()
 }
 
-/// Whether two byte strings are equal, in a time that does not tell where they differ.
+/// Constant-time comparison: the running time does not reveal where the byte strings differ.
 pub fn equal(left: &[u8], right: &[u8]) -> bool {
     let differing = left.iter().zip(right).fold(0, |bits, (left, right)| bits | (left ^ right));
     // Hidden from the optimiser, which could otherwise leave the loop at the first difference.
@@ -297,7 +299,7 @@ pub fn equal(left: &[u8], right: &[u8]) -> bool {
 }
 
 fn hash_tag(key: &[u8]) -> Option<&[u8]> {
-    // Few keys have one. A search that does not stop looks at many bytes at once.
+    // Few keys have a tag, and a search without an early exit is vectorised.
     if key.iter().fold(0, |found, &byte| found | u8::from(byte == b'{')) == 0 {
         return None;
     }
@@ -307,7 +309,7 @@ fn hash_tag(key: &[u8]) -> Option<&[u8]> {
     (length > 0).then(|| &rest[..length])
 }
 
-/// The CRC16 of each byte with none, one, two and three zeros behind it.
+/// The CRC16 of each byte followed by zero to three zero bytes.
 const CRC16_TABLES: [[u16; 256]; 4] = {
     let mut tables = [[0; 256]; 4];
     let mut byte: u16 = 0;

@@ -34,7 +34,7 @@ pub mod turn;
 #[doc(hidden)]
 pub mod wire;
 
-/// Whether tests that measure take their full length.
+/// Whether measuring tests run their long form.
 #[cfg(test)]
 fn is_full() -> bool {
     std::env::var_os("PEERAGE_FULL").is_some_and(|value| value == "1")

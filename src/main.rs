@@ -6,19 +6,19 @@ use std::process::ExitCode;
 use libmimalloc_sys::{mi_malloc, mi_realloc};
 use mimalloc::MiMalloc;
 
-/// Keys and values are small and of all sizes, and what one thread allocates another one frees:
-/// the allocator of the system spends a fifth of the time of a busy node on that.
+/// Keys and values are small, vary in size, and are often freed by another thread. The system
+/// allocator spends a fifth of a busy node's time on that pattern.
 #[global_allocator]
 static ALLOCATOR: Allocator = Allocator;
 
-/// mimalloc, asked for an alignment only where not all of its memory has that: it would cut many
-/// sizes out of larger pieces, at four times the instructions.
+/// mimalloc, using its aligned functions only where the default alignment is not enough. They carve
+/// many sizes out of larger blocks, at four times the instructions.
 struct Allocator;
 
-/// Alignment of every piece that has at least as many bytes.
+/// The default alignment of every allocation of at least this many bytes.
 const ALIGNMENT: usize = 16;
 
-/// Whether every piece of so many bytes is aligned as this layout wants it.
+/// Whether a plain allocation of `bytes` bytes satisfies the layout's alignment.
 fn is_plain(layout: Layout, bytes: usize) -> bool {
     layout.align() <= ALIGNMENT.min(bytes)
 }

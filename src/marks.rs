@@ -1,24 +1,25 @@
-//! Coverage marks: lines of the core that say that something interesting has happened.
+//! Coverage points (marks): "sometimes" assertions that record that the core reached a rare state.
 //!
-//! A run of the simulator that finds nothing proves little if the states in which things break were
-//! never reached. So the core carries marks, `sometimes!("a dead link was closed", condition)`,
-//! each at the line where that happens, and a set of seeds is good when all were hit.
+//! A passing simulation proves little if it never reached the states in which things break. So the
+//! core has marks such as `sometimes!("a dead link was closed", condition)`, each at the line where
+//! the event happens, and a set of seeds is adequate when it hits all of them.
 //!
-//! The names of all marks stand in [`NAMES`], so they are known without running. A use finds its
-//! place in that table while the crate is compiled: a name that is not there does not compile, and
-//! a test of the tree finds the entries that no line uses. That is why this is a macro.
+//! [`NAMES`] lists all marks, so they are known without running. The macro resolves a name to its
+//! index at compile time, so an unlisted name does not compile, and a tidy test finds unused
+//! entries.
 //!
-//! Marks are the same lines in production and in simulation. A mark that is hit sets one bit of a
-//! word of its thread, and nobody but the simulator looks at that word: an OR of less than a
-//! nanosecond, and only where something rare happens. A switch would cost as much as the bit. A
-//! condition must be what the line knows anyway, and no decision may rest on a mark.
+//! Marks run in production as well as in simulation. A hit sets one bit in a thread-local word that
+//! only the simulator reads. That costs under a nanosecond, only on rare paths, and a switch to
+//! disable it would cost as much. A condition must use only values that the code already has, and
+//! no decision may depend on a mark.
+//!
 //! Source: the `sometimes` assertions of Antithesis, and the `TEST` macro of `FoundationDB`.
 
 use std::cell::Cell;
 use std::fmt;
 use std::ops::{BitOr, BitOrAssign};
 
-/// What each mark says, grouped by where it stands.
+/// The name of every coverage point, grouped by area.
 pub const NAMES: &[&str] = &[
     // Reads.
     "a read repaired a stale replica",
@@ -169,7 +170,7 @@ pub const NAMES: &[&str] = &[
 /// A bit for each mark.
 type Words = [u64; NAMES.len().div_ceil(64)];
 
-/// A set of marks.
+/// A set of coverage points.
 #[derive(Clone, Copy, Default, PartialEq, Eq)]
 pub struct Marks(Words);
 
@@ -178,7 +179,7 @@ thread_local! {
     static HIT: Cell<Words> = const { Cell::new([0; _]) };
 }
 
-/// Hits the mark of this name where `holds`; without a second argument, always.
+/// Records a hit of the named coverage point if `holds`, or always if there is no condition.
 macro_rules! sometimes {
     ($name:literal) => {
         $crate::marks::hit(const { $crate::marks::place($name) })
@@ -191,7 +192,7 @@ macro_rules! sometimes {
 }
 pub(crate) use sometimes;
 
-/// The marks that this thread has hit since the last call, which begins a new set.
+/// Returns and clears the coverage points that this thread has hit.
 pub fn take() -> Marks {
     Marks(HIT.take())
 }
@@ -203,7 +204,7 @@ pub(crate) fn hit(place: usize) {
     HIT.set(words);
 }
 
-/// The place of a mark in [`NAMES`]; evaluated by the compiler.
+/// The index of a mark in [`NAMES`], evaluated at compile time.
 pub(crate) const fn place(name: &str) -> usize {
     let mut place = 0;
     while place < NAMES.len() {

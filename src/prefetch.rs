@@ -1,22 +1,22 @@
-//! Asks the memory for what is about to be read.
+//! Software prefetching into the CPU cache.
 //!
-//! A search waits for each cache line before it knows the next one. So many searches go side by
-//! side, a step at a time, and what each needs for its next step is on its way meanwhile. It
-//! changes no result. Source: "group prefetching" of Chen, Ailamaki, Gibbons and Mowry (2004).
+//! A search must wait for each cache line before it knows the next. Interleaving many searches, one
+//! step at a time, overlaps those cache misses. Prefetching never changes a result. Source: "group
+//! prefetching" of Chen, Ailamaki, Gibbons and Mowry (2004).
 
 use branches::prefetch_read_data;
 
-/// Searches from which on it pays to look ahead.
+/// The minimum number of searches for which prefetching pays off.
 pub(crate) const FORESEEN_MIN: usize = 8;
-/// Searches that go side by side: what they fetch is still there when it is needed.
+/// The number of interleaved searches; few enough that prefetched lines stay cached until used.
 pub(crate) const AT_ONCE: usize = 64;
 
-/// Bytes that come at once.
+/// The cache line size.
 const LINE_BYTES: usize = 64;
-/// Bytes of one thing that are asked for: the processor sees by itself that more of it follow.
+/// The most bytes prefetched per object; the hardware prefetcher covers the rest.
 const BYTES_MAX: usize = 384;
 
-/// Has the beginning of something fetched, and does not wait for it.
+/// Prefetches the start of `thing` without waiting for it.
 #[inline]
 pub(crate) fn fetch<T: ?Sized>(thing: &T) {
     let start = std::ptr::from_ref(thing).cast::<u8>();
@@ -24,6 +24,6 @@ pub(crate) fn fetch<T: ?Sized>(thing: &T) {
     for line in 0..bytes.div_ceil(LINE_BYTES) {
         prefetch_read_data::<_, 0>(start.wrapping_add(line * LINE_BYTES));
     }
-    // It need not begin where a line does.
+    // The object may not be aligned to a cache line, so fetch its last byte too.
     prefetch_read_data::<_, 0>(start.wrapping_add(bytes.saturating_sub(1)));
 }

@@ -1,8 +1,8 @@
-//! The two kinds of time, and the hybrid logical clock that orders what is shown.
+//! Monotonic time, wall-clock time, and the hybrid logical clock (HLC).
 //!
-//! Monotonic time never goes back and is used for every deadline and timer; wall time may jump and
-//! is used for nothing but display, expiry and the hybrid clock. Both are inputs: only the shell
-//! reads a clock.
+//! Monotonic time never goes back and is used for every deadline and timer. Wall-clock time may
+//! jump, and is used only for display, expiry and the HLC. Both are inputs to the core: only the
+//! shell reads a clock.
 
 use serde::{Deserialize, Serialize};
 
@@ -13,22 +13,22 @@ use serde::{Deserialize, Serialize};
 pub struct Mono(pub u64);
 
 impl Mono {
-    /// This instant and `ms` milliseconds.
+    /// This instant plus `ms` milliseconds.
     #[must_use]
     pub fn plus_ms(self, ms: u64) -> Self {
         Self(self.0.saturating_add(ms.saturating_mul(1_000)))
     }
 
-    /// Milliseconds from `earlier` to this instant, rounded down; 0 if it lies before.
+    /// Milliseconds from `earlier` to this instant, rounded down; 0 if `earlier` is later.
     pub fn ms_since(self, earlier: Self) -> u64 {
         self.0.saturating_sub(earlier.0) / 1_000
     }
 }
 
-/// What the shell tells the core about time at each step.
+/// The current time, which the shell passes to the core at each step.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Now {
-    /// Never goes back.
+    /// Monotonic time, which never goes back.
     pub mono: Mono,
     /// Milliseconds since the Unix epoch; may jump in both directions.
     pub unix_ms: u64,
@@ -55,7 +55,8 @@ impl Hlc {
     }
 }
 
-/// Largest lead of a received timestamp over the own wall clock that is adopted, in milliseconds.
+/// Maximum clock skew: how far a received timestamp may be ahead of the local wall clock and still
+/// be adopted, in milliseconds.
 pub const SKEW_MS_MAX: u64 = 500;
 
 /// The hybrid clock of one shard or control plane.
@@ -72,8 +73,8 @@ impl HlcClock {
         self.latest
     }
 
-    /// Takes note of a timestamp from elsewhere. One that leads the wall clock by more than
-    /// [`SKEW_MS_MAX`] is not adopted, and `false` is returned: somebody's clock is wrong.
+    /// Advances the clock past a remote timestamp. Returns `false` and ignores it if it is more
+    /// than [`SKEW_MS_MAX`] ahead of the wall clock, which means that one of the clocks is wrong.
     pub fn observe(&mut self, seen: Hlc, now: Now) -> bool {
         if seen.unix_ms() > now.unix_ms.saturating_add(SKEW_MS_MAX) {
             return false;

@@ -1,9 +1,10 @@
-//! The turn: the same lines in production and in simulation.
+//! The turn: one event-loop iteration of a shard, identical in production and in simulation.
 //!
-//! A [`Worker`] is a shard and its half of the store. One turn steps some inputs, gives jobs their
-//! units, and yields what must leave: the puts as one batch for the log, reads for the disk, and
-//! those replies and messages whose puts are durable. The others are held back, in order, until the
-//! log says so. Invariant: nothing that rests on a put leaves before that put is durable.
+//! A [`Worker`] is a shard and its half of the store. One turn steps some inputs, gives background
+//! jobs a slice of work, and produces output: the puts as one batch for the log, disk reads, and
+//! the replies and messages whose puts are durable. The others are held back, in order, until the
+//! log confirms their puts. Invariant: nothing that depends on a put is sent before that put is
+//! durable.
 
 use std::collections::VecDeque;
 
@@ -22,30 +23,31 @@ use crate::shard::{
 use crate::store::{DiskDone, DiskError, LogBatch, LogNote, ReadId, ReadRequest, Store};
 use crate::time::{Mono, Now};
 
-/// Records that the jobs of a shard look at in one turn: about half a millisecond, so that a long
-/// job delays nobody.
+/// The records that a shard's background jobs process per turn: about half a millisecond, so that a
+/// long job does not delay requests.
 const TURN_UNITS: u32 = 512;
 
-/// A shard, its half of the store, and what waits for the disk.
+/// A shard, its half of the store, and the output that is waiting for durability.
 #[derive(Debug)]
 pub struct Worker {
     shard: Shard,
     store: Store,
     durable: Seq,
     replies: HeldBack<Promised>,
-    /// When the first of them is late, or earlier.
+    /// A lower bound on the earliest deadline of the held replies.
     late_at: Option<Mono>,
     messages: HeldBack<(NodeId, Message)>,
     digests: HeldBack<(PartitionId, u64)>,
     rebuilt: HeldBack<u32>,
-    /// What the disk did, for the next turn; before everything else, because it frees the most.
+    /// Disk completions for the next turn. They are stepped first, because they unblock the most
+    /// work.
     completed: VecDeque<Input>,
     output: Output,
-    /// What was put, for an observer; `None` where nobody looks, as in production.
+    /// The puts recorded for an observer; `None` if there is no observer, as in production.
     observer: Option<Vec<(Seq, Batch)>>,
 }
 
-/// A reply that waits for the disk, and what is said instead where it still waits by then.
+/// A reply waiting for durability, with its deadline and the error to send if that passes.
 #[derive(Debug)]
 struct Promised {
     ticket: Ticket,
@@ -53,26 +55,26 @@ struct Promised {
     late: Option<(Mono, Late)>,
 }
 
-/// What leaves after a turn. The caller owns it and empties it.
+/// The output of one event-loop iteration (turn). The caller owns and drains it.
 #[derive(Debug, Default)]
 pub struct Turn {
     /// The puts of the turn, for the log.
     pub batch: Option<LogBatch>,
     /// Records to be read from the disk.
     pub reads: Vec<ReadRequest>,
-    /// Messages that may leave now. One to this node itself is for another of its shards.
+    /// Messages that may be sent now. One addressed to this node is for another of its shards.
     pub messages: Vec<(NodeId, Message)>,
-    /// Replies that may leave now.
+    /// Replies that may be sent now.
     pub replies: Vec<(Ticket, Box<Reply>)>,
-    /// Digests of partitions that the control plane may spread now.
+    /// Partition digests that the control plane may gossip now.
     pub digests: Vec<(PartitionId, u64)>,
-    /// The losses after which all partitions of the shard are whole again.
+    /// The data losses from which all of the shard's partitions have now been rebuilt.
     pub rebuilt: Vec<u32>,
-    /// Changes of buckets for the control plane, with the milliseconds that their clients wait.
+    /// Bucket changes for the control plane, each with its client's timeout in milliseconds.
     pub changes: Vec<(BucketChange, u32)>,
 }
 
-/// Things that wait for puts to become durable, in the order of those puts.
+/// Output that waits for puts to become durable, in the order of those puts.
 #[derive(Debug)]
 pub(crate) struct HeldBack<T>(VecDeque<(Seq, T)>);
 
@@ -94,14 +96,14 @@ impl Worker {
         }
     }
 
-    /// The same worker, which also notes every put for [`Worker::take_observed`].
+    /// Makes the worker record every put for [`Worker::take_observed`].
     #[must_use]
     pub fn observed(mut self) -> Self {
         self.observer = Some(Vec::new());
         self
     }
 
-    /// The puts since the last call, where they are noted.
+    /// The puts since the last call, if they are being recorded.
     pub fn take_observed(&mut self) -> impl Iterator<Item = (Seq, Batch)> + use<> {
         self.observer.as_mut().map(std::mem::take).unwrap_or_default().into_iter()
     }
@@ -111,27 +113,28 @@ impl Worker {
         self.shard.logged_batches()
     }
 
-    /// What this shard keeps for each other node.
+    /// The hints that this shard stores for each other node.
     pub fn hints(&self) -> impl Iterator<Item = (NodeId, HintsHeld)> + '_ {
         self.shard.hints()
     }
 
-    /// What it keeps for all of them, if that has changed since the last call.
+    /// The total of this shard's hints, if it changed since the last call.
     pub fn take_hint_news(&mut self) -> Option<HintsHeld> {
         self.shard.take_hint_news()
     }
 
-    /// Requests of clients since the last call for keys of which its node holds no copy.
+    /// The number of client requests since the last call for keys of which this node is not a
+    /// replica.
     pub fn take_detours(&mut self) -> u64 {
         self.shard.take_detours()
     }
 
-    /// The newest put of which the log said that it is durable.
+    /// The newest put that the log has confirmed as durable.
     pub fn durable(&self) -> Seq {
         self.durable
     }
 
-    /// The log did something for this shard.
+    /// Handles a notification from the log.
     pub fn on_note(&mut self, note: LogNote) {
         if let Some(upto) = self.store.on_note(note) {
             assert!(upto >= self.durable, "what is durable stays durable");
@@ -140,7 +143,7 @@ impl Worker {
         }
     }
 
-    /// A record was read from the disk, or could not be.
+    /// Handles the result of a disk read.
     pub fn on_read(&mut self, id: ReadId, result: Result<DiskDone, DiskError>) {
         if let Some(token) = self.store.on_read(id, result) {
             self.completed.push_back(Input::Fetched { token });
@@ -153,7 +156,8 @@ impl Worker {
         turn.batch = self.store.take_batch();
     }
 
-    /// The same ahead of a turn, which must follow: only that hands to the log what was put.
+    /// Steps inputs early, without taking the batch. A full turn must follow to hand the puts to
+    /// the log.
     pub fn step_ahead(&mut self, now: Now, inputs: &mut VecDeque<Input>, turn: &mut Turn) {
         if inputs.len() >= FORESEEN_MIN {
             let keys: SmallVec<[_; AT_ONCE]> = inputs.iter().filter_map(Input::key).collect();
@@ -190,8 +194,7 @@ impl Worker {
         self.reply(now.mono, turn);
     }
 
-    /// Lets out the replies whose puts are durable, and says of those that are not, when their time
-    /// is up, what can be said without them.
+    /// Releases the replies whose puts are durable, and fails those whose deadline has passed.
     fn reply(&mut self, now: Mono, turn: &mut Turn) {
         let durable = self.durable;
         turn.replies.extend(self.replies.due(durable).map(Promised::kept));
@@ -216,7 +219,7 @@ impl Worker {
         }
     }
 
-    /// Says of the replies that are late what can be said without them.
+    /// Replaces each overdue reply with its timeout error.
     fn give_up(&mut self, now: Mono, turn: &mut Turn) {
         self.replies.0.retain(|(_, promised)| match promised.late {
             Some((at, late)) if at <= now => {
@@ -234,7 +237,7 @@ impl Worker {
         self.shard.divergence()
     }
 
-    /// Bytes of memory of its store, about.
+    /// The approximate memory used by the store, in bytes.
     pub fn memory_bytes(&self) -> usize {
         self.store.memory_bytes()
     }
@@ -266,7 +269,7 @@ fn work_through<T: Table>(
     }
 }
 
-/// A store that notes what is put into it.
+/// A store wrapper that records every put.
 struct Observed<'a> {
     store: &'a mut Store,
     puts: &'a mut Vec<(Seq, Batch)>,
@@ -331,20 +334,20 @@ impl<T> Default for HeldBack<T> {
 }
 
 impl<T> HeldBack<T> {
-    /// Lets `thing` out at once where its put is durable, else keeps it behind those that wait
+    /// Releases `thing` at once if its put is durable; otherwise queues it after others that wait
     /// for the same put.
     pub(crate) fn add(&mut self, seq: Seq, durable: Seq, thing: T, out: &mut Vec<T>) {
         out.extend(self.hold(seq, durable, thing));
     }
 
-    /// Lets out everything whose put is durable.
+    /// Releases everything whose put is durable.
     pub(crate) fn release(&mut self, durable: Seq, out: &mut Vec<T>) {
         if !self.0.is_empty() {
             out.extend(self.due(durable));
         }
     }
 
-    /// The same as [`HeldBack::add`], for one thing: `None` = it is kept.
+    /// Like [`HeldBack::add`], but returns the item; `None` = it was queued.
     fn hold(&mut self, seq: Seq, durable: Seq, thing: T) -> Option<T> {
         if seq <= durable {
             return Some(thing);
@@ -359,7 +362,7 @@ impl<T> HeldBack<T> {
         None
     }
 
-    /// Takes out everything whose put is durable.
+    /// Removes and returns everything whose put is durable.
     fn due(&mut self, durable: Seq) -> impl Iterator<Item = T> + '_ {
         let count = self.0.partition_point(|(seq, _)| *seq <= durable);
         self.0.drain(..count).map(|(_, thing)| thing)
@@ -367,7 +370,7 @@ impl<T> HeldBack<T> {
 }
 
 impl Promised {
-    /// The reply, which may leave.
+    /// The reply, ready to send.
     fn kept(self) -> (Ticket, Box<Reply>) {
         prefetch::fetch(&*self.reply);
         (self.ticket, self.reply)
@@ -397,8 +400,8 @@ mod tests {
         assert_eq!(out, ["c", "g"]);
     }
 
-    /// A disk that is stuck held a reply back for as long as it was stuck, though its request had
-    /// a deadline.
+    /// Regression: a stuck disk held a reply back indefinitely, although its request had a
+    /// deadline.
     #[test]
     fn a_reply_that_is_not_durable_by_its_deadline_is_a_fault_and_comes_once() {
         let config = crate::shard::ShardConfig { shards: 1, ..Default::default() };

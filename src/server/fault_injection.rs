@@ -1,7 +1,7 @@
-//! The faults that requests with `debug` ask for, on a node that lets them.
+//! Fault injection for requests with the `debug` flag, on nodes that allow it.
 //!
-//! Each such write has a chance of 1 % that the derived file which comes next is not written: what
-//! it would hold must be found in the log itself. The log is never touched.
+//! Each such write has a 1 % probability of leaving the next sidecar file empty, so that recovery
+//! must read the segment instead. The log itself is never touched.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
@@ -10,16 +10,16 @@ use rand::{RngExt, SeedableRng};
 
 use crate::store::{DiskDone, DiskOp, FileName};
 
-/// One write in so many has its fault.
+/// One write in this many triggers a fault.
 const ONE_IN: u32 = 100;
-/// Writes that are drawn for at most; after so many a fault is as good as certain.
+/// The maximum number of random draws; by then a fault is practically certain.
 const DRAWS_MAX: u64 = 10_000;
 
-/// Decides which derived files are not written.
+/// Decides which sidecars are left empty.
 #[derive(Debug)]
 pub(super) struct Injection {
     random: Xoshiro256PlusPlus,
-    /// The file that is not written.
+    /// The sidecar whose writes are being dropped.
     skipped: Option<FileName>,
 }
 
@@ -28,8 +28,8 @@ impl Injection {
         Self { random: Xoshiro256PlusPlus::seed_from_u64(seed), skipped: None }
     }
 
-    /// What an operation returns that is not to be done, given the writes that asked for faults
-    /// since a derived file was begun.
+    /// A fake result if `op` is to be skipped. `asked` counts the `debug` writes since the last
+    /// sidecar was created.
     pub(super) fn instead(&mut self, op: &DiskOp, asked: &AtomicU64) -> Option<DiskDone> {
         match op {
             DiskOp::Create { file: file @ FileName::Sidecar(_), .. } => {
@@ -52,7 +52,7 @@ impl Injection {
         }
     }
 
-    /// The derived file that is not written now.
+    /// The sidecar whose writes are being dropped.
     pub(super) fn skipped(&self) -> Option<FileName> {
         self.skipped
     }
@@ -64,7 +64,7 @@ mod tests {
 
     use super::*;
 
-    /// Of so many derived files, each behind `writes` writes that asked for faults: those skipped.
+    /// How many of `files` sidecars are skipped, with `writes` debug writes before each.
     fn skipped_of(files: u32, writes: u64) -> usize {
         let mut injection = Injection::new(1);
         let asked = AtomicU64::new(0);

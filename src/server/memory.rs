@@ -1,8 +1,8 @@
-//! The memory that a node may take: one budget for what it stores and for what clients keep.
+//! The node's memory budget, shared between the stores and client buffers.
 //!
-//! At most a quarter is for clients (parts of requests, unread answers); `sweep` keeps them within.
-//! The rest is for the stores (index, cache, puts on their way to the disk): beyond it new values
-//! are refused with `out_of_memory`, while reads and deletes go on. Source of the default: ours.
+//! Clients get at most a quarter (partial requests, unread replies), which the reaper enforces. The
+//! rest is for the stores (index, caches, pending puts). Above that, new values are refused with
+//! `out_of_memory`, while reads and deletes continue. Source of the default: ours.
 
 use std::path::Path;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -11,31 +11,31 @@ use crate::config::Config;
 use crate::limits::{MEMORY_BYTES_MIN, MEMORY_PERCENT};
 use crate::shard::ShardId;
 
-/// What is assumed of a machine that does not say how much memory it has, in bytes.
+/// The assumed memory size if the system does not report one, in bytes.
 const UNKNOWN_BYTES: u64 = 1024 * 1024 * 1024;
-/// Clients have at most one part in so many of the budget.
+/// Clients get at most 1/`CLIENT_SHARE` of the budget.
 const CLIENT_SHARE: usize = 4;
 
 /// How the budget of a node is divided, in bytes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Budget {
-    /// For everything.
+    /// The whole budget.
     pub(crate) total: usize,
-    /// For what connections of clients keep.
+    /// The share for client buffers.
     pub(crate) clients: usize,
-    /// For index, caches and puts on their way to the disk.
+    /// The share for indexes, caches and pending puts.
     pub(crate) stores: usize,
 }
 
-/// What a node takes now, by shard: its store, and what the clients of its thread keep.
+/// Current memory use per shard: its store and its client buffers.
 #[derive(Debug)]
 pub(crate) struct Memory {
     pub(crate) budget: Budget,
     taken: Vec<(AtomicUsize, AtomicUsize)>,
 }
 
-/// Gives back what nobody uses any more: a start needs several times what it leaves behind, and the
-/// allocator would keep that for its next use.
+/// Returns free memory to the operating system. Recovery needs several times the memory that it
+/// leaves in use, and the allocator would otherwise keep it.
 pub(crate) fn give_back() {
     // SAFETY: any thread may call it at any time; it touches only what is free.
     #[expect(unsafe_code, reason = "the allocator has no other interface for it")]
@@ -45,7 +45,7 @@ pub(crate) fn give_back() {
 }
 
 impl Budget {
-    /// What the settings say, or else a share of what this process may use.
+    /// The configured budget, or by default a share of the memory available to this process.
     pub(crate) fn of(config: &Config) -> Self {
         let share = || available(Path::new("/")) / 100 * MEMORY_PERCENT;
         let bytes = config.memory_bytes.unwrap_or_else(share).max(MEMORY_BYTES_MIN);
@@ -59,19 +59,18 @@ impl Budget {
 }
 
 impl Memory {
-    /// Nothing is taken yet.
     pub(crate) fn new(budget: Budget, shards: u16) -> Self {
         Self { budget, taken: (0..shards).map(|_| Default::default()).collect() }
     }
 
-    /// The store of a shard takes so much now.
+    /// Publishes the memory use of a shard's store.
     pub(crate) fn set_store(&self, shard: ShardId, bytes: usize) {
         if let Some((store, _)) = self.taken.get(usize::from(shard.0)) {
             store.store(bytes, Ordering::Relaxed);
         }
     }
 
-    /// The clients of its thread keep so much now.
+    /// Publishes the memory use of a shard's client buffers.
     pub(crate) fn set_clients(&self, shard: ShardId, bytes: usize) {
         if let Some((_, clients)) = self.taken.get(usize::from(shard.0)) {
             clients.store(bytes, Ordering::Relaxed);
@@ -83,14 +82,14 @@ impl Memory {
         self.taken.iter().map(|taken| taken.0.load(Ordering::Relaxed)).sum()
     }
 
-    /// Bytes that all clients keep.
+    /// Bytes of all client buffers.
     pub(crate) fn clients(&self) -> usize {
         self.taken.iter().map(|taken| taken.1.load(Ordering::Relaxed)).sum()
     }
 }
 
-/// Bytes that this process may use: those of the machine, or fewer where its control group or one
-/// above says so.
+/// The memory available to this process: the machine's total, or a lower limit set by its cgroup or
+/// an ancestor.
 fn available(root: &Path) -> u64 {
     let text = |path: &str| std::fs::read_to_string(root.join(path)).unwrap_or_default();
     let machine = text("proc/meminfo").lines().find_map(|line| {

@@ -1,54 +1,53 @@
-//! Counters of one node. Plain and relaxed: each stands for itself.
+//! Metrics counters of one node. They are independent relaxed atomics, not a consistent snapshot.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
-/// A number that only grows.
+/// A monotonically increasing counter.
 #[derive(Debug, Default)]
 pub struct Counter(AtomicU64);
 
 impl Counter {
-    /// One more.
     pub(crate) fn increment(&self) {
         self.add(1);
     }
 
-    /// That many more.
     pub(crate) fn add(&self, count: u64) {
         self.0.fetch_add(count, Ordering::Relaxed);
     }
 
-    /// How many so far.
+    /// The current value.
     pub fn count(&self) -> u64 {
         self.0.load(Ordering::Relaxed)
     }
 }
 
-/// What a node has done since its start.
+/// A node's counters since startup.
 #[derive(Debug, Default)]
 pub struct Metrics {
-    /// Turns of all shards.
+    /// Event-loop turns of all shards.
     pub turns: Counter,
-    /// Inputs that those turns took; inputs / turns is what one turn shares out its cost over.
+    /// Inputs processed by those turns; inputs / turns is the average batch size.
     pub inputs: Counter,
-    /// Records that readers fetched from the disk.
+    /// Records read from disk.
     pub cold_reads: Counter,
     /// Client connections served.
     pub connections: Counter,
-    /// Client connections closed at once because there were too many.
+    /// Client connections rejected by a connection limit.
     pub connections_refused: Counter,
-    /// Client connections closed because a request, a token or a reader took too long.
+    /// Client connections closed by a request, authentication or unread-reply timeout.
     pub connections_overdue: Counter,
-    /// Client connections closed because they kept most where memory for them was short.
+    /// Client connections closed under memory pressure because they held the most memory.
     pub connections_pressed_out: Counter,
-    /// Reads and writes by clients of a key that this node holds no copy of: one more hop each.
+    /// Client reads and writes of keys for which this node is not a replica; each costs an extra
+    /// hop.
     pub detours: Counter,
-    /// Links to other nodes that came up.
+    /// Peer links established.
     pub links: Counter,
-    /// Links closed because of bytes that do not parse or whose checksum is wrong.
+    /// Peer links closed because of a malformed frame or a checksum mismatch.
     pub links_damaged: Counter,
-    /// Connections to the port for nodes that did not prove the cluster secret.
+    /// Connections to the cluster port that failed authentication with the cluster secret.
     pub strangers: Counter,
-    /// Connections to the port for nodes closed for newer ones, before they had said who they are.
+    /// Unauthenticated connections to the cluster port that were evicted by newer ones.
     pub strangers_pushed_out: Counter,
     /// Messages to other nodes that were dropped: no link, or its queue was full.
     pub messages_dropped: Counter,

@@ -1,8 +1,7 @@
-//! What a bug does to a node: it ends.
+//! Fail-stop on panic: a panic in any thread or task stops the node.
 //!
-//! A panic leaves state behind that is not to be trusted, while the log knows everything that was
-//! acknowledged. So nothing goes on after one, neither in a thread nor in a task, whose panics a
-//! runtime would swallow.
+//! In-memory state cannot be trusted after a panic, while the log holds everything that was
+//! acknowledged. Tasks need a guard too, because the runtime would swallow their panics.
 
 use std::future::Future;
 use std::sync::Arc;
@@ -23,13 +22,13 @@ impl<F: FnMut()> Drop for Guard<F> {
     }
 }
 
-/// Runs the body of a thread; should it panic, the node ends.
+/// Runs the body of a thread, and stops the node if it panics.
 pub(super) fn guard(shared: &Arc<Shared>, what: &str, body: impl FnOnce(&Arc<Shared>)) {
     let _guard = Guard(|| shared.fail(failure(what)));
     body(shared);
 }
 
-/// Spawns a task on this thread; should it panic, the node ends.
+/// Spawns a task on this thread, and stops the node if it panics.
 pub(super) fn spawn(
     shared: &Arc<Shared>,
     what: &'static str,

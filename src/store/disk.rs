@@ -1,6 +1,6 @@
-//! Every file operation of the store, as a question whose answer comes later.
+//! The asynchronous disk interface: the store submits file operations and receives completions.
 //!
-//! Two implementations: real files (server) and the simulator's disk. Nothing waits inside.
+//! There are two implementations: real files (server) and the simulator's disk. No call blocks.
 
 use std::fmt;
 
@@ -9,11 +9,11 @@ use serde::{Deserialize, Serialize};
 
 use crate::planted::{Bug, planted};
 
-/// What does not verify is read so often before it counts as damaged: the fault may lie in the
-/// reading, and what is taken for damaged is replaced by what other nodes have.
+/// Read attempts before data that fails its checksum counts as corrupt. The error may be a
+/// transient read error, and data declared corrupt is replaced from other replicas.
 const READINGS_MAX: u8 = 4;
 
-/// Whether what failed so often is read once more.
+/// Whether to retry a read that has failed `failed` times.
 pub(super) fn may_read_again(failed: u8) -> bool {
     failed < READINGS_MAX && !planted(Bug::DamageReadOnce)
 }
@@ -29,7 +29,7 @@ pub enum FileName {
     Segment(u32),
     /// A segment being prepared, not yet part of the log: `NNNNNNNN.new`.
     Prepared(u32),
-    /// What a full segment says, in short: `NNNNNNNN.idx`.
+    /// The index (hint) file of a sealed segment: `NNNNNNNN.idx`.
     Sidecar(u32),
     /// The list of live segments: `MANIFEST`.
     Manifest,
@@ -37,99 +37,99 @@ pub enum FileName {
     ManifestNew,
 }
 
-/// Something to do with a file.
+/// A file operation.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum DiskOp {
-    /// Every file of the store, with its length.
+    /// Lists every file of the store with its length.
     List,
-    /// Makes a file of `bytes` zeros, written and synced, its directory entry not yet synced.
+    /// Creates a file of `bytes` zeros and fsyncs it. The directory entry is not yet fsynced.
     Create {
-        /// Its name; an existing one is replaced.
+        /// The file to create; an existing one is replaced.
         file: FileName,
-        /// Its length.
+        /// The file length in bytes.
         bytes: u64,
     },
-    /// The same for a file that is written once, from end to end: its room is set aside where the
-    /// system can do that, and it reads as zeros that nobody has to write.
+    /// Like `Create`, for a file that is written once, sequentially. The space is preallocated
+    /// where the system supports it, and reads as zeros without being written.
     Reserve {
-        /// Its name; an existing one is replaced.
+        /// The file to create; an existing one is replaced.
         file: FileName,
-        /// Its length.
+        /// The file length in bytes.
         bytes: u64,
     },
-    /// Writes `parts` one after the other from `offset`; grows the file where it must.
+    /// Writes `parts` consecutively from `offset`, growing the file if needed.
     Write {
-        /// Which file.
+        /// The file to write.
         file: FileName,
-        /// Where.
+        /// The byte offset of the first part.
         offset: u64,
-        /// What.
+        /// The buffers of the vectored write.
         parts: Vec<Bytes>,
     },
     /// Reads up to `length` bytes; fewer only at the end of the file.
     Read {
-        /// Which file.
+        /// The file to read.
         file: FileName,
-        /// From where.
+        /// The byte offset to read from.
         offset: u64,
-        /// How many bytes.
+        /// The number of bytes to read.
         length: u32,
     },
-    /// Puts the contents of a file on stable storage (fdatasync).
+    /// Fsyncs the contents of a file (fdatasync).
     Sync {
-        /// Which file.
+        /// The file to fsync.
         file: FileName,
     },
-    /// Gives a file another name, replacing what had it; not durable until `SyncDir`.
+    /// Renames a file, replacing any file with the new name; not durable until `SyncDir`.
     Rename {
         /// The old name.
         from: FileName,
-        /// The new one.
+        /// The new name.
         to: FileName,
     },
     /// Removes a file; not durable until `SyncDir`.
     Remove {
-        /// Which file.
+        /// The file to remove.
         file: FileName,
     },
-    /// Puts names on stable storage.
+    /// Fsyncs the directory, which makes file names durable.
     SyncDir,
-    /// How much room is left.
+    /// Queries the free disk space.
     Space,
 }
 
-/// What an operation returned.
+/// The result of a successful disk operation.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum DiskDone {
-    /// To `List`.
+    /// The result of `List`: file names and lengths.
     Files(Vec<(FileName, u64)>),
-    /// To `Read`.
+    /// The result of `Read`.
     Bytes(Bytes),
-    /// To `Space`: bytes free, bytes in all.
+    /// The result of `Space`.
     Space {
-        /// Free for this process.
+        /// Bytes available to this process.
         free: u64,
-        /// Size of the file system.
+        /// The size of the file system in bytes.
         total: u64,
     },
-    /// To everything else.
+    /// The result of any other operation.
     Done,
 }
 
 /// Why an operation failed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum DiskError {
-    /// No room is left.
+    /// The disk is full.
     Full,
     /// There is no such file.
     NotFound,
-    /// Anything else, as the system calls it.
+    /// Any other error, with the system's message.
     Failed(String),
 }
 
-/// Where operations go. Completions come back to the store in any order.
+/// A disk that accepts asynchronous operations. Completions may reach the store in any order.
 pub trait Disk {
-    /// Begins an operation; its completion will carry `id`.
+    /// Starts an operation; its completion will carry `id`.
     fn submit(&mut self, id: IoId, op: DiskOp);
 }
 

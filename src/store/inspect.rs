@@ -1,5 +1,7 @@
-//! Tells what lies where in the bytes of a segment file, for observers that must not trust the log:
-//! the simulator compares what is on a disk with what was promised. Pure; production never asks.
+//! Segment file inspection, independent of the running log.
+//!
+//! The simulator uses it to compare the bytes on disk with what was acknowledged. It is pure, and
+//! production code never calls it.
 
 use std::ops::Range;
 
@@ -15,56 +17,56 @@ use crate::causality::{NodeId, PartitionClock};
 use crate::hash::PartitionId;
 use crate::shard::{Record, Stamp};
 
-/// Most of a segment is zeros: they are passed by the block.
+/// Most of a segment is zeros, which are skipped a block at a time.
 const ZEROS: [u8; 1_024] = [0; 1_024];
 
-/// A record that verifies at its place.
+/// A record whose checksum is valid at its offset.
 #[derive(Clone, Debug)]
 pub struct Inspected {
-    /// Where it begins.
+    /// The byte offset in the segment file.
     pub offset: u64,
-    /// How long it is.
+    /// The record length in bytes.
     pub length: u64,
-    /// Its number in the log.
+    /// The log sequence number (LSN).
     pub lsn: u64,
-    /// Number of the first record of its group; only in a segment that was appended to.
+    /// The LSN of the first record of its commit group; meaningful only in a hot segment.
     pub group: u64,
-    /// Whether it proves that every group before its own was synced.
+    /// Whether it proves that every earlier group was fsynced.
     pub after_sync: bool,
-    /// What it is.
+    /// The decoded contents.
     pub contents: InspectedKind,
 }
 
 impl Inspected {
-    /// Bytes of a record in front of what it says of a key.
+    /// The length of a record header in bytes.
     pub fn header_bytes() -> u64 {
         to_u64(HEADER_BYTES)
     }
 
-    /// Whether some of these bytes of its file belong to it.
+    /// Whether the record overlaps this byte range of its file.
     pub fn touches(&self, bytes: &Range<u64>) -> bool {
         self.offset < bytes.end && self.offset + self.length > bytes.start
     }
 }
 
-/// What a record is to an observer.
+/// The decoded contents of an inspected record.
 #[derive(Clone, Debug)]
 pub enum InspectedKind {
-    /// What was put of a key.
+    /// A write or tombstone of a key.
     Key(Box<Record>),
-    /// All that the clock of a partition knew.
+    /// A snapshot of a partition's clock.
     Clock(PartitionId, PartitionClock),
-    /// What the control plane must remember.
+    /// Durable state of the control plane.
     Control,
-    /// What became of a request, whose own record is gone.
+    /// The idempotency record of a request whose write a compaction dropped.
     Request(Stamp),
-    /// The end of a group: everything before it counts.
+    /// The end of a commit group, which makes the group's records valid.
     Commit,
-    /// Nothing.
+    /// A filler record.
     Noop,
 }
 
-/// What makes the checksums of a segment file, if `head` begins with its header.
+/// The checksum seed and kind of a segment file, read from its header.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct InspectedSegment {
     seed: Seed,
@@ -72,24 +74,25 @@ pub struct InspectedSegment {
 }
 
 impl InspectedSegment {
-    /// Bytes in front of the first record.
+    /// The length of a segment header in bytes.
     pub fn header_bytes() -> u64 {
         to_u64(SEGMENT_HEADER_BYTES)
     }
 
-    /// Of the file of this number; `None` = its header is damaged, or of another node.
+    /// Parses `head` as the header of segment `number`; `None` if it is corrupt or belongs to
+    /// another node.
     pub fn of(head: &[u8], number: u32, node: NodeId) -> Option<Self> {
         let segment = Segment::decode_header(head, number, to_u64(head.len()), node).ok()??;
         Some(Self { seed: segment.seed(), is_cold: segment.cold })
     }
 
-    /// Whether a compaction wrote it: nothing is appended to it.
+    /// Whether the segment is cold: written by a compaction and never appended to.
     pub fn is_cold(self) -> bool {
         self.is_cold
     }
 
-    /// Every record that verifies from `offset` of the file on, `bytes` being what stands there.
-    /// What does not verify is passed over.
+    /// Returns every valid record in `bytes`, the contents of the file from `offset` on. Invalid
+    /// bytes are skipped.
     pub fn records(self, bytes: &[u8], offset: u64) -> Vec<Inspected> {
         let mut records = Vec::new();
         let mut at = 0;
@@ -137,14 +140,14 @@ fn contents(header: &Header, bytes: &[u8]) -> Option<InspectedKind> {
     })
 }
 
-/// What the bytes of one record say, whether or not its checksum holds: for tests of the codec,
-/// which must take any bytes. The log never reads a record that does not verify.
+/// Decodes one record without verifying its checksum, so that codec tests can feed it arbitrary
+/// bytes. The log itself never decodes an unverified record.
 pub fn decode_unproven(bytes: &[u8]) -> Option<InspectedKind> {
     let header = Header::decode(bytes)?;
     contents(&header, bytes.get(..header.bytes())?)
 }
 
-/// The bytes of a record, without its place in the log and its checksum.
+/// Encodes a record, leaving its log position and checksum unset.
 pub fn encode_record(record: &Record) -> Vec<u8> {
     let mut bytes = BytesMut::new();
     encode_write(&mut bytes, record);

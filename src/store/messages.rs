@@ -1,4 +1,4 @@
-//! What crosses between a shard's table, the log and the shell: plain values, sent by value.
+//! Messages between a shard's table, the log and the shell (server or simulator), sent by value.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -18,144 +18,144 @@ use crate::hash::{Key, PartitionId, Token};
 use crate::shard::{Group, Seq, ShardId, Stamp};
 use crate::time::Hlc;
 
-/// What a log must know about its node.
+/// The configuration of a node's log.
 #[derive(Clone, Debug)]
 pub struct LogConfig {
     /// Written into every file; files of another node are refused.
     pub node: NodeId,
     /// Number of shards; a partition belongs to shard `partition % shards`.
     pub shards: u16,
-    /// Bytes to which segments grow with the store. A sync group that is longer than the next one
-    /// gets a segment of its own length.
+    /// The size in bytes up to which segments grow with the store. A commit group that does not fit
+    /// the next segment gets a segment of its own length.
     pub segment_bytes: u64,
     /// When a put counts as durable.
     pub durability: Durability,
-    /// Bytes of the value caches of all shards together.
+    /// The total size of all shards' value caches, in bytes.
     pub cache_bytes: usize,
-    /// Bytes of memory that the tables of all shards may take, caches included; beyond it they
-    /// say so, and new values are refused.
+    /// The memory budget of all shards' tables in bytes, caches included. Above it, new values are
+    /// refused.
     pub memory_bytes: usize,
-    /// Time between two rounds of the scrub, in milliseconds; `None` = there is none.
+    /// The time between scrub rounds in milliseconds; `None` disables scrubbing.
     pub scrub_ms: Option<u64>,
-    /// For how long nothing is written before a compaction begins that space does not need yet, in
-    /// milliseconds; 0 = it never waits.
+    /// The write-idle time before a non-urgent compaction starts, in milliseconds; 0 = never wait.
     pub calm_ms: u64,
-    /// Seed of the salts; another one at every start.
+    /// The seed for segment salts; different at every start.
     pub seed: u64,
 }
 
-/// What a shard's table has for the log after a turn. Opaque; the shell carries it over.
+/// The output of a shard's table for the log after one turn. Opaque; the shell delivers it.
 #[derive(Debug, Default)]
 pub struct LogBatch {
-    /// The encoded records of all puts, one after the other.
+    /// The encoded records of all puts, concatenated.
     pub(super) bytes: BytesMut,
-    /// The puts, in the order of their numbers.
+    /// The puts, in sequence order.
     pub(super) puts: Vec<LogPut>,
-    /// Places to which the index points no more.
+    /// Record locations that the index no longer points to.
     pub(super) freed: Vec<Location>,
-    /// Answers to questions of a compaction.
+    /// Responses to a compaction's queries.
     pub(super) answers: Vec<Answer>,
 }
 
-/// One put of a [`LogBatch`], or a few that follow one another.
+/// One put of a [`LogBatch`], or several consecutive puts merged.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct LogPut {
-    /// The number of the last one.
+    /// The sequence number of the last put.
     pub(super) seq: Seq,
-    /// Set where it is part of a batch that spans shards.
+    /// Set if the put is part of a cross-shard batch.
     pub(super) group: Option<Group>,
-    /// Its records.
+    /// The size and count of its records.
     pub(super) tally: Tally,
 }
 
-/// What a table answers to a compaction.
+/// A table's response to a compaction.
 #[derive(Debug)]
 pub(super) enum Answer {
-    /// To [`LogNote::Ask`]: for each record asked about whether the index points to it still, and
-    /// whether its key is known at all (a Forget of a key that is known again may go).
+    /// The response to [`LogNote::Ask`]: for each record, whether the index still points to it and
+    /// whether its key exists (the tombstone of a key that exists again can be dropped).
     Live {
-        /// One for each record asked about, in its order.
+        /// One entry per queried record, in query order.
         records: Vec<Liveness>,
-        /// The durable clocks of the partitions asked about.
+        /// The durable clocks of the queried partitions.
         clocks: BTreeMap<PartitionId, PartitionClock>,
     },
-    /// To [`LogNote::Release`]: no read is under way in that segment any more.
+    /// The response to [`LogNote::Release`]: no read is in flight in that segment any more.
     Released {
-        /// Its number.
+        /// The segment number.
         segment: u32,
     },
 }
 
-/// What an index says of a record of an old segment.
+/// The status of an old segment's record according to the index.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Liveness {
     /// The index points to it.
     Live,
     /// The key has a newer record.
     Replaced,
-    /// The key is not known, or its mark was not given.
+    /// The key is not in the index, or its fingerprint was not given.
     Unknown,
 }
 
-/// What the log tells a shard's table. Opaque; the shell hands it to [`Store::on_note`].
+/// A notification from the log to a shard's table. Opaque; the shell passes it to
+/// [`Store::on_note`].
 #[derive(Clone, Debug)]
 pub enum LogNote {
-    /// The oldest puts that were pending are durable now.
+    /// The oldest pending puts are now durable.
     Placed(Placed),
-    /// Whether the disk is full but for its reserve.
+    /// The disk became full (apart from its reserve), or has space again.
     Space {
         /// True = new values are refused.
         full: bool,
     },
     /// A segment came into use.
     Segment(NewSegment),
-    /// A compaction asks what is live.
+    /// A compaction asks which records are live.
     Ask(Ask),
     /// A compaction copied records.
     Moved(Vec<Move>),
     /// A compaction wants to remove a segment.
     Release {
-        /// Its number.
+        /// The segment number.
         segment: u32,
     },
-    /// Bytes of a segment do not verify any more.
+    /// The scrub found corruption in a segment.
     Rotten(Rotten),
 }
 
-/// Bytes that do not verify any more.
+/// Corrupt byte ranges of a segment (bit rot).
 #[derive(Clone, Debug)]
 pub struct Rotten {
-    /// The segment that holds them.
+    /// The segment number.
     pub(super) segment: u32,
-    /// Where in its file, in order.
+    /// The byte ranges in the file, in order.
     pub(super) regions: Vec<Range<u64>>,
 }
 
-/// A segment that records may lie in from now on.
+/// A segment that may hold records from now on.
 #[derive(Clone, Copy, Debug)]
 pub struct NewSegment {
-    /// Its number.
+    /// The segment number.
     pub(super) number: u32,
-    /// What makes its checksums.
+    /// The checksum seed.
     pub(super) seed: Seed,
 }
 
-/// Places of the oldest pending records.
+/// The log locations of the oldest pending records, which are now durable.
 #[derive(Clone, Debug)]
 pub struct Placed {
     /// The newest put among them.
     pub(super) upto: Seq,
-    /// The place of each record, in the order of the puts.
+    /// The location of each record, in put order.
     pub(super) places: Vec<Location>,
-    /// What was written, those of other shards too.
+    /// The bytes written, including other shards' records, for the tail cache.
     pub(super) pieces: Vec<Piece>,
 }
 
-/// Records of an old segment that a compaction asks about.
+/// A compaction's liveness query about records of an old segment.
 #[derive(Clone, Debug)]
 pub struct Ask {
-    /// Token of the key, place of the record, and the mark of the key where it matters whether that
-    /// was written again.
+    /// Per record: the key's token, the record's location, and the key's fingerprint if it matters
+    /// whether the key was written again.
     pub(super) records: Vec<(Token, Location, Option<u64>)>,
     /// Partitions whose clocks are wanted.
     pub(super) partitions: Vec<PartitionId>,
@@ -164,24 +164,24 @@ pub struct Ask {
 /// A record that a compaction copied.
 #[derive(Clone, Copy, Debug)]
 pub struct Move {
-    /// Token of its key.
+    /// The key's token.
     pub(super) token: Token,
-    /// Where it was.
+    /// The old location.
     pub(super) from: Location,
-    /// Where it is.
+    /// The new location.
     pub(super) to: Location,
 }
 
-/// What the log tells the shell.
+/// An event that the log reports to the shell.
 #[derive(Debug)]
 pub enum Event {
-    /// Recovery is done; exactly once, before anything but `Notice` and `Fatal`.
+    /// Recovery finished. Sent exactly once; only `Notice` and `Fatal` can precede it.
     Recovered(Box<Recovered>),
-    /// For the table of a shard.
+    /// A notification for a shard's table.
     Note {
-        /// Which shard.
+        /// The destination shard.
         shard: ShardId,
-        /// What to hand to its [`Store::on_note`].
+        /// The notification to pass to the shard's [`Store::on_note`].
         note: LogNote,
     },
     /// Every control record at or below this is on stable storage.
@@ -189,23 +189,22 @@ pub enum Event {
         /// The newest such record.
         upto: Seq,
     },
-    /// Every record at or below this is on stable storage: said once a second, and when nothing
-    /// more waits.
+    /// Every record up to this LSN is fsynced. Sent once a second, and when the log goes idle.
     Stored {
         /// The newest such log sequence number.
         lsn: u64,
     },
-    /// A line for the operator.
+    /// A log line for the operator.
     Notice(String),
-    /// The process must end: nothing that is not durable by now may be acknowledged any more. The
-    /// log does nothing after this.
+    /// A fatal error: the process must exit without acknowledging any write that is not yet
+    /// durable. The log does nothing after this.
     Fatal(LogError),
 }
 
-/// What a log held when it was opened.
+/// The state recovered from the log at startup.
 #[derive(Debug, Default)]
 pub struct Recovered {
-    /// One for each shard.
+    /// The recovered state of each shard.
     pub shards: Vec<RecoveredShard>,
     /// The newest control record of each slot.
     pub control: BTreeMap<u8, Bytes>,
@@ -215,106 +214,106 @@ pub struct Recovered {
     pub lsn: u64,
     /// Number of records read.
     pub records: u64,
-    /// Bytes of an unfinished last group that were cut off.
+    /// Bytes of a torn tail (an incomplete last group) that were discarded.
     pub torn_bytes: u64,
-    /// What could not be read.
+    /// The corruption that recovery found.
     pub damage: Damage,
 }
 
-/// What a log held for one shard.
+/// The state recovered for one shard.
 #[derive(Debug)]
 pub struct RecoveredShard {
-    /// Its table, ready for use. Keys named in `Damage::keys` answer `Unknown`.
+    /// The shard's table, ready for use. Keys listed in `Damage::keys` return `Unknown`.
     pub store: Store,
-    /// The clock of each partition of which the log holds anything.
+    /// The clock of each partition that has records in the log.
     pub clocks: BTreeMap<PartitionId, PartitionClock>,
-    /// Which requests the newest records carry out, the oldest first.
+    /// The idempotency records of the most recent requests, oldest first.
     pub stamps: Vec<(Token, Stamp)>,
-    /// When something of a token ends or ended, in milliseconds since the Unix epoch: the earliest
-    /// that any of its records says, each token once; 0 for what is left of a deleted key, and for
-    /// notes of retries.
+    /// The earliest expiry time in any record of each token, in milliseconds since the Unix epoch.
+    /// It is 0 for the leftover context of a deleted key and for retry markers.
     pub expiring: Vec<(Token, u64)>,
-    /// Notes of requests that are not led here, as keys of their bucket.
+    /// Refusal records (requests that this node must not coordinate), as keys of their bucket.
     pub refused: Vec<Key>,
-    /// Whether the log holds every request that it was ever told of.
+    /// Whether the log still holds the id of every request that was ever written to it.
     pub is_complete: bool,
 }
 
-/// Bytes that were on stable storage once and do not verify now.
+/// Corruption: bytes that were once on stable storage and now fail verification.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Damage {
-    /// Where, for the operator.
+    /// The corrupt regions, for the operator.
     pub regions: Vec<DamagedRegion>,
-    /// Keys whose newest record is among them; they answer `Unknown` until they are put again.
+    /// Keys whose newest record is corrupt; they return `Unknown` until they are written again.
     pub keys: Vec<(PartitionId, Token)>,
-    /// Partitions whose clock is among them.
+    /// Partitions whose clock record is corrupt.
     pub partitions: Vec<PartitionId>,
-    /// Slots whose newest control record is among them: an older one, or none, was recovered.
+    /// Slots whose newest control record is corrupt; an older record, or none, was recovered.
     pub slots: Vec<u8>,
-    /// Something was lost that nothing names: any key of any partition may be older than it was.
+    /// Unidentified records were lost, so any key of any partition may be stale.
     pub unnamed: bool,
 }
 
-/// A run of damaged bytes.
+/// A contiguous range of corrupt bytes.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct DamagedRegion {
-    /// Which file.
+    /// The affected file.
     pub file: FileName,
-    /// Where it begins.
+    /// The byte offset in the file.
     pub offset: u64,
-    /// How long it is.
+    /// The length in bytes.
     pub length: u64,
-    /// What is wrong with it.
+    /// A description of the corruption.
     pub reason: &'static str,
 }
 
-/// Why a log cannot go on. Nothing was changed on the disk on account of it.
+/// A fatal log error. The log changes nothing on disk in response to it.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum LogError {
-    /// The data directory is that of another node. Start with the directory of this node.
+    /// The data directory belongs to another node. Start with this node's own directory.
     #[error("{file} was written by another node; this is not its data directory")]
     OtherNode {
-        /// Which file says so.
+        /// The file that names another node.
         file: FileName,
     },
-    /// A newer version wrote it. Start that version.
+    /// A newer version wrote the file. Start that version.
     #[error("{file} has format {found}, this version reads format {known}: start a newer version")]
     NewerFormat {
-        /// Which file.
+        /// The file with the newer format.
         file: FileName,
-        /// Its format.
+        /// The file's format version.
         found: u16,
-        /// The one that is read here.
+        /// The format version that this build reads.
         known: u16,
     },
-    /// An older version wrote it, in a format that is not read any more. Export with that version.
+    /// An older version wrote the file in a format that is no longer read. Export with that
+    /// version.
     #[error(
         "{file} has format {found}, this version reads format {known}: export the data with the \
          version that wrote them, and import them into an empty directory"
     )]
     OlderFormat {
-        /// Which file.
+        /// The file with the older format.
         file: FileName,
-        /// Its format.
+        /// The file's format version.
         found: u16,
-        /// The one that is read here.
+        /// The format version that this build reads.
         known: u16,
     },
-    /// An operation failed. It is not retried: what the file holds now is not known until it is
-    /// read again at the next start.
+    /// An I/O operation failed. It is not retried, because the file's contents are unknown until
+    /// recovery reads them at the next start.
     #[error("{doing} {file}: {error}; not retried, restart to recover from what is on the disk")]
     Io {
-        /// What was being done.
+        /// The operation that failed.
         doing: &'static str,
-        /// With which file.
+        /// The affected file.
         file: String,
-        /// What the system said.
+        /// The system's error.
         error: DiskError,
     },
-    /// There is no room for the first segment.
+    /// There is no disk space for the first segment.
     #[error("no room for a log segment of {bytes} bytes; free some space and start again")]
     NoRoom {
-        /// Bytes that were asked for.
+        /// The requested segment size in bytes.
         bytes: u64,
     },
     /// All 16 million segment numbers were used. Export the data and import it elsewhere.
@@ -322,24 +321,24 @@ pub enum LogError {
     Worn,
 }
 
-/// A record to be read from a file; the answer goes to [`Store::on_read`].
+/// A request to read a record from disk; the result goes to [`Store::on_read`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ReadRequest {
-    /// Matches the answer to it.
+    /// Matches the result to the request.
     pub id: ReadId,
-    /// Which file.
+    /// The file to read.
     pub file: FileName,
-    /// From where.
+    /// The byte offset to read from.
     pub offset: u64,
-    /// How many bytes; fewer only at the end of the file.
+    /// The number of bytes to read; fewer are returned only at the end of the file.
     pub length: u32,
 }
 
-/// Names a [`ReadRequest`] of one shard.
+/// Identifies a [`ReadRequest`] within one shard.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ReadId(pub u64);
 
-/// What a log has done and holds, for metrics.
+/// Counters and gauges of the log, for metrics.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct LogStatus {
     /// Segments in use.
@@ -348,11 +347,11 @@ pub struct LogStatus {
     pub file_bytes: u64,
     /// Bytes of records that are the newest of their keys.
     pub live_bytes: u64,
-    /// Groups written since the start.
+    /// Group commits since startup.
     pub groups: u64,
     /// Records written since the start.
     pub records: u64,
-    /// Syncs of the active segment since the start.
+    /// Fsyncs of the active segment since startup.
     pub syncs: u64,
     /// Segments compacted since the start.
     pub compactions: u64,
@@ -362,34 +361,34 @@ pub struct LogStatus {
     pub moved_bytes: u64,
     /// Whether a compaction is under way.
     pub is_compacting: bool,
-    /// Sidecars written since the start.
+    /// Sidecar index files written since startup.
     pub sidecars: u64,
-    /// Full segments that have none yet: a start would read them.
+    /// Sealed segments without a sidecar, which recovery would have to read in full.
     pub sidecars_due: u64,
-    /// Bytes read to make sidecars and to scrub, since the start.
+    /// Bytes read to build sidecars and to scrub, since startup.
     pub surveyed_bytes: u64,
-    /// Rounds of the scrub that were finished since the start.
+    /// Scrub rounds completed since startup.
     pub scrubs: u64,
-    /// Runs of damaged bytes that were found since the start, by the scrub.
+    /// Corrupt regions that the scrub has found since startup.
     pub damaged_regions: u64,
-    /// Whether new values are refused for want of space.
+    /// Whether new values are refused because the disk is full.
     pub full: bool,
 }
 
 impl LogBatch {
-    /// Bytes of its records.
+    /// The total size of the batch's records in bytes.
     pub fn bytes(&self) -> usize {
         self.bytes.len()
     }
 
-    /// Number of its puts.
+    /// The number of puts in the batch.
     pub fn puts(&self) -> usize {
         self.puts.len()
     }
 }
 
 impl Damage {
-    /// Whether everything verified.
+    /// Whether no corruption was found.
     pub fn is_none(&self) -> bool {
         self.regions.is_empty() && !self.unnamed
     }

@@ -1,10 +1,10 @@
-//! The log engine: the log is the data, an in-memory index points into it.
+//! The log-structured storage engine: the log is the data, and an in-memory index points into it.
 //!
-//! Two halves. A [`Store`] per shard answers reads and takes puts, in memory, without waiting; it
-//! implements [`crate::shard::Table`]. One [`Log`] per node makes the puts of all shards and the
-//! records of the control plane durable, one sync for everybody. Only values pass between them.
-//! Both are pure over [`Disk`]: nothing waits inside, so one thread with real files and a simulator
-//! drive them by the same lines.
+//! It has two halves. One [`Store`] per shard serves reads and accepts puts in memory, without
+//! blocking; it implements [`crate::shard::Table`]. One [`Log`] per node makes the puts of all
+//! shards and the control plane's records durable by group commit, with one fsync for all writers.
+//! The halves share no state and exchange only messages. Both are pure state machines over [`Disk`]
+//! and never block, so the server and the simulator drive the same code.
 //!
 //! # How a shell drives the log
 //!
@@ -27,18 +27,20 @@
 //!     log.hand(shard, batch); log.hand_control(seq, record);
 //! }
 //! ```
-//! `pump` again after every completion and everything handed. At most two operations are under way:
-//! one that clients wait for, a `Write` or `Sync` of a [`FileName::Segment`], and one on other
-//! files or names (preparing segments, compaction, MANIFEST), which may take long and should run on
-//! another thread. Stop: hand nothing more, drive until [`Log::is_idle`].
+//!
+//! Call `pump` again after every completion and every hand-over. At most two operations are in
+//! flight. One is on the clients' critical path: a `Write` or `Sync` of a [`FileName::Segment`].
+//! The other is maintenance (segment preallocation, compaction, MANIFEST), which can be slow and
+//! should run on another thread. To shut down, stop handing over batches and drive the log until
+//! [`Log::is_idle`].
 //!
 //! # How a worker drives its table
 //!
-//! After the inputs of a turn: `store.take_batch()` to the log; every `store.take_reads()` to a
-//! reader, whose answer goes to `store.on_read(id, result)`; the token that this returns is the
-//! `Input::Fetched` to step in the same turn or the next. Notes of the log go to `store.on_note`
-//! in the order in which they came; what that returns is `Input::Durable`. A note or an answer may
-//! leave something for the log or a reader even if it returns nothing: a turn follows each.
+//! After a turn's inputs, send `store.take_batch()` to the log and each of `store.take_reads()` to
+//! a reader. Pass a read's result to `store.on_read(id, result)`, and step the token it returns as
+//! `Input::Fetched` in the same turn or the next. Pass the log's notifications to `store.on_note`
+//! in order, and step its result as `Input::Durable`. Either call can queue work for the log or a
+//! reader even when it returns nothing, so run a turn after each.
 
 pub mod disk;
 mod format;

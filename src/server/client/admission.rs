@@ -1,5 +1,5 @@
-//! The connections of clients: how many there are, how many each address holds, and the last few
-//! places, which are kept for this machine.
+//! Admission control for client connections: a total limit, a per-address limit, and a few
+//! connections reserved for loopback.
 
 use std::collections::BTreeMap;
 use std::sync::{Condvar, Mutex, PoisonError};
@@ -10,30 +10,30 @@ use crate::config::Config;
 use crate::limits::{CONNECTIONS_PER_ADDRESS_MAX, CONNECTIONS_RESERVED};
 use crate::server::os::fd_limit;
 
-/// How many there may be.
+/// The connection limits.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Bounds {
-    /// In all, without the reserve.
+    /// The total limit, excluding the loopback reserve.
     pub(crate) connections_max: usize,
-    /// From one address; `None` = a number that leaves loopback alone.
+    /// The per-address limit; `None` = the default, which exempts loopback.
     pub(crate) per_address_max: Option<usize>,
 }
 
-/// The place of one connection. It must be given back.
+/// The permit for one connection. It must be returned.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Permit {
-    /// Where its client is.
+    /// The client's address.
     pub(crate) origin: Origin,
-    /// It is one of those that are kept for this machine.
+    /// Whether it comes from the loopback reserve.
     is_reserved: bool,
 }
 
-/// Why there is no place.
+/// Why a connection is refused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum NoPlace {
-    /// All are taken.
+    /// The total limit is reached.
     Full,
-    /// The address holds as many as it may.
+    /// The per-address limit is reached.
     Address,
 }
 
@@ -48,13 +48,13 @@ pub(crate) struct Admission {
 #[derive(Debug, Default)]
 struct Taken {
     count: usize,
-    /// Of `count`, those in the reserve.
+    /// How many of `count` use the reserve.
     reserved: usize,
     by_origin: BTreeMap<Origin, usize>,
 }
 
 impl Bounds {
-    /// Those of a node with these settings, as far as the system has files for them.
+    /// The configured limits, capped by the available file descriptors.
     pub(crate) fn of(config: &Config) -> Self {
         Self {
             connections_max: fd_limit::connections_max(config.connections_max),
@@ -76,7 +76,7 @@ impl Admission {
         Self { bounds, taken: Mutex::default(), empty: Condvar::new() }
     }
 
-    /// A place for one more connection, if there is one.
+    /// Admits a connection if the limits allow it.
     pub(crate) fn enter(&self, origin: Origin) -> Result<Permit, NoPlace> {
         let mut taken = self.taken.lock().unwrap_or_else(PoisonError::into_inner);
         let held = taken.by_origin.get(&origin).copied().unwrap_or(0);
@@ -100,7 +100,7 @@ impl Admission {
         Ok(Permit { origin, is_reserved })
     }
 
-    /// Gives a place back.
+    /// Returns a permit.
     pub(crate) fn leave(&self, permit: Permit) {
         let mut taken = self.taken.lock().unwrap_or_else(PoisonError::into_inner);
         taken.count -= 1;
@@ -116,13 +116,13 @@ impl Admission {
         }
     }
 
-    /// How many there are.
+    /// The number of open connections.
     pub(crate) fn count(&self) -> u64 {
         let taken = self.taken.lock().unwrap_or_else(PoisonError::into_inner);
         u64::try_from(taken.count).expect("connections are bounded")
     }
 
-    /// Blocks until there are none, or the time is up.
+    /// Blocks until no connection is open, or the timeout passes.
     pub(crate) fn wait_until_none(&self, timeouts: Duration) {
         let taken = self.taken.lock().unwrap_or_else(PoisonError::into_inner);
         drop(self.empty.wait_timeout_while(taken, timeouts, |taken| taken.count > 0));
@@ -163,7 +163,7 @@ mod tests {
         let admission = admission(10, Some(3));
         let (greedy, other) = (origin("2001:db8::1"), origin("10.0.0.2"));
         let places: Vec<Permit> = (0..3).map(|_| admission.enter(greedy).unwrap()).collect();
-        // Of IPv6 a whole network is one address.
+        // An IPv6 /64 counts as one address.
         assert_eq!(admission.enter(origin("2001:db8::2")).unwrap_err(), NoPlace::Address);
         admission.enter(other).unwrap();
         for permit in places {
@@ -201,7 +201,7 @@ mod tests {
             (0..CONNECTIONS_RESERVED).map(|_| admission.enter(here).unwrap()).collect();
         assert_eq!(admission.enter(here).unwrap_err(), NoPlace::Full);
         assert_eq!(admission.enter(there).unwrap_err(), NoPlace::Full);
-        // A reserved place that comes free is no place for others.
+        // A freed reserved permit is not available to remote clients.
         admission.leave(places[0]);
         assert_eq!(admission.enter(there).unwrap_err(), NoPlace::Full);
         admission.leave(first);

@@ -1,9 +1,9 @@
-//! One client connection as its shard thread sees it: bytes in, calls in order, bytes out.
+//! The state machine of one client connection: decoding, pipelining, encoding and backpressure.
 //!
-//! Invariants: answers leave in the order of the calls; at most
-//! [`CONNECTION_REQUESTS_MAX`] requests of a connection are at the shard; once
-//! [`CONNECTION_REPLY_BYTES_MAX`] bytes wait to be read by the client, nothing more is taken from
-//! it. A client that is silent, or has sent half a request, holds no buffer but those bytes.
+//! Invariants: replies are sent in call order. At most [`CONNECTION_REQUESTS_MAX`] requests of a
+//! connection are in flight at the shard. Once [`CONNECTION_REPLY_BYTES_MAX`] reply bytes are
+//! unread by the client, the node stops reading from it. An idle client, or one that has sent part
+//! of a request, holds no buffer beyond those bytes.
 
 pub(super) mod admission;
 mod buffer;
@@ -32,16 +32,16 @@ use crate::wire::{self, Call, Facts};
 use buffer::Buffer;
 use timeouts::Activity;
 
-/// Requests of a connection that may be in flight however large the replies were.
+/// The in-flight requests that a connection is always allowed, however large its replies.
 const REQUESTS_MIN: usize = 8;
-/// Requests of a new connection that may be in flight: how large its replies are is not known.
+/// The in-flight limit for a new connection, whose reply size is not known yet.
 const REQUESTS_FIRST: usize = 32;
-/// Bytes of answers that wait for the socket before another one is encoded. Until then a large
-/// value is not copied: whoever asks for many and reads none costs others no time.
+/// Encoding pauses while this many reply bytes wait for the socket. Large values are not copied
+/// until then, so a client that requests many and reads none does not slow down others.
 const ENCODED_BYTES: usize = 64 * 1024;
-/// When a read may be asked again that found no memory for its answer, in milliseconds.
+/// The retry-after hint for a read refused for lack of reply memory, in milliseconds.
 const PRESSED_RETRY_MS: u32 = 1_000;
-/// Bytes that answers begin with where several are due: those of a usual pipeline need not move.
+/// The initial output buffer size for pipelined calls, enough for a typical pipeline's replies.
 const PIPELINE_BYTES: usize = 4 * 1024;
 
 /// The state of one connection, without its socket.
@@ -51,57 +51,56 @@ pub(crate) struct Client {
     incoming: Buffer,
     outgoing: Buffer,
     calls: VecDeque<Waiting>,
-    /// Number of the oldest call that waits.
+    /// The number of the oldest pending call.
     first_call: u64,
-    /// Calls at the front that have nothing to ask now.
+    /// How many calls at the front have no request to submit right now.
     asked: usize,
-    /// Requests at the shard: call and slot of each; `None` = answered already.
+    /// In-flight requests: the call and slot of each; `None` = already answered.
     requests: VecDeque<Option<(u64, u32)>>,
-    /// Number of the first of `requests`. It goes on from one user of a seat to the next, so that
-    /// a late reply to the last one matches nothing.
+    /// The number of the first of `requests`. Numbering continues across connections that reuse a
+    /// slab slot, so a late reply for the previous connection matches nothing.
     first_request: u32,
-    /// Bytes that waiting calls hold for their answers.
+    /// The reply bytes held by pending calls.
     held_bytes: usize,
-    /// Bytes of the largest replies of late, which says how many requests may be in flight: the
-    /// replies to all of them may come at once.
+    /// A decaying maximum of recent reply sizes. It limits the requests in flight, because all
+    /// their replies may arrive at once.
     reply_bytes: usize,
-    /// The same, without the guess that a connection begins with.
+    /// Like `reply_bytes`, but without a new connection's initial guess.
     known_reply_bytes: usize,
-    /// What stopped the last [`Client::advance`] before everything was asked.
+    /// The limit that stopped the last [`Client::advance`] early.
     stall: Option<Stall>,
-    /// Memory for its answers.
+    /// The memory pressure state for replies.
     memory: Memory,
-    /// Bytes that came and that went, ever.
+    /// The total bytes received; `told_bytes` is the total sent.
     heard_bytes: u64,
     told_bytes: u64,
-    /// The client will send nothing more.
+    /// The client has shut down its sending side.
     ended: bool,
-    /// Nothing more is taken from the client, whatever it sent.
+    /// No more input is decoded, even if some is buffered.
     closing: bool,
 }
 
-/// Which bound stops a connection.
+/// The limit that applies backpressure to a connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Stall {
-    /// Requests or calls that wait for replies; the next reply moves it on.
+    /// Too many requests or calls are in flight; the next reply resumes the connection.
     Requests,
-    /// Bytes that the client has not read.
+    /// Too many reply bytes are unread by the client.
     Unread,
-    /// The inbox of the shard.
+    /// The shard's inbox is full.
     Inbox,
-    /// Memory for the answers of all connections.
+    /// The node-wide memory for replies is short.
     Memory,
 }
 
-/// How much memory there is for the answers of a connection.
+/// The memory pressure state of a connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Memory {
-    /// As much as its own bounds allow.
+    /// No pressure: only the per-connection limits apply.
     Plenty,
-    /// It does one request after the other, and none while an answer is unread.
+    /// Under pressure: one request at a time, and none while a reply is unread.
     Short,
-    /// An answer to it found none, or would find none: it asks for nothing until memory is not
-    /// short any more.
+    /// A reply did not fit, or would not: no requests are submitted until the pressure ends.
     Gone,
 }
 
@@ -111,14 +110,14 @@ struct Waiting {
     held_bytes: usize,
 }
 
-/// What a connection waits for.
+/// The socket events that a connection waits for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Interest {
-    /// Bytes from the client are welcome.
+    /// The connection is ready for more input.
     pub(crate) read: bool,
-    /// There are bytes for the client.
+    /// Output is waiting to be written.
     pub(crate) write: bool,
-    /// It is over.
+    /// The connection is finished and can be closed.
     pub(crate) done: bool,
 }
 
@@ -156,33 +155,34 @@ impl Client {
         self.first_request.wrapping_add(waiting)
     }
 
-    /// Wrong tokens that it has shown since the last call.
+    /// The number of failed authentication attempts since the last call.
     pub(crate) fn take_failures(&mut self) -> u32 {
         self.codec.take_failures()
     }
 
-    /// For how long no token of it is looked at, if at all.
+    /// Sets the remaining authentication lockout in milliseconds, if any.
     pub(crate) fn deny_for(&mut self, denied_ms: Option<u64>) {
         self.codec.deny_for(denied_ms);
     }
 
-    /// Bytes that arrived.
+    /// Buffers bytes read from the socket.
     pub(crate) fn on_bytes(&mut self, bytes: &[u8]) {
         self.heard_bytes += bytes.len() as u64;
         self.incoming.edit().extend_from_slice(bytes);
     }
 
-    /// The client will send nothing more: what it asked is still answered.
+    /// Handles the end of input. Requests already received are still answered.
     pub(crate) fn on_end(&mut self) {
         self.ended = true;
     }
 
-    /// Takes nothing more from the client, and ends once what it asked is answered.
+    /// Stops taking input, and closes once the pending calls are answered.
     pub(crate) fn close(&mut self) {
         self.closing = true;
     }
 
-    /// How much memory there is for answers: whether it is short, and whether all of it is taken.
+    /// Updates the memory pressure state: `is_pressed` if reply memory is short, `is_full` if it is
+    /// exhausted.
     pub(crate) fn press(&mut self, is_pressed: bool, is_full: bool) {
         let is_large = self.known_reply_bytes > PRESSED_READ_BYTES;
         self.memory = match (is_pressed, self.memory) {
@@ -193,25 +193,25 @@ impl Client {
         };
     }
 
-    /// Whether it asks for nothing until memory is not short any more.
+    /// Whether the connection is paused until the memory pressure ends.
     pub(crate) fn waits_for_memory(&self) -> bool {
         self.memory == Memory::Gone
     }
 
-    /// The answer to a request, of so many bytes, found no memory.
+    /// Fails a request whose reply of `bytes` bytes did not fit in memory.
     pub(crate) fn on_out_of_memory(&mut self, number: u32, bytes: usize) {
         self.on_reply(number, out_of_memory());
         self.memory = Memory::Gone;
         self.known_reply_bytes = self.known_reply_bytes.max(bytes);
     }
 
-    /// Bytes that one more reply is expected to have; 0 = nothing is known yet.
+    /// The expected size of the next reply; 0 = not known yet.
     pub(crate) fn expected_bytes(&self) -> usize {
         self.known_reply_bytes
     }
 
-    /// Takes nothing more from the client, and tells it why, where no answer is before that.
-    /// Returns whether it could be told.
+    /// Stops taking input, and queues `text` as a final error unless other replies are pending.
+    /// Returns whether it was queued.
     pub(crate) fn dismiss(&mut self, text: &str) -> bool {
         self.closing = true;
         let is_free = self.calls.is_empty() && self.outgoing.is_empty();
@@ -221,7 +221,7 @@ impl Client {
         is_free
     }
 
-    /// How far it is, for who decides whether it takes too long.
+    /// A snapshot of the connection's progress, for timeout checks.
     pub(crate) fn activity(&self) -> Activity {
         let waits = u64::try_from(self.calls.len()).expect("calls that wait are bounded");
         Activity {
@@ -236,10 +236,10 @@ impl Client {
         }
     }
 
-    /// How many more bytes must come from it before there is anything to do for it.
+    /// How many more bytes must arrive before the connection has any work to do.
     pub(crate) fn awaited_bytes(&self) -> usize {
         match self.stall {
-            // Until it reads, none.
+            // No amount of input helps until the client reads its replies.
             Some(Stall::Unread) => usize::MAX,
             Some(Stall::Requests | Stall::Inbox | Stall::Memory) | None => {
                 self.codec.awaited_bytes(&self.incoming)
@@ -247,15 +247,14 @@ impl Client {
         }
     }
 
-    /// Bytes of memory that it keeps: parts of requests, answers that nobody has read, and those
-    /// that are expected.
+    /// The memory held in bytes: partial requests, unread replies and expected replies.
     pub(crate) fn kept_bytes(&self) -> usize {
         let expected = self.requests.len() * self.known_reply_bytes;
         self.incoming.kept_bytes() + self.outgoing.kept_bytes() + self.held_bytes + expected
     }
 
-    /// The reply to a request, at the time of `unix_ms`. Replies to unknown requests are those to
-    /// the seat's last user.
+    /// Handles the reply to a request. A reply to an unknown request belongs to the slab slot's
+    /// previous connection, and is dropped.
     pub(crate) fn on_reply(&mut self, number: u32, reply: impl Into<Box<Reply>>) {
         let index = usize::try_from(number.wrapping_sub(self.first_request)).unwrap_or(usize::MAX);
         let Some((call, slot)) = self.requests.get_mut(index).and_then(Option::take) else {
@@ -277,14 +276,14 @@ impl Client {
         self.held_bytes += held_bytes;
         self.reply_bytes = bytes.max(self.reply_bytes - self.reply_bytes / 8);
         self.known_reply_bytes = bytes.max(self.known_reply_bytes - self.known_reply_bytes / 8);
-        // A walk asks on when a page is there.
+        // A scan requests its next page once the previous one arrives.
         if !waiting.call.is_ready() {
             self.asked = self.asked.min(index);
         }
     }
 
-    /// Moves everything on as far as it goes: complete calls become bytes, bytes become calls,
-    /// calls become requests for `submit`, which says whether it takes more after this one.
+    /// Makes as much progress as possible: encodes finished calls, decodes new ones, and passes
+    /// their requests to `submit`, which returns whether it has room for more.
     pub(crate) fn advance(
         &mut self,
         now: Mono,
@@ -294,7 +293,7 @@ impl Client {
         loop {
             self.encode(facts);
             self.stall = self.ask(&mut submit).or_else(|| self.bound());
-            // A call that was refused there for want of memory is answered at once.
+            // A call just refused for lack of memory is answered at once.
             if self.memory == Memory::Gone && self.can_encode() {
                 continue;
             }
@@ -304,7 +303,7 @@ impl Client {
             let came_bytes = self.incoming.len();
             let Some(call) = self.codec.decode(now, self.incoming.edit()) else { break };
             self.closing = call.closes();
-            // What needs no shard is answered with what was sent, which waits here until then.
+            // A call that needs no shard may echo its input, which it holds until it is encoded.
             let held_bytes = if call.is_ready() { came_bytes - self.incoming.len() } else { 0 };
             self.held_bytes += held_bytes;
             self.calls.push_back(Waiting { call, held_bytes });
@@ -312,25 +311,26 @@ impl Client {
         self.incoming.trim();
     }
 
-    /// Whether [`Client::advance`] can go on where a bound stopped it, without another reply.
+    /// Whether [`Client::advance`] can continue after a stall without waiting for another reply.
     pub(crate) fn can_resume(&self) -> bool {
         if self.can_encode() {
             return true;
         }
         match self.stall {
             None | Some(Stall::Requests) => false,
-            // Whoever has a request in flight, or something to read, is moved on by that.
+            // A connection with a request in flight or unsent output is resumed by that instead.
             Some(Stall::Memory) => {
                 self.memory != Memory::Gone && self.requests.is_empty() && self.outgoing.is_empty()
             }
-            // A call that could not ask, or the client, whose next call is not taken.
+            // The stall hit either a call's next request (this arm) or the decoding of the next
+            // call.
             Some(Stall::Unread) if self.asked < self.calls.len() => !self.is_unread(),
             Some(Stall::Unread) => self.bound().is_none(),
             Some(Stall::Inbox) => true,
         }
     }
 
-    /// What it waits for now.
+    /// The socket events to wait for now.
     pub(crate) fn interest(&self) -> Interest {
         let open = !self.ended && !self.closing;
         let idle = self.calls.is_empty() && self.outgoing.is_empty();
@@ -341,7 +341,7 @@ impl Client {
         }
     }
 
-    /// Hands what is there to `write`, which returns how many bytes it took.
+    /// Passes buffered output to `write`, which returns how many bytes it accepted.
     pub(crate) fn flush(
         &mut self,
         mut write: impl FnMut(&[u8]) -> io::Result<usize>,
@@ -362,7 +362,7 @@ impl Client {
         Ok(())
     }
 
-    /// Why no further call is taken, if none is.
+    /// The limit that prevents decoding another call, if any.
     fn bound(&self) -> Option<Stall> {
         if self.calls.len() >= CONNECTION_REQUESTS_MAX {
             Some(Stall::Requests)
@@ -373,13 +373,13 @@ impl Client {
         }
     }
 
-    /// Whether there is an answer, and room for it.
+    /// Whether the oldest call is finished and the output buffer has room.
     fn can_encode(&self) -> bool {
         let has_room = self.outgoing.len() < self.unread_bytes_max().min(ENCODED_BYTES);
         has_room && self.calls.front().is_some_and(|front| front.call.is_ready())
     }
 
-    /// Unread bytes at which nothing more is taken from the client.
+    /// The unread reply bytes at which the node stops reading from the client.
     fn unread_bytes_max(&self) -> usize {
         if self.codec.is_let_in() { CONNECTION_REPLY_BYTES_MAX } else { STRANGER_REPLY_BYTES_MAX }
     }
@@ -397,8 +397,8 @@ impl Client {
         }
     }
 
-    /// Whether so many requests are in flight that no other may join them: the replies to all,
-    /// should they be as large as the last ones, are to stay near the bound.
+    /// Whether the in-flight limit is reached. If all replies are as large as recent ones, they
+    /// must still stay near the reply byte limit.
     fn asks_enough(&self) -> bool {
         let requests = self.requests.len() + 1;
         let bytes = requests * self.reply_bytes;
@@ -406,21 +406,22 @@ impl Client {
         is_too_much || requests > CONNECTION_REQUESTS_MAX
     }
 
-    /// Whether so much waits to be read that the next call asks for nothing.
+    /// Whether so much output is unread that no more requests are submitted.
     fn is_unread(&self) -> bool {
-        // What the oldest call holds must not stop it: nothing else would ever free it.
+        // The bytes held by the oldest call must not block it, since only its completion frees
+        // them.
         let held = if self.asked == 0 { 0 } else { self.held_bytes };
         self.outgoing.len() + held >= CONNECTION_REPLY_BYTES_MAX
     }
 
-    /// Whether it must not wait for memory, because it keeps some until its oldest call ends, for
-    /// that one or for those behind it: what that one still needs is refused instead.
+    /// Whether waiting for memory could deadlock, because the connection itself holds memory until
+    /// its oldest call finishes. That call's remaining requests are refused instead.
     fn is_in_its_own_way(&self) -> bool {
         self.asked == 0 && (self.held_bytes > 0 || self.incoming.kept_bytes() > PRESSED_READ_BYTES)
     }
 
-    /// Pulls requests out of the calls in their order, so that a pipelined read comes after the
-    /// write before it. Returns what stopped it before all was pulled that can be now.
+    /// Submits the calls' requests in order, so that a pipelined read follows the write before it.
+    /// Returns the limit that stopped it early, if any.
     fn ask(&mut self, submit: &mut impl FnMut(u32, Box<Request>) -> bool) -> Option<Stall> {
         while self.asked < self.calls.len() {
             if self.asks_enough() {
@@ -459,7 +460,7 @@ impl Client {
     }
 }
 
-/// What is answered where there is no memory for the answer.
+/// The error sent when a reply does not fit in memory.
 fn out_of_memory() -> Reply {
     let what = String::from("memory for answers that clients have not read");
     Reply::Fault(Fault::Overloaded { what, retry_after_ms: PRESSED_RETRY_MS })

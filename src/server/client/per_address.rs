@@ -1,7 +1,7 @@
-//! Where connections come from: how many each address holds, and how many wrong tokens it sent.
+//! Client source addresses, and rate limiting of failed authentication per address.
 //!
-//! An IPv6 host owns a whole /64, so its addresses count as one. Both tables forget who is gone, so
-//! they hold no more entries than there are connections, or failures within a minute.
+//! An IPv6 host owns a whole /64, so its addresses count as one. Stale entries are dropped, so the
+//! table holds no more entries than there were failures within a minute.
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv6Addr};
@@ -11,30 +11,30 @@ use std::sync::{Mutex, PoisonError};
 use crate::limits::{AUTH_FAILURES_MAX, AUTH_FAILURES_MS};
 use crate::time::Mono;
 
-/// An address, or the network that stands for one.
+/// A source address: an IPv4 address or an IPv6 /64.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Origin(pub(crate) IpAddr);
 
-/// Most origins whose wrong tokens are remembered; beyond it the oldest is forgotten.
+/// The maximum number of origins tracked; beyond it the oldest is evicted.
 const ORIGINS_MAX: usize = 10_000;
 
-/// Wrong tokens by where they came from.
+/// Failed authentication attempts by origin.
 #[derive(Debug, Default)]
 pub(crate) struct Failures {
     by_origin: Mutex<BTreeMap<Origin, Failed>>,
-    /// How many there are, so that where nobody failed nobody waits for the lock.
+    /// The size of `by_origin`, so that the lock is skipped when there are no failures.
     origins: AtomicUsize,
 }
 
 #[derive(Clone, Copy, Debug)]
 struct Failed {
     count: u32,
-    /// When the first of them came.
+    /// When the first failure happened, or the lockout began.
     since: Mono,
 }
 
 impl Origin {
-    /// What an address counts as.
+    /// The origin that an address belongs to.
     pub(crate) fn of(addr: IpAddr) -> Self {
         Self(match addr.to_canonical() {
             IpAddr::V6(addr) => {
@@ -45,15 +45,14 @@ impl Origin {
         })
     }
 
-    /// Whether it is this machine.
     pub(crate) fn is_loopback(self) -> bool {
-        // All but the network of an IPv6 address is gone, and ::1 is alone in its own.
+        // Only the /64 prefix is kept, so `::1` has become `::`; no other host uses that prefix.
         self.0.is_loopback() || self.0 == IpAddr::V6(Ipv6Addr::UNSPECIFIED)
     }
 }
 
 impl Failures {
-    /// For how long, in milliseconds, no token from there is looked at; `None` = it is.
+    /// The origin's remaining authentication lockout in milliseconds; `None` if there is none.
     pub(crate) fn denied_ms(&self, origin: Origin, now: Mono) -> Option<u64> {
         if self.origins.load(Ordering::Relaxed) == 0 {
             return None;
@@ -65,7 +64,7 @@ impl Failures {
             .then(|| AUTH_FAILURES_MS - passed_ms)
     }
 
-    /// So many wrong tokens came from there.
+    /// Records `count` failed attempts from an origin.
     pub(crate) fn add(&self, origin: Origin, count: u32, now: Mono) {
         let mut by_origin = self.by_origin.lock().unwrap_or_else(PoisonError::into_inner);
         by_origin.retain(|_, failed| now.ms_since(failed.since) < AUTH_FAILURES_MS);
@@ -79,7 +78,7 @@ impl Failures {
         failed.count = failed.count.saturating_add(count);
         if before < AUTH_FAILURES_MAX && failed.count >= AUTH_FAILURES_MAX {
             tracing::warn!(addr = %origin.0, "too many wrong tokens; AUTH waits for a minute");
-            // The minute begins with the last of them.
+            // The lockout starts at the last failure.
             failed.since = now;
         }
         self.origins.store(by_origin.len(), Ordering::Relaxed);

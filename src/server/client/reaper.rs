@@ -1,8 +1,8 @@
-//! The look that a shard takes at all of its connections a few times a second.
+//! The connection reaper: each shard sweeps its connections a few times a second.
 //!
-//! It ends those that took too long, and, where what connections keep is more than the memory for
-//! it, those that keep most and have not moved for a second. Between two looks a node that is over
-//! its budget reads little, and answers reads of large values with `overloaded`.
+//! It closes connections that have timed out. Under memory pressure it also closes those that hold
+//! the most memory and have been stalled for a second. Between sweeps, a node over its budget
+//! applies backpressure and answers reads of large values with `overloaded`.
 
 use std::cmp::Reverse;
 use std::rc::Rc;
@@ -15,19 +15,19 @@ use crate::limits::{PRESSED_READ_BYTES, SWEEP_MS};
 use crate::server::threads::shard::Shell;
 use crate::time::Mono;
 
-/// After so much work in one go, in microseconds, the look rests: whoever was just answered may
-/// wait for this very processor.
+/// The sweep pauses after this many microseconds of work, because a client that was just answered
+/// may be waiting for the same CPU.
 const WORK_US: u64 = 50;
-/// For so long.
+/// The length of that pause.
 const REST: Duration = Duration::from_millis(1);
 
-/// Looks at the connections of a shard for ever.
+/// Sweeps a shard's connections periodically, forever.
 pub(in crate::server) async fn sweep(shell: Rc<Shell>) {
     let clock = shell.shared.clock;
     let timeouts = Timeouts::of(&shell.shared.config);
     loop {
         sleep(Duration::from_millis(SWEEP_MS)).await;
-        // Those who left may have been the last to do anything here.
+        // Publish memory use: disconnects may have been the thread's last activity.
         shell.tell_kept();
         let mut idling = Vec::new();
         let mut rested = clock.mono();
@@ -56,24 +56,24 @@ fn look(shell: &Shell, now: Mono, slot: u32, socket: &ClientSocket, timeouts: Ti
         return socket.gather();
     };
     if overdue == Overdue::Request && socket.hear() {
-        // What has gathered gains it time too: the next look decides.
+        // Bytes waiting below the low-water mark count as progress, so the next sweep decides.
         return;
     }
     shell.shared.stats.metrics.connections_overdue.increment();
     match overdue {
         Overdue::FirstRequest | Overdue::Token | Overdue::Request => {
             if socket.client.borrow_mut().dismiss(overdue.text()) {
-                // Told, if its socket takes it; once told there is nothing to wait for.
+                // Send the error if the socket accepts it, without waiting.
                 shell.settle(shell.shared.clock.now(), slot, socket);
             }
             end(socket);
         }
-        // It reads nothing: whatever it were told would wait behind the rest.
+        // The client is not reading, so an error would only queue behind the unread replies.
         Overdue::Answers => end(socket),
     }
 }
 
-/// Lets a client go on if it waited for memory: there is some.
+/// Resumes a client that was paused by memory pressure.
 fn resume(shell: &Shell, slot: u32, socket: &ClientSocket) {
     if socket.is_held_back.take() {
         shell.settle(shell.shared.clock.now(), slot, socket);
@@ -81,14 +81,13 @@ fn resume(shell: &Shell, slot: u32, socket: &ClientSocket) {
     }
 }
 
-/// Whether a client keeps much, and does not move. The end of those that keep next to nothing helps
-/// nobody.
+/// Whether a client is stalled while holding significant memory. Closing one that holds almost none
+/// would not help.
 fn is_a_burden(socket: &ClientSocket, now: Mono) -> bool {
     socket.kept.get() > PRESSED_READ_BYTES && socket.watch.borrow().is_idling(now)
 }
 
-/// Ends connections that still are a burden, those first that keep most, until memory is not short
-/// any more.
+/// Closes connections that are still stalled, largest first, until the memory pressure ends.
 fn relieve(shell: &Shell, mut idling: Vec<Rc<ClientSocket>>, timeouts: Timeouts) {
     idling.sort_by_key(|socket| Reverse(socket.kept.get()));
     let now = shell.shared.clock.mono();
@@ -96,7 +95,7 @@ fn relieve(shell: &Shell, mut idling: Vec<Rc<ClientSocket>>, timeouts: Timeouts)
         if !shell.is_pressed() {
             break;
         }
-        // What it took too long for, if it did, is found again at the next look.
+        // A timeout ignored here is detected again by the next sweep.
         let activity = socket.client.borrow().activity();
         socket.watch.borrow_mut().look(now, activity, timeouts);
         if is_a_burden(&socket, now) {

@@ -1,8 +1,8 @@
-//! Clients above the bound: each is told so in the protocol that it speaks, then closed.
+//! Rejects clients over the connection limit with an error in their own protocol.
 //!
-//! A connection that is closed with unread bytes is reset, and the reset takes the refusal away
-//! from a client that has not read it yet. So what the client sends is read, for a short time and
-//! by a few tasks at most.
+//! Closing a socket with unread input resets it, and the reset can discard the error before the
+//! client reads it. So the client's input is drained, for a short time and by a bounded number of
+//! tasks.
 
 use std::rc::Rc;
 
@@ -14,23 +14,23 @@ use super::admission::NoPlace;
 use crate::limits::{REFUSAL_MS, REFUSALS_MAX};
 use crate::wire;
 
-/// Bytes that are read at a time; the first of them tell the protocol.
+/// The read size in bytes. The first bytes identify the protocol.
 const PART_BYTES: usize = 512;
-/// Parts that are read after the refusal, so that nobody keeps a task busy.
+/// The maximum number of reads after the refusal, so that a client cannot keep a task busy.
 const PARTS_MAX: usize = 64;
 
-/// Counts who is being told.
+/// Counts the rejections in progress.
 #[derive(Clone, Debug, Default)]
 pub(in crate::server) struct Desk(Rc<()>);
 
 impl Desk {
-    /// The refusal of one more client; `None`: too many are being told already.
+    /// A task that rejects the client; `None` if too many rejections are in progress.
     pub(in crate::server) fn refusal(
         &self,
         stream: TcpStream,
         reason: NoPlace,
     ) -> Option<impl Future<Output = ()> + 'static> {
-        // One of them is the desk itself.
+        // One of the references is the desk's own.
         let permit = (Rc::strong_count(&self.0) <= REFUSALS_MAX).then(|| Rc::clone(&self.0))?;
         Some(async move {
             tell(stream, reason).await;
@@ -42,7 +42,7 @@ impl Desk {
 async fn tell(mut stream: TcpStream, reason: NoPlace) {
     let timeouts = Duration::from_millis(REFUSAL_MS);
     let mut part = [0; PART_BYTES];
-    // Who waits for the server to speak first has said nothing, and hears the words of RESP.
+    // A client that waits for the server to speak first gets a RESP error.
     let first = match timeout(timeouts, stream.read(&mut part)).await {
         Ok(Ok(bytes)) => part.get(..bytes).unwrap_or_default(),
         Ok(Err(_)) => return,
@@ -52,7 +52,7 @@ async fn tell(mut stream: TcpStream, reason: NoPlace) {
         NoPlace::Full => wire::too_many_clients(first),
         NoPlace::Address => wire::too_many_of_address(first),
     };
-    // It may be gone, or read nothing: there is nobody else to tell.
+    // Errors are ignored: the client may be gone or not reading.
     let told = async {
         stream.write_all(&words).await?;
         stream.shutdown().await?;
@@ -75,7 +75,7 @@ mod tests {
 
     use super::*;
 
-    /// What a client hears who sends these bytes and is one too many.
+    /// The response to a client over the limit that sends these bytes.
     fn heard(words: &'static [u8]) -> String {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
         runtime.block_on(async {

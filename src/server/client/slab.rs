@@ -1,13 +1,13 @@
-//! The clients of one shard thread by number.
+//! A slab of one shard thread's client connections, indexed by slot (seat) number.
 //!
-//! A free seat remembers its next request number, so a late reply is not taken for one to whoever
-//! sits there next.
+//! A free slot remembers its next request number, so that a late reply is not mistaken for a reply
+//! to the slot's next connection.
 
 use std::rc::Rc;
 
 use super::socket::ClientSocket;
 
-/// Seats, taken and free.
+/// The slots, occupied and free.
 #[derive(Default)]
 pub(in crate::server) struct Slab {
     slots: Vec<(Option<Rc<ClientSocket>>, u32)>,
@@ -15,18 +15,18 @@ pub(in crate::server) struct Slab {
 }
 
 impl Slab {
-    /// How many there are, free ones too.
+    /// The number of slots, including free ones.
     pub(in crate::server) fn count(&self) -> u32 {
         u32::try_from(self.slots.len()).expect("the number of clients is bounded")
     }
 
-    /// Who sits there.
+    /// The connection in a slot.
     pub(in crate::server) fn socket(&self, slot: u32) -> Option<Rc<ClientSocket>> {
         let index = usize::try_from(slot).ok()?;
         self.slots.get(index).and_then(|(socket, _)| socket.clone())
     }
 
-    /// A free seat, and the number of its next request.
+    /// Reserves a free slot, and returns it with its next request number.
     pub(in crate::server) fn take(&mut self) -> (u32, u32) {
         let slot = self.free.pop().unwrap_or_else(|| {
             self.slots.push((None, 0));
@@ -35,12 +35,12 @@ impl Slab {
         (slot, self.slots[slot as usize].1)
     }
 
-    /// Seats a client where `take` found room.
+    /// Puts a connection in the slot that `take` reserved.
     pub(in crate::server) fn put(&mut self, slot: u32, socket: Rc<ClientSocket>) {
         self.slots[slot as usize].0 = Some(socket);
     }
 
-    /// Frees a seat.
+    /// Frees a slot.
     pub(in crate::server) fn leave(&mut self, slot: u32, next_request: u32) {
         self.slots[slot as usize] = (None, next_request);
         self.free.push(slot);

@@ -1,72 +1,72 @@
-//! When a client has kept its connection waiting for too long.
+//! Client timeouts: first request, authentication, partial request and unread replies.
 //!
-//! Nothing here is a clock of its own: a shard looks at each of its connections a few times a
-//! second, and tells what has happened since the last look. What makes progress has more time, so
-//! that a large value over a slow line arrives, and a byte now and then does not hold a place.
-//! A connection that is silent between two requests may stay for ever.
+//! There are no per-connection timers. The reaper samples each connection a few times a second and
+//! passes in its activity. Progress extends a timeout, so a large value can arrive over a slow
+//! link, but a trickle of bytes cannot hold a connection open. A connection that is idle between
+//! requests never times out.
 
 use crate::config::Config;
 use crate::limits::{PRESSED_MS, SLOW_BYTES_PER_MS};
 use crate::time::Mono;
 
-/// How long a client may keep a connection waiting, in milliseconds each.
+/// The client timeouts, in milliseconds.
 #[derive(Clone, Copy, Debug)]
 pub(in crate::server) struct Timeouts {
-    /// Until its first request is whole.
+    /// From connecting until the first request starts.
     first_request: u64,
-    /// Until it has shown its token, where one is needed.
+    /// From connecting until authentication, if a token is required.
     auth: u64,
     /// From the first byte of a request to its last.
     request: u64,
-    /// Until it has read what waits for it.
+    /// For reading pending replies.
     unread: u64,
 }
 
-/// What a look at a connection shows.
+/// A snapshot of a connection's activity.
 #[derive(Clone, Copy, Debug)]
 pub(in crate::server) struct Activity {
-    /// It has shown the token that it must.
+    /// The client is authenticated, or does not need to be.
     pub(in crate::server) is_let_in: bool,
-    /// Whole requests that it has sent.
+    /// Complete requests received.
     pub(in crate::server) calls: u64,
-    /// It has sent a part of a request, and the rest is awaited.
+    /// Part of a request has arrived, and the rest is awaited.
     pub(in crate::server) is_partial: bool,
-    /// Bytes that it has sent.
+    /// Total bytes received.
     pub(in crate::server) heard_bytes: u64,
-    /// Answers wait to be read.
+    /// Replies are waiting to be sent.
     pub(in crate::server) is_unread: bool,
-    /// Bytes that it has read, as far as the kernel knows.
+    /// Total bytes accepted by the kernel for sending.
     pub(in crate::server) told_bytes: u64,
 }
 
-/// What a connection took too long for.
+/// The timeout that a connection exceeded.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(in crate::server) enum Overdue {
-    /// To send a first request.
+    /// No first request arrived.
     FirstRequest,
-    /// To show its token.
+    /// The client did not authenticate.
     Token,
-    /// To send the rest of a request.
+    /// A partial request was not completed.
     Request,
-    /// To read its answers.
+    /// The client did not read its replies.
     Answers,
 }
 
-/// What is remembered of a connection from look to look.
+/// A connection's timeout state between sweeps.
 #[derive(Clone, Copy, Debug)]
 pub(in crate::server) struct Watch {
     opened: Mono,
     calls: u64,
-    /// Since when a request is partial.
+    /// When the current partial request was first seen.
     partial: Option<Since>,
-    /// Since when answers wait.
+    /// When unread replies were first seen.
     unread: Option<Since>,
 }
 
 #[derive(Clone, Copy, Debug)]
 struct Since {
     at: Mono,
-    /// Bytes that had gone the same way before.
+    /// The byte counter for that direction at that time.
     bytes: u64,
 }
 
@@ -82,7 +82,7 @@ impl Timeouts {
 }
 
 impl Overdue {
-    /// What the client is told, if anything can be told to it.
+    /// The error message for the client, if it can be sent.
     pub(in crate::server) fn text(self) -> &'static str {
         match self {
             Self::FirstRequest => "no request came in the time for the first one; connect again",
@@ -96,12 +96,12 @@ impl Overdue {
 }
 
 impl Watch {
-    /// Of a connection that opens now.
+    /// The state of a connection opened at `now`.
     pub(in crate::server) fn new(now: Mono) -> Self {
         Self { opened: now, calls: 0, partial: None, unread: None }
     }
 
-    /// Looks at the connection. What it took too long for, if it did.
+    /// Updates the state from a sample, and returns the timeout that was exceeded, if any.
     pub(in crate::server) fn look(
         &mut self,
         now: Mono,
@@ -138,7 +138,7 @@ impl Watch {
         }
     }
 
-    /// Whether it has kept its bytes for so long that they may be taken where memory is short.
+    /// Whether the connection has been stalled long enough to be closed under memory pressure.
     pub(in crate::server) fn is_idling(&self, now: Mono) -> bool {
         [self.partial, self.unread]
             .into_iter()
@@ -162,7 +162,7 @@ mod tests {
         told_bytes: 10,
     };
 
-    /// When a connection is found overdue that is looked at each 100 ms for a minute.
+    /// When a connection times out if it is sampled every 100 ms for a minute.
     fn overdue_at(activity: impl Fn(u64) -> Activity) -> Option<(u64, Overdue)> {
         let mut watch = Watch::new(Mono(0));
         (0..600).map(|look| look * 100).find_map(|ms| {
@@ -179,7 +179,7 @@ mod tests {
     fn a_first_request_and_a_token_are_awaited_for_so_long() {
         let silent = Activity { calls: 0, heard_bytes: 0, told_bytes: 0, ..QUIET };
         assert_eq!(overdue_at(|_| silent), Some((600, Overdue::FirstRequest)));
-        // Whatever it sends, without a token it must go.
+        // An unauthenticated client times out no matter what it sends.
         let stranger = |ms| Activity { is_let_in: false, calls: ms, ..QUIET };
         assert_eq!(overdue_at(stranger), Some((400, Overdue::Token)));
     }
@@ -194,7 +194,7 @@ mod tests {
         assert_eq!(overdue, Overdue::Request);
         assert!((2_000..2_300).contains(&at), "{at}");
         assert_eq!(overdue_at(partial(SLOW_BYTES_PER_MS)), None);
-        // One request after the other, each seen when a part of it is there.
+        // Back-to-back requests, each sampled while it is partial.
         let busy = |ms| Activity { is_partial: true, calls: ms / 900, ..QUIET };
         assert_eq!(overdue_at(busy), None);
     }
@@ -207,7 +207,7 @@ mod tests {
         assert_eq!(overdue_at(unread(0)), Some((2_100, Overdue::Answers)));
         assert!(overdue_at(unread(1)).is_some_and(|(at, _)| at < 3_000));
         assert_eq!(overdue_at(unread(SLOW_BYTES_PER_MS)), None);
-        // Read to the end now and then: each time is counted afresh.
+        // The client drains its replies periodically, which restarts the timeout.
         let slow = |ms| Activity { is_unread: ms % 1_500 != 0, calls: ms, ..QUIET };
         assert_eq!(overdue_at(slow), None);
     }

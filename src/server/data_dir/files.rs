@@ -1,8 +1,8 @@
-//! The store's files on a real file system. Every operation blocks; who calls decides where.
+//! The store's disk operations on a real file system. All of them block; callers choose the thread.
 //!
-//! Clones share their open files, so a segment that the log thread removes is let go by the
-//! readers too. A failed sync is reported as it is and never tried again here: the pages that it
-//! lost are marked clean, and a second sync would succeed over the hole.
+//! Clones share their open files, so removing a segment also closes it for the readers. A failed
+//! fsync is reported and never retried here: the lost pages are marked clean, so a second fsync
+//! would falsely succeed.
 
 use std::collections::BTreeMap;
 use std::fs::{File, OpenOptions};
@@ -17,25 +17,25 @@ use rustix::buffer::spare_capacity;
 
 use crate::store::{DiskDone, DiskError, DiskOp, FileName};
 
-/// What an operation returned.
+/// The result of a disk operation.
 pub(crate) type DiskResult = Result<DiskDone, DiskError>;
 
-/// Files kept open at once; a store of more segments opens the others when it needs them.
+/// The maximum number of open files; further segments are opened on demand.
 pub(in crate::server) const OPEN_MAX: usize = 256;
 /// Parts of one vectored write: `IOV_MAX` of Linux.
 const WRITE_PARTS_MAX: usize = 1_024;
-/// Bytes that zeroing a file writes at a time: a sync of the log waits for them, if it comes then.
+/// The chunk size for zero-filling a file. A concurrent log fsync waits for up to one chunk.
 const ZEROS_BYTES: usize = 256 * 1024;
-/// So many where there is no time to rest: each piece costs a sync of its own.
+/// The chunk size when there is no time to pause; larger, because each chunk costs an fsync.
 const ZEROS_BYTES_MAX: usize = 1024 * 1024;
-/// After each such piece the disk is left to those who wait for it, ...
+/// The pause after each chunk, which leaves the disk to client writes.
 const ZEROS_REST: Duration = Duration::from_millis(8);
-/// ... unless the present segment fills so fast that the next one must be made so many times as
-/// fast to be there in time, and leave as much time to other upkeep.
+/// Pauses are skipped unless zero-filling is this many times further along than the active segment,
+/// so that the next segment is ready in time and other maintenance also gets to run.
 const ZEROS_TIMES: u64 = 4;
 
-/// Bytes of zeros in one system call. Linux keeps what one call wrote in one piece of memory (a
-/// folio), and looks at all blocks of that for each later write and sync of any of them.
+/// Bytes of zeros per system call. Linux caches what one call wrote in one folio, and walks all of
+/// the folio's blocks on each later write or fsync of any of them.
 const FOLIO_BYTES: usize = 32 * 1024;
 
 /// A folder of store files.
@@ -46,7 +46,7 @@ pub(crate) struct Files {
     need: Arc<Need>,
 }
 
-/// How soon a file that is being filled with zeros is needed, in percent; 100 = now.
+/// The urgency of the file being zero-filled, in percent; 100 = needed now.
 #[derive(Debug)]
 struct Need {
     percent: Mutex<u8>,
@@ -60,13 +60,13 @@ impl Files {
         Self { folder: folder.into(), open: Arc::default(), need: Arc::new(need) }
     }
 
-    /// Tells how soon a file that is being made is needed, in percent; 100 = now.
+    /// Sets the urgency of the file being created, in percent; 100 = needed now.
     pub(in crate::server) fn need(&self, percent: u8) {
         *self.need.percent.lock().unwrap_or_else(PoisonError::into_inner) = percent;
         self.need.changed.notify_all();
     }
 
-    /// Does it, now.
+    /// Performs an operation synchronously.
     pub(crate) fn perform(&self, op: DiskOp) -> DiskResult {
         match op {
             DiskOp::List => self.list(),
@@ -107,7 +107,7 @@ impl Files {
         }
     }
 
-    /// Reads what the system has in memory. `None` = a device may have to be waited for.
+    /// Reads from the page cache only; `None` if the read might block on the device.
     pub(crate) fn read_now(&self, file: FileName, offset: u64, length: u32) -> Option<Bytes> {
         let handle = self.handle(file).ok()?;
         let mut buffer = vec![0; usize::try_from(length).ok()?];
@@ -115,7 +115,7 @@ impl Files {
         (read == buffer.len()).then(|| buffer.into())
     }
 
-    /// Makes a file with room for so many bytes, which `fill` gives its length, and syncs it.
+    /// Creates a file, preallocates `bytes`, lets `fill` set its length, and fsyncs it.
     fn create(
         &self,
         file: FileName,
@@ -130,20 +130,21 @@ impl Files {
             new.sync_all()
         });
         if made.is_err() {
-            // Half a file is of no use and takes the room that is missing. If it cannot go, the
-            // store finds it at the next start.
+            // A partial file only wastes scarce space. If it cannot be removed, recovery removes it
+            // at the next start.
             let _ = std::fs::remove_file(&path);
         }
         made.map(|()| DiskDone::Done).map_err(|error| failure(&path, &error))
     }
 
-    /// Writes so many zeros, as fast as the file is needed.
+    /// Zero-fills a file, throttled according to its urgency.
     fn zero(&self, file: &File, bytes: u64) -> io::Result<()> {
         let (mut offset, mut piece) = (0, ZEROS_BYTES);
         while offset < bytes {
             let part = usize::try_from(bytes - offset).map_or(piece, |rest| rest.min(piece));
             write_zeros(file, offset, part)?;
-            // What is left to the system it writes in one go, and then a sync of the log waits.
+            // Fsync each chunk, or the kernel writes them back in one burst that stalls a log
+            // fsync.
             file.sync_data()?;
             offset += part as u64;
             let may_rest = offset < bytes && self.need.rest(offset, bytes);
@@ -189,7 +190,7 @@ impl Files {
         Ok(handle)
     }
 
-    /// Only segments are needed again and again: other files would push them out.
+    /// Closes the file unless it is a segment, so that other files do not evict segment handles.
     fn let_go(&self, file: FileName) {
         if !matches!(file, FileName::Segment(_)) {
             self.forget(file);
@@ -210,8 +211,8 @@ impl Files {
 }
 
 impl Need {
-    /// Rests after `done` of `bytes` bytes, as long as the need allows it. Returns whether that was
-    /// as long as it should be.
+    /// Pauses after `done` of `bytes` bytes, unless the file becomes urgent. Returns whether the
+    /// pause ran its full length.
     fn rest(&self, done: u64, bytes: u64) -> bool {
         let percent = self.percent.lock().unwrap_or_else(PoisonError::into_inner);
         let rests = |percent: &mut u8| may_rest(*percent, done, bytes);
@@ -220,7 +221,7 @@ impl Need {
     }
 }
 
-/// Whether a file of which `done` of `bytes` bytes are written is far enough for its need.
+/// Whether a file with `done` of `bytes` bytes written is far enough ahead to pause.
 fn may_rest(need_percent: u8, done: u64, bytes: u64) -> bool {
     u64::from(need_percent) * ZEROS_TIMES * bytes < done * 100
 }
@@ -231,7 +232,7 @@ fn options() -> OpenOptions {
     options
 }
 
-/// Has the system set room aside for a file, where it can: in one piece, and known to be there.
+/// Preallocates a file where supported, so that its space is contiguous and guaranteed.
 #[cfg(target_os = "linux")]
 fn reserve(file: &File, bytes: u64) -> io::Result<()> {
     use rustix::fs::{FallocateFlags, fallocate};
@@ -239,12 +240,12 @@ fn reserve(file: &File, bytes: u64) -> io::Result<()> {
 
     match fallocate(file, FallocateFlags::empty(), 0, bytes) {
         Err(error @ (Errno::NOSPC | Errno::DQUOT)) => Err(error.into()),
-        // Not every file system can; what is written then takes the room.
+        // Not every file system supports it; writes then allocate the space.
         Ok(()) | Err(_) => Ok(()),
     }
 }
 
-/// Other systems set room aside as they write.
+/// Other systems allocate space as they write.
 #[cfg(not(target_os = "linux"))]
 fn reserve(_: &File, _: u64) -> io::Result<()> {
     Ok(())
@@ -282,7 +283,7 @@ fn read_up_to(file: &File, offset: u64, length: u32) -> io::Result<DiskDone> {
     let mut buffer = Vec::with_capacity(length);
     while buffer.len() < length {
         let at = offset + buffer.len() as u64;
-        // Into memory as it is: to clear it first would take as long as the reading.
+        // Read into uninitialised memory: zeroing it first would take as long as the read.
         match rustix::io::pread(file, spare_capacity(&mut buffer), at) {
             Ok(0) => break,
             Ok(_) | Err(rustix::io::Errno::INTR) => {}
@@ -299,7 +300,7 @@ fn read_without_waiting(file: &File, offset: u64, buffer: &mut [u8]) -> Option<u
     rustix::io::preadv2(file, &mut parts, offset, rustix::io::ReadWriteFlags::NOWAIT).ok()
 }
 
-/// Other systems cannot be asked for it.
+/// Other systems have no non-blocking file read.
 #[cfg(not(target_os = "linux"))]
 fn read_without_waiting(_: &File, _: u64, _: &mut [u8]) -> Option<usize> {
     None
@@ -328,7 +329,7 @@ fn parse(name: &str) -> Option<FileName> {
             _ => return None,
         },
     };
-    // A name that would be written otherwise is not one of the store's.
+    // A name that does not round-trip is not one of the store's.
     (file.to_string() == name).then_some(file)
 }
 
@@ -372,7 +373,7 @@ mod tests {
         }
     }
 
-    /// At full speed half of the syncs of the log took 2 ms meanwhile, and 0.2 ms without.
+    /// Zero-filling at full speed raised the median log fsync from 0.2 ms to 2 ms.
     #[test]
     fn the_next_segment_is_made_slowly_but_ahead_of_the_present_one() {
         let rests_at = |need| (0..=100).find(|done| may_rest(need, done * 10, 1_000));
@@ -387,7 +388,7 @@ mod tests {
         files.perform(DiskOp::Create { file, bytes: 100 }).unwrap();
         let parts = vec![Bytes::from_static(b"abcdef")];
         files.perform(DiskOp::Write { file, offset: 10, parts }).unwrap();
-        // Not every file system can do it.
+        // Not every file system supports non-blocking reads.
         let read = files.read_now(file, 9, 8);
         assert!(read.is_none_or(|bytes| bytes == b"\0abcdef\0"[..]));
         assert_eq!(files.read_now(file, 99, 2), None);

@@ -1,9 +1,9 @@
-//! The data directory: everything that a node must remember, used by one process at a time.
+//! The data directory: all of a node's persistent state, locked by one process at a time.
 //!
 //! | entry | content |
 //! | --- | --- |
-//! | `LOCK` | locked while a process uses the directory; its text says which |
-//! | `identity` | who this node is |
+//! | `LOCK` | locked while a process uses the directory; its text names the process |
+//! | `identity` | the node's key pair and name |
 //! | `log/` | the log engine's files |
 
 pub(super) mod files;
@@ -18,67 +18,67 @@ use thiserror::Error;
 
 use identity::{Identity, IdentityError};
 
-/// Only the user that runs the node may look into its directory: the private key lies there.
+/// Owner-only permissions, because the directory holds the private key.
 const MODE: u32 = 0o700;
 
 /// A data directory that this process holds until the value is dropped.
 #[derive(Debug)]
 pub(crate) struct Directory {
-    /// Who lives in it.
+    /// The identity of the node that owns it.
     pub(crate) identity: Identity,
     /// Where the log engine keeps its files.
     pub(crate) log: PathBuf,
-    /// Locked; the lock goes with the file.
+    /// The lock is released when this file is closed.
     _lock: File,
 }
 
-/// Why a directory cannot be used. Nothing that it holds was changed.
+/// Why a data directory cannot be used. Its contents were not changed.
 #[derive(Debug, Error)]
 pub enum DirectoryError {
     /// A file or folder cannot be used.
     #[error("cannot use {path}: {source}")]
     File {
-        /// Which one.
+        /// The file or folder.
         path: PathBuf,
-        /// What the system said.
+        /// The system's error.
         source: io::Error,
     },
-    /// Another process holds it.
+    /// Another process has locked the directory.
     #[error(
         "the data directory {path} is in use by {holder}; stop that process, or give this one \
          another --data-dir"
     )]
     InUse {
-        /// Which directory.
+        /// The data directory.
         path: PathBuf,
-        /// Name and process id, as the holder wrote them down.
+        /// The node name and process id that the holder wrote to the lock file.
         holder: String,
     },
-    /// It holds something else.
+    /// The directory is not empty and is not a data directory.
     #[error(
         "{path} is not empty and not the data directory of a node; give --data-dir a new folder"
     )]
     Foreign {
-        /// Which directory.
+        /// The directory.
         path: PathBuf,
     },
-    /// It holds a log, but not the identity that wrote it.
+    /// The directory has a log but no identity file.
     #[error("{path} is missing, but there is a log beside it; restore the file from a copy")]
     NoIdentity {
-        /// Where the identity should be.
+        /// The path of the missing identity file.
         path: PathBuf,
     },
-    /// It belongs to a node of another name.
+    /// The directory belongs to a node with another name.
     #[error(
         "{path} is the data directory of node {holds}, not of {asked}; give this node its own \
          --data-dir, or leave --node-id away to go on as {holds}"
     )]
     Other {
-        /// Which directory.
+        /// The data directory.
         path: PathBuf,
-        /// Whose it is.
+        /// The node name stored in the directory.
         holds: String,
-        /// Who asked for it.
+        /// The requested node name.
         asked: String,
     },
     /// The identity cannot be used.
@@ -87,8 +87,8 @@ pub enum DirectoryError {
 }
 
 impl Directory {
-    /// Makes or opens the directory and locks it: for the node of this name, or else for the one
-    /// that lives there, which if it is new is called `otherwise`.
+    /// Creates or opens the directory and locks it. If `name` is given, it must match the stored
+    /// name. A new node without a `name` is called `otherwise`.
     pub(crate) fn open(
         path: &Path,
         name: Option<&str>,
@@ -116,8 +116,8 @@ impl Directory {
         };
         make(&log)?;
         sync(path)?;
-        // The name of the directory itself must outlive the loss of power too. A parent that this
-        // user may not read was made, and synced, by somebody else.
+        // The directory's own entry must survive a power loss too. If the parent is unreadable,
+        // another user created and fsynced it.
         if let Some(parent) = path.canonicalize().map_err(at(path))?.parent() {
             let _ = sync(parent);
         }
@@ -145,13 +145,13 @@ fn lock(path: &Path, name: &str) -> Result<File, DirectoryError> {
         }
     }
     let text = format!("node {name}, process {}\n", std::process::id());
-    // For people only: a full disk is no reason not to start.
+    // The text is only informational, so a full disk must not prevent startup.
     let _ =
         file.set_len(0).and_then(|()| file.rewind()).and_then(|()| file.write_all(text.as_bytes()));
     Ok(file)
 }
 
-/// What the holder of the lock wrote about itself. Best effort: it is for people.
+/// The lock holder's description of itself; best effort, for error messages.
 fn holder(file: &mut File) -> String {
     let mut text = String::new();
     match file.take(512).read_to_string(&mut text) {

@@ -1,4 +1,4 @@
-//! The only place that reads a clock.
+//! The system clock. No other code reads the time.
 
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
@@ -20,7 +20,7 @@ impl Clock {
         Self { start: Instant::now() }
     }
 
-    /// Both kinds of time, now.
+    /// The current monotonic and wall-clock time.
     #[expect(
         clippy::disallowed_methods,
         reason = "the shell reads the clock, here and nowhere else"
@@ -30,12 +30,12 @@ impl Clock {
         Now { mono: self.mono(), unix_ms: u64::try_from(unix.as_millis()).unwrap_or(u64::MAX) }
     }
 
-    /// Monotonic time, now.
+    /// The current monotonic time.
     pub(crate) fn mono(self) -> Mono {
         Mono(u64::try_from(self.start.elapsed().as_micros()).unwrap_or(u64::MAX))
     }
 
-    /// When `at` is, as the timers of the runtime count.
+    /// Converts `at` to an instant for Tokio's timers.
     pub(crate) fn instant(self, at: Mono) -> tokio::time::Instant {
         tokio::time::Instant::from_std(self.start + Duration::from_micros(at.0))
     }

@@ -1,15 +1,14 @@
-//! The open files of the process: clients must leave enough of them for the log.
+//! The file descriptor limit (`RLIMIT_NOFILE`): clients must leave enough descriptors for the log.
 //!
-//! A node that cannot open a segment cannot go on, and a connection costs one descriptor. So the
-//! limit of the process is raised as far as it goes, and the number of clients is bounded below it.
+//! A node that cannot open a segment must stop, and each connection costs one descriptor. So the
+//! soft limit is raised to the hard limit, and the number of clients is capped below it.
 
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
 use crate::limits::{CONNECTIONS_RESERVED, STRANGERS_MAX};
 use crate::server::data_dir::files::OPEN_MAX;
 
-/// Descriptors that are not for clients: segments, links to other nodes and those who may become
-/// such, listeners, runtimes.
+/// Descriptors reserved for segments, peer links and pending handshakes, listeners and runtimes.
 const RESERVE: usize = OPEN_MAX + 256 + STRANGERS_MAX + CONNECTIONS_RESERVED;
 
 /// Raises the limit of open files, and returns how many of `wanted` clients fit below it.

@@ -1,22 +1,22 @@
-//! How much of what a client does not read the kernel keeps beside us.
+//! `TCP_NOTSENT_LOWAT`: limits the unsent bytes that the kernel buffers for a slow client.
 //!
-//! By default that is up to 4 MiB a connection, which no budget of a node sees: a thousand clients
-//! that never read make the kernel run short of memory for all connections, and then it drops what
-//! honest clients send. Bytes that were sent and are not acknowledged yet do not count, so a long
-//! fast line is as fast as before. Source: tcp(7), `TCP_NOTSENT_LOWAT`.
+//! The default is up to 4 MiB per connection, outside the node's memory budget. A thousand clients
+//! that never read exhaust the kernel's TCP memory, and it then drops packets of well-behaved
+//! clients. Bytes that are sent but unacknowledged do not count, so throughput on a fast,
+//! high-latency link is unaffected. Source: tcp(7).
 
 use std::io;
 use std::net::TcpStream;
 
 use crate::limits::UNSENT_BYTES_MAX;
 
-/// Bounds what the kernel takes from us and cannot send yet.
+/// Limits the unsent bytes that the kernel accepts for this socket.
 #[cfg(target_os = "linux")]
 pub(in crate::server) fn bound(stream: &TcpStream) -> io::Result<()> {
     socket2::SockRef::from(stream).set_tcp_notsent_lowat(UNSENT_BYTES_MAX)
 }
 
-/// Other systems have no such bound for a socket, or none that is as good.
+/// Other systems have no equivalent socket option.
 #[cfg(not(target_os = "linux"))]
 pub(in crate::server) fn bound(_: &TcpStream) -> io::Result<()> {
     const _: u32 = UNSENT_BYTES_MAX;
@@ -30,7 +30,7 @@ mod tests {
 
     use super::*;
 
-    /// Bytes that a socket takes for a client that reads nothing and offers the smallest window.
+    /// The bytes a socket accepts for a client that never reads and offers a minimal window.
     fn taken(is_bounded: bool) -> usize {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let deaf =
@@ -47,7 +47,7 @@ mod tests {
         while let Ok(written) = stream.write(&zeros) {
             taken += written;
         }
-        // What was taken arrives all the same.
+        // All accepted bytes still arrive.
         drop(stream);
         let mut arrived = 0;
         let mut part = [0; 4_096];

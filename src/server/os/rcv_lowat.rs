@@ -1,46 +1,45 @@
-//! How much a client must have sent until the system wakes us for it.
+//! `SO_RCVLOWAT`: avoids waking a shard until a client has sent enough to act on.
 //!
-//! Whoever sends a large value byte by byte, or asks on and on and reads no answer, would wake its
-//! shard each time, and others would wait meanwhile. So the look at all connections says of each
-//! how many bytes there is nothing to do for, and the system lets them gather. What ends a
-//! connection wakes us all the same. Source: socket(7), `SO_RCVLOWAT`.
+//! A client that sends a large value byte by byte, or keeps sending without reading replies, would
+//! wake its shard each time and delay other clients. So the reaper sets each connection's low-water
+//! mark to the bytes needed for progress, and the kernel buffers input until then. A disconnect
+//! still wakes the shard. Source: socket(7).
 
 use std::cell::Cell;
 use std::io;
 
 use tokio::net::TcpStream;
 
-/// Most bytes that gather: for more the system would have to keep more of a connection than it does
-/// by default.
+/// The highest low-water mark. More would make the kernel enlarge the default receive buffer.
 const UNHEARD_BYTES_MAX: usize = 32 * 1024;
 
-/// Whether bytes of a client gather.
+/// Whether a socket's low-water mark is raised.
 #[derive(Debug, Default)]
 pub(in crate::server) struct Unheard {
     gathers: Cell<bool>,
 }
 
 impl Unheard {
-    /// Lets bytes gather if at least `awaited_bytes` must come before there is anything to do.
+    /// Raises the low-water mark if no progress is possible until `awaited_bytes` more arrive.
     pub(in crate::server) fn gather(&self, stream: &TcpStream, awaited_bytes: usize) {
         if awaited_bytes > 1 && !self.gathers.get() {
-            // Where the system refuses, every byte wakes us, as before.
+            // If the call fails, every byte still wakes the shard.
             self.gathers.set(wake_at(stream, awaited_bytes.min(UNHEARD_BYTES_MAX)).is_ok());
         }
     }
 
-    /// Whether they do.
+    /// Whether the mark is raised.
     pub(in crate::server) fn gathers(&self) -> bool {
         self.gathers.get()
     }
 
-    /// Every byte counts from now on.
+    /// Resets the mark to one byte.
     pub(in crate::server) fn end(&self, stream: &TcpStream) -> io::Result<()> {
         if self.gathers.take() { wake_at(stream, 1) } else { Ok(()) }
     }
 }
 
-/// Has the system wake us when so many bytes wait; at once, if they do.
+/// Sets the low-water mark. The socket becomes readable at once if that many bytes are buffered.
 #[cfg(target_os = "linux")]
 fn wake_at(stream: &TcpStream, bytes: usize) -> io::Result<()> {
     use std::os::fd::AsRawFd as _;
@@ -62,7 +61,7 @@ fn wake_at(stream: &TcpStream, bytes: usize) -> io::Result<()> {
     if result == 0 { Ok(()) } else { Err(io::Error::last_os_error()) }
 }
 
-/// Other systems are not known to wake us when the number falls to what waits already.
+/// Other systems are not known to signal readiness when the mark is lowered to what is buffered.
 #[cfg(not(target_os = "linux"))]
 fn wake_at(_: &TcpStream, _: usize) -> io::Result<()> {
     Err(io::ErrorKind::Unsupported.into())
@@ -85,7 +84,7 @@ mod tests {
             let (stream, _) = listener.accept().await.unwrap();
             let unheard = Unheard::default();
             unheard.gather(&stream, 100);
-            // Until it finds nothing, the runtime takes it that there is something.
+            // Tokio treats the socket as readable until a read would block.
             let read_all = || while stream.try_read(&mut [0; 200]).is_ok() {};
             let wakes = async || {
                 let wait = tokio::time::timeout(Duration::from_millis(100), stream.readable());

@@ -1,19 +1,17 @@
-//! Short turns on a processor that others want too.
+//! Short scheduler time slices for shard threads, to cut wake-up latency on a shared CPU.
 //!
-//! Where a program that computes runs on the processor of a shard, Linux lets it go on for a while
-//! after a request has woken the shard, even if another processor is free. Whoever asks for shorter
-//! turns has the same share of the time, and comes at once. Source: sched(7), `sched_setattr(2)`;
-//! Linux before 6.12 does not mind.
+//! If a CPU-bound process runs on a shard's CPU, Linux lets it continue for a while after a request
+//! wakes the shard, even if another CPU is idle. A thread with a shorter slice gets the same CPU
+//! share but preempts at once. Source: sched(7), `sched_setattr(2)`; Linux before 6.12 ignores it.
 
-/// How long a shard may run before others on its processor have their turn, in nanoseconds. Linux
-/// gives everybody else at least 700,000.
+/// A shard's time slice in nanoseconds. The Linux default is at least 700,000.
 #[cfg(target_os = "linux")]
 const SLICE_NS: u64 = 500_000;
 
-/// Asks for short turns of this thread. Where that is refused, all goes on as usual.
+/// Requests a short time slice for this thread. A failure is ignored.
 #[cfg(target_os = "linux")]
 pub(in crate::server) fn shorten() {
-    // Whoever runs the node in real time knows why.
+    // Leave a policy chosen by the operator, such as real-time, unchanged.
     let is_usual = |told: &libc::sched_attr| told.sched_policy == libc::SCHED_OTHER.cast_unsigned();
     let Some(mut attributes) = attributes().filter(is_usual) else { return };
     attributes.sched_runtime = SLICE_NS;
@@ -31,7 +29,7 @@ pub(in crate::server) fn shorten() {}
 #[cfg(target_os = "linux")]
 const THIS_THREAD: libc::pid_t = 0;
 
-/// How the system lets this thread run.
+/// This thread's scheduling attributes.
 #[cfg(target_os = "linux")]
 fn attributes() -> Option<libc::sched_attr> {
     let size = u32::try_from(size_of::<libc::sched_attr>()).expect("it has a few numbers");
@@ -60,7 +58,7 @@ mod tests {
     fn a_thread_that_asks_has_short_turns() {
         use super::*;
 
-        // Linux before 6.12 tells of none.
+        // Linux before 6.12 reports no time slice.
         let usual = attributes().unwrap();
         shorten();
         let expected = if usual.sched_runtime == 0 { 0 } else { SLICE_NS };

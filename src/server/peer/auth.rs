@@ -1,9 +1,8 @@
-//! The door between nodes: where they share a secret, nothing is said of this node, and nothing is
-//! read of another, before each has proven to the other that it holds it.
+//! Mutual peer authentication with the cluster secret.
 //!
-//! Whoever fails hears one fixed sentence, the same whatever went wrong. A connection that is not
-//! through the door holds no more than a few kilobytes, and not for longer than a greeting may
-//! take.
+//! If a secret is configured, no node information is sent or read until each side has proven that
+//! it holds the secret. Every failure gets the same fixed error message. An unauthenticated
+//! connection holds at most a few kilobytes, and only until the handshake timeout.
 
 use std::fmt;
 
@@ -22,18 +21,18 @@ const CODE_NO_PROOF: &str = "no_proof";
 /// This node was started without a secret, the other one with one.
 const CODE_NO_SECRET: &str = "no_secret";
 
-/// A connection that is not through the door.
+/// A connection that is not authenticated yet.
 pub(in crate::server) struct AuthStream<'a> {
     pub(in crate::server) control: &'a Control,
     pub(in crate::server) stream: &'a mut TcpStream,
     pub(in crate::server) received: &'a mut BytesMut,
 }
 
-/// Why a connection does not get through.
+/// Why authentication failed.
 #[derive(Debug)]
 pub(in crate::server) struct Closed {
     reason: String,
-    /// What the operator of this node is to read once.
+    /// The refusal to report once to this node's operator.
     pub(in crate::server) refusal: Option<Refusal>,
 }
 
@@ -43,7 +42,7 @@ impl fmt::Display for Closed {
     }
 }
 
-/// The dialler's way through: who answered, where there is a secret.
+/// Authenticates an outgoing connection. Returns the peer's claim, or `None` if there is no secret.
 pub(in crate::server) async fn prove_dialled(
     door: &mut AuthStream<'_>,
 ) -> Result<Option<Claim>, Closed> {
@@ -54,7 +53,7 @@ pub(in crate::server) async fn prove_dialled(
     door.prove(exchange).await.map(Some)
 }
 
-/// The way through of the node that was dialled: who dialled, where there is a secret.
+/// Authenticates an incoming connection. Returns the peer's claim, or `None` if there is no secret.
 pub(in crate::server) async fn prove_answering(
     door: &mut AuthStream<'_>,
 ) -> Result<Option<Claim>, Closed> {
@@ -69,19 +68,19 @@ pub(in crate::server) async fn prove_answering(
         let refusal = Frame::Refusal(no_proof());
         let mut out = BytesMut::new();
         peer::encode(&refusal, &mut out).expect("a refusal is short");
-        // Courtesy: this side closes in any case.
+        // Best effort: this side closes either way.
         let _ = door.stream.write_all(&out).await;
     }
     proven.map(Some)
 }
 
-/// What everybody hears who is not let in.
+/// The refusal for every failed authentication.
 fn no_proof() -> Refusal {
     let text = "the cluster secret was not proven; start both nodes with the same secret";
     Refusal { code: String::from(CODE_NO_PROOF), text: String::from(text) }
 }
 
-/// What a node with a secret hears from one without.
+/// The refusal that a node without a secret sends to one that has a secret.
 pub(in crate::server) fn no_secret() -> Refusal {
     let text = "this node was started without a cluster secret; give it that of the other nodes";
     Refusal { code: String::from(CODE_NO_SECRET), text: String::from(text) }

@@ -1,17 +1,17 @@
-//! Cuts the links between the nodes of one process, as a broken network would.
+//! Simulated network partitions between the nodes of one process.
 
 use std::collections::BTreeMap;
 
 use tokio::sync::watch;
 
-/// Which nodes of a local cluster can talk to one another. Clones share one state; nodes that
-/// were started with clones of one value obey it at once.
+/// Controls which nodes of a local cluster can reach each other. Clones share one state, and a
+/// change takes effect at once on all nodes started with them.
 #[derive(Clone, Debug)]
 pub struct LinkControl {
     groups: watch::Sender<Groups>,
 }
 
-/// The group of each node that was named; nodes that were not form one more group together.
+/// The partition group of each named node; all unnamed nodes form one more group.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Groups(BTreeMap<String, usize>);
 
@@ -22,8 +22,8 @@ impl Default for LinkControl {
 }
 
 impl LinkControl {
-    /// Cuts every link between nodes of different groups, given by node names. Nodes in none of
-    /// the groups stay connected with one another. Replaces the cut before.
+    /// Partitions the network into groups of node names, replacing any previous partition. Nodes in
+    /// none of the groups stay connected to each other.
     pub fn partition(&self, groups: &[Vec<String>]) {
         let members = groups
             .iter()
@@ -32,12 +32,12 @@ impl LinkControl {
         self.groups.send_replace(Groups(members.collect()));
     }
 
-    /// Lets every node talk to every other again.
+    /// Heals the partition, so that all nodes can reach each other again.
     pub fn heal(&self) {
         self.groups.send_replace(Groups::default());
     }
 
-    /// The state as it changes.
+    /// Subscribes to changes of the partition.
     pub(crate) fn watch(&self) -> watch::Receiver<Groups> {
         self.groups.subscribe()
     }

@@ -1,8 +1,8 @@
-//! Who came to the port for nodes and has not said yet, or not proven, which node it is.
+//! Admission control for connections to the cluster port that have not finished the handshake.
 //!
-//! Each has a few seconds for its greeting, and there is room for so many at a time. One more
-//! pushes out the oldest of the address that holds most places: whoever opens connections and is
-//! silent loses them first, and a node, whose greeting takes some milliseconds, gets in.
+//! Each has a few seconds for its handshake, and their number is limited. At the limit, a new one
+//! evicts the oldest connection of the address that has the most. So a flood of silent connections
+//! evicts its own first, and a real node, whose handshake takes milliseconds, still gets in.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -13,7 +13,7 @@ use tokio::sync::Notify;
 use crate::limits::STRANGERS_MAX;
 use crate::server::client::per_address::Origin;
 
-/// Those who are here, by number: the smaller, the older.
+/// The pending connections, numbered in order of arrival.
 #[derive(Debug, Default)]
 pub(in crate::server) struct PendingPeers {
     places: RefCell<BTreeMap<u64, Permit>>,
@@ -26,7 +26,7 @@ struct Permit {
     pushed_out: Rc<Notify>,
 }
 
-/// A place, which is given back when this is dropped.
+/// The permit of a pending connection, released on drop.
 #[derive(Debug)]
 pub(in crate::server) struct Stranger {
     strangers: Rc<PendingPeers>,
@@ -35,7 +35,7 @@ pub(in crate::server) struct Stranger {
 }
 
 impl PendingPeers {
-    /// A place for one more. Returns too whether another one lost its place for that.
+    /// Admits a connection. Also returns whether another one was evicted to make room.
     pub(in crate::server) fn enter(self: &Rc<Self>, origin: Origin) -> (Stranger, bool) {
         let mut places = self.places.borrow_mut();
         let is_full = places.len() >= STRANGERS_MAX;
@@ -54,7 +54,7 @@ impl PendingPeers {
 }
 
 impl Stranger {
-    /// Waits until another one needs the place.
+    /// Waits until this connection is evicted.
     pub(in crate::server) async fn pushed_out(&self) {
         self.pushed_out.notified().await;
     }
@@ -66,7 +66,7 @@ impl Drop for Stranger {
     }
 }
 
-/// The oldest of those whose address holds most places.
+/// The oldest connection of the address that has the most.
 fn oldest_of_most(places: &BTreeMap<u64, Permit>) -> Option<u64> {
     let mut held: BTreeMap<Origin, usize> = BTreeMap::new();
     for permit in places.values() {
@@ -117,7 +117,7 @@ mod tests {
         let mut here: Vec<Stranger> =
             (0..STRANGERS_MAX).map(|_| strangers.enter(origin("10.0.0.1")).0).collect();
         here.push(strangers.enter(origin("10.0.0.1")).0);
-        // The first has lost its place already.
+        // The first was already evicted.
         drop(here.remove(0));
         assert_eq!(strangers.places.borrow().len(), STRANGERS_MAX);
         drop(here);

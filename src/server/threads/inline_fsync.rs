@@ -1,48 +1,46 @@
-//! When a shard waits for the sync of its writes itself.
+//! Inline fsync: decides when a shard fsyncs its own writes instead of using the log thread.
 //!
-//! To hand a group to the log thread costs a wake-up each way, and on two processors, which the
-//! clients may want too, that is a fifth of a durable write. But a shard that waits for the disk
-//! serves nobody. So it does that only while all whom it could serve wait for the same disk: it is
-//! the only shard of a node that is alone, and has been asked for nothing but writes for a while.
-//!
-//! The price: the first read after such a while waits for the syncs of one turn, however long they
-//! take.
+//! Handing a group to the log thread costs a wake-up each way. On two cores shared with the
+//! clients, that is a fifth of a durable write. But a shard blocked in fsync serves no requests, so
+//! it blocks only when all its clients would wait for the same disk anyway: it is the only shard of
+//! a single-node cluster, and has received only writes for a while. The cost is that the first read
+//! after such a period waits for one turn's fsyncs, however long they take.
 
 use std::cell::Cell;
 
 use crate::time::Mono;
 
-/// For so long after a read more of them are expected, in milliseconds.
+/// How long a read disables inline fsync, in milliseconds.
 const READS_EXPECTED_MS: u64 = 100;
-/// Behind a larger batch the shard has work, which it could do while the log thread syncs.
+/// A larger batch means that the shard has work it could overlap with the log thread's fsync.
 const BATCH_BYTES_MAX: usize = 16 * 1024;
-/// After a sync that took longer, in microseconds, the wake-ups do not count beside the next.
+/// If the last fsync took longer than this many microseconds, the wake-ups are negligible.
 const SYNC_US_MAX: u64 = 1_000;
 
-/// What a shard remembers for that.
+/// A shard's state for this decision.
 #[derive(Debug, Default)]
 pub(in crate::server) struct SelfSync {
     reads_expected_until: Cell<Mono>,
 }
 
-/// What else it depends on.
+/// The other inputs to the decision.
 #[derive(Clone, Copy, Debug)]
 pub(in crate::server) struct Occasion {
-    /// Other shards of this node, and other nodes.
+    /// The number of other shards on this node, plus other nodes.
     pub(in crate::server) others: usize,
     /// Bytes of the batch.
     pub(in crate::server) bytes: usize,
-    /// How long the last sync of the log took, in microseconds.
+    /// The duration of the last log fsync, in microseconds.
     pub(in crate::server) sync_us: u64,
 }
 
 impl SelfSync {
-    /// The shard was asked for something that is no write.
+    /// Records a request that is not a write.
     pub(in crate::server) fn on_read(&self, now: Mono) {
         self.reads_expected_until.set(now.plus_ms(READS_EXPECTED_MS));
     }
 
-    /// Whether the shard may wait for the sync of a batch.
+    /// Whether the shard may fsync this batch inline.
     pub(in crate::server) fn allows(&self, now: Mono, occasion: Occasion) -> bool {
         occasion.others == 0
             && occasion.bytes <= BATCH_BYTES_MAX

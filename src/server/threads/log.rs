@@ -1,18 +1,20 @@
-//! The log thread: one writer and one sync for all shards and the control plane.
+//! The log thread: group commit, with one write and one fsync for all shards and the control plane.
 //!
-//! It takes everything that waits, lets the log write and sync it as one group, and meanwhile more
-//! gathers: so groups grow with the load.
+//! It takes everything queued and writes and fsyncs it as one group. More puts queue up meanwhile,
+//! so groups grow with the load.
 //!
-//! Clients that are answered together come back together. If the first of them were synced alone,
-//! the others would wait for that, and two halves would take turns with twice the syncs. So after a
-//! group the thread waits for nearly as many puts as the largest ones of late had, but not for
-//! long. The last group alone would not do: where a node leads some writes and is sent others,
-//! large and small ones take turns.
+//! Clients that are answered together send their next requests together. If the first were fsynced
+//! alone, the rest would wait for that fsync, and the two halves would alternate with twice the
+//! fsyncs. So after a group the thread briefly waits for nearly as many puts as the largest recent
+//! groups had (a commit delay). The last group alone is a poor estimate: when a node coordinates
+//! some writes and replicates others, large and small groups alternate.
 //!
-//! Where a write is acknowledged before it is synced, to hand it over costs more than the write: a
-//! wake-up each way. So a shard then drives the log itself, if nobody else does and nothing waits.
-//! Elsewhere it does so only where it [may wait for the sync](super::inline_fsync).
-//! Invariant: only who holds the log takes letters, so the batches of a shard keep their order.
+//! If writes are acknowledged before the fsync, the hand-over (a wake-up each way) costs more than
+//! the write. A shard then drives the log itself, provided the log is free and nothing is queued.
+//! With `always` it does so only if it [may fsync inline](super::inline_fsync).
+//!
+//! Invariant: only the thread that holds the log takes queued messages, so each shard's batches
+//! stay in order.
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::mpsc::{self, Receiver, Sender};
@@ -30,46 +32,46 @@ use crate::server::shared::Shared;
 use crate::shard::{Seq, ShardId};
 use crate::store::{DiskOp, Event, IoId, Log, LogBatch, LogConfig, LogError, Recovered};
 
-/// The next group is begun when this part of the largest ones has come, in percent: some clients
-/// may have gone, and a steady stream must not make groups grow by itself.
+/// The next group starts at this percentage of the largest recent group. It is below 100 because
+/// clients may have left, and a steady stream must not make groups keep growing.
 const GATHERED_PERCENT: usize = 90;
-/// What a large group still counts after each later one, in percent.
+/// The decay of the largest recent group size after each later group, in percent.
 const REMEMBERED_PERCENT: usize = 97;
-/// How long others are waited for, at most: so many times as long as the last group took, ...
+/// The maximum commit delay, as a multiple of the last group's duration.
 const GATHERING_TIMES: u32 = 2;
-/// ... and so many more for each other replica, through whose log they come back, ...
+/// Added to that multiple for each other replica, because clients also wait for its log.
 const GATHERING_TIMES_A_REPLICA: u32 = 3;
-/// ... but no longer than clients in the same data centre need to come back.
+/// The absolute cap on the commit delay: a client's round trip within one data centre.
 const GATHERING_MAX: Duration = Duration::from_millis(1);
 
-/// What waits for the log thread.
+/// The log thread's mailbox.
 #[derive(Debug, Default)]
 pub(crate) struct LogQueue {
     waiting: Mutex<Waiting>,
     bell: Condvar,
-    /// The thread has ended: nobody reads what is posted. Read and set under the lock.
+    /// The thread has exited, so posted messages are dropped. Read and set under the lock.
     is_closed: AtomicBool,
-    /// How long the last sync of the log took, in microseconds.
+    /// The duration of the last log fsync, in microseconds.
     sync_us: AtomicU64,
-    /// The log, while its thread runs. Locked before `waiting` where both are.
+    /// The log, while its thread runs. Lock order: `seat` before `waiting`.
     seat: Mutex<Option<LogSeat>>,
 }
 
 #[derive(Debug, Default)]
 struct Waiting {
     letters: Vec<LogMail>,
-    /// Puts in them.
+    /// The number of puts in `letters`.
     puts: usize,
-    /// Puts that the thread waits for; 0 = any letter will do.
+    /// The number of puts that the thread is waiting for; 0 = any message wakes it.
     wanted: usize,
-    /// The thread is to look, whether there are letters or not.
+    /// The thread must wake even if there are no messages.
     is_rung: bool,
 }
 
-/// How many puts the next group is worth waiting for.
+/// Estimates how many puts to wait for before the next group.
 #[derive(Debug, Default)]
 struct Expected {
-    /// Puts of the largest groups of late, in hundredths.
+    /// The decaying maximum of recent group sizes, in hundredths of a put.
     largest: usize,
 }
 
@@ -78,7 +80,7 @@ pub(in crate::server) enum LogMail {
     Batch(ShardId, LogBatch),
     Control(Vec<(Seq, ControlRecord)>),
     Done(IoId, DiskResult),
-    /// Tell when everything before this is durable.
+    /// Signals when everything queued before this is durable.
     Finish(Sender<()>),
 }
 
@@ -87,8 +89,7 @@ impl Waiting {
         !self.letters.is_empty() && self.puts >= self.wanted
     }
 
-    /// Takes in a letter with so many puts. Returns whether it is the one that the thread waits
-    /// for.
+    /// Queues a message that holds `puts` puts. Returns whether to wake the thread.
     fn add(&mut self, letter: LogMail, puts: usize) -> bool {
         let was_enough = self.is_enough();
         self.letters.push(letter);
@@ -96,7 +97,7 @@ impl Waiting {
         !was_enough && self.is_enough()
     }
 
-    /// Takes all letters out, and returns how many puts they hold.
+    /// Takes all messages, and returns how many puts they hold.
     fn take(&mut self, letters: &mut Vec<LogMail>) -> usize {
         letters.append(&mut self.letters);
         std::mem::take(&mut self.puts)
@@ -104,8 +105,8 @@ impl Waiting {
 }
 
 impl Expected {
-    /// Takes note of a group of so many puts, and returns those of the next. Nobody is waited for
-    /// after a single one: it may be of the only client.
+    /// Records a group of `puts` puts, and returns how many to wait for next. There is no wait
+    /// after a single put, which may come from the only client.
     fn after(&mut self, puts: usize) -> usize {
         self.largest = (100 * puts).max(self.largest * REMEMBERED_PERCENT / 100);
         if puts > 1 { self.largest * GATHERED_PERCENT / 10_000 } else { 0 }
@@ -113,7 +114,7 @@ impl Expected {
 }
 
 impl LogQueue {
-    /// The puts of one turn of a shard, which may wait for their sync or not.
+    /// Submits one turn's puts. `may_sync` allows the calling shard to fsync them inline.
     pub(crate) fn put(&self, shared: &Shared, shard: ShardId, batch: LogBatch, may_sync: bool) {
         let may_write = may_sync || shared.config.durability != Durability::Always;
         let left = if may_write { self.write(shared, shard, batch) } else { Some(batch) };
@@ -122,8 +123,8 @@ impl LogQueue {
         }
     }
 
-    /// Writes a batch here and now. Gives it back where somebody else holds the log, or something
-    /// waits for it already.
+    /// Writes a batch on the calling thread. Returns it unwritten if another thread holds the log
+    /// or messages are already queued.
     fn write(&self, shared: &Shared, shard: ShardId, batch: LogBatch) -> Option<LogBatch> {
         let Ok(mut seat) = self.seat.try_lock() else { return Some(batch) };
         let Some(seat) = seat.as_mut() else { return Some(batch) };
@@ -136,29 +137,30 @@ impl LogQueue {
         None
     }
 
-    /// How long the last sync of the log took, in microseconds.
+    /// The duration of the last log fsync, in microseconds.
     pub(crate) fn sync_us(&self) -> u64 {
         self.sync_us.load(Ordering::Relaxed)
     }
 
-    /// Takes note of how long a sync took.
+    /// Records the duration of an fsync.
     pub(in crate::server) fn note_sync(&self, took_us: u64) {
         self.sync_us.store(took_us, Ordering::Relaxed);
     }
 
-    /// Records of the control plane, in order.
+    /// Queues control plane records, in order.
     pub(crate) fn put_control(&self, records: Vec<(Seq, ControlRecord)>) {
         self.post(LogMail::Control(records));
     }
 
-    /// Something is sent once everything before this is durable and the log is at rest.
+    /// Returns a receiver that is signalled once everything queued so far is fsynced and the log is
+    /// idle.
     pub(crate) fn finish(&self) -> Receiver<()> {
         let (sender, receiver) = mpsc::channel();
         self.post(LogMail::Finish(sender));
         receiver
     }
 
-    /// Wakes the thread, to look at the log, or to see that the node has ended.
+    /// Wakes the thread to drive the log, or to notice that the node has stopped.
     pub(crate) fn wake(&self) {
         self.waiting().is_rung = true;
         self.bell.notify_one();
@@ -169,7 +171,7 @@ impl LogQueue {
         let rings = {
             let mut waiting = self.waiting();
             if self.is_closed.load(Ordering::Relaxed) {
-                // Dropping it tells whoever waits for an answer that none will come.
+                // Dropping the message disconnects any receiver that waits for its reply.
                 return;
             }
             waiting.add(letter, puts)
@@ -179,7 +181,7 @@ impl LogQueue {
         }
     }
 
-    /// The thread ends: whoever waits for it hears of that.
+    /// Closes the queue when the thread exits, which disconnects all waiters.
     fn close(&self) {
         if let Some(seat) = self.seat().take() {
             seat.leave();
@@ -189,7 +191,7 @@ impl LogQueue {
         waiting.letters.clear();
     }
 
-    /// Blocks until so many puts wait, the bell was rung, or the patience is over.
+    /// Blocks until `puts` puts are queued, the thread is woken, or the timeout passes.
     fn gather(&self, puts: usize, patience: Duration) {
         let mut waiting = self.waiting();
         waiting.wanted = puts;
@@ -198,8 +200,8 @@ impl LogQueue {
         waited.unwrap_or_else(PoisonError::into_inner).0.wanted = 0;
     }
 
-    /// Blocks until something waits, the bell was rung, the patience is over, or the node has
-    /// ended.
+    /// Blocks until a message is queued, the thread is woken, the timeout passes, or the node
+    /// stops.
     fn wait(&self, shared: &Shared, patience: Option<Duration>) {
         let mut waiting = self.waiting();
         while waiting.letters.is_empty() && !waiting.is_rung && !shared.has_ended() {
@@ -223,11 +225,11 @@ impl LogQueue {
     }
 }
 
-/// A log that has read what its files hold.
+/// A log that has finished recovery.
 pub(crate) struct OpenLog {
     log: Log,
     disk: LogDisk,
-    /// What it found.
+    /// The recovered state.
     pub(crate) recovered: Recovered,
 }
 
@@ -264,7 +266,7 @@ impl OpenLog {
         self.disk.files()
     }
 
-    /// Takes out what was found.
+    /// Takes the recovered state.
     pub(crate) fn take_recovered(&mut self) -> Recovered {
         std::mem::take(&mut self.recovered)
     }
@@ -296,14 +298,14 @@ pub(crate) fn run(shared: &Arc<Shared>, open: OpenLog, elsewhere: Sender<(IoId, 
     shared.log.close();
 }
 
-/// Members of a row but one.
+/// The size of a replica set, minus one.
 fn other_replicas(shared: &Shared) -> u32 {
     let view = shared.view.borrow();
     let row = view.layout.as_ref().map_or(1, |layout| layout.row(PartitionId(0)).len());
     u32::try_from(row.saturating_sub(1)).expect("rows are short")
 }
 
-/// Does the slow work of the log until the node ends. Blocks.
+/// Runs the log's slow maintenance I/O until the node stops. Blocks.
 pub(crate) fn run_elsewhere(
     shared: &Arc<Shared>,
     files: &Files,
@@ -341,8 +343,8 @@ mod tests {
         assert_eq!(waiting.take(&mut Vec::new()), 4);
     }
 
-    /// By the last group alone, a small one was followed by one that did not wait, and three nodes
-    /// made half as many syncs more.
+    /// Regression: judged by the last group alone, a small group disabled the next delay, and three
+    /// nodes made 50 % more fsyncs.
     #[test]
     fn a_large_group_is_expected_again_after_a_small_one_but_not_for_ever() {
         let mut expected = Expected::default();
@@ -351,8 +353,8 @@ mod tests {
         assert_eq!(later.last(), Some(&9));
     }
 
-    /// A node that refused its cluster took half a minute to end: it waited for a log thread that
-    /// had ended between its question and the answer.
+    /// Regression: a node that refused its cluster took half a minute to exit, waiting for a log
+    /// thread that had exited between the request and the reply.
     #[test]
     fn whoever_waits_for_a_log_that_has_ended_hears_of_it_at_once() {
         let queue = LogQueue::default();

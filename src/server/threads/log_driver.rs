@@ -1,9 +1,10 @@
-//! The log with its disk, as whoever holds it drives it: the log thread, or a shard.
+//! The log driver: runs the log's disk operations on the thread that holds the log, which is the
+//! log thread or a shard.
 //!
-//! What clients wait for is done at once; slow work on other files (segments being prepared,
-//! compaction) goes to a thread of its own. Where replies do not wait for syncs, a shard does not
-//! either: it leaves them to the log thread. Elsewhere it comes only if it
-//! [may wait](super::inline_fsync), and then does all that are due.
+//! Operations that clients wait for run immediately. Slow maintenance I/O (segment preallocation,
+//! compaction) goes to a separate thread. If replies do not wait for fsyncs, a shard leaves the
+//! fsyncs to the log thread. Otherwise a shard drives the log only if it [may
+//! block](super::inline_fsync), and then runs all due fsyncs.
 
 use std::collections::VecDeque;
 use std::sync::PoisonError;
@@ -22,8 +23,8 @@ use crate::shard::ShardId;
 use crate::store::{Disk, DiskOp, Event, FileName, IoId, Log, LogBatch};
 use crate::time::Mono;
 
-/// While the log is busy its status is shown this often, in milliseconds: it is a sum over all
-/// segments.
+/// The status refresh interval while the log is busy, in milliseconds. The status is a sum over all
+/// segments, so it is not recomputed for every group.
 const STATUS_MS: u64 = 20;
 
 /// The disk of the log.
@@ -31,9 +32,9 @@ const STATUS_MS: u64 = 20;
 pub(in crate::server) struct LogDisk {
     files: Files,
     pub(in crate::server) done: VecDeque<(IoId, DiskResult)>,
-    /// Where everything else goes; `None` = it is done at once too.
+    /// The queue of the maintenance I/O thread; `None` = run all operations immediately.
     elsewhere: Option<Sender<(IoId, DiskOp)>>,
-    /// Syncs that are due, and wait for somebody who may wait for them.
+    /// Due fsyncs, deferred until a thread that may block drives the log.
     syncs: Vec<(IoId, DiskOp)>,
 }
 
@@ -42,28 +43,27 @@ pub(in crate::server) struct LogDisk {
 pub(in crate::server) struct LogSeat {
     log: Log,
     disk: LogDisk,
-    /// Who waits until the log is at rest.
+    /// Waiters to signal once the log is idle and fsynced.
     finishing: Vec<Sender<()>>,
-    /// When the log thread looks again by itself; `None` = when its bell rings.
+    /// The log thread's next timer; `None` = it sleeps until it is woken.
     next_look: Option<Mono>,
-    /// When the status is shown again.
+    /// When the status is next published.
     status_due: Mono,
-    /// How soon the next segment is needed, as the files were told.
+    /// The urgency of the next segment, as last passed to the files.
     need_percent: u8,
 }
 
 impl LogDisk {
-    /// A disk that does everything at once.
+    /// A disk that runs every operation immediately.
     pub(in crate::server) fn new(files: Files) -> Self {
         Self { files, done: VecDeque::new(), elsewhere: None, syncs: Vec::new() }
     }
 
-    /// Its files.
     pub(in crate::server) fn files(&self) -> Files {
         self.files.clone()
     }
 
-    /// Does the syncs that are due.
+    /// Runs the due fsyncs.
     fn sync(&mut self, shared: &Shared) {
         for (id, sync) in self.syncs.drain(..) {
             let began = shared.clock.mono();
@@ -76,7 +76,7 @@ impl LogDisk {
 impl Disk for LogDisk {
     fn submit(&mut self, id: IoId, op: DiskOp) {
         let urgent = match &op {
-            // Only what is appended to is written under this name, the first time too.
+            // Only the active segment is written under this name; new files have a temporary one.
             DiskOp::Write { file, .. } | DiskOp::Sync { file } => {
                 matches!(file, FileName::Segment(_))
             }
@@ -101,7 +101,7 @@ impl Disk for LogDisk {
 }
 
 impl LogSeat {
-    /// A log that is open, and the thread that does its slow work.
+    /// Wraps a recovered log; `elsewhere` feeds the maintenance I/O thread.
     pub(in crate::server) fn new(
         log: Log,
         mut disk: LogDisk,
@@ -112,8 +112,8 @@ impl LogSeat {
         Self { log, disk, finishing, next_look, status_due, need_percent: 100 }
     }
 
-    /// Gives the log what came for it, the oldest first, and does what can be done now, syncs too.
-    /// Returns whether the node goes on.
+    /// Hands the queued messages to the log in order, and runs all ready operations, including
+    /// fsyncs. Returns false after a fatal error.
     pub(in crate::server) fn drive(&mut self, shared: &Shared, letters: &mut Vec<LogMail>) -> bool {
         self.disk.sync(shared);
         for letter in letters.drain(..) {
@@ -138,8 +138,8 @@ impl LogSeat {
         goes_on
     }
 
-    /// Lets a shard write its batch. Returns whether the log thread has something to do now that
-    /// it does not know of.
+    /// Writes a shard's batch on the shard's thread. Returns whether the log thread must be woken
+    /// for new work.
     pub(in crate::server) fn drive_for(
         &mut self,
         shared: &Shared,
@@ -147,7 +147,7 @@ impl LogSeat {
         batch: LogBatch,
     ) -> bool {
         self.log.hand(shard, batch);
-        // A node that cannot go on says so to all of its threads.
+        // The result can be ignored: a fatal error stops all threads.
         self.advance(shared, shared.config.durability == Durability::Always);
         self.show(shared, false);
         let due = self.log.deadline();
@@ -158,18 +158,19 @@ impl LogSeat {
         is_sooner || !self.disk.syncs.is_empty() || !self.finishing.is_empty()
     }
 
-    /// For how long the log thread may sleep; `None` = until its bell rings.
+    /// How long the log thread may sleep; `None` = until it is woken.
     pub(in crate::server) fn patience(&mut self, clock: Clock) -> Option<Duration> {
         self.next_look = self.log.deadline();
         self.next_look.map(|at| Duration::from_micros(at.0.saturating_sub(clock.mono().0)))
     }
 
-    /// The log thread ends, and waits for nobody: what is being made is finished at once.
+    /// Called when the log thread exits: lifts the throttle, so a file being created finishes at
+    /// once.
     pub(in crate::server) fn leave(self) {
         self.disk.files.need(100);
     }
 
-    /// Shows the status, now or when it is time.
+    /// Publishes the status if it is due or `now` is set.
     fn show(&mut self, shared: &Shared, now: bool) {
         let mono = shared.clock.mono();
         if now || mono >= self.status_due {
@@ -178,11 +179,11 @@ impl LogSeat {
         }
     }
 
-    /// Does what can be done at once, with the syncs or without, and hands out what follows.
+    /// Runs all ready operations, fsyncs only if `may_sync`, and delivers the resulting events.
     fn advance(&mut self, shared: &Shared, may_sync: bool) -> bool {
         loop {
             if !self.finishing.is_empty() {
-                // Who stops in order leaves nothing to the memory of the system.
+                // A graceful shutdown leaves nothing in the page cache only.
                 self.log.flush();
             }
             self.log.pump(shared.clock.now(), &mut self.disk);
@@ -195,7 +196,7 @@ impl LogSeat {
             let Some((id, result)) = self.disk.done.pop_front() else { break };
             self.log.on_io(shared.clock.now(), id, result);
         }
-        // Whoever waits for the end waits for the segment too.
+        // Shutdown waits for the segment being prepared, so it is urgent.
         let need = if self.finishing.is_empty() { self.log.need_percent() } else { 100 };
         if need != self.need_percent {
             self.need_percent = need;
@@ -205,7 +206,7 @@ impl LogSeat {
     }
 }
 
-/// Hands out what the log tells; returns whether the node goes on.
+/// Delivers the log's events; returns false after a fatal error.
 fn deliver(shared: &Shared, log: &mut Log) -> bool {
     let events = log.take_events();
     if events.is_empty() {
@@ -232,7 +233,7 @@ fn deliver(shared: &Shared, log: &mut Log) -> bool {
     true
 }
 
-/// Lets others see what the log holds and has done.
+/// Publishes the log's status and the memory gauges.
 fn show(shared: &Shared, log: &Log) {
     let status = log.status();
     let figure = |bytes: usize| u64::try_from(bytes).unwrap_or(u64::MAX);

@@ -1,14 +1,14 @@
-//! What other threads tell one thread: a queue under a mutex and a bell.
+//! A thread's mailbox: a multi-producer, single-consumer queue made of a mutex and a notifier.
 //!
-//! Measured beside channels and eventfd, the plainest queue did as well as any: what pays is to
-//! take everything that waits at once.
+//! In benchmarks it did as well as channels and eventfd. The gain comes from draining all queued
+//! messages at once.
 
 use std::pin::pin;
 use std::sync::{Mutex, PoisonError};
 
 use tokio::sync::Notify;
 
-/// A queue with one reader, who sleeps until the bell rings.
+/// A queue with a single reader, which sleeps until it is notified.
 #[derive(Debug)]
 pub(crate) struct Mailbox<T> {
     waiting: Mutex<Waiting<T>>,
@@ -30,8 +30,8 @@ impl<T> Default for Mailbox<T> {
 }
 
 impl<T> Mailbox<T> {
-    /// Adds a letter and wakes the reader. `weight` is what it counts against a bound, in whatever
-    /// unit the bound is.
+    /// Queues a message and wakes the reader. `weight` counts against the backpressure limit, in
+    /// that limit's unit.
     pub(crate) fn post(&self, letter: T, weight: usize) {
         let first = {
             let mut waiting = self.waiting.lock().unwrap_or_else(PoisonError::into_inner);
@@ -39,23 +39,23 @@ impl<T> Mailbox<T> {
             waiting.weight += weight;
             waiting.letters.len() == 1
         };
-        // Whoever found the queue empty wakes the reader, who then takes the letters of all.
+        // Only the first message wakes the reader, which then takes them all.
         if first {
             self.bell.notify_one();
         }
     }
 
-    /// Wakes the reader without a letter.
+    /// Wakes the reader without a message.
     pub(crate) fn ring(&self) {
         self.bell.notify_one();
     }
 
-    /// Waits until the bell rings, or has rung since the last time.
+    /// Waits for a wake-up, or returns at once if one arrived since the last call.
     pub(crate) async fn rung(&self) {
         self.bell.notified().await;
     }
 
-    /// Moves every letter to the end of `letters`, in order.
+    /// Moves all queued messages to the end of `letters`, in order.
     pub(crate) fn take(&self, letters: &mut Vec<T>) {
         {
             let mut waiting = self.waiting.lock().unwrap_or_else(PoisonError::into_inner);
@@ -65,7 +65,7 @@ impl<T> Mailbox<T> {
         self.taken.notify_waiters();
     }
 
-    /// Waits until the letters that wait weigh less than `bound`.
+    /// Waits until the queued messages weigh less than `bound`.
     pub(crate) async fn room(&self, bound: usize) {
         loop {
             let mut taken = pin!(self.taken.notified());

@@ -1,7 +1,7 @@
-//! The reader threads: cold records come from the disk here, so that no shard waits for one.
+//! The reader threads, which fetch cold records from disk so that shards never block on a read.
 //!
-//! What is not in the cache of a shard is often in that of the system. A short record of those the
-//! shard reads by itself, which costs less than to ask somebody else for it, twice.
+//! A record missing from a shard's cache is often in the page cache. The shard reads such a record
+//! itself if it is small, which is cheaper than two thread hand-overs.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::{Arc, Condvar, Mutex, OnceLock, PoisonError};
@@ -18,12 +18,13 @@ use crate::store::{DiskDone, DiskOp, ReadRequest};
 /// them waits.
 pub(crate) const READERS: usize = 2;
 
-/// Bytes that lie read in the mailbox of one shard before no more are read for it: a shard that is
-/// slower than the disk must not find all of it in memory. It is also what one turn of a shard may
-/// find there and answer at once, while others wait: copying it takes about a millisecond.
+/// Reads for a shard pause while this many fetched bytes wait in its mailbox, so that a shard
+/// slower than the disk cannot fill memory. It also bounds what one turn answers at once while
+/// other clients wait: copying this much takes about a millisecond.
 const FETCHED_BYTES_MAX: usize = 2 * 1024 * 1024;
 
-/// Longest record that a shard reads by itself, in bytes: it may do so for a whole turn of inputs.
+/// The largest record that a shard reads itself, in bytes. It is small because a shard may do so
+/// for every input of a turn.
 const READ_NOW_BYTES_MAX: u32 = 8 * 1024;
 
 /// Reads that wait for a thread.
@@ -42,19 +43,19 @@ struct Waiting {
 }
 
 impl Readers {
-    /// Shards may read from these files from now on.
+    /// Enables direct reads by shards from these files.
     pub(crate) fn open(&self, files: Files) {
         assert!(self.files.set(files).is_ok(), "a log is opened once");
     }
 
-    /// The record, if it is short and the system has it in memory.
+    /// Reads the record without blocking, if it is small and in the page cache.
     pub(crate) fn read_now(&self, request: &ReadRequest) -> Option<Bytes> {
         let &ReadRequest { file, offset, length, .. } = request;
         let files = self.files.get().filter(|_| length <= READ_NOW_BYTES_MAX)?;
         files.read_now(file, offset, length)
     }
 
-    /// Asks for a record; the answer goes to the mailbox of the shard.
+    /// Queues a read; the result goes to the shard's mailbox.
     pub(crate) fn read(&self, shard: ShardId, request: ReadRequest) {
         let mut waiting = self.waiting.lock().unwrap_or_else(PoisonError::into_inner);
         waiting.reads.push_back((shard, request));
@@ -62,7 +63,7 @@ impl Readers {
         self.bell.notify_one();
     }
 
-    /// The shard has taken so many bytes out of its mailbox.
+    /// Records that the shard took `bytes` fetched bytes from its mailbox.
     pub(crate) fn taken(&self, shard: ShardId, bytes: usize) {
         let mut waiting = self.waiting.lock().unwrap_or_else(PoisonError::into_inner);
         let fetched = waiting.fetched.entry(shard).or_default();
@@ -80,7 +81,7 @@ impl Readers {
         *waiting.fetched.entry(shard).or_default() += bytes;
     }
 
-    /// Wakes every reader, to see that the node has ended.
+    /// Wakes every reader so that it notices that the node has stopped.
     pub(crate) fn wake(&self) {
         drop(self.waiting.lock().unwrap_or_else(PoisonError::into_inner));
         self.bell.notify_all();

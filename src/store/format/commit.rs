@@ -1,8 +1,8 @@
-//! Commits: the end of a sync group, which names every record of it.
+//! Commit records: each one ends a commit group and lists every record in it.
 //!
-//! So what is lost of a group has a name: its key, and what the clock of its partition gained by
-//! it. Contexts are stored without what the clock covers; a clock that forgot an event would make
-//! those of other keys say too little.
+//! The list identifies a lost record: its key, and the dots it added to its partition's clock. The
+//! dots matter because contexts are stored without the events that the clock covers. If the clock
+//! forgot an event, the contexts of other keys would be incomplete.
 
 use std::ops::AddAssign;
 
@@ -13,23 +13,19 @@ use super::record::{HEADER_BYTES, Header, Kind, body_end, encode, key_range, rea
 use crate::causality::Dots;
 use crate::hash::{PartitionId, Token};
 
-/// Bytes of one name in a Commit, without the dots that follow where it is that of a key.
+/// The size of one entry in a Commit, excluding the dots that follow for a key's record.
 const NAME_BYTES: usize = 20;
 
-/// The name of a record in the Commit of its group.
+/// A Commit's entry for one record of its group.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(in crate::store) struct Name {
-    /// Its number in the log.
     pub(in crate::store) lsn: u64,
-    /// Token of the key.
     pub(in crate::store) token: Token,
-    /// Its partition.
     pub(in crate::store) partition: PartitionId,
-    /// What it is.
     pub(in crate::store) kind: Kind,
     /// Slot of a control record.
     pub(in crate::store) slot: u8,
-    /// What the clock of the partition gained by it.
+    /// The dots that the record added to its partition's clock.
     pub(in crate::store) dots: Dots,
 }
 
@@ -42,29 +38,27 @@ pub(in crate::store) struct Commit {
     pub(in crate::store) names: Vec<Name>,
 }
 
-/// The Commit of a group that is being laid out.
+/// A Commit being built while its group is laid out.
 #[derive(Debug, Default)]
 pub(in crate::store) struct CommitDraft {
-    /// The checksums of the records: they are summed at once.
+    /// The records' checksums, buffered so that they are checksummed in one call.
     crcs: BytesMut,
     names: BytesMut,
 }
 
-/// What is counted of records before they are laid out.
+/// Sizes and counts of records, gathered before they are laid out.
 #[derive(Clone, Copy, Debug, Default)]
 pub(in crate::store) struct Tally {
-    /// Their bytes.
     pub(in crate::store) bytes: usize,
-    /// How many they are.
     pub(in crate::store) records: usize,
-    /// Bytes that their names take in the Commit.
+    /// Bytes that their entries take in the Commit.
     pub(in crate::store) name_bytes: usize,
-    /// Whether one of them carries out a request that has an id.
+    /// Whether any of them carries a request id.
     pub(in crate::store) is_stamped: bool,
 }
 
 impl Tally {
-    /// A record of so many bytes, `gained` of which say what a clock gains.
+    /// The tally of one record of `bytes` bytes, `gained` of which encode its new dots.
     pub(in crate::store) fn one(bytes: usize, gained: usize) -> Self {
         Self { bytes, records: 1, name_bytes: NAME_BYTES + gained, is_stamped: false }
     }
@@ -80,7 +74,7 @@ impl AddAssign for Tally {
 }
 
 impl Name {
-    /// How a Commit calls it, if nothing is known of what it says.
+    /// The entry for a record of which only the header is known.
     pub(in crate::store) fn of(header: &Header) -> Self {
         Self {
             lsn: header.lsn,
@@ -94,13 +88,13 @@ impl Name {
 }
 
 impl CommitDraft {
-    /// The Commit of a group of which this was counted.
+    /// Preallocates a Commit for a group with this tally.
     pub(in crate::store) fn with_room(tally: &Tally) -> Self {
         let crcs = BytesMut::with_capacity(tally.records * size_of::<u32>());
         Self { crcs, names: BytesMut::with_capacity(tally.name_bytes) }
     }
 
-    /// Names the next record of the group, which is sealed.
+    /// Lists the group's next record, which must already be sealed.
     pub(in crate::store) fn add(&mut self, header: &Header, record: &[u8]) {
         self.crcs.put_u32_le(header.crc);
         let gained = gained(header, record);
@@ -111,7 +105,7 @@ impl CommitDraft {
         self.names.extend_from_slice(gained);
     }
 
-    /// Appends the Commit, not sealed yet. Returns its length.
+    /// Appends the unsealed Commit to `out` and returns its length.
     pub(in crate::store) fn encode(&self, out: &mut BytesMut) -> usize {
         out.reserve(commit_bytes(self.names.len()));
         encode(out, Header::new(Kind::Commit, PartitionId(0)), |out| {
@@ -121,17 +115,17 @@ impl CommitDraft {
     }
 }
 
-/// Bytes that the name of a record takes in its Commit.
+/// The size of a record's entry in its Commit.
 pub(in crate::store) fn name_bytes(header: &Header, record: &[u8]) -> usize {
     NAME_BYTES + gained(header, record).len()
 }
 
-/// Bytes of a Commit whose names take so many.
+/// The size of a Commit whose entries take `name_bytes`.
 pub(in crate::store) fn commit_bytes(name_bytes: usize) -> usize {
     (HEADER_BYTES + 4 + name_bytes).next_multiple_of(8)
 }
 
-/// The part of a record of a key that says what the clock of its partition gains.
+/// The bytes of a key's record that encode the dots added to its partition's clock.
 fn gained<'a>(header: &Header, record: &'a [u8]) -> &'a [u8] {
     if !header.kind.is_of_key() {
         return &[];
@@ -140,7 +134,7 @@ fn gained<'a>(header: &Header, record: &'a [u8]) -> &'a [u8] {
     &rest[..dots_bytes(rest).expect("the store wrote this record")]
 }
 
-/// What a verified Commit says.
+/// Decodes a Commit whose checksum was verified.
 pub(in crate::store) fn decode_commit(header: &Header, bytes: &Bytes) -> Option<Commit> {
     let mut reader = Reader::new(bytes, HEADER_BYTES);
     let crc_of_crcs = reader.u32()?;

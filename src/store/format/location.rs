@@ -1,8 +1,8 @@
-//! Where a record lies, in eight bytes: segment, offset and size class. Source: ours, in the
+//! Record locations, packed into eight bytes: segment, offset and size class. Source: ours, in the
 //! manner of Bitcask's keydir (Sheehy and Smith, 2010).
 //!
-//! A place names one version of one key: no two records ever have the same place, because segment
-//! numbers are not used twice and a record is never overwritten.
+//! A location identifies one version of one key. No two records ever share a location, because
+//! segment numbers are never reused and records are never overwritten.
 
 /// Bits of the offset, which counts units of eight bytes: segments of up to 2 GiB.
 const OFFSET_BITS: u32 = 28;
@@ -14,15 +14,15 @@ const SEGMENT_BITS: u32 = 24;
 const MANTISSA_BITS: u32 = 7;
 /// Segment number of records that are not in the log yet.
 const PENDING: u64 = (1 << SEGMENT_BITS) - 1;
-/// Segment number of records that are known to be lost and whose place is not known.
+/// Segment number of lost records whose location is unknown.
 const LOST: u64 = PENDING - 1;
 
 /// The largest number that a segment can have.
 pub(in crate::store) const SEGMENT_MAX: u32 = (1 << SEGMENT_BITS) - 3;
-/// The largest file that a place can point into, in bytes.
+/// The largest file that a location can point into, in bytes.
 pub(in crate::store) const SEGMENT_BYTES_MAX: u64 = 8 << OFFSET_BITS;
 
-/// Where a record lies.
+/// The location of a record in the log.
 ///
 /// | bits | meaning |
 /// | --- | --- |
@@ -52,25 +52,25 @@ impl Location {
         Self(LOST << (OFFSET_BITS + CLASS_BITS))
     }
 
-    /// How many pending records lie before this one, where the oldest has number `first`; `None`
-    /// if it is in the log.
+    /// The record's index in the pending queue, whose oldest record has number `first`; `None` if
+    /// the record is not pending.
     pub(in crate::store) fn pending_index(self, first: u64) -> Option<u64> {
         (self.0 >> (OFFSET_BITS + CLASS_BITS) == PENDING)
             .then_some(self.0.wrapping_sub(first) & NUMBER_MASK)
     }
 
-    /// The segment that holds it; `None` if it is in no file.
+    /// The segment that holds the record; `None` if it is pending or lost.
     pub(in crate::store) fn segment(self) -> Option<u32> {
         let segment = self.0 >> (OFFSET_BITS + CLASS_BITS);
         (segment < LOST).then(|| u32::try_from(segment).expect("24 bits fit 32"))
     }
 
-    /// Where it begins in its file.
+    /// The byte offset in the segment file.
     pub(in crate::store) fn offset(self) -> u64 {
         ((self.0 >> CLASS_BITS) & ((1 << OFFSET_BITS) - 1)) * 8
     }
 
-    /// How many bytes to read: at least as long as the record, by less than 1 % longer.
+    /// The number of bytes to read: the record's length, rounded up by less than 1 %.
     pub(in crate::store) fn read_bytes(self) -> u64 {
         size_of_class(self.0 & ((1 << CLASS_BITS) - 1)) * 8
     }

@@ -1,11 +1,11 @@
-//! What the records of one segment say, in short: enough for a start that does not read them.
+//! Sidecar index (hint) files: a summary of a segment that lets recovery skip reading it.
 //!
-//! A full segment gets a *sidecar*, a file with its summary. It is derived data: whoever reads the
-//! segment gets the same summary, so a sidecar may be missing at any time. It is believed only if
-//! its checksum holds and it names exactly the segment that MANIFEST lists as full: node, number,
-//! salt, length, first and last record. Its segment was full and on stable storage before it was
-//! begun, so it never says more than its log. Byte table: docs/file-format.md. Source: ours, in
-//! the manner of the hint files of Bitcask (Sheehy and Smith, 2010).
+//! Each sealed segment gets a *sidecar*. It is derived data that reading the segment reproduces, so
+//! it may be missing at any time. It is trusted only if its checksum is valid and it matches the
+//! sealed segment in MANIFEST exactly: node, number, salt, length, first and last record. The
+//! segment is sealed and fsynced before its sidecar is started, so a sidecar is never ahead of the
+//! log. Byte table: docs/file-format.md. Source: ours, in the manner of the hint files of Bitcask
+//! (Sheehy and Smith, 2010).
 
 use std::collections::BTreeMap;
 
@@ -28,68 +28,62 @@ use crate::store::table::clock_buffer::ClockBuffer;
 use crate::time::Hlc;
 
 const MAGIC: [u8; 8] = *b"PEERIDX1";
-/// Bytes in front of the first entry.
+/// The size of the header, which precedes the first entry.
 const HEAD_BYTES: usize = 80;
 /// Bytes of an entry.
 const ENTRY_BYTES: usize = 40;
-/// Bytes of the rest, mostly.
+/// The typical encoded size of `Rest`, for preallocation.
 const REST_ABOUT: usize = 64 * 1024;
-/// Bytes behind the rest: its length, and the checksum.
+/// The size of the trailer: the length of `Rest`, and the checksum.
 const TAIL_BYTES: usize = 8;
 
-/// A record of a key.
+/// The index entry for one write or tombstone.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(in crate::store) struct Draft {
-    /// Token of the key.
     pub(in crate::store) token: Token,
-    /// Its number in the log.
     pub(in crate::store) lsn: u64,
-    /// The mark of the key.
+    /// The key's fingerprint.
     pub(in crate::store) mark: u64,
-    /// Where it lies.
     pub(in crate::store) place: Location,
-    /// Its partition.
     pub(in crate::store) partition: PartitionId,
-    /// Bucket of the key.
     pub(in crate::store) bucket: BucketId,
-    /// What it says of its key.
     pub(in crate::store) state: State,
 }
 
-/// What a record says of its key.
+/// The state in which a record leaves its key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(in crate::store) enum State {
-    /// It has siblings.
+    /// The key has siblings.
     Live,
-    /// It has none, and must be kept.
+    /// The key has no siblings, but its context must be kept.
     Bare,
-    /// It need not be kept.
+    /// A tombstone: the key need not be kept.
     Forgotten,
     /// The record is lost.
     Lost,
 }
 
-/// What the records of a segment say.
+/// The summary of a segment's records.
 #[derive(Debug, Default)]
 pub(in crate::store) struct Summary {
-    /// Records of keys, in the order of the file.
+    /// Writes and tombstones, in file order.
     pub(in crate::store) drafts: Vec<Draft>,
-    /// What they say of clocks.
+    /// The partition clocks folded from the records.
     pub(in crate::store) clocks: Clocks,
-    /// What the clocks lack until they are [settled](Self::settle).
+    /// Dots buffered until the clocks are [settled](Self::settle).
     gained: ClockBuffer,
     /// The newest control record of each slot.
     pub(in crate::store) control: BTreeMap<u8, Control>,
-    /// The newest clock record of each partition: when, and where.
+    /// The LSN and location of each partition's newest clock snapshot.
     pub(in crate::store) clock_records: BTreeMap<PartitionId, (u64, Location)>,
-    /// Keys with a value that ends, and when the first does; 0 for those with notes of retries.
+    /// Keys with a TTL and their earliest expiry time; 0 for keys with retry markers.
     pub(in crate::store) expiring: Vec<(PartitionId, Token, u64)>,
-    /// Requests that records carry out, with number and token of the record.
+    /// Idempotency records, each with the LSN and token of its log record.
     pub(in crate::store) stamps: Vec<(PartitionId, u64, Token, Stamp)>,
-    /// Notes of requests that are not led here any more, with the number of the record, and whether
-    /// they stand or have ended.
+    /// Refusal records (requests that this node must no longer coordinate), each with its LSN and
+    /// whether it is still in force.
     pub(in crate::store) refused: Vec<(PartitionId, Key, u64, bool)>,
-    /// The lowest number of a record.
+    /// The lowest LSN.
     pub(in crate::store) first_lsn: Option<u64>,
     /// Bytes of Commits and Forgets of a cold segment: another compaction would write them again.
     pub(in crate::store) overhead: u64,
@@ -99,18 +93,18 @@ pub(in crate::store) struct Summary {
     pub(in crate::store) records: u64,
 }
 
-/// A sidecar being made: entries are encoded as they come, so that nothing takes long at once.
+/// Builds a sidecar incrementally. Entries are encoded as they arrive, so no single step is slow.
 #[derive(Debug)]
 pub(in crate::store) struct SidecarBuilder {
     segment: Segment,
     bytes: BytesMut,
     crc: u32,
-    /// Bytes that are in the checksum.
+    /// The number of bytes already covered by `crc`.
     summed: usize,
     summary: Summary,
 }
 
-/// What stands behind the entries.
+/// The postcard-encoded section after the entries.
 #[derive(Debug, Serialize, Deserialize)]
 struct Rest {
     end: u64,
@@ -128,7 +122,7 @@ struct Rest {
 }
 
 impl Summary {
-    /// The highest number of a record that says something; 0 = there is none.
+    /// The highest LSN of a data record; 0 if there is none.
     pub(in crate::store) fn last_lsn(&self) -> u64 {
         let keys = self.drafts.iter().map(|draft| draft.lsn);
         let clocks = self.clock_records.values().map(|(lsn, _)| *lsn);
@@ -138,7 +132,7 @@ impl Summary {
         keys.chain(clocks).chain(control).chain(stamps).chain(refused).max().unwrap_or(0)
     }
 
-    /// Takes in a record that verifies; `None` = it says nothing that makes sense.
+    /// Adds a verified record; `None` if its body is malformed.
     pub(in crate::store) fn add(
         &mut self,
         segment: &Segment,
@@ -225,8 +219,8 @@ impl Summary {
         Some(())
     }
 
-    /// The summary in a sidecar, and where the records of its segment end; `None` if it is
-    /// damaged, or not the sidecar of this very segment.
+    /// Decodes a sidecar into its summary and the end offset of the segment's records; `None` if it
+    /// is corrupt or belongs to another segment.
     pub(in crate::store) fn decode(
         bytes: &Bytes,
         node: NodeId,
@@ -283,9 +277,10 @@ impl Summary {
 }
 
 impl SidecarBuilder {
-    /// The sidecar of a full segment.
+    /// Starts the sidecar of a sealed segment.
     pub(in crate::store) fn new(node: NodeId, segment: Segment) -> Self {
-        // Room for every record: a buffer of this size that grows takes up to three times as much.
+        // Preallocate for every record: growing a buffer this large takes up to three times the
+        // memory.
         let records = segment.next.saturating_sub(segment.first);
         let records = to_usize(records.min(segment.bytes / to_u64(HEADER_BYTES)));
         let mut bytes = BytesMut::with_capacity(HEAD_BYTES + records * ENTRY_BYTES + REST_ABOUT);
@@ -293,7 +288,7 @@ impl SidecarBuilder {
         Self { segment, bytes, crc: 0, summed: 0, summary: Summary::default() }
     }
 
-    /// Takes in the next record; `None` = it says nothing that makes sense.
+    /// Adds the next record; `None` if its body is malformed.
     pub(in crate::store) fn add(
         &mut self,
         header: &Header,
@@ -307,13 +302,13 @@ impl SidecarBuilder {
         Some(())
     }
 
-    /// Brings the checksum up to date; called now and then, so that the end does not take long.
+    /// Updates the checksum. Called periodically so that `finish` stays fast.
     pub(in crate::store) fn sum(&mut self) {
         self.crc = crc32c::crc32c_append(self.crc, &self.bytes[self.summed..]);
         self.summed = self.bytes.len();
     }
 
-    /// The file, when the records end at `end`.
+    /// Returns the file contents, given the end offset of the segment's records.
     pub(in crate::store) fn finish(mut self, end: u64) -> Bytes {
         let entries = (self.bytes.len() - HEAD_BYTES) / ENTRY_BYTES;
         self.summary.settle();
@@ -363,7 +358,7 @@ impl SidecarBuilder {
     }
 }
 
-/// Which segment it is of.
+/// Encodes the header, which identifies the segment.
 fn encode_head(node: NodeId, segment: &Segment) -> Vec<u8> {
     let mut bytes = Vec::with_capacity(HEAD_BYTES);
     bytes.put_slice(&MAGIC);
@@ -435,7 +430,7 @@ mod tests {
         Segment { number, salt, cold: false, bytes, first: 5, next: 6, least_lsn: 5 }
     }
 
-    /// One Write as it lies at the beginning of the segment.
+    /// One Write, sealed as the segment's first record.
     fn written() -> (Header, Bytes) {
         let dot = Dot { actor: Actor(9), seq: 3 };
         let entries = vec![Entry::register(dot, Hlc(77), Bytes::from_static(b"value"))];

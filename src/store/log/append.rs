@@ -1,9 +1,9 @@
-//! The path of a write: one group at a time, everything that waits goes into the next.
+//! The write path: group commit, with one group in flight at a time.
 //!
-//! While a group is being written and synced, others queue up; then all of them go, in one vectored
-//! write that ends with a Commit, and one sync. A failed write or sync is never retried: after a
-//! failed sync the system may count the lost pages as clean, and a second sync would lie
-//! ("fsyncgate", 2018).
+//! While a group is being written and fsynced, new puts queue up. They all go into the next group:
+//! one vectored write that ends with a Commit, and one fsync. A failed write or fsync is never
+//! retried. After a failed fsync the kernel may mark the lost pages clean, so a second fsync would
+//! falsely succeed ("fsyncgate", 2018).
 
 use bytes::{Bytes, BytesMut};
 
@@ -27,45 +27,46 @@ use crate::store::recovery::replay::Control;
 use crate::store::table::tail_cache::Piece;
 use crate::time::{Mono, Now};
 
-/// Idle time after a sync until a Noop group follows, in milliseconds: then the last synced group
-/// is not the last of the log any more, and damage to it cannot pass for a torn tail.
+/// Idle time after an fsync before a Noop group is appended, in milliseconds. The last fsynced
+/// group is then no longer last in the log, so corruption in it cannot pass for a torn tail.
 const NOOP_AFTER_MS: u64 = 10;
-/// Idle time after which the segment that is appended to is sealed, in milliseconds, ...
+/// Idle time after which a wasteful active segment is sealed, in milliseconds. Only sealed segments
+/// are compacted.
 const SEAL_AFTER_MS: u64 = 30_000;
-/// ... if more than half of its records, and more than this part of it, are there for nothing: only
-/// sealed segments are compacted.
+/// A segment is wasteful if its dead bytes exceed both half of its used bytes and 1/`SEAL_SHARE` of
+/// its size.
 const SEAL_SHARE: u64 = 64;
-/// What proves a record lies so many bytes behind it where that matters, in another sector of the
-/// disk: one that dies takes both, and then the record passes for a torn tail after all. At most
-/// this part of a segment, so that proofs alone do not fill any.
+/// The minimum distance in bytes from a record to its `Proof`, which puts them in different disk
+/// sectors. Otherwise one bad sector could destroy both, and the loss would pass for a torn tail.
+/// Capped at 1/`PROOF_SHARE` of a segment, so that proofs alone do not fill segments.
 const PROOF_APART: u64 = 4_096;
 const PROOF_SHARE: u64 = 8;
-/// Time between two words on how much is stored, while there is more to store, in milliseconds.
+/// The interval between `Event::Stored` reports under load, in milliseconds.
 const STORED_MS: u64 = 1_000;
 /// Puts of at least this many bytes are not copied next to others.
 const OWN_PART_BYTES: usize = 64 * 1024;
 
-/// The group under way.
+/// The state of the write path.
 #[derive(Debug, Default)]
 pub(in crate::store) struct Append {
     step: Step,
-    /// What was taken from the queue and waits for a segment with room.
+    /// Puts taken from the queue that are waiting for a segment with space.
     staged: Option<Staged>,
-    /// When a Noop is to follow the last group, which is synced.
+    /// When to append a Noop after the last fsynced group.
     noop_due: Option<Mono>,
-    /// Zeros in that Noop.
+    /// The body length of that Noop.
     zeros: usize,
-    /// When the segment that is appended to is sealed, if nothing is written until then.
+    /// When to seal the active segment, if nothing is written before then.
     seal_due: Option<Mono>,
-    /// When the oldest record that is not synced was written.
+    /// When the oldest unsynced record was written.
     unsynced_since: Option<Mono>,
-    /// What the next sync proves.
+    /// The proof that takes effect with the next fsync.
     proving: Option<Proof>,
-    /// Somebody needs everything on stable storage, whatever the durability level.
+    /// Forces an fsync, regardless of the durability level.
     pub(in crate::store) flush: bool,
-    /// When it is said at the latest how much is stored.
+    /// When the next `Event::Stored` is due.
     stored_due: Mono,
-    /// When something was last written that says something.
+    /// When the last group other than a Noop was written.
     pub(in crate::store) last_put: Mono,
 }
 
@@ -74,13 +75,13 @@ enum Step {
     #[default]
     Idle,
     Writing(Group),
-    /// Written, and to be synced next.
+    /// Written and awaiting its fsync.
     Written(Group),
     Syncing(Option<Group>),
 }
 
-/// A record that was synced, and says that every record below a number was synced before it: damage
-/// to one of them cannot pass for a torn tail.
+/// An fsynced record which shows that all records below LSN `upto` were fsynced before it.
+/// Corruption in one of those records therefore cannot pass for a torn tail.
 #[derive(Clone, Copy, Debug, Default)]
 pub(in crate::store) struct Proof {
     upto: u64,
@@ -88,7 +89,8 @@ pub(in crate::store) struct Proof {
     offset: u64,
 }
 
-/// The end of what the log says: what a compaction counts on lies in front of it.
+/// The end of the log's data, ignoring Noops. Every record that a compaction relies on is before
+/// it.
 #[derive(Clone, Copy, Debug)]
 pub(in crate::store) struct Said {
     upto: u64,
@@ -96,22 +98,22 @@ pub(in crate::store) struct Said {
     end: u64,
 }
 
-/// Puts that go together, or a Noop.
+/// The puts of the next group, or a Noop.
 #[derive(Debug)]
 struct Staged {
     puts: Vec<(usize, Put)>,
     noop: Option<BytesMut>,
-    /// Whether they go to a new segment though there is room.
+    /// Whether to seal the active segment and roll over even though it has space.
     seals: bool,
     tally: Tally,
 }
 
-/// A group that was handed to the disk.
+/// A commit group that was submitted to the disk.
 #[derive(Clone, Debug)]
 struct Group {
-    /// For each writer its newest put, and the places of its records.
+    /// Per writer: its newest put and the locations of its records.
     writers: Vec<(usize, Seq, Vec<Location>)>,
-    /// Its records but for the Commit, as they were written.
+    /// The records as written, excluding the Commit.
     pieces: Vec<Piece>,
     segment: u32,
     end: u64,
@@ -144,7 +146,7 @@ impl Default for Lsns {
 }
 
 impl Append {
-    /// Whether a group is being written, and its sync has not begun.
+    /// Whether a group is being written and its fsync has not started.
     pub(in crate::store) fn is_writing(&self) -> bool {
         matches!(self.step, Step::Writing(_))
     }
@@ -154,7 +156,7 @@ impl Append {
         self.unsynced_since.is_none()
     }
 
-    /// Whether no operation is under way, and nothing waits for a segment with room.
+    /// Whether no operation is in flight and no group is waiting for a segment.
     pub(in crate::store) fn is_idle(&self) -> bool {
         matches!(self.step, Step::Idle) && self.staged.is_none()
     }
@@ -170,7 +172,7 @@ impl Log {
             }
             return self.begin_sync(Some(group));
         }
-        // It comes before what waits: under load something always does.
+        // A due fsync goes before queued puts; under load the queue is never empty.
         if self.append.staged.is_none() && self.sync_is_due(now) {
             return self.begin_sync(None);
         }
@@ -181,7 +183,8 @@ impl Log {
         let (wanted, seals) = (staged.wanted(), staged.seals);
         if seals || !self.has_room(wanted) {
             if self.lsns.synced < self.lsns.next {
-                // The rule of torn tails needs it: only the newest segment may end unsynced.
+                // Fsync before rolling: the torn-tail rule lets only the newest segment end
+                // unsynced.
                 return self.begin_sync(None);
             }
             if !self.roll(wanted) {
@@ -192,7 +195,7 @@ impl Log {
         Some(self.write(staged))
     }
 
-    /// The operation of the write path has returned.
+    /// Handles the completion of a write or fsync.
     pub(in crate::store) fn on_appended(
         &mut self,
         now: Now,
@@ -216,7 +219,8 @@ impl Log {
                 self.append.unsynced_since.get_or_insert(now.mono);
                 self.note_written(now, &group);
                 match self.config.durability {
-                    // Whoever hears of a vote counts on it: it must never be taken back.
+                    // Control records are always fsynced: peers rely on a vote, so it must never be
+                    // lost.
                     Durability::Interval | Durability::Os if self.has_control(&group) => {
                         self.append.step = Step::Written(group);
                     }
@@ -251,7 +255,7 @@ impl Log {
         Ok(())
     }
 
-    /// When the write path has something to do though nothing happens.
+    /// The next timer of the write path.
     pub(in crate::store) fn append_deadline(&self) -> Option<Mono> {
         let sync = match self.config.durability {
             Durability::Interval => self.append.unsynced_since,
@@ -261,19 +265,19 @@ impl Log {
         [sync, self.append.noop_due, self.append.seal_due].into_iter().flatten().min()
     }
 
-    /// Nothing follows the last group yet: a Noop is due at once.
+    /// Schedules an immediate Noop after recovery, since nothing follows the last group yet.
     pub(in crate::store) fn note_recovered_tail(&mut self) {
         self.append.noop_due = self.segments.active.map(|_| Mono::default());
     }
 
-    /// Where the log ends that says something.
+    /// The current end of the log's data, ignoring Noops.
     pub(in crate::store) fn said(&self) -> Said {
         let active = self.segments.active.and_then(|number| self.segments.files.get(&number));
         let (segment, end) = active.map_or((0, 0), |held| (held.number(), held.end));
         Said { upto: self.lsns.said, segment, end }
     }
 
-    /// Brings about what proves everything that was said. Returns whether that is done.
+    /// Works towards a `Proof` for every record up to `said`. Returns whether one exists.
     pub(in crate::store) fn prove(&mut self, said: Said) -> bool {
         let apart = PROOF_APART.min(self.config.segment_bytes / PROOF_SHARE);
         let Proof { upto, segment, offset } = self.lsns.proof;
@@ -284,14 +288,14 @@ impl Log {
         if self.lsns.synced < self.lsns.next {
             self.append.flush = true;
         } else {
-            // Whatever comes next will do; a Noop if nothing waits.
+            // Any next group serves as the proof; append a Noop if no put is queued.
             self.append.noop_due = Some(Mono::default());
             self.append.zeros = to_usize(apart);
         }
         false
     }
 
-    /// Takes what waits, or a Noop when nothing has waited for a while.
+    /// Stages the queued puts, or a Noop if the log has been idle for a while.
     fn stage(&mut self, now: Now) -> Option<Staged> {
         let puts = self.queue.take(SYNC_BYTES_MAX);
         if !puts.is_empty() {
@@ -333,8 +337,8 @@ impl Log {
         active.is_some_and(|held| held.end + wanted <= held.segment.bytes)
     }
 
-    /// Goes on in a new segment that has room for a group of `wanted` bytes. Returns whether there
-    /// is one; if not, it is being prepared.
+    /// Rolls over to a new segment with space for a group of `wanted` bytes. Returns false if none
+    /// is ready yet; one is then being prepared.
     fn roll(&mut self, wanted: u64) -> bool {
         let needed = wanted + to_u64(SEGMENT_HEADER_BYTES);
         let fits = |held: &SegmentInfo| held.is_ready() && held.segment.bytes >= needed;
@@ -345,8 +349,7 @@ impl Log {
             self.maintenance.want(needed);
             return false;
         };
-        // Segments are filled in the order of their numbers: one that is too short is passed over
-        // for good.
+        // Segments are filled in number order, so a spare that is too short is discarded.
         let short: Vec<u32> = self
             .segments
             .files
@@ -454,7 +457,7 @@ impl Log {
         group.writers.iter().any(|(writer, ..)| *writer == control_writer)
     }
 
-    /// Tells everybody whose puts are in the group.
+    /// Notifies every writer with puts in the group that they are durable.
     fn announce(&mut self, now: Now, group: Group) {
         self.lsns.announced = group.next_lsn;
         let control_writer = self.control_writer();
@@ -474,12 +477,12 @@ impl Log {
         }
     }
 
-    /// Whether most of what the active segment holds is there for nothing.
+    /// Whether most of the active segment's records are dead.
     fn is_wasteful(&self) -> bool {
         let active = self.segments.active.and_then(|number| self.segments.files.get(&number));
         active.is_some_and(|held| {
             let (used, dead) = held.used_and_dead();
-            // Noops alone are not worth another one.
+            // A segment that holds only Noops is not worth sealing.
             let says_something = self.lsns.said > held.segment.first;
             says_something && dead > used / 2 && dead > held.segment.bytes / SEAL_SHARE
         })
@@ -489,7 +492,7 @@ impl Log {
         let durable = self.control.pending.iter().take_while(|pending| pending.0 <= upto).count();
         let records: Vec<_> = self.control.pending.drain(..durable).collect();
         for ((_, slot, body), &place) in records.into_iter().zip(places) {
-            // The order of the records of a group decides among them; all are older than the next.
+            // Within a group the later record wins, and all of them are older than the next group.
             let control = Control { lsn: next_lsn, place, body };
             if let Some(old) = self.control.durable.insert(slot, control) {
                 self.free(old.place);
@@ -500,19 +503,19 @@ impl Log {
 }
 
 impl Staged {
-    /// Bytes that the group takes.
+    /// The group's size in bytes, Commit included.
     fn wanted(&self) -> u64 {
         to_u64(self.tally.bytes + commit_bytes(self.tally.name_bytes))
     }
 }
 
-/// A group that is laid out.
+/// A fully laid-out group.
 struct Finished {
     /// Its bytes; the last part is the Commit.
     parts: Vec<Bytes>,
-    /// Where it ends.
+    /// The end offset in the segment.
     end: u64,
-    /// The number of the record behind it.
+    /// The LSN of the next record.
     next_lsn: u64,
 }
 
@@ -542,7 +545,7 @@ impl Layout {
         }
     }
 
-    /// Seals the records of a put, and notes where they lie.
+    /// Seals a put's records and collects their locations.
     fn add(&mut self, segment: u32, mut records: &mut [u8], places: &mut Vec<Location>) {
         while !records.is_empty() {
             let length = Header::decode(records).expect("the store wrote this header").bytes();
@@ -561,13 +564,13 @@ impl Layout {
             self.parts.push(self.tail.split().freeze());
             self.parts.push(bytes.freeze());
         } else {
-            // Puts of one turn lie next to one another, so this copies nothing.
+            // Puts of one turn are contiguous in memory, so this does not copy.
             self.tail.unsplit(bytes);
         }
     }
 
-    /// Bytes of its records that count as live, and of its Forgets, which do not: each is worth a
-    /// compaction, which finds out whether it must stay.
+    /// Returns the group's live bytes and its tombstone bytes. Tombstones do not count as live, so
+    /// that they attract a compaction, which decides whether they must be kept.
     fn live_bytes(&self) -> (u64, u64) {
         let (mut live, mut forgets) = (0, 0);
         for header in &self.headers {

@@ -1,27 +1,26 @@
-//! Which tokens a segment may hold: a Bloom filter of twenty bits a write (Bloom,
-//! 1970).
+//! Per-segment Bloom filters over tokens, at twenty bits per write (Bloom, 1970).
 //!
-//! A Forget must stay as long as an older record of its key may lie in another segment. Without
-//! this, one old segment that nobody touches would keep every Forget for ever. A wrong "may hold"
-//! costs a record that stays a little longer; a wrong "does not" cannot happen. Forgets are not in
-//! it: they hide what an older one hides, and have nothing to hide where only they are left.
+//! A tombstone must be kept while another segment may hold an older record of its key. Without the
+//! filters, one old, untouched segment would keep every tombstone alive forever. A false positive
+//! only keeps a tombstone a little longer, and there are no false negatives. Tombstones are not
+//! added to the filter: a newer tombstone hides everything that an older one hides, and need not
+//! hide the older tombstone itself.
 
 use crate::hash::Token;
 use crate::store::format::codec::{to_u64, to_usize};
 
-/// Bits for each record; with seven probes one answer in five thousand is a false "may". All
-/// segments are asked, and there may be hundreds.
+/// Bits per record. With seven probes the false-positive rate is 1 in 5,000. It must be low because
+/// every segment is checked, and there may be hundreds.
 const BITS_PER_RECORD: usize = 20;
 const PROBES: u64 = 7;
 
-/// The tokens of a segment.
+/// A Bloom filter of the tokens written in a segment.
 #[derive(Clone, Debug, Default)]
 pub(in crate::store) struct Filter {
     words: Vec<u64>,
 }
 
 impl Filter {
-    /// The filter of these tokens.
     pub(in crate::store) fn of(tokens: &[Token]) -> Self {
         let bits = (tokens.len() * BITS_PER_RECORD).max(1);
         let mut filter = Self { words: vec![0; bits.div_ceil(64)] };
@@ -38,13 +37,14 @@ impl Filter {
         self.bits(token).all(|bit| self.words[to_usize(bit / 64)] & (1 << (bit % 64)) != 0)
     }
 
-    /// The bits of a token. Keys with one `{tag}` have one slot, so the first bits of their tokens
-    /// are equal; the multiplication spreads the others.
+    /// The bit positions for a token. Keys with the same `{tag}` share a slot, so their tokens
+    /// share their top bits; the multiplication mixes in the remaining bits.
     fn bits(&self, token: Token) -> impl Iterator<Item = u64> + use<> {
         let count = to_u64(self.words.len() * 64);
         let one = token.0.wrapping_mul(0x9e37_79b9_7f4a_7c15).rotate_left(32);
         let other = one.wrapping_mul(0xbf58_476d_1ce4_e5b9).rotate_left(29) | 1;
-        // A segment has fewer than 2^32 bits. A division would take longer than all the rest.
+        // Multiply and shift instead of dividing, which would dominate the cost. A filter has fewer
+        // than 2^32 bits.
         let place = move |hash: u64| ((hash >> 32) * count) >> 32;
         (0..PROBES).map(move |probe| place(one.wrapping_add(probe.wrapping_mul(other))))
     }

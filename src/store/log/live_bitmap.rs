@@ -1,10 +1,11 @@
-//! What is left of the segments that were filled or compacted into since the start.
+//! Live-record bitmaps for the segments written since startup.
 //!
-//! Where keys are written again and again, most of an old segment is dead. So a compaction does not
-//! read it from end to end: it goes from one record that may still count to the next, and copies a
-//! value that is left without asking the index. What the others said of clocks is known here too;
-//! only those of requests that are still remembered must be read once more.
-//! Invariant: a shard frees every record that its index lets go of.
+//! Under an overwrite-heavy load, most of an old segment is dead. With a bitmap, a compaction skips
+//! from one possibly live record to the next, and copies live writes without querying the index.
+//! The newest LSN per partition is tracked here too, so dead records need to be read only while
+//! their request ids are within the deduplication window.
+//!
+//! Invariant: a shard frees every record that its index stops pointing to.
 
 use std::collections::BTreeMap;
 
@@ -14,41 +15,41 @@ use crate::store::format::codec::{to_u64, to_usize};
 use crate::store::format::location::Location;
 use crate::store::format::record::{Header, Kind};
 
-/// Records begin at multiples of it.
+/// The record alignment.
 const UNIT_BYTES: u64 = 8;
 
-/// What is left, by segment. It takes a 64th of the bytes of those segments.
+/// The bitmaps by segment. They take 1/64 of the size of those segments.
 #[derive(Debug)]
 pub(in crate::store) struct LiveBitmaps {
     segments: BTreeMap<u32, LiveBitmap>,
-    /// Bytes of the segments of which it is known; others are read from end to end.
+    /// The maximum total size of tracked segments. Compaction reads untracked segments in full.
     bytes_max: u64,
 }
 
-/// What is left of a segment.
+/// The live-record bitmap of one segment.
 #[derive(Debug, Default)]
 pub(in crate::store) struct LiveBitmap {
     /// The length of the segment.
     bytes: u64,
-    /// A bit for each unit: whether a record begins there that nothing has replaced.
+    /// One bit per unit, set where a record starts that has not been replaced.
     left: Vec<u64>,
-    /// The newest record of each partition.
+    /// The newest LSN of each partition.
     pub(in crate::store) newest: Newest,
-    /// No record of a request that has an id has a higher number; `None` = there is none.
+    /// An upper bound on the LSNs of records with a request id; `None` if there are none.
     pub(in crate::store) stamped_lsn: Option<u64>,
 }
 
-/// For each partition the number of a record; 0 = none.
+/// An LSN per partition; 0 = none.
 #[derive(Debug, Default)]
 pub(in crate::store) struct Newest(Vec<u64>);
 
 impl LiveBitmaps {
-    /// Of no segment yet, and of as many as fit so many bytes; one in any case.
+    /// Tracks segments totalling up to `bytes_max` bytes, and always at least one.
     pub(in crate::store) fn new(bytes_max: usize) -> Self {
         Self { segments: BTreeMap::new(), bytes_max: to_u64(bytes_max) }
     }
 
-    /// Takes note of a segment that is about to be filled, or that a compaction has written.
+    /// Starts tracking a new active segment or a compaction's output, if the budget allows.
     pub(in crate::store) fn begin(&mut self, segment: u32, rest: LiveBitmap) {
         let known: u64 = self.segments.values().map(|rest| rest.bytes).sum();
         if known == 0 || known + rest.bytes <= self.bytes_max {
@@ -56,12 +57,12 @@ impl LiveBitmaps {
         }
     }
 
-    /// What is left of a segment, if that is known.
+    /// The segment's bitmap, if it is tracked.
     pub(in crate::store) fn of(&self, segment: u32) -> Option<&LiveBitmap> {
         self.segments.get(&segment)
     }
 
-    /// A group goes into a segment, from `offset` on.
+    /// Marks as live the records of a group appended at `offset`.
     pub(in crate::store) fn add(
         &mut self,
         segment: u32,
@@ -80,7 +81,7 @@ impl LiveBitmaps {
         }
     }
 
-    /// These are about to be freed.
+    /// Prefetches the bitmap words of records that are about to be freed.
     pub(in crate::store) fn prefetch(&self, places: &[Location]) {
         let words = places.iter().filter_map(|place| {
             let rest = self.segments.get(&place.segment()?)?;
@@ -89,26 +90,26 @@ impl LiveBitmaps {
         words.for_each(prefetch::fetch);
     }
 
-    /// Nothing points to the record at a place any more.
+    /// Marks the record at `place` as dead.
     pub(in crate::store) fn free(&mut self, segment: u32, place: Location) {
         let Some(rest) = self.segments.get_mut(&segment) else { return };
         let (word, bit) = unit(place.offset());
         rest.left[word] &= !bit;
     }
 
-    /// A segment is gone.
+    /// Drops the bitmap of a removed segment.
     pub(in crate::store) fn forget(&mut self, segment: u32) {
         self.segments.remove(&segment);
     }
 }
 
 impl LiveBitmap {
-    /// Of a segment of so many bytes that holds nothing yet.
+    /// An empty bitmap for a segment of `bytes` bytes.
     pub(in crate::store) fn new(bytes: u64) -> Self {
         Self { bytes, left: vec![0; unit(bytes).0 + 1], ..Self::default() }
     }
 
-    /// A record goes into the segment.
+    /// Marks the record at `offset` as live.
     pub(in crate::store) fn add(&mut self, header: &Header, offset: u64) {
         match header.kind {
             Kind::Commit | Kind::Noop => return,
@@ -121,13 +122,13 @@ impl LiveBitmap {
         self.left[word] |= bit;
     }
 
-    /// Whether the record that begins at an offset is left.
+    /// Whether the record at `offset` is live.
     pub(in crate::store) fn has(&self, offset: u64) -> bool {
         let (word, bit) = unit(offset);
         self.left[word] & bit != 0
     }
 
-    /// How many records are left that begin in about so many bytes from an offset on.
+    /// The number of live records that start within about `bytes` bytes from `offset`.
     pub(in crate::store) fn count(&self, offset: u64, bytes: usize) -> u32 {
         let first = unit(offset).0;
         let last = unit(offset + to_u64(bytes)).0;
@@ -135,7 +136,7 @@ impl LiveBitmap {
         words.map(|bits| bits.count_ones()).sum()
     }
 
-    /// Where the first record begins that is left at an offset or behind it.
+    /// The offset of the first live record at or after `offset`.
     pub(in crate::store) fn next(&self, offset: u64) -> Option<u64> {
         let (first, bit) = unit(offset);
         let here = self.left.get(first)? & !(bit - 1);
@@ -147,7 +148,7 @@ impl LiveBitmap {
 }
 
 impl Newest {
-    /// There is a record with this number.
+    /// Raises the partition's LSN to at least `lsn`.
     pub(in crate::store) fn note(&mut self, partition: PartitionId, lsn: u64) {
         let place = usize::from(partition.0);
         if self.0.len() <= place {
@@ -156,12 +157,12 @@ impl Newest {
         self.0[place] = self.0[place].max(lsn);
     }
 
-    /// Takes in what another one says.
+    /// Takes the maximum with `other`, per partition.
     pub(in crate::store) fn join(&mut self, other: &Self) {
         other.iter().for_each(|(partition, lsn)| self.note(partition, lsn));
     }
 
-    /// Partitions with a record, and its number.
+    /// The partitions that have a record, each with its newest LSN.
     pub(in crate::store) fn iter(&self) -> impl Iterator<Item = (PartitionId, u64)> {
         let partitions = (0..=u16::MAX).map(PartitionId).zip(self.0.iter().copied());
         partitions.filter(|(_, lsn)| *lsn > 0)

@@ -1,9 +1,9 @@
-//! What waits to be written: per writer in order, and batches that span writers as one.
+//! The group commit queue: one FIFO per writer, with cross-shard batches kept atomic.
 //!
-//! A sync group takes a run from the front of each writer's queue, such that no part of a batch is
-//! in without the others. Two batches may wait in opposite orders in two queues; both are then
-//! taken at once. Keys of such batches are held by their shards until they are durable, so the
-//! order per key is the order per queue.
+//! A commit group takes a prefix of each writer's queue, such that it includes either all parts of
+//! a batch or none. Two batches may be queued in opposite orders by two writers; both are then
+//! taken together. Shards lock the keys of such batches until they are durable, so queue order is
+//! also the order per key.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -14,37 +14,35 @@ use crate::planted::{Bug, planted};
 use crate::shard::{Group, Seq};
 use crate::store::format::commit::Tally;
 
-/// Records that stand in the log as one, or with the other parts of their group.
+/// Records that are logged atomically, together with the other parts of their batch, if any.
 #[derive(Debug)]
 pub(in crate::store) struct Put {
-    /// Its number at its writer.
+    /// The writer's sequence number.
     pub(in crate::store) seq: Seq,
-    /// Set where it is a part of a batch that spans writers.
+    /// Set if the put is part of a cross-shard batch.
     pub(in crate::store) group: Option<Group>,
-    /// Its encoded records.
+    /// The encoded records.
     pub(in crate::store) bytes: BytesMut,
-    /// What is counted of them.
     pub(in crate::store) tally: Tally,
 }
 
-/// What waits. Writers are the shards and, as the last one, the control plane.
+/// Puts waiting to be written. The writers are the shards, followed by the control plane.
 #[derive(Debug)]
 pub(in crate::store) struct Queue {
     writers: Vec<VecDeque<Put>>,
-    /// Parts that are here, of groups that wait.
+    /// The number of parts that have arrived, per waiting batch.
     arrived: BTreeMap<u64, u16>,
-    /// The writer that is asked first next time.
+    /// The writer to serve first next time (round robin).
     turn: usize,
 }
 
 impl Queue {
-    /// An empty queue of this many writers.
     pub(in crate::store) fn new(writers: usize) -> Self {
         let writers = (0..writers).map(|_| VecDeque::new()).collect();
         Self { writers, arrived: BTreeMap::new(), turn: 0 }
     }
 
-    /// Puts something at the end of a writer's queue.
+    /// Appends a put to a writer's queue.
     pub(in crate::store) fn push(&mut self, writer: usize, mut put: Put) {
         if planted(Bug::BulkHalfApplied) {
             put.group = None;
@@ -55,14 +53,12 @@ impl Queue {
         self.writers[writer].push_back(put);
     }
 
-    /// Whether nothing waits.
     pub(in crate::store) fn is_empty(&self) -> bool {
         self.writers.iter().all(VecDeque::is_empty)
     }
 
-    /// Takes what goes into the next group: at most `bytes_max` bytes, but at least one put with
-    /// all that must go with it, if there is one whose parts are all here. The puts of one writer
-    /// are in their order.
+    /// Takes the puts for the next group, keeping each writer's order. It takes at most `bytes_max`
+    /// bytes, but always at least one ready put together with everything that must commit with it.
     pub(in crate::store) fn take(&mut self, bytes_max: usize) -> Vec<(usize, Put)> {
         let first = self.turn;
         self.turn = (self.turn + 1) % self.writers.len();
@@ -98,8 +94,9 @@ impl Queue {
         self.drain(&taken)
     }
 
-    /// The runs `taken` made longer by the next put of `writer` and all that must go with it, and
-    /// the bytes by which they grow; `None` if a part has not come yet.
+    /// Extends the prefixes `taken` by the next put of `writer` and everything that must commit
+    /// with it. Returns the new prefixes and the added bytes; `None` if a batch part has not
+    /// arrived yet.
     fn closure(&self, taken: &[usize], writer: usize) -> Option<(Vec<usize>, usize)> {
         let mut wider = taken.to_vec();
         let mut bytes = 0;
@@ -120,7 +117,7 @@ impl Queue {
         Some((wider, bytes))
     }
 
-    /// For each part of a group its writer, and the length of the run that includes it.
+    /// For each part of a batch: its writer, and the length of the queue prefix that includes it.
     fn parts(&self, group: Group) -> impl Iterator<Item = (usize, usize)> + '_ {
         self.writers.iter().enumerate().filter_map(move |(writer, queue)| {
             let is_part = |put: &Put| put.group.is_some_and(|other| other.id == group.id);

@@ -1,11 +1,10 @@
-//! Reads full segments from end to end: first to write down what they say, later to see that they
-//! still say it.
+//! Background scans of sealed segments, which build sidecars and scrub for corruption.
 //!
-//! The first survey of a segment makes its sidecar (see `summary`). Later ones are the *scrub*: all
-//! full segments are read in turn, slowly, and a record that does not verify twice is damage. It is
-//! reported, its segment is not compacted any more, and the keys whose records lie there answer
-//! Unknown, so that the other replicas heal them; nothing waits for a client to read it. Pure; one
-//! slice at a time, between the other work of the upkeep.
+//! The first scan of a segment builds its sidecar (see `format::sidecar`). Later scans are the
+//! *scrub*: all sealed segments are read in turn, slowly, and a record that keeps failing
+//! verification is corrupt. Corruption is reported, its segment is excluded from compaction, and
+//! the affected keys return `Unknown`, so that other replicas repair them without waiting for a
+//! client read. The code is pure, and reads one slice at a time between other maintenance work.
 
 use std::ops::Range;
 
@@ -27,23 +26,23 @@ use crate::time::{Mono, Now};
 #[derive(Debug)]
 pub(in crate::store) struct SegmentScan {
     segment: u32,
-    /// `None` = it has its sidecar, or is damaged: this is the scrub.
+    /// `None` if this scan is a scrub, which builds no sidecar.
     sidecar: Option<SidecarBuilder>,
     step: Step,
-    /// Where the damaged bytes begin that are being read.
+    /// The start offset of the corrupt region being scanned.
     hole: Option<u64>,
     damaged: Vec<Range<u64>>,
 }
 
 #[derive(Debug)]
 enum Step {
-    /// Read at least `bytes` bytes, which failed so often, or the record at `at` did not verify.
+    /// Read at least `bytes` bytes at `at`. `failed` counts the read or checksum failures there.
     Read {
         at: u64,
         bytes: usize,
         failed: u8,
     },
-    /// Write the sidecar: make the file, then its contents from `at`, then sync it.
+    /// Write the sidecar: create the file, write its contents from `at`, then fsync it.
     Create(Bytes),
     Write {
         contents: Bytes,
@@ -54,7 +53,7 @@ enum Step {
     },
 }
 
-/// When the scrub goes on.
+/// The scrub's schedule and progress.
 #[derive(Debug, Default)]
 pub(in crate::store) struct Scrub {
     /// When the next round begins; `None` = not known yet.
@@ -64,7 +63,7 @@ pub(in crate::store) struct Scrub {
 }
 
 impl Log {
-    /// Whether a survey goes on, after beginning one for a segment without a sidecar.
+    /// Starts a scan if a segment is due for its sidecar. Returns whether such a scan is running.
     pub(in crate::store) fn sidecar_is_due(&mut self, now: Now) -> bool {
         if self.full {
             return false;
@@ -72,7 +71,7 @@ impl Log {
         if self.maintenance.survey.as_ref().is_some_and(|survey| !survey.is_scrub()) {
             return true;
         }
-        // One that is compacted next would not need it for long.
+        // Skip a segment that is about to be compacted.
         let lacks = |held: &SegmentInfo| {
             held.sidecar.is_none() && !held.damaged && !self.is_mostly_dead(held)
         };
@@ -92,8 +91,7 @@ impl Log {
         number.is_some()
     }
 
-    /// Whether a sync waits until the sidecar of what it is to make durable is there: never, but
-    /// for a planted bug.
+    /// Whether an fsync waits for the active segment's sidecar. True only with a planted bug.
     pub(in crate::store) fn checkpoint_goes_first(&self) -> bool {
         let survey =
             self.maintenance.survey.as_ref().filter(|_| planted(Bug::CheckpointNewerThanLog));
@@ -102,7 +100,7 @@ impl Log {
         })
     }
 
-    /// Whether the scrub goes on, after choosing the segment that it reads next.
+    /// Chooses the next segment to scrub if one is due. Returns whether a scan is running.
     pub(in crate::store) fn scrub_is_due(&mut self, now: Now) -> bool {
         if self.maintenance.survey.is_some() {
             return true;
@@ -125,14 +123,14 @@ impl Log {
         next.is_some()
     }
 
-    /// When the scrub begins its next round. It lets a compaction end first, which would have to
-    /// keep its slow pace.
+    /// When the next scrub round starts. A running compaction finishes first, or it would be held
+    /// to the scrub's slow rate.
     pub(in crate::store) fn scrub_deadline(&self) -> Option<Mono> {
         let is_next = self.maintenance.survey.is_none() && self.maintenance.compaction.is_none();
         self.maintenance.scrub.due.filter(|_| is_next)
     }
 
-    /// The next operation of the survey.
+    /// The next disk operation of the scan.
     pub(in crate::store) fn survey_operation(&mut self) -> Option<DiskOp> {
         let survey = self.maintenance.survey.as_mut()?;
         let file = FileName::Sidecar(survey.segment);
@@ -153,7 +151,7 @@ impl Log {
         })
     }
 
-    /// The operation of the survey has returned.
+    /// Handles the completion of a scan's disk operation.
     pub(in crate::store) fn on_surveyed(
         &mut self,
         now: Now,
@@ -161,7 +159,7 @@ impl Log {
     ) -> Result<(), LogError> {
         let Some(mut survey) = self.maintenance.survey.take() else { return Ok(()) };
         let Some(held) = self.segments.files.get(&survey.segment).copied() else {
-            // A compaction was faster. What there is of a sidecar goes too.
+            // A compaction removed the segment meanwhile, so remove any partial sidecar.
             if !matches!(survey.step, Step::Read { .. }) {
                 self.maintenance.remove(FileName::Sidecar(survey.segment));
             }
@@ -172,10 +170,11 @@ impl Log {
             (Step::Read { at, bytes: wanted, failed }, result) => {
                 let bytes = match result {
                     Ok(DiskDone::Bytes(bytes)) => bytes,
-                    // What cannot be read is a hole: zeros never verify.
+                    // Treat unreadable bytes as a gap: zeros never pass verification.
                     Ok(_) | Err(_) if !may_read_again(failed + 1) => vec![0; wanted].into(),
                     Ok(DiskDone::Done | DiskDone::Files(_) | DiskDone::Space { .. }) | Err(_) => {
-                        // A short one: all of it counts as damaged if it goes on failing.
+                        // Retry with a short slice, because all of it counts as corrupt if it keeps
+                        // failing.
                         survey.step = Step::Read { at, bytes: SLICE_BYTES, failed: failed + 1 };
                         self.maintenance.survey = Some(survey);
                         return Ok(());
@@ -222,7 +221,7 @@ impl Log {
         Ok(())
     }
 
-    /// The segment was read to its end.
+    /// Finishes a scan that has reached the end of its segment.
     fn finish_survey(&mut self, mut survey: SegmentScan, held: &SegmentInfo) {
         let number = survey.segment;
         if survey.sidecar.is_none() {
@@ -257,13 +256,13 @@ impl SegmentScan {
         Self { segment, sidecar, step, hole: None, damaged: Vec::new() }
     }
 
-    /// Whether it only looks.
+    /// Whether this scan only verifies, without building a sidecar.
     pub(in crate::store) fn is_scrub(&self) -> bool {
         self.sidecar.is_none() && matches!(self.step, Step::Read { .. })
     }
 
-    /// Walks from record to record through the slice at `from`. Returns what to read next; `None` =
-    /// this was the end.
+    /// Verifies the records in the slice at `from`. Returns the next read, or `None` at the end of
+    /// the segment.
     fn walk(
         &mut self,
         held: &SegmentInfo,
@@ -302,7 +301,7 @@ impl SegmentScan {
             if may_read_again(failed + 1) {
                 return Some(Step::Read { at: offset, bytes: wanted, failed: failed + 1 });
             }
-            // Records begin at multiples of eight; the next that verifies ends the damage.
+            // Records are 8-byte aligned; the next valid one ends the corrupt region.
             self.hole.get_or_insert(offset);
             at += 8;
         }

@@ -1,22 +1,22 @@
-//! How much room the log may take, and how long its segments are.
+//! The log's space amplification target and segment sizing.
 //!
-//! The aim is twice the live bytes. Some segments are always under way (filled, kept ready, written
-//! by a compaction), and what they take is missing where records could go on dying before they are
-//! moved. So segments are a small part of the store, and grow with it to the length of the setting.
-//! Only a store of less than half that length is given more than its aim: a few long segments take
-//! little of any disk, and its records are hardly ever moved then.
+//! The target is twice the live bytes. Some segments are always in progress (active, spare, or
+//! compaction output), and their space is not available for letting dead records accumulate before
+//! a compaction. So segments are a small fraction of the store, and grow with it up to the
+//! configured size. Only a store under half that size may exceed the target: a few large segments
+//! take little disk space, and its records then rarely need to be copied.
 
 use super::Log;
 use crate::limits::SEGMENT_BYTES_FIRST;
 
-/// A new segment is one part in this many of the live bytes.
+/// A new segment is 1/`SEGMENT_SHARE` of the live bytes.
 const SEGMENT_SHARE: u64 = 24;
-/// Segments that are filled, kept ready, read and written at a time.
+/// The segments in progress at once: active, spare, compaction input and compaction output.
 const PRESSED_SEGMENTS: u64 = 4;
-/// Those of them that are there while no compaction is needed, and one more.
+/// The segments in progress when no compaction is needed, plus one.
 const CROWDED_SEGMENTS: u64 = 3;
 
-/// What the log takes of its disk, in bytes.
+/// The log's disk usage, in bytes.
 #[derive(Clone, Copy, Debug, Default)]
 pub(in crate::store) struct Space {
     segments: u64,
@@ -24,12 +24,12 @@ pub(in crate::store) struct Space {
     live: u64,
     /// Commits of cold segments, which count as live.
     commits: u64,
-    /// No segment is made longer, but for a group that needs it.
+    /// The maximum segment size, exceeded only for an oversized group.
     longest: u64,
 }
 
 impl Log {
-    /// What it takes now.
+    /// The current disk usage.
     pub(in crate::store) fn space(&self) -> Space {
         let mut space = Space { longest: self.config.segment_bytes, ..Space::default() };
         for held in self.segments.files.values() {
@@ -43,27 +43,28 @@ impl Log {
 }
 
 impl Space {
-    /// The length of a segment that is made now.
+    /// The size for a segment created now.
     pub(in crate::store) fn segment_bytes(self) -> u64 {
         let share = (self.records() / SEGMENT_SHARE).max(SEGMENT_BYTES_FIRST).min(self.longest);
-        // Not before it is crowded: it may be a large one that is being loaded.
+        // Only once it is over its target: it may be a large store that is still being loaded.
         let stays_small = self.records() < self.longest / 2 && self.segments > self.room(share);
         if stays_small { self.longest } else { share }
     }
 
-    /// By how much segments and sidecars take more room than they should when a compaction begins.
+    /// The bytes by which segments and sidecars exceed the compaction threshold.
     pub(in crate::store) fn crowding_bytes(self) -> u64 {
         (self.segments + self.sidecars).saturating_sub(self.room(self.segment_bytes()))
     }
 
-    /// Whether dead records take more room than they should: as much as live ones, beside what is
-    /// under way.
+    /// Whether space is scarce: dead bytes exceed live bytes, not counting the segments in
+    /// progress.
     pub(in crate::store) fn is_scarce(self) -> bool {
         self.segments > 2 * self.live + PRESSED_SEGMENTS * self.segment_bytes()
     }
 
-    /// Where a compaction begins, so that the log is within twice its live records until that ends.
-    /// A store of few segments cannot be: half of its live bytes may be dead beside these.
+    /// The disk usage at which compaction starts, chosen so that the log stays within twice its
+    /// live bytes until it finishes. A store with few segments cannot meet that, and is allowed
+    /// dead bytes of half its live bytes in addition to the segments in progress.
     fn room(self, segment_bytes: u64) -> u64 {
         let live = self.records();
         let under_way = PRESSED_SEGMENTS * segment_bytes.max(live / SEGMENT_SHARE);
@@ -95,7 +96,8 @@ mod tests {
         assert_eq!(Space { longest: MIB, ..space(480, 500) }.segment_bytes(), MIB);
     }
 
-    /// With segments of 64 MiB from the start a million keys took more than twice their bytes.
+    /// Regression: with 64 MiB segments from the start, a million keys took more than twice their
+    /// live bytes.
     #[test]
     fn a_compaction_begins_while_twice_the_live_bytes_have_room_for_what_is_under_way() {
         for live in [128, 175, 400, 1_536, 100_000] {

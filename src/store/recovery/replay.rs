@@ -1,9 +1,8 @@
-//! What the records of a log add up to: the newest record of each key, the clock of each partition,
-//! the newest control record of each slot.
+//! Log replay: rebuilds the newest record of each key, the clock of each partition and the newest
+//! control record of each slot.
 //!
-//! Records come in any order, because a compaction moves old ones into new files; the highest log
-//! sequence number wins. A lost record wins like any other: its key is Unknown, until it is put
-//! again.
+//! Records arrive in any order, because compaction copies old ones to new files; the highest LSN
+//! wins. A lost record can win too, and its key then returns `Unknown` until it is written again.
 
 use std::collections::BTreeMap;
 
@@ -25,32 +24,32 @@ use crate::store::table::index::{Entry, Index};
 use crate::store::table::{Store, TableParts};
 use crate::time::Hlc;
 
-/// What was gathered so far.
+/// The state accumulated during replay.
 #[derive(Debug, Default)]
 pub(in crate::store) struct Replay {
-    /// Records of keys, and lost ones, per shard.
+    /// Writes and tombstones, including lost ones, per shard.
     drafts: Vec<Vec<Draft>>,
-    /// Tokens of the writes in each segment, and bytes of its Forgets.
+    /// The tokens written in each segment; `forgets` has each segment's tombstone bytes.
     tokens: BTreeMap<u32, Vec<Token>>,
     forgets: BTreeMap<u32, u64>,
     /// Clocks, per shard.
     clocks: Vec<Clocks>,
-    /// Notes of requests that are not led here, per shard, newest record first is last.
+    /// Refusal records per shard: for each key, the newest LSN and whether the refusal is in force.
     refused: Vec<BTreeMap<Key, (u64, bool)>>,
-    /// Whether records were left out that may have named requests.
+    /// Whether records that may have carried request ids were dropped.
     is_pruned: bool,
-    /// The number of the first record.
+    /// The lowest LSN.
     first_lsn: Option<u64>,
-    /// The highest number of a record that says something. What a compaction copied keeps its
-    /// number, and may be all that is left of the end of the log.
+    /// The highest LSN of a data record. A compaction's copy keeps its LSN, and may be all that
+    /// survives of the end of the log.
     pub(in crate::store) last_lsn: u64,
-    /// Requests that records carry out, per shard, with the number of the record.
+    /// Idempotency records per shard, each with its LSN.
     stamps: Vec<Vec<(u64, Token, Stamp)>>,
     /// The earliest expiry that any record of a token has, per shard.
     expiring: Vec<BTreeMap<Token, u64>>,
     /// The newest control record of each slot.
     pub(in crate::store) control: BTreeMap<u8, Control>,
-    /// The newest clock record of each partition: when, and where.
+    /// The LSN and location of each partition's newest clock snapshot.
     clock_records: BTreeMap<PartitionId, (u64, Location)>,
     /// Bytes of Commits and Forgets of cold segments: another compaction would write them again.
     overhead: BTreeMap<u32, u64>,
@@ -60,22 +59,19 @@ pub(in crate::store) struct Replay {
     pub(in crate::store) hlc: Hlc,
     /// Number of records.
     pub(in crate::store) records: u64,
-    /// What could not be read.
+    /// The corruption found.
     pub(in crate::store) damage: Damage,
 }
 
 /// A control record.
 #[derive(Clone, Debug)]
 pub(in crate::store) struct Control {
-    /// Its number in the log.
     pub(in crate::store) lsn: u64,
-    /// Where it lies.
     pub(in crate::store) place: Location,
-    /// What it says.
     pub(in crate::store) body: Bytes,
 }
 
-/// What a harvest amounts to.
+/// The result of log replay.
 #[derive(Debug)]
 pub(in crate::store) struct Replayed {
     /// One for each shard.
@@ -92,12 +88,12 @@ pub(in crate::store) struct Replayed {
     pub(in crate::store) control: BTreeMap<u8, Control>,
     /// The newest clock record of each partition.
     pub(in crate::store) clock_records: BTreeMap<PartitionId, (u64, Location)>,
-    /// What could not be read.
+    /// The corruption found.
     pub(in crate::store) damage: Damage,
 }
 
 impl Replay {
-    /// Nothing, for this number of shards.
+    /// An empty replay for `shards` shards.
     pub(in crate::store) fn new(shards: u16) -> Self {
         let shards = usize::from(shards);
         Self {
@@ -110,13 +106,13 @@ impl Replay {
         }
     }
 
-    /// Takes in what a segment holds and what it lost.
+    /// Replays a scanned segment, including its lost records.
     pub(in crate::store) fn take(&mut self, segment: &Segment, bytes: &Bytes, contents: &Contents) {
         let mut summary = Summary::default();
         for record in &contents.records {
             let whole = bytes.slice(to_usize(record.offset)..to_usize(record.end()));
             if summary.add(segment, &record.header, &whole, record.offset).is_none() {
-                // The checksum holds and the contents make no sense: as good as damaged.
+                // A valid checksum with a malformed body counts as corruption.
                 self.report(segment, record.offset..record.end(), "says nothing that makes sense");
                 self.lose(&Name::of(&record.header));
             }
@@ -130,7 +126,7 @@ impl Replay {
         self.damage.unnamed |= contents.unnamed;
     }
 
-    /// Notes damaged bytes.
+    /// Records a corrupt region.
     pub(in crate::store) fn report(
         &mut self,
         segment: &Segment,
@@ -145,7 +141,7 @@ impl Replay {
         });
     }
 
-    /// Takes in what the records of a segment say.
+    /// Merges a segment's summary.
     pub(in crate::store) fn absorb(&mut self, segment: &Segment, summary: Summary) {
         self.is_pruned |= segment.cold;
         self.first_lsn = self.first_lsn.into_iter().chain(summary.first_lsn).min();
@@ -197,7 +193,7 @@ impl Replay {
         self.records += summary.records;
     }
 
-    /// Takes in which request a record carries out; the oldest go where there are too many.
+    /// Adds an idempotency record, dropping the oldest if there are too many.
     fn take_stamp(&mut self, shard: usize, stamp: (u64, Token, Stamp)) {
         let max = (REQUESTS_REMEMBERED / self.stamps.len()).max(1);
         let stamps = &mut self.stamps[shard];
@@ -232,12 +228,12 @@ impl Replay {
                 let newest = self.lost_slots.entry(name.slot).or_default();
                 *newest = (*newest).max(name.lsn);
             }
-            // Whoever lost something does not say for certain what never was.
+            // A lost stamp needs no entry: any corruption already clears `is_complete`.
             Kind::Stamp | Kind::Commit | Kind::Noop => {}
         }
     }
 
-    /// Adds everything up.
+    /// Builds each shard's table from the replayed records.
     pub(in crate::store) fn finish(
         mut self,
         seeds: &BTreeMap<u32, Seed>,
@@ -263,7 +259,7 @@ impl Replay {
                 memory_bytes,
                 ..TableParts::default()
             };
-            // What is left of deleted keys may go by now.
+            // The leftover contexts of deleted keys may be collectable by now.
             let is_left =
                 |draft: &&Draft| draft.state == State::Bare && draft.bucket != REFUSED_BUCKET;
             expiring.extend(drafts.iter().filter(is_left).map(|draft| (draft.token, 0)));
@@ -296,7 +292,7 @@ impl Replay {
         Replayed { shards, live, overhead, tokens, forgets, control, clock_records, damage }
     }
 
-    /// The index of one shard, and how many live keys it has.
+    /// Builds one shard's index and its live key counts.
     fn add_up(
         &mut self,
         mut drafts: Vec<Draft>,
@@ -337,9 +333,9 @@ impl Replay {
     }
 }
 
-/// What was lost at a token, unless it was put again. A loss is named by its token alone, where
-/// several keys may lie: each that is known must have a later record. The note of a refused request
-/// lies there beside the key and says nothing of it, neither before nor after.
+/// The lost record at a token, unless it was overwritten. A lost record is identified only by its
+/// token, which several keys may share, so every known key there must have a later record. Refusal
+/// records share their key's token but say nothing about the key, and are ignored.
 fn lost_of(run: &[Draft]) -> Option<&Draft> {
     let at = run.iter().rposition(|draft| draft.state == State::Lost)?;
     let is_of_key = |draft: &&Draft| draft.bucket != REFUSED_BUCKET && draft.state != State::Lost;

@@ -1,7 +1,8 @@
-//! Durable events on their way into the clocks of their partitions.
+//! Buffers durable dots before they are added to their partitions' clocks.
 //!
-//! Nearly every event follows the last one of its actor and partition. So they are counted here,
-//! side by side, and go into a clock as a run: each by itself would wait for the memory of that.
+//! Nearly every dot directly follows the previous one of its actor and partition. So dots are
+//! collected as runs in a compact array and added a run at a time. Adding each dot by itself would
+//! cost a CPU cache miss on the clock.
 
 use std::ops::RangeInclusive;
 
@@ -9,14 +10,14 @@ use crate::causality::{Actor, Dot};
 use crate::hash::PartitionId;
 use crate::store::format::record::Clocks;
 
-/// Actors of a partition whose events are counted at a time: each member of a usual row leads some.
+/// Actors buffered per partition at once: each replica of a typical replica set coordinates writes.
 const LANES: usize = 3;
 
-/// For each lane and partition the events that its clock does not know yet.
+/// Per lane and partition, the dots not yet added to the clock.
 #[derive(Debug, Default)]
 pub(in crate::store) struct ClockBuffer([Vec<Run>; LANES]);
 
-/// Events of one actor without a gap; none while `last` is 0.
+/// Consecutive dots of one actor; empty while `last` is 0.
 #[derive(Clone, Copy, Debug, Default)]
 struct Run {
     actor: Actor,
@@ -25,7 +26,7 @@ struct Run {
 }
 
 impl ClockBuffer {
-    /// Takes in what a record says that the clock of its partition gains.
+    /// Buffers a record's new dots.
     pub(in crate::store) fn fold(
         &mut self,
         clocks: &mut Clocks,
@@ -33,7 +34,7 @@ impl ClockBuffer {
         dots: &[Dot],
     ) {
         if dots.is_empty() {
-            // A compaction notes how far it has come of this partition too.
+            // Create the clock anyway, so that a compaction also snapshots this partition.
             clocks.entry(partition).or_default();
         }
         for (actor, events) in dots.iter().filter_map(|&dot| self.add(partition, dot)) {
@@ -48,7 +49,7 @@ impl ClockBuffer {
         }
     }
 
-    /// Takes in an event. Returns those that it does not follow: they go into the clock now.
+    /// Buffers a dot. If it displaces a run, returns that run, which must go into the clock now.
     fn add(
         &mut self,
         partition: PartitionId,
@@ -69,7 +70,7 @@ impl ClockBuffer {
         std::mem::replace(run, Run { actor, first: seq, last: seq }).events()
     }
 
-    /// Takes out all events.
+    /// Removes and returns all buffered runs.
     fn drain(&mut self) -> impl Iterator<Item = (PartitionId, (Actor, RangeInclusive<u64>))> {
         let partitions = || (0..=u16::MAX).map(PartitionId);
         let runs = self.0.iter_mut().flat_map(move |runs| partitions().zip(runs.drain(..)));

@@ -1,9 +1,11 @@
-//! The table of one shard: index, records that are not durable yet, those that were written or read
-//! lately, and reads under way.
+//! A shard's table: the index, pending (not yet durable) records, caches and in-flight disk reads.
 //!
-//! Invariants: every entry of the index points to the newest record of its key; a record that is
-//! not in the log yet is in `pending`, so it is readable at once and order per key holds; clocks
-//! hold only what is durable, because a compaction writes them down as facts.
+//! Invariants:
+//!
+//! - Every index entry points to the newest record of its key.
+//! - A record that is not in the log yet is in `pending`, so it is readable at once and order per
+//!   key holds.
+//! - Clocks hold only durable dots, because compactions persist them as snapshots.
 
 pub(super) mod clock_buffer;
 pub(super) mod index;
@@ -38,36 +40,37 @@ use index::{Entry, Index, Spot};
 use read_cache::Cache;
 use tail_cache::Tail;
 
-/// The storage of one shard, in memory; what it must keep it hands to the log.
+/// The in-memory storage of one shard. It hands its writes to the log for durability.
 #[derive(Debug, Default)]
 pub struct Store {
     index: Index,
-    /// Keys with siblings.
+    /// The number of keys with siblings, per partition and bucket.
     counts: BTreeMap<(PartitionId, BucketId), u64>,
     /// Puts that are not durable yet, oldest first.
     pending: VecDeque<Pending>,
-    /// Number of the oldest of them.
+    /// The number of the oldest pending record.
     pending_first: u64,
     pending_bytes: usize,
     last_seq: Seq,
-    /// What the turn has for the log.
+    /// This turn's batch for the log.
     outgoing: LogBatch,
-    /// What the last batch with a put needed.
+    /// The buffer sizes of the last batch that had a put.
     last_room: Room,
     tail: Tail,
     cache: Cache,
-    /// Most bytes of it.
+    /// The read cache's maximum size in bytes.
     cache_max: usize,
-    /// Records read from the disk, which the cache may not take: until the turn after next, and as
-    /// long as more are being read. An input that needs several asks for one after the other and
-    /// begins anew with each, so it would never have all if the first were gone by then.
+    /// Records read from disk, pinned because the cache may not admit them. They stay until the
+    /// turn after next, and while more reads are in flight. An input that needs several records
+    /// requests them one by one and restarts after each, so it would never finish if the first were
+    /// evicted.
     held: [BTreeMap<Location, Bytes>; 2],
-    /// Bytes of the newer ones.
+    /// The size of the newer generation of `held`.
     held_bytes: usize,
     reading: BTreeMap<ReadId, Reading>,
     requested: Vec<ReadRequest>,
     next_read: u64,
-    /// What makes the checksums of each segment.
+    /// The checksum seed of each segment.
     seeds: BTreeMap<u32, Seed>,
     /// Segments that the log wants to remove when no read is under way in them.
     releasing: Vec<u32>,
@@ -75,15 +78,15 @@ pub struct Store {
     /// Events that became durable since the clocks were last brought up to date.
     gained: ClockBuffer,
     full: bool,
-    /// Bytes of memory that it may take.
+    /// The table's memory budget in bytes.
     memory_max: usize,
     damaged_reads: u64,
-    /// Tokens of damaged records that the shard was not told of.
+    /// Tokens of corrupt records not yet reported to the shard.
     damaged: Vec<Token>,
 }
 
-/// The sizes of a batch. The next one begins with as much room: turns resemble the one before, and
-/// a buffer that grows from nothing is moved about ten times on its way.
+/// A batch's buffer sizes, used to preallocate the next batch. Consecutive turns are similar, and a
+/// buffer that grows from empty is reallocated about ten times.
 #[derive(Clone, Copy, Debug, Default)]
 struct Room {
     bytes: usize,
@@ -91,23 +94,23 @@ struct Room {
     freed: usize,
 }
 
-/// What is not durable yet.
+/// A record that is not durable yet.
 #[derive(Debug)]
 struct Pending {
     what: Written,
-    /// Where its entry is.
+    /// A hint at its index entry's position.
     spot: Spot,
     partition: PartitionId,
     bytes: usize,
     seq: Seq,
 }
 
-/// What a put says.
+/// The contents of a pending record.
 #[derive(Debug)]
 enum Written {
-    /// What is known of a key, and events that the clock of its partition gains.
+    /// A key's state, and the dots it adds to its partition's clock.
     Record(Box<Record>),
-    /// All that the clock of a partition knows.
+    /// A snapshot of a partition's clock.
     Clock(PartitionClock),
 }
 
@@ -115,7 +118,7 @@ enum Written {
 enum Known<'a> {
     /// It is not durable yet.
     Pending(&'a Key, &'a Object, Seq),
-    /// It begins at this byte.
+    /// An encoded record, with its offset in the buffer.
     Stored(Header, &'a Bytes, usize),
 }
 
@@ -124,11 +127,11 @@ enum Known<'a> {
 struct Reading {
     token: Token,
     place: Location,
-    /// How often it was read before and did not verify.
+    /// The number of earlier attempts that failed verification.
     failed: u8,
 }
 
-/// What a table is made of when the log was recovered.
+/// The recovered state from which a table is built.
 #[derive(Debug, Default)]
 pub(super) struct TableParts {
     pub(super) index: Index,
@@ -137,19 +140,18 @@ pub(super) struct TableParts {
     pub(super) seeds: BTreeMap<u32, Seed>,
     pub(super) cache_bytes: usize,
     pub(super) memory_bytes: usize,
-    /// Tokens of damaged records.
+    /// Tokens of corrupt records.
     pub(super) damaged: Vec<Token>,
 }
 
-/// Bytes of puts up to which the next one of the turn goes into the log with them, as one: the log
-/// has less to count then.
+/// Consecutive puts of a turn are merged up to this many bytes, to reduce the log's bookkeeping.
 const JOINT_BYTES_MAX: usize = 16 * 1024;
-/// Most bytes that a batch begins with; one that needs more has them moved into place.
+/// The maximum preallocation for a batch; a larger batch grows by reallocation.
 const ROOM_BYTES_MAX: usize = 256 * 1024;
 
 impl Room {
     fn of(batch: &LogBatch) -> Self {
-        // Some more, because the next one is rarely of the same length.
+        // Add slack, because the next batch rarely has the same length.
         let bytes = (batch.bytes.len() / 8 * 9).min(ROOM_BYTES_MAX);
         Self { bytes, puts: batch.puts.len(), freed: batch.freed.len() }
     }
@@ -172,7 +174,7 @@ impl Store {
         }
     }
 
-    /// What this turn has for the log, if anything. Called once after each turn.
+    /// Takes this turn's batch for the log, if there is one. Call it once after each turn.
     pub fn take_batch(&mut self) -> Option<LogBatch> {
         let [recent, older] = &mut self.held;
         let is_reading = !self.reading.is_empty() && self.held_bytes < HELD_BYTES_MAX;
@@ -181,8 +183,8 @@ impl Store {
             *older = std::mem::take(recent);
             self.held_bytes = 0;
         }
-        // Copies of what is on the disk have half of what everything else leaves free, so they are
-        // never the reason why a write is refused.
+        // The cache gets at most half of the remaining memory, so it never causes a write to be
+        // refused.
         let others = self.memory_bytes() - self.cache.bytes();
         let left = self.memory_max.saturating_sub(others);
         self.cache.limit(self.cache_max.min(left / 2));
@@ -193,7 +195,7 @@ impl Store {
         let mut batch = std::mem::take(&mut self.outgoing);
         if !batch.puts.is_empty() {
             self.last_room = Room::of(&batch);
-            // The tail keeps these bytes, and would keep the room that they do not fill.
+            // The tail cache retains this buffer, so drop its unused capacity.
             if batch.bytes.capacity() > 2 * batch.bytes.len() {
                 batch.bytes = BytesMut::from(batch.bytes.as_ref());
             }
@@ -201,8 +203,8 @@ impl Store {
         Some(batch)
     }
 
-    /// Takes in what the log says. Returns the newest put that became durable by it, to be passed
-    /// on to the shard as `Input::Durable`.
+    /// Handles a notification from the log. Returns the newest put that it made durable, to be
+    /// passed to the shard as `Input::Durable`.
     pub fn on_note(&mut self, note: LogNote) -> Option<Seq> {
         match note {
             LogNote::Placed(placed) => return Some(self.on_placed(placed)),
@@ -221,12 +223,12 @@ impl Store {
         None
     }
 
-    /// The records to read that were asked for since the last call. Each must be answered.
+    /// Takes the disk reads requested since the last call. Each must be completed.
     pub fn take_reads(&mut self) -> Vec<ReadRequest> {
         std::mem::take(&mut self.requested)
     }
 
-    /// Takes in the answer to a [`ReadRequest`]. Returns the token for `Input::Fetched`, to be
+    /// Handles the result of a [`ReadRequest`]. Returns the token for `Input::Fetched`, to be
     /// stepped in this turn or the next.
     pub fn on_read(&mut self, id: ReadId, result: Result<DiskDone, DiskError>) -> Option<Token> {
         let reading = self.reading.remove(&id)?;
@@ -237,7 +239,7 @@ impl Store {
             }
         };
         let record = self.proved(reading.place, &bytes);
-        // The entry may have been replaced or moved since; then nobody asks for this place again.
+        // If the entry was replaced or moved meanwhile, this location will not be requested again.
         let known = self.index.find(reading.token).iter().any(|entry| entry.place == reading.place);
         match record {
             Some(record) if known => self.keep(reading.place, record),
@@ -253,7 +255,8 @@ impl Store {
         Some(reading.token)
     }
 
-    /// These keys are about to be asked for, and where it says so, read: [`AT_ONCE`] at most.
+    /// Prefetches the index entries of up to [`AT_ONCE`] keys, and the records of those flagged as
+    /// reads.
     pub(crate) fn prefetch(&mut self, keys: &[(Token, bool)]) {
         self.index.prefetch(keys.iter().map(|(token, _)| *token));
         let read = keys.iter().filter(|(_, is_read)| *is_read);
@@ -267,12 +270,12 @@ impl Store {
         to_u64(self.index.len())
     }
 
-    /// Bytes of memory of index, cache and pending puts, about.
+    /// The approximate memory used by the index, caches and pending puts, in bytes.
     pub fn memory_bytes(&self) -> usize {
         self.index.about_bytes() + self.tail.bytes() + self.cache.bytes() + self.pending_bytes
     }
 
-    /// Records that were read and did not verify, since the start.
+    /// The number of corrupt records found since startup.
     pub fn damaged_reads(&self) -> u64 {
         self.damaged_reads
     }
@@ -290,7 +293,7 @@ impl Store {
         placed.upto
     }
 
-    /// So many of the oldest pending records are about to be placed.
+    /// Prefetches the `count` oldest pending records, which are about to get their locations.
     fn foresee_pending(&self, count: usize) {
         let records = self.pending.iter().take(count).filter_map(|pending| match &pending.what {
             Written::Record(record) => Some((&**record, pending.spot)),
@@ -301,7 +304,7 @@ impl Store {
         self.index.foresee_seen(records.map(|(record, spot)| (record.key.token, spot)));
     }
 
-    /// The oldest pending records are durable there.
+    /// Marks the oldest pending records durable at these locations.
     fn place(&mut self, places: &[Location]) {
         for &place in places {
             let pending = self.pending.pop_front().expect("the log places what it was handed");
@@ -319,11 +322,11 @@ impl Store {
             let token = record.key.token;
             if record.object.is_void() {
                 sometimes!("the metadata of a delete vanished");
-                // A Forget counts as live for the log until a compaction drops it.
+                // The log keeps the tombstone until a compaction drops it.
                 self.index.remove(token, old);
             } else if !self.index.change(token, old, pending.spot, |entry| entry.place = place) {
                 sometimes!("a put was overtaken by a newer one of its key");
-                // A newer put of the key came while this one was on its way.
+                // A newer put of the key arrived while this one was pending.
                 self.free(place);
             }
         }
@@ -370,8 +373,9 @@ impl Store {
         }
     }
 
-    /// What a scrub found: the keys whose records lie there answer Unknown from now on, but for
-    /// those that are in memory. A walk through the index, because damage is rare.
+    /// Quarantines the records that a scrub found corrupt: their keys return `Unknown` unless the
+    /// record is in memory. It scans the whole index, which is acceptable because corruption is
+    /// rare.
     fn on_rotten(&mut self, rotten: &Rotten) {
         let marked = self.index.change_all(|entry| {
             let place = entry.place;
@@ -387,7 +391,7 @@ impl Store {
         self.damaged_reads += to_u64(marked);
     }
 
-    /// Answers for each segment to be removed in which no read is under way any more.
+    /// Releases each segment awaiting removal that has no read in flight.
     fn answer_releases(&mut self) {
         let reading = &self.reading;
         let answers = &mut self.outgoing.answers;
@@ -402,14 +406,14 @@ impl Store {
         });
     }
 
-    /// Nothing points to a record any more. The cache lets it go in its own time.
+    /// Reports a dead record to the log. The cache evicts it lazily.
     fn free(&mut self, place: Location) {
         if place.segment().is_some() {
             self.outgoing.freed.push(place);
         }
     }
 
-    /// The record that was read from a place, if it is what was written there.
+    /// The record read from `place`, if it passes verification.
     fn proved(&self, place: Location, bytes: &Bytes) -> Option<Bytes> {
         let seed = *self.seeds.get(&place.segment()?)?;
         let header = verify(bytes, seed, place.offset())?;
@@ -417,7 +421,7 @@ impl Store {
         is_whole.then(|| bytes.slice(..header.bytes()))
     }
 
-    /// Keeps a record that was read: in the cache if it is short, and at least for this turn.
+    /// Pins a record read from disk for at least this turn, and caches it if it is small.
     fn keep(&mut self, place: Location, record: Bytes) {
         if record.len() <= CACHED_RECORD_BYTES_MAX {
             self.cache.insert(place, record.clone());
@@ -431,7 +435,7 @@ impl Store {
         recent.insert(place, record);
     }
 
-    /// Whether a damaged record was found that the shard was not told of.
+    /// Whether a corrupt record was found and not yet reported to the shard.
     pub fn has_found_damage(&self) -> bool {
         !self.damaged.is_empty()
     }
@@ -442,7 +446,8 @@ impl Store {
         self.index.change(reading.token, reading.place, Spot::default(), Entry::mark_damaged);
     }
 
-    /// Key and object of the record at a place, if it is in memory, and the put that it rests on.
+    /// The record at `place`, if it is in memory. A pending record comes with its put's sequence
+    /// number.
     fn in_memory(&mut self, place: Location) -> Option<Known<'_>> {
         if let Some(index) = place.pending_index(self.pending_first) {
             let pending = self.pending.get(to_usize(index));
@@ -456,7 +461,7 @@ impl Store {
         Some(Known::Stored(header, bytes, at))
     }
 
-    /// How the record at a place came, if it is in memory.
+    /// How the record at `place` reached this node, if the record is in memory.
     fn cause_at(&mut self, place: Location) -> Cause {
         if let Some(index) = place.pending_index(self.pending_first) {
             return match self.pending.get(to_usize(index)).map(|pending| &pending.what) {
@@ -468,13 +473,13 @@ impl Store {
         header.map_or(Cause::Unsaid, |header| Cause::of(header.slot))
     }
 
-    /// Where in memory the record at a place in the log begins, if it is there.
+    /// The buffer and offset of the durable record at `place`, if it is in memory.
     fn bytes_at(&mut self, place: Location) -> Option<(&Bytes, usize)> {
         let [_, older] = &mut self.held;
         if !older.is_empty()
             && let Some(record) = older.remove(&place)
         {
-            // Somebody still needs it.
+            // Still in use, so renew the pin.
             self.hold(place, record);
         }
         let [recent, _] = &self.held;
@@ -511,7 +516,7 @@ impl Store {
         if let Some(dot) = object.plain() {
             entry = self.index.with_event(entry, dot);
         }
-        // The note of a refused request lies beside its key and says nothing of it.
+        // A refusal record shares its key's token but does not repair a lost record of that key.
         let makes_good = key.bucket != REFUSED_BUCKET;
         let (replaced, spot) = self.index.put(entry, self.index.seen(key.token), makes_good);
         if let Some(old) = replaced {
@@ -520,7 +525,7 @@ impl Store {
         let was_live = replaced.is_some_and(Entry::is_live);
         if live != was_live {
             let count = self.counts.entry((*partition, key.bucket)).or_default();
-            // An entry whose partition or bucket was not known when it was damaged is not counted.
+            // A lost entry has no known partition or bucket, so it was never counted.
             *count = if live { *count + 1 } else { count.saturating_sub(1) };
         }
         let (partition, what) = (*partition, Written::Record(record));
@@ -538,7 +543,8 @@ impl Table for Store {
         let mut index = 0;
         while let Some(entry) = next {
             index += 1;
-            // A search costs more than all else here, so there is no second one for the usual key.
+            // The search dominates the cost here, so skip the second one when the token has one
+            // entry.
             next =
                 if index < count { self.index.find(key.token).get(index).copied() } else { None };
             if entry.is_lost() {
@@ -621,7 +627,7 @@ impl Table for Store {
             let (lookup, seq) = known.lookup();
             return (Some((Key { token, bucket, bytes, mark }, lookup)), seq);
         }
-        // The key stands in the record; until that is here only its token is known.
+        // The key is stored in the record, so only its token is known until the record is read.
         let key = Key { token, bucket: BucketId(0), bytes: Bytes::new(), mark };
         if known.is_damaged() {
             return (Some((key, Lookup::Unknown)), Seq(0));
@@ -652,7 +658,7 @@ impl Table for Store {
 }
 
 impl Known<'_> {
-    /// Whether this is its key, and not another one of the same token.
+    /// Whether the record is for `key`, rather than another key with the same token.
     fn is_of(&self, key: &Key) -> bool {
         match self {
             Self::Pending(other, ..) => *other == key,
@@ -667,13 +673,13 @@ impl Known<'_> {
         match self {
             Self::Pending(key, ..) => (key.bucket, key.bytes.clone()),
             Self::Stored(header, bytes, at) => {
-                // A slice would keep the value in memory for as long as somebody has the key.
+                // Copy: a slice would pin the whole value in memory for as long as the key is held.
                 (header.bucket, Bytes::copy_from_slice(&bytes[*at..][key_range(header)]))
             }
         }
     }
 
-    /// What it holds, and the put that this rests on.
+    /// The record's object, and the put that must be durable before a reply may reveal it.
     fn lookup(&self) -> (Lookup, Seq) {
         let (object, seq) = match self {
             Self::Pending(_, object, seq) => ((*object).clone(), *seq),

@@ -1,14 +1,13 @@
-//! Records that were read lately, so that most reads cost no disk. Those that were written lately
-//! are in the [tail](super::tail_cache) of the log.
+//! The read cache: recently read records, so that most reads avoid the disk. Recently written
+//! records are in the [tail](super::tail_cache) cache instead.
 //!
-//! S3-FIFO (Yang et al., SOSP 2023): a new record goes to a small queue, a tenth of the room; only
-//! those that are asked for again before they leave it enter the main queue, so a scan of many
-//! records that nobody asks for twice does not push out the ones that are in use. A record that
-//! left the small queue is remembered by its place for a while, and enters the main queue if it
-//! comes back. Unlike LRU, a hit moves nothing.
+//! Eviction is S3-FIFO (Yang et al., SOSP 2023). A new record enters a small queue with a tenth of
+//! the capacity, and moves to the main queue only if it is hit there. So a scan does not evict the
+//! working set. A record evicted from the small queue leaves a ghost entry for a while, and goes
+//! straight to the main queue if it returns. Unlike in LRU, a hit moves nothing.
 //!
-//! A large cache is cut into parts by place, each with a map and queues of its own: when a map
-//! grows or a queue is swept, only a part is walked through, so nobody waits for long.
+//! A large cache is split by location into parts, each with its own map and queues. Growing a map
+//! or sweeping a queue then touches only one part, which keeps pauses short.
 
 use std::collections::{HashMap, VecDeque};
 use std::hash::{BuildHasherDefault, Hasher};
@@ -18,35 +17,35 @@ use bytes::Bytes;
 use crate::store::format::codec::{to_u64, to_usize};
 use crate::store::format::location::Location;
 
-/// Bytes that a record takes besides its own.
+/// The bookkeeping overhead per record, in bytes.
 const OVERHEAD_BYTES: usize = 128;
 /// Share of the small queue: one in this many.
 const SMALL_SHARE: usize = 10;
 /// Bytes of a part.
 const PART_BYTES: usize = 4 * 1024 * 1024;
-/// Hits that are counted; more earn nothing.
+/// The value at which the hit counter saturates.
 const HITS_MAX: u8 = 3;
 
-/// A map by place; never iterated, and hashed the same way in every run.
+/// A map keyed by location; never iterated, and hashed the same way in every run.
 type ByPlace<V> = HashMap<Location, V, BuildHasherDefault<PlaceHasher>>;
 
-/// Records by place.
+/// Cached records by location.
 #[derive(Debug)]
 pub(in crate::store) struct Cache {
     parts: Vec<Part>,
     bytes: usize,
     bytes_max: usize,
-    /// The part that is next to give something up when there is less room for all.
+    /// The part to evict from next when the capacity shrinks.
     next: usize,
 }
 
-/// The records of some places.
+/// An independent S3-FIFO for a subset of the locations.
 #[derive(Debug, Default)]
 struct Part {
     slots: ByPlace<Slot>,
     small: VecDeque<Location>,
     main: VecDeque<Location>,
-    /// Places that left the small queue without a hit; how often each stands in the queue.
+    /// Locations evicted from the small queue without a hit, each with its count in `ghost_queue`.
     ghosts: ByPlace<u32>,
     ghost_queue: VecDeque<Location>,
     small_bytes: usize,
@@ -74,13 +73,13 @@ impl Cache {
         Self { parts, bytes: 0, bytes_max, next: 0 }
     }
 
-    /// The record at a place.
+    /// Looks up the record at a location, and counts a hit.
     pub(in crate::store) fn find(&mut self, place: Location) -> Option<&Bytes> {
         let part = self.part_of(place);
         self.parts[part].find(place)
     }
 
-    /// Takes in a record, which shares its memory with nothing else.
+    /// Inserts a record, which must not share its allocation with other data.
     pub(in crate::store) fn insert(&mut self, place: Location, record: Bytes) {
         let (part, share) = (self.part_of(place), self.share());
         self.change(part, |part| part.insert(place, record, share));
@@ -89,12 +88,12 @@ impl Cache {
         }
     }
 
-    /// Forgets the record at a place, which nothing points to any more.
+    /// Removes the record at a location that is no longer referenced.
     pub(in crate::store) fn remove(&mut self, place: Location) {
         self.change(self.part_of(place), |part| part.remove(place));
     }
 
-    /// There is room for so many bytes now, no more than at first.
+    /// Sets the capacity, which must not exceed the initial one, and evicts to fit.
     pub(in crate::store) fn limit(&mut self, bytes_max: usize) {
         self.bytes_max = bytes_max;
         let share = self.share();
@@ -110,7 +109,7 @@ impl Cache {
     }
 
     fn part_of(&self, place: Location) -> usize {
-        // Other bits than those by which the map of the part finds it.
+        // Use different hash bits from those of the part's own map.
         let spread = place.0.wrapping_mul(0xbf58_476d_1ce4_e5b9) >> 32;
         to_usize(spread) % self.parts.len()
     }
@@ -145,7 +144,7 @@ impl Part {
         self.enqueue(place, bytes, in_main);
     }
 
-    /// Takes the next record out that is due, or gives it another chance.
+    /// Runs one eviction step, which evicts a record or gives it a second chance.
     fn shrink(&mut self, share: usize) {
         if self.small_bytes > share / SMALL_SHARE || self.main.is_empty() {
             self.shrink_small();
@@ -174,7 +173,7 @@ impl Part {
         self.drop_stale();
     }
 
-    /// Takes the oldest of the small queue out: into the main queue if it was asked for.
+    /// Pops the small queue's oldest record: promotes it if it was hit, and otherwise evicts it.
     fn shrink_small(&mut self) {
         let Some(place) = self.small.pop_front() else { return };
         let Some(slot) = self.slots.get_mut(&place) else { return };
@@ -190,7 +189,8 @@ impl Part {
         }
     }
 
-    /// Takes the oldest of the main queue out, or gives it another round for a hit.
+    /// Pops the main queue's oldest record: requeues it if it has hits left, and otherwise evicts
+    /// it.
     fn shrink_main(&mut self) {
         let Some(place) = self.main.pop_front() else { return };
         let Some(slot) = self.slots.get_mut(&place) else { return };
@@ -217,7 +217,7 @@ impl Part {
         }
     }
 
-    /// Queues keep the places of removed records; when most are stale, they are swept.
+    /// The queues keep the locations of removed records; sweep them when most are stale.
     fn drop_stale(&mut self) {
         if self.small.len() + self.main.len() > 2 * self.slots.len() + 1_024 {
             let slots = &self.slots;
@@ -231,7 +231,7 @@ impl Part {
     }
 }
 
-/// Spreads the bits of a place; places are not chosen by clients.
+/// A cheap hasher for locations, safe because clients do not choose them.
 #[derive(Debug, Default)]
 struct PlaceHasher(u64);
 
@@ -321,8 +321,8 @@ mod tests {
         assert_eq!(cache.parts.iter().map(|part| part.slots.len()).sum::<usize>(), 0);
     }
 
-    /// A part looked at the room of the whole cache, took its small queue for short, and gave up
-    /// what was in use.
+    /// Regression: a part compared its small queue with the whole cache's capacity, judged it
+    /// short, and evicted records in use.
     #[test]
     fn when_there_is_less_room_what_is_in_use_goes_last() {
         let bytes_max = 20 * PART_BYTES;

@@ -1,9 +1,9 @@
-//! The newest part of the log as it was written, so that a new value is read back from memory.
+//! The tail cache: the newest part of the log, so that recent writes are read from memory.
 //!
-//! What one sync group wrote stays in one piece and is found by its place; the oldest piece goes
-//! first, and what is written next takes its memory. So a write costs this nothing of its own: no
-//! copy, no fresh memory, no entry of a map, all of which would be paid for values that are written
-//! again before anybody reads them.
+//! The buffers of a commit group are kept as they were written, and records are found by location.
+//! The oldest buffer is evicted first, and the next write reuses its memory. So caching costs a
+//! write no copy, no allocation and no map entry, all of which would be wasted on values that are
+//! overwritten before they are read.
 
 use std::collections::VecDeque;
 
@@ -13,10 +13,10 @@ use crate::prefetch;
 use crate::store::format::codec::{to_u64, to_usize};
 use crate::store::format::location::Location;
 
-/// Bytes that a piece takes besides its records.
+/// The bookkeeping overhead per piece, in bytes.
 const OVERHEAD_BYTES: usize = 128;
 
-/// Bytes of a segment of which it is noted where their pieces begin.
+/// The granularity of the index from segment offsets to pieces, in bytes.
 const PAGE_BYTES: u64 = 8 * 1024;
 
 /// Records that were written last.
@@ -24,25 +24,23 @@ const PAGE_BYTES: u64 = 8 * 1024;
 pub(in crate::store) struct Tail {
     /// In the order of the log.
     pieces: VecDeque<Piece>,
-    /// Pieces that went: the number of the oldest one.
+    /// The number of evicted pieces, which is also the number of the oldest remaining one.
     gone: usize,
-    /// For each of their segments, and each page of it, the number of the first piece that ends
-    /// behind the beginning of that page.
+    /// Per segment and page, the number of the first piece that ends after the page's start.
     pages: VecDeque<(u32, Vec<usize>)>,
     bytes: usize,
     bytes_max: usize,
-    /// Memory of the last piece that went.
+    /// The buffer of the last evicted piece, for reuse.
     room: BytesMut,
 }
 
-/// Neighbouring records.
+/// A buffer of contiguous records.
 #[derive(Clone, Debug)]
 pub(in crate::store) struct Piece {
     /// The segment that holds them.
     pub(in crate::store) segment: u32,
-    /// Where they begin in its file.
+    /// Their offset in the segment file.
     pub(in crate::store) offset: u64,
-    /// What they say.
     pub(in crate::store) bytes: Bytes,
 }
 
@@ -58,7 +56,7 @@ impl Tail {
         Self { bytes_max, ..Self::default() }
     }
 
-    /// Takes in what was written next.
+    /// Adds the next piece written, evicting the oldest to fit.
     pub(in crate::store) fn push(&mut self, piece: Piece) {
         self.bytes += piece.bytes.len() + OVERHEAD_BYTES;
         if self.pages.back().is_none_or(|(segment, _)| *segment != piece.segment) {
@@ -72,7 +70,7 @@ impl Tail {
             self.gone += 1;
             self.pages.pop_front_if(|(segment, _)| *segment != oldest.segment);
             self.bytes -= oldest.bytes.len() + OVERHEAD_BYTES;
-            // Unless a reply or another shard still has a part of it.
+            // Reuse the buffer, unless a reply or another shard still references it.
             if let Ok(mut room) = oldest.bytes.try_into_mut() {
                 room.clear();
                 self.room = room;
@@ -80,7 +78,7 @@ impl Tail {
         }
     }
 
-    /// Empty memory for about so many bytes.
+    /// An empty buffer for about `bytes` bytes, recycled if possible.
     pub(in crate::store) fn take_room(&mut self, bytes: usize) -> BytesMut {
         let mut room = std::mem::take(&mut self.room);
         if !(bytes..=2 * bytes).contains(&room.capacity()) {
@@ -89,7 +87,7 @@ impl Tail {
         room
     }
 
-    /// The piece that holds the record at `place`, and where in it that begins, if it is there.
+    /// The buffer and offset of the record at `place`, if it is cached.
     pub(in crate::store) fn find(&self, place: Location) -> Option<(&Bytes, usize)> {
         let mut near = (self.first_near(place)?..).map_while(|index| self.pieces.get(index));
         let is_here = |piece: &&Piece| place.segment() == Some(piece.segment);
@@ -97,7 +95,7 @@ impl Tail {
         Some((&piece.bytes, to_usize(place.offset().checked_sub(piece.offset)?)))
     }
 
-    /// The records at these places are about to be read.
+    /// Prefetches the records at these locations into the CPU cache.
     pub(in crate::store) fn prefetch(&self, places: &[Location]) {
         let near = places.iter().filter_map(|&place| self.pieces.get(self.first_near(place)?));
         near.for_each(prefetch::fetch);
@@ -108,7 +106,7 @@ impl Tail {
         }
     }
 
-    /// Which of the pieces is the first that may hold a place.
+    /// The index of the first piece that may hold `place`.
     fn first_near(&self, place: Location) -> Option<usize> {
         let (_, pages) =
             self.pages.iter().find(|(segment, _)| place.segment() == Some(*segment))?;

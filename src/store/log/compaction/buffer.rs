@@ -1,7 +1,7 @@
-//! The records that a compaction keeps, until they are written.
+//! The compaction buffer: holds the surviving records until they are written.
 //!
-//! Their bytes are copied into one piece of memory: a few live records must not hold all that was
-//! read of a dead segment. What is sorted is a short note of each.
+//! Their bytes are copied into one allocation, so that a few live records do not pin all the
+//! buffers read from a mostly dead segment. Sorting moves only a small entry per record.
 
 use std::cmp::Reverse;
 
@@ -13,7 +13,7 @@ use crate::store::format::commit::name_bytes;
 use crate::store::format::location::Location;
 use crate::store::format::record::{Header, Kind, key_range};
 
-/// Records, and their bytes.
+/// The surviving records and their bytes.
 #[derive(Debug, Default)]
 pub(in crate::store) struct CopyBuffer {
     pub(in crate::store) records: Vec<CopyEntry>,
@@ -27,22 +27,22 @@ pub(in crate::store) struct CopyEntry {
     pub(in crate::store) token: Token,
     pub(in crate::store) lsn: u64,
     pub(in crate::store) kind: Kind,
-    /// Where it was read; in no file, if it is new.
+    /// The location it was read from; in no file if the compaction created the record.
     pub(in crate::store) from: Location,
-    /// Where its bytes begin among those of all.
+    /// The record's offset in the buffer's `bytes`.
     at: u32,
     pub(in crate::store) length: u32,
-    /// Bytes of its name in a Commit: counted while the record is in the cache of the processor.
+    /// The size of its Commit entry, computed while the record is in the CPU cache.
     pub(in crate::store) name_bytes: u32,
 }
 
 impl CopyBuffer {
-    /// With room for records of so many bytes, and some more for clocks and stamps.
+    /// Preallocates for `bytes` of records, plus slack for clocks and idempotency records.
     pub(in crate::store) fn with_room(bytes: u64) -> Self {
         Self { records: Vec::new(), bytes: Vec::with_capacity(to_usize(bytes + bytes / 8)) }
     }
 
-    /// Takes in a record that was read at a place, and is known to be whole.
+    /// Adds a verified record that was read at `from`.
     pub(in crate::store) fn copy(&mut self, header: &Header, from: Location, record: &[u8]) {
         let Header { partition, token, lsn, kind, length, .. } = *header;
         let short = |bytes| u32::try_from(bytes).expect("what is kept fits a segment");
@@ -51,18 +51,18 @@ impl CopyBuffer {
         self.bytes.extend_from_slice(record);
     }
 
-    /// Takes in a record that was just encoded, and is to have this number.
+    /// Adds a newly encoded record under this LSN.
     pub(in crate::store) fn add(&mut self, lsn: u64, record: &[u8]) {
         let header = Header::decode(record).expect("the store wrote this header");
         self.copy(&Header { lsn, ..header }, Location::lost(), record);
     }
 
-    /// The bytes of a record.
     pub(in crate::store) fn bytes(&self, kept: &CopyEntry) -> &[u8] {
         &self.bytes[to_usize(kept.at.into())..][..to_usize(kept.length.into())]
     }
 
-    /// Takes out each delete of a key that has a newer one here: that hides whatever this one does.
+    /// Removes and returns each tombstone that has a newer tombstone for the same key in the
+    /// buffer. The newer one hides everything that the older one does.
     pub(in crate::store) fn take_older_deletes(&mut self) -> Vec<(Header, Bytes)> {
         let is_delete = |kept: &mut CopyEntry| kept.kind == Kind::Forget;
         let mut deletes: Vec<CopyEntry> = self.records.extract_if(.., is_delete).collect();
@@ -81,9 +81,10 @@ impl CopyBuffer {
         older
     }
 
-    /// What is of no key comes first, then keys in the order of the ring.
+    /// Sorts keyless records first, then keys in ring order.
     pub(in crate::store) fn sort(&mut self) {
-        // One number is compared without a branch; and what a cold segment had is in order already.
+        // A single integer key compares without branches, and records from a cold segment are
+        // already sorted.
         self.records.sort_by_key(|kept| {
             let head = u32::from(kept.kind.is_of_key()) << u16::BITS | u32::from(kept.partition.0);
             u128::from(head) << u64::BITS | u128::from(kept.token.0)
@@ -94,7 +95,7 @@ impl CopyBuffer {
         Header::decode(self.bytes(kept)).expect("it was read from a segment")
     }
 
-    /// Bucket and bytes of the key of a record.
+    /// The bucket and key bytes of a record.
     fn key(&self, kept: &CopyEntry) -> (BucketId, &[u8]) {
         let header = self.header(kept);
         (header.bucket, &self.bytes(kept)[key_range(&header)])

@@ -1,21 +1,22 @@
-//! Compaction: the live records of some segments move to a new one, sorted; the old ones go.
+//! Compaction: copies the live records of some segments, sorted, to a new one and removes the old.
 //!
-//! A copy keeps its log sequence number and its dots, so "the highest number wins" stays true. What
-//! the dropped records said of clocks is kept by a snapshot of the clocks of their partitions. The
-//! steps are chosen so that a crash between any two of them leaves either the old file or the new
-//! one in MANIFEST, and whichever it is holds everything:
+//! A copy keeps its LSN and its dots, so the highest LSN still wins. Snapshots of the partition
+//! clocks preserve the dots of dropped records. A crash between any two steps leaves either the old
+//! segments or the new one in MANIFEST, and either way no data is lost:
 //!
-//! 1. read the segments in slices: only [what is left](super::live_bitmap) where that is known,
-//! else    all, and ask each shard which records its index points to; 2. write those, sorted by
-//! partition and token, to a cold segment, sync it, name it; 3. each shard swaps the places that
-//! still point to an old segment, and answers when no read is    under way there; 4. wait until
-//! whatever replaced the dropped records is on stable storage, and until a later    record there
-//! proves it: damage to the last group of a log passes for a torn tail, and then    the old records
-//! are all there is; 5. list the new segment in MANIFEST and the old ones no more; then remove
-//! those.
+//! 1. Read the segments in slices. With a [live bitmap](super::live_bitmap), read only the live
+//!    records; otherwise read all, and ask each shard which ones its index points to.
+//! 2. Write the live records, sorted by partition and token, to a cold segment; fsync and rename
+//!    it.
+//! 3. Each shard updates the index entries that still point to an old segment, and responds once it
+//!    has no read in flight there.
+//! 4. Wait until the records that replaced the dropped ones are fsynced, and a later fsynced record
+//!    proves it. Corruption in the log's last group passes for a torn tail, and the old records
+//!    would then be the only copy.
+//! 5. Replace the old segments with the new one in MANIFEST, then remove the old files.
 //!
-//! A segment that is known to be damaged is never compacted: its bytes are the proof. One where a
-//! record does not verify that may still count is given up.
+//! A segment known to be corrupt is never compacted, because its bytes are the evidence. A
+//! compaction is abandoned if a possibly live record fails verification.
 
 pub(in crate::store) mod buffer;
 pub(in crate::store) mod picker;
@@ -46,29 +47,29 @@ use buffer::CopyBuffer;
 use request_ids::{Stamped, decode_stamp, decode_stamped};
 use writer::{GROUP_RECORDS, Output};
 
-/// Bytes that are read at least where few records in them may still count: ...
+/// The minimum read size where live records are sparse.
 const SPARSE_BYTES: usize = 256 * 1024;
-/// ... as many as a full slice usually has.
+/// A range is sparse if it has at most this many live records, about as many as a normal slice.
 const SPARSE_RECORDS: u32 = 256;
 
 /// A compaction under way.
 #[derive(Debug)]
 pub(in crate::store) struct Compaction {
     victims: Vec<u32>,
-    /// Which of them is being read.
+    /// The index of the victim (input segment) being read.
     reading: usize,
     step: Step,
     keep: CopyBuffer,
-    /// No record of a request that has an id has a higher number; `None` = there is none.
+    /// An upper bound on the LSNs of records with a request id; `None` if there are none.
     stamped_lsn: Option<u64>,
-    /// What the dropped records said of clocks.
+    /// The highest LSN dropped per partition, which a clock snapshot must cover.
     dropped: Newest,
     clocks: Clocks,
-    /// Stamps of records that are dropped.
+    /// The idempotency records of dropped writes.
     stamps: Vec<Stamped>,
-    /// The clocks hold every record below this.
+    /// The clocks cover every record below this LSN.
     clocks_lsn: Option<u64>,
-    /// The new segment, once it is whole and has its name.
+    /// The new segment, once it is complete and renamed.
     written: Option<u32>,
 }
 
@@ -79,7 +80,7 @@ enum Step {
         at: u64,
         bytes: usize,
     },
-    /// Wait for what the shards say of a slice, or of the clocks; then read on from `next`.
+    /// Wait for the shards to report liveness or clocks, then continue reading at `next`.
     Asking {
         next: Option<u64>,
         asked: BTreeMap<usize, Vec<Candidate>>,
@@ -87,32 +88,33 @@ enum Step {
     /// Write the new segment.
     Create(Output, FileStep),
     Fill(Output),
-    /// Wait for `left` answers of shards that have let go of an old segment.
+    /// Wait for `left` more responses from shards releasing an old segment.
     Releasing {
         left: usize,
     },
-    /// Wait until everything handed before is in the log.
+    /// Wait until all puts handed over so far are in the log.
     Settling {
         handed: Vec<Seq>,
     },
-    /// Wait until all that was said by then is proved to be on stable storage.
+    /// Wait for a `Proof` that the log is fsynced up to this point.
     Proving(Said),
 }
 
-/// A record of which it is asked whether it is live.
+/// A record whose shard is being asked whether it is live.
 #[derive(Debug)]
 struct Candidate {
     header: Header,
     place: Location,
     bytes: Bytes,
-    /// The mark of its key, where it says that there is none any more.
+    /// The key's fingerprint, for a tombstone.
     mark: Option<u64>,
-    /// Few have one.
+    /// Boxed, because few records have a request id.
     stamp: Option<Box<Stamped>>,
 }
 
 impl Log {
-    /// Whether an operation of a compaction can begin, after beginning one that is worth it.
+    /// Starts a compaction if one is worthwhile. Returns whether a compaction has a disk operation
+    /// ready.
     pub(in crate::store) fn compaction_has_work(&mut self, now: Now) -> bool {
         if self.maintenance.compaction.is_none() {
             self.maintenance.calm_due = self.calm_due(now);
@@ -141,7 +143,7 @@ impl Log {
                 let length = u32::try_from(*bytes).expect("a slice is shorter than 4 GiB");
                 Some(DiskOp::Read { file: FileName::Segment(victim), offset: *at, length })
             }
-            // In its whole length: XFS gives a file that grows up to twice the room.
+            // Reserve the full length: XFS preallocates up to twice the size for a growing file.
             Step::Create(Output { segment, .. }, FileStep::Create) => {
                 let file = FileName::Prepared(segment.number);
                 Some(DiskOp::Reserve { file, bytes: segment.bytes })
@@ -167,7 +169,7 @@ impl Log {
         }
     }
 
-    /// The operation of the compaction has returned.
+    /// Handles the completion of a compaction's disk operation.
     pub(in crate::store) fn on_compacted(
         &mut self,
         now: Now,
@@ -223,7 +225,7 @@ impl Log {
         Ok(())
     }
 
-    /// A shard says which records are live.
+    /// Handles a shard's response about which records are live.
     pub(in crate::store) fn on_live(&mut self, shard: usize, records: &[Liveness], clocks: Clocks) {
         let Some(mut compaction) = self.maintenance.compaction.take() else { return };
         let Step::Asking { next, asked } = &mut compaction.step else {
@@ -256,7 +258,8 @@ impl Log {
         self.maintenance.compaction = Some(compaction);
     }
 
-    /// A shard has swapped its places, and reads nothing in the old segment any more.
+    /// Handles a shard's confirmation that it has updated its index and has no read in flight in
+    /// the old segment.
     pub(in crate::store) fn on_released(&mut self, segment: u32) {
         let handed = self.writers.handed.clone();
         let Some(compaction) = &mut self.maintenance.compaction else { return };
@@ -270,7 +273,8 @@ impl Log {
         }
     }
 
-    /// Goes on when everything that was handed before the last answer stays, whatever comes.
+    /// Finishes the compaction once every put handed over before the last release is provably
+    /// durable.
     pub(in crate::store) fn settle_compaction(&mut self) {
         let stays = |handed: &[Seq]| {
             handed.iter().zip(&self.writers.durable).all(|(put, upto)| put <= upto)
@@ -300,12 +304,12 @@ impl Log {
         }
     }
 
-    /// Whether a clock record says what a record with this number says of its partition.
+    /// Whether the partition's newest clock snapshot covers the record with this LSN.
     fn clock_covers(&self, partition: PartitionId, lsn: u64) -> bool {
         self.clock_records.get(&partition).is_some_and(|newest| lsn <= newest.0)
     }
 
-    /// Whether a Forget may still hide an older record of its key in another segment.
+    /// Whether a tombstone may still hide an older record of its key in another segment.
     fn may_matter(&self, victims: &[u32], forget: &Header) -> bool {
         let may_hold = |held: &SegmentInfo| {
             let filter = self.segments.filters.get(&held.number()).filter(|_| !held.damaged);
@@ -318,7 +322,7 @@ impl Log {
             .any(|held| held.segment.lowest() < forget.lsn && may_hold(held))
     }
 
-    /// Takes in a slice of the old segment.
+    /// Processes a slice read from an old segment.
     fn on_slice(&mut self, mut compaction: Compaction, from: u64, wanted: usize, bytes: &Bytes) {
         let Some(held) = self.segments.files.get(&compaction.victim()).copied() else { return };
         let mut asked: BTreeMap<usize, Vec<Candidate>> = BTreeMap::new();
@@ -332,8 +336,8 @@ impl Log {
                 if rest.len() >= whole || offset + to_u64(whole) > held.end {
                     return self.give_up(&compaction);
                 }
-                // The record goes on behind the slice: read again from where it begins, unless the
-                // file ends before it does.
+                // The record continues past the slice: re-read from its start, unless the file is
+                // truncated.
                 if bytes.len() < wanted {
                     return self.give_up(&compaction);
                 }
@@ -359,7 +363,8 @@ impl Log {
         self.maintenance.compaction = Some(compaction);
     }
 
-    /// Decides of a record that is no value known to be left, or asks its shard.
+    /// Classifies a record that the live bitmap does not show as a live write: keeps it, drops it,
+    /// or queues a query to its shard.
     fn sort_out(
         &self,
         compaction: &mut Compaction,
@@ -380,7 +385,7 @@ impl Log {
                     compaction.drop_record(&header, stamp);
                     return Some(());
                 }
-                // Only of a delete it matters whether its key was written again.
+                // Only for a tombstone does it matter whether the key was written again.
                 let mark_of = |key| Key::at(header.token, header.bucket, key).mark;
                 let mark = (header.kind == Kind::Forget).then(|| mark_of(key));
                 let stamped_lsn = stamp.is_some().then_some(header.lsn);
@@ -389,8 +394,8 @@ impl Log {
                 asked.entry(shard).or_default().push(candidate);
             }
             Kind::ClockAdopt => {
-                // The newest one of a compaction says what every older one says; one that was put
-                // since is of a comparison with other replicas.
+                // A compaction's newest snapshot covers all older ones. A snapshot appended since
+                // then comes from anti-entropy, so it needs a fresh snapshot too.
                 let newest = self.clock_records.get(&header.partition);
                 if newest.is_none_or(|newest| newest.1 == place || newest.0 < header.lsn) {
                     compaction.dropped.note(header.partition, u64::MAX);
@@ -412,9 +417,9 @@ impl Log {
         Some(())
     }
 
-    /// A compaction of these segments. It first asks every shard about nothing: what is left of a
-    /// segment is live only once all that was freed has come, which it does before an answer. Else
-    /// a value might be copied whose delete is dropped.
+    /// Starts a compaction of these segments. It first sends every shard an empty query as a
+    /// barrier: a shard reports its freed records before it responds, and only then is the live
+    /// bitmap accurate. Otherwise a deleted value could be copied while its tombstone is dropped.
     fn begin_compaction(&mut self, victims: Vec<u32>) -> Compaction {
         let held = victims.iter().filter_map(|victim| self.segments.files.get(victim));
         let keep = CopyBuffer::with_room(held.map(|held| held.live + held.forgets).sum());
@@ -433,7 +438,7 @@ impl Log {
         self.next_to_read(self.segments.files.get(&victim)?, to_u64(SEGMENT_HEADER_BYTES))
     }
 
-    /// Where the next record begins at which a compaction must look; `at` is where one ends.
+    /// The offset of the next record that the compaction must examine; `at` is the end of a record.
     fn next_to_read(&self, held: &SegmentInfo, at: u64) -> Option<u64> {
         let rest = self.segments.live.of(held.number());
         let is_remembered =
@@ -446,7 +451,7 @@ impl Log {
         next.filter(|next| *next < held.end)
     }
 
-    /// What follows a slice of which these records are asked about.
+    /// Chooses the step after a slice; `asked` holds the records to query the shards about.
     fn after_slice(
         &mut self,
         compaction: &mut Compaction,
@@ -484,7 +489,7 @@ impl Log {
         self.plan(compaction)
     }
 
-    /// Reads on from `at`: at least so many bytes, and more where little is left in them.
+    /// Reads at least `bytes` from `at`, and more if live records are sparse there.
     fn read_slice(&self, compaction: &Compaction, at: u64, bytes: usize) -> Step {
         let rest = self.segments.live.of(compaction.victim());
         let is_sparse = rest.is_some_and(|rest| rest.count(at, SPARSE_BYTES) <= SPARSE_RECORDS);
@@ -496,8 +501,7 @@ impl Log {
         self.events.push(Event::Note { shard, note: LogNote::Ask(ask) });
     }
 
-    /// Asks for the clocks of the partitions of which something is dropped that no clock record
-    /// says, if there are any.
+    /// Requests the clocks of partitions with dropped records that no snapshot covers, if any.
     fn ask_clocks(&mut self, compaction: &mut Compaction) -> Option<Step> {
         let mut by_shard: BTreeMap<usize, Vec<PartitionId>> = BTreeMap::new();
         for (partition, lsn) in compaction.dropped.iter() {
@@ -509,7 +513,7 @@ impl Log {
         if by_shard.is_empty() {
             return None;
         }
-        // The shards were told of everything below this before they are asked.
+        // The shards hear of every record below this LSN before they get the query.
         compaction.clocks_lsn = Some(self.lsns.announced);
         let asked = by_shard.keys().map(|shard| (*shard, Vec::new())).collect();
         for (shard, partitions) in by_shard {
@@ -518,7 +522,7 @@ impl Log {
         Some(Step::Asking { next: None, asked })
     }
 
-    /// Everything is known: lays out the new segment.
+    /// Lays out the new segment once all queries are answered.
     fn plan(&mut self, compaction: &mut Compaction) -> Step {
         let Compaction { keep, clocks, stamps, .. } = compaction;
         if planted(Bug::CompactionDropsLive)
@@ -550,7 +554,7 @@ impl Log {
         Step::Create(Output::new(number, salt, &keep.records, self.lsns.next), FileStep::Create)
     }
 
-    /// The new segment is whole and has its name: the shards swap their places.
+    /// Publishes the complete, renamed segment and tells the shards to update their indexes.
     fn publish(&mut self, now: Now, compaction: &mut Compaction, mut output: Output) -> Step {
         let segment = output.segment;
         compaction.written = Some(segment.number);
@@ -593,7 +597,8 @@ impl Log {
         Step::Releasing { left: usize::from(self.config.shards) * victims.len() }
     }
 
-    /// The old segment does not verify: it stays, and what is damaged shows when it is read.
+    /// Abandons the compaction because the old segment is corrupt. The segment is kept, and reads
+    /// will detect the corrupt records.
     fn give_up(&mut self, compaction: &Compaction) {
         sometimes!("a compaction gave a damaged segment up");
         let file = FileName::Segment(compaction.victim());
@@ -622,7 +627,7 @@ impl Compaction {
         }
     }
 
-    /// What a dead record said of its partition and of its request stays.
+    /// Drops a dead record, preserving its effect on the partition clock and its request id.
     fn drop_record(&mut self, header: &Header, stamp: Option<Box<Stamped>>) {
         self.dropped.note(header.partition, header.lsn);
         if let Some(stamped) = stamp {
@@ -630,12 +635,12 @@ impl Compaction {
         }
     }
 
-    /// Whether it cannot go on before something is appended.
+    /// Whether the compaction is blocked until something is appended.
     pub(in crate::store) fn waits_for_writes(&self) -> bool {
         matches!(self.step, Step::Settling { .. } | Step::Proving(_))
     }
 
-    /// The new segment, as long as MANIFEST must not list it.
+    /// The new segment, while MANIFEST must not list it yet.
     pub(in crate::store) fn written(&self) -> Option<u32> {
         self.written
     }

@@ -1,27 +1,28 @@
-//! Which segments a compaction takes: those with the most dead bytes first.
+//! Compaction picker: chooses the segments with the highest share of dead bytes.
 //!
 //! Source: the greedy cleaner of Rosenblum and Ousterhout, "The Design and Implementation of a
 //! Log-Structured File System", 1991.
 
 use crate::store::log::{Log, SegmentInfo};
 
-/// Share of dead bytes, in percent, from which a segment is worth it.
+/// The percentage of dead bytes at which a segment is worth compacting.
 const DEAD_PERCENT: u64 = 40;
-/// The same where room is wanted: with sidecars, 40 would let the log pass twice its live bytes.
+/// The threshold when space must be freed. With sidecars, 40 would let the log exceed twice its
+/// live bytes.
 const DEAD_PERCENT_CROWDED: u64 = 30;
-/// The same while the disk is full.
+/// The threshold while the disk is full.
 const DEAD_PERCENT_FULL: u64 = 10;
-/// A cold segment shorter than one part in this many of a full one is small; ...
+/// A cold segment is small if it is under 1/`SMALL_SHARE` of a full segment.
 const SMALL_SHARE: u64 = 4;
-/// ... and so many small ones are made into one.
+/// The number of small segments that triggers a merge.
 const SMALL_SEGMENTS: usize = 4;
-/// Segments of one compaction.
+/// The maximum number of input segments (victims) per compaction.
 const VICTIMS_MAX: usize = 32;
 
 impl Log {
-    /// The segments that are worth it: small ones when there are many, and those with the largest
-    /// share of dead bytes until `wanted` are free, as long as what may have to stay of them fits
-    /// one segment, and the disk.
+    /// Picks the segments to compact: small ones if there are many, then those with the highest
+    /// dead share until `wanted` bytes are freed. Their surviving records must fit in one segment
+    /// and on the disk.
     pub(in crate::store) fn victims(&self, wanted: u64) -> Vec<u32> {
         if !self.maintenance.is_tidy() {
             return Vec::new();
@@ -35,7 +36,7 @@ impl Log {
             .values()
             .filter(|held| self.is_sealed(held) && !held.damaged)
             .collect();
-        // On a full disk only what makes room: what fits may be as small again.
+        // On a full disk, compact only to free space: an output that fits may be small again.
         let many = sealed.iter().filter(|held| is_small(held)).count() >= SMALL_SEGMENTS;
         let merge = many && !self.full;
         let is_merged = |held: &SegmentInfo| merge && is_small(held);
@@ -58,7 +59,7 @@ impl Log {
                 break;
             }
         }
-        // One that is longer than a segment goes alone.
+        // A victim whose surviving records exceed one segment is compacted alone.
         if victims.is_empty() {
             let alone = sealed.iter().find(|held| stays(held) <= stays_max);
             victims.extend(alone.map(|held| held.number()));
@@ -66,14 +67,14 @@ impl Log {
         victims
     }
 
-    /// Whether so much of a full segment is dead that it is worth a compaction by itself.
+    /// Whether a sealed segment has enough dead bytes to be worth compacting by itself.
     pub(in crate::store) fn is_mostly_dead(&self, held: &SegmentInfo) -> bool {
         let worth = if self.full { DEAD_PERCENT_FULL } else { DEAD_PERCENT };
         dead_percent(held) >= worth
     }
 }
 
-/// Share of dead bytes of a segment.
+/// The percentage of dead bytes in a segment.
 fn dead_percent(held: &SegmentInfo) -> u64 {
     let (used, dead) = held.used_and_dead();
     (dead * 100).checked_div(used).unwrap_or(100)

@@ -1,10 +1,10 @@
-//! The ids of requests outlive the records that carried them out.
+//! Preserves idempotency records (stamps) when a compaction drops the writes that carried them.
 //!
-//! A record whose key was written again is dead, and a compaction drops it; but a retry of its
-//! request may still come, also after a restart, and must find what the first try became. So a
-//! compaction keeps the stamps of dead records in records of their own, as long as shards remember
-//! ids: counted from when this log took the record in, or found it at its start, by no clock but
-//! the monotonic one.
+//! A compaction drops a record whose key was overwritten. A retry of its request can still arrive,
+//! even after a restart, and must find the outcome of the first attempt. So a compaction keeps the
+//! stamps of dead records as separate records for as long as shards remember request ids. The age
+//! is measured on the monotonic clock only, from when the log accepted the record or found it at
+//! startup.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -21,41 +21,38 @@ use crate::store::format::record::{HEADER_BYTES, Header, Kind, body_end, encode,
 use crate::store::log::Log;
 use crate::time::{Mono, Now};
 
-/// How often the log notes how far it has come, in milliseconds.
+/// The interval between samples of the log's LSN, in milliseconds.
 const NOTED_MS: u64 = 10_000;
 
-/// Which records are so old that nobody remembers their requests.
+/// Tracks which records are older than the deduplication window.
 #[derive(Debug, Default)]
 pub(in crate::store) struct Ages {
-    /// How far the log had come at some times, the oldest first.
+    /// Samples of time and next LSN, oldest first.
     noted: VecDeque<(Mono, u64)>,
-    /// The requests of the records below this are forgotten.
+    /// The request ids of records below this LSN are forgotten.
     forgotten_lsn: u64,
-    /// Of each cold segment the bytes of its stamps, and the highest number among them.
+    /// Per cold segment: the bytes of its stamps, and their highest LSN.
     stamps: BTreeMap<u32, (u64, u64)>,
 }
 
-/// The stamp of a record that is dropped.
+/// The idempotency record of a dropped write.
 #[derive(Clone, Copy, Debug)]
 pub(in crate::store) struct Stamped {
-    /// The number of the record.
+    /// The LSN of the dropped write.
     pub(in crate::store) lsn: u64,
-    /// The partition of its key.
     pub(in crate::store) partition: PartitionId,
-    /// The token of its key.
     pub(in crate::store) token: Token,
-    /// What became of its request.
     pub(in crate::store) stamp: Stamp,
 }
 
 impl Ages {
-    /// Whether the requests of a record with this number are still remembered.
+    /// Whether the record with this LSN is still within the deduplication window.
     pub(in crate::store) fn remember(&self, lsn: u64) -> bool {
         lsn >= self.forgotten_lsn
     }
 
-    /// The log has come so far at this time. Returns the segments whose stamps need not be kept any
-    /// more, with the bytes of those.
+    /// Samples the log's LSN. Returns the segments whose stamps have all expired, each with the
+    /// bytes of those stamps.
     fn note(&mut self, now: Mono, next_lsn: u64) -> Vec<(u32, u64)> {
         let is_due = self.noted.back().is_none_or(|(noted, _)| noted.plus_ms(NOTED_MS) <= now);
         if !is_due {
@@ -73,7 +70,7 @@ impl Ages {
 }
 
 impl Log {
-    /// Notes how far the log has come; stamps that need not be kept any more are dead from then on.
+    /// Samples the log's LSN, and counts expired stamps as dead bytes.
     pub(in crate::store) fn note_age(&mut self, now: Now) {
         for (segment, bytes) in self.ages.note(now.mono, self.lsns.next) {
             if let Some(held) = self.segments.files.get_mut(&segment) {
@@ -82,13 +79,13 @@ impl Log {
         }
     }
 
-    /// The stamp of a record with its place in the log, unless its request is forgotten.
+    /// Pairs a stamp with its record's LSN, partition and token, unless the stamp has expired.
     pub(in crate::store) fn stamped(&self, header: &Header, stamp: Stamp) -> Option<Stamped> {
         let Header { lsn, partition, token, .. } = *header;
         self.ages.remember(lsn).then_some(Stamped { lsn, partition, token, stamp })
     }
 
-    /// A new cold segment holds these records.
+    /// Tracks the stamps in a new cold segment.
     pub(in crate::store) fn note_stamps(&mut self, segment: u32, kept: &[CopyEntry]) {
         let stamps = kept.iter().filter(|kept| kept.kind == Kind::Stamp);
         for kept in stamps {
@@ -99,8 +96,8 @@ impl Log {
     }
 }
 
-/// Keeps a stamp for the new segment, and the newest ones where they are more than all shards
-/// remember.
+/// Keeps a stamp for the new segment. If there are more than the shards can remember, only the
+/// newest are kept.
 pub(in crate::store) fn keep(stamps: &mut Vec<Stamped>, stamped: Stamped) {
     sometimes!("a compaction kept the id of a request");
     stamps.push(stamped);
@@ -111,7 +108,7 @@ pub(in crate::store) fn keep(stamps: &mut Vec<Stamped>, stamped: Stamped) {
 }
 
 impl Stamped {
-    /// Its record, not sealed yet.
+    /// Encodes the stamp as an unsealed record.
     pub(in crate::store) fn encode(&self) -> BytesMut {
         let mut bytes = BytesMut::new();
         let header = Header { token: self.token, ..Header::new(Kind::Stamp, self.partition) };
@@ -120,14 +117,14 @@ impl Stamped {
     }
 }
 
-/// What a verified record of this kind says.
+/// Decodes a verified Stamp record.
 pub(in crate::store) fn decode_stamp(header: &Header, bytes: &Bytes) -> Option<Stamp> {
     let mut reader = Reader::new(bytes, HEADER_BYTES);
     let stamp = read_stamp(&mut reader)?;
     reader.ends_at(body_end(header)).then_some(stamp)
 }
 
-/// Appends a stamp, as it stands in a record.
+/// Appends a stamp in its on-disk encoding.
 pub(in crate::store) fn put_stamp(out: &mut BytesMut, stamp: &Stamp) {
     out.put_u128_le(stamp.id.0);
     out.put_u64_le(stamp.at_ms);
@@ -136,7 +133,6 @@ pub(in crate::store) fn put_stamp(out: &mut BytesMut, stamp: &Stamp) {
     out.put_u8(stamp.flags());
 }
 
-/// Reads a stamp.
 pub(in crate::store) fn read_stamp(reader: &mut Reader<'_>) -> Option<Stamp> {
     let id = RequestId(reader.u128()?);
     let (at_ms, dot, print) = (reader.u64()?, reader.dot()?, reader.u64()?);
@@ -144,8 +140,8 @@ pub(in crate::store) fn read_stamp(reader: &mut Reader<'_>) -> Option<Stamp> {
     Some(Stamp { id, at_ms, dot, print, existed, owed })
 }
 
-/// Bytes of the key, and stamp, of a verified Write or Forget. A compaction looks at many, and
-/// keeps few.
+/// Decodes only the key bytes and stamp of a verified Write or Forget, because a compaction
+/// examines many records and keeps few.
 pub(in crate::store) fn decode_stamped(
     header: &Header,
     bytes: &Bytes,

@@ -1,7 +1,7 @@
-//! The new segment of a compaction: groups of records that were copied, and clocks.
+//! The compaction writer: writes copied records and clock snapshots to a new cold segment.
 //!
-//! It is written in slices and synced in between, so that no sync of the log waits for a whole
-//! segment. Nothing points into it before it is whole, synced and named.
+//! The segment is written in slices with fsyncs in between, so that a log fsync never waits behind
+//! a whole segment. Nothing points into it until it is complete, fsynced and renamed.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -23,11 +23,11 @@ use crate::store::log::throttle::SLICE_BYTES;
 use crate::store::messages::Move;
 use crate::time::Mono;
 
-/// Records of one group of a cold segment, and of what a shard is told at once.
+/// The maximum number of records per group of a cold segment, and per notification to a shard.
 pub(in crate::store) const GROUP_RECORDS: usize = 1_024;
-/// Bytes of a cold segment that are written between two syncs of it, ...
+/// The maximum number of bytes written to a cold segment between two fsyncs.
 const UNSYNCED_BYTES_MAX: u64 = 1024 * 1024;
-/// ... but not more than one part in this many of a full one.
+/// Also caps the unsynced bytes at 1/`UNSYNCED_SHARE` of a full segment.
 const UNSYNCED_SHARE: u64 = 16;
 
 /// The new segment.
@@ -37,20 +37,20 @@ pub(in crate::store) struct Output {
     pub(in crate::store) groups: Vec<Range<usize>>,
     /// Tokens of the keys that were written.
     pub(in crate::store) filter: Filter,
-    /// Where the records begin that were written.
+    /// The start offsets of the records written.
     pub(in crate::store) rest: LiveBitmap,
     /// Groups written.
     pub(in crate::store) written: usize,
     /// Records written, Commits included.
     pub(in crate::store) count: u32,
     pub(in crate::store) at: u64,
-    /// The end of what was synced last.
+    /// The end offset at the last fsync.
     pub(in crate::store) synced: u64,
-    /// What was copied, by shard.
+    /// The copied writes, by shard.
     pub(in crate::store) moves: BTreeMap<u16, Vec<Move>>,
     /// Control records that were copied.
     pub(in crate::store) control_moves: Vec<Move>,
-    /// Clock records: partition, what they hold, and where they are.
+    /// Clock snapshots: partition, LSN covered, and location.
     pub(in crate::store) clocks: Vec<(PartitionId, u64, Location)>,
 }
 
@@ -105,8 +105,8 @@ impl Output {
         self.written == self.groups.len()
     }
 
-    /// Whether what was written is to be synced before more is: a sync of the log waits for what
-    /// lies before it in the device.
+    /// Whether to fsync before writing more. A log fsync waits for the writes queued before it in
+    /// the device.
     pub(in crate::store) fn is_sync_due(&mut self, segment_bytes: u64) -> bool {
         let unsynced_max = UNSYNCED_BYTES_MAX.min(segment_bytes / UNSYNCED_SHARE);
         let due = self.is_written() || self.at - self.synced >= unsynced_max;
@@ -116,7 +116,7 @@ impl Output {
         due
     }
 
-    /// The next groups, until they have so many bytes.
+    /// Encodes the next groups, until they total at least `bytes`.
     pub(in crate::store) fn write(
         &mut self,
         keep: &CopyBuffer,
@@ -130,7 +130,8 @@ impl Output {
         groups
     }
 
-    /// What the log knows of it once it is whole. What nobody points to any more, shards will say.
+    /// The metadata of the finished segment. All records start as live; shards report dead ones
+    /// later.
     pub(in crate::store) fn held(&self, kept: &[CopyEntry], filled: Mono) -> SegmentInfo {
         let bytes = |kept: &CopyEntry| u64::from(kept.length);
         let live = self.at - to_u64(SEGMENT_HEADER_BYTES);
@@ -148,7 +149,7 @@ impl Output {
 
     fn write_group(&mut self, keep: &CopyBuffer, shards: u16) -> Bytes {
         let group = &keep.records[self.groups[self.written].clone()];
-        // They lie in memory in the order in which they were read.
+        // Prefetch, because the records are in memory in read order, not sort order.
         group.iter().map(|kept| keep.bytes(kept)).for_each(prefetch::fetch);
         let mut out = BytesMut::with_capacity(SLICE_BYTES + SLICE_BYTES / 2);
         let mut commit = CommitDraft::default();
@@ -160,7 +161,7 @@ impl Output {
                 Kind::ClockAdopt => self.clocks.push((kept.partition, kept.lsn, to)),
                 Kind::Control => self.control_moves.push(moved),
                 Kind::Write => self.moves.entry(kept.partition.0 % shards).or_default().push(moved),
-                // No index points to a Forget: a shard would call its copy dead.
+                // No index points to a tombstone, so a shard would report its copy as dead.
                 Kind::Forget | Kind::Stamp | Kind::Commit | Kind::Noop => {}
             }
             let start = out.len();

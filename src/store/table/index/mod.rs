@@ -1,14 +1,14 @@
-//! Which key lies where: an index in token order that holds no key bytes.
+//! The in-memory key index: maps keys to record locations in token order, without storing keys.
 //!
-//! Entries of 32 bytes lie sorted in buckets of at most 64, found by the lowest token that each
-//! may hold; that makes about 37 bytes a key, and a scan in ring order costs nothing extra. The
-//! ring is cut into regions with a list of buckets each. Two keys with one token coexist: each
-//! entry carries the mark of its key, which tells them apart. Bytes of the key itself are compared
-//! where a record is read.
+//! Entries of 32 bytes are sorted in buckets of at most 64, and a bucket is found by its lowest
+//! token. That takes about 37 bytes per key and makes scans in ring order free. The ring is divided
+//! into regions, each with a list of buckets. Keys with the same token are told apart by a
+//! fingerprint (`mark`); the key bytes are compared when the record is read.
 //!
-//! An entry also names the event of a plain value. It is all that a write needs to know of what it
-//! replaces, so most writes read no record, however many keys there are.
-//! Entries of one token never lie in two buckets. Source: ours, after Bitcask's keydir.
+//! An entry also stores the dot of a plain value. That is all a write needs to know about the value
+//! it replaces, so most writes read no record, however many keys there are.
+//!
+//! The entries of one token never span two buckets. Source: ours, after Bitcask's keydir.
 
 #[cfg(test)]
 mod tests;
@@ -22,62 +22,62 @@ use crate::shard::IndexEntry;
 use crate::store::format::codec::{to_u64, to_usize};
 use crate::store::format::location::Location;
 
-/// Bits of a token that say its region. Tokens are spread evenly, so of a million keys each has
-/// some 25 buckets, and where a bucket lies among them can be guessed.
+/// The token bits that select a region. Tokens are uniform, so with a million keys a region has
+/// about 25 buckets, and interpolation finds the right one.
 const REGION_BITS: u32 = 10;
 
-/// Most entries of a bucket; more only where all have one token.
+/// The maximum entries per bucket, exceeded only if all have the same token.
 const BUCKET_ENTRIES_MAX: usize = 64;
-/// Entries that a bucket is filled with when the index is built as a whole.
+/// Entries per bucket when the index is bulk-loaded.
 const BUCKET_ENTRIES_BUILT: usize = 56;
-/// A bucket below this is joined with the next one where both fit one.
+/// A bucket with fewer entries is merged with the next one if they fit together.
 const BUCKET_ENTRIES_MIN: usize = 16;
 /// Entries by which a bucket grows.
 const BUCKET_GROWTH: usize = 8;
 
-/// Bytes of memory that an entry takes, buckets and their spare room included.
+/// Approximate memory per entry in bytes, including buckets and spare capacity.
 const ABOUT_BYTES: usize = 37;
 
-/// Places around a guess that are looked at together. Guesses within a bucket are off by less than
-/// half of that in seven of eight cases.
+/// The width of the window checked around an interpolated position. Within a bucket, seven of eight
+/// estimates are off by less than half of it.
 const AROUND: usize = 8;
 
-/// Tokens of which it is remembered where they were seen: few of one turn push another out.
+/// The size of the position hint cache; large enough that one turn's tokens rarely collide.
 const SEEN: usize = 512;
 
-/// Flags in the two low bits of a mark.
+/// Flags in the two low bits of a fingerprint.
 const LIVE: u64 = 1;
 const DAMAGED: u64 = 2;
 const FLAGS: u64 = 3;
 
-/// One key.
+/// The index entry of one key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(in crate::store) struct Entry {
-    /// Where the key lies on the ring.
+    /// The key's position on the ring.
     pub(in crate::store) token: Token,
-    /// Where its record is.
+    /// The location of the key's newest record.
     pub(in crate::store) place: Location,
-    /// The mark of the key, and flags.
+    /// The key's fingerprint, and flags.
     mark: u64,
-    /// The event of its plain value, if it is known.
+    /// The dot of the key's plain value, if known.
     event: Event,
 }
 
 const _: () = assert!(size_of::<Entry>() == 32);
 
-/// A dot in eight bytes: 16 bits of the place of its actor in [`Index::actors`], counted from 1,
-/// and 48 bits of its number. 0 = not known.
+/// A dot packed into eight bytes: 16 bits for the actor's 1-based position in [`Index::actors`] and
+/// 48 bits for the counter. 0 = unknown.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 struct Event(u64);
 
-/// Bits of the number of an [`Event`].
+/// The counter bits of an [`Event`].
 const SEQ_BITS: u32 = 48;
 
-/// Where an entry was seen. It may have moved since, so whoever goes there looks at what is there
-/// before it is believed; the default is as good as any other guess.
+/// A hint at an entry's position. The entry may have moved, so users must check what they find
+/// there; any value, including the default, is safe.
 #[derive(Clone, Copy, Debug, Default)]
 pub(in crate::store) struct Spot {
-    /// Which of the buckets of its region.
+    /// The bucket's index in its region.
     bucket: usize,
     entry: usize,
 }
@@ -86,19 +86,19 @@ pub(in crate::store) struct Spot {
 #[derive(Debug)]
 pub(in crate::store) struct Index {
     regions: Box<[Region]>,
-    /// Where tokens were seen lately, by their last bits.
+    /// Position hints for recently used tokens, indexed by the token's low bits.
     seen: Box<[Spot; SEEN]>,
     entries: usize,
-    /// Who minted the events. One actor for each start of a node that wrote here.
+    /// The actors of the stored dots: one for each start of a node that wrote here.
     actors: Vec<Actor>,
 }
 
 /// A part of the ring.
 #[derive(Clone, Debug, Default)]
 struct Region {
-    /// In order. The first begins with the region; one that never held an entry has none.
+    /// In token order. The first starts where the region does; a region never used has none.
     buckets: Vec<Bucket>,
-    /// Where each of them begins, side by side for a quick search.
+    /// Each bucket's lowest token, stored contiguously for fast search.
     starts: Vec<u64>,
 }
 
@@ -107,7 +107,7 @@ struct Region {
 struct Bucket {
     /// The lowest token that it may hold.
     lowest: u64,
-    /// No entry has a higher token; mostly that of the last one.
+    /// An upper bound on the tokens; usually the last entry's token.
     highest: u64,
     /// Sorted by token.
     entries: Vec<Entry>,
@@ -120,12 +120,12 @@ impl Entry {
         Self { token, place, mark: mark & !FLAGS | flags, event: Event::default() }
     }
 
-    /// An entry of a key of which nothing is known but its token.
+    /// The entry for a lost record, of which only the token is known.
     pub(in crate::store) fn lost(token: Token) -> Self {
         Self { token, place: Location::lost(), mark: DAMAGED, event: Event::default() }
     }
 
-    /// The mark of its key.
+    /// The key's fingerprint.
     pub(in crate::store) fn mark(self) -> u64 {
         self.mark & !FLAGS
     }
@@ -135,17 +135,16 @@ impl Entry {
         self.mark & LIVE != 0
     }
 
-    /// Whether its record is known to be damaged.
+    /// Whether the record is known to be corrupt.
     pub(in crate::store) fn is_damaged(self) -> bool {
         self.mark & DAMAGED != 0
     }
 
-    /// Notes that its record is damaged.
     pub(in crate::store) fn mark_damaged(&mut self) {
         self.mark |= DAMAGED;
     }
 
-    /// Whether it stands for a key of which nothing is known but its token.
+    /// Whether this entry stands for a lost record, of which only the token is known.
     pub(in crate::store) fn is_lost(self) -> bool {
         self.place == Location::lost()
     }
@@ -176,9 +175,9 @@ impl Index {
         Self { regions: regions.into(), seen, entries: entries.len(), actors: Vec::new() }
     }
 
-    /// The same entry, of a plain value that this event wrote.
+    /// Returns `entry` with `dot` stored as the dot of its plain value.
     pub(in crate::store) fn with_event(&mut self, entry: Entry, dot: Dot) -> Entry {
-        // Nearly always the newest actor; and few there are.
+        // Search from the end: it is nearly always the newest actor, and there are few.
         let known = self.actors.iter().rposition(|&actor| actor == dot.actor);
         let place = known.unwrap_or_else(|| {
             self.actors.push(dot.actor);
@@ -192,7 +191,7 @@ impl Index {
         }
     }
 
-    /// The event of the plain value of an entry, if it is known.
+    /// The dot of an entry's plain value, if known.
     pub(in crate::store) fn event(&self, entry: Entry) -> Option<Dot> {
         let Event(event) = entry.event;
         let place = usize::try_from(event >> SEQ_BITS).ok()?.checked_sub(1)?;
@@ -210,14 +209,14 @@ impl Index {
         self.search(token).0
     }
 
-    /// The entry of a token that has but one. A put of it mostly follows.
+    /// The token's entry, if it has exactly one. Saves its position, since a put usually follows.
     pub(in crate::store) fn only(&mut self, token: Token) -> Option<Entry> {
         let (&[entry], spot) = self.search(token) else { return None };
         self.seen[seen_at(token)] = spot;
         Some(entry)
     }
 
-    /// All entries of a token, and where they begin.
+    /// All entries of a token, and the position of the first.
     fn search(&self, token: Token) -> (&[Entry], Spot) {
         let (region, seen) = (&self.regions[region(token)], self.seen[seen_at(token)]);
         if let Some(Bucket { entries, .. }) = region.buckets.get(seen.bucket) {
@@ -232,7 +231,7 @@ impl Index {
         (&bucket.entries[run.clone()], Spot { bucket: position, entry: run.start })
     }
 
-    /// Searches side by side for tokens that are about to be looked for, [`AT_ONCE`] at most.
+    /// Prefetches up to [`AT_ONCE`] tokens, interleaving their searches to overlap cache misses.
     pub(in crate::store) fn prefetch(&mut self, tokens: impl Iterator<Item = Token> + Clone) {
         let Self { regions, seen, .. } = self;
         let searches = tokens.map(|token| (token, &regions[region(token)]));
@@ -257,7 +256,7 @@ impl Index {
         }
     }
 
-    /// Fetches the entries of tokens that were seen there.
+    /// Prefetches the entries at these position hints.
     pub(in crate::store) fn foresee_seen(&self, seen: impl Iterator<Item = (Token, Spot)> + Clone) {
         let buckets = seen.filter_map(|(token, seen)| {
             Some((self.regions[region(token)].buckets.get(seen.bucket)?, seen.entry))
@@ -272,19 +271,19 @@ impl Index {
         region.buckets.get_mut(position)
     }
 
-    /// Where a token may have been seen lately.
+    /// The position hint for a token.
     pub(in crate::store) fn seen(&self, token: Token) -> Spot {
         self.seen[seen_at(token)]
     }
 
-    /// What lies where an entry of a token was seen.
+    /// The entry at a position hint, which may belong to another key.
     fn at(&mut self, token: Token, seen: Spot) -> Option<&mut Entry> {
         self.regions[region(token)].buckets.get_mut(seen.bucket)?.entries.get_mut(seen.entry)
     }
 
-    /// Puts an entry in place of the one of the same key, or, if it `makes_good` a loss, of a lost
-    /// one of that token. Returns what it replaced, and where it is. `seen` = where that of the key
-    /// was. O(log n).
+    /// Inserts an entry, replacing that of the same key or, if `makes_good` is set, a lost entry
+    /// with the same token. Returns the replaced entry and the new position. `seen` is a position
+    /// hint. O(log n).
     pub(in crate::store) fn put(
         &mut self,
         entry: Entry,
@@ -326,8 +325,8 @@ impl Index {
         (None, Spot { bucket: position, entry: run.end })
     }
 
-    /// Changes the entry of `token` at `place`, if there still is one. Returns whether there was.
-    /// `seen` = where it was.
+    /// Changes the entry of `token` that points to `place`, and returns whether it exists. `seen`
+    /// is a position hint.
     pub(in crate::store) fn change(
         &mut self,
         token: Token,
@@ -346,8 +345,7 @@ impl Index {
         found.map(change).is_some()
     }
 
-    /// Changes entries, wherever they are; `change` says of each whether it did. Returns how many
-    /// it changed.
+    /// Applies `change` to every entry. Returns the number for which it reported a change.
     pub(in crate::store) fn change_all(
         &mut self,
         mut change: impl FnMut(&mut Entry) -> bool,
@@ -375,8 +373,8 @@ impl Index {
         Some(removed)
     }
 
-    /// Appends entries of `from..=to` in token order: at most `max`, but never a part of those
-    /// of one token.
+    /// Appends the entries of `from..=to` in token order. Stops after `max`, but never splits the
+    /// entries of one token.
     pub(in crate::store) fn page(
         &self,
         from: Token,
@@ -401,7 +399,7 @@ impl Index {
         }
     }
 
-    /// Bytes of memory, by the number of entries alone.
+    /// Estimated memory use in bytes, from the number of entries.
     pub(in crate::store) fn about_bytes(&self) -> usize {
         self.entries * ABOUT_BYTES
     }
@@ -419,14 +417,14 @@ impl Index {
 }
 
 impl Region {
-    /// Which of its buckets holds a token: the last one that begins at or below it.
+    /// The index of the bucket for a token: the last one that starts at or below it.
     fn position(&self, token: Token) -> usize {
         seek(&self.starts, self.guess(token), |&start| start <= token.0).saturating_sub(1)
     }
 
-    /// About which of them that is.
+    /// Estimates `position` by interpolation.
     fn guess(&self, token: Token) -> usize {
-        // The part of the region in front of the token, in 32 bits, times their number.
+        // The token's 32-bit fractional position in the region, times the number of buckets.
         let part = token.0 << REGION_BITS >> 32;
         to_usize((part * to_u64(self.starts.len())) >> 32)
     }
@@ -475,15 +473,16 @@ impl Bucket {
         Self { lowest, highest: entries.last().map_or(0, |entry| entry.token.0), entries }
     }
 
-    /// Where the entries of a token lie; an empty range where they would.
+    /// The range of a token's entries; if there are none, an empty range at the insertion point.
     fn run_of(&self, token: Token) -> Range<usize> {
         let start = seek(&self.entries, self.guess(token), |entry| entry.token < token);
         let length = self.entries[start..].iter().take_while(|entry| entry.token == token).count();
         start..start + length
     }
 
-    /// About where a token lies. Tokens are spread evenly, so this is a few places off at most, and
-    /// it needs no look at the entries, which are far away where there are many.
+    /// Estimates a token's position by interpolation. Tokens are uniform, so the error is a few
+    /// entries at most. It does not touch the entries, which in a large index are not in the CPU
+    /// cache.
     fn guess(&self, token: Token) -> usize {
         let whole = self.highest.saturating_sub(self.lowest);
         let part = (token.0 - self.lowest).min(whole);
@@ -491,23 +490,23 @@ impl Bucket {
     }
 }
 
-/// Where it is remembered where a token was seen.
+/// The slot of a token in the position hint cache.
 fn seen_at(token: Token) -> usize {
     to_usize(token.0 % to_u64(SEEN))
 }
 
-/// The first position of which `is_below` is false; it is so of all that follow. `near` = where
-/// that may be.
+/// The first position at which `is_below` is false, like `partition_point`, given the estimate
+/// `near`.
 ///
-/// What lies around it is counted, not searched: a processor cannot foretell where a search ends.
+/// The window around the estimate is counted rather than searched, to avoid branch mispredictions.
 fn seek<T>(sorted: &[T], near: usize, is_below: impl Fn(&T) -> bool) -> usize {
     let Some(last) = sorted.len().checked_sub(1) else { return 0 };
     let Range { start, end } = around(near, sorted.len());
-    // Always as many, the last one again where there are fewer: that takes no loop.
+    // A fixed count lets the loop unroll; a short slice repeats its last element.
     let below = (0..AROUND).filter(|at| is_below(&sorted[last.min(start + at)])).count();
     let found = end.min(start + below);
     let rest = if found == start && start > 0 {
-        // Mostly it is close by, and what lies far off is not in the cache.
+        // Try nearby first: the answer is usually close, and distant entries are not cached.
         let close = start.saturating_sub(AROUND / 2);
         if is_below(&sorted[close]) { close..start } else { 0..close }
     } else if found == end && end <= last {
@@ -519,7 +518,7 @@ fn seek<T>(sorted: &[T], near: usize, is_below: impl Fn(&T) -> bool) -> usize {
     rest.start + sorted[rest].partition_point(is_below)
 }
 
-/// The places around a guess, of so many.
+/// The window around `near` in a slice of length `places`.
 fn around(near: usize, places: usize) -> Range<usize> {
     let start = near.saturating_sub(AROUND / 2).min(places.saturating_sub(AROUND));
     start..places.min(start + AROUND)
@@ -535,9 +534,9 @@ fn region_start(token: Token) -> u64 {
     token.0 & !(u64::MAX >> REGION_BITS)
 }
 
-/// `count * part / whole` for `part <= whole`, about: less than `count` places off.
+/// Approximates `count * part / whole` for `part <= whole`; the result is at most `count`.
 fn guess(part: u64, whole: u64, count: usize) -> usize {
-    // The first 16 bits say it well enough, and a processor divides short numbers much faster.
+    // The top 16 bits are precise enough, and small numbers divide much faster.
     let shift = 48_u32.saturating_sub(whole.leading_zeros());
     let places = u64::try_from(count).unwrap_or(u64::from(u32::MAX)).min(u64::from(u32::MAX));
     let place = (part >> shift) * places / (whole >> shift).max(1);
