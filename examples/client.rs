@@ -1,7 +1,7 @@
-//! The Rust client against a running node: keys, siblings, batches, pages and the three outcomes.
+//! The Rust client against a running node: keys, siblings, batches, scans and the three outcomes.
 //!
-//! `peerage dev` in one terminal, `cargo run --example client` in another; other addresses follow
-//! as arguments.
+//! Run `peerage dev` in one terminal and `cargo run --example client` in another. To use other
+//! nodes, pass their addresses as arguments.
 
 use std::time::Duration;
 
@@ -13,14 +13,14 @@ async fn main() -> Result<(), Error> {
     if nodes.is_empty() {
         nodes = vec!["127.0.0.1:6379".into(), "127.0.0.1:6380".into()];
     }
-    // Any of them will do; the next one is asked where one does not answer.
+    // Any node serves any key; the client fails over to the next if one does not answer.
     let mut client = Client::new(nodes).with_timeout(Duration::from_millis(500));
 
     client.set("name", "Ada").level(Level::All).await?;
     let name = client.get("name").await?.unwrap_or_default();
     println!("name: {}", String::from_utf8_lossy(&name));
 
-    // Two writers that have not seen each other: both values stay, and one write joins them.
+    // Two concurrent writes: both values survive as siblings, and a later write merges them.
     let nothing = Context::nothing_seen();
     client.delete("cart").await?;
     client.set("cart", "milk").after(&nothing).await?;
@@ -31,11 +31,11 @@ async fn main() -> Result<(), Error> {
     client.set("cart", joined).after(&seen.context).await?;
     println!("cart: {} value now", client.siblings("cart").await?.values.len());
 
-    // All or nothing: keys with one {tag} lie together.
+    // An atomic batch. Keys with the same {tag} share a partition.
     let count = client.bulk_set(&[("{ada}born", "1815"), ("{ada}died", "1852")]).await?;
     println!("{count} keys written at once");
 
-    // A hundred writes for the price of one wait.
+    // Pipelining: a hundred writes in one round trip.
     let calls: Vec<Call> = (0..100).map(|n| Call::set(format!("n:{n}").as_bytes(), b"x")).collect();
     let outcomes = client.pipeline(&calls).await;
     println!("{} of 100 acknowledged", outcomes.iter().filter(|outcome| outcome.is_ok()).count());

@@ -1,9 +1,10 @@
-//! A shopping cart that loses what was put into it, and the line that mends it.
+//! A shopping cart with a lost-update bug, and the one-line fix.
 //!
-//! Four clients fill one cart: each reads it, adds something, and writes it back with the context
-//! of its read. On a good day that works. The careless version takes the first value that it is
-//! shown; the careful one takes them all. Whoever runs this sees in which simulated world the
-//! careless cart lost something, and that the careful one holds in all of them.
+//! Four clients fill one cart. Each reads it, adds an item, and writes it back with the causal
+//! context of its read. That works as long as no two writes are concurrent. The careless version
+//! uses only the first sibling that it reads; the careful one merges them all. The program prints
+//! the seed in which the careless cart loses an item, and shows that the careful one passes all
+//! seeds.
 //!
 //! `cargo run --release --example lost_update`
 
@@ -15,23 +16,23 @@ use peerage::sim::application::{
 
 const CART: &str = "cart";
 const CLIENTS: usize = 4;
-/// Things that each client puts into the cart.
+/// Number of items that each client adds.
 const THINGS: u64 = 10;
 
-/// The program: what each of its clients is about to do, and what they were promised.
+/// The application: each client's state, and the acknowledged items.
 pub(crate) struct Cart {
     careful: bool,
     clients: Vec<Client>,
-    /// Things of which the store has said that they are in the cart.
+    /// Items whose writes the store has acknowledged.
     promised: BTreeSet<String>,
 }
 
 #[derive(Default)]
 struct Client {
     added: u64,
-    /// The thing to be added now.
+    /// The item being added.
     thing: String,
-    /// What the cart held when this client read it.
+    /// The cart's contents when this client read it.
     read: Option<BTreeSet<String>>,
 }
 
@@ -68,8 +69,8 @@ impl Application for Cart {
         let state = &mut self.clients[client];
         match answer {
             Answer::Values(versions) => {
-                // This is the mistake: where two clients wrote at once there are two versions, and
-                // whoever writes with a context takes the place of both.
+                // The bug: concurrent writes leave two siblings, and a write with the read's
+                // context supersedes both, even if it used only one.
                 let known = if self.careful { versions.len() } else { 1 };
                 let things = versions.iter().take(known).flat_map(|version| version.split(' '));
                 state.read = Some(things.map(str::to_owned).collect());
@@ -79,7 +80,7 @@ impl Application for Cart {
                 state.added += 1;
                 state.read = None;
             }
-            // Read again: the cart may have changed, and may hold the thing already.
+            // Read again: the cart may have changed, and may already contain the item.
             Answer::Refused(_) | Answer::Unknown => state.read = None,
         }
     }
@@ -97,7 +98,7 @@ impl Application for Cart {
     }
 }
 
-/// The first of these seeds in which a cart is wrong.
+/// The first of these seeds in which the cart loses an item.
 pub(crate) fn failure(careful: bool, seeds: std::ops::Range<u64>) -> Option<Trial> {
     first_failure(seeds, || Cart::new(careful))
 }

@@ -1,8 +1,9 @@
-//! Runs every story of this directory, then random scenarios from fixed seeds, over the very code
-//! that serves in production.
+//! Runs every scenario file in this directory, and random scenarios from fixed seeds, against the
+//! production code.
 //!
-//! `PEERAGE_SEEDS=random` draws new seeds and prints them; `PEERAGE_SEEDS=17` or `5..90` runs
-//! those. A failing seed is printed first and last, with the command that runs it again.
+//! `PEERAGE_SEEDS=random` picks new seeds and prints them; `PEERAGE_SEEDS=17` or `5..90` runs
+//! those. A failing seed is printed when it fails and again at the end, with the command that
+//! reproduces it.
 
 use std::fmt::Write as _;
 use std::fs;
@@ -11,7 +12,7 @@ use std::path::{Path, PathBuf};
 use peerage::marks::Marks;
 use peerage::sim::{self, Expectation, Options, Outcome, Scenario};
 
-/// Seeds of a usual run: less than a minute, with optimisation or without.
+/// The default seeds, which take less than a minute with or without optimisation.
 const SEEDS: std::ops::Range<u64> = if cfg!(debug_assertions) { 1..7 } else { 1..101 };
 
 #[test]
@@ -20,7 +21,7 @@ fn every_story_ends_as_it_is_told_and_not_otherwise() {
     let told = files(&root);
     assert!(told.len() >= 12, "{told:?}");
     for path in told {
-        // A story that would hold with another end too would prove nothing.
+        // Add false expectations too: a scenario that passed with those would prove nothing.
         let mut scenario = read(&path);
         let others: Vec<Expectation> = scenario.expects.iter().filter_map(another_end).collect();
         let expected = others.len();
@@ -45,10 +46,10 @@ fn what_chance_has_found_is_found_no_more() {
     }
 }
 
-/// What no step writes.
+/// A value that no step writes.
 const NO_VALUE: &str = "what nobody has written";
 
-/// What cannot be so where `expectation` is.
+/// An expectation that must fail if `expectation` holds.
 fn another_end(expectation: &Expectation) -> Option<Expectation> {
     match expectation {
         Expectation::Converged(_) => None,
@@ -60,7 +61,7 @@ fn another_end(expectation: &Expectation) -> Option<Expectation> {
     }
 }
 
-/// The scenarios of a folder, in the order of their names.
+/// The scenario files of a folder, sorted by name.
 fn files(folder: &Path) -> Vec<PathBuf> {
     let entries = fs::read_dir(folder).expect("the folder can be read");
     let paths = entries.map(|entry| entry.expect("the folder can be read").path());
@@ -121,7 +122,7 @@ fn one_seed_is_one_history() {
     }
 }
 
-/// Two processes have different addresses and different seeds of whatever is random in them.
+/// Separate processes have different memory addresses and hash seeds, which must not affect a run.
 #[test]
 fn one_seed_is_one_history_in_every_process() {
     let process = || {
@@ -149,7 +150,7 @@ fn a_run_that_was_written_down_happens_again() {
     }
 }
 
-/// Says where two runs part.
+/// Panics with the first event at which two runs diverge.
 fn assert_same(one: &Outcome, other: &Outcome) {
     if let Some(index) = one.trace.first_difference(&other.trace) {
         let at = usize::try_from(index).expect("a trace fits memory");
@@ -162,14 +163,14 @@ fn run(scenario: Scenario) -> Outcome {
     sim::run(scenario, std::env::var_os("PEERAGE_TRACE").is_some())
 }
 
-/// Every event of a run, where `PEERAGE_TRACE` asks for it.
+/// Prints every event of a run if `PEERAGE_TRACE` is set.
 fn print_trace(outcome: &Outcome) {
     for event in outcome.trace.events() {
         println!("{:>12} {:>3} {:10} {}", event.at_us, event.lane, event.kind, event.text);
     }
 }
 
-/// What went wrong, in words, with the command that shows it again.
+/// Describes a run's violations, with the command that reproduces them.
 fn story(outcome: &Outcome) -> String {
     let seed = outcome.scenario.options.seed;
     let mut text = format!("\nseed {seed}: {:?}\n", outcome.tally);

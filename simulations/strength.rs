@@ -1,7 +1,7 @@
-//! The simulator is not blind: planted bugs are found within a few random seeds.
+//! Mutation tests: the simulator must detect planted bugs within a few random seeds.
 //!
-//! Only in a build with the feature `planted-bugs`. Those that need more seeds are measured by
-//! `peerage sim strength`; docs/testing.md has the table.
+//! They need the `planted-bugs` feature. Bugs that take more seeds are measured by `peerage sim
+//! strength`; docs/testing.md has the table.
 
 use std::fs;
 use std::panic::catch_unwind;
@@ -11,7 +11,7 @@ use peerage::planted::Bug;
 use peerage::sim::strength::measure;
 use peerage::sim::{Scenario, run};
 
-/// Bugs of every layer, each with the seeds within which it must be found.
+/// Bugs from every layer, each with the number of seeds within which it must be detected.
 const FOUND_WITHIN: [(Bug, u64); 6] = [
     (Bug::FillBeyondBase, 10),
     (Bug::ContextIgnored, 10),
@@ -34,7 +34,7 @@ fn planted_bugs_are_found_within_a_few_seeds() {
     assert!(missed.is_empty(), "not found: {missed:?}");
 }
 
-/// A story that says which bug it is red with must be, or it has lost what it was told for.
+/// A scenario that names a planted bug must fail with that bug, or it no longer tests it.
 #[test]
 fn stories_of_bugs_end_badly_with_them() {
     const RED: &str = "Red with --planted ";

@@ -1,11 +1,11 @@
-//! Causality against an exact history: what must be there in the end follows from who saw what.
+//! Model-based tests of the causality code: the final siblings must follow from the exact history.
 //!
-//! A history draws writes and deletes at three owners and a fallback; messages that are lost,
-//! doubled, reordered or come after everything else; syncs cut into steps with writes between
-//! them; owners that start anew or forget everything; requests that are tried again elsewhere.
-//! `replica` wraps the code of `peerage::causality` as a shard does, and can break one rule at a
-//! time. A check that no broken rule fails would prove nothing, so every rule has its mutant here,
-//! with the number of histories within which it must be caught.
+//! A random history has writes and deletes at three replicas and a fallback node; messages that are
+//! lost, duplicated, reordered or delayed to the end; anti-entropy rounds interleaved with writes;
+//! replicas that restart or lose their disk; and requests retried at another node. `replica` wraps
+//! `peerage::causality` as a shard does, and can break one rule at a time. A check that passes with
+//! a broken rule would prove nothing, so every rule has a mutant here, with the number of histories
+//! within which it must be caught.
 
 #[path = "causality/history.rs"]
 mod history;
@@ -41,8 +41,8 @@ fn every_history_ends_with_the_siblings_that_nobody_superseded_and_nothing_else(
     });
 }
 
-/// Each broken rule with the number of histories within which it must be found out; behind it how
-/// many of the first 2,000 histories do so.
+/// Each mutant, with the number of histories within which it must be caught. The trailing comment
+/// says how many of the first 2,000 histories catch it.
 const MUTANTS: [(Mutant, u64); 12] = [
     (Mutant::TornFill, 20),             // 1,982
     (Mutant::LateClock, 50),            // 966
@@ -73,8 +73,8 @@ fn replaced_dots_that_ride_along_only_save_an_exchange() {
     assert_eq!(exchanges_until_at_rest(Some(Mutant::GoneUnsaid)), 1);
 }
 
-/// One owner writes a name twice; the first message is lost, the second one arrives. How many
-/// syncs does the receiver need until its clock has no gap and its object no context?
+/// One replica writes a key twice; the first message is lost and the second arrives. Returns the
+/// anti-entropy rounds needed until the receiver's clock has no gap and its object no context.
 fn exchanges_until_at_rest(mutant: Option<Mutant>) -> u32 {
     let owner = |tag| Replica::new(tag, 1, Standing::Ready, mutant);
     let mut owners = [owner(0), owner(1)];

@@ -1,5 +1,5 @@
-//! Real processes that find one another: birth in every order of starts, members that come late,
-//! clusters that meet, and the death of a node, which may cost a request little and soon nothing.
+//! Cluster formation with real processes: bootstrap in every start order, late joiners, clusters
+//! that meet, and node failure, which may delay requests only slightly and briefly.
 //!
 //! `PEERAGE_FULL=1` starts nodes 3 s apart in all orders. Source: ours.
 
@@ -13,7 +13,7 @@ use std::time::{Duration, Instant};
 use common::{Json, Node, cli, full, let_pass, now, said, wait_at_most, wait_for};
 use serde_json::{Value, json};
 
-/// A cluster must be born this long after its last node has started.
+/// Time limit for bootstrap after the last node has started.
 const BIRTH: Duration = Duration::from_secs(10);
 
 #[test]
@@ -33,7 +33,7 @@ fn five_nodes_that_seed_each_other_in_a_ring_are_born_as_one() {
     println!("PASS five in a ring: born {took:.1?} after the last start");
 }
 
-/// Starts nodes of which each names the next one, and returns how long the birth took.
+/// Starts nodes that each have the next one as their seed, and returns how long bootstrap took.
 fn born_in_a_ring(order: &[usize], gap: Duration) -> Duration {
     let mut nodes = Node::several(order.len());
     let ports: Vec<u16> = nodes.iter().map(|node| node.cluster_port).collect();
@@ -134,7 +134,7 @@ fn a_node_without_seeds_is_a_cluster_of_one_and_one_that_names_only_itself_is_re
     selfish.seed(selfish.cluster_port);
     let said = selfish.start_and_fail();
     assert!(said.contains("seed_is_self"), "{said}");
-    // Beside another seed its own address is no mistake: lists of seeds may be equal everywhere.
+    // A node may list itself next to another seed, so that all nodes can share one seed list.
     let mut pair = Node::several(2);
     let ports: Vec<u16> = pair.iter().map(|node| node.cluster_port).collect();
     for node in &mut pair {
@@ -198,8 +198,8 @@ fn a_dead_node_costs_no_request_more_than_a_moment_and_soon_nothing() {
     death_costs_little(Node::kill);
 }
 
-/// A node that stands still looks as one whose machine lost its power: nothing closes its
-/// connections, and only silence tells.
+/// A stopped process looks like a machine that lost power: its connections stay open, and only a
+/// timeout reveals the failure.
 #[test]
 fn a_node_that_falls_silent_costs_no_request_more_than_a_moment_and_soon_nothing() {
     death_costs_little(|node| node.signal("-STOP"));
@@ -244,8 +244,8 @@ fn death_costs_little(die: impl FnOnce(&mut Node)) {
         calls.len(),
         late.len()
     );
-    // Were the dead node still asked, every third key would wait for it. A busy machine may slow
-    // a few.
+    // If the dead node were still asked, every third key would wait for it. A busy machine may slow
+    // a few requests.
     assert!(slow_late * 20 <= late.len(), "{slow_late} of {} were slow", late.len());
 }
 
@@ -295,7 +295,7 @@ fn addresses_that_others_could_reach_are_refused_with_the_reason() {
     }
 }
 
-/// Every node takes a write, and every node reads every write.
+/// Checks that every node accepts writes and reads every write.
 fn serves_everywhere(nodes: &[Node]) {
     for (writer, node) in nodes.iter().enumerate() {
         let mut client = node.json();

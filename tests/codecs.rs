@@ -1,8 +1,9 @@
-//! Random and mutated bytes for every codec: no panic, no hang, and no more memory than the input
-//! and a fixed rest, which a counting allocator sees.
+//! Fuzzes every codec with random and mutated bytes. None may panic, hang, or allocate more than
+//! the input's size plus a constant, as measured by a counting allocator.
 //!
-//! `PEERAGE_FULL=1` gives each codec 5,000,000 inputs (in release: some minutes), else there are a
-//! few. `PEERAGE_TEST_SEED` draws others. One test, because the allocator counts for the process.
+//! `PEERAGE_FULL=1` gives each codec 5,000,000 inputs (minutes in a release build) instead of a
+//! few. `PEERAGE_TEST_SEED` selects other inputs. This is a single test, because the allocator
+//! counts for the whole process.
 
 #![allow(unsafe_code, reason = "a global allocator cannot be written without it")]
 
@@ -27,14 +28,14 @@ use peerage::wire::{Connection, peer};
 use rand::RngExt;
 use rand::rngs::Xoshiro256PlusPlus;
 
-/// Bytes that decoding may take beyond the input.
+/// Memory that decoding may allocate beyond the input's size.
 const REST_BYTES: usize = 64 * 1024;
 /// Longest input, in bytes.
 const INPUT_BYTES_MAX: usize = 2_000;
-/// Longest time that one input may take; a thousand times what it takes.
+/// Time limit per input, about a thousand times the usual time.
 const INPUT_TIME_MAX: Duration = Duration::from_secs(2);
 
-/// The system's allocator, with a count of what is taken and of the most that was.
+/// The system allocator, with counters for current and peak usage.
 struct Counting;
 
 static TAKEN: AtomicUsize = AtomicUsize::new(0);
@@ -45,7 +46,7 @@ fn take(bytes: usize) {
     MOST.fetch_max(taken, Ordering::Relaxed);
 }
 
-// SAFETY: everything is handed on to the system's allocator as it came.
+// SAFETY: every call is forwarded unchanged to the system allocator.
 unsafe impl GlobalAlloc for Counting {
     unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
         take(layout.size());
@@ -70,7 +71,7 @@ unsafe impl GlobalAlloc for Counting {
 #[global_allocator]
 static ALLOCATOR: Counting = Counting;
 
-/// A codec, what it takes for valid, and how an input is made to pass its outer checks.
+/// A codec, its corpus of valid inputs, and a function that fixes up an input's framing.
 struct Codec {
     name: &'static str,
     corpus: Vec<Vec<u8>>,
@@ -92,12 +93,12 @@ fn no_bytes_make_a_codec_panic_hang_or_take_more_memory_than_they_are_worth() {
     }
 }
 
-/// Decodes one input; returns the bytes that it took beyond its own length.
+/// Decodes one input and returns the peak allocation beyond the input's length.
 fn run(codec: &Codec, input: &[u8]) -> usize {
     let before = TAKEN.load(Ordering::Relaxed);
     MOST.store(before, Ordering::Relaxed);
     let mut time = Duration::MAX;
-    // A stall of the machine does not come three times for one input.
+    // Take the best of three, so that a stall of the machine does not fail the test.
     for _ in 0..3 {
         let started = common::now();
         (codec.decode)(input);
@@ -181,7 +182,7 @@ fn mutate(bytes: &mut Vec<u8>, codec: &Codec, generator: &mut Xoshiro256PlusPlus
 
 fn unsealed(_: &mut Vec<u8>) {}
 
-/// Every call and every request of a connection that sends these bytes.
+/// Decodes every call and request in these bytes, as a client connection would.
 fn decode_connection(bytes: &[u8]) {
     let mut connection = Connection::new(VALUE_BYTES_MAX_DEFAULT);
     let mut buffer = BytesMut::from(bytes);
@@ -207,7 +208,7 @@ fn json() -> Codec {
     let mut corpus: Vec<Vec<u8>> = lines.map(|line| format!("{line}\n").into_bytes()).to_vec();
     corpus.push(lines.join("\n").into_bytes());
     let seal = |bytes: &mut Vec<u8>| {
-        // The first byte decides which codec reads the rest, and the last one ends the line.
+        // The first byte selects the protocol, and the last one ends the line.
         bytes.insert(0, b'{');
         bytes.push(b'\n');
         if bytes.get(1) == Some(&b'{') {
@@ -239,7 +240,7 @@ fn resp() -> Codec {
     Codec { name: "RESP", corpus, seal: unsealed, decode: decode_connection }
 }
 
-/// The frames whose bytes are kept for ever.
+/// Peer frames, with the golden file as the corpus.
 fn frames() -> Codec {
     let golden = include_str!("../src/wire/peer/golden_v1.txt");
     let hex = golden.lines().filter_map(|line| line.split_once(' ')).map(|(_, hex)| hex);
@@ -270,7 +271,7 @@ fn entries() -> Codec {
     Codec { name: "frames of strangers", corpus, seal: |bytes| seal_frame(bytes), decode }
 }
 
-/// Sets length and checksum anew, so that what lies behind them is looked at.
+/// Recomputes the length and checksum, so that the decoder reaches the body.
 fn seal_frame(bytes: &mut [u8]) {
     if bytes.len() >= 8 {
         let length = u32::try_from(bytes.len() - 8).expect("inputs are short");

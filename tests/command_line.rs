@@ -1,5 +1,5 @@
-//! What the command line does before and beside its requests: settings and their precedence,
-//! refusals by name, bytes that are not text, and a local cluster that is cut in two.
+//! CLI tests: settings and their precedence, unsupported commands, binary data, and a network
+//! partition in a local cluster.
 
 mod common;
 
@@ -8,14 +8,14 @@ use std::process::{Command, Output, Stdio};
 
 use common::{Node, binary, cli, cli_with_input, folder, free_port, said};
 
-/// Runs a command that must end with `code`, and gives what it said.
+/// Runs a command that must exit with `code`, and returns its output.
 fn ends(code: i32, arguments: &[&str]) -> String {
     let output = cli(arguments);
     assert_eq!(output.status.code(), Some(code), "{arguments:?}: {}", said(&output));
     said(&output)
 }
 
-/// The bytes that a command wrote, which must succeed.
+/// The stdout of a command that must have succeeded.
 fn written(output: &Output) -> &[u8] {
     assert!(output.status.success(), "{}", said(output));
     &output.stdout
@@ -26,7 +26,7 @@ fn flags_win_over_variables_which_win_over_the_file_which_wins_over_defaults() {
     let folder = folder();
     let file = folder.path().join("node.toml");
     fs::write(&file, "host = \"10.0.0.1\"\n").expect("a file can be written");
-    // A host that is refused is named in the message, before anything is started.
+    // The refusal names the host, and comes before anything is started.
     let check = |flag: Option<&str>, variable: Option<&str>, expected: &str| {
         let mut command = Command::new(binary());
         command.arg("serve").arg("--config").arg(&file).args(flag.map(|h| format!("--host={h}")));
@@ -84,7 +84,7 @@ fn keys_and_values_of_any_bytes_pass_through_commands_and_files() {
     let get = ["get", "/wA=", "--base64", "--addr", &addrs[2]];
     assert_eq!(written(&cli(&get)), value);
 
-    // What is exported imports to the same bytes: also a text that looks like JSON.
+    // Export and import preserve the bytes, even of text that looks like JSON.
     written(&cli(&["set", "json", "{\"not\": \"touched\" }", "--addr", &addrs[1]]));
     let export = ["export", "--addr", &addrs[1]];
     let before = written(&cli(&export)).to_vec();
@@ -98,7 +98,7 @@ fn keys_and_values_of_any_bytes_pass_through_commands_and_files() {
     assert_eq!(written(&summary), b"{\"stored\":2,\"failed\":0,\"retried\":0}\n");
     assert_eq!(written(&cli(&export)), before);
 
-    // A bad line is listed with its number, and stops none of the others.
+    // A bad line is reported with its number and does not stop the others.
     let input = [b"{\"key\":\"k\"}\n\n[]\n".as_slice(), &before].concat();
     let output = cli_with_input(&import[..4], &input);
     assert_eq!(output.status.code(), Some(1), "{}", said(&output));
@@ -114,7 +114,7 @@ fn a_node_that_is_cut_off_refuses_while_the_others_go_on() {
     let text = said(&output);
     assert!(text.contains("dev> @2 set k kept\nok\n"), "{text}");
     assert!(!text.contains("dev> @1 set k lost\nok\n"), "{text}");
-    // The other write may have reached one disk; then it is kept beside the one that is shown.
+    // The other write may have reached one disk; it then remains as a losing sibling.
     assert!(text.contains("dev> @1 get k\nkept"), "{text}");
 }
 

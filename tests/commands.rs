@@ -1,5 +1,5 @@
-//! The command line as a person or a script uses it: every data command against a live cluster,
-//! exit codes, output formats, and the prompt of `dev` through a pipe.
+//! End-to-end CLI tests: every data command against a live cluster, exit codes, output formats, and
+//! the `dev` prompt through a pipe.
 
 mod common;
 
@@ -60,7 +60,7 @@ fn a_bucket_is_made_at_one_node_and_used_at_another() {
     done(one, &["bucket", "create", "carts", "--view", "siblings", "--level", "quorum"]);
     done(one, &["set", "k", "cart", "--bucket", "carts"]);
     done(one, &["set", "k", "plain"]);
-    // The others hear of a bucket a moment later.
+    // Other nodes learn of a bucket after a short delay.
     wait_for("the other node to hear of the bucket", || {
         (rows(&done(two, &["bucket", "list"])).len() == 2).then_some(())
     });
@@ -359,7 +359,7 @@ fn the_dev_prompt_kills_restarts_cuts_and_heals_what_a_pipe_says() {
     for name in ["n1", "n2", "n3", "n4", "n5"] {
         assert!(after("status").contains(name), "{text}");
     }
-    // The last value: whatever the partition left, one write after it wins everywhere.
+    // Whatever siblings the partition left, a later write wins on every node.
     let last = text.rsplit("dev> @5 get k\n").next().and_then(|rest| rest.lines().next());
     assert_eq!(last, Some("x"), "{text}");
 }

@@ -1,5 +1,5 @@
-//! What was acknowledged stays, whatever dies: kill -9 under load, directories that must not be
-//! touched, a full disk; and bulks that are whole at every moment.
+//! Durability tests with real processes: kill -9 under load, data directories that must be refused,
+//! a full disk, and batch atomicity.
 //!
 //! `PEERAGE_FULL=1` runs the loops at full length. Source: ours.
 
@@ -20,7 +20,7 @@ fn a_node_killed_again_and_again_loses_nothing_that_it_acknowledged() {
     kill_loop(1, 2, rounds(4, 50));
 }
 
-/// The only shard of a lone node does not wait for the log thread, but syncs by itself.
+/// A single node with one shard fsyncs inline instead of waiting for the log thread.
 #[test]
 fn a_node_of_one_shard_killed_again_and_again_loses_nothing_either() {
     kill_loop(1, 1, rounds(4, 50));
@@ -36,8 +36,9 @@ fn five_nodes_killed_one_by_one_and_all_at_once_leave_no_half_of_a_bulk() {
     kill_loop(5, 2, rounds(3, 50));
 }
 
-/// The coordinator of a bulk over several groups dies a moment after it was asked, a little later
-/// each time, and stays away: the others finish what it began, or it never was.
+/// The coordinator of a batch that spans replica sets is killed just after the request, a little
+/// later in each round, and stays down. The other nodes complete the batch, or none of it is
+/// applied.
 #[test]
 fn others_finish_the_bulk_of_a_coordinator_that_stays_away() {
     let mut nodes = Node::cluster(5, &["--shards", "2"]);
@@ -68,8 +69,8 @@ fn others_finish_the_bulk_of_a_coordinator_that_stays_away() {
     println!("PASS {rounds} coordinators killed: {whole} bulks whole, the others never were");
 }
 
-/// Writers and bulkers. An only shard is first left to forget the reads of the last check: the load
-/// is over so soon that the log thread would do all of its syncs.
+/// Starts single-key and batch writers. With one shard, first wait for it to forget the reads of
+/// the last check. Otherwise the load is so short that the log thread would do all of the fsyncs.
 fn start_load(ledger: &Arc<Mutex<Ledger>>, ports: &[u16], shards: usize) -> Load {
     if shards == 1 {
         common::let_pass(Duration::from_millis(150));
@@ -77,8 +78,8 @@ fn start_load(ledger: &Arc<Mutex<Ledger>>, ports: &[u16], shards: usize) -> Load
     Load::start(ledger, ports, 6, 2)
 }
 
-/// Kills under load, every second time all nodes at once, and reads everything back each time.
-/// Where a node has several shards, a bulk spans them.
+/// Kills nodes under load, all at once in every second round, and reads everything back after each.
+/// If a node has several shards, batches span them.
 fn kill_loop(size: usize, shards: usize, kills: usize) {
     let mut random = generator();
     let mut nodes = Node::cluster(size, &["--shards", &shards.to_string()]);
@@ -135,7 +136,7 @@ fn a_loss_of_power_takes_nothing_that_was_acknowledged() {
     }
 }
 
-/// All nodes lie on one disk, which loses its power under load again and again.
+/// All nodes share one disk, which repeatedly loses power under load.
 fn power_loss_loop(size: usize, shards: usize, losses: usize) {
     let disk = PoweredDisk::mount().unwrap_or_else(|why| panic!("no disk to cut: {why}"));
     let mut nodes = Node::several(size);
@@ -229,8 +230,8 @@ fn write_bulks(port: u16, group: &str, count: usize) {
     }
 }
 
-/// Reads the keys of a bulk again and again, in an order that changes, and returns every read
-/// that shows an older bulk than a read before it.
+/// Repeatedly reads a batch's keys in varying order, and returns every read that shows an older
+/// batch than an earlier read did.
 fn read_in_turn(port: u16, group: &str, done: &AtomicBool, reads: &AtomicUsize) -> Vec<String> {
     let mut client = Json::open(port);
     let keys = load::bulk_keys(group);
@@ -263,11 +264,12 @@ fn a_stopped_node_ends_well_and_keeps_everything() {
     assert_eq!(nodes[0].json().call(&json!({"cmd": "COUNT"}))["count"], 100);
 }
 
-/// Sidecars are derived: a start that finds some empty, cut short or gone reads the log instead.
+/// Index files (sidecars) are derived data: if they are empty, truncated or missing, recovery reads
+/// the log instead.
 #[test]
 fn a_start_without_sidecars_or_with_empty_ones_finds_everything() {
     const KEYS: usize = 7_000;
-    // All of them lie in the first segment, whose sidecar then is as good as sure of the fault.
+    // These keys are all in the first segment, so its index file almost certainly gets the fault.
     const DEBUGGED: usize = 3_000;
     let mut node = Node::new("n1");
     node.options(&["--segment-bytes", "1048576", "--allow-fault-injection"]);
@@ -307,7 +309,7 @@ fn a_start_without_sidecars_or_with_empty_ones_finds_everything() {
     std::fs::write(cut, &bytes[..bytes.len() / 2]).expect("it can be written");
     std::fs::remove_file(lost).expect("it can be removed");
     let untouched = std::fs::read(kept).expect("it can be read");
-    // Every time the same: first with these, then with all empty, then with none at all.
+    // Expect the same result with these index files, then with all empty, then with none.
     for round in 0..3 {
         node.start();
         node.wait_ready();
@@ -319,7 +321,7 @@ fn a_start_without_sidecars_or_with_empty_ones_finds_everything() {
             let reply = client.call(&json!({"cmd": "GET", "key": format!("k{key}")}));
             assert_eq!(reply["value"], value(key).as_str(), "round {round}: k{key}");
         }
-        // What was missing is made again, and what was whole is not.
+        // Missing index files are rebuilt, and intact ones are left alone.
         wait_for_sidecars(&node);
         node.kill();
         assert_eq!(std::fs::read(kept).expect("it is there"), untouched, "round {round}");
@@ -334,7 +336,7 @@ fn a_start_without_sidecars_or_with_empty_ones_finds_everything() {
     }
 }
 
-/// The sidecars of a node, oldest first.
+/// A node's index files, oldest first.
 fn sidecars(node: &Node) -> Vec<std::path::PathBuf> {
     let folder = std::fs::read_dir(node.data.join("log")).expect("the log can be listed");
     let mut found: Vec<_> = folder
@@ -397,7 +399,7 @@ fn a_newer_format_is_refused_by_name_and_left_alone() {
     assert_eq!(nodes[0].json().call(&json!({"cmd": "GET", "key": "a"}))["value"], "b");
 }
 
-/// The file of a data directory that begins with `head`.
+/// The file in the data directory whose contents start with `head`.
 fn find_file(node: &Node, head: &[u8]) -> std::path::PathBuf {
     let mut folders = vec![node.data.clone()];
     while let Some(folder) = folders.pop() {

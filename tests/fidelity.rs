@@ -1,7 +1,7 @@
-//! Bytes are bytes: what comes out of a store is what went in, whichever protocol carried it.
+//! Binary safety: keys and values round-trip unchanged through either protocol.
 //!
-//! 10,000 random keys and values, half of them written in newline-JSON and half in RESP, each read
-//! back in both, through another node than the one that took the write.
+//! 10,000 random keys and values are written, half in newline-JSON and half in RESP. Each is read
+//! back in both protocols, through a different node than the one that took the write.
 
 mod common;
 
@@ -143,7 +143,7 @@ fn pairs(random: &mut Xoshiro256PlusPlus) -> BTreeMap<Vec<u8>, Vec<u8>> {
     pairs
 }
 
-/// Bytes of some kind: an awkward string, text of several scripts, or anything.
+/// Random bytes: an awkward string, text in several scripts, or arbitrary bytes.
 fn any(random: &mut Xoshiro256PlusPlus, length: usize) -> Vec<u8> {
     match random.random_range(0..4) {
         0 => {
@@ -194,7 +194,7 @@ fn write_all(one: &Node, other: &Node, pairs: &BTreeMap<Vec<u8>, Vec<u8>>) {
     }
 }
 
-/// Pairs that are sent before any reply is read.
+/// Splits the pairs into pipelined chunks.
 fn chunks(pairs: &BTreeMap<Vec<u8>, Vec<u8>>) -> Vec<Vec<(&Vec<u8>, &Vec<u8>)>> {
     let pairs: Vec<_> = pairs.iter().collect();
     pairs.chunks(PIPELINE).map(<[_]>::to_vec).collect()

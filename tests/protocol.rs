@@ -1,8 +1,8 @@
-//! Raw sockets against the real binary: every row and every error text of docs/protocols.md, and
-//! what a node does with bytes that are no request.
+//! Protocol tests over raw sockets against the real binary: every table row and error text of
+//! docs/protocols.md, and malformed input.
 //!
-//! The transcripts lie in `tests/transcripts`; here is what reads them, and what is too long or
-//! too odd to write down there. Source: ours.
+//! The transcripts are in `tests/transcripts`. This file runs them, and holds the cases that are
+//! too long or too unusual for a transcript. Source: ours.
 
 mod common;
 
@@ -65,7 +65,7 @@ fn resp_answers_as_its_transcript_says() {
     }
 }
 
-/// Number, mark and rest of every line that is not blank and no remark.
+/// The line number, leading marker and rest of every line that is not blank or a comment.
 fn steps(text: &str) -> impl Iterator<Item = (usize, &str, &str)> {
     let lines = text.lines().enumerate().map(|(index, line)| (index + 1, line));
     lines.filter(|(_, line)| !line.is_empty() && !line.starts_with('#')).map(|(at, line)| {
@@ -82,7 +82,7 @@ fn with_kept(request: &str, kept: &BTreeMap<String, String>) -> String {
     request
 }
 
-/// Keeps the fields that are expected as `"$string=NAME"`.
+/// Captures the fields that are expected as `"$string=NAME"`.
 fn keep(reply: &JsonValue, expected: &mut JsonValue, kept: &mut BTreeMap<String, String>) {
     for (field, wanted) in expected.as_object_mut().into_iter().flatten() {
         let Some(name) = wanted.as_str().and_then(|text| text.strip_prefix("$string=")) else {
@@ -95,7 +95,7 @@ fn keep(reply: &JsonValue, expected: &mut JsonValue, kept: &mut BTreeMap<String,
     }
 }
 
-/// The bytes that a line of a transcript stands for.
+/// Decodes the escapes in a transcript line.
 fn unescape(text: &str) -> Vec<u8> {
     let mut bytes = Vec::new();
     let mut rest = text.bytes();
@@ -249,7 +249,7 @@ fn noise_on_every_port_is_answered_or_closed_and_the_node_goes_on() {
         let mut noise = vec![0; random.random_range(1..5_000)];
         random.fill(noise.as_mut_slice());
         if round % 3 == 0 {
-            // A length that promises much and a body that never comes.
+            // A huge length prefix whose body never arrives.
             noise.splice(0..0, [0xff, 0xff, 0xff, 0x7f]);
         }
         let Some(mut client) = Json::try_open(port) else { panic!("nothing accepts on {port}") };
@@ -303,7 +303,7 @@ fn a_client_that_reads_then_writes_keeps_what_another_wrote_meanwhile() {
         .map(|node| node.json().call(&json!({"cmd": "GET", "key": "k"}))["value"].clone())
         .collect();
     assert!(shown.iter().all(|value| *value == shown[0]), "one winner everywhere: {shown:?}");
-    // A writer that has read nothing overwrites all that its leader holds, as in Redis.
+    // A blind write overwrites everything that its coordinating replica holds, as in Redis.
     assert_eq!(nodes[2].resp().say("SET k 3"), Value::Simple("OK".into()));
     let reply = nodes[0].json().call(&json!({"cmd": "GET", "key": "k", "siblings": true}));
     assert_eq!(reply["values"], json!(["3"]));
@@ -366,7 +366,7 @@ fn without_a_majority_reads_are_refused_and_writes_are_refused_or_unknown() {
     assert!(value != "3", "what was refused is never seen");
 }
 
-/// An id of now, as clients make them: a UUID of version 7.
+/// A request id with the current time, as clients generate it: a version 7 UUID.
 #[expect(clippy::disallowed_methods, reason = "clients have clocks of their own")]
 fn fresh_id(number: u64) -> String {
     let now = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH);

@@ -1,8 +1,9 @@
-//! etcd for the loops: its JSON gateway over HTTP/1.1 (`/v3/kv/put` and `/v3/kv/range`).
+//! The load generator's etcd driver, using the JSON gateway over HTTP/1.1 (`/v3/kv/put` and
+//! `/v3/kv/range`).
 //!
-//! The gateway is a part of the process of etcd and passes each request on to its own gRPC port, so
-//! etcd costs more here than with a client that speaks gRPC. It is the one way in that needs no
-//! generated code, and the table says so.
+//! The gateway runs inside etcd and forwards each request to etcd's own gRPC port, so etcd costs
+//! more here than with a native gRPC client. It is the only interface that needs no generated code;
+//! the results table notes this.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;

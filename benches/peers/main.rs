@@ -1,8 +1,9 @@
-//! Peerage beside Redis and etcd: one generator, one payload, as many connections, in one run.
+//! Benchmarks Peerage against Redis and etcd in one run, with the same load generator, payload and
+//! connection count.
 //!
-//! All systems are started first and measured in slices that take turns, in a new order each time,
-//! so that what the machine does besides meets all of them alike. Each figure is the median of its
-//! slices. `benches/peers/run.sh` gets what is missing and runs this.
+//! All systems are started first and then measured in interleaved time slices, in rotating order,
+//! so that background noise affects them equally. Each figure is the median of its slices.
+//! `benches/peers/run.sh` fetches any missing systems and runs this.
 
 mod etcd;
 mod servers;
@@ -14,50 +15,50 @@ use peerage::load::{Mix, Plan};
 
 use servers::{Protocol, Running, SYSTEMS, System};
 
-/// Keys that a fill sends at once, where the protocol takes more than one.
+/// Pipeline depth while preloading keys, if the protocol supports pipelining.
 const FILL_PIPELINE: usize = 16;
-/// Longest time that a fill may take.
+/// Timeout for preloading.
 const FILL_WITHIN: Duration = Duration::from_mins(5);
 
 #[derive(Parser, Debug)]
 #[command(about = "Peerage beside Redis and etcd, driven alike")]
 struct Arguments {
-    /// Connections
+    /// Number of connections
     #[arg(long, default_value_t = 50)]
     clients: usize,
-    /// Requests that a connection sends at once; etcd takes one
+    /// Pipeline depth of each connection; always 1 for etcd
     #[arg(long, default_value_t = 1)]
     pipeline: usize,
-    /// Bytes of a value
+    /// Value size in bytes
     #[arg(long, default_value_t = 100)]
     value_bytes: usize,
-    /// Keys that the requests draw from, all there beforehand
+    /// Number of keys, all preloaded
     #[arg(long, default_value_t = 10_000)]
     keys: u64,
-    /// Seconds of a slice
+    /// Duration of a time slice in seconds
     #[arg(long, default_value_t = 2)]
     seconds: u64,
-    /// Slices of each system and operation
+    /// Time slices per system and operation
     #[arg(long, default_value_t = 5)]
     slices: usize,
-    /// Nodes of a cluster; Redis, which is none, is left out above one
+    /// Nodes per cluster; Redis runs standalone, so it is skipped above 1
     #[arg(long, default_value_t = 1)]
     nodes: usize,
-    /// Only systems with one of these names
+    /// Only the systems with these names
     #[arg(long, value_delimiter = ',')]
     only: Vec<String>,
-    /// Given by `cargo bench`
+    /// Passed by `cargo bench`
     #[arg(long, hide = true)]
     bench: bool,
 }
 
-/// One slice.
+/// The results of one time slice.
 #[derive(Clone, Copy, Debug)]
 struct Slice {
     ops_per_s: u64,
     p50_us: u64,
     p99_us: u64,
-    /// Hundredths of a microsecond on a processor for one request; 0 where it cannot be read.
+    /// CPU time per request, in hundredths of a microsecond; 0 if unavailable.
     cpu: u64,
 }
 
@@ -149,7 +150,7 @@ async fn measure(arguments: &Arguments, running: &Running, mix: Mix) -> Result<S
     })
 }
 
-/// A table in Markdown; ratios are to the first system.
+/// Prints a Markdown table; ratios are relative to the first system.
 fn show(name: &str, running: &[Running], slices: &[Vec<Slice>]) {
     let median = |slices: &[Slice], figure: fn(&Slice) -> u64| {
         let mut figures: Vec<u64> = slices.iter().map(figure).collect();

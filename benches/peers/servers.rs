@@ -1,5 +1,4 @@
-//! The systems that are compared, as processes on free ports of this machine with data in a
-//! directory that goes away.
+//! The compared systems, run as local processes on free ports with temporary data directories.
 
 use std::fs;
 use std::net::TcpListener;
@@ -13,10 +12,10 @@ use tokio::time::{Instant, interval};
 
 use crate::etcd::Gateway;
 
-/// Longest wait for a system to take writes.
+/// Timeout for a system to accept writes.
 const READY_WITHIN: Duration = Duration::from_secs(30);
 
-/// How a system is spoken to.
+/// A system's wire protocol.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Protocol {
     Json,
@@ -24,11 +23,11 @@ pub(crate) enum Protocol {
     Gateway,
 }
 
-/// A system, and how it was told to keep what it acknowledges.
+/// A system and its durability mode.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct System {
     pub(crate) name: &'static str,
-    /// When it acknowledges, in the words of its own setting.
+    /// The durability mode, in the system's own terms.
     pub(crate) durability: &'static str,
     pub(crate) protocol: Protocol,
     program: Program,
@@ -41,7 +40,7 @@ enum Program {
     Etcd,
 }
 
-/// The nodes of a system.
+/// The running nodes of a system.
 pub(crate) struct Running {
     pub(crate) system: System,
     pub(crate) addrs: Vec<String>,
@@ -49,7 +48,7 @@ pub(crate) struct Running {
     directory: PathBuf,
 }
 
-/// All that can be compared.
+/// All configurations that can be compared.
 pub(crate) const SYSTEMS: [System; 7] = [
     System::new("peerage", "fdatasync", Protocol::Resp, Program::Peerage),
     System::new("peerage (JSON)", "fdatasync", Protocol::Json, Program::Peerage),
@@ -70,12 +69,12 @@ impl System {
         Self { name, durability, protocol, program }
     }
 
-    /// Whether it forms a cluster of several nodes that hold the same keys.
+    /// Whether the system can run as a replicated cluster.
     pub(crate) fn is_cluster(self) -> bool {
         self.program != Program::Redis
     }
 
-    /// The program, where this machine has it.
+    /// The path of the executable, if it is installed.
     pub(crate) fn program(self) -> Option<PathBuf> {
         let name = match self.program {
             Program::Peerage => {
@@ -89,7 +88,7 @@ impl System {
         std::env::split_paths(&paths).map(|folder| folder.join(name)).find(|path| path.is_file())
     }
 
-    /// Starts it and waits until it takes writes.
+    /// Starts the system and waits until it accepts writes.
     pub(crate) async fn start(self, nodes: usize) -> Result<Running, String> {
         let program = self.program().ok_or("it is not installed")?;
         let ports = free_ports(nodes)?;
@@ -156,7 +155,7 @@ impl System {
 }
 
 impl Running {
-    /// Does what the plan says, at all nodes.
+    /// Runs the plan against all nodes.
     pub(crate) async fn run(&self, plan: &Plan) -> Result<Tally, String> {
         self.run_at(&Plan { addrs: self.addrs.clone(), ..plan.clone() }).await
     }
@@ -170,12 +169,12 @@ impl Running {
         }
     }
 
-    /// Time that all nodes have been on a processor.
+    /// Total CPU time of all nodes.
     pub(crate) fn cpu(&self) -> Option<Duration> {
         self.children.iter().map(|child| load::cpu_time(child.id())).sum()
     }
 
-    /// Returns when every node takes a write.
+    /// Waits until every node accepts a write.
     async fn wait_ready(&self) -> Result<(), String> {
         let deadline = Instant::now() + READY_WITHIN;
         let mut ticks = interval(Duration::from_millis(200));
@@ -204,7 +203,7 @@ impl Running {
 impl Drop for Running {
     fn drop(&mut self) {
         for child in &mut self.children {
-            // One that has ended by itself needs neither.
+            // Ignore errors: the process may have exited already.
             let _ = child.kill();
             let _ = child.wait();
         }
@@ -214,7 +213,7 @@ impl Drop for Running {
     }
 }
 
-/// Ports for clients and for nodes, held together until all are known, so that none comes twice.
+/// Client and peer port pairs. All listeners stay open until the end, so that no port repeats.
 fn free_ports(nodes: usize) -> Result<Vec<(u16, u16)>, String> {
     let free = || {
         let held = TcpListener::bind("127.0.0.1:0")?;

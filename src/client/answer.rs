@@ -1,5 +1,5 @@
-//! A reply of a node: the fields of a JSON object, each kept as the text it came as, so that no
-//! value and no number is changed by reading it.
+//! A node's reply. The fields of its JSON object are kept as raw text, so that parsing changes no
+//! value or number.
 
 use std::collections::BTreeMap;
 
@@ -7,16 +7,16 @@ use serde_json::value::RawValue;
 
 use super::json;
 
-/// The code of a read that found nothing.
+/// The error code of a read of a missing key.
 const NOT_FOUND: &str = "not_found";
 
-/// The fields of a reply, or of an object in one.
+/// A reply from a node, or an object nested in one.
 #[derive(Debug, serde::Deserialize)]
 #[serde(transparent)]
 pub struct Answer(BTreeMap<String, Box<RawValue>>);
 
 impl Answer {
-    /// The object as compact JSON, every value as it came, its fields in the order of their names.
+    /// The object as compact JSON, with values unchanged and fields sorted by name.
     pub fn to_json(&self) -> String {
         let fields = self
             .0
@@ -25,12 +25,12 @@ impl Answer {
         format!("{{{}}}", fields.collect::<Vec<_>>().join(","))
     }
 
-    /// Whether the request was done.
+    /// Whether the request succeeded.
     pub fn is_ok(&self) -> bool {
         self.claim("ok")
     }
 
-    /// Whether it is the reply of a read that found no such key; it is no refusal.
+    /// Whether the reply is "key not found", which does not count as a refusal.
     pub fn is_not_found(&self) -> bool {
         self.text("code").as_deref() == Some(NOT_FOUND)
     }
@@ -40,38 +40,38 @@ impl Answer {
         self.raw(name).is_some_and(|raw| raw.get() == "true")
     }
 
-    /// The field as it came; `null` counts as missing.
+    /// The field's raw JSON; `null` counts as missing.
     pub fn raw(&self, name: &str) -> Option<&RawValue> {
         self.0.get(name).map(AsRef::as_ref).filter(|raw| raw.get() != "null")
     }
 
-    /// The field, where it is a string.
+    /// The field, if it is a string.
     pub fn text(&self, name: &str) -> Option<String> {
         self.raw(name).and_then(|raw| serde_json::from_str(raw.get()).ok())
     }
 
-    /// The field, where it is a whole number of 64 bits, also one written as a string.
+    /// The field, if it is a `u64` or a string that contains one.
     pub fn number(&self, name: &str) -> Option<u64> {
         let raw = self.raw(name)?.get();
         raw.trim_matches('"').parse().ok()
     }
 
-    /// The elements of the field, where it is an array.
+    /// The field's elements, if it is an array.
     pub fn list(&self, name: &str) -> Option<Vec<Box<RawValue>>> {
         self.raw(name).and_then(|raw| serde_json::from_str(raw.get()).ok())
     }
 
-    /// The objects in the field, where it is an array of objects.
+    /// The field's elements, if it is an array of objects.
     pub fn objects(&self, name: &str) -> Option<Vec<Self>> {
         self.raw(name).and_then(|raw| serde_json::from_str(raw.get()).ok())
     }
 
-    /// The key or value in the field, decoded if this object says that it is in base64.
+    /// The key or value in the field, decoded from base64 if this object has that encoding.
     pub fn bytes(&self, name: &str) -> Result<Option<Vec<u8>>, String> {
         self.raw(name).map(|raw| self.decoded(raw)).transpose()
     }
 
-    /// A key or value of this object, decoded if the object says that it is in base64.
+    /// A key or value from this object, decoded from base64 if the object has that encoding.
     pub fn decoded(&self, raw: &RawValue) -> Result<Vec<u8>, String> {
         let bytes = json::bytes_of(raw)?.unwrap_or_default();
         if self.text("encoding").as_deref() != Some("base64") {

@@ -1,6 +1,6 @@
-//! A request as one line of newline-JSON, and whether it may be repeated.
+//! An untyped request: one line of newline-JSON, and whether it is safe to retry.
 //!
-//! Keys and values are bytes: they travel as strings where all of them are UTF-8, else in base64.
+//! Keys and values are bytes. They are sent as strings if all of them are UTF-8, else in base64.
 
 use std::fmt::Write as _;
 use std::time::Duration;
@@ -8,7 +8,7 @@ use std::time::Duration;
 use super::json;
 use crate::api::{IN_SESSION, Level, RequestId};
 
-/// A request: the name of its command, and its fields as they are sent.
+/// A request: a command name and its fields.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Call {
     text: String,
@@ -18,22 +18,22 @@ pub struct Call {
     in_session: bool,
 }
 
-/// Whether a request may change something.
+/// Whether a request reads or writes, which decides whether it may be retried.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Kind {
-    /// It changes nothing, so it may be repeated at will.
+    /// A read, which is always safe to retry.
     Read,
-    /// It is sent again only where it was certainly not applied, or where it has an id.
+    /// A write, which is retried only if it was certainly not applied or if it has a request id.
     Write,
 }
 
-/// One key of a batch: `(key, value)`, or `(key, value, ttl)` where `None` stands for never.
+/// One item of a batch: `(key, value)`, or `(key, value, ttl)` with `None` for no expiry.
 pub trait Item {
-    /// Its key.
+    /// The key.
     fn key(&self) -> &[u8];
-    /// Its new value.
+    /// The value to write.
     fn value(&self) -> &[u8];
-    /// How long that lasts.
+    /// The TTL, if any.
     fn ttl(&self) -> Option<Duration>;
 }
 
@@ -66,27 +66,27 @@ impl<K: AsRef<[u8]>, V: AsRef<[u8]>> Item for (K, V, Option<Duration>) {
 }
 
 impl Call {
-    /// A request that changes nothing.
+    /// A read-only request with this command name.
     pub fn read(command: &str) -> Self {
         Self::new(command, Kind::Read)
     }
 
-    /// A request that may change something.
+    /// A request with this command name that may write.
     pub fn write(command: &str) -> Self {
         Self::new(command, Kind::Write)
     }
 
-    /// GET: the value that plain readers are shown.
+    /// GET: reads the winning value.
     pub fn get(key: &[u8]) -> Self {
         Self::read("GET").bytes(&[("key", key)])
     }
 
-    /// GET of every concurrent value, with the context that a write needs to supersede them.
+    /// GET of all siblings (concurrent values), with the causal context that supersedes them.
     pub fn siblings(key: &[u8]) -> Self {
         Self::get(key).json("siblings", "true")
     }
 
-    /// MGET: each key is read by itself.
+    /// MGET: reads each key independently.
     pub fn mget<K: AsRef<[u8]>>(keys: &[K]) -> Self {
         let keys: Vec<&[u8]> = keys.iter().map(AsRef::as_ref).collect();
         let plain = keys.iter().all(|key| is_text(key));
@@ -104,7 +104,7 @@ impl Call {
         Self::write("DELETE").bytes(&[("key", key)])
     }
 
-    /// `BULK_SET`: all of the keys and values, or none; refused where a key is there twice.
+    /// `BULK_SET`: an atomic batch. It is refused if a key appears twice.
     pub fn bulk_set(items: &[impl Item]) -> Self {
         let plain = items.iter().all(|item| is_text(item.key()) && is_text(item.value()));
         let mut list = String::from("[");
@@ -121,7 +121,7 @@ impl Call {
         Self::write("BULK_SET").encoded(plain).json("distinct", "true").json("items", &list)
     }
 
-    /// SCAN: a page of about `limit` keys from `cursor` on, in the order of the ring.
+    /// SCAN: a page of about `limit` keys starting at `cursor`, in ring order.
     pub fn scan(cursor: u64, limit: u64) -> Self {
         Self::read("SCAN").text("cursor", &cursor.to_string()).number("limit", limit)
     }
@@ -137,59 +137,60 @@ impl Call {
         }
     }
 
-    /// Whether it takes part in a session: it reads or writes keys by their names.
+    /// Whether the request carries the session token, as reads and writes of named keys do.
     pub fn is_in_session(&self) -> bool {
         self.in_session
     }
 
-    /// Whether it may be repeated at will.
+    /// Whether the request is a read or a write.
     pub fn kind(&self) -> Kind {
         self.kind
     }
 
-    /// OUTCOME of the write of a key that had this id.
+    /// OUTCOME: asks whether the write of `key` with this request id was applied.
     pub fn outcome(id: RequestId, key: &[u8]) -> Self {
         Self::read("OUTCOME").bytes(&[("key", key)]).text("request_id", &id.to_string())
     }
 
-    /// Under this id, which must be that of no other write: nodes carry it out once, however often
-    /// it is sent.
+    /// Sets the request id (idempotency key), which must be unique to this write. Nodes apply the
+    /// write once, however often it is sent.
     #[must_use]
     pub fn request_id(self, id: RequestId) -> Self {
         Self { id: Some(id), ..self.text("request_id", &id.to_string()) }
     }
 
-    /// Says that its id is new, which spares the nodes the note of a retry. The client takes that
-    /// back when it tries another node; whoever sends the write again later must leave it out.
+    /// Marks this as the first attempt with its id, which saves the nodes a retry marker. The
+    /// client drops the flag when it retries on another node; a caller that retries later must omit
+    /// it.
     #[must_use]
     pub fn first_try(self) -> Self {
         Self { is_first_try: true, ..self }
     }
 
-    /// Its id, if it has one.
+    /// The request id, if set.
     pub fn id(&self) -> Option<RequestId> {
         self.id
     }
 
-    /// With a value that ends after so long, to the millisecond; `None` = never.
+    /// Sets the TTL, with millisecond precision; `None` means no expiry.
     #[must_use]
     pub fn ttl(self, ttl: Option<Duration>) -> Self {
         ttl.map(seconds).into_iter().fold(self, |call, seconds| call.json("ttl", &seconds))
     }
 
-    /// With a field whose value is this text.
+    /// Adds a string field.
     #[must_use]
     pub fn text(self, name: &str, value: &str) -> Self {
         self.json(name, &json::json_string(value))
     }
 
-    /// With a field whose value is this number.
+    /// Adds a numeric field.
     #[must_use]
     pub fn number(self, name: &str, value: u64) -> Self {
         self.json(name, &value.to_string())
     }
 
-    /// With a field whose value is this JSON text, which must be one line.
+    /// Adds a field with this raw JSON value, which must be a single line.
     #[must_use]
     pub fn json(mut self, name: &str, value: &str) -> Self {
         debug_assert!(!value.contains('\n'), "a request is one line");
@@ -197,8 +198,8 @@ impl Call {
         self
     }
 
-    /// With all the fields that are keys or values: in base64 if one of them is not text. A request
-    /// takes them once, as one encoding holds for all of it.
+    /// Adds all key and value fields, in base64 if any of them is not UTF-8. Call it only once,
+    /// because one encoding applies to the whole request.
     #[must_use]
     pub fn bytes(self, fields: &[(&str, &[u8])]) -> Self {
         let plain = fields.iter().all(|(_, bytes)| is_text(bytes));
@@ -206,13 +207,13 @@ impl Call {
         fields.iter().fold(call, |call, (name, bytes)| call.json(name, &string(bytes, plain)))
     }
 
-    /// With the number of replicas that must take part, by its name.
+    /// Sets the consistency level.
     #[must_use]
     pub fn level(self, level: Level) -> Self {
         self.text("level", level.name())
     }
 
-    /// With the number of replicas that must take part, in place of that of the level.
+    /// Sets the number of replicas required (R or W), overriding the level.
     #[must_use]
     pub fn replicas(self, number: u8) -> Self {
         let name = match self.kind {
@@ -222,7 +223,7 @@ impl Call {
         self.number(name, u64::from(number))
     }
 
-    /// The request as it is sent, with its newline.
+    /// The request's wire form, including the newline.
     pub fn line(&self) -> String {
         format!("{}}}\n", self.text)
     }
@@ -234,7 +235,7 @@ impl Call {
 
 const TAKES_TEXT: &str = "a string takes any text";
 
-/// A time in seconds, as nodes take it: with three decimals, a millisecond at least.
+/// Formats a TTL for the protocol: seconds with three decimals, at least one millisecond.
 fn seconds(time: Duration) -> String {
     let time = time.max(Duration::from_millis(1));
     format!("{}.{:03}", time.as_secs(), time.subsec_millis())

@@ -1,8 +1,7 @@
-//! One connection to one node, speaking newline-JSON: a line for a request, a line for a reply, in
-//! the order of the requests.
+//! One newline-JSON connection to a node: one line per request and one per reply, in order.
 //!
-//! Invariant: a connection that is kept has answered everything that it was asked. Whoever gives
-//! up in the middle drops it, because the next reply would be that of another request.
+//! Invariant: a connection is reused only if all of its requests were answered. A caller that gives
+//! up early drops it, because the next reply would belong to an earlier request.
 
 use std::io;
 use std::time::Duration;
@@ -17,14 +16,14 @@ use super::error::Reason;
 use super::json;
 use crate::limits;
 
-/// Longest wait for a connection to be made.
+/// Connect timeout.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
-/// Longest reply that is read, in bytes: a key at its limit of siblings, every byte of each escaped
-/// as six, and room for the rest. A longer one is not from a node of this version.
+/// Maximum reply size in bytes: a key at its sibling limit with every byte escaped as six, plus
+/// headroom. No node of this version sends more.
 const REPLY_BYTES_MAX: usize = 8 * limits::VALUE_BYTES_CEILING;
-/// Bytes read from the socket at once.
+/// Size of the read buffer.
 const READ_BYTES: usize = 64 * 1024;
-/// Bytes of a line that are shown where it is no reply.
+/// Bytes of a malformed reply to quote in the error.
 const SHOWN_BYTES: usize = 60;
 
 /// An open connection.
@@ -36,7 +35,7 @@ pub(super) struct Connection {
 }
 
 impl Connection {
-    /// Connects to `node` (HOST:PORT), and shows it the token, if there is one.
+    /// Connects to `node` (HOST:PORT), and authenticates if there is a token.
     pub(super) async fn open(node: &str, token: Option<&str>) -> Result<Self, Reason> {
         let silent = |error: io::Error| Reason::silent(node, &error);
         let stream = within(CONNECT_TIMEOUT, TcpStream::connect(node)).await.map_err(silent)?;
@@ -56,7 +55,7 @@ impl Connection {
         let done = self.exchange(line.as_bytes(), 1, CONNECT_TIMEOUT, &mut answers).await;
         done.map_err(|error| Reason::silent(&self.node, &error))?;
         let answer = answers.pop().expect("an exchange that succeeds has its answer");
-        // A node that asks for no token is one that takes everybody.
+        // A node without tokens accepts every client.
         if answer.is_ok() || answer.text("code").as_deref() == Some("no_tokens") {
             return Ok(());
         }
@@ -68,8 +67,8 @@ impl Connection {
         &self.node
     }
 
-    /// Sends requests and reads as many replies into `answers`, while it sends, as a node stops
-    /// reading from those who do not read. Each of them is waited for as long as `patience`.
+    /// Sends requests and reads `count` replies into `answers` concurrently, because a node applies
+    /// backpressure to clients that do not read. `patience` is the timeout for each reply.
     pub(super) async fn exchange(
         &mut self,
         lines: &[u8],
@@ -112,7 +111,7 @@ async fn receive(reader: &mut BufReader<OwnedReadHalf>) -> io::Result<Answer> {
     }
 }
 
-/// What a line begins with, for people.
+/// The start of a line, escaped for an error message.
 fn start_of(line: &[u8]) -> String {
     let line = line.trim_ascii_end();
     let shown = line.get(..SHOWN_BYTES).unwrap_or(line);

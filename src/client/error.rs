@@ -1,58 +1,56 @@
-//! The two ways in which a request does not come out well. Together with `Ok` they are the three
-//! outcomes that every protocol of a node knows, as types: a program that matches on them cannot
-//! take "I do not know" for "it failed".
+//! The two error outcomes of a request. Together with `Ok` they are the three outcomes of every
+//! Peerage protocol. As distinct types, they keep a program from mistaking "unknown" for "failed".
 
 use std::fmt;
 
 use super::answer::Answer;
 
-/// Why a request did not return OK.
+/// A request that was refused, or whose outcome is unknown.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Error {
     /// Nothing was applied and nothing will be. [`Refused::reasons`] says what to do next.
     #[error("{0}")]
     Refused(Refused),
-    /// The write may have been applied, or may still be. Read the key to see; write it again where
-    /// that does no harm.
+    /// The write may have been applied, or may still be. Read the key to find out, or write it
+    /// again if that is safe.
     #[error("{0}")]
     Unknown(Unknown),
 }
 
-/// Nothing was applied: by any of the nodes that were asked.
+/// A refusal: none of the nodes tried applied anything.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Refused {
-    /// What each node said, in the order in which they were asked; at least one.
+    /// The reason from each node, in the order tried; never empty.
     pub reasons: Vec<Reason>,
-    /// Whether the last of them decided, as it would say the same again or others would. Else every
-    /// node was asked, and the request may be sent again.
+    /// Whether the last reason is final, because any retry would get the same error. Otherwise
+    /// every node was tried, and the request may be retried.
     pub is_final: bool,
 }
 
-/// What one node said, or why it said nothing.
+/// One node's error, or the reason why it did not answer.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Reason {
-    /// HOST:PORT.
+    /// The node's address, as HOST:PORT.
     pub node: String,
-    /// The stable code of the refusal; `None` where the node could not be reached, or did not
-    /// answer a read.
+    /// The stable error code; `None` if the node was unreachable or did not answer a read.
     pub code: Option<String>,
-    /// What happened.
+    /// The error message.
     pub text: String,
-    /// Milliseconds that the node wants to be left alone; 0 where it does not say so.
+    /// The back-off that the node asks for, in milliseconds; 0 if none.
     pub retry_after_ms: u64,
 }
 
-/// Nobody says what became of a write.
+/// A write whose outcome is unknown.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Unknown {
-    /// The node that it was sent to.
+    /// The node that the write was sent to.
     pub node: String,
-    /// What happened.
+    /// The error message.
     pub text: String,
 }
 
 impl Error {
-    /// The code of the refusal that decided, `outcome_unknown`, or `None` where no node answered.
+    /// The error code of the last refusal, `outcome_unknown`, or `None` if no node answered.
     pub fn code(&self) -> Option<&str> {
         match self {
             Self::Refused(refused) => refused.reasons.last().and_then(|last| last.code.as_deref()),
@@ -60,7 +58,7 @@ impl Error {
         }
     }
 
-    /// What happened, without the address of the node.
+    /// The error message, without the node's address.
     pub fn text(&self) -> &str {
         match self {
             Self::Refused(refused) => refused.reasons.last().map_or("", |last| &last.text),
@@ -68,7 +66,7 @@ impl Error {
         }
     }
 
-    /// The longest time, in milliseconds, that a node wants to be left alone; 0 where none says so.
+    /// The longest back-off that any node asked for, in milliseconds; 0 if none did.
     pub fn retry_after_ms(&self) -> u64 {
         let reasons = match self {
             Self::Refused(refused) => refused.reasons.as_slice(),
@@ -84,20 +82,20 @@ impl Error {
 }
 
 impl Reason {
-    /// The refusal that `answer` of `node` is.
+    /// The refusal in a reply from `node`.
     pub(super) fn of(node: &str, answer: &Answer) -> Self {
         let text = answer.text("error").unwrap_or_else(|| String::from("an error without text"));
         let retry_after_ms = answer.number("retry_after_ms").unwrap_or(0);
         Self { node: node.to_owned(), code: answer.text("code"), text, retry_after_ms }
     }
 
-    /// No answer of `node`.
+    /// A failure to get a reply from `node`.
     pub(super) fn silent(node: &str, error: &impl fmt::Display) -> Self {
         let text = error.to_string();
         Self { node: node.to_owned(), code: None, text, retry_after_ms: 0 }
     }
 
-    /// Whether another node may do what this one did not.
+    /// Whether the failure is specific to this node, so that another may succeed.
     pub(super) fn is_of_this_node(&self) -> bool {
         matches!(
             self.code.as_deref(),

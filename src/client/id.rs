@@ -1,4 +1,4 @@
-//! New ids for writes.
+//! Generates request ids (idempotency keys).
 
 use std::io;
 use std::time::{SystemTime, UNIX_EPOCH};
@@ -8,10 +8,11 @@ use rand::rngs::SysRng;
 
 use crate::api::RequestId;
 
-/// An id that nobody else has: a UUID of version 7, which begins with the time (RFC 9562).
+/// A new, unique request id: a version 7 UUID, which starts with a timestamp (RFC 9562).
 ///
 /// # Errors
-/// Where the system gives no randomness.
+///
+/// If the operating system's random source fails.
 #[expect(clippy::disallowed_methods, reason = "an id says when its client made it")]
 pub fn new_request_id() -> io::Result<RequestId> {
     let mut random = [0; 16];

@@ -1,5 +1,5 @@
-//! Bytes as newline-JSON carries them: strings, base64 where they are not UTF-8, and JSON text
-//! without its white space. Nothing goes through a float, so numbers stay as they were written.
+//! The newline-JSON encodings of bytes: strings, base64 for bytes that are not UTF-8, and compact
+//! JSON text. Numbers never pass through a float, so they stay exactly as written.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::{STANDARD, URL_SAFE_NO_PAD};
@@ -10,17 +10,17 @@ pub(crate) fn base64(bytes: &[u8]) -> String {
     STANDARD.encode(bytes)
 }
 
-/// The bytes of base64 text.
+/// Decodes base64.
 pub(crate) fn from_base64(text: &str) -> Result<Vec<u8>, String> {
     STANDARD.decode(text).map_err(|error| format!("not base64 ({error})"))
 }
 
-/// Tokens of nodes, as text (RFC 4648 section 5).
+/// URL-safe base64 without padding (RFC 4648 section 5), as used for tokens.
 pub(crate) fn base64_url(bytes: &[u8]) -> String {
     URL_SAFE_NO_PAD.encode(bytes)
 }
 
-/// The bytes of such text.
+/// Decodes URL-safe base64.
 pub(crate) fn from_base64_url(text: &str) -> Result<Vec<u8>, String> {
     URL_SAFE_NO_PAD.decode(text).map_err(|error| format!("not base64 ({error})"))
 }
@@ -30,7 +30,7 @@ pub(crate) fn json_string(text: &str) -> String {
     serde_json::to_string(text).expect("a string is always valid JSON")
 }
 
-/// Valid JSON text without white space between its tokens; strings and numbers as they were.
+/// Removes the white space between the tokens of valid JSON; strings and numbers are unchanged.
 pub(crate) fn compact(json: &str) -> String {
     let mut text = String::with_capacity(json.len());
     let mut quoted = false;
@@ -49,8 +49,8 @@ pub(crate) fn compact(json: &str) -> String {
     text
 }
 
-/// The bytes that a JSON value stands for as a key or value: a string is its text, anything else
-/// its compact JSON text. `None` for `null`, which counts as missing.
+/// The bytes of a JSON value used as a key or value: a string's text, or else the compact JSON
+/// text. `None` for `null`, which counts as missing.
 pub(crate) fn bytes_of(value: &RawValue) -> Result<Option<Vec<u8>>, String> {
     let json = value.get().trim();
     if json == "null" {

@@ -1,4 +1,5 @@
-//! An async client: any node of several addresses, and each request with one of three outcomes.
+//! An async client with failover across several nodes. Every request has one of three outcomes:
+//! success, refused (not applied) or unknown.
 //!
 //! ```no_run
 //! use peerage::client::{Client, Error, Level};
@@ -21,18 +22,18 @@
 //! # }
 //! ```
 //!
-//! Invariant: a write is sent to a second node only if the first one certainly did not apply it:
-//! it could not be reached, or it refused. Otherwise the outcome is [`Error::Unknown`], and only
-//! the caller can say whether writing it twice does harm. A read goes on to the next node whenever
-//! one does not answer, and so does a write that has an id ([`Request::id`]), because nodes
-//! carry such a write out once. Nothing is sent behind the back of the caller, and no time is slept
-//! away: when all nodes refuse for a moment, [`Error::retry_after_ms`] says how long.
+//! Invariant: a write is sent to a second node only if the first certainly did not apply it,
+//! because it was unreachable or refused. Otherwise the outcome is [`Error::Unknown`], and only the
+//! caller knows whether writing twice is safe. A read fails over whenever a node does not answer.
+//! So does a write with a request id ([`Request::id`]), because nodes deduplicate those. The client
+//! sends nothing in the background and never sleeps: if all nodes refuse temporarily,
+//! [`Error::retry_after_ms`] says how long to wait.
 //!
-//! With [`Client::with_session`] a client carries what it has seen from node to node.
+//! [`Client::with_session`] adds read-your-writes and monotonic reads across nodes.
 //!
-//! A client has one connection at a time and one request under way, or one [`Client::pipeline`].
-//! Clone it for each task that works by itself: clones share nothing but what they were told.
-//! Dropping a future in the middle drops the connection too, and the next request opens another.
+//! A client has one connection at a time, with one request or one [`Client::pipeline`] in flight.
+//! Clone it for each concurrent task; clones copy the settings and share no state. Dropping a
+//! request's future drops the connection too, and the next request opens a new one.
 
 mod answer;
 mod call;
@@ -59,41 +60,40 @@ use crate::causality::SessionToken;
 use crate::limits;
 use connection::Connection;
 
-/// What a reply is waited for beyond the time that the request itself may take.
+/// How long to wait for a reply beyond the request's own timeout.
 const PATIENCE: Duration = Duration::from_secs(2);
 
-/// Asks nodes in turn. The node that answered last is asked first.
+/// A client that fails over across nodes, starting with the one that answered last.
 #[derive(Debug)]
 pub struct Client {
     nodes: Vec<String>,
-    /// Which of them is asked first.
+    /// Index of the node to try first.
     first: usize,
     timeout: Option<Duration>,
-    /// Shown first on every connection.
+    /// The authentication token, sent first on every connection.
     token: Option<String>,
-    /// The bucket of its keys, where that is not `default`.
+    /// The bucket, if it is not `default`.
     bucket: Option<String>,
-    /// What it has seen, if it carries that.
+    /// The session token, if sessions are enabled.
     session: Option<String>,
-    /// Kept only while it has answered everything.
+    /// The open connection, kept only if all of its requests were answered.
     connection: Option<Connection>,
 }
 
-/// What one node made of a request.
+/// The result of sending a request to one node.
 enum Attempt {
     Done(Answer),
-    /// Not applied; another node may do it.
+    /// Not applied; another node may succeed.
     Elsewhere(Reason),
     Over(Error),
 }
 
 impl Client {
-    /// A client of the nodes at these addresses (HOST:PORT). Nothing is connected to before the
-    /// first request.
+    /// A client for the nodes at these addresses (HOST:PORT). It connects on the first request.
     ///
     /// # Panics
     ///
-    /// Without any address.
+    /// If `nodes` is empty.
     pub fn new<N: Into<String>>(nodes: impl IntoIterator<Item = N>) -> Self {
         let nodes: Vec<String> = nodes.into_iter().map(Into::into).collect();
         assert!(!nodes.is_empty(), "a client has at least one address");
@@ -101,34 +101,34 @@ impl Client {
         Self { nodes, first: 0, timeout, token, bucket, session, connection: None }
     }
 
-    /// A client of the keys of this bucket, which must exist.
+    /// Uses this bucket, which must exist.
     #[must_use]
     pub fn with_bucket(self, bucket: impl Into<String>) -> Self {
         Self { bucket: Some(bucket.into()), ..self }
     }
 
-    /// A client that reads its own writes, and is never shown anything older than it was before,
-    /// whichever node answers and at whatever level. It goes on with what `session` has seen, which
-    /// another client was at ([`Client::session`]); an empty one begins.
+    /// Enables a session: read-your-writes and monotonic reads, on any node and at any consistency
+    /// level. Pass the token of another client ([`Client::session`]) to continue its session, or an
+    /// empty string to start a new one.
     #[must_use]
     pub fn with_session(self, session: impl Into<String>) -> Self {
         Self { session: Some(session.into()), ..self }
     }
 
-    /// What it has seen, to be kept or given to another client; `None` = it does not carry that.
+    /// The session token, to store or to pass to another client; `None` without a session.
     pub fn session(&self) -> Option<&str> {
         self.session.as_deref()
     }
 
-    /// A client whose requests may take this long, 1 ms to one minute. Without it reads may take
-    /// one second and writes two.
+    /// Sets the request timeout, from 1 ms to one minute. The default is one second for reads and
+    /// two for writes.
     #[must_use]
     pub fn with_timeout(mut self, timeout: Duration) -> Self {
         self.timeout = Some(timeout);
         self
     }
 
-    /// A client that shows this token to every node, which must have been started with it.
+    /// Sets the authentication token, which every node must have in its tokens file.
     #[must_use]
     pub fn with_token(mut self, token: impl Into<String>) -> Self {
         self.token = Some(token.into());
@@ -136,7 +136,7 @@ impl Client {
         self
     }
 
-    /// A client that begins with another of its nodes: the one at this place, counted round.
+    /// Starts with the node at this index, modulo the number of nodes.
     #[must_use]
     pub fn starting_at(mut self, place: usize) -> Self {
         self.first = place % self.nodes.len();
@@ -144,8 +144,8 @@ impl Client {
         self
     }
 
-    /// The answer to `call`, from the first node that does it. A read that found no such key is an
-    /// answer, told by [`Answer::is_not_found`].
+    /// Sends `call`, failing over to the next node where that is safe. A missing key is a
+    /// successful reply; see [`Answer::is_not_found`].
     pub async fn call(&mut self, call: &Call) -> Result<Answer, Error> {
         let mut reasons = Vec::new();
         let mut unknown = None;
@@ -161,7 +161,7 @@ impl Client {
                     return Ok(answer);
                 }
                 Attempt::Elsewhere(reason) => reasons.push(reason),
-                // What a later try is refused says nothing of the one before it.
+                // A refused retry does not resolve the unknown outcome of an earlier attempt.
                 Attempt::Over(Error::Refused(refused)) if unknown.is_none() => {
                     return Err(Error::Refused(refused));
                 }
@@ -176,10 +176,10 @@ impl Client {
         Err(Error::Refused(Refused { reasons, is_final: false }))
     }
 
-    /// Sends all calls over one connection without waiting in between, and gives their outcomes in
-    /// the same order. The node is the first that can be reached; none of the calls is sent to
-    /// another. A connection that breaks leaves the rest of them unknown, or unread. After that,
-    /// or where the node could do none of them, the next calls go to another one.
+    /// Pipelines the calls over one connection and returns their outcomes in order. It uses the
+    /// first reachable node and never fails over. If the connection breaks, the remaining writes
+    /// are unknown and the remaining reads are refused. After that, or if the node could serve none
+    /// of the calls, later calls go to the next node.
     pub async fn pipeline(&mut self, calls: &[Call]) -> Vec<Result<Answer, Error>> {
         let mut connection = match self.connect().await {
             Ok(connection) => connection,
@@ -199,7 +199,7 @@ impl Client {
             outcomes.extend(lost.map(|call| Err(unanswered(call.kind(), &node, error))));
         }
         if done.is_err() || outcomes.iter().all(may_do_elsewhere) {
-            // Whoever comes next is served by another node, if there is one.
+            // Send the next request to another node, if there is one.
             self.first = (self.first + 1) % self.nodes.len();
         } else {
             self.connection = Some(connection);
@@ -207,7 +207,7 @@ impl Client {
         outcomes
     }
 
-    /// `call` as it is sent, with the time that it may take and what this client has seen.
+    /// The wire form of `call`, with the client's timeout, bucket and session token.
     fn line(&self, call: &Call, is_retry: bool) -> String {
         let mut call = call.clone();
         if call.is_first_try && !is_retry {
@@ -226,7 +226,7 @@ impl Client {
         }
     }
 
-    /// Takes over what was seen by requests, or by clients, that did not wait for one another.
+    /// Merges the session tokens of concurrent requests or clients into this client's session.
     pub(crate) fn join_sessions(&mut self, seen: impl Iterator<Item = String>) {
         let Some(own) = &self.session else { return };
         let mut joined = SessionToken::default();
@@ -239,7 +239,7 @@ impl Client {
         self.session = Some(json::base64_url(&joined.encode()));
     }
 
-    /// How long a reply is waited for.
+    /// The timeout for a reply.
     fn patience(&self) -> Duration {
         let default = Duration::from_millis(u64::from(limits::WRITE_TIMEOUT_MS));
         self.timeout.unwrap_or(default) + PATIENCE
@@ -278,7 +278,7 @@ impl Client {
         }
     }
 
-    /// The open connection, or a new one to the next node that can be reached.
+    /// The open connection, or a new one to the next reachable node.
     async fn connect(&mut self) -> Result<Connection, Refused> {
         if let Some(connection) = self.connection.take() {
             return Ok(connection);
@@ -288,7 +288,7 @@ impl Client {
             let node = &self.nodes[self.first];
             match Connection::open(node, self.token.as_deref()).await {
                 Ok(connection) => return Ok(connection),
-                // To show a wrong token again and again would only close the door for others.
+                // Retrying a wrong token would only lock out other clients at this address.
                 Err(reason) if !reason.is_of_this_node() => return Err(Refused::from(reason)),
                 Err(reason) => reasons.push(reason),
             }
@@ -298,7 +298,7 @@ impl Client {
     }
 }
 
-/// A client of the same nodes and with the same settings, with a connection of its own.
+/// A client with the same nodes and settings, and its own connection.
 impl Clone for Client {
     fn clone(&self) -> Self {
         Self {
@@ -324,12 +324,12 @@ fn judge(answer: Answer, node: &str) -> Result<Answer, Error> {
     Err(Error::Refused(Refused::from(reason)))
 }
 
-/// Whether the node refused what another one may do.
+/// Whether the request was refused for a reason that another node may not have.
 fn may_do_elsewhere(outcome: &Result<Answer, Error>) -> bool {
     matches!(outcome, Err(Error::Refused(refused)) if !refused.is_final)
 }
 
-/// What is known of a request that was sent and not answered.
+/// The outcome of a request that was sent but not answered.
 fn unanswered(kind: Kind, node: &str, error: &std::io::Error) -> Error {
     match kind {
         Kind::Read => Error::Refused(Refused::from(Reason::silent(node, error))),

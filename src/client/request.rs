@@ -1,7 +1,6 @@
-//! What programs ask most: keys, values, siblings and batches, typed on both ends.
+//! The typed API: keys, values, siblings and batches.
 //!
-//! Each method of [`Client`] here gives a [`Request`]: it may be told more, and is sent when it is
-//! awaited.
+//! Each [`Client`] method here returns a [`Request`] builder, which is sent when it is awaited.
 
 use std::fmt;
 use std::pin::Pin;
@@ -22,25 +21,25 @@ pub struct Request<'a, T> {
     read: fn(&Answer) -> Result<T, String>,
 }
 
-/// What a read has seen of a key. A write that carries it supersedes just that.
+/// The causal context of a read. A write that carries it supersedes exactly the values read.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Context(String);
 
-/// Every concurrent value of a key.
+/// All siblings (concurrent values) of a key.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Siblings {
-    /// The one that plain readers are shown comes first; none where the key is absent.
+    /// The values, starting with the winner that a plain read returns; empty if the key is absent.
     pub values: Vec<Vec<u8>>,
-    /// What a write that supersedes all of them carries.
+    /// The causal context that supersedes all of the values.
     pub context: Context,
 }
 
 /// An acknowledged write.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Written {
-    /// Nodes on which it was durable when it was acknowledged.
+    /// Number of nodes on which the write was durable when it was acknowledged.
     pub acks: u64,
-    /// What a further write that supersedes just this one carries.
+    /// The causal context that supersedes just this write.
     pub context: Context,
 }
 
@@ -49,59 +48,59 @@ pub struct Written {
 pub struct Deleted {
     /// Whether there was anything to delete.
     pub existed: bool,
-    /// Nodes on which it was durable when it was acknowledged.
+    /// Number of nodes on which the delete was durable when it was acknowledged.
     pub acks: u64,
 }
 
 impl Client {
-    /// Whether a node answers.
+    /// Checks that a node answers.
     pub fn ping(&mut self) -> Request<'_, ()> {
         Request::new(self, Call::read("PING"), |_| Ok(()))
     }
 
-    /// The value that plain readers are shown; `None` where the key is absent. A plain
-    /// [`Client::set`] of the key that follows on the same connection within a minute supersedes
-    /// what this read showed. Where that matters, use [`Client::siblings`] and its context.
+    /// Reads the winning value; `None` if the key is absent. A plain [`Client::set`] of the key on
+    /// the same connection within a minute supersedes the value read. For explicit control, use
+    /// [`Client::siblings`] and its context.
     pub fn get(&mut self, key: impl AsRef<[u8]>) -> Request<'_, Option<Vec<u8>>> {
         Request::new(self, Call::get(key.as_ref()), Answer::value)
     }
 
-    /// The values of many keys, in their order. Each is read by itself: there is no common moment
-    /// at which all of them held.
+    /// Reads many keys and returns their values in order. Each is read independently, so the result
+    /// is not a snapshot.
     pub fn mget<K: AsRef<[u8]>>(&mut self, keys: &[K]) -> Request<'_, Vec<Option<Vec<u8>>>> {
         Request::new(self, Call::mget(keys), Answer::optional_values)
     }
 
-    /// Every concurrent value of a key, and the context for the write that brings them together.
+    /// Reads all siblings of a key, and the causal context for the write that merges them.
     pub fn siblings(&mut self, key: impl AsRef<[u8]>) -> Request<'_, Siblings> {
         Request::new(self, Call::siblings(key.as_ref()), |answer| {
             Ok(Siblings { values: answer.values()?, context: Context::of(answer)? })
         })
     }
 
-    /// Writes a value. Without a context it supersedes what the last plain read of this key on this
-    /// connection showed, or else everything that the leader of the key holds.
+    /// Writes a value. Without a context, it supersedes the value of the last plain read of this
+    /// key on this connection, or else everything that the coordinating replica holds.
     pub fn set(&mut self, key: impl AsRef<[u8]>, value: impl AsRef<[u8]>) -> Request<'_, Written> {
         Request::new(self, Call::set(key.as_ref(), value.as_ref()), |answer| {
             Ok(Written { acks: acks(answer)?, context: Context::of(answer)? })
         })
     }
 
-    /// Deletes a key. Without a context everything that its leader holds goes.
+    /// Deletes a key. Without a context, it removes everything that the coordinating replica holds.
     pub fn delete(&mut self, key: impl AsRef<[u8]>) -> Request<'_, Deleted> {
         Request::new(self, Call::delete(key.as_ref()), |answer| {
             Ok(Deleted { existed: answer.claim("deleted"), acks: acks(answer)? })
         })
     }
 
-    /// Writes all of the keys, or none; gives their number. An item is `(key, value)`, or
-    /// `(key, value, ttl)` where some of the values end. A batch with one key twice is refused.
+    /// Writes an atomic batch and returns its number of keys. An item is `(key, value)`, or `(key,
+    /// value, ttl)` if some values expire. A batch with a duplicate key is refused.
     pub fn bulk_set(&mut self, items: &[impl Item]) -> Request<'_, u64> {
         Request::new(self, Call::bulk_set(items), count)
     }
 
-    /// What became of the write that had this [id](Request::id); `key` is one of those that it was
-    /// to write. Every replica is asked, and after [`Known::NotApplied`] none takes the write.
+    /// Asks whether the write with this [id](Request::id) was applied; `key` is any one of its
+    /// keys. All replicas are asked, and after [`Known::NotApplied`] none will accept the write.
     pub fn outcome(&mut self, id: RequestId, key: impl AsRef<[u8]>) -> Request<'_, Known> {
         Request::new(self, Call::outcome(id, key.as_ref()), |answer| {
             let is_said = |known: &Known| answer.text("outcome").as_deref() == Some(known.name());
@@ -116,7 +115,7 @@ impl Client {
         Request::new(self, Call::read("COUNT"), count)
     }
 
-    /// A walk over the keys of the whole cluster, page after page.
+    /// Starts a paginated scan over the keys of the whole cluster.
     pub fn scan(&mut self) -> Scan<'_> {
         Scan::new(self)
     }
@@ -127,21 +126,21 @@ impl<'a, T> Request<'a, T> {
         Self { client, call, read }
     }
 
-    /// How many replicas must take part: [`Level::Sloppy`] where nothing is said.
+    /// Sets the consistency level. The default is the bucket's level, initially [`Level::Sloppy`].
     pub fn level(mut self, level: Level) -> Self {
         self.call = self.call.level(level);
         self
     }
 
-    /// The number of replicas that must take part, in place of that of the level.
+    /// Sets the number of replicas required (R or W), overriding the level.
     pub fn replicas(mut self, number: u8) -> Self {
         self.call = self.call.replicas(number);
         self
     }
 
-    /// A write under an id of its own, which goes on to the next node where one does not answer.
-    /// While nodes remember the id, ten minutes as a rule, it may be sent again, without
-    /// `first_try`, and [`Client::outcome`] may tell what became of it.
+    /// Sets the request id (idempotency key) of a write, which lets it fail over if a node does not
+    /// answer. While nodes remember the id, usually for ten minutes, the write can be retried
+    /// (without `first_try`), and [`Client::outcome`] can report whether it was applied.
     ///
     /// ```no_run
     /// # use peerage::client::{Client, Error, new_request_id};
@@ -159,7 +158,7 @@ impl<'a, T> Request<'a, T> {
         self
     }
 
-    /// Says that its id was never sent before; see [`Call::first_try`].
+    /// Marks this as the first attempt with its id; see [`Call::first_try`].
     pub fn first_try(mut self) -> Self {
         self.call = self.call.first_try();
         self
@@ -167,14 +166,14 @@ impl<'a, T> Request<'a, T> {
 }
 
 impl Request<'_, Written> {
-    /// Supersedes just what the read with this context has seen. Whatever came meanwhile stays
-    /// beside it as a sibling.
+    /// Supersedes exactly the values that this context covers. Concurrent writes remain as
+    /// siblings.
     pub fn after(mut self, context: &Context) -> Self {
         self.call = self.call.text("context", context.token());
         self
     }
 
-    /// Lets the value end after so long, to the millisecond.
+    /// Sets the TTL, with millisecond precision.
     pub fn ttl(mut self, ttl: Duration) -> Self {
         self.call = self.call.ttl(Some(ttl));
         self
@@ -182,7 +181,7 @@ impl Request<'_, Written> {
 }
 
 impl Request<'_, Deleted> {
-    /// Removes just what the read with this context has seen.
+    /// Deletes exactly the values that this context covers.
     pub fn after(mut self, context: &Context) -> Self {
         self.call = self.call.text("context", context.token());
         self
@@ -209,7 +208,7 @@ impl<T> fmt::Debug for Request<'_, T> {
 }
 
 impl Context {
-    /// "I have seen nothing": a write with it supersedes nothing.
+    /// The empty context: a write with it supersedes nothing.
     pub fn nothing_seen() -> Self {
         Self(String::new())
     }
@@ -219,7 +218,7 @@ impl Context {
         Self(token.into())
     }
 
-    /// The token, as it may be stored and sent elsewhere; it belongs to one key.
+    /// The context as a token that can be stored or passed on. It is valid only for its key.
     pub fn token(&self) -> &str {
         &self.0
     }
@@ -230,7 +229,7 @@ impl Context {
 }
 
 impl Answer {
-    /// The value of a reply to GET; `None` where the key is absent.
+    /// The value in a GET reply; `None` if the key is absent.
     pub fn value(&self) -> Result<Option<Vec<u8>>, String> {
         if self.is_not_found() {
             return Ok(None);
@@ -253,7 +252,7 @@ impl Answer {
             .collect()
     }
 
-    /// Nodes on which a write was durable when it was acknowledged.
+    /// Number of nodes on which a write was durable when it was acknowledged.
     pub fn acks(&self) -> Option<u64> {
         let acks: Self = serde_json::from_str(self.raw("acks")?.get()).ok()?;
         Some(acks.number("home")? + acks.number("fallback").unwrap_or(0))
@@ -268,8 +267,8 @@ fn count(answer: &Answer) -> Result<u64, String> {
     answer.number("count").ok_or_else(|| String::from("it has no count"))
 }
 
-/// A reply that says ok and not what it must say besides: a write was applied or not, a read was
-/// not done.
+/// The error for a successful reply that lacks required fields: unknown for a write, refused for a
+/// read.
 pub(super) fn unreadable(kind: Kind, node: &str, why: &str) -> Error {
     let text = format!("the node sent a reply that cannot be read: {why}");
     match kind {

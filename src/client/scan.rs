@@ -1,4 +1,4 @@
-//! Pages of keys in the order of the ring: a walk that any node can go on with.
+//! Paginated scans in ring order. Any node can continue a scan from its cursor.
 
 use std::collections::VecDeque;
 
@@ -6,8 +6,8 @@ use super::request::unreadable;
 use super::{Answer, Call, Client, Error, Kind, Level};
 use crate::limits;
 
-/// A walk over the keys of the whole cluster, one key after the other. A key that is there from the
-/// first page to the last comes exactly once, whatever nodes come and go meanwhile.
+/// A scan over the keys of the whole cluster. A key that exists from the first page to the last is
+/// returned exactly once, even if nodes fail or return meanwhile.
 ///
 /// ```no_run
 /// # async fn example() -> Result<(), peerage::client::Error> {
@@ -27,27 +27,27 @@ pub struct Scan<'a> {
     filters: Vec<(&'static str, Vec<u8>)>,
     values: bool,
     level: Option<Level>,
-    /// Where the next page begins; `None`: the ring is done.
+    /// Cursor of the next page; `None` once the scan is complete.
     cursor: Option<u64>,
-    /// What was read and not taken.
+    /// Records fetched but not yet returned.
     records: VecDeque<Record>,
 }
 
-/// A key, and its value where that was asked for; else the value is empty.
+/// A key and its value. The value is empty unless the scan asked for values.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Record {
     /// The key.
     pub key: Vec<u8>,
-    /// The value that plain readers are shown.
+    /// The winning value, as a plain read returns it.
     pub value: Vec<u8>,
 }
 
-/// A page, and where the next one begins.
+/// One page of a scan, with the cursor of the next.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Page {
-    /// Keys with their values; without values these are empty.
+    /// The page's records; their values are empty unless requested.
     pub records: Vec<Record>,
-    /// `None`: the ring is done.
+    /// Cursor of the next page; `None` if the scan is complete.
     pub next: Option<u64>,
 }
 
@@ -58,48 +58,48 @@ impl<'a> Scan<'a> {
         Self { client, page_keys, filters, values: false, level: None, cursor: Some(0), records }
     }
 
-    /// Only keys that begin with this.
+    /// Returns only keys with this prefix.
     pub fn prefix(mut self, prefix: impl AsRef<[u8]>) -> Self {
         self.filters.push(("prefix", prefix.as_ref().to_vec()));
         self
     }
 
-    /// Only keys that match this glob of Redis.
+    /// Returns only keys that match this Redis-style glob.
     pub fn pattern(mut self, pattern: impl AsRef<[u8]>) -> Self {
         self.filters.push(("pattern", pattern.as_ref().to_vec()));
         self
     }
 
-    /// Values too.
+    /// Returns values too.
     pub fn with_values(mut self) -> Self {
         self.values = true;
         self
     }
 
-    /// How many replicas must take part.
+    /// Sets the consistency level.
     pub fn level(mut self, level: Level) -> Self {
         self.level = Some(level);
         self
     }
 
-    /// From here on, as [`Scan::cursor`] said it.
+    /// Resumes from a cursor returned by [`Scan::cursor`].
     pub fn from_cursor(mut self, cursor: u64) -> Self {
         self.cursor = Some(cursor);
         self
     }
 
-    /// About so many keys a page, 1 to 1,000.
+    /// Sets the approximate page size, 1 to 1,000 keys.
     pub fn page_keys(mut self, keys: u64) -> Self {
         self.page_keys = keys;
         self
     }
 
-    /// Where a later walk goes on behind the pages that were read; `None`: the ring is done.
+    /// The cursor after the pages fetched so far; `None` once the scan is complete.
     pub fn cursor(&self) -> Option<u64> {
         self.cursor
     }
 
-    /// The next key; `None` at the end. After an error the walk may be gone on with.
+    /// The next record; `None` at the end. The scan can continue after an error.
     pub async fn next(&mut self) -> Result<Option<Record>, Error> {
         while self.records.is_empty() {
             match self.next_page().await? {
@@ -110,7 +110,7 @@ impl<'a> Scan<'a> {
         Ok(self.records.pop_front())
     }
 
-    /// The next page, which may hold no key; `None` at the end.
+    /// The next page, which may be empty; `None` at the end.
     pub async fn next_page(&mut self) -> Result<Option<Page>, Error> {
         let Some(cursor) = self.cursor else { return Ok(None) };
         let filters: Vec<(&str, &[u8])> =
@@ -132,7 +132,7 @@ impl<'a> Scan<'a> {
 }
 
 impl Answer {
-    /// The page that a reply to SCAN holds.
+    /// The page in a SCAN reply.
     pub fn page(&self) -> Result<Page, String> {
         let records = match (self.list("keys"), self.objects("items")) {
             (Some(keys), _) => keys
@@ -148,7 +148,7 @@ impl Answer {
         Ok(Page { records, next: (next != 0).then_some(next) })
     }
 
-    /// A record of this reply; how its bytes are written stands in the reply.
+    /// Decodes one item, using the encoding of the enclosing reply.
     fn record(&self, item: &Self) -> Result<Record, String> {
         let field = |name: &str| {
             let raw = item.raw(name).ok_or_else(|| format!("an item has no {name}"))?;

@@ -1,4 +1,4 @@
-//! The client against nodes that say what a test tells them to.
+//! Tests of the client against scripted mock nodes.
 
 use std::io::{BufRead, BufReader, Write};
 use std::net::TcpListener;
@@ -6,8 +6,8 @@ use std::thread::{self, JoinHandle};
 
 use super::*;
 
-/// A node that serves one connection for each list of replies: it reads a line for each of them and
-/// answers with it, and closes the connection behind the last. Gives what it was asked.
+/// A mock node that serves one connection per list of replies. It answers each request line with
+/// the next reply and then closes the connection. The thread returns the requests.
 fn node(connections: &'static [&'static [&'static str]]) -> (String, JoinHandle<Vec<String>>) {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let addr = listener.local_addr().unwrap().to_string();
@@ -34,7 +34,7 @@ fn node(connections: &'static [&'static [&'static str]]) -> (String, JoinHandle<
     (addr, asked)
 }
 
-/// An address where nobody can listen.
+/// An address on which nothing can listen.
 fn nobody() -> String {
     String::from("127.0.0.1:0")
 }
@@ -134,8 +134,8 @@ fn a_read_whose_reply_was_lost_is_asked_again_elsewhere() {
     assert_eq!(value.unwrap(), b"v");
 }
 
-/// It passed for a node that cannot be reached, was shown to all of them again and again, and soon
-/// nobody was let in any more from this address.
+/// A wrong token must not be treated like an unreachable node. Retrying it on every node would soon
+/// lock out all clients at this address.
 #[test]
 fn a_wrong_token_is_shown_to_one_node_and_said_to_be_wrong() {
     const WRONG: &str =

@@ -1,24 +1,23 @@
-//! What a process costs the processor, and which process listens where, as Linux tells it.
+//! Process CPU time and listening sockets, read from Linux's `/proc`.
 //!
-//! Elsewhere, and for processes of other users, nothing is known, and nothing is shown.
+//! On other systems, and for other users' processes, the functions return `None`.
 
 use std::fs;
 use std::time::Duration;
 
-/// Time that the threads of a process have been on a processor so far; those that have ended are
-/// not counted.
+/// The CPU time of a process's threads so far, not counting threads that have exited.
 pub fn cpu_time(pid: u32) -> Option<Duration> {
     let threads = fs::read_dir(format!("/proc/{pid}/task")).ok()?;
     let mut total = Duration::ZERO;
     for thread in threads {
-        // A thread may end between the two reads.
+        // A thread may exit between the two reads.
         let Ok(text) = fs::read_to_string(thread.ok()?.path().join("schedstat")) else { continue };
         total += Duration::from_nanos(text.split_whitespace().next()?.parse().ok()?);
     }
     Some(total)
 }
 
-/// The process of this machine that listens on a port of IPv4.
+/// The local process that listens on an IPv4 port.
 pub fn listener(port: u16) -> Option<u32> {
     let sockets = fs::read_to_string("/proc/net/tcp").ok()?;
     let inode = listening_inode(&sockets, port)?;

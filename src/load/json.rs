@@ -1,9 +1,10 @@
-//! Newline-JSON for the loops: requests as the client writes them, replies known by how they begin.
+//! The load generator's newline-JSON driver. It encodes requests like the client and classifies
+//! replies by their prefix.
 
 use super::{Operation, Outcome, Wire};
 use crate::client::Call;
 
-/// One connection of newline-JSON.
+/// The newline-JSON protocol driver.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Json;
 

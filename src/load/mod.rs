@@ -1,12 +1,12 @@
-//! Closed loops of requests against any server, measured: what `bench` and the comparison with
-//! other systems share, so that all of them are driven in the same way.
+//! A closed-loop load generator, shared by `bench` and the comparison with other systems so that
+//! all are driven the same way.
 //!
-//! Each of `clients` connections sends `pipeline` requests in one write, waits for all of their
-//! replies, and only then goes on. A slow server is thus asked less: what is measured is the
-//! latency that a program with so many workers sees, not that of visitors who come at their own
-//! pace. The latency of a request counts from the write of its group to its own reply.
+//! Each of `clients` connections sends `pipeline` requests in one write and waits for all replies
+//! before it sends more. A slow server therefore gets less load: the result is the latency seen by
+//! a fixed pool of workers, not by open-loop arrivals. A request's latency runs from the write of
+//! its group to its own reply.
 //!
-//! All connections share one thread, and keys are drawn by seeded generators.
+//! All connections share one thread, and keys come from seeded generators.
 
 mod cpu;
 mod json;
@@ -22,7 +22,7 @@ pub use json::Json;
 pub use resp::Resp;
 pub use run::{Count, run};
 
-/// One request. Keys and values are text, so that every protocol takes them as they are.
+/// One request. Keys and values are text, so that no protocol has to encode them.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Operation<'a> {
     /// Reads a key.
@@ -34,96 +34,95 @@ pub enum Operation<'a> {
     Set {
         /// The key.
         key: &'a str,
-        /// Its value.
+        /// The value to write.
         value: &'a str,
     },
-    /// Writes several keys, all with one value, all or nothing.
+    /// Writes one value to several keys as an atomic batch.
     Bulk {
         /// The keys.
         keys: &'a [String],
-        /// The value of each.
+        /// The value to write to each key.
         value: &'a str,
     },
 }
 
-/// What came back.
+/// The outcome of a request.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Outcome {
-    /// It was done.
+    /// The request succeeded.
     Done,
-    /// A read of a key that is not there.
+    /// A read of a missing key.
     Absent,
-    /// It was refused, or its outcome is not known; with the words of the server.
+    /// The request was refused or its outcome is unknown; holds the server's message.
     Failed(String),
 }
 
-/// A protocol as the loops need it. It is made once for each connection.
+/// A protocol driver. Each connection has its own instance.
 pub trait Wire: Send + 'static {
     /// Appends the bytes of a request.
     fn put(&mut self, operation: &Operation<'_>, out: &mut Vec<u8>);
 
-    /// The next reply at the start of `bytes` with its length; `None` where it is not whole yet.
-    /// `Err`: these bytes are no reply, and the connection is of no more use.
+    /// Parses the reply at the start of `bytes` and returns its length and outcome; `None` if it is
+    /// incomplete. `Err` means that the bytes are malformed and the connection is unusable.
     fn take(&mut self, bytes: &[u8]) -> Result<Option<(usize, Outcome)>, String>;
 }
 
-/// What the loops ask.
+/// The workload mix.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Mix {
     /// Reads only.
     Get,
     /// Writes only.
     Set,
-    /// Reads and writes, one half each.
+    /// Half reads, half writes.
     Mixed,
-    /// Batches of so many keys.
+    /// Batches of this many keys.
     Bulk(usize),
-    /// Every key from 0 on is written once; ends when there are no more.
+    /// Preloading: writes every key once, starting at 0, and then stops.
     Fill,
 }
 
-/// What is to be measured.
+/// The parameters of a load run.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Plan {
-    /// Where to connect to (HOST:PORT), the clients in turn.
+    /// Server addresses (HOST:PORT), assigned to the connections round-robin.
     pub addrs: Vec<String>,
-    /// Connections, at least 1.
+    /// Number of connections, at least 1.
     pub clients: usize,
-    /// Requests that each of them sends at once, at least 1.
+    /// Pipeline depth of each connection, at least 1.
     pub pipeline: usize,
-    /// When no more requests are begun.
+    /// Duration after which no new requests are sent.
     pub time: Duration,
-    /// What is asked.
+    /// The workload mix.
     pub mix: Mix,
-    /// Keys that requests are drawn from, evenly; at least 1.
+    /// Size of the key space, which is sampled uniformly; at least 1.
     pub keys: u64,
-    /// Bytes of a value.
+    /// Value size in bytes.
     pub value_bytes: usize,
-    /// Where the draws start.
+    /// Seed for key selection.
     pub seed: u64,
 }
 
-/// What was measured.
+/// The results of a load run.
 #[derive(Clone, Debug)]
 pub struct Tally {
-    /// Requests that were done, reads of absent keys included.
+    /// Successful requests, including reads of missing keys.
     pub done: u64,
-    /// Of these, reads that found nothing.
+    /// Successful reads that found no key.
     pub absent: u64,
-    /// Requests that were not.
+    /// Failed requests.
     pub failed: u64,
-    /// What the server said to the first of them, or why a connection ended.
+    /// The first error: the server's message, or the reason why a connection ended.
     pub first_failure: Option<String>,
-    /// From the first request to the last reply.
+    /// Time from the first request to the last reply.
     pub elapsed: Duration,
     /// Latencies in nanoseconds.
     pub latency: Histogram<u64>,
 }
 
-/// The longest latency that is told apart, in nanoseconds: a minute, the longest that a request may
-/// take.
+/// The histogram's upper bound, in nanoseconds: one minute, the maximum request timeout.
 const LATENCY_NS_MAX: u64 = 60_000_000_000;
-/// Decimal digits to which latencies are kept.
+/// Significant decimal digits of the histogram.
 const LATENCY_DIGITS: u8 = 3;
 
 impl Tally {
@@ -165,19 +164,19 @@ impl Tally {
     }
 }
 
-/// The key of this number, of 16 bytes for the first hundred billion.
+/// The key with this number; 16 bytes long for the first hundred billion.
 pub fn key(number: u64) -> String {
     format!("key:{number:012}")
 }
 
-/// The keys of a batch of this number, which lie together.
+/// The keys of the batch with this number, which share a hash tag.
 pub fn bulk_keys(number: u64, count: usize) -> Vec<String> {
     (0..count).map(|part| format!("{{key:{number:012}}}{part:04}")).collect()
 }
 
-/// A value of this length: letters and digits, different all over.
+/// A value of this length, made of varying letters and digits.
 pub fn value(bytes: usize) -> String {
     const LETTERS: &[u8; 36] = b"abcdefghijklmnopqrstuvwxyz0123456789";
-    // A stride without a factor in common walks through all letters in a fixed disorder.
+    // A stride coprime to the alphabet's length visits all letters in a fixed, scrambled order.
     (0..bytes).map(|index| char::from(LETTERS[index * 25 % LETTERS.len()])).collect()
 }

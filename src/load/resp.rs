@@ -1,8 +1,8 @@
-//! RESP2 for the loops: what GET, SET and MSET need of it, of Peerage and of Redis alike.
+//! The load generator's RESP2 driver: just enough for GET, SET and MSET, on Peerage or Redis.
 
 use super::{Operation, Outcome, Wire};
 
-/// One connection of RESP2.
+/// The RESP2 protocol driver.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Resp;
 

@@ -1,4 +1,4 @@
-//! The loops themselves: connections that take turns on one thread until the time is up.
+//! The load loops: all connections run on one thread until the time is up.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -13,24 +13,24 @@ use tokio::time::{Instant, timeout};
 
 use super::{Mix, Operation, Plan, Tally, Wire, bulk_keys, key, value};
 
-/// What a group of requests may take beyond the time of the plan before its connection is given up.
+/// Grace period after the plan's duration before a connection with pending replies is abandoned.
 const PATIENCE: Duration = Duration::from_secs(10);
-/// Bytes by which the room for replies grows.
+/// Growth step of the reply buffer.
 const READ_BYTES: usize = 16 * 1024;
 
-/// Requests answered so far, for those who watch.
+/// A shared counter of answered requests, for progress reporting.
 #[derive(Clone, Debug, Default)]
 pub struct Count(Arc<AtomicU64>);
 
 impl Count {
-    /// The number now.
+    /// The current count.
     pub fn now(&self) -> u64 {
         self.0.load(Ordering::Relaxed)
     }
 }
 
-/// Does what the plan says, and says what came of it; a connection that fails ends its loop and is
-/// counted. `Err`: a connection could not be made.
+/// Runs the plan and returns the results. A connection that fails stops its loop and counts its
+/// pending requests as failed. `Err` means that a connection could not be opened.
 pub async fn run<W: Wire>(
     plan: &Plan,
     wire: impl Fn() -> W,
@@ -77,7 +77,7 @@ struct Loop<W> {
     count: Count,
     end: Instant,
     draws: StdRng,
-    /// The next key of a fill, shared by all loops.
+    /// The next key to preload, shared by all loops.
     next_key: Arc<AtomicU64>,
     mix: Mix,
     keys: u64,
@@ -137,7 +137,7 @@ impl<W: Wire> Loop<W> {
         Ok(())
     }
 
-    /// Appends the next request; `false` where there is none.
+    /// Appends the next request; returns `false` if there are no more.
     fn put_next(&mut self, out: &mut Vec<u8>) -> bool {
         let (number, writes) = match self.mix {
             Mix::Fill => (self.next_key.fetch_add(1, Ordering::Relaxed), true),
@@ -169,8 +169,8 @@ mod tests {
     use super::super::Resp;
     use super::*;
 
-    /// A server that answers each RESP request with `reply`, for so many connections, and closes
-    /// each after `requests` of them. A request is known by its star.
+    /// A mock server that answers each RESP request with `reply`. It accepts `connections`
+    /// connections and closes each after `requests` requests, which it counts by their `*`.
     fn server(connections: usize, requests: usize, reply: &'static str) -> String {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let addr = listener.local_addr().unwrap().to_string();

@@ -1,7 +1,8 @@
-//! A random history of three owners and a fallback, and the oracle that knows every event.
+//! A random history of three replicas (owners) and a fallback node, and an oracle that knows every
+//! event.
 //!
-//! The oracle keeps, for each event, the set of events that its writer had seen. From these sets
-//! alone follows which siblings must be there in the end: those that no later writer had seen.
+//! For each event, the oracle keeps the set of events that its writer had seen. These sets alone
+//! determine the final siblings: the events that no later writer had seen.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -16,17 +17,17 @@ const NAMES: Name = 3;
 const CLIENTS: usize = 3;
 const FALLBACK_TAG: u32 = 9;
 
-/// What the oracle knows of one event.
+/// The oracle's record of one event.
 struct Event {
     name: Name,
     seen: BTreeSet<Dot>,
     live: bool,
-    /// Owners that made it durable and did not lose it since.
+    /// Owners that have made the event durable and not lost it since.
     holders: BTreeSet<usize>,
     acknowledged: bool,
 }
 
-/// What a client knows of a name.
+/// A client's causal knowledge of a key.
 #[derive(Clone, Default)]
 struct Knowledge {
     context: VersionVector,
@@ -49,16 +50,16 @@ pub(crate) struct History {
     now: u64,
 }
 
-/// What a history shows to be wrong.
+/// A failure found in a history.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum Violation {
-    /// A read, or the end, is not what the events say.
+    /// A read or the final state contradicts the events.
     Wrong(String),
-    /// The end is right, but something was left that never goes: tombstones, contexts, gaps.
+    /// The final state is correct, but metadata has leaked: tombstones, contexts or clock gaps.
     Residue((usize, usize, u64)),
 }
 
-/// Runs the history of a seed to its end and judges it.
+/// Runs the history of a seed and checks it.
 pub(crate) fn run(seed: u64, mutant: Option<Mutant>) -> Result<(), Violation> {
     let mut history = History::new(seed, mutant);
     for _ in 0..history.rng.random_range(30..160) {
@@ -125,7 +126,7 @@ impl History {
         found
     }
 
-    /// A client reads a name at one owner or at a majority and remembers what it saw.
+    /// A client reads a key from one owner or from a majority, and remembers the result.
     fn read(&mut self) -> Result<(), String> {
         let name = self.rng.random_range(0..NAMES);
         let mut asked = self.authorities();
@@ -146,10 +147,9 @@ impl History {
         Ok(())
     }
 
-    /// Siblings are writes of this name, and a majority knows everything that was acknowledged.
-    ///
-    /// That a sibling and its successor are both shown for a while is allowed: a compact context
-    /// names what was read, not what that had replaced.
+    /// Checks that the siblings are writes of this key, and that a majority knows every
+    /// acknowledged write. A sibling may briefly appear next to its successor: a compact context
+    /// names the values read, not those that they superseded.
     fn check_read(&self, name: Name, merged: &Object, asked: usize) -> Result<(), String> {
         for dot in merged.dots() {
             let event = self.events.get(&dot).ok_or(format!("{dot} was never written"))?;
@@ -186,7 +186,7 @@ impl History {
         }
     }
 
-    /// A client that was not answered tries again, with what it knew at first.
+    /// A client that got no reply retries with its original context.
     fn retry(&mut self) {
         if self.retries.is_empty() {
             return;
@@ -205,7 +205,8 @@ impl History {
             (None, Some(fallback)) => fallback,
             (None, None) | (Some(_), _) => &mut self.owners[at],
         };
-        // A leader that holds the first try of this request knows it, whatever the client knew.
+        // A coordinator that holds this request's first attempt supersedes it, whatever the
+        // context.
         let mut seen = knowledge.seen.clone();
         for entry in &replica.read(name).entries {
             if Some(entry.rid) == request {
@@ -276,7 +277,7 @@ impl History {
         }
     }
 
-    /// One step of a sync that is under way, or the first of a new one, or all of it.
+    /// Advances an anti-entropy round by some steps, possibly starting or finishing one.
     fn sync(&mut self) {
         let source = self.authorities()[0];
         let target = (source + 1 + self.below(OWNERS - 1)) % OWNERS;
@@ -304,7 +305,8 @@ impl History {
         while !sync.step(&mut self.owners, false) {}
     }
 
-    /// A hint without own dots goes to every owner and is forgotten; the stint goes on.
+    /// Hands a hint without the fallback's own dots to every owner and deletes it. The fallback
+    /// keeps standing in.
     fn hand_over(&mut self) {
         let Some(fallback) = &mut self.fallback else { return };
         if let Some(&name) = fallback.hints(false).first() {
@@ -314,7 +316,7 @@ impl History {
         }
     }
 
-    /// Every hint goes to every owner, and the actor of the stint is sealed.
+    /// Hands every hint to every owner, and retires the actor of the fallback's stand-in period.
     fn end_stint(&mut self) {
         let Some(fallback) = self.fallback.take() else { return };
         for name in fallback.hints(true) {
@@ -323,8 +325,9 @@ impl History {
         }
     }
 
-    /// An owner loses its disk while the others are well. What only it knew would be lost for
-    /// good, so the others have it first; that is less than every one of them having everything.
+    /// An owner loses its disk while the others are healthy. Events that only it knows would be
+    /// lost for good, so they are first copied to another owner. That is weaker than full
+    /// convergence.
     fn forget(&mut self) {
         if self.owners.iter().any(|owner| owner.standing != Standing::Ready) {
             return;
@@ -348,7 +351,7 @@ impl History {
         self.syncs.retain(|sync| sync.source != owner && sync.target != owner);
     }
 
-    /// Everything that is under way arrives, at last also what is very late.
+    /// Delivers all messages in flight, finally including the very late ones.
     fn settle(&mut self) {
         self.syncs.clear();
         self.end_stint();
@@ -371,7 +374,7 @@ impl History {
         }
     }
 
-    /// Every owner holds exactly the events that no later writer had seen.
+    /// Checks that every owner holds exactly the events that no later writer had seen.
     fn judge(&self) -> Result<(), String> {
         for name in 0..NAMES {
             let of_name = || self.events.iter().filter(|(_, event)| event.name == name);

@@ -1,4 +1,4 @@
-//! The laws of the pure values, each against the plainest model that could be true.
+//! Property tests of the causality types, each against the simplest possible model.
 
 use std::collections::BTreeSet;
 
@@ -16,7 +16,7 @@ use proptest::test_runner::RngSeed;
 const ACTORS: u64 = 4;
 
 fn dot() -> impl Strategy<Value = Dot> {
-    // Around word borders of the bitmap, and at the end of the numbers.
+    // Near the bitmap's word boundaries, and near the maximum.
     let seq = prop_oneof![
         6 => 1..9_u64,
         2 => 60..70_u64,
@@ -31,7 +31,7 @@ fn vector() -> impl Strategy<Value = VersionVector> {
         .prop_map(|map| map.into_iter().map(|(actor, seq)| (Actor(actor), seq)).collect())
 }
 
-/// The one write that a dot names.
+/// The unique entry for a dot.
 fn entry(dot: Dot) -> Entry {
     let rid = dot.seq % 3;
     Entry { rid, ..Entry::register(dot, Hlc(dot.seq), Bytes::from(vec![7; 2])) }
@@ -54,7 +54,7 @@ fn clock(dots: &[Dot]) -> PartitionClock {
     clock
 }
 
-/// What a set of dots says without gaps of an actor.
+/// An actor's highest sequence number up to which the set has no gaps.
 fn base(dots: &BTreeSet<Dot>, actor: Actor) -> u64 {
     (1..u64::MAX).take_while(|&seq| dots.contains(&Dot { actor, seq })).last().unwrap_or(0)
 }
@@ -173,7 +173,7 @@ proptest! {
     #[test]
     fn no_bytes_make_a_token_panic(mut bytes in vec(any::<u8>(), 0..80), signed: bool) {
         if signed {
-            // As a forger would: the right format, partition and sum around anything.
+            // Wrap arbitrary bytes in a valid version, partition and checksum, as a forger would.
             bytes.splice(0..0, [1, 5, 0]);
             let sum = crc16(&bytes);
             bytes.extend(sum.to_le_bytes());

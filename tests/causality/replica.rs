@@ -1,7 +1,8 @@
-//! One replica of one partition around the real causality code, with every rule breakable.
+//! A model replica of one partition, built on the real causality code, in which each rule can be
+//! broken.
 //!
-//! What the shard does to a partition is repeated here in its smallest form: no disk, no quorum,
-//! names of one byte. So a history of a hundred steps costs microseconds.
+//! It is a minimal version of what a shard does to a partition: no disk, no quorum, and one-byte
+//! keys. A history of a hundred steps therefore takes microseconds.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -17,42 +18,42 @@ pub(crate) type Name = u8;
 /// A rule that is broken on purpose.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Mutant {
-    /// R1: a message carries the clock of the instant at which it is sent.
+    /// R1: a message carries the clock as of the time when it is sent.
     TornFill,
-    /// R2: a sync takes its clock after it has read the objects.
+    /// R2: anti-entropy reads the clock after the objects.
     LateClock,
     /// R3: objects are filled with the events above the base too.
     FillAboveBase,
-    /// R4: a replica that lost its memory goes on under its old actor.
+    /// R4: a replica that lost its data keeps its old actor.
     AmnesiacKeepsActor,
-    /// R4: every stint of a fallback mints under one actor.
+    /// R4: a fallback uses the same actor in every stand-in period (stint).
     StintsShareActor,
-    /// R5: a sync adopts the clock and leaves out the objects.
+    /// R5: anti-entropy adopts the clock without the objects.
     ClockWithoutData,
-    /// R5: a replica that is being rebuilt leads, syncs others and counts for reads.
+    /// R5: a replica that is being rebuilt coordinates writes, repairs others and serves reads.
     RebuildingCounts,
     /// R5: one source is enough for a rebuilt replica.
     OneSourceSuffices,
     /// R5b: a replica that was rebuilt from nothing never fills.
     RebuiltNeverFills,
-    /// A full sync does not say what the source lacks.
+    /// A full sync does not tell the target which keys the source lacks.
     AbsenceUnsaid,
     /// R6: a fallback fills with its own clock.
     FallbackFills,
     /// R6: a fallback adopts the clock of an owner.
     FallbackJoins,
-    /// R7, an optimisation: the dots that a write replaced do not travel with it.
+    /// R7, an optimisation: the dots that a write superseded are not sent with it.
     GoneUnsaid,
 }
 
-/// How far a replica can be trusted.
+/// A replica's role and state.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Standing {
-    /// It owns the partition.
+    /// An intact owner of the partition.
     Ready,
-    /// It lost everything; these sources have given it all that they have.
+    /// An owner that lost its data, with the sources that have completed a full sync to it.
     Rebuilding(BTreeSet<usize>),
-    /// It keeps hints for the owners.
+    /// A fallback node, which holds hints for the owners.
     Fallback,
 }
 
@@ -69,7 +70,7 @@ pub(crate) struct Replica {
     mutant: Option<Mutant>,
 }
 
-/// A write on its way to one replica.
+/// A replication message in flight to one replica.
 #[derive(Clone)]
 pub(crate) struct Delivery {
     pub(crate) to: usize,
@@ -86,7 +87,7 @@ pub(crate) struct Write {
     pub(crate) request: Option<u64>,
 }
 
-/// One replica pulls what it lacks from another, in small steps.
+/// An anti-entropy round: one replica pulls what it lacks from another, in small steps.
 pub(crate) struct Sync {
     pub(crate) source: usize,
     pub(crate) target: usize,
@@ -120,7 +121,7 @@ impl Replica {
         Actor::new(self.tag, self.epoch)
     }
 
-    /// Whether it may lead, be read and be a source.
+    /// Whether the replica may coordinate writes, serve reads and be an anti-entropy source.
     pub(crate) fn has_authority(&self) -> bool {
         self.standing == Standing::Ready
             || self.is(Mutant::RebuildingCounts) && self.standing != Standing::Fallback
@@ -138,7 +139,7 @@ impl Replica {
         self.strips() && !(self.lost_once && self.is(Mutant::RebuiltNeverFills))
     }
 
-    /// The object of a name with all that this replica knows of it.
+    /// The object of a key, with its context filled from this replica's clock.
     pub(crate) fn read(&self, name: Name) -> Object {
         let stored = self.objects.get(&name).cloned().unwrap_or_default();
         if !self.fills() {
@@ -169,7 +170,7 @@ impl Replica {
         }
     }
 
-    /// Leads a write. Returns its dot, the object to send and the dots that go with it.
+    /// Coordinates a write. Returns its dot, the object to replicate and the dots to send with it.
     pub(crate) fn lead(&mut self, write: &Write, at: u64) -> (Dot, Object, Vec<Dot>) {
         self.seq += 1;
         let dot = Dot { actor: self.actor(), seq: self.seq };
@@ -184,20 +185,20 @@ impl Replica {
         (dot, done.object, [dot].into_iter().chain(gone).collect())
     }
 
-    /// Merges what another replica knows of a name.
+    /// Merges another replica's object for a key.
     pub(crate) fn receive(&mut self, name: Name, object: &Object, dots: &[Dot]) {
         let merged = merge(&self.read(name), object);
         self.note(name, dots.iter().copied().chain(object.dots()));
         self.save(name, merged);
     }
 
-    /// Goes on under a new actor, as after every start.
+    /// Switches to a new actor, as after every start.
     pub(crate) fn restart(&mut self) {
         self.epoch += 1;
         self.seq = 0;
     }
 
-    /// Everything is gone; the owners must help.
+    /// Loses all data, so that the replica must be rebuilt from the other owners.
     pub(crate) fn lose_everything(&mut self) {
         self.objects.clear();
         self.dots.clear();
@@ -210,14 +211,14 @@ impl Replica {
         }
     }
 
-    /// What a fallback knows of the owners when its stint begins: nothing, by rule R6.
+    /// Starts a fallback's stand-in period. By rule R6 it adopts nothing from the owners.
     pub(crate) fn begin_stint(&mut self, owner: &Self) {
         if self.is(Mutant::FallbackJoins) {
             self.clock.join(&owner.clock);
         }
     }
 
-    /// The names of the hints of a fallback. `own` = with those that hold its own dots.
+    /// The keys of a fallback's hints. With `own`, includes those that hold its own dots.
     pub(crate) fn hints(&self, own: bool) -> Vec<Name> {
         let minted =
             |name: Name| self.dots.iter().any(|(dot, of)| *of == name && dot.actor == self.actor());
@@ -229,13 +230,13 @@ impl Replica {
         (self.read(name), self.dots_of(name))
     }
 
-    /// A hint that every owner has acknowledged goes.
+    /// Deletes a hint that every owner has acknowledged.
     pub(crate) fn forget_hint(&mut self, name: Name) {
         self.objects.remove(&name);
         self.dots.retain(|_, of| *of != name);
     }
 
-    /// The bases of its clock, now.
+    /// The current bases of the replica's clock.
     pub(crate) fn bases(&self) -> VersionVector {
         self.clock.bases()
     }
@@ -245,7 +246,8 @@ impl Replica {
         self.dots.keys().all(|&dot| others.iter().any(|other| other.clock.contains(dot)))
     }
 
-    /// Keys without siblings, keys with residual contexts, events above the bases: all 0 at rest.
+    /// Counts tombstones, keys with residual contexts, and events above the bases. All are 0 after
+    /// convergence.
     pub(crate) fn residue(&self) -> (usize, usize, u64) {
         let tombstones = self.objects.values().filter(|object| object.entries.is_empty()).count();
         let contexts = self.objects.values().filter(|object| !object.ctx.is_empty()).count();
@@ -258,7 +260,7 @@ impl Replica {
 }
 
 impl Sync {
-    /// The target says what it knows; the source looks up what that lacks.
+    /// Starts a round: the source looks up the events that the target's clock lacks.
     pub(crate) fn begin(source: usize, target: usize, replicas: &[Replica]) -> Self {
         let (from, to) = (&replicas[source], &replicas[target]);
         let full = matches!(to.standing, Standing::Rebuilding(_));
@@ -281,8 +283,8 @@ impl Sync {
         }
     }
 
-    /// Reads one object at the source, or else takes one in at the target, or else ends.
-    /// `eager` prefers the target. Returns whether the sync is over.
+    /// Reads one object at the source, or else merges one at the target, or else finishes. `eager`
+    /// prefers the target. Returns whether the round is finished.
     pub(crate) fn step(&mut self, replicas: &mut [Replica], eager: bool) -> bool {
         if (!eager || self.sent.is_empty())
             && let Some(name) = self.unread.pop()
@@ -308,12 +310,12 @@ impl Sync {
         true
     }
 
-    /// Everything that the clock speaks of has arrived.
+    /// Adopts the source's clock, once all events that it covers have arrived.
     fn adopt(&self, target: &mut Replica, clock: &PartitionClock, dots: Vec<(Dot, Name)>) {
         let names: Vec<Name> = target.objects.keys().copied().collect();
         if self.full && !target.is(Mutant::AbsenceUnsaid) {
-            // What the source did not name it does not hold, and it knew its clock when it looked.
-            // So an object that came late and by another way is judged by that clock.
+            // A key that the source did not send was absent there as of this clock. So check an
+            // object that arrived late by another route against that clock.
             let absent = Object { entries: Vec::new(), ctx: clock.bases() };
             for &name in names.iter().filter(|&name| !self.named.contains(name)) {
                 let merged = merge(&target.read(name), &absent);

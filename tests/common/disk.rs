@@ -1,15 +1,16 @@
-//! Disks of a test: a small one that fills up, and one whose power can be cut. Both need root.
+//! Real file systems for tests: a small one that fills up, and one that simulates power loss. Both
+//! need root.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use tempfile::TempDir;
 
-/// A small file system in memory, unmounted when it goes.
+/// A small tmpfs, unmounted on drop.
 pub(crate) struct SmallDisk(TempDir);
 
 impl SmallDisk {
-    /// `None` where this user may not mount.
+    /// Mounts the file system; `None` if this user may not.
     pub(crate) fn mount(megabytes: usize) -> Option<Self> {
         let folder = super::folder();
         let size = format!("size={megabytes}m");
@@ -17,7 +18,7 @@ impl SmallDisk {
         mounted.ok().map(|_| Self(folder))
     }
 
-    /// Where it is mounted.
+    /// The mount point.
     pub(crate) fn path(&self) -> &Path {
         self.0.path()
     }
@@ -29,15 +30,15 @@ impl Drop for SmallDisk {
     }
 }
 
-/// An xfs file system on an image. Cutting its power loses what was not synced: the file system
-/// stops at once, writes nothing more, and its pages are forgotten when it is unmounted.
+/// An XFS file system on an image file. A simulated power loss drops unsynced data: the file system
+/// shuts down at once, writes nothing more, and discards its pages on unmount.
 pub(crate) struct PoweredDisk {
     folder: TempDir,
     device: String,
 }
 
 impl PoweredDisk {
-    /// `Err` says why this machine cannot.
+    /// Mounts the file system; the error says why this machine cannot.
     pub(crate) fn mount() -> Result<Self, String> {
         let folder = super::folder();
         let image = folder.path().join("image");
@@ -50,17 +51,17 @@ impl PoweredDisk {
         Ok(disk)
     }
 
-    /// Where it is mounted.
+    /// The mount point.
     pub(crate) fn path(&self) -> PathBuf {
         self.folder.path().join("disk")
     }
 
-    /// Cuts the power: from now on every operation fails, and nothing unsynced is kept.
+    /// Simulates a power loss: every later operation fails, and unsynced data is lost.
     pub(crate) fn cut_power(&self) {
         run("xfs_io", &["-x", "-c", "shutdown", text(&self.path())]).expect("the power can be cut");
     }
 
-    /// Mounts what is left; no process may use it. The file system replays its own log.
+    /// Remounts the file system, which replays its own journal. No process may be using it.
     pub(crate) fn restore_power(&self) {
         run("umount", &[text(&self.path())]).expect("a disk that nobody uses can be unmounted");
         run("mount", &[&self.device, text(&self.path())]).expect("xfs recovers by itself");
@@ -69,7 +70,7 @@ impl PoweredDisk {
 
 impl Drop for PoweredDisk {
     fn drop(&mut self) {
-        // Each may have been undone before; what is left is shown when the test runs again.
+        // Either step may have been done already; any leftovers show up in the next test run.
         let _ = run("umount", &["-l", text(&self.path())]);
         let _ = run("losetup", &["--detach", &self.device]);
     }

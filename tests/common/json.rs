@@ -1,4 +1,4 @@
-//! A newline-JSON client that hides nothing.
+//! A raw newline-JSON test client.
 
 use std::io::{BufRead, BufReader, ErrorKind, Read, Write};
 use std::net::TcpStream;
@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use serde_json::Value;
 
-/// Longest wait for one reply: longer than any deadline of the server.
+/// Reply timeout, longer than any deadline of the server.
 const REPLY_PATIENCE: Duration = Duration::from_secs(20);
 
 /// One connection.
@@ -39,12 +39,12 @@ impl Json {
         self.try_reply()
     }
 
-    /// Sends bytes as they are.
+    /// Sends raw bytes.
     pub(crate) fn send(&mut self, bytes: &[u8]) {
         self.try_send(bytes).expect("the connection takes bytes");
     }
 
-    /// Sends bytes as they are; `None` when the connection is gone.
+    /// Sends raw bytes; `None` if the connection is closed.
     pub(crate) fn try_send(&mut self, bytes: &[u8]) -> Option<()> {
         self.reader.get_mut().write_all(bytes).ok()
     }
@@ -60,7 +60,7 @@ impl Json {
         Some(serde_json::from_str(&line).unwrap_or_else(|error| panic!("{error}: {line}")))
     }
 
-    /// The next line as it came; `None` when the connection is gone.
+    /// The next raw line; `None` if the connection is closed.
     pub(crate) fn line(&mut self) -> Option<String> {
         let mut line = String::new();
         match self.reader.read_line(&mut line) {
@@ -71,13 +71,13 @@ impl Json {
         }
     }
 
-    /// Says that nothing more will be sent.
+    /// Half-closes the connection.
     pub(crate) fn finish_sending(&mut self) {
         let done = self.reader.get_ref().shutdown(std::net::Shutdown::Write);
         done.expect("an open socket can be shut down");
     }
 
-    /// Everything until the other side closes; it must close.
+    /// Reads until the other side closes, which it must do.
     pub(crate) fn rest(&mut self) -> Vec<u8> {
         let mut rest = Vec::new();
         match self.reader.read_to_end(&mut rest) {
@@ -91,10 +91,9 @@ fn is_timeout(error: &std::io::Error) -> bool {
     matches!(error.kind(), ErrorKind::WouldBlock | ErrorKind::TimedOut)
 }
 
-/// Complains where `reply` does not hold what `expected` says. An object must hold the named
-/// fields and may hold more, a list must hold just the named elements; `"$int"`, `"$string"`,
-/// `"$list"`, `"$object"` stand for anything of that kind, `"$absent"` for a field that must not be
-/// there.
+/// Describes how `reply` differs from the pattern `expected`, if it does. An object must have the
+/// named fields and may have more; a list must match exactly. `"$int"`, `"$string"`, `"$list"` and
+/// `"$object"` match any value of that type, and `"$absent"` requires a field to be missing.
 pub(crate) fn mismatch(reply: &Value, expected: &Value) -> Option<String> {
     let fits = match expected {
         Value::String(kind) if kind == "$int" => reply.is_u64(),

@@ -1,8 +1,8 @@
-//! Writers that note what they tried and what was acknowledged, and the check of it all.
+//! Load for crash tests: writers that record attempted and acknowledged writes, and the checker.
 //!
-//! Every key has one writer and its values are growing numbers, so what may be read after a crash
-//! is an interval: from the last acknowledged number to the last one tried. After a write whose
-//! outcome is unknown its key rests until the next check, because such a write may still land.
+//! Every key has one writer, which writes increasing numbers. After a crash, a read may return any
+//! number from the last acknowledged one to the last attempted one. After a write with an unknown
+//! outcome, writes to the key pause until the next check, because that write may still land.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -15,37 +15,37 @@ use serde_json::{Value as JsonValue, json};
 use super::resp::Value;
 use super::{Json, Node, Resp, wait_for};
 
-/// Keys of one bulk.
+/// Keys per batch.
 pub(crate) const BULK_KEYS: usize = 5;
 const NAMES_PER_WRITER: usize = 12;
 
-/// What is known of one key, or of the keys of one bulk.
+/// Model of one key, or of the keys of one batch.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Fate {
     /// The last number that was acknowledged or read; 0 = none.
     pub(crate) acked: u64,
     /// The last number that was sent.
     pub(crate) tried: u64,
-    /// Numbers that were refused since `acked`: they must never be seen.
+    /// Numbers refused since `acked`, which must never be read.
     pub(crate) refused: BTreeSet<u64>,
-    /// Whether a write with an unknown outcome is about.
+    /// Whether writes are paused because one has an unknown outcome.
     pub(crate) rests: bool,
 }
 
-/// What all writers know together.
+/// Write outcomes, shared by all writers.
 #[derive(Debug, Default)]
 pub(crate) struct Ledger {
-    /// By the name of the key.
+    /// Models of single keys, by key.
     pub(crate) singles: BTreeMap<String, Fate>,
-    /// By the name of the bulk.
+    /// Models of batches, by batch name.
     pub(crate) bulks: BTreeMap<String, Fate>,
     /// Single writes acknowledged so far.
     pub(crate) acked_writes: usize,
-    /// Bulks acknowledged so far.
+    /// Batches acknowledged so far.
     pub(crate) acked_bulks: usize,
-    /// Writes that were refused, by what was said.
+    /// Counts of refused writes, by error.
     pub(crate) refusals: BTreeMap<String, usize>,
-    /// Writes whose outcome was not told.
+    /// Writes with an unknown outcome.
     pub(crate) unknown: usize,
 }
 
@@ -68,8 +68,8 @@ enum Line {
 }
 
 impl Load {
-    /// Starts `writers` writers of single keys, half of them in each protocol, and `bulkers`
-    /// writers of bulks, spread over the nodes that listen on `ports`.
+    /// Starts `writers` single-key writers, half in each protocol, and `bulkers` batch writers,
+    /// spread over the nodes on `ports`.
     pub(crate) fn start(
         ledger: &Arc<Mutex<Ledger>>,
         ports: &[u16],
@@ -88,7 +88,7 @@ impl Load {
         Self { ledger: Arc::clone(ledger), stop, threads }
     }
 
-    /// Waits until so many more writes and bulks were acknowledged than at the start of the wait.
+    /// Waits until this many more writes and batches have been acknowledged.
     pub(crate) fn wait_acked(&self, writes: usize, bulks: usize) {
         let (first_writes, first_bulks) = {
             let ledger = lock(&self.ledger);
@@ -102,7 +102,7 @@ impl Load {
         });
     }
 
-    /// Ends all writers.
+    /// Stops all writers.
     pub(crate) fn stop(self) {
         self.stop.store(true, Ordering::Relaxed);
         for thread in self.threads {
@@ -111,17 +111,17 @@ impl Load {
     }
 }
 
-/// The ledger, also after a panic elsewhere.
+/// Locks the ledger, ignoring poisoning.
 pub(crate) fn lock(ledger: &Mutex<Ledger>) -> MutexGuard<'_, Ledger> {
     ledger.lock().unwrap_or_else(std::sync::PoisonError::into_inner)
 }
 
-/// Longest time until others have finished the bulk of a coordinator that was lost.
+/// Time limit for other nodes to complete the batch of a failed coordinator.
 pub(crate) const FINISHED_WITHIN: Duration = Duration::from_secs(15);
 
-/// Reads everything back through `node` and returns what is wrong. What was read becomes the new
-/// floor: once seen on every replica it may not go again. A bulk over several groups of nodes may
-/// be half written until [`FINISHED_WITHIN`] after `since`.
+/// Reads everything back through `node` and returns the violations. Each value read becomes the new
+/// lower bound: once read at level `all`, it must not be lost. A batch that spans replica sets may
+/// be partial until [`FINISHED_WITHIN`] after `since`.
 pub(crate) fn check(ledger: &Mutex<Ledger>, node: &Node, since: Instant) -> Vec<String> {
     let mut client = node.json();
     let mut ledger = lock(ledger);
@@ -167,7 +167,7 @@ impl Fate {
     }
 }
 
-/// The number that as many replicas as the level asks for hold of a key; 0 = none.
+/// Reads a key's number at this consistency level; 0 if absent.
 pub(crate) fn read_number(client: &mut Json, key: &str, level: &str) -> u64 {
     let reply = wait_for("a read", || {
         let reply = client.call(&json!({"cmd": "GET", "key": key, "level": level}));
@@ -177,7 +177,7 @@ pub(crate) fn read_number(client: &mut Json, key: &str, level: &str) -> u64 {
     reply["value"].as_str().map_or(0, |text| text.parse().expect("the load writes numbers"))
 }
 
-/// The keys of a bulk, which lie in different partitions.
+/// The keys of a batch, which are in different partitions.
 pub(crate) fn bulk_keys(name: &str) -> Vec<String> {
     (0..BULK_KEYS).map(|part| format!("{name}/{part}")).collect()
 }
@@ -213,7 +213,7 @@ fn write_until(
     }
 }
 
-/// The next number of a key, or `None` while it rests.
+/// The next number to write to a key, or `None` while its writes are paused.
 fn begin(ledger: &Mutex<Ledger>, name: &str, is_bulk: bool) -> Option<u64> {
     let mut ledger = lock(ledger);
     let fates = if is_bulk { &mut ledger.bulks } else { &mut ledger.singles };

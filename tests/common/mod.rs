@@ -1,8 +1,8 @@
-//! What every black-box test needs: real processes, real sockets, and waiting that ends.
+//! Shared helpers for black-box tests: real processes, real sockets, and bounded waits.
 //!
-//! Invariants: ports are free and never fixed; every wait has a deadline and says what it waited
-//! for; every process is killed by its own id when its [`Node`] goes; the only sleep of all tests
-//! is the one in [`wait_for`]. Source: ours.
+//! Invariants: ports are free, never fixed; every wait has a deadline and names what it waited for;
+//! every process is killed by its own pid when its [`Node`] is dropped; and the only sleep in all
+//! tests is the one in [`wait_for`]. Source: ours.
 
 #![allow(dead_code, unused_imports, reason = "each test binary uses a part of this")]
 #![allow(clippy::wildcard_enum_match_arm, reason = "a test panics on what it does not name")]
@@ -25,20 +25,20 @@ use rand::SeedableRng;
 use rand::rngs::Xoshiro256PlusPlus;
 pub(crate) use resp::{Resp, Value};
 
-/// How long a test waits for what should happen at once: a slow machine is not a failure.
+/// Timeout for things that should happen at once; generous, so that a slow machine does not fail.
 pub(crate) const PATIENCE: Duration = Duration::from_secs(30);
 
-/// Whether the long forms were asked for.
+/// Whether `PEERAGE_FULL=1` requests the long forms of the tests.
 pub(crate) fn full() -> bool {
     std::env::var_os("PEERAGE_FULL").is_some_and(|value| value == "1")
 }
 
-/// `full` in the long form, else `brief`.
+/// `long` in the long form, else `brief`.
 pub(crate) fn rounds(brief: usize, long: usize) -> usize {
     if full() { long } else { brief }
 }
 
-/// The generator of this run: `PEERAGE_TEST_SEED`, or always the same.
+/// A random generator seeded by `PEERAGE_TEST_SEED`, or else by a fixed seed.
 pub(crate) fn generator() -> Xoshiro256PlusPlus {
     let seed =
         std::env::var("PEERAGE_TEST_SEED").ok().and_then(|text| text.parse().ok()).unwrap_or(1);
@@ -46,7 +46,7 @@ pub(crate) fn generator() -> Xoshiro256PlusPlus {
     Xoshiro256PlusPlus::seed_from_u64(seed)
 }
 
-/// The time now; for measuring and for deadlines of tests.
+/// The current time, for measurements and deadlines.
 #[expect(clippy::disallowed_methods, reason = "a black-box test lives in real time")]
 pub(crate) fn now() -> Instant {
     Instant::now()
@@ -74,14 +74,14 @@ pub(crate) fn wait_at_most<T>(
     }
 }
 
-/// Lets `span` pass: for starts that must lie apart, and for loads of a given length.
+/// Sleeps for `span`: for staggered starts and for load of a given duration.
 pub(crate) fn let_pass(span: Duration) {
     let end = now() + span;
     wait_at_most(span + PATIENCE, "time to pass", || (now() >= end).then_some(()));
 }
 
-/// A port that nothing listens on. Below the range from which the system takes its own, so that
-/// no outgoing connection can take it before the process under test does.
+/// A free port below the ephemeral range, so that no outgoing connection can take it before the
+/// process under test does.
 pub(crate) fn free_port() -> u16 {
     static NEXT: AtomicU16 = AtomicU16::new(0);
     const FIRST: u16 = 10_000;
@@ -97,13 +97,13 @@ pub(crate) fn free_port() -> u16 {
     panic!("no free port between {FIRST} and {}", FIRST + COUNT);
 }
 
-/// The binary under test: the one that Cargo built beside the tests, or the one that PEERAGE names.
+/// The binary under test: `$PEERAGE` if set, else the one that Cargo built.
 pub(crate) fn binary() -> PathBuf {
     let built = || PathBuf::from(env!("CARGO_BIN_EXE_peerage"));
     std::env::var_os("PEERAGE").map_or_else(built, PathBuf::from)
 }
 
-/// Runs the command line of the binary to its end.
+/// Runs the binary with these arguments and waits for it to exit.
 pub(crate) fn cli(args: &[&str]) -> Output {
     Command::new(binary())
         .args(args)
@@ -113,7 +113,7 @@ pub(crate) fn cli(args: &[&str]) -> Output {
         .expect("the binary under test can be started")
 }
 
-/// As [`cli`], with something on standard input.
+/// As [`cli`], with `input` on stdin.
 pub(crate) fn cli_with_input(args: &[&str], input: &[u8]) -> Output {
     use std::io::Write;
     let mut child = Command::new(binary())
@@ -127,7 +127,7 @@ pub(crate) fn cli_with_input(args: &[&str], input: &[u8]) -> Output {
     let mut stdin = child.stdin.take().expect("standard input is piped");
     let input = input.to_vec();
     let writer = std::thread::spawn(move || {
-        // The process may end before it has read everything; its exit status tells.
+        // The process may exit before reading everything; its exit status shows that.
         let _ = stdin.write_all(&input);
     });
     let output = child.wait_with_output().expect("the process can be waited for");
@@ -135,13 +135,13 @@ pub(crate) fn cli_with_input(args: &[&str], input: &[u8]) -> Output {
     output
 }
 
-/// What a process said on both streams.
+/// A process's stdout followed by its stderr.
 pub(crate) fn said(output: &Output) -> String {
     let both = [output.stdout.as_slice(), output.stderr.as_slice()].concat();
     String::from_utf8_lossy(&both).into_owned()
 }
 
-/// A folder that vanishes with the test, on the disk that holds the target directory.
+/// A temporary directory on the same disk as the target directory.
 pub(crate) fn folder() -> tempfile::TempDir {
     let parent = PathBuf::from(env!("CARGO_TARGET_TMPDIR"));
     tempfile::Builder::new().prefix("node-").tempdir_in(parent).expect("a folder can be made")

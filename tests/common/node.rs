@@ -1,4 +1,4 @@
-//! One `peerage serve` process that can be started, killed and asked.
+//! A `peerage serve` process that a test can start, kill and query.
 
 use std::fs::File;
 use std::path::PathBuf;
@@ -12,7 +12,7 @@ use super::{Json, PATIENCE, Resp, binary, folder, free_port, wait_at_most};
 
 const SEGMENT_BYTES: &str = "16777216";
 
-/// A node of a test: its folder and its ports stay, its process comes and goes.
+/// A test node. Its directory and ports stay the same across restarts.
 pub(crate) struct Node {
     /// Name of the node.
     pub(crate) name: String,
@@ -20,7 +20,7 @@ pub(crate) struct Node {
     pub(crate) port: u16,
     /// Port for other nodes.
     pub(crate) cluster_port: u16,
-    /// Where its data lies.
+    /// The data directory.
     pub(crate) data: PathBuf,
     folder: Option<TempDir>,
     log: PathBuf,
@@ -47,12 +47,12 @@ impl Node {
         }
     }
 
-    /// `count` nodes named n1, n2, ... that know nothing of one another.
+    /// `count` nodes named n1, n2, ..., without seeds.
     pub(crate) fn several(count: usize) -> Vec<Self> {
         (1..=count).map(|number| Self::new(&format!("n{number}"))).collect()
     }
 
-    /// A running cluster of `count` nodes, every one ready, each naming the next one as its seed.
+    /// A running, ready cluster of `count` nodes, each with the next one as its seed.
     pub(crate) fn cluster(count: usize, options: &[&str]) -> Vec<Self> {
         let mut nodes = Self::several(count);
         let ports: Vec<u16> = nodes.iter().map(|node| node.cluster_port).collect();
@@ -79,7 +79,7 @@ impl Node {
         self.options.extend(options.iter().map(|&option| option.to_owned()));
     }
 
-    /// Starts the process; it has not begun to serve when this returns.
+    /// Starts the process without waiting for it to be ready.
     pub(crate) fn start(&mut self) {
         assert!(self.process.is_none(), "{} runs already", self.name);
         let log = File::options().create(true).append(true).open(&self.log);
@@ -105,7 +105,7 @@ impl Node {
         command
     }
 
-    /// Runs the process to its end, which must come by itself: for starts that must be refused.
+    /// Runs a start that must fail, and returns the process's output.
     pub(crate) fn start_and_fail(&self) -> String {
         let log = self.log.with_extension("refused");
         let file = File::create(&log).expect("the log of a node can be written");
@@ -119,14 +119,14 @@ impl Node {
         said
     }
 
-    /// Ends the process at once, as `kill -9` does.
+    /// Kills the process with SIGKILL.
     pub(crate) fn kill(&mut self) {
         let mut child = self.process.take().expect("only a running node is killed");
         child.kill().expect("a running child can be killed");
         child.wait().expect("a killed child can be waited for");
     }
 
-    /// Asks the process to stop and waits for its end.
+    /// Sends SIGTERM and waits for the process to exit.
     pub(crate) fn stop(&mut self) -> ExitStatus {
         let mut child = self.process.take().expect("only a running node is stopped");
         signal(&child, "-TERM");
@@ -138,7 +138,7 @@ impl Node {
         signal(self.process.as_ref().expect("only a running node gets signals"), name);
     }
 
-    /// Waits for the process to end by itself.
+    /// Waits for the process to exit by itself.
     pub(crate) fn wait_end(&mut self) -> ExitStatus {
         let mut child = self.process.take().expect("only a running node ends");
         wait_exit(&mut child, || format!("{} to end", self.name))
@@ -149,19 +149,20 @@ impl Node {
         self.process.as_ref().expect("the node runs").id()
     }
 
-    /// Whether the process runs still.
+    /// Whether the process is still running.
     pub(crate) fn runs(&mut self) -> bool {
         let status =
             self.process.as_mut().map(|child| child.try_wait().expect("a child has a state"));
         matches!(status, Some(None))
     }
 
-    /// Waits until the node answers reads, so that it is a member and its row can be reached.
+    /// Waits until the node serves reads, which shows that it is a member and reaches a replica
+    /// set.
     pub(crate) fn wait_ready(&self) {
         self.wait_ready_at_most(PATIENCE);
     }
 
-    /// As [`Node::wait_ready`], with an own deadline.
+    /// As [`Node::wait_ready`], with a custom timeout.
     pub(crate) fn wait_ready_at_most(&self, patience: Duration) {
         let what = format!("{} to serve; it said: {}", self.name, self.said());
         wait_at_most(patience, &what, || {
@@ -187,7 +188,7 @@ impl Node {
         self.json().call(&json!({"cmd": "STATUS"}))
     }
 
-    /// Everything that the process has printed in all its lives.
+    /// Everything that the node has printed, across all restarts.
     pub(crate) fn said(&self) -> String {
         std::fs::read_to_string(&self.log).unwrap_or_default()
     }
@@ -201,7 +202,7 @@ impl Node {
 impl Drop for Node {
     fn drop(&mut self) {
         if let Some(mut child) = self.process.take() {
-            // It may have ended by itself; either way it is gone after this.
+            // The process may have exited already; either way it is gone after this.
             let _ = child.kill();
             let _ = child.wait();
         }

@@ -1,4 +1,4 @@
-//! A RESP2 and RESP3 client that hides nothing.
+//! A raw RESP2 and RESP3 test client.
 
 use std::io::{BufRead, BufReader, ErrorKind, Read, Write};
 use std::net::TcpStream;
@@ -28,7 +28,7 @@ pub(crate) enum Value {
     Array(Vec<Self>),
     /// `%`
     Map(Vec<(Self, Self)>),
-    /// `#`, `,`, `(`, `=`: as they stand
+    /// `#`, `,`, `(`, `=`: kept as raw text
     Other(String),
 }
 
@@ -95,12 +95,12 @@ impl Resp {
         self.try_reply()
     }
 
-    /// Sends bytes as they are.
+    /// Sends raw bytes.
     pub(crate) fn send(&mut self, bytes: &[u8]) {
         self.try_send(bytes).expect("the connection takes bytes");
     }
 
-    /// Sends bytes as they are; `None` when the connection is gone.
+    /// Sends raw bytes; `None` if the connection is closed.
     pub(crate) fn try_send(&mut self, bytes: &[u8]) -> Option<()> {
         self.reader.get_mut().write_all(bytes).ok()
     }
@@ -137,7 +137,7 @@ impl Resp {
         Some(value)
     }
 
-    /// The next line as it came, without its end.
+    /// The next raw line, without its CRLF.
     pub(crate) fn raw_line(&mut self) -> Vec<u8> {
         let mut line = Vec::new();
         self.reader.read_until(b'\n', &mut line).expect("the reply comes in time");
@@ -146,7 +146,7 @@ impl Resp {
         line
     }
 
-    /// Bytes that must come next, exactly.
+    /// Asserts that exactly these bytes come next.
     pub(crate) fn expect(&mut self, expected: &[u8]) {
         let mut found = vec![0; expected.len()];
         let read = self.reader.read_exact(&mut found);
@@ -154,7 +154,7 @@ impl Resp {
         assert_eq!(String::from_utf8_lossy(&found), String::from_utf8_lossy(expected));
     }
 
-    /// Whether the other side has closed: nothing more may come.
+    /// Whether the other side closes without sending anything more.
     pub(crate) fn is_closed(&mut self) -> bool {
         let mut rest = Vec::new();
         match self.reader.read_to_end(&mut rest) {

@@ -1,8 +1,8 @@
-//! The rules of CONTRIBUTING.md that a machine can check, read off the source tree as text.
+//! Checks the machine-checkable rules of CONTRIBUTING.md against the text of the source tree.
 //!
-//! Every rule is one row of [`RULES`]: its name, the check, and an example that must fail it, so a
-//! rule that cannot fail is itself a failure. Source: ours; the idea of a tidy test is that of
-//! the Rust compiler's own tree.
+//! Each entry of [`RULES`] has a name, a check, and an example that must fail the check, so a rule
+//! that cannot fail is itself a test failure. Source: ours; the idea of a tidy test comes from the
+//! Rust compiler's repository.
 
 mod rules;
 mod scan;
@@ -293,7 +293,7 @@ fn manual() -> String {
     tree().into_iter().filter(|file| file.path.starts_with("docs/")).map(|file| file.text).collect()
 }
 
-/// Names of the keys of one table of a manifest.
+/// The keys of one table of a Cargo manifest.
 fn table_names(manifest: &str, table: &str) -> Vec<String> {
     let head = format!("[{table}]");
     let body = manifest.lines().skip_while(|line| *line != head).skip(1);

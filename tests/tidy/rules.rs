@@ -1,11 +1,11 @@
-//! The rules about one file at a time, and the tables that they read.
+//! The per-file rules and their tables.
 //!
-//! Each returns what is wrong, in words that follow the path of the file. Source: ours.
+//! Each rule returns its violations, worded to follow the file's path. Source: ours.
 
 use crate::scan::{has_word, paths_after};
 use crate::source::File;
 
-/// Modules whose behaviour is a function of their inputs: no clock, chance, socket, file or thread.
+/// The pure modules: no clock, randomness, socket, file or thread.
 pub(crate) const PURE: &[&str] = &[
     "encoding",
     "seq",
@@ -25,7 +25,7 @@ pub(crate) const PURE: &[&str] = &[
     "wire",
 ];
 
-/// Which module may import which (path prefixes). Whatever is absent here is forbidden.
+/// The imports allowed in each module, as path prefixes. Anything else is forbidden.
 const LAYERS: &[(&str, &[&str])] = &[
     ("encoding", &[]),
     ("seq", &[]),
@@ -139,10 +139,10 @@ const LAYERS: &[(&str, &[&str])] = &[
 ];
 const VALUES: &[&str] = &["limits", "hash", "time", "causality", "api"];
 const ANY_BELOW_SHELL: &str = "values";
-/// The core hits marks; only the simulator reads them, so no decision can rest on one.
+/// The core records coverage points but only the simulator reads them, so they affect no decision.
 const SOMETIMES: &str = "marks::sometimes";
 
-/// Which modules may name which crate; a crate that is absent here may be named nowhere.
+/// The modules that may use each crate; a crate that is absent here may be used nowhere.
 const CRATES: &[(&str, &[&str])] = &[
     ("base64", &["wire", SHELLS]),
     ("branches", &["prefetch"]),
@@ -214,8 +214,8 @@ const CRATES: &[(&str, &[&str])] = &[
 ];
 const SHELLS: &str = "shells";
 
-/// Files that may contain `unsafe`: a counting allocator for tests; the allocator of what we ship;
-/// and calls of Linux that no library offers.
+/// Files that may contain `unsafe`: the tests' counting allocator, the production allocator, and
+/// Linux system calls that no library wraps.
 const UNSAFE_FILES: &[&str] = &[
     "src/main.rs",
     "src/server/memory.rs",
@@ -291,8 +291,8 @@ pub(crate) fn purity(file: &File) -> Vec<String> {
     found.into_iter().map(|word| format!("names {word}")).collect()
 }
 
-/// What a file of the core is compiled to must not depend on how it is built: tests may be smaller,
-/// and one file knows the feature that plants bugs. The shell may know its system.
+/// The core must compile to the same code in every build. The exceptions are test code and the one
+/// file that knows the `planted-bugs` feature. The shell may depend on the target OS.
 pub(crate) fn one_build(file: &File) -> Vec<String> {
     if !file.path.starts_with("src/") {
         return vec![];

@@ -2,7 +2,7 @@
 //!
 //! Invariant: blanking keeps every line break, so line numbers stay true.
 
-/// Every path after `root::`, imports in braces written out.
+/// Every path after `root::`, with brace imports expanded.
 pub(crate) fn paths_after(code: &str, root: &str) -> Vec<String> {
     let mut paths = Vec::new();
     let needle = format!("{root}::");
@@ -49,7 +49,7 @@ pub(crate) fn is_ident(c: char) -> bool {
     c.is_ascii_alphanumeric() || c == '_'
 }
 
-/// Whether `word` stands in `text` with no letter, digit or underscore right beside it.
+/// Whether `text` contains `word` with no adjacent letter, digit or underscore.
 pub(crate) fn has_word(text: &str, word: &str) -> bool {
     text.match_indices(word).any(|(at, _)| {
         let before = text[..at].chars().next_back();
@@ -77,7 +77,7 @@ pub(crate) fn blank(text: &str) -> String {
     out
 }
 
-/// Where the comment or literal that begins at `at` ends; `at` itself if none begins there.
+/// The end of the comment or literal that starts at `at`, or `at` itself if none starts there.
 pub(crate) fn literal_end(chars: &[char], at: usize) -> usize {
     let next = |offset: usize| chars.get(at + offset).copied().unwrap_or('\0');
     let fresh = at == 0 || !is_ident(chars[at - 1]);

@@ -1,6 +1,6 @@
-//! The files of the repository, as the rules see them.
+//! The repository's files, prepared for the rules.
 //!
-//! Invariant: the walk is in the order of paths, so complaints come in the same order everywhere.
+//! Invariant: files are sorted by path, so that errors come in the same order on every machine.
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
@@ -34,7 +34,7 @@ impl File {
         has_extension(&self.path, "rs")
     }
 
-    /// The first name below `src`: the module that a layer is made of. Empty outside of `src`.
+    /// The top-level module under `src`, which is the unit of layering. Empty outside `src`.
     pub(crate) fn module(&self) -> String {
         let Some(rest) = self.path.strip_prefix("src/") else { return String::new() };
         rest.split('/').next().unwrap_or_default().trim_end_matches(".rs").to_owned()
@@ -90,7 +90,7 @@ pub(crate) fn walk(folder: &Path, paths: &mut Vec<PathBuf>) {
     }
 }
 
-/// Modules that their parent declares below `#[cfg(test)]` ship nothing.
+/// Clears `shipped` for modules that their parent declares under `#[cfg(test)]`.
 pub(crate) fn drop_test_modules(files: &mut [File]) {
     let mut folders = BTreeSet::new();
     for file in files.iter().filter(|file| file.path.starts_with("src/")) {
@@ -116,7 +116,7 @@ pub(crate) fn is_test_path(path: &str) -> bool {
     path.starts_with("tests/") || path.starts_with("benches/")
 }
 
-/// The code up to its first inline module of tests, which stands last in every file.
+/// The code up to the first inline test module, which comes last in every file.
 pub(crate) fn without_tests(code: &str) -> String {
     let inline = code.match_indices("#[cfg(test)]").find(|(at, _)| {
         let rest = code[*at..].trim_start_matches("#[cfg(test)]").trim_start();
