@@ -1,8 +1,8 @@
-//! Who may do what: the tokens of a node, the roles that they give, and where one connection
-//! stands.
+//! Authentication and authorization: a node's access tokens, their roles, and per-connection state.
 //!
-//! A token is 256 random bits as text. Nodes keep its SHA-256 only, so whoever reads their files
-//! cannot use what he finds; a slow hash would protect nothing more, as nobody guesses 256 bits.
+//! A token is 256 random bits encoded as text. Nodes store only its SHA-256, so a leaked tokens
+//! file grants no access. A slow password hash would add nothing, because 256 bits cannot be
+//! guessed.
 
 use std::fmt;
 use std::sync::Arc;
@@ -16,25 +16,25 @@ use crate::limits::{AUTH_FAILURES_MAX, AUTH_FAILURES_MS};
 
 /// Bytes of randomness in a token.
 pub const TOKEN_BYTES: usize = 32;
-/// What a token may do, each role all that those before it may.
+/// The permissions of a token. Each role includes the ones before it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum Role {
-    /// Read keys, and ask about the node and its cluster.
+    /// Read keys, and query node and cluster status.
     Read,
-    /// Write and delete keys too.
+    /// Also write and delete keys.
     Write,
-    /// Create buckets and change them too.
+    /// Also create and change buckets.
     Admin,
 }
 
-/// One token of the file.
+/// One entry of the tokens file.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Grant {
     /// SHA-256 of the token.
     pub digest: [u8; 32],
-    /// What it may do.
+    /// The token's role.
     pub role: Role,
-    /// What people call it; the user name of Redis clients.
+    /// The token's name, which Redis clients send as the user name.
     pub name: String,
 }
 
@@ -42,66 +42,66 @@ pub struct Grant {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Tokens(Vec<Arc<Grant>>);
 
-/// A line of a tokens file that is none.
+/// A malformed line in a tokens file.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 #[error("line {line}: {what}; a line is SHA256 ROLE NAME, as `peerage token create` writes it")]
 pub struct BadTokens {
-    /// Its number, from 1.
+    /// The line number, starting at 1.
     pub line: usize,
-    /// What is wrong with it.
+    /// The problem with the line.
     pub what: &'static str,
 }
 
-/// Why a client may not. Nothing was done.
+/// An authentication or authorization failure. Nothing was applied.
 #[derive(Clone, Debug, PartialEq, Eq, Error, Serialize, Deserialize)]
 pub enum Denial {
-    /// It has shown no token yet.
+    /// The client has not authenticated.
     #[error("Authentication required: send AUTH with a token of this cluster first")]
     NotAuthenticated,
-    /// The token is none of those that the node knows, or is not that of the user named.
+    /// The token is unknown, or does not belong to the named user.
     #[error("the token is not one of this cluster, or not of that user")]
     WrongToken,
-    /// Too many wrong tokens came from its address.
+    /// The client's address is locked out after too many wrong tokens.
     #[error(
         "too many wrong tokens from this address; AUTH is refused for {retry_after_ms} ms, the \
          right token too"
     )]
     TooManyFailures {
-        /// How long, in milliseconds.
+        /// Remaining lockout, in milliseconds.
         retry_after_ms: u64,
     },
-    /// The role of its token does not reach that far.
+    /// The token's role is insufficient.
     #[error("the token `{name}` may {role}, and this needs a token that may {needed}")]
     NotPermitted {
         /// The name of the token.
         name: String,
-        /// Its role.
+        /// The token's role.
         role: Role,
-        /// The least role that may.
+        /// The minimum role required.
         needed: Role,
     },
-    /// The node asks nobody for a token.
+    /// Authentication is disabled on this node.
     #[error("this node has no tokens (serve --tokens-file), so there is nothing to authenticate")]
     NoTokens,
 }
 
-/// Where one connection stands.
+/// The authentication state of one connection.
 #[derive(Clone, Debug, Default)]
 pub struct Access {
-    /// `None` = everybody may do everything.
+    /// `None` if authentication is disabled.
     tokens: Option<Arc<Tokens>>,
     granted: Option<Arc<Grant>>,
-    /// Wrong tokens since the shell last asked.
+    /// Failed attempts since the shell last collected the count.
     failures: u32,
-    /// How long its address must wait, if it must.
+    /// Remaining lockout of the client's address, if any.
     denied_ms: Option<u64>,
 }
 
 impl Role {
-    /// Every role, the least first.
+    /// Every role, least privileged first.
     pub const ALL: [Self; 3] = [Self::Read, Self::Write, Self::Admin];
 
-    /// Its name in files and answers.
+    /// The role's name in files and replies.
     pub fn name(self) -> &'static str {
         match self {
             Self::Read => "read",
@@ -110,7 +110,7 @@ impl Role {
         }
     }
 
-    /// The role of this name.
+    /// Parses a role name.
     pub fn parse(name: &str) -> Option<Self> {
         Self::ALL.into_iter().find(|role| role.name() == name)
     }
@@ -136,12 +136,12 @@ impl Denial {
 }
 
 impl Grant {
-    /// The grant of a token.
+    /// Creates the entry for a plaintext token.
     pub fn of(token: &str, role: Role, name: &str) -> Self {
         Self { digest: digest(token.as_bytes()), role, name: name.to_owned() }
     }
 
-    /// Its line in the file, without the line end.
+    /// Formats the entry as a line of the tokens file, without the newline.
     pub fn line(&self) -> String {
         format!("{} {} {}", Hex(&self.digest), self.role, self.name)
     }
@@ -172,7 +172,8 @@ pub fn is_name(name: &str) -> bool {
 }
 
 impl Tokens {
-    /// The tokens of a file: a line for each; blank lines and those that begin with # are none.
+    /// Parses a tokens file: one token per line, ignoring blank lines and lines that start with
+    /// `#`.
     pub fn parse(text: &str) -> Result<Self, BadTokens> {
         let lines = (1..).zip(text.lines().map(str::trim));
         let lines = lines.filter(|(_, line)| !line.is_empty() && !line.starts_with('#'));
@@ -182,7 +183,7 @@ impl Tokens {
         grants.collect::<Result<_, _>>().map(Self)
     }
 
-    /// Whether nobody could be let in.
+    /// Whether there are no tokens, so that no client can authenticate.
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
@@ -192,7 +193,7 @@ impl Tokens {
         self.0.iter().map(AsRef::as_ref)
     }
 
-    /// Looks at every token, in a time that does not tell how near the right one was.
+    /// Looks a token up in constant time: every entry is compared, so timing reveals no near match.
     fn find(&self, token: &[u8]) -> Option<&Arc<Grant>> {
         let presented = digest(token);
         let mut found = None;
@@ -206,17 +207,17 @@ impl Tokens {
 }
 
 impl Access {
-    /// A connection to a node with these tokens; `None` = it asks nobody for one.
+    /// The state of a new connection. `None` disables authentication.
     pub fn new(tokens: Option<Arc<Tokens>>) -> Self {
         Self { tokens, ..Self::default() }
     }
 
-    /// Whether the client has shown what it must: before that its limits are narrow.
+    /// Whether the client is authenticated, or need not be. Until then, tighter limits apply.
     pub fn is_let_in(&self) -> bool {
         self.tokens.is_none() || self.granted.is_some()
     }
 
-    /// Refuses what the client may not do.
+    /// Fails unless the client has at least the role `needed`.
     pub fn require(&self, needed: Role) -> Result<(), Denial> {
         if self.tokens.is_none() {
             return Ok(());
@@ -229,11 +230,11 @@ impl Access {
         Ok(())
     }
 
-    /// The client shows a token, perhaps as a user: `default`, as Redis clients say when they know
-    /// none, or the name of the token. A wrong one takes away what it was granted before.
+    /// Authenticates with a token and an optional user name, which must be the token's name or
+    /// `default` (sent by Redis clients that have none). A wrong token revokes any earlier grant.
     pub fn authenticate(&mut self, user: Option<&[u8]>, token: &[u8]) -> Result<Role, Denial> {
         let tokens = self.tokens.as_ref().ok_or(Denial::NoTokens)?;
-        // The shell counts for the address, but only when it has its turn.
+        // The shell counts failures per address, but only between turns, so count them here too.
         let many = (self.failures >= AUTH_FAILURES_MAX).then_some(AUTH_FAILURES_MS);
         if let Some(retry_after_ms) = self.denied_ms.or(many) {
             return Err(Denial::TooManyFailures { retry_after_ms });
@@ -249,17 +250,17 @@ impl Access {
         Ok(grant.role)
     }
 
-    /// Forgets the token, as RESET does.
+    /// Drops the authentication, as RESET does.
     pub fn forget(&mut self) {
         self.granted = None;
     }
 
-    /// Wrong tokens since the last call.
+    /// Returns and resets the number of failed attempts.
     pub fn take_failures(&mut self) -> u32 {
         std::mem::take(&mut self.failures)
     }
 
-    /// Whether tokens from its address are looked at; `Some` = not for so many milliseconds.
+    /// Locks out authentication for this many milliseconds; `None` lifts the lockout.
     pub fn deny_for(&mut self, denied_ms: Option<u64>) {
         self.denied_ms = denied_ms;
     }

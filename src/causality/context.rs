@@ -1,14 +1,15 @@
-//! The token by which a client says which versions it has seen. Opaque to clients.
+//! The causal context token, which tells a write the versions that its client has seen. Opaque to
+//! clients.
 //!
 //! | bytes | meaning |
 //! | --- | --- |
 //! | 1 | format, 1 |
 //! | 2 | partition, little-endian |
 //! | varint n | number of entries |
-//! | n x (8 + varint) | actor, little-endian; number |
-//! | 2 | CRC16/XMODEM of all before, little-endian |
+//! | n x (8 + varint) | actor, little-endian; sequence number |
+//! | 2 | CRC16/XMODEM of the preceding bytes, little-endian |
 //!
-//! The empty token is valid too: "I have seen nothing".
+//! The empty token is valid and covers no versions.
 
 use super::{Actor, VersionVector};
 use crate::encoding::put_varint;
@@ -17,16 +18,17 @@ use crate::limits::CONTEXT_BYTES_MAX;
 
 const FORMAT: u8 = 1;
 
-/// Why a token cannot be used. Nothing was changed; the client reads again and takes the new token.
+/// Why a context token is invalid. Nothing was changed; the client should read again to get a new
+/// token.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ContextError {
-    /// It is damaged, was cut, or was made by something else.
+    /// The token is corrupt, truncated or not from Peerage.
     #[error("the context token is damaged or was not made by Peerage")]
     Malformed,
-    /// It is well-formed, but belongs to a key elsewhere on the ring.
+    /// The token is well-formed but belongs to another partition.
     #[error("the context token belongs to another key")]
     OtherKey,
-    /// It is longer than any that Peerage makes.
+    /// The token exceeds the maximum length.
     #[error("the context token is longer than {CONTEXT_BYTES_MAX} bytes")]
     TooLong,
 }
@@ -35,8 +37,8 @@ pub enum ContextError {
 pub fn encode_context(partition: PartitionId, seen: &VersionVector) -> Vec<u8> {
     let count = u64::try_from(seen.len()).expect("a length fits 64 bits");
     let entries: usize = seen.iter().map(|(_, seq)| 8 + varint_bytes(seq)).sum();
-    // To the byte: a vector without room to spare becomes shared bytes as it is, and every read and
-    // write makes a token.
+    // Allocate the exact size: a vector without spare capacity converts to `Bytes` for free, and
+    // every read and write builds a token.
     let length = 1 + 2 + varint_bytes(count) + entries + 2;
     let mut token = Vec::with_capacity(length);
     token.push(FORMAT);
@@ -52,10 +54,10 @@ pub fn encode_context(partition: PartitionId, seen: &VersionVector) -> Vec<u8> {
     token
 }
 
-/// What the client has seen, if `token` was made for a key of `partition`.
+/// Decodes a token that was issued for a key of `partition`.
 ///
 /// # Errors
-/// [`ContextError`]; nothing is trusted of a token that does not verify.
+/// [`ContextError`]; no part of a token that fails verification is trusted.
 pub fn decode_context(partition: PartitionId, token: &[u8]) -> Result<VersionVector, ContextError> {
     if token.is_empty() {
         return Ok(VersionVector::new());
@@ -84,7 +86,7 @@ pub fn decode_context(partition: PartitionId, token: &[u8]) -> Result<VersionVec
     if rest.is_empty() { Ok(seen) } else { Err(ContextError::Malformed) }
 }
 
-/// Bytes of a number: seven of its bits in each, at least one.
+/// The length of a varint: seven bits per byte, at least one byte.
 fn varint_bytes(value: u64) -> usize {
     let mut bytes = 1;
     let mut left = value >> 7;

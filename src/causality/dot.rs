@@ -1,4 +1,4 @@
-//! Who writes (node, actor), what a write is called (dot), and sets of dots without gaps.
+//! Node ids, actors, dots (write identifiers) and version vectors.
 
 use std::{fmt, mem};
 
@@ -6,7 +6,7 @@ use crate::encoding::Hex;
 use serde::{Deserialize, Serialize};
 use smallvec::SmallVec;
 
-/// A node for ever: the first 16 bytes of SHA-256 of its public key.
+/// A node's permanent id: the first 16 bytes of the SHA-256 of its public key.
 #[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct NodeId(pub [u8; 16]);
 
@@ -16,33 +16,34 @@ pub struct NodeId(pub [u8; 16]);
 )]
 pub struct NodeTag(pub u32);
 
-/// One uninterrupted memory of a node: its tag (high half) and an epoch (low half).
+/// One incarnation of a node: its tag (high half) and an epoch (low half).
 ///
-/// A node takes a new epoch at every start, because no start can prove that the disk it finds is
-/// the one that it left. So an actor never mints two dots with one number (invariant I2).
+/// A node takes a new epoch at every start, because it cannot prove that its disk is in the state
+/// in which it left it. An actor therefore never mints the same dot twice (invariant I2).
 #[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Actor(pub u64);
 
-/// The name of one write: the `seq`-th event of an actor in one partition. Starts at 1.
+/// The identifier of one write: the `seq`-th event of an actor in one partition.
 #[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Dot {
-    /// Who minted it.
+    /// The actor that minted the dot.
     pub actor: Actor,
-    /// Its number, from 1 and without gaps per (partition, actor).
+    /// The sequence number: starts at 1 and has no gaps per (partition, actor).
     pub seq: u64,
 }
 
-/// The events of one change: nearly always one, which takes no memory of its own.
+/// The dots of one change. There is nearly always one, which is stored inline.
 pub type Dots = SmallVec<[Dot; 1]>;
 
-/// For each actor the number up to which every event is known. Sorted by actor, no zeros.
+/// A version vector: for each actor, the number up to which every event is known. Sorted by actor,
+/// without zero entries.
 ///
-/// Every request makes some of them: with an actor for each of three members they lie in place.
+/// Every request builds several, so three entries (one actor per replica) are stored inline.
 #[derive(Clone, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct VersionVector(SmallVec<[(Actor, u64); 3]>);
 
 impl NodeId {
-    /// The half of an actor that names this node.
+    /// The node's tag, which forms the high half of its actors.
     pub fn tag(self) -> NodeTag {
         let [a, b, c, d, ..] = self.0;
         NodeTag(u32::from_be_bytes([a, b, c, d]))
@@ -60,7 +61,7 @@ impl Actor {
         NodeTag(u32::try_from(self.0 >> 32).expect("half of 64 bits is 32 bits"))
     }
 
-    /// Which start of that node it is.
+    /// The epoch, which identifies one start of the node.
     pub fn epoch(self) -> u32 {
         u32::try_from(self.0 & u64::from(u32::MAX)).expect("half of 64 bits is 32 bits")
     }
@@ -109,8 +110,8 @@ impl VersionVector {
         self.raise(dot.actor, dot.seq);
     }
 
-    /// The pointwise maximum, in place. The shorter one is raised into the longer one, because a
-    /// key has few actors and the clock of its partition may have one for each start of a node.
+    /// The pointwise maximum, in place. Merges the shorter vector into the longer one, because a
+    /// key has few actors while its partition clock may have one for every node start.
     pub fn join(&mut self, other: &Self) {
         let shorter =
             if self.0.len() < other.0.len() { &mem::replace(self, other.clone()) } else { other };

@@ -1,21 +1,21 @@
-//! What a client has seen of each partition, as a token that it carries from node to node. Opaque
-//! to clients.
+//! The session token: the events that a client has seen in each partition. The client carries it
+//! from node to node and treats it as opaque.
 //!
 //! | bytes | meaning |
 //! | --- | --- |
 //! | 1 | format, 1 |
-//! | 4 | the first bytes of the id of the cluster |
+//! | 4 | the first bytes of the cluster id |
 //! | 2 | number of partitions, little-endian |
 //! | varint a | number of actors |
 //! | a x 8 | actors, ascending, little-endian |
-//! | varint n | number of partitions of which something was seen |
+//! | varint n | number of partitions with seen events |
 //! | n x part | partition, 2 bytes little-endian, ascending; varint m; m x actor |
-//! | actor | varints: its place in the list above, ascending; a base; w; w x (word, bits) |
-//! | 2 | CRC16/XMODEM of all before, little-endian |
+//! | actor | varints: its index in the list above, ascending; a base; w; w x (word, bits) |
+//! | 2 | CRC16/XMODEM of the preceding bytes, little-endian |
 //!
-//! Of each actor the session has seen every event up to the base, and those of the words: bit b of
-//! word w is event 64 w + b. It names only events that some replica may lack, so the token of who
-//! reads what nobody has written for a while says next to nothing. The empty token begins a
+//! For each actor, the session has seen every event up to the base, plus those in the words: bit b
+//! of word w is event 64 w + b. The token lists only events that some replica may lack, so it stays
+//! nearly empty for a client that reads data with no recent writes. The empty token starts a
 //! session. Source: the session guarantees of Terry et al., PDIS 1994.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -30,44 +30,45 @@ use crate::limits::SESSION_ENTRIES_MAX;
 
 const FORMAT: u8 = 1;
 
-/// A ring, as far as a session must tell it from others.
+/// Identifies the ring that a session belongs to.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Ring {
-    /// The first bytes of the id of the cluster.
+    /// The first bytes of the cluster id.
     pub cluster: [u8; 4],
-    /// Number of its partitions; 0 = none, as in a session that has seen nothing.
+    /// Number of partitions; 0 in a session that has seen nothing.
     pub partitions: u16,
 }
 
-/// What a client has seen, in one cluster.
+/// The events that a client has seen in one cluster.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct SessionToken {
     ring: Ring,
     seen: BTreeMap<PartitionId, PartitionClock>,
 }
 
-/// That part of a session which a request for one key needs.
+/// The part of a session that a single-key request needs.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SessionPart {
-    /// Where it was seen.
+    /// The ring that the session belongs to.
     pub ring: Ring,
-    /// What was seen of the partition of the key.
+    /// The events seen in the key's partition.
     pub seen: PartitionClock,
 }
 
 impl SessionToken {
-    /// Whether no cluster has answered for it yet.
+    /// Whether the session is not yet bound to a cluster.
     pub fn is_new(&self) -> bool {
         self.ring.partitions == 0
     }
 
-    /// Whether it has seen more than a node takes in. Then it is over, and another one is begun.
+    /// Whether the token exceeds the size that nodes accept. The client must then start a new
+    /// session.
     pub fn is_overgrown(&self) -> bool {
         let entries = self.seen.values().flat_map(PartitionClock::parts);
         entries.map(|(_, _, above)| 1 + above.len()).sum::<usize>() > SESSION_ENTRIES_MAX
     }
 
-    /// What a request for the key at `place` needs; `None` = it is for no key.
+    /// The part needed by a request for the key at ring token `place`; `None` if it has no key.
     pub fn part(&self, place: Option<Token>) -> SessionPart {
         let place = place.filter(|_| !self.is_new());
         let partition = place.map(|place| place.partition(self.ring.partitions));
@@ -75,7 +76,7 @@ impl SessionToken {
         SessionPart { ring: self.ring, seen: seen.unwrap_or_default() }
     }
 
-    /// The client has seen this too, in the cluster that has answered.
+    /// Records that the client has seen these events, and binds the session to `ring`.
     pub fn note(&mut self, ring: Ring, partition: PartitionId, seen: &PartitionClock) {
         self.ring = ring;
         if !seen.is_empty() {
@@ -83,8 +84,8 @@ impl SessionToken {
         }
     }
 
-    /// A request that carried `sent` of a partition was answered: of that and of what the client
-    /// was shown, this is all that some replica may lack.
+    /// Updates a partition after the reply to a request that carried `sent`. Of those events and
+    /// the ones just read, `unsettled` holds all that some replica may still lack.
     pub fn settle(
         &mut self,
         ring: Ring,
@@ -98,8 +99,8 @@ impl SessionToken {
         self.note(ring, partition, unsettled);
     }
 
-    /// Takes over what another token of this session says. `false` = it is one of another cluster,
-    /// and nothing was changed.
+    /// Merges another token of the same session. Returns `false`, and changes nothing, if that
+    /// token belongs to another cluster.
     pub fn join(&mut self, other: &Self) -> bool {
         if other.is_new() {
             return true;
@@ -114,7 +115,7 @@ impl SessionToken {
         true
     }
 
-    /// The token.
+    /// Encodes the token.
     pub fn encode(&self) -> Vec<u8> {
         if self.is_new() {
             return Vec::new();
@@ -149,7 +150,7 @@ impl SessionToken {
         token
     }
 
-    /// What a token says; `None` = it is damaged, was cut, or was made by something else.
+    /// Decodes a token; `None` if it is corrupt, truncated or not from Peerage.
     pub fn decode(token: &[u8]) -> Option<Self> {
         if token.is_empty() {
             return Some(Self::default());
@@ -183,7 +184,7 @@ impl SessionToken {
     }
 }
 
-/// What was seen of one partition.
+/// Decodes the events of one partition.
 fn take_seen(actors: &[Actor], rest: &mut &[u8]) -> Option<PartitionClock> {
     let (mut seen, mut first) = (PartitionClock::new(), 0);
     for _ in 0..take_varint(rest).ok()? {
@@ -193,7 +194,7 @@ fn take_seen(actors: &[Actor], rest: &mut &[u8]) -> Option<PartitionClock> {
         let base = take_varint(rest).ok()?;
         let mut above = Vec::new();
         for _ in 0..take_varint(rest).ok()? {
-            // Beyond the last word there is no event.
+            // A larger word index would overflow the event number.
             let word = take_varint(rest).ok().filter(|word| *word <= u64::MAX / 64)?;
             push_ascending(&mut above, (word, take_varint(rest).ok()?), |(word, _)| *word)?;
         }
@@ -202,8 +203,8 @@ fn take_seen(actors: &[Actor], rest: &mut &[u8]) -> Option<PartitionClock> {
     Some(seen)
 }
 
-/// Appends what a token lists in its order. `None` = it is not, so nobody but a forger has made it:
-/// millions of words that each have to be put before all others would keep a node busy for hours.
+/// Appends an item, or returns `None` if it is out of order, which only a forged token can cause.
+/// Inserting millions of words in descending order would keep a node busy for hours.
 fn push_ascending<T>(list: &mut Vec<T>, next: T, key: impl Fn(&T) -> u64) -> Option<()> {
     let ascends = list.last().is_none_or(|last| key(last) < key(&next));
     ascends.then(|| list.push(next))
@@ -292,7 +293,7 @@ mod tests {
         assert!(session.is_overgrown());
     }
 
-    /// What a checksum says nothing about: bytes that somebody made.
+    /// A checksum does not protect against deliberately crafted bytes.
     #[test]
     fn what_no_node_would_write_is_no_token_or_does_no_harm() {
         let signed = |body: &[u8]| {

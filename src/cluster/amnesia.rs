@@ -1,15 +1,17 @@
-//! A node whose disk remembers less than the node once knew: it was emptied, or comes from an older
-//! copy. Nothing on such a disk says so, but the other members do: each tells the others how much
-//! its disk holds, and whoever greets a node tells it what was known of it before.
+//! Rollback detection ("amnesia"): finds out whether this node's disk was wiped or restored from an
+//! older backup. The disk itself cannot show that, but the other members can. Each node reports how
+//! far its log has grown, and at every handshake a peer replies with the last position that it
+//! knew.
 //!
-//! So a start is on trial until enough members have answered: it mints nothing, counts towards no
-//! read and does not vote. Who hears that more was known of it goes on under a new epoch, rebuilds
-//! its partitions from the others, and votes again when a ballot of its own has shown it what it
-//! may have promised (`recall`). Who hears that it runs elsewhere already stays on trial: it may be
-//! a copy, and what it stored would go with it.
+//! After a start, the node runs this check (the "trial") until enough members have answered.
+//! Meanwhile it mints no dots, counts towards no read and does not vote. If a peer knew a later
+//! position, the node takes a new epoch and rebuilds its partitions from the other replicas. It
+//! votes again only after a ballot of its own has recovered any Paxos promises that it lost
+//! (`recall`). If a peer reports that the node is already running elsewhere, the check stays open:
+//! this process may be a clone, and whatever it stored would be lost with it.
 //!
-//! Invariant: an [`Extent`] that others heard of is on the disk that it is about, unless that was
-//! replaced. Source of the hazard: Riak, issue `riak_kv` 679; the remedy is ours.
+//! Invariant: an [`Extent`] reported to peers is durable on that disk, unless the disk was
+//! replaced. The hazard is described in Riak's issue `riak_kv` 679; the remedy is ours.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
@@ -25,55 +27,55 @@ use crate::marks::sometimes;
 use crate::planted::{Bug, planted};
 use crate::time::Mono;
 
-/// Time for which a start waits for members that do not answer, in milliseconds. They may be gone
-/// for good, and most disks remember everything.
+/// How long a starting node waits for silent members, in milliseconds. They may be gone for good,
+/// and most disks have lost nothing.
 const TRIAL_MS: u64 = 2_000;
-/// How many epochs are passed over where nobody can tell which were used. Whoever answers first may
-/// have missed the last starts of this node; and a copy of its disk may pass over some too, in the
+/// How many epochs to skip when it is unknown which ones were used. The first peer to answer may
+/// have missed this node's latest starts, and a clone of the disk may be skipping epochs in the
 /// same second.
 const EPOCHS_AHEAD: RangeInclusive<u32> = 1 << 10..=1 << 16;
-/// Shortest time between two words on how much a disk holds, in milliseconds.
+/// Minimum interval between reports of this node's log position, in milliseconds.
 const TELL_INTERVAL_MS: u64 = 1_000;
-/// Shortest time between two notes of what other disks hold, in milliseconds.
+/// Minimum interval between writes of the peers' log positions to disk, in milliseconds.
 const NOTE_INTERVAL_MS: u64 = 5_000;
-/// Records that another disk gained since the last note, at least: a note is a record too, so nodes
-/// that do nothing else would keep one another awake for ever.
+/// Minimum growth of a peer's log before its position is persisted again. Persisting writes a
+/// record too, so idle nodes would otherwise keep each other writing forever.
 const NOTE_RECORDS_MIN: u64 = 16;
 
-/// What a node must remember of its own memory.
+/// The persistent state of recovery from a rollback.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Healing {
-    /// The epoch in which it began anew; 0 = it never had to.
+    /// The epoch in which the node last restarted after data loss; 0 if it never did.
     pub(super) since: u32,
-    /// Its partitions are not whole yet.
+    /// The node's partitions are still being rebuilt.
     pub(super) is_rebuilding: bool,
-    /// It does not know what it has promised.
+    /// The node has lost its Paxos promises and may not vote.
     pub(super) has_no_vote: bool,
 }
 
-/// How the memory of this node stands to what the others know of it.
+/// The state of rollback detection, for this node and on behalf of its peers.
 #[derive(Debug)]
 pub(super) struct Amnesia {
     healing: Healing,
-    /// What the disk held at the start, and what it holds now.
+    /// The log position at startup; `held` is the current one.
     found: Extent,
     held: Extent,
-    /// Until when others are waited for; `None` = the trial is over.
+    /// The deadline of the startup check; `None` once the check is over.
     until: Option<Mono>,
-    /// A member says that this node runs elsewhere: nothing is concluded before `until`.
+    /// A member reports that this node runs elsewhere, so draw no conclusion before `until`.
     is_disputed: bool,
     answered: BTreeSet<NodeId>,
-    /// The most that anybody knew of this node.
+    /// The furthest position that any peer remembered for this node.
     heard: Remembered,
-    /// What is known of the other members, and of it what is noted on the disk.
+    /// The other members' known positions; `noted` holds those that were persisted.
     others: BTreeMap<NodeId, Remembered>,
     noted: BTreeMap<NodeId, Remembered>,
-    /// Another disk has changed enough to be noted.
+    /// A peer's position has changed enough to be persisted.
     has_news: bool,
     next_note: Mono,
     told: Extent,
     next_tell: Mono,
-    /// Shards that have said that all of their partitions are whole.
+    /// Shards that have reported all their partitions rebuilt.
     whole: BTreeSet<u16>,
 }
 
@@ -85,7 +87,7 @@ impl Remembered {
 }
 
 impl Amnesia {
-    /// At a start from a disk with this many records.
+    /// The state at startup, for a log whose newest record has the number `records`.
     pub(super) fn new(
         healing: Healing,
         records: u64,
@@ -111,7 +113,7 @@ impl Amnesia {
         }
     }
 
-    /// What the shards are told.
+    /// The status published to the shards.
     pub(super) fn recall(&self) -> Recall {
         match self.healing {
             Healing { is_rebuilding: true, since, .. } => Recall::Lost { since },
@@ -120,18 +122,17 @@ impl Amnesia {
         }
     }
 
-    /// Whether it may take part in decisions.
+    /// Whether this node may vote in Paxos.
     pub(super) fn may_vote(&self) -> bool {
         self.until.is_none() && !self.healing.has_no_vote
     }
 
-    /// The trial is over, or there is none: nobody can know more of this node than it does.
+    /// Ends the startup check, because no peer can know a later state of this node.
     pub(super) fn acquit(&mut self) {
         self.until = None;
     }
 
-    /// A member says that this node runs elsewhere already: if it is on trial, it stays so until
-    /// then.
+    /// Extends a running check to `until`, because a member reports that this node runs elsewhere.
     pub(super) fn dispute(&mut self, until: Mono) {
         if let Some(before) = self.until {
             self.until = Some(before.max(until));
@@ -139,7 +140,7 @@ impl Amnesia {
         }
     }
 
-    /// Whether others may know more of this node than it does.
+    /// Whether the startup check is still running.
     pub(super) fn is_on_trial(&self) -> bool {
         self.until.is_some()
     }
@@ -148,14 +149,14 @@ impl Amnesia {
         self.others.retain(|&node, _| keeps(node));
     }
 
-    /// Whether more was on the disk of this node than there is now.
+    /// Whether a peer remembers a later log position than this disk has.
     pub(super) fn has_forgotten(&self, generation: u32) -> bool {
-        // What was told in this life may be more than the disk held at its start.
+        // A position reported by this process may exceed the one found at startup.
         let mine = if self.heard.generation == generation { self.held } else { self.found };
         self.heard.extent > mine
     }
 
-    /// Somebody says this of another member.
+    /// Records another member's position.
     fn hear_of(&mut self, node: NodeId, told: Remembered) {
         let now = self.others.entry(node).or_default();
         now.raise_to(told);
@@ -167,8 +168,7 @@ impl Amnesia {
 }
 
 impl Cluster {
-    /// A member has greeted this node: it hears what was known of it before, and how much this disk
-    /// holds.
+    /// After a handshake, sends a member its last known position and this node's own.
     pub(super) fn remind(&mut self, node: NodeId, generation: u32, out: &mut Output) {
         if !self.is_member(node) || !self.is_member(self.me) {
             return;
@@ -181,43 +181,42 @@ impl Cluster {
         }
     }
 
-    /// A member says how much its disk holds.
+    /// Records a member's report of its log position.
     pub(super) fn on_holds(&mut self, from: NodeId, told: Remembered) {
         if self.is_member(from) {
             self.amnesia.hear_of(from, told);
         }
     }
 
-    /// The most that this node will know for good to have been on the disk of another one, for
-    /// observers.
+    /// The furthest log position of another node that this node has persisted. For observers.
     pub fn remembers(&self, node: NodeId) -> Extent {
         let noted = self.amnesia.noted.get(&node);
         noted.map_or_else(Extent::default, |noted| noted.extent)
     }
 
-    /// How much its disk holds, for observers.
+    /// This node's durable log position. For observers.
     pub fn extent(&self) -> Extent {
         self.amnesia.held
     }
 
-    /// What the others are told of this disk.
+    /// The position that this node reports to its peers.
     fn progress(&self) -> Remembered {
         Remembered { generation: self.generation, extent: self.amnesia.told }
     }
 
-    /// A member says what it knew of this node when they met.
+    /// Handles a member's report of the position that it remembered for this node at the handshake.
     pub(super) fn on_remembers(&mut self, from: NodeId, told: Remembered, out: &mut Output) {
         self.amnesia.heard.raise_to(told);
         self.amnesia.answered.insert(from);
         self.judge_memory(out);
     }
 
-    /// Every record up to this number is on the disk.
+    /// Records that the log is durable up to this record number.
     pub(super) fn on_stored(&mut self, records: u64) {
         self.amnesia.held.records = self.amnesia.held.records.max(records);
     }
 
-    /// A shard says that all of its partitions are whole, after this loss.
+    /// Records that a shard has rebuilt all its partitions after the loss in epoch `since`.
     pub(super) fn on_rebuilt(&mut self, shard: u16, since: u32, out: &mut Output) {
         let healing = self.amnesia.healing;
         if since != healing.since || !healing.is_rebuilding {
@@ -233,8 +232,7 @@ impl Cluster {
         }
     }
 
-    /// Draws the conclusion from what others knew of this node, once there is a layout that lists
-    /// it.
+    /// Decides from the peers' reports whether the disk was rolled back. Requires a layout.
     pub(super) fn judge_memory(&mut self, out: &mut Output) {
         let Some(link) = self.chain.newest().filter(|_| !self.amnesia.is_disputed) else { return };
         let has_forgotten = self.amnesia.has_forgotten(self.generation);
@@ -247,7 +245,8 @@ impl Cluster {
             return self.begin_anew(out);
         }
         if is_behind {
-            // Only a copy of this disk can have started later, and what is known may be of it.
+            // Only a clone of this disk can have started later, and the reported position may be
+            // the clone's.
             let text = "a copy of the data directory of this node has run elsewhere, and members \
                         know that as the later start; the next start of this node is later again";
             return self.warn_once(&Refusal::new(CODE_IDENTITY_IN_USE, text), out);
@@ -260,7 +259,8 @@ impl Cluster {
             return self.refuse(Refusal::new(CODE_MEMORY_LOST, text));
         }
         let others = link.layout.roles.len().saturating_sub(1);
-        // As many as meet every majority: one of them has heard of whatever a majority stored.
+        // Enough members to intersect every majority, so one knows of anything that a majority
+        // stored.
         let enough = link.layout.roles.len() - link.layout.roles.len() / 2;
         let answered = &self.amnesia.answered;
         let waits = self
@@ -276,8 +276,8 @@ impl Cluster {
         self.changed |= self.amnesia.until.take().is_some();
     }
 
-    /// This node has lost a part of its memory, or all: it begins a new life, in which nothing
-    /// that it does can be mistaken for what it did before.
+    /// Restarts after partial or total data loss, under a new epoch, so that nothing this node does
+    /// can be mistaken for its earlier actions.
     pub(super) fn begin_anew(&mut self, out: &mut Output) {
         sometimes!("a node heard that it had forgotten something");
         self.begin_epoch(out);
@@ -296,8 +296,8 @@ impl Cluster {
         self.end_trial();
     }
 
-    /// Goes on under an epoch that nobody has heard of. Others know a life by its greeting, and
-    /// believe the latest one.
+    /// Switches to an unused epoch. Links are reset, because peers learn the epoch from the
+    /// handshake and trust the latest one.
     fn begin_epoch(&mut self, out: &mut Output) {
         sometimes!("a node took another epoch than that of its start");
         let ahead = self.rng.random_range(EPOCHS_AHEAD);
@@ -312,8 +312,8 @@ impl Cluster {
         self.changed = true;
     }
 
-    /// Ends a trial to which nobody came, tells others how much this disk holds, notes what theirs
-    /// hold, and asks for its vote.
+    /// Runs the timers: ends an unanswered startup check, reports this node's position, persists
+    /// the peers' positions, and recovers the right to vote.
     pub(super) fn amnesia_on_time(&mut self, out: &mut Output) {
         let now = self.now.mono;
         if self.chain.newest().is_none() {
@@ -321,13 +321,13 @@ impl Cluster {
         }
         let is_over = self.amnesia.until.is_some_and(|until| now >= until);
         if is_over && std::mem::take(&mut self.amnesia.is_disputed) {
-            // Whoever said so has met this node since, or is gone.
+            // The member that reported a clone has since connected to this node, or is gone.
             self.judge_memory(out);
         }
         if is_over && self.amnesia.is_on_trial() {
             sometimes!("a start waited in vain for members that might know more of it");
             if self.amnesia.answered.is_empty() {
-                // A copy of this disk may have started in the same second, and nobody would know.
+                // A clone of this disk may have started in the same second without anyone noticing.
                 self.begin_epoch(out);
             }
             self.end_trial();
@@ -353,12 +353,12 @@ impl Cluster {
         now >= self.amnesia.next_tell && self.amnesia.told != self.amnesia.held
     }
 
-    /// When this node may propose something; `None` = not before something else happens.
+    /// When this node may next propose; `None` until some other event occurs.
     pub(super) fn next_proposal(&self) -> Option<Mono> {
         self.attempts.next().filter(|_| !self.amnesia.is_on_trial())
     }
 
-    /// When something of this is due.
+    /// When the next of these timers is due.
     pub(super) fn amnesia_deadline(&self) -> Option<Mono> {
         self.chain.newest()?;
         let amnesia = &self.amnesia;
@@ -369,9 +369,9 @@ impl Cluster {
         [amnesia.until, tell, note, vote].into_iter().flatten().min()
     }
 
-    /// Begins a ballot that shows this node what it may have promised. Whoever can have counted on
-    /// a forgotten vote counted on one of these too, and they promise to follow no older ballot: so
-    /// what was decided is among their answers, and what was not will not be.
+    /// Starts a ballot that recovers this node's lost Paxos state. Every majority that included a
+    /// forgotten vote also includes one of the voters asked here, and they promise to reject older
+    /// ballots. So any chosen value is among their answers, and no older ballot can still succeed.
     fn ask_for_vote(&mut self, out: &mut Output) {
         if !self.may_recall() || !self.attempts.is_idle(self.now.mono) {
             return;
@@ -382,9 +382,9 @@ impl Cluster {
         self.begin(proposal, false, out);
     }
 
-    /// Whether it has no vote, and enough of those can be reached who can give it back.
+    /// Whether this node has lost its vote and can reach enough voters to recover it.
     fn may_recall(&self) -> bool {
-        // Asked at every step: what is nearly always the answer comes first.
+        // Called at every step, so test the common case first.
         if !self.amnesia.healing.has_no_vote || self.amnesia.until.is_some() {
             return false;
         }
@@ -394,7 +394,8 @@ impl Cluster {
         reached >= Proposal::needed_to_recall(voters.len())
     }
 
-    /// Enough voters have said what they accepted, and promised to follow nothing older.
+    /// Restores the acceptor state once enough voters have promised and reported their accepted
+    /// values.
     pub(super) fn on_recalled(&mut self, ballot: Ballot, vote: Vote, out: &mut Output) {
         sometimes!("a node that had forgotten its promises may vote again");
         self.acceptor.recall(ballot, vote);

@@ -1,6 +1,6 @@
-//! How a change of a bucket gets into the layout: the member that a client asked proposes it as the
-//! next link of the chain, and again whenever another change was faster, until it is there or the
-//! client waits no longer.
+//! Commits bucket changes to the layout. The member that a client asked proposes the change as the
+//! next layout, and retries whenever another proposal wins, until it is committed or the client
+//! times out.
 
 use std::sync::Arc;
 
@@ -8,12 +8,13 @@ use super::{Cluster, Output};
 use crate::api::BucketChange;
 use crate::time::Mono;
 
-/// What clients want to be changed, each with the time until which they wait for it.
+/// Pending bucket changes, each with its client's deadline.
 #[derive(Debug, Default)]
 pub(super) struct Wishes(Vec<(BucketChange, Mono)>);
 
 impl Wishes {
-    /// `next_attempt`: when this node may propose; `None` = not before something else happens.
+    /// The next timer. `next_attempt` is when this node may propose, or `None` if it must wait for
+    /// another event.
     pub(super) fn deadline(&self, next_attempt: Option<Mono>) -> Option<Mono> {
         let first = self.0.iter().map(|(_, until)| *until).min()?;
         Some(next_attempt.map_or(first, |next| next.min(first)))
@@ -21,12 +22,12 @@ impl Wishes {
 }
 
 impl Cluster {
-    /// A client of this node wants a bucket changed, and waits for so many milliseconds.
+    /// Queues a client's bucket change with its timeout.
     pub(super) fn on_change(&mut self, change: BucketChange, left_ms: u32) {
         self.wishes.0.push((change, self.now.mono.plus_ms(u64::from(left_ms))));
     }
 
-    /// Proposes what is not in the layout yet.
+    /// Proposes the changes that are not in the layout yet.
     pub(super) fn wishes_on_time(&mut self, out: &mut Output) {
         if self.wishes.0.is_empty() {
             return;
@@ -36,7 +37,7 @@ impl Cluster {
         let Some(layout) = self.chain.newest().map(|link| Arc::clone(&link.layout)) else { return };
         let changes = self.wishes.0.iter().map(|(change, _)| change);
         let Some(buckets) = layout.changed_buckets(changes) else {
-            // The others have been refused by then, where the client was taken in.
+            // The remaining changes are invalid, and the clients' shards have already refused them.
             return self.wishes.0.clear();
         };
         if self.attempts.is_idle(now) && !self.amnesia.is_on_trial() {

@@ -1,8 +1,10 @@
-//! The chain of layouts that this node has adopted: each link names the hash of the one before.
+//! The hash chain of layouts that this node has adopted; each layout names the hash of the previous
+//! one.
 //!
 //! Invariant: epochs in the chain are consecutive, and each link's `previous` is the hash of its
-//! predecessor, except that a gap longer than what others keep is bridged (and said). Once a
-//! layout is on stable storage, there always is one: a member does not pass for unborn again.
+//! predecessor. The exception is a gap longer than the history that peers keep, which is skipped
+//! and logged. Once a layout is on stable storage there always is one, so a member never appears
+//! unjoined again.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -20,12 +22,12 @@ pub(super) struct Link {
     pub(super) seq: Seq,
 }
 
-/// The newest links; empty before birth.
+/// The newest links; empty until the node joins a cluster.
 #[derive(Debug, Default)]
 pub(super) struct Chain {
     links: VecDeque<Link>,
-    /// The newest link that was on stable storage when it was dropped: a slow disk may have none of
-    /// those that are kept.
+    /// The newest durable link that was evicted. With a slow disk, none of the retained links may
+    /// be durable yet.
     dropped: Option<Link>,
 }
 
@@ -35,12 +37,12 @@ impl Chain {
         Self { links: layouts.into_iter().map(link).collect(), dropped: None }
     }
 
-    /// The newest layout, durable or not: what the next epoch is decided upon.
+    /// The newest layout, durable or not. The next epoch is decided on top of it.
     pub(super) fn newest(&self) -> Option<&Link> {
         self.links.back()
     }
 
-    /// The newest layout on stable storage: what others may hear of.
+    /// The newest durable layout, which is the one that may be announced.
     pub(super) fn durable(&self, journal: &Journal) -> Option<&Link> {
         self.links.iter().rfind(|link| journal.is_durable(link.seq)).or(self.dropped.as_ref())
     }
@@ -57,7 +59,7 @@ impl Chain {
         }
     }
 
-    /// Drops every link: what comes next does not follow from what is known.
+    /// Drops every link, because the next layout does not follow from them.
     pub(super) fn forget(&mut self, journal: &Journal) {
         self.drop_oldest(self.links.len(), journal);
     }

@@ -1,16 +1,17 @@
-//! Whom this node can reach: evidence per link, and nothing else.
+//! The local failure detector: per-link heartbeats that tell which nodes this node can reach.
 //!
-//! A lost link is evidence at once. On a link that stands each node asks `Ping` every 250 ms, and
-//! one that has not answered for a second cannot be reached until it answers. So a dead node costs
-//! a request at most about 1.3 s, and 2 s after its death nobody is asked to wait for it. Nothing
-//! is declared on behalf of others: two nodes may differ about a third one, and each routes by what
-//! it sees itself (Dynamo, section 4.8.3). With more than [`PINGS_MAX`] links they are asked in
-//! turn, so 1,000 silent links are found within four seconds; lost ones still at once.
+//! A closed link makes its node unreachable at once. On an open link, each node sends `Ping` every
+//! 250 ms, and a peer that is silent for a second is unreachable until it answers. So a dead node
+//! delays a request by at most about 1.3 s, and 2 s after its death no request waits for it.
+//! Verdicts are local: two nodes may disagree about a third, and each routes by its own view
+//! (Dynamo, section 4.8.3). With more than [`PINGS_MAX`] links, pings go round-robin, so 1,000
+//! silent links are detected within four seconds; closed links are still noticed at once.
 //!
-//! A link that stays silent for [`RESET_MS`] is closed, so that a new one can take its place: what
-//! TCP holds back after a long cut may come minutes later.
+//! A link that stays silent for [`RESET_MS`] is closed and redialled, because after a long network
+//! partition TCP may take minutes to retransmit.
 //!
-//! A process that was itself stopped for a while blames nobody for the silence of that time.
+//! If this process itself was paused, the silence during the pause does not count against its
+//! peers.
 
 use std::collections::BTreeMap;
 
@@ -20,29 +21,30 @@ use crate::causality::NodeId;
 use crate::marks::sometimes;
 use crate::time::Mono;
 
-/// Time between two questions on one link, in milliseconds.
+/// The heartbeat interval per link, in milliseconds.
 pub(super) const PING_INTERVAL_MS: u64 = 250;
-/// Silence after which a node counts as unreachable, in milliseconds: with the interval it leaves
-/// 250 ms of the 1.5 s that a dead node may cost a request.
+/// Silence after which a node is unreachable, in milliseconds. Together with the interval, it
+/// leaves 250 ms of the 1.5 s by which a dead node may delay a request.
 pub(super) const SILENCE_MS_MAX: u64 = 1_000;
-/// Silence after which a link is closed and dialled anew, in milliseconds.
+/// Silence after which a link is closed and redialled, in milliseconds.
 const RESET_MS: u64 = 5_000;
-/// Questions per interval.
+/// Maximum pings per interval.
 const PINGS_MAX: usize = 100;
-/// Time without an answer from which on a node does not vouch for another one, in milliseconds.
+/// Silence after which this node no longer vouches for a peer in an indirect probe, in
+/// milliseconds.
 const HEARD_MS_MAX: u64 = 500;
-/// How late a step may come before it is this process that was silent, in milliseconds.
+/// A step that is later than this many milliseconds means that this process was paused.
 const STALL_MS: u64 = 250;
 
-/// A node to which at least one link stands.
+/// A node with at least one open link.
 #[derive(Debug)]
 pub(super) struct Peer {
     pub(super) hello: Hello,
-    /// Its cluster as far as it told: the hello may be older.
+    /// The peer's latest reported cluster; its hello may be outdated.
     pub(super) cluster: Option<ClusterId>,
-    /// A member that said that this node is none.
+    /// The peer is a member and has said that this node is not.
     pub(super) knows_me_not: bool,
-    /// Since when it owes an answer.
+    /// Since when a ping has been unanswered.
     owes_since: Option<Mono>,
     last_ping: u64,
     silent: bool,
@@ -55,28 +57,28 @@ impl Peer {
     }
 }
 
-/// What a look at the links and the clock has shown.
+/// The result of one heartbeat check.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Look {
-    /// Somebody cannot be reached any more.
+    /// A peer has become unreachable.
     pub(super) has_lost: bool,
-    /// So long this process itself did nothing though something was due; 0 = it was in time.
+    /// How long this process was paused, in milliseconds; 0 if it ran on time.
     pub(super) stood_still_ms: u64,
 }
 
-/// Every link, and what it has shown.
+/// The heartbeat state of all links.
 #[derive(Debug)]
 pub(super) struct Links {
     peers: BTreeMap<NodeId, Peer>,
     next_ping: Mono,
-    /// The node asked last, where not all are asked at once.
+    /// The last node pinged, for round-robin.
     cursor: Option<NodeId>,
     seq: u64,
     seen: Mono,
-    /// When somebody is to be asked or judged; `None` where there is no link. Looked for anew when
-    /// one of the links changes: most steps are about something else.
+    /// When the next ping or timeout is due; `None` without links. Cached and recomputed when a
+    /// link changes, because most steps do not involve links.
     due: Option<Mono>,
-    /// No silence that lasts is older.
+    /// A lower bound on the start of every ongoing silence.
     owed_since: Option<Mono>,
 }
 
@@ -109,21 +111,21 @@ impl Links {
         self.peers.get(&node).is_some_and(Peer::is_reachable)
     }
 
-    /// Whether a node has answered just now: more than that it is not given up yet.
+    /// Whether a node has answered very recently, which is stricter than being reachable.
     pub(super) fn hears(&self, node: NodeId, now: Mono) -> bool {
         let owes = |since| now.ms_since(since) >= HEARD_MS_MAX;
         let peer = self.peers.get(&node).filter(|peer| peer.is_reachable());
         peer.is_some_and(|peer| !peer.owes_since.is_some_and(owes))
     }
 
-    /// The number of a question.
+    /// Allocates a sequence number for a ping or probe.
     pub(super) fn next_seq(&mut self) -> u64 {
         self.seq += 1;
         self.seq
     }
 
-    /// A handshake is an answer: the node is reachable. A hello of an older life is ignored, and a
-    /// second link of one life says nothing about the first, which is the one that is used.
+    /// Marks a node reachable after a handshake. A hello from an older generation is ignored. A
+    /// second link in the same generation says nothing about the first, which is the one in use.
     pub(super) fn on_up(&mut self, hello: Hello) {
         if let Some(known) = self.peers.get_mut(&hello.node) {
             if known.hello.generation == hello.generation {
@@ -148,23 +150,23 @@ impl Links {
         self.look_ahead();
     }
 
-    /// Whether the node was known.
+    /// Removes a node whose last link closed. Returns whether it was known.
     pub(super) fn on_down(&mut self, node: NodeId) -> bool {
         let was_known = self.peers.remove(&node).is_some();
         self.look_ahead();
         was_known
     }
 
-    /// Whether the node became reachable by this.
+    /// Handles a ping response. Returns whether the node became reachable.
     pub(super) fn on_ack(&mut self, node: NodeId, seq: u64, now: Mono) -> bool {
         let Some(peer) = self.peers.get_mut(&node) else { return false };
-        // An answer to an earlier question: the later ones are owed from now on.
+        // If this answers an earlier ping, the later ones count as unanswered from now on.
         let owed_since = peer.owes_since;
         peer.owes_since = (seq != peer.last_ping).then_some(now);
         let was_silent = peer.silent;
         sometimes!("a suspected member answered again", was_silent);
         peer.silent = false;
-        // Next are the questions, unless this very node was about to be judged.
+        // The next deadline is the next ping, unless it was this node's timeout.
         let was_next =
             owed_since.is_some_and(|since| Some(since.plus_ms(SILENCE_MS_MAX)) <= self.due);
         if was_next {
@@ -173,7 +175,7 @@ impl Links {
         was_silent
     }
 
-    /// Asks whose turn it is.
+    /// Sends the pings that are due and marks silent peers unreachable.
     pub(super) fn on_time(&mut self, now: Mono, mut send: impl FnMut(NodeId, Message)) -> Look {
         if self.due.is_some_and(|due| now < due) {
             self.seen = now;
@@ -208,7 +210,7 @@ impl Links {
         Look { has_lost, stood_still_ms: late_ms.unwrap_or(0) }
     }
 
-    /// Whose links have been silent for so long that they are to be closed.
+    /// The nodes whose links have been silent for so long that they must be closed.
     pub(super) fn take_dead(&mut self, now: Mono) -> Vec<NodeId> {
         let mut dead = Vec::new();
         if self.owed_since.is_none_or(|since| now.ms_since(since) < RESET_MS) {
@@ -217,7 +219,7 @@ impl Links {
         for (&node, peer) in &mut self.peers {
             if peer.owes_since.is_some_and(|since| now.ms_since(since) >= RESET_MS) {
                 sometimes!("a dead link was closed");
-                // Asked again only after another such time, should the link still be there.
+                // If the link survives, report it again only after another full period.
                 peer.owes_since = Some(now);
                 dead.push(node);
             }
@@ -230,7 +232,7 @@ impl Links {
         self.due
     }
 
-    /// Finds out when something is due. Whatever may change that ends with this.
+    /// Recomputes the cached deadlines. Every change that may affect them ends with this call.
     fn look_ahead(&mut self) {
         self.due = (!self.peers.is_empty()).then_some(self.next_ping);
         self.owed_since = None;
@@ -304,7 +306,7 @@ mod tests {
     #[test]
     fn a_node_that_answers_in_time_is_not_judged_then() {
         let mut links = links(1);
-        // The questions are late each time, so the last one comes after the judgement.
+        // Each ping is late, so the next one would come after the timeout.
         let mut asked = 0;
         for ms in (0..=900).step_by(30) {
             links.on_time(Mono(0).plus_ms(ms), |_, message| {
@@ -323,7 +325,7 @@ mod tests {
         let nodes: Vec<NodeId> = links.iter().map(|(node, _)| node).collect();
         run(&mut links, 0, 1_000, &nodes);
         run(&mut links, 1_000, 1_300, &[]);
-        // Stopped for ten seconds with a question open.
+        // Paused for ten seconds with a ping outstanding.
         run(&mut links, 11_300, 11_320, &[]);
         assert_eq!(reachable(&links), 2);
         run(&mut links, 11_320, 12_600, &[]);

@@ -1,8 +1,8 @@
-//! The rounds of gossip: whom this node talks to, and what the two tell one another.
+//! Gossip rounds: peer selection and the push-pull exchange.
 //!
-//! Every 200 ms a node sends a few random members the sum of what it knows. Who has the same sum
-//! stays silent: a cluster in which nothing happens says little. Who has another one answers with
-//! its versions, gets what it lacks, and passes back what the first one lacks.
+//! Every 200 ms, a node sends a checksum of its gossip state to a few random members. A peer with
+//! the same checksum stays silent, so an idle cluster sends little. Otherwise the peer replies with
+//! its versions, receives the facts that it lacks, and sends back those that the first node lacks.
 
 use rand::seq::IndexedRandom;
 
@@ -33,7 +33,8 @@ impl Cluster {
         }
     }
 
-    /// Tells a few members that this node leaves; there will be no next round.
+    /// Tells a few members immediately that this node is leaving, since there will be no next
+    /// round.
     pub(super) fn spread_leave(&mut self, out: &mut Output) {
         if self.chain.durable(&self.journal).is_none() {
             return;
@@ -47,7 +48,7 @@ impl Cluster {
         }
     }
 
-    /// Says of this node what has changed.
+    /// Publishes this node's addresses and layout, if they changed.
     fn say_all(&mut self, epoch: u64, hash: LayoutHash) {
         let addresses = Fact::Addresses {
             cluster_addr: self.settings.cluster_addr.clone(),
@@ -58,7 +59,7 @@ impl Cluster {
         }
     }
 
-    /// Says what this node knows of some partitions.
+    /// Publishes this node's partition clock digests.
     pub(super) fn say_digests(&mut self, digests: Vec<(PartitionId, u64)>) {
         for (partition, clock) in digests {
             self.facts.say(self.me, self.generation, Fact::Digest { partition, clock });
@@ -111,7 +112,7 @@ impl Cluster {
         }
     }
 
-    /// A member said who it is.
+    /// Records a member's hello in the gossip state.
     pub(super) fn meet(&mut self, hello: &Hello) {
         let learned = self.facts.meet(hello);
         self.on_learned(hello.node, learned);
@@ -128,7 +129,7 @@ impl Cluster {
         }
     }
 
-    /// Draws the conclusions from what a member said.
+    /// Acts on new facts from a member.
     fn on_learned(&mut self, node: NodeId, learned: Learned) {
         if let Some(link) = self.chain.durable(&self.journal) {
             let is_held = |partition: PartitionId| {

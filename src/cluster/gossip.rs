@@ -1,13 +1,15 @@
-//! Gossip: what each node says of itself reaches every member, without anybody in the middle.
+//! Gossip state: the facts that each node publishes about itself reach every member without a
+//! coordinator.
 //!
-//! Each node owns a small map from topics to facts, and counts its changes. Whoever knows a node up
-//! to a version knows the newest fact of every topic up to there, because what is passed on goes
-//! from the oldest version to the newest and is cut anywhere but never has a hole. So two nodes
-//! find out what each of them lacks by one number for every member, and when nothing has changed,
-//! by the sum over those numbers alone. A restart begins a new generation, which replaces
-//! everything that the node said before.
+//! Each node owns a small map from topics to facts, and gives every change a version. Facts are
+//! sent oldest first; a message may be truncated but never has a gap. So a node that knows a peer
+//! up to some version has the newest fact of every topic up to that version. Two nodes can
+//! therefore find their differences from one number per member, and detect that there are none from
+//! a single checksum. A restart begins a new generation, which replaces all the node's earlier
+//! facts.
+//!
 //! Source: van Renesse, Dumitriu, Gough, Thomas, "Efficient Reconciliation and Flow Control for
-//! Anti-Entropy Protocols" (Scuttlebutt), LADIS 2008; the sum in front is ours.
+//! Anti-Entropy Protocols" (Scuttlebutt), LADIS 2008; the initial checksum is ours.
 
 use std::collections::BTreeMap;
 
@@ -18,34 +20,34 @@ use crate::causality::NodeId;
 use crate::hash::PartitionId;
 use crate::limits::PARTITIONS_MAX;
 
-/// Usual time between two rounds, in milliseconds.
+/// The default interval between gossip rounds, in milliseconds.
 pub const GOSSIP_MS_DEFAULT: u64 = 200;
-/// Peers of one round: with three, a fact reaches 100 nodes in about eight rounds.
+/// The fanout of one round. With three, a fact reaches 100 nodes in about eight rounds.
 pub(super) const GOSSIP_PEERS: usize = 3;
-/// Bytes of the news of one message, about; what does not fit goes with the next exchange.
+/// Approximate limit on the facts in one message, in bytes. The rest goes with the next exchange.
 const NEWS_BYTES_MAX: usize = 60 * 1024;
-/// Bytes of the head of the news of one node, about.
+/// Approximate size of the per-node header in a message.
 const HEAD_BYTES: usize = 32;
 /// Longest address that a fact may hold, in bytes.
 const ADDR_BYTES_MAX: usize = 300;
 
-/// What this node knows of all members, itself included.
+/// The gossip state of all members, including this node.
 #[derive(Debug, Default)]
 pub(super) struct Facts {
     members: BTreeMap<NodeId, Said>,
     sum: u64,
 }
 
-/// What one node said of itself in its newest life.
+/// The facts that one node published in its latest generation.
 #[derive(Debug)]
 struct Said {
     generation: u32,
-    /// Everything up to here is known.
+    /// All facts up to this version are known.
     version: u64,
     facts: BTreeMap<Topic, (u64, Fact)>,
 }
 
-/// What a fact is about.
+/// The key under which a fact is stored.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Topic {
     Addresses,
@@ -56,19 +58,19 @@ enum Topic {
     Digest(PartitionId),
 }
 
-/// What was new in the words of others.
+/// The new information in a gossip message from one node.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Learned {
-    /// Whom it accuses, and in which life.
+    /// The members that it suspects, each with the suspected incarnation.
     pub(super) accused: Vec<(NodeId, Life)>,
     /// Digests of the clocks of partitions.
     pub(super) digests: Vec<(PartitionId, u64)>,
-    /// Anything else.
+    /// Whether anything other than a digest changed.
     pub(super) others: bool,
 }
 
 impl Facts {
-    /// Where a node is reached by other nodes and by clients.
+    /// A node's cluster address and client address.
     pub(super) fn addresses(&self, node: NodeId) -> Option<(&str, &str)> {
         if let Fact::Addresses { cluster_addr, client_addr } =
             self.newest(node, Topic::Addresses)?
@@ -78,7 +80,7 @@ impl Facts {
         None
     }
 
-    /// In which life a node is, as far as it has said.
+    /// A node's latest known generation and incarnation.
     pub(super) fn life(&self, node: NodeId) -> Life {
         let newest = self.newest(node, Topic::Incarnation);
         let incarnation = if let Some(Fact::Incarnation(number)) = newest { *number } else { 0 };
@@ -90,7 +92,7 @@ impl Facts {
         self.newest(node, Topic::Left).is_some()
     }
 
-    /// This node says something of itself; nothing happens where it has said so already.
+    /// Publishes a fact about this node, unless it is unchanged.
     pub(super) fn say(&mut self, me: NodeId, generation: u32, fact: Fact) {
         let topic = Topic::of(&fact);
         if self.newest(me, topic) == Some(&fact) {
@@ -104,7 +106,8 @@ impl Facts {
         self.move_sum(me, before);
     }
 
-    /// A node said who it is. That is older than everything that it says by gossip.
+    /// Records the addresses from a node's hello at version 0, so that any gossiped fact overrides
+    /// them.
     pub(super) fn meet(&mut self, hello: &Hello) -> Learned {
         let fact = Fact::Addresses {
             cluster_addr: hello.cluster_addr.clone(),
@@ -117,7 +120,7 @@ impl Facts {
         self.learn(News { node, generation, after: 0, upto: 0, facts: vec![(0, fact)] })
     }
 
-    /// Takes in what another node passes on.
+    /// Merges facts received from another node.
     pub(super) fn learn(&mut self, news: News) -> Learned {
         let News { node, generation, after, upto, facts } = news;
         let before = self.age(node);
@@ -155,18 +158,19 @@ impl Facts {
         learned
     }
 
-    /// Equal in all nodes that know the same.
+    /// A checksum that is equal on all nodes with the same state.
     pub(super) fn sum(&self) -> u64 {
         self.sum
     }
 
-    /// How much is known of each node.
+    /// The known generation and version of each node.
     pub(super) fn known(&self) -> Vec<Known> {
         let known = |(&node, said): (&NodeId, &Said)| said.known(node);
         self.members.iter().map(known).collect()
     }
 
-    /// What a node lacks that knows so much, and where this one is behind it.
+    /// Given a peer's versions, returns the facts that it lacks and the nodes for which this node
+    /// is behind.
     pub(super) fn compare(&self, theirs: &[Known]) -> (Vec<News>, Vec<Known>) {
         let by_node: BTreeMap<NodeId, Known> =
             theirs.iter().map(|known| (known.node, *known)).collect();
@@ -182,7 +186,7 @@ impl Facts {
         (self.news(lacks), behind.map(|(_, mine)| mine).collect())
     }
 
-    /// What a node lacks that knows so much, of those whom it names, as far as one message holds.
+    /// The facts newer than these versions, as far as they fit in one message.
     pub(super) fn news(&self, theirs: impl IntoIterator<Item = Known>) -> Vec<News> {
         let mut room = NEWS_BYTES_MAX;
         let mut all = Vec::new();
@@ -203,7 +207,7 @@ impl Facts {
         all
     }
 
-    /// Forgets everybody whom `keeps` does not name.
+    /// Forgets every node for which `keeps` is false.
     pub(super) fn retain(&mut self, keeps: impl Fn(NodeId) -> bool) {
         self.members.retain(|&node, _| keeps(node));
         let sums = self.members.iter().map(|(&node, said)| mix(node, said.known(node).age()));
@@ -214,7 +218,7 @@ impl Facts {
         self.members.get(&node)?.facts.get(&topic).map(|(_, fact)| fact)
     }
 
-    /// Generation and version up to which a node is known; zeros where it is not.
+    /// The known generation and version of a node; zeros if it is unknown.
     fn age(&self, node: NodeId) -> (u32, u64) {
         self.members.get(&node).map_or((0, 0), |said| said.known(node).age())
     }
@@ -234,7 +238,7 @@ impl Said {
         Known { node, generation: self.generation, version: self.version }
     }
 
-    /// What was said since, the oldest first, as far as there is room.
+    /// The facts newer than `known`, oldest first, as far as they fit in `room`.
     fn since(&self, known: Known, room: &mut usize) -> News {
         let after = if known.generation == self.generation { known.version } else { 0 };
         let is_first = known.generation != self.generation;
@@ -276,8 +280,8 @@ impl Topic {
     }
 }
 
-/// A number for what is known of one node, spread over 64 bits: the sum over all nodes must not
-/// stay the same when two of them change. Nothing is known at (0, 0), which adds nothing.
+/// Hashes one node's generation and version to 64 bits, so that changes at two nodes do not cancel
+/// out in the checksum. An unknown node, at (0, 0), contributes nothing.
 fn mix(node: NodeId, (generation, version): (u32, u64)) -> u64 {
     if (generation, version) == (0, 0) {
         return 0;
@@ -289,7 +293,7 @@ fn mix(node: NodeId, (generation, version): (u32, u64)) -> u64 {
     word ^ word >> 32
 }
 
-/// Bytes of a fact in a message, about.
+/// The approximate wire size of a fact.
 fn bytes_of(fact: &Fact) -> usize {
     match fact {
         Fact::Addresses { cluster_addr, client_addr } => 8 + cluster_addr.len() + client_addr.len(),
@@ -300,7 +304,7 @@ fn bytes_of(fact: &Fact) -> usize {
     }
 }
 
-/// Whether a fact can be true: it came from outside.
+/// Validates a fact received from the network.
 fn is_sound(fact: &Fact) -> bool {
     match fact {
         Fact::Addresses { cluster_addr, client_addr } => {
@@ -330,7 +334,7 @@ mod tests {
         Fact::Digest { partition: PartitionId(partition), clock }
     }
 
-    /// One exchange that `one` begins, as the messages have it. Returns the facts that went over.
+    /// Simulates one exchange started by `one`. Returns the number of facts transferred.
     fn exchange(one: &mut Facts, other: &mut Facts) -> usize {
         if one.sum() == other.sum() {
             return 0;
@@ -375,7 +379,7 @@ mod tests {
         assert_eq!(one.known().len(), 200);
     }
 
-    /// The invariant on which everything rests: who knows a version knows what was said up to it.
+    /// The central invariant: a node that knows a version has every fact up to it.
     #[test]
     fn whatever_is_lost_repeated_or_late_nobody_misses_a_fact_below_its_version() {
         let mut chance = 1_u64;
@@ -454,8 +458,8 @@ mod tests {
         assert_ne!(known.sum(), sum);
     }
 
-    /// A partition at rest says a new digest after every write: a year of that is more than 32 bits
-    /// count.
+    /// An idle partition publishes a new digest after every write, and a year of that overflows 32
+    /// bits.
     #[test]
     fn a_node_goes_on_speaking_after_four_billion_words() {
         let (mut one, mut other) = (Facts::default(), Facts::default());

@@ -1,4 +1,4 @@
-//! The handshake: what a node says first, whom it talks to, and what it learns from a refusal.
+//! The peer handshake: this node's hello, the admission checks, and the handling of refusals.
 
 use super::message::{
     CODE_BAD_HELLO, CODE_IDENTITY_CLONED, CODE_IDENTITY_IN_USE, CODE_OTHER_CLUSTER,
@@ -10,16 +10,16 @@ use crate::time::Mono;
 
 /// Longest name, zone or address in a hello, in bytes.
 const TEXT_BYTES_MAX: usize = 255;
-/// Time for which others must say that this node runs twice before it believes them, in
-/// milliseconds: after a restart at another address the old link may not be gone yet.
+/// How long peers must keep reporting a clone before this node believes them, in milliseconds.
+/// After a restart at a new address, the old link may still be open for a while.
 const CLONED_MS: u64 = 3_000;
-/// Time after which such a word is forgotten, in milliseconds.
+/// Time after which such a report is forgotten, in milliseconds.
 const CLONED_FORGET_MS: u64 = 60_000;
-/// Different refusals that are told to people.
+/// Maximum number of distinct refusals to log.
 const WARNINGS_MAX: usize = 100;
 
 impl Cluster {
-    /// What this node says first on every link, now.
+    /// The current hello, which this node sends first on every link.
     pub fn hello(&self) -> Hello {
         let link = self.chain.durable(&self.journal);
         Hello {
@@ -38,14 +38,14 @@ impl Cluster {
         }
     }
 
-    /// Whether this node may say its hello: the epoch in it is durable. Others take the latest life
-    /// of a node for the true one, so a start after it would pass for one that has lost its memory.
+    /// Whether this node may send its hello, which requires its epoch to be durable. Peers trust a
+    /// node's latest epoch, so a restart that had forgotten it would look like a rollback.
     pub fn may_greet(&self) -> bool {
         self.generation_seq.is_some_and(|seq| self.journal.is_durable(seq))
     }
 
-    /// Whether this node talks to the one that said `hello`. On refusal the link is closed after
-    /// the other side was told why.
+    /// Checks whether to accept the node that sent `hello`. On refusal, the peer is told why and
+    /// the link is closed.
     pub fn admit(&self, hello: &Hello) -> Result<(), Refusal> {
         check(hello)?;
         if !self.may_greet() {
@@ -82,18 +82,18 @@ impl Cluster {
     }
 
     fn meets_itself(&self, hello: &Hello) -> Refusal {
-        // It may have begun another epoch since it said that.
+        // This node may have switched epochs since it sent that hello.
         let is_own = (self.started_as..=self.generation).contains(&hello.generation);
         if is_own && hello.cluster_addr == self.settings.cluster_addr {
             let text = format!("{} is this node itself", hello.cluster_addr);
             return Refusal::new(CODE_SEED_IS_SELF, text);
         }
         let mine = self.hello();
-        // It is told so by who is about to stop, and must not stop too.
+        // If this process is the one that must stop, its refusal must not stop the other too.
         if was_first(hello, &mine) { in_use(&mine) } else { cloned(&mine, hello) }
     }
 
-    /// This node refused another one.
+    /// Handles this node's refusal of another.
     pub(super) fn on_not_admitted(
         &mut self,
         hello: &Hello,
@@ -106,7 +106,7 @@ impl Cluster {
         }
         if hello.node != self.me {
             if refusal.code == CODE_IDENTITY_IN_USE {
-                // Who was there first lives, so whoever has its link is a copy.
+                // The original process is alive, so the current link belongs to a clone.
                 out.reset.push(hello.node);
             }
             self.warn_once(&refusal, out);
@@ -115,15 +115,14 @@ impl Cluster {
         if refusal.code == CODE_SEED_IS_SELF {
             self.on_own_addr(dialed);
         } else if was_first(hello, &self.hello()) && self.refused.is_none() {
-            // Whoever started later stops; the one that was there first goes on.
+            // The process that started later stops; the original continues.
             self.refuse(cloned(&self.hello(), hello));
         } else {
             self.warn_once(&refusal, out);
         }
     }
 
-    /// Another node refused this one, or this one itself did: who dials itself hears its own
-    /// refusal as the dialler.
+    /// Handles a refusal of this node. A node that dials itself receives its own refusal here.
     pub(super) fn on_refused(
         &mut self,
         dialed: Option<String>,
@@ -142,7 +141,7 @@ impl Cluster {
             self.warn_once(&refusal, out);
             return;
         }
-        // Dials go on, so the word comes again while it holds.
+        // Redials repeat the report for as long as it is true.
         self.amnesia.dispute(now.plus_ms(CLONED_MS));
         let first = self.cloned_since.filter(|&since| now.ms_since(since) < CLONED_FORGET_MS);
         let first: Mono = *self.cloned_since.insert(first.unwrap_or(now));
@@ -151,7 +150,7 @@ impl Cluster {
         }
     }
 
-    /// This node answered at an address that it dialled.
+    /// Records that a dialled address is this node's own.
     fn on_own_addr(&mut self, dialed: Option<String>) {
         if let Some(addr) = dialed {
             self.unborn.on_answer(addr, self.me);
@@ -159,7 +158,7 @@ impl Cluster {
         }
     }
 
-    /// A refusal comes again with every dial; people need it once.
+    /// Logs a refusal only once, although every redial repeats it.
     pub(super) fn warn_once(&mut self, refusal: &Refusal, out: &mut Output) {
         let text = refusal.to_string();
         if self.warned.len() < WARNINGS_MAX && self.warned.insert(text.clone()) {
@@ -167,13 +166,13 @@ impl Cluster {
         }
     }
 
-    /// The name of this node: that of the layout, which others show, else its own.
+    /// This node's name: the one in the layout, which peers display, or else the configured one.
     pub(super) fn name(&self) -> &str {
         let role = self.chain.newest().and_then(|link| link.layout.roles.get(&self.me));
         role.map_or(&self.settings.name, |role| &role.name)
     }
 
-    /// This node cannot go on.
+    /// Records a fatal refusal, which stops this node.
     pub(super) fn refuse(&mut self, refusal: Refusal) {
         self.refused = Some(refusal);
         self.changed = true;
@@ -209,8 +208,8 @@ fn check(hello: &Hello) -> Result<(), Refusal> {
     Err(Refusal::new(CODE_BAD_HELLO, text))
 }
 
-/// Which of two processes of one identity goes on. Of two that started in the same second neither
-/// has a better claim.
+/// Whether `one` has priority over `other`, a process with the same identity. The earlier start
+/// wins; within the same second the address breaks the tie arbitrarily.
 fn was_first(one: &Hello, other: &Hello) -> bool {
     (one.generation, &one.cluster_addr) < (other.generation, &other.cluster_addr)
 }

@@ -1,4 +1,4 @@
-//! Who a node is: its settings, the id made of its key, and the epoch of this start.
+//! Node identity: the node's settings, the id derived from its key, and the epoch of this start.
 
 use sha2::{Digest, Sha256};
 
@@ -9,12 +9,12 @@ use crate::causality::NodeId;
 /// Milliseconds of Unix time at which epochs begin to count: 2020-01-01T00:00:00Z.
 const EPOCH_ZERO_UNIX_MS: u64 = 1_577_836_800_000;
 
-/// What the shell tells the control plane at the start of the process.
+/// The settings that the shell passes to the control plane at startup.
 #[derive(Clone, Debug)]
 pub struct Settings {
     /// Ed25519 public key of the identity file; its digest is the node id.
     pub public_key: [u8; 32],
-    /// Name shown to people; unique in the cluster.
+    /// The display name; unique in the cluster.
     pub name: String,
     /// Failure domain.
     pub zone: String,
@@ -22,17 +22,18 @@ pub struct Settings {
     pub cluster_addr: String,
     /// Where clients reach this node, HOST:PORT.
     pub client_addr: String,
-    /// Cluster addresses of other nodes, as the operator wrote them. None: a cluster of one.
+    /// Cluster addresses of other nodes, as the operator wrote them. Empty for a single-node
+    /// cluster.
     pub seeds: Vec<String>,
-    /// Partitions that a cluster born here has.
+    /// Number of partitions for a cluster that this node bootstraps.
     pub partitions: u16,
-    /// Replicas that a cluster born here has.
+    /// The replication factor for a cluster that this node bootstraps.
     pub replicas: u8,
-    /// Number of its shards.
+    /// Number of shards on this node.
     pub shards: u16,
     /// Time between two rounds of gossip, in milliseconds.
     pub gossip_ms: u64,
-    /// Entropy of the operating system: cluster ids and back-off are drawn from it.
+    /// A random seed from the operating system, used for cluster ids and backoff jitter.
     pub seed: u64,
 }
 
@@ -63,8 +64,8 @@ pub fn node_id(public_key: &[u8; 32]) -> NodeId {
     NodeId(digest[..16].try_into().expect("a SHA-256 digest has 32 bytes"))
 }
 
-/// The actor epoch of a start: above the last one that the disk remembers, and at least the seconds
-/// since 2020, so that a disk restored from an old copy does not repeat one.
+/// The actor epoch for a new start. It exceeds the last epoch on disk and is at least the number of
+/// seconds since 2020, so that a disk restored from a backup does not reuse an epoch.
 pub(super) fn next_epoch(last: Option<u32>, unix_ms: u64) -> u32 {
     let seconds = unix_ms.saturating_sub(EPOCH_ZERO_UNIX_MS) / 1_000;
     let by_clock = u32::try_from(seconds).unwrap_or(u32::MAX).max(1);

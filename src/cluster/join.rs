@@ -1,8 +1,8 @@
-//! How members take in a newcomer: the first one that it meets stages it, and commits all that are
-//! staged two seconds after the last one came, as the next link of the chain.
+//! Joining a running cluster. The member that a new node contacts stages it, and commits all staged
+//! nodes as the next layout two seconds after the last one arrived.
 //!
-//! A newcomer owns no partitions: the table stays as it is. It is asked for its request again and
-//! again, so who gave up meanwhile is not taken in.
+//! A new node owns no partitions; the partition table is unchanged. It must keep repeating its
+//! request, so a node that has given up is not added.
 
 use std::collections::BTreeMap;
 
@@ -12,14 +12,14 @@ use crate::causality::NodeId;
 use crate::limits;
 use crate::time::Mono;
 
-/// Time without another newcomer after which those that wait are committed, in milliseconds.
+/// Quiet period after the last new node before the staged ones are committed, in milliseconds.
 const CALM_MS: u64 = 2_000;
-/// Longest time that a newcomer waits for others, in milliseconds.
+/// Maximum time that a staged node waits for further joiners, in milliseconds.
 const WAIT_MS_MAX: u64 = 10_000;
-/// Time after its last request at which a newcomer is forgotten, in milliseconds.
+/// Time after its last request at which a staged node is dropped, in milliseconds.
 const FORGET_MS: u64 = 5_000;
 
-/// Who wants to be taken in.
+/// The nodes staged to join.
 #[derive(Debug, Default)]
 pub(super) struct Newcomers {
     staged: BTreeMap<NodeId, Newcomer>,
@@ -33,14 +33,15 @@ struct Newcomer {
 }
 
 impl Newcomers {
-    /// When those that wait are to be committed.
+    /// When to commit the staged nodes.
     fn due(&self) -> Option<Mono> {
         let first = self.staged.values().map(|newcomer| newcomer.since).min()?;
         let last = self.staged.values().map(|newcomer| newcomer.since).max()?;
         Some(last.plus_ms(CALM_MS).min(first.plus_ms(WAIT_MS_MAX)))
     }
 
-    /// `next_attempt`: when this node may propose; `None` = not before something else happens.
+    /// The next timer. `next_attempt` is when this node may propose, or `None` if it must wait for
+    /// another event.
     pub(super) fn deadline(&self, next_attempt: Option<Mono>) -> Option<Mono> {
         if self.staged.is_empty() {
             return None;
@@ -70,7 +71,7 @@ impl Cluster {
         Self::tell_at_once(from, Message::JoinPending { text }, out);
     }
 
-    /// Commits who has waited long enough.
+    /// Proposes the staged nodes once they have waited long enough.
     pub(super) fn newcomers_on_time(&mut self, out: &mut Output) {
         if self.newcomers.staged.is_empty() {
             return;
@@ -88,7 +89,7 @@ impl Cluster {
         self.propose_change(next, out);
     }
 
-    /// After a change: who is in it no longer waits, and who clashes with it never will be.
+    /// After a layout change, unstages the nodes that joined and refuses those that now conflict.
     pub(super) fn settle_newcomers(&mut self, out: &mut Output) {
         let Some(link) = self.chain.newest() else { return };
         let layout = std::sync::Arc::clone(&link.layout);
@@ -103,7 +104,7 @@ impl Cluster {
         }
     }
 
-    /// Why a node cannot become a member like this.
+    /// The reason why a node cannot join with this id and role, if any.
     fn objection(&self, layout: &Layout, id: NodeId, role: &Role) -> Option<Refusal> {
         let staged = self.newcomers.staged.iter().map(|(&id, newcomer)| (id, &newcomer.role));
         let mut others = layout
@@ -138,7 +139,7 @@ impl Cluster {
         })
     }
 
-    /// What a newcomer waits for.
+    /// The status message for a joining node.
     fn join_text(&self) -> String {
         let layout = &self.chain.newest().expect("only members stage newcomers").layout;
         let needed = layout.voters.len() / 2 + 1;

@@ -1,8 +1,8 @@
-//! The layout: one link of the chain that says who is a member and who owns which partition.
+//! The layout: one version of the cluster's membership and partition table.
 //!
-//! A layout travels and is hashed in a compact form, where a row is a list of indices into the
-//! sorted roles: with 1,024 partitions and three replicas 4 KiB instead of 50. What arrives is
-//! checked while it is decoded, so every [`Layout`] that exists keeps the invariants of its fields.
+//! Layouts are sent and hashed in a compact form, in which a replica set is a list of indexes into
+//! the sorted roles. With 1,024 partitions and three replicas that takes 4 KiB instead of 50.
+//! Decoding validates the input, so every [`Layout`] satisfies the invariants of its fields.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -22,67 +22,68 @@ use crate::encoding::Hex;
 use crate::hash::{CURSOR_MARKS, PartitionId};
 use crate::limits;
 
-/// The capacity of a member unless it asks for another one.
+/// The default capacity of a member.
 pub const CAPACITY_DEFAULT: u32 = 100;
 
-/// A cluster for ever, drawn at random at its birth.
+/// A cluster's permanent id, chosen at random at bootstrap.
 #[derive(
     Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize,
 )]
 pub struct ClusterId(pub [u8; 16]);
 
 impl ClusterId {
-    /// What its cursors carry, so that most of those of another cluster are told apart; never 0.
+    /// The cluster tag in scan cursors, which detects most cursors from other clusters. Never 0.
     pub fn cursor_mark(self) -> u64 {
         let [first, ..] = crate::hash::digest(&self.0);
         (u64::from(first) % CURSOR_MARKS).max(1)
     }
 }
 
-/// The nodes that own a partition, in order of preference. They lie in the table itself: it is
-/// looked up for every request, mostly where it was not of late.
+/// The replica set of a partition in preference order. It is stored inline in the table, because
+/// every request looks one up and usually misses the CPU cache.
 pub type Owners = SmallVec<[NodeId; 3]>;
 
-/// SHA-256 of a layout: what the next link of the chain names as its previous one.
+/// The SHA-256 of a layout, which the next layout names as its predecessor.
 pub type LayoutHash = [u8; 32];
 
-/// What a member is.
+/// A member's entry in the layout.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Role {
-    /// Shown to people; unique in the layout.
+    /// The display name; unique in the layout.
     pub name: String,
     /// Ed25519 public key; its digest is the [`NodeId`].
     pub public_key: [u8; 32],
     /// Failure domain; members of one zone are expected to fail together.
     pub zone: String,
-    /// Share of the data relative to the others; 0 = coordinates, owns nothing.
+    /// The member's relative share of the data. With 0, it only coordinates requests.
     pub capacity: u32,
-    /// Where other nodes reach it, HOST:PORT.
+    /// The address for other nodes, HOST:PORT.
     pub cluster_addr: String,
-    /// Where clients reach it, HOST:PORT.
+    /// The address for clients, HOST:PORT.
     pub client_addr: String,
 }
 
-/// One link of the chain. Two different layouts with one epoch cannot both be decided.
+/// One version of the cluster's membership and partition table. Two different layouts with the same
+/// epoch cannot both be decided.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Layout {
-    /// 1 at birth, then +1 per change.
+    /// The layout version: 1 at bootstrap, and one more for each change.
     pub epoch: u64,
-    /// SHA-256 of the previous link; zeros at birth.
+    /// The SHA-256 of the previous layout; zeros at bootstrap.
     pub previous: LayoutHash,
-    /// Which cluster.
+    /// The cluster's id.
     pub cluster: ClusterId,
     /// Formats and features that every member can read.
     pub feature_level: u32,
-    /// Number of partitions, a power of two, fixed at birth.
+    /// Number of partitions: a power of two, fixed at bootstrap.
     pub partitions: u16,
-    /// Copies of each key; a row is min(replicas, owners) long.
+    /// The replication factor. A replica set has min(replicas, owners) nodes.
     pub replicas: u8,
     /// Every member.
     pub roles: BTreeMap<NodeId, Role>,
-    /// Acceptors of the next link, at most 7.
+    /// The Paxos acceptors for the next layout, at most 7.
     pub voters: Vec<NodeId>,
-    /// For each partition its row, in order of preference.
+    /// The replica set of each partition, in preference order.
     pub table: Vec<Owners>,
     /// The buckets, with their policies.
     pub buckets: Buckets,
@@ -142,8 +143,8 @@ impl Layout {
         Self { voters: voters(self.cluster, &roles), roles, ..self.successor() }
     }
 
-    /// The buckets after these changes; `None` = nothing is left to be done. What cannot be is
-    /// passed over.
+    /// The buckets after applying these changes; `None` if nothing changes. Invalid changes are
+    /// skipped.
     pub(super) fn changed_buckets<'a>(
         &self,
         changes: impl Iterator<Item = &'a BucketChange>,
@@ -155,7 +156,7 @@ impl Layout {
         (changed > 0).then_some(buckets)
     }
 
-    /// The layout that follows this one when its buckets are these.
+    /// The next layout, with these buckets.
     pub(super) fn with_buckets(&self, buckets: Buckets) -> Self {
         Self { buckets, ..self.successor() }
     }
@@ -169,7 +170,7 @@ impl Layout {
         Sha256::digest(bytes).into()
     }
 
-    /// The nodes that own a partition, in order of preference.
+    /// The replica set (preference list) of a partition.
     ///
     /// # Panics
     /// When the partition lies outside the ring of this layout.
@@ -177,15 +178,14 @@ impl Layout {
         self.table.get(usize::from(partition.0)).expect("a partition lies within its ring")
     }
 
-    /// What tells the ring of this layout from those of other clusters.
+    /// The identifier that binds session tokens to this cluster's ring.
     pub fn ring(&self) -> Ring {
         let [a, b, c, d, ..] = self.cluster.0;
         Ring { cluster: [a, b, c, d], partitions: self.partitions }
     }
 
-    /// The nodes that keep writes for members of the row of a partition, the first to be asked
-    /// first: those of zones where no member lies, then the others. Nodes of capacity 0 keep
-    /// nothing. O(nodes).
+    /// The fallback nodes that store hints for a partition, in preference order: first those in
+    /// zones without a replica, then the others. Nodes with capacity 0 are excluded. O(nodes).
     ///
     /// # Panics
     /// As [`Layout::row`].
@@ -197,7 +197,7 @@ impl Layout {
             let is_member = row.contains(node);
             role.capacity > 0 && !is_member
         });
-        // Rendezvous hashing: what is kept for one row is spread over all other nodes.
+        // Rendezvous hashing spreads the hints for one replica set over all other nodes.
         let rank = |node: &NodeId| -> [u8; 32] {
             Sha256::new()
                 .chain_update(partition.0.to_le_bytes())
@@ -334,7 +334,7 @@ impl TryFrom<LayoutForm> for Layout {
                 .map(|&place| order.get(usize::from(place)).copied())
                 .collect::<Option<_>>()
                 .ok_or("a row or the voters of a layout name nobody")?;
-            // Rows and voters are few: each is compared with those before it.
+            // Replica sets and voter lists are short, so a quadratic check is fine.
             if (1..ids.len()).any(|index| ids[..index].contains(&ids[index])) {
                 return Err("a row or the voters of a layout name one node twice");
             }

@@ -1,19 +1,20 @@
-//! Single-decree Paxos over layouts: one instance per epoch, pure, without messages or time.
+//! Single-decree Paxos over layouts, with one instance per epoch. Pure: no messages or timers.
 //!
-//! Epoch e + 1 is decided by a majority of the voters of epoch e. Epoch 1, the birth, is decided by
-//! *all* nodes that it lists: a value is chosen when every one of its members has accepted it in
-//! one ballot, and a proposer that learns of an accepted value takes over that value and its
-//! members.
+//! Epoch e + 1 is decided by a majority of the voters of epoch e. Epoch 1, the bootstrap, is
+//! decided by *all* the nodes that it lists. A value is chosen when every one of its members has
+//! accepted it in one ballot, and a proposer that learns of an accepted value adopts that value and
+//! its members.
 //!
-//! Why no node is born twice: let v be chosen in ballot b by its members M. Every later proposal w
-//! whose members meet M in x has the promise of x, so it heard of an accepted value of ballot >= b.
-//! It may go on only when the value of the highest ballot that it heard of has exactly the members
-//! that it asked. By induction on ballots everything x accepts from b on is v, and so is the value
-//! of the highest ballot among members that meet M. So w = v.
+//! Why no node bootstraps twice: let v be chosen in ballot b by its members M. Every later proposal
+//! w whose members intersect M in x has the promise of x, so it has seen an accepted value with a
+//! ballot of at least b. It may proceed only if the value with the highest ballot that it has seen
+//! has exactly the members that it asked. By induction on ballots, everything that x accepts from b
+//! on is v, and so is the value with the highest ballot among members that intersect M. So w = v.
 //!
-//! Invariants: a ballot belongs to one proposer in one of its lives and to one value; what an
-//! acceptor answers leaves its node only when the state behind it is durable.
-//! Source: Lamport, "Paxos Made Simple", 2001; the rule of births is ours.
+//! Invariants: a ballot belongs to one generation of one proposer and to one value. An acceptor's
+//! response is sent only once the state behind it is durable.
+//!
+//! Source: Lamport, "Paxos Made Simple", 2001; the bootstrap rule is ours.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -23,7 +24,7 @@ use super::journal::AcceptorRecord;
 use super::message::Ballot;
 use crate::causality::NodeId;
 
-/// What an acceptor accepted last, and in which ballot.
+/// An acceptor's last accepted ballot and value.
 pub(super) type Vote = Option<(Ballot, Arc<Layout>)>;
 
 impl AcceptorRecord {
@@ -32,7 +33,7 @@ impl AcceptorRecord {
         Self { instance, ..Self::default() }
     }
 
-    /// Promises to follow no ballot below `ballot`, unless it follows a higher one already (`Err`).
+    /// Promises to reject ballots below `ballot`. Fails with the promised ballot if that is higher.
     pub(super) fn prepare(&mut self, ballot: Ballot) -> Result<Vote, Ballot> {
         if ballot < self.promised {
             return Err(self.promised);
@@ -41,14 +42,14 @@ impl AcceptorRecord {
         Ok(self.accepted.clone())
     }
 
-    /// Takes over what others promised and accepted, after its own promises were forgotten.
+    /// Restores lost acceptor state from the other acceptors' promises and votes.
     pub(super) fn recall(&mut self, ballot: Ballot, vote: Vote) {
         self.promised = self.promised.max(ballot);
         let own = self.accepted.take();
         self.accepted = own.into_iter().chain(vote).max_by_key(|(ballot, _)| *ballot);
     }
 
-    /// Accepts the value of `ballot`, unless it follows a higher one (`Err`).
+    /// Accepts the value of `ballot`. Fails with the promised ballot if that is higher.
     pub(super) fn accept(&mut self, ballot: Ballot, layout: Arc<Layout>) -> Result<(), Ballot> {
         assert_eq!(layout.epoch, self.instance, "a value belongs to the instance of its epoch");
         if ballot < self.promised {
@@ -65,12 +66,12 @@ impl AcceptorRecord {
 pub(super) struct Proposal {
     pub(super) instance: u64,
     pub(super) ballot: Ballot,
-    /// Whose votes count.
+    /// The nodes whose votes count.
     pub(super) acceptors: BTreeSet<NodeId>,
     needed: usize,
-    /// What it proposes when no acceptor has accepted anything; `None` = then it gives up.
+    /// The value to propose if no acceptor has accepted one; with `None`, the proposer gives up.
     own: Option<Arc<Layout>>,
-    /// Whether it only asks what was promised and accepted.
+    /// Whether the ballot only runs phase 1, to recover lost acceptor state.
     is_recall: bool,
     stage: Stage,
 }
@@ -82,26 +83,26 @@ enum Stage {
     Over,
 }
 
-/// What a vote changed.
+/// The effect of one vote on a proposal.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Progress {
-    /// Nothing yet.
+    /// More votes are needed.
     Waiting,
-    /// Ask the acceptors to accept the value that the promises leave.
+    /// Phase 1 is complete; ask the acceptors to accept the selected value.
     Propose,
-    /// It is decided.
+    /// The value is chosen.
     Chosen(Arc<Layout>),
-    /// A birth of these members may have happened: take that one over, in a higher ballot.
+    /// A bootstrap of these members may have been decided; complete it in a higher ballot.
     Elsewhere(BTreeSet<NodeId>),
     /// There is nothing to propose.
     Nothing,
-    /// Those who were asked follow no ballot below this any more, and this is the last one that
-    /// any of them accepted.
+    /// Recovery is complete: the acceptors promised this ballot, and this is the highest vote among
+    /// them.
     Recalled(Ballot, Vote),
 }
 
 impl Proposal {
-    /// The ballot of a birth of `members`, or the completion of one (`own` = `None`).
+    /// A ballot that bootstraps `members`, or completes their bootstrap if `own` is `None`.
     pub(super) fn birth(
         ballot: Ballot,
         members: BTreeSet<NodeId>,
@@ -118,12 +119,12 @@ impl Proposal {
         Self::new(current.epoch + 1, ballot, voters, needed, Some(own))
     }
 
-    /// The ballot by which `me`, who has forgotten its promises, learns what follows from them.
+    /// A ballot with which `me` recovers the acceptor state that it lost.
     ///
-    /// Why it may vote then: let it have voted for v in ballot b, and forgotten that. Every
-    /// majority that it was part of holds one of those who answer here. That one accepted v before
-    /// it answered, and then v is told; or it never will, for it promised to follow this ballot,
-    /// and b is not chosen with that majority.
+    /// Why it may vote afterwards: suppose that it voted for v in ballot b and forgot. Every
+    /// majority that included it also includes an acceptor that answers here. That acceptor either
+    /// accepted v before answering, and so reports v, or never will, because it promised this
+    /// ballot. In that case b is not chosen by that majority.
     pub(super) fn recall(ballot: Ballot, current: &Layout, me: NodeId) -> Self {
         let voters = current.voters.iter().copied().filter(|&node| node != me).collect();
         let needed = Self::needed_to_recall(current.voters.len());
@@ -131,7 +132,7 @@ impl Proposal {
         Self { is_recall: true, ..proposal }
     }
 
-    /// How many other voters meet every majority of so many.
+    /// How many other voters are needed to intersect every majority of `voters`.
     pub(super) fn needed_to_recall(voters: usize) -> usize {
         voters - voters / 2
     }
@@ -148,8 +149,7 @@ impl Proposal {
         Self { instance, ballot, acceptors, needed, own, is_recall: false, stage }
     }
 
-    /// The acceptors that have not answered the question of now, and the value where the question
-    /// is whether they accept it.
+    /// The acceptors that have not answered in the current phase, and the value if that is phase 2.
     pub(super) fn unanswered(&self) -> (Vec<NodeId>, Option<&Arc<Layout>>) {
         let without = |answered: &dyn Fn(&NodeId) -> bool| {
             self.acceptors.iter().filter(|node| !answered(node)).copied().collect()
@@ -163,7 +163,7 @@ impl Proposal {
         }
     }
 
-    /// Whether this is the ballot that an answer belongs to, and the answer counts.
+    /// Whether a response belongs to this ballot and comes from one of its acceptors.
     fn counts(&self, from: NodeId, instance: u64, ballot: Ballot) -> bool {
         instance == self.instance && ballot == self.ballot && self.acceptors.contains(&from)
     }

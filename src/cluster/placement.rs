@@ -1,14 +1,15 @@
-//! Placement: which nodes own which partition. A pure function of the table before and the roles.
+//! Replica placement: assigns partitions to nodes, as a pure function of the previous table and the
+//! roles.
 //!
-//! Each node has a quota of replicas proportional to its capacity, no zone holds more copies of one
-//! partition than it must, and replicas go where augmenting paths of a flow lead, the shortest
-//! first, so that few replicas move. Everything is sorted and ties fall by SHA-256, so every node
-//! computes the same table. All arithmetic is in integers.
+//! Each node gets a quota of replicas proportional to its capacity, and no zone holds more copies
+//! of a partition than necessary. Replicas are assigned along the shortest augmenting paths of a
+//! flow network, so that few of them move. Everything is sorted and ties are broken by SHA-256, so
+//! every node computes the same table. All arithmetic is in integers.
 //!
-//! Invariants of the result: each row holds min(replicas, owners) distinct owners; no zone has more
-//! than the ceiling of [`zone_ceiling`] in a row; each node holds exactly its quota; each node is
-//! first in floor or ceiling of its share of the rows. Source: ours, after the layout optimiser of
-//! Garage (minimum-cost flow) and strategy 3 of the Dynamo paper.
+//! Invariants of the result: each replica set has min(replicas, owners) distinct nodes; no zone has
+//! more than [`zone_ceiling`] nodes in a replica set; each node holds exactly its quota; each node
+//! is first in the floor or ceiling of its share of the replica sets. Source: ours, after the
+//! layout optimiser of Garage (minimum-cost flow) and strategy 3 of the Dynamo paper.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -18,12 +19,12 @@ use super::Role;
 use super::layout::Owners;
 use crate::causality::NodeId;
 
-/// The table that follows `previous` (empty at birth) for these roles.
+/// Computes the partition table that follows `previous` (empty at bootstrap) for these roles.
 ///
-/// O(partitions * owners) when little changes; the nodes of capacity 0 own nothing.
+/// O(partitions * owners) when little changes. Nodes with capacity 0 own nothing.
 ///
 /// # Panics
-/// When `previous` is not empty and has another number of rows than `partitions`.
+/// When `previous` is not empty and its length differs from `partitions`.
 pub fn next(
     previous: &[Owners],
     roles: &BTreeMap<NodeId, Role>,
@@ -56,8 +57,8 @@ struct Owner {
     capacity: u64,
 }
 
-/// The most replicas of one partition that a zone must take so that `row` fit in: the least number
-/// for which the zones, each giving no more than it has nodes, hold a row.
+/// The smallest per-zone limit on replicas of one partition that still lets the zones, given their
+/// node counts, hold `row` replicas.
 fn zone_ceiling(zone_sizes: &[usize], row: usize) -> usize {
     (1..=row)
         .find(|&ceiling| zone_sizes.iter().map(|&size| size.min(ceiling)).sum::<usize>() >= row)
@@ -106,7 +107,7 @@ fn share(total: u64, weights: &[u64], ceilings: &[u64]) -> Vec<u64> {
     shares
 }
 
-/// The flow network: partitions, the zones of each partition, and owners, all by index.
+/// The flow network of partitions, each partition's zones, and nodes, all by index.
 struct Flow {
     row: usize,
     ceiling: usize,
@@ -118,7 +119,7 @@ struct Flow {
     rows: Vec<Vec<usize>>,
     /// Replicas by partition and zone.
     in_zone: Vec<Vec<usize>>,
-    /// First 8 bytes of SHA-256(partition, node): the order in which nodes and partitions meet.
+    /// The first 8 bytes of SHA-256(partition, node), which break ties between assignments.
     node_order: Vec<Vec<u64>>,
     zone_order: Vec<Vec<usize>>,
     ids: BTreeMap<NodeId, usize>,
@@ -194,7 +195,7 @@ impl Flow {
         self.in_zone[partition][self.zone_of[node]] -= 1;
     }
 
-    /// Begins with the replicas of the table before, as far as nodes and zones still allow them.
+    /// Starts from the previous table's replicas, as far as nodes and zones still allow them.
     fn keep(&mut self, previous: &[Owners]) {
         for (partition, row) in previous.iter().enumerate() {
             for id in row {
@@ -207,7 +208,7 @@ impl Flow {
         }
     }
 
-    /// Takes from each node what it holds above its quota, spread over the ring by hash.
+    /// Removes each node's replicas above its quota, spread over the ring by hash.
     fn shed(&mut self) {
         for node in 0..self.load.len() {
             let mut held: Vec<usize> = self.owned[node].iter().copied().collect();
@@ -227,8 +228,9 @@ impl Flow {
         }
     }
 
-    /// Gives `partition` one more replica along the shortest augmenting path: breadth first, from
-    /// the partition over its zones to nodes, and from a full node back over what it would give up.
+    /// Gives `partition` one more replica along the shortest augmenting path. The search is breadth
+    /// first, from the partition through its zones to nodes, and from a full node back through the
+    /// partitions that it could give up.
     fn augment(&mut self, partition: usize) -> bool {
         let start = Vertex::Partition(partition);
         let mut parents: BTreeMap<Vertex, Option<Vertex>> = BTreeMap::from([(start, None)]);
@@ -326,8 +328,8 @@ fn quotas(
     quota
 }
 
-/// Puts each row in order of preference: who stays keeps its place, who comes takes the place of
-/// who left, and then the first places are evened out.
+/// Orders each replica set by preference. Remaining nodes keep their positions, new nodes take the
+/// vacated ones, and then the first positions are balanced.
 fn rank(previous: &[Owners], owners: &[Owner], rows: Vec<Vec<usize>>) -> Vec<Owners> {
     let ids = |row: &[usize]| row.iter().map(|&node| owners[node].id).collect::<Owners>();
     let index: BTreeMap<NodeId, usize> =
@@ -356,9 +358,9 @@ fn inherit(before: &[NodeId], row: &[usize], index: &BTreeMap<NodeId, usize>) ->
     ranked
 }
 
-/// Changes as few first places as needed so that each node leads floor or ceiling of its part of
-/// the rows (its replicas divided by the row length): an integral flow of that kind exists because
-/// the fractional one, where every member leads 1/row of each of its partitions, does.
+/// Changes as few first positions as needed so that each node is first in the floor or ceiling of
+/// its share (its replicas divided by the replica set size). Such an integral flow exists because a
+/// fractional one does, in which the replicas share each first position equally.
 fn even_leaders(rows: &mut [Vec<usize>], nodes: usize) {
     let Some(row) = rows.first().map(Vec::len).filter(|&row| row > 0) else { return };
     let mut load = vec![0_usize; nodes];
@@ -389,8 +391,8 @@ fn even_leaders(rows: &mut [Vec<usize>], nodes: usize) {
     }
 }
 
-/// A shortest chain of changes of first places that takes one from `start` (`giving`) or brings it
-/// one, and ends at a node for which `ends` holds. Each step is (partition, its new first).
+/// A shortest chain of swaps that moves a first position away from `start` (if `giving`) or to it,
+/// and ends at a node for which `ends` holds. Each step is (partition, its new first node).
 fn leader_path(
     rows: &[Vec<usize>],
     held: &[Vec<usize>],

@@ -1,57 +1,58 @@
-//! Asking others about a member that this node cannot reach itself.
+//! Indirect probes: asks other members about a node that this node cannot reach.
 //!
-//! The heartbeats of the links tell a node within a second and a half whom it cannot reach. Before
-//! it accuses such a member it asks three others whether they hear it: then only the way between
-//! the two is broken. One member a second is asked about, those that are down every ten seconds, so
-//! the work does not grow with the trouble. In a cluster in which all reach all nothing is sent.
+//! Link heartbeats reveal an unreachable member within a second and a half. Before suspecting it,
+//! this node asks three others whether they hear it; if so, only the path between the two is
+//! broken. At most one member is probed per second, and members that are down every ten seconds, so
+//! the cost does not grow with the number of failures. A fully connected cluster sends no probes.
 //!
-//! A node whose questions remain without any answer, good or bad, is probably slow itself. It
-//! takes that into account: its *local health* stretches the time that it gives others.
-//! Source: SWIM (indirect probes) and Lifeguard (local health), as named in `suspicion`.
+//! A node whose probes get no response at all is probably slow itself. Its *local health* score
+//! then stretches the timeouts that it gives others.
+//!
+//! Source: SWIM (indirect probes) and Lifeguard (local health), cited in `suspicion`.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::causality::NodeId;
 use crate::time::Mono;
 
-/// Time between two questions about members, and for the answers to one, in milliseconds.
+/// The probe interval, which is also the base timeout of one probe, in milliseconds.
 pub(super) const PERIOD_MS: u64 = 1_000;
-/// Members that are asked about another one.
+/// Number of members asked in each probe.
 pub(super) const WITNESSES: usize = 3;
-/// Time after which a member is asked about once more, in milliseconds.
+/// Interval between probes of the same member, in milliseconds.
 const AGAIN_MS: u64 = 10_000;
-/// The worst local health: nine times the time.
+/// The worst local health score, at which timeouts are nine times as long.
 const STRAIN_MAX: u64 = 8;
 
-/// Whom this node is asking about, and how well it does itself.
+/// This node's probe schedule and local health.
 #[derive(Debug)]
 pub(super) struct Prober {
-    /// When the next question may be asked.
+    /// When the next probe may start.
     next: Mono,
     probe: Option<Probe>,
-    /// Members that cannot be reached, and when they are to be asked about.
+    /// Unreachable members, each with the time of its next probe.
     missing: BTreeMap<NodeId, Mono>,
-    /// 0 = healthy.
+    /// The local health score; 0 is healthy.
     strain: u64,
 }
 
-/// One question under way.
+/// A probe in progress.
 #[derive(Debug)]
 struct Probe {
     about: NodeId,
     seq: u64,
-    /// Who has not answered yet.
+    /// Witnesses that have not answered yet.
     silent: BTreeSet<NodeId>,
     is_heard: bool,
     ends: Mono,
 }
 
-/// What came of a question.
+/// The result of a probe.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Finding {
-    /// Somebody hears the member.
+    /// A witness hears the member.
     Heard(NodeId),
-    /// Nobody does.
+    /// No witness hears the member.
     Unheard(NodeId),
 }
 
@@ -60,8 +61,7 @@ impl Prober {
         Self { next: now, probe: None, missing: BTreeMap::new(), strain: 0 }
     }
 
-    /// These members cannot be reached now. Returns whom this node has just lost; they are asked
-    /// about in `delay_ms`.
+    /// Sets the unreachable members. Returns the new ones, which are probed after `delay_ms`.
     pub(super) fn on_missing(
         &mut self,
         missing: &BTreeSet<NodeId>,
@@ -76,7 +76,7 @@ impl Prober {
         lost
     }
 
-    /// The member that is to be asked about now.
+    /// The member that is due for a probe.
     pub(super) fn due(&self, now: Mono) -> Option<NodeId> {
         if self.probe.is_some() || now < self.next {
             return None;
@@ -85,12 +85,12 @@ impl Prober {
         first.filter(|(_, at)| **at <= now).map(|(&node, _)| node)
     }
 
-    /// Nobody can be asked about a member now.
+    /// Postpones a probe because no witness is available.
     pub(super) fn put_off(&mut self, node: NodeId, now: Mono) {
         self.missing.insert(node, now.plus_ms(PERIOD_MS));
     }
 
-    /// These witnesses are asked about a member.
+    /// Starts a probe of a member through these witnesses.
     pub(super) fn begin(&mut self, about: NodeId, seq: u64, witnesses: &[NodeId], now: Mono) {
         let ends = now.plus_ms(PERIOD_MS * (1 + self.strain));
         let silent = witnesses.iter().copied().collect();
@@ -99,14 +99,14 @@ impl Prober {
         self.missing.insert(about, now.plus_ms(AGAIN_MS));
     }
 
-    /// A witness says whether it hears the member.
+    /// Records whether a witness hears the member.
     pub(super) fn on_word(&mut self, from: NodeId, seq: u64, is_heard: bool) {
         if let Some(probe) = self.probe.as_mut().filter(|probe| probe.seq == seq) {
             probe.is_heard |= probe.silent.remove(&from) && is_heard;
         }
     }
 
-    /// What came of the question whose time is up.
+    /// The result of the current probe, once its period is over.
     pub(super) fn on_time(&mut self, now: Mono) -> Option<Finding> {
         let probe = self.probe.take_if(|probe| probe.ends <= now)?;
         if probe.silent.is_empty() {
@@ -115,19 +115,20 @@ impl Prober {
             self.on_strain();
         }
         if !self.missing.contains_key(&probe.about) {
-            // It can be reached again.
+            // The member is reachable again.
             return None;
         }
         let finding = if probe.is_heard { Finding::Heard } else { Finding::Unheard };
         Some(finding(probe.about))
     }
 
-    /// Something shows that this node itself is slow.
+    /// Worsens the local health score after a sign that this node is slow.
     pub(super) fn on_strain(&mut self) {
         self.strain = (self.strain + 1).min(STRAIN_MAX);
     }
 
-    /// This process stood still: what was not answered meanwhile says nothing.
+    /// Discards the current probe after this process was paused, since missing answers prove
+    /// nothing.
     pub(super) fn on_standstill(&mut self) {
         self.on_strain();
         if let Some(probe) = self.probe.take() {

@@ -1,21 +1,22 @@
-//! The cluster secret, and how two nodes prove to each other that they hold it.
+//! Peer authentication: a challenge-response exchange in which two nodes prove that they hold the
+//! cluster secret.
 //!
 //! ```text
 //! dialler  -> Challenge                nonce D
 //! answerer -> Challenge                nonce A
-//! dialler  -> Proof (opening)          who dials
-//! answerer -> Proof (answer)           who answers
-//! dialler  -> Proof (confirmation)     who dials
+//! dialler  -> Proof (opening)          the dialler's identity
+//! answerer -> Proof (answer)           the answerer's identity
+//! dialler  -> Proof (confirmation)     the dialler's identity
 //! ```
 //!
-//! A proof is HMAC-SHA256 under the secret of: which of the three it is, both nonces, and the node
-//! and cluster of the dialler and, but for the opening, of the answerer. So none can be used in the
-//! other direction, in another exchange, or for another node or cluster; and whoever holds no
-//! secret has seen one nonce when the door closes. Greetings follow, and must be of the nodes that
-//! were proven.
+//! A proof is an HMAC-SHA256, keyed with the secret, over the step, both nonces, the dialler's node
+//! and cluster and, except in the opening, the answerer's. So a proof cannot be replayed in the
+//! other direction, in another exchange, or for another node or cluster. A peer without the secret
+//! sees only one nonce before it is disconnected. The hellos follow, and must match the
+//! authenticated nodes.
 //!
-//! Source: three-pass mutual authentication with a keyed check value, ISO/IEC 9798-4; ours is that
-//! the dialler proves first, so that who only scans learns nothing.
+//! Source: three-pass mutual authentication with a keyed check value, ISO/IEC 9798-4. Here the
+//! dialler proves itself first, so that a port scanner learns nothing.
 
 use std::fmt;
 
@@ -29,10 +30,10 @@ use crate::hash::equal;
 
 /// Bytes of a secret, of a nonce, and of a proof.
 pub const SECRET_BYTES: usize = 32;
-/// What every proof begins with; another layout of what it covers would have another text.
+/// The domain separator of every proof. It must change if the covered fields do.
 const DOMAIN: &[u8] = b"peerage cluster secret, proof 1";
 
-/// What every node of a cluster knows and nobody else.
+/// The shared secret that only the nodes of a cluster know.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Secret([u8; SECRET_BYTES]);
 
@@ -40,60 +41,60 @@ pub struct Secret([u8; SECRET_BYTES]);
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Nonce(pub [u8; SECRET_BYTES]);
 
-/// Who a node says it is.
+/// The identity that a node claims.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Claim {
     /// The node.
     pub node: NodeId,
-    /// Its cluster; `None` = it is unborn.
+    /// The node's cluster; `None` if it has not joined one.
     pub cluster: Option<ClusterId>,
 }
 
-/// That a node holds the secret.
+/// Proof that a node holds the secret.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Proof {
-    /// Who it is.
+    /// The prover's identity.
     pub claim: Claim,
     /// HMAC-SHA256 under the secret.
     pub tag: [u8; SECRET_BYTES],
 }
 
-/// What is said before a greeting.
+/// An authentication message, sent before the hello.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Said {
-    /// Prove it to me with this nonce.
+    /// A nonce that the peer's proof must cover.
     Challenge(Nonce),
-    /// Here it is.
+    /// The response to a challenge.
     Proof(Proof),
 }
 
-/// Why the other side is not let in. It is told nothing of this.
+/// The reason why authentication failed. It is not revealed to the peer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 pub enum NotProven {
-    /// It sent back what it was sent.
+    /// The peer reflected this node's nonce.
     #[error("it returned the nonce that it was given")]
     Reflected,
-    /// Its proof is not one of this exchange under this secret.
+    /// The proof is not valid for this exchange and secret.
     #[error("its proof is not one under this secret")]
     WrongProof,
-    /// It said something else than what comes next.
+    /// The peer sent a message out of order.
     #[error("it spoke out of turn")]
     OutOfTurn,
-    /// It is not the node that it opened as.
+    /// The peer changed its identity after the opening.
     #[error("it changed its name between two proofs")]
     OtherNode,
 }
 
-/// What one side does next.
+/// The result of one step of the exchange.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Next {
-    /// What it says.
+    /// The message to send, if any.
     pub say: Option<Said>,
-    /// Who the other side is, once that is proven.
+    /// The peer's identity, once it is authenticated.
     pub proven: Option<Claim>,
 }
 
-/// One side of one exchange.
+/// One side of an authentication exchange.
 #[derive(Debug)]
 pub struct Exchange {
     secret: Secret,
@@ -106,9 +107,9 @@ pub struct Exchange {
 enum Stage {
     /// The dialler has sent its nonce.
     Dialled,
-    /// The dialler has proven itself to whoever has this nonce.
+    /// The dialler has sent its proof to the peer with this nonce.
     Opened(Nonce),
-    /// The answerer has heard nothing.
+    /// The answerer has received nothing yet.
     Waiting,
     /// The answerer has sent its nonce.
     Asked(Nonce),
@@ -125,7 +126,7 @@ enum Turn {
     Confirmation,
 }
 
-/// What a proof covers.
+/// The fields that a proof covers.
 struct Covered {
     turn: Turn,
     dialler: (Nonce, Claim),
@@ -133,12 +134,12 @@ struct Covered {
 }
 
 impl Secret {
-    /// The secret of these bytes, which must be random.
+    /// Creates a secret from bytes, which must be random.
     pub fn new(bytes: [u8; SECRET_BYTES]) -> Self {
         Self(bytes)
     }
 
-    /// The secret of 64 hexadecimal digits; blanks around them do not count.
+    /// Parses 64 hexadecimal digits, ignoring surrounding whitespace.
     pub fn parse(text: &str) -> Option<Self> {
         let digits = text.trim().as_bytes();
         let mut bytes = [0; SECRET_BYTES];
@@ -152,7 +153,7 @@ impl Secret {
         Some(Self(bytes))
     }
 
-    /// Its 64 hexadecimal digits.
+    /// Formats the secret as 64 hexadecimal digits.
     pub fn to_hex(&self) -> String {
         Hex(&self.0).to_string()
     }
@@ -182,14 +183,14 @@ impl Secret {
         Said::Proof(Proof { claim, tag })
     }
 
-    /// Compares in constant time.
+    /// Verifies a proof in constant time.
     fn holds(&self, proof: &Proof, covered: &Covered) -> Result<(), NotProven> {
         let tag = self.context(covered).sign();
         if equal(tag.as_ref(), &proof.tag) { Ok(()) } else { Err(NotProven::WrongProof) }
     }
 }
 
-/// Never its bytes: settings are printed.
+/// Hides the bytes, because settings get printed.
 impl fmt::Debug for Secret {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("Secret(..)")
@@ -197,17 +198,17 @@ impl fmt::Debug for Secret {
 }
 
 impl Exchange {
-    /// The side of the node that dials, and what it says first. `nonce` is never used again.
+    /// Starts the dialler's side and returns its first message. `nonce` must never be reused.
     pub fn dial(secret: Secret, me: Claim, nonce: Nonce) -> (Self, Said) {
         (Self { secret, me, nonce, stage: Stage::Dialled }, Said::Challenge(nonce))
     }
 
-    /// The side of the node that was dialled.
+    /// Starts the side of the node that was dialled.
     pub fn answer(secret: Secret, me: Claim, nonce: Nonce) -> Self {
         Self { secret, me, nonce, stage: Stage::Waiting }
     }
 
-    /// The other side spoke.
+    /// Handles the peer's next message.
     ///
     /// # Errors
     /// [`NotProven`]: the connection must be closed.
@@ -258,7 +259,7 @@ impl Exchange {
         Ok(Next { say: Some(self.secret.prove(self.me, &covered)), proven: None })
     }
 
-    /// The answerer looks at the opening, and proves itself.
+    /// The answerer verifies the opening and sends its own proof.
     fn prove_back(&mut self, theirs: Nonce, proof: &Proof) -> Result<Next, NotProven> {
         let mut covered = Covered {
             turn: Turn::Opening,
@@ -272,7 +273,7 @@ impl Exchange {
         Ok(Next { say: Some(self.secret.prove(self.me, &covered)), proven: None })
     }
 
-    /// The dialler looks at the answer, and confirms whom it talks to.
+    /// The dialler verifies the answer and confirms the peer's identity.
     fn confirm(&self, theirs: Nonce, proof: &Proof) -> Result<Next, NotProven> {
         let mut covered = Covered {
             turn: Turn::Answer,
@@ -291,7 +292,7 @@ impl Exchange {
 }
 
 impl Claim {
-    /// Whether a greeting is of this node. One that was unborn may have been born meanwhile.
+    /// Whether a hello matches this claim. An unjoined node may have joined a cluster in between.
     pub fn is_of(&self, hello: &Hello) -> bool {
         hello.node == self.node && (self.cluster.is_none() || self.cluster == hello.cluster)
     }

@@ -1,14 +1,15 @@
-//! Who looks alive to the cluster as a whole: suspicions, and what becomes of them.
+//! SWIM suspicion: the cluster-wide opinion on which members are alive.
 //!
-//! Who found that neither it nor others can reach a member accuses it, and gossip carries that to
-//! everybody, the accused included. One that is alive begins a new *incarnation*, which answers
-//! every older accusation; nobody else may do that for it. One that does not answer counts as down
-//! after a while: the more members accuse it independently, the sooner. That is an opinion for
-//! people and for what can wait, and it ends as soon as the node is heard of again.
+//! A node that cannot reach a member directly or indirectly suspects ("accuses") it, and gossip
+//! carries that to all members, including the suspect. A live suspect refutes all older suspicions
+//! by starting a new *incarnation*; no other node may do that for it. A suspect that does not
+//! refute is declared down after a timeout, which shrinks with each independent confirmation. The
+//! verdict is only for display and for work that can wait, and it ends as soon as the node is heard
+//! from again.
 //!
 //! Source: Das, Gupta, Motivala, "SWIM: Scalable Weakly-consistent Infection-style Process Group
 //! Membership Protocol", DSN 2002; Dadgar, Phillips, Currey, "Lifeguard: Local Health Awareness for
-//! More Accurate Failure Detection", 2017, with these times.
+//! More Accurate Failure Detection", 2017, with the timeouts below.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -16,17 +17,16 @@ use crate::causality::NodeId;
 use crate::marks::sometimes;
 use crate::time::Mono;
 
-/// Shortest time from an accusation to the verdict, in milliseconds: a process that stands still
-/// for ten seconds, for whatever reason, is not dead.
+/// The minimum suspicion timeout in milliseconds. A process that pauses for ten seconds, for
+/// whatever reason, is not dead.
 const SUSPICION_MS_MIN: u64 = 10_000;
-/// The time where nobody else accuses the node, in milliseconds: then the fault may lie with the
-/// one that does.
+/// The suspicion timeout without confirmations, in milliseconds. The fault may then lie with the
+/// only accuser.
 const SUSPICION_MS_MAX: u64 = 60_000;
-/// Independent accusers, beside the first, after which more of them change nothing.
+/// Number of independent confirmations beyond which the timeout shrinks no further.
 const CONFIRMATIONS_MAX: usize = 3;
-/// How much of the time between the two confirmations take away, in thousandths: the logarithm of
-/// one more than there are, to the base of one more than there can be. A row for each number that
-/// there can be.
+/// The fraction of the timeout range that confirmations remove, in thousandths: log(confirmations +
+/// 1) / log(possible + 1). Indexed by the possible and then the actual number of confirmations.
 const SHORTENED: [[u64; CONFIRMATIONS_MAX + 1]; CONFIRMATIONS_MAX + 1] = [
     [1_000, 1_000, 1_000, 1_000],
     [0, 1_000, 1_000, 1_000],
@@ -34,14 +34,14 @@ const SHORTENED: [[u64; CONFIRMATIONS_MAX + 1]; CONFIRMATIONS_MAX + 1] = [
     [0, 500, 792, 1_000],
 ];
 
-/// A life of a node as far as accusations go: its start, and how often it has answered since.
+/// The version of a node that a suspicion refers to: its start, and its refutations since then.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Life {
     pub(super) generation: u32,
     pub(super) incarnation: u32,
 }
 
-/// What is held against the members.
+/// The open suspicions of all members.
 #[derive(Debug, Default)]
 pub(super) struct Suspicions {
     cases: BTreeMap<NodeId, Case>,
@@ -51,13 +51,13 @@ pub(super) struct Suspicions {
 struct Case {
     life: Life,
     accusers: BTreeSet<NodeId>,
-    /// When the first accusation came, or a sign of life since.
+    /// When the suspicion started, or when the node was last heard since then.
     since: Mono,
     is_down: bool,
 }
 
 impl Suspicions {
-    /// A member accuses another one.
+    /// Records that one member suspects another.
     pub(super) fn on_accusation(&mut self, accused: NodeId, life: Life, by: NodeId, now: Mono) {
         let new = || Case { life, accusers: BTreeSet::new(), since: now, is_down: false };
         let case = self.cases.entry(accused).or_insert_with(new);
@@ -69,7 +69,7 @@ impl Suspicions {
         }
     }
 
-    /// A member lives this life now: what was held against an older one is over.
+    /// Records a member's current incarnation, which clears suspicions of older ones.
     pub(super) fn on_life(&mut self, node: NodeId, life: Life) {
         if self.cases.get(&node).is_some_and(|case| case.life < life) {
             sometimes!("a suspected node began a new incarnation");
@@ -77,8 +77,8 @@ impl Suspicions {
         }
     }
 
-    /// Somebody has heard the node after it was accused. Accusations stand until it answers them
-    /// itself, but their time begins anew.
+    /// Restarts the timeout because the node was heard after it was suspected. The suspicion stands
+    /// until the node itself refutes it.
     pub(super) fn on_sign_of_life(&mut self, node: NodeId, now: Mono) {
         if let Some(case) = self.cases.get_mut(&node) {
             case.since = now;
@@ -86,7 +86,7 @@ impl Suspicions {
         }
     }
 
-    /// Gives the verdicts that are due in a cluster of so many members; whether there was one.
+    /// Declares down every suspect whose timeout has passed. Returns whether there was one.
     pub(super) fn judge(&mut self, members: usize, now: Mono) -> bool {
         let mut judged = false;
         for case in self.cases.values_mut() {
@@ -104,25 +104,25 @@ impl Suspicions {
         open.map(|case| case.due(members)).min()
     }
 
-    /// Whether a node is suspected, and whether it counts as down.
+    /// `None` if the node is not suspected; otherwise whether it is down.
     pub(super) fn of(&self, node: NodeId) -> Option<bool> {
         self.cases.get(&node).map(|case| case.is_down)
     }
 
-    /// Whether one more accuser of this life would change anything.
+    /// Whether one more confirmation for this incarnation would shorten the timeout.
     pub(super) fn wants_accuser(&self, node: NodeId, life: Life) -> bool {
         let case = self.cases.get(&node).filter(|case| case.life == life);
         case.is_none_or(|case| case.accusers.len() <= CONFIRMATIONS_MAX)
     }
 
-    /// This process stood still: the time does not count.
+    /// Extends all timeouts by the time for which this process was paused.
     pub(super) fn forgive(&mut self, ms: u64) {
         for case in self.cases.values_mut() {
             case.since = case.since.plus_ms(ms);
         }
     }
 
-    /// Forgets everybody whom `keeps` does not name.
+    /// Forgets every node for which `keeps` is false.
     pub(super) fn retain(&mut self, keeps: impl Fn(NodeId) -> bool) {
         self.cases.retain(|&node, _| keeps(node));
     }
@@ -149,7 +149,7 @@ mod tests {
 
     const LIFE: Life = Life { generation: 3, incarnation: 0 };
 
-    /// When node 0 is down that these accuse at 0 ms, in a cluster of so many members.
+    /// When node 0 is declared down if `accusers` members suspect it at 0 ms.
     fn verdict_ms(accusers: u8, members: usize) -> u64 {
         let mut suspicions = Suspicions::default();
         for by in 1..=accusers {

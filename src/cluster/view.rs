@@ -1,4 +1,5 @@
-//! What the control plane tells everybody else. Immutable; a change publishes a new one.
+//! The cluster view that the control plane publishes. It is immutable; a change publishes a new
+//! one.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -6,85 +7,84 @@ use std::sync::Arc;
 use super::Layout;
 use crate::causality::{Actor, NodeId};
 
-/// The world as this node sees it.
+/// The cluster as this node sees it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct View {
     /// This node.
     pub me: NodeId,
-    /// Its name.
+    /// This node's name.
     pub name: String,
-    /// The actor of this start; `None` until its epoch is durable, and until then nothing is
-    /// minted.
+    /// The actor of this start. `None` until its epoch is durable; no dots are minted until then.
     pub actor: Option<Actor>,
-    /// Where this node stands in its life.
+    /// This node's membership state.
     pub phase: Phase,
-    /// Whether it remembers all that it once knew.
+    /// The result of this node's rollback detection.
     pub recall: Recall,
-    /// The newest layout adopted; `None` before birth.
+    /// The newest adopted layout; `None` until the node joins a cluster.
     pub layout: Option<Arc<Layout>>,
-    /// Every other member of the layout, and before birth every node met.
+    /// Every other member of the layout or, before joining, every linked node.
     pub members: BTreeMap<NodeId, Member>,
 }
 
-/// Where a node stands in its life.
+/// A node's membership state.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Phase {
-    /// It belongs to no cluster yet; the text says what it waits for.
+    /// The node has not joined a cluster yet; the text says what it is waiting for.
     Unborn(String),
-    /// It belongs to the cluster of the layout.
+    /// The node is a member of the layout's cluster.
     Member,
-    /// It cannot go on; the text says why and what to do. The process ends.
+    /// The node cannot continue and the process exits; the text says why and what to do.
     Refused(String),
 }
 
-/// Whether the disk of a node remembers everything that the node once knew.
+/// The result of rollback detection: whether a node's disk still has all the data that it once had.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Recall {
-    /// It has just started, and asks the other members whether they know more of it. Nothing that
-    /// it says of its data counts yet, and it mints nothing.
+    /// The node has just started and is checking with the other members. Its answers do not count
+    /// yet, and it mints no dots.
     Asking,
-    /// It does, as far as anybody knows.
+    /// No data loss is known.
     Whole,
-    /// It does not: its partitions are to be rebuilt from the others.
+    /// The disk lost data, so the node's partitions must be rebuilt from other replicas.
     Lost {
-        /// The epoch in which it began anew.
+        /// The epoch in which the node restarted after the loss.
         since: u32,
     },
 }
 
-/// How a member looks to the cluster as a whole. An opinion, for people and for what can wait:
-/// requests go by [`Member::reachable`].
+/// A member's cluster-wide (SWIM) health. It is for display and for work that can wait; requests
+/// are routed by [`Member::reachable`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Health {
-    /// Nothing is held against it.
+    /// The member is not suspected.
     Alive,
-    /// Members say that nobody reaches it.
+    /// Other members report that it is unreachable.
     Suspect,
-    /// It has not answered that for a while. It is asked about again and again.
+    /// The member did not refute the suspicion in time. It is still probed periodically.
     Down,
-    /// It said that it stops, and has not started since.
+    /// The member announced its shutdown and has not restarted since.
     Left,
 }
 
 /// Another node.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Member {
-    /// Its name.
+    /// The node's name.
     pub name: String,
-    /// Where other nodes reach it.
+    /// The node's address for other nodes.
     pub cluster_addr: String,
-    /// Where clients reach it.
+    /// The node's address for clients.
     pub client_addr: String,
     /// Whether this node can reach it now: the only thing that routing asks for.
     pub reachable: bool,
-    /// How it looks to the others.
+    /// The node's cluster-wide health.
     pub health: Health,
-    /// Milliseconds of Unix time since when it is (un)reachable, for display.
+    /// When `reachable` last changed, in milliseconds since the Unix epoch. For display.
     pub since_unix_ms: u64,
 }
 
 impl Health {
-    /// Its name for people.
+    /// The display name.
     pub fn name(self) -> &'static str {
         match self {
             Self::Alive => "alive",
@@ -96,7 +96,7 @@ impl Health {
 }
 
 impl Recall {
-    /// What there is to say of it to people.
+    /// A status message for the operator, if there is anything to report.
     pub fn text(self) -> Option<&'static str> {
         match self {
             Self::Asking => Some("has just started, and asks the others what they know of it"),
@@ -115,7 +115,7 @@ impl View {
         node == self.me || self.members.get(&node).is_some_and(|member| member.reachable)
     }
 
-    /// Where this node stands, in one line for people. O(partitions).
+    /// A one-line status of this node for the operator. O(partitions).
     pub fn standing(&self) -> String {
         let layout = match (&self.phase, &self.layout) {
             (Phase::Unborn(text) | Phase::Refused(text), _) => return text.clone(),

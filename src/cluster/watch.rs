@@ -1,7 +1,7 @@
-//! What the control plane makes of a member that it cannot reach: it asks others, accuses, hears
-//! accusations, its own among them, and tells people how each member looks.
+//! Drives SWIM failure detection: probes unreachable members, raises and refutes suspicions, and
+//! reports each member's health.
 //!
-//! Routing does not wait for any of this: it goes by what this node reaches itself.
+//! Routing does not wait for any of this; it uses only this node's own reachability.
 
 use std::collections::BTreeSet;
 
@@ -15,14 +15,14 @@ use super::{Cluster, Health, Message, Output};
 use crate::causality::NodeId;
 use crate::marks::sometimes;
 
-/// Time within which the members that lose a node at one instant begin to ask about it, in
-/// milliseconds for each member: those who are late hear the accusations of the first.
+/// Jitter before the first probe of a lost node, in milliseconds per member. Members that probe
+/// later have already heard the suspicions of the earlier ones.
 const SPREAD_MS_EACH: u64 = 40;
-/// The longest such time, in milliseconds.
+/// The maximum jitter, in milliseconds.
 const SPREAD_MS_MAX: u64 = 4_000;
 
 impl Cluster {
-    /// Asks about members that cannot be reached, and draws conclusions.
+    /// Probes unreachable members and acts on the results.
     pub(super) fn watch_on_time(&mut self, out: &mut Output) {
         let now = self.now.mono;
         match self.prober.on_time(now) {
@@ -41,7 +41,7 @@ impl Cluster {
         self.changed |= self.suspicions.judge(members, now);
     }
 
-    /// Notes who can be reached and who cannot, after a change.
+    /// Updates the set of unreachable members after a change.
     pub(super) fn watch_members(&mut self) {
         let Some(link) = self.chain.newest() else { return };
         let others = link.layout.roles.keys().copied().filter(|&node| node != self.me);
@@ -61,7 +61,7 @@ impl Cluster {
         let reached: Vec<NodeId> = reached.map(|(node, _)| node).collect();
         let witnesses: Vec<NodeId> = reached.sample(&mut self.rng, WITNESSES).copied().collect();
         if witnesses.is_empty() && members > 2 {
-            // Who reaches nobody is more likely to be cut off than to be the last one alive.
+            // A node that reaches no peer is more likely isolated than the last one alive.
             self.prober.put_off(node, self.now.mono);
             return;
         }
@@ -84,7 +84,7 @@ impl Cluster {
         self.changed = true;
     }
 
-    /// A member accuses another one, or this one.
+    /// Handles a suspicion of another member, or refutes one of this node.
     pub(super) fn on_accusation(&mut self, by: NodeId, accused: NodeId, life: Life) {
         if accused == self.me {
             let mine = self.facts.life(self.me);
@@ -102,12 +102,12 @@ impl Cluster {
         }
     }
 
-    /// How a member looks to the cluster, as far as this node knows.
+    /// A member's cluster-wide health, as far as this node knows.
     pub(super) fn health(&self, node: NodeId) -> Health {
         if self.facts.has_left(node) {
             return Health::Left;
         }
-        // Whoever answers this node is not dead, whatever others say.
+        // A member that answers this node is alive, whatever others report.
         match self.suspicions.of(node).filter(|_| !self.links.reaches(node)) {
             None => Health::Alive,
             Some(false) => Health::Suspect,

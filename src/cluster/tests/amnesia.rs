@@ -1,4 +1,4 @@
-//! Disks that remember less than their nodes once knew.
+//! Rollback detection: nodes whose disks were wiped or restored from a backup.
 
 use super::super::{Phase, Recall};
 use super::life::born;
@@ -49,7 +49,7 @@ fn a_disk_from_an_older_copy_is_noticed_and_healed_and_then_trusted() {
     assert!(world.view(1).actor > before);
     assert!(world.nodes[1].notices.iter().any(|text| text.contains("older copy")));
     assert!(world.reaches(0, 1));
-    // It remembers that it is being rebuilt, whatever the others know by now.
+    // The rebuilding state survives a restart, whatever the peers now remember.
     world.kill(1);
     world.start(1);
     world.run_ms(3_000);
@@ -64,8 +64,8 @@ fn a_disk_from_an_older_copy_is_noticed_and_healed_and_then_trusted() {
     }
 }
 
-/// A disk is lost while its node is still being rebuilt after an earlier loss. Such a start minted
-/// before others had said how much it had forgotten (random seed 309).
+/// A disk is lost while its node is still rebuilding after an earlier loss. Such a start used to
+/// mint dots before the peers had reported how much it had lost (random seed 309).
 #[test]
 fn nothing_is_minted_on_trial_though_an_earlier_loss_is_known() {
     let mut world = born(3);
@@ -88,8 +88,8 @@ fn nothing_is_minted_on_trial_though_an_earlier_loss_is_known() {
     assert!(is_rebuilding(&world, 1) && world.view(1).actor.is_some(), "{}", world.describe());
 }
 
-/// Power goes before the disk has the epoch of a start. Others had heard of it already, and took
-/// the next start for one that had lost its memory (random seed 1041).
+/// Power fails before a start's epoch is durable. Peers used to learn that epoch anyway, and
+/// mistook the next start for a rollback (random seed 1041).
 #[test]
 fn nobody_hears_of_a_start_that_the_disk_may_forget() {
     let mut world = born(3);
@@ -107,7 +107,7 @@ fn nobody_hears_of_a_start_that_the_disk_may_forget() {
     }
 }
 
-/// The others were restarted too, with the same loss of power, and still know.
+/// The peers restart in the same power failure, and still remember the log position.
 #[test]
 fn what_others_know_of_a_disk_outlives_them() {
     let mut world = born(3);
@@ -122,8 +122,8 @@ fn what_others_know_of_a_disk_outlives_them() {
     assert!(!is_rebuilding(&world, 0), "{}", world.describe());
 }
 
-/// Two restored copies, and a clock that stands where it stood then: each start would take the
-/// epoch of a life that is forgotten, and mint the dots of that life again.
+/// The disk is restored twice and the clock is set back with it. Each start could reuse a forgotten
+/// epoch and mint its dots again.
 #[test]
 fn no_epoch_comes_twice_though_disk_and_clock_go_back() {
     let mut world = born(3);
@@ -139,13 +139,13 @@ fn no_epoch_comes_twice_though_disk_and_clock_go_back() {
     world.restore(1);
     world.nodes[1].behind_ms = 60_000;
     world.start(1);
-    // The world looks at every actor that is published.
+    // The world checks every published actor.
     world.run_ms(3_000);
     assert!(world.view(1).actor.is_some(), "{}", world.describe());
     assert!(world.reaches(0, 1));
 }
 
-/// The first to answer tells it that it has forgotten something, and had not met its last lives.
+/// The first peer to answer reveals the rollback, but has missed the node's latest starts.
 #[test]
 fn no_epoch_comes_twice_though_who_answers_first_missed_the_last_lives() {
     let mut world = born(3);
@@ -166,7 +166,7 @@ fn no_epoch_comes_twice_though_who_answers_first_missed_the_last_lives() {
     world.cut(1, 2);
     world.cut(0, 2);
     world.start(1);
-    // The world looks at every actor that is published.
+    // The world checks every published actor.
     world.run_ms(3_000);
     assert!(is_rebuilding(&world, 1), "{}", world.describe());
     assert!(world.view(1).actor.is_some(), "{}", world.describe());
@@ -182,7 +182,7 @@ fn a_member_whose_log_was_cleared_begins_anew_under_its_name() {
     assert!(is_rebuilding(&world, 2), "{}", world.describe());
     world.assert_converged();
     world.rebuild(2);
-    // It has its vote again, so one of three may be missing when the next layout is decided.
+    // The node votes again, so the next layout can be decided with one of the three down.
     world.kill(0);
     let late = world.add(settings(3, &[1]));
     world.start(late);
@@ -190,7 +190,7 @@ fn a_member_whose_log_was_cleared_begins_anew_under_its_name() {
     assert_eq!(world.layout(2).map(|layout| layout.epoch), Some(2), "{}", world.describe());
 }
 
-/// The third one remembers both, and all three go on with what it has.
+/// The third node remembers both, and all three continue with its data.
 #[test]
 fn two_of_three_that_lost_their_disks_at_once_are_taken_back() {
     let mut world = born(3);
@@ -212,8 +212,8 @@ fn two_of_three_that_lost_their_disks_at_once_are_taken_back() {
     }
 }
 
-/// Whoever has been answering meanwhile cannot take it back: it stops, and its next start is told
-/// in time.
+/// A node that has already served requests cannot retract its answers. It stops, and its next start
+/// learns of the rollback in time.
 #[test]
 fn who_is_told_too_late_stops_and_begins_anew_at_its_next_start() {
     let mut world = born(3);

@@ -1,4 +1,4 @@
-//! Births: in any order, through crashes and cuts, and what is refused.
+//! Cluster bootstrap: in any start order, through crashes and network partitions, and its refusals.
 
 use rand::RngExt;
 use rand::seq::SliceRandom;
@@ -6,7 +6,7 @@ use rand::seq::SliceRandom;
 use super::super::Phase;
 use super::world::{ALIAS, World, addr, settings};
 
-/// Every order of 0..n.
+/// Every permutation of `0..n`.
 fn orders(n: usize) -> Vec<Vec<usize>> {
     if n == 0 {
         return vec![Vec::new()];
@@ -159,14 +159,14 @@ fn a_seed_that_is_the_node_itself_is_refused_by_text_and_by_handshake() {
     alone.run_ms(100);
     let Phase::Refused(text) = &alone.view(0).phase else { panic!("{}", alone.describe()) };
     assert!(text.starts_with("seed_is_self"), "{text}");
-    // Under another name it is found out by dialling it.
+    // A seed that is the node's own alias is detected by dialling it.
     let mut alone = world(1, &[vec![]]);
     alone.nodes[0].settings.seeds = vec![format!("{ALIAS}{}", addr(0))];
     alone.start(0);
     alone.run_ms(1_000);
     let Phase::Refused(text) = &alone.view(0).phase else { panic!("{}", alone.describe()) };
     assert!(text.starts_with("seed_is_self"), "{text}");
-    // Beside others it counts as itself.
+    // Among other seeds, the node's own address is accepted.
     check_born_as_one(&[vec![0, 1], vec![1, 0]], &[0, 1], 0);
 }
 
@@ -211,7 +211,8 @@ fn a_node_that_cannot_reach_all_joins_the_others_later() {
     assert_eq!((world.owned(0), world.owned(1), world.owned(2)), (16, 16, 0));
 }
 
-/// Random starts, crashes, cuts and wiped directories during birth, then peace.
+/// Random starts, crashes, network partitions and wiped directories during bootstrap, then no
+/// faults.
 fn check_turbulent_birth(seed: u64) {
     let shapes: [Vec<Vec<usize>>; 4] = [
         ring(3),

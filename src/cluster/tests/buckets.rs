@@ -1,4 +1,5 @@
-//! Changes of buckets: every one that a client waits for gets into the layout, whatever others do.
+//! Bucket changes: every change that a client waits for reaches the layout, despite competing
+//! proposals.
 
 use super::world::{World, settings};
 use crate::api::{BucketChange, Level};
@@ -60,8 +61,9 @@ fn a_change_that_nobody_waits_for_any_more_is_dropped() {
     assert_eq!(world.layout(0).unwrap().epoch, world.layout(1).unwrap().epoch);
 }
 
-/// It dropped its last stored layout for newer ones, and passed for unborn until one of those was
-/// on its disk: it refused clients, and a batch that it led ended the process (random seed 312).
+/// The node evicted its last durable layout for newer ones and appeared unjoined until one of those
+/// was durable. It refused clients, and a batch that it coordinated crashed the process (random
+/// seed 312).
 #[test]
 fn a_member_that_missed_as_many_layouts_as_are_kept_or_more_has_one_all_the_time() {
     for missed in [CHAIN_LINKS_MAX, CHAIN_LINKS_MAX + 8] {

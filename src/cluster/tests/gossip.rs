@@ -1,4 +1,4 @@
-//! What spreads by gossip, and how fast.
+//! Gossip dissemination and its speed.
 
 use super::life::born;
 use crate::hash::PartitionId;

@@ -1,4 +1,4 @@
-//! Layouts and records as they arrive from outside: what is not sound is refused, never believed.
+//! Decoding of layouts and control records: invalid input is always rejected.
 
 use std::collections::BTreeMap;
 
@@ -20,7 +20,7 @@ fn decoded(layout: &Layout) -> Result<Layout, postcard::Error> {
     postcard::from_bytes(&postcard::to_stdvec(layout).unwrap())
 }
 
-/// A change that makes a layout unsound, and its name.
+/// A named mutation that makes a layout invalid.
 type Damage = (&'static str, fn(&mut Layout));
 
 #[test]

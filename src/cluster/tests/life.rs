@@ -1,9 +1,9 @@
-//! The life of a cluster: who is gone, who comes, who comes back elsewhere.
+//! Membership over time: nodes that fail, join, or return at another address.
 
 use super::super::{Phase, Recall};
 use super::world::{World, addr, settings};
 
-/// Nodes that all name all, born together.
+/// A bootstrapped cluster in which every node has every node as a seed.
 pub(super) fn born(count: usize) -> World {
     let all: Vec<usize> = (0..count).collect();
     let named: &[usize] = if count == 1 { &[] } else { &all };
@@ -84,7 +84,7 @@ fn newcomers_are_taken_in_together_while_a_voter_is_down() {
         assert_eq!(world.layout(node), Some(&layout));
     }
     assert_eq!(world.owned(four), 0);
-    // The one that was away learns it from the others.
+    // The node that was down learns the layout from the others.
     world.start(2);
     world.run_ms(3_000);
     world.assert_converged();
@@ -124,7 +124,7 @@ fn many_changes_later_a_node_that_was_away_catches_up() {
     world.start(2);
     world.run_ms(3_000);
     world.assert_converged();
-    // It bridged the gap, and its disk says so after another restart.
+    // The node skipped the gap, and that survives another restart.
     world.kill(2);
     world.start(2);
     world.run_ms(3_000);
@@ -172,7 +172,7 @@ fn a_restart_at_another_address_heals_without_seeds() {
         assert!(world.reaches(node, 1), "{}", world.describe());
         assert_eq!(world.view(node).members[&world.id(1)].cluster_addr, addr(77));
     }
-    // And one that was away meanwhile hears of it from the third.
+    // A node that was down meanwhile learns of it from the third.
     world.kill(0);
     world.run_ms(1_000);
     world.start(0);
@@ -208,7 +208,8 @@ fn a_cloned_directory_stops_the_process_that_came_second() {
     world.start(clone);
     for _ in 0..80 {
         world.run_ms(100);
-        // It has all the records of the first one, but leads no write and counts for no read.
+        // The clone has all the original's records, but coordinates no write and counts for no
+        // read.
         assert!(!world.is_up(clone) || world.view(clone).recall == Recall::Asking);
     }
     let text = refusal(&world, clone);
@@ -234,7 +235,8 @@ fn an_actor_is_published_when_its_epoch_is_durable_and_grows_with_every_start() 
     }
 }
 
-/// A copy came up while the first one was cut off from a member, who took the copy for it.
+/// A clone started while the original was partitioned from a member, which mistook the clone for
+/// it.
 #[test]
 fn who_was_there_first_goes_on_though_a_member_met_its_copy_before() {
     let mut world = born(3);

@@ -1,4 +1,5 @@
-//! Paxos under loss, repetition, reordering and crashes of everybody, with and without its rules.
+//! Paxos under message loss, duplication, reordering and crashes, with and without its safety
+//! rules.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -17,13 +18,13 @@ use crate::causality::NodeId;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Broken {
     Nothing,
-    /// An acceptor answers before what it promised or accepted is durable.
+    /// An acceptor answers before its promise or vote is durable.
     AnswersBeforeSync,
-    /// A proposer goes on with its own value whatever others have accepted.
+    /// A proposer keeps its own value regardless of the values already accepted.
     ForgetsVotes,
-    /// An acceptor whose disk was emptied votes at once.
+    /// An acceptor whose disk was wiped votes at once.
     VotesWithoutRecall,
-    /// A birth takes over a value without asking the members that it lists.
+    /// A bootstrap adopts a value without asking the members that it lists.
     TakesOverAnySet,
 }
 
@@ -37,14 +38,14 @@ enum Letter {
 #[derive(Clone)]
 struct Memory {
     record: AcceptorRecord,
-    /// It does not know what it has promised.
+    /// The acceptor has lost its promises.
     has_no_vote: bool,
 }
 
 struct Acceptor {
     memory: Memory,
     disk: Memory,
-    /// Letters that wait for the disk.
+    /// Messages waiting for an fsync.
     held: Vec<(NodeId, Letter)>,
 }
 
@@ -59,19 +60,19 @@ struct Trial {
     broken: Broken,
     current: Option<Layout>,
     roles: BTreeMap<NodeId, Role>,
-    /// A node whose disk is emptied now and then; the others are a majority.
+    /// A node whose disk is wiped now and then; the others form a majority.
     forgetful: Option<NodeId>,
     acceptors: BTreeMap<NodeId, Acceptor>,
     proposers: BTreeMap<NodeId, Proposer>,
-    /// (to, letter): taken in any order.
+    /// Messages in flight with their recipients, delivered in any order.
     post: Vec<(NodeId, Letter)>,
-    /// Who has accepted which value in which ballot, on disk.
+    /// The acceptors that durably accepted each ballot and value.
     accepted: BTreeMap<(Ballot, ClusterId), BTreeSet<NodeId>>,
     chosen: Vec<Arc<Layout>>,
 }
 
 impl Trial {
-    /// `current`: the layout whose voters decide; `None` = a birth.
+    /// Creates a trial of a bootstrap (`is_birth`) or of a layout change.
     fn new(seed: u64, nodes: usize, is_birth: bool, broken: Broken) -> Self {
         let rng = Xoshiro256PlusPlus::seed_from_u64(seed);
         let role = |index| (settings(index, &[]).node(), settings(index, &[]).role());
@@ -98,7 +99,7 @@ impl Trial {
         }
     }
 
-    /// A thousand things happen. Returns whether two values were chosen that exclude each other.
+    /// Runs 1,000 random events. Returns whether two conflicting values were chosen.
     fn run(mut self) -> bool {
         for _ in 0..1_000 {
             match self.rng.random_range(0..100) {
@@ -148,7 +149,7 @@ impl Trial {
         proposer.proposal = Some(proposal);
     }
 
-    /// A node stops and starts: what was not on disk is gone, and the proposal with it.
+    /// Restarts a node, which loses its unsynced state and its proposal.
     fn crash(&mut self) {
         let node = self.some_node();
         let acceptor = self.acceptors.get_mut(&node).unwrap();
@@ -160,7 +161,7 @@ impl Trial {
         proposer.generation += 1;
     }
 
-    /// The disk of a node is emptied.
+    /// Wipes a node's disk.
     fn forget(&mut self) {
         let Some(node) = self.forgetful else { return };
         let has_no_vote = self.broken != Broken::VotesWithoutRecall;
@@ -171,7 +172,7 @@ impl Trial {
         *proposer = Proposer { proposal: None, generation: proposer.generation + 1, round: 0 };
     }
 
-    /// Who has no vote asks for it.
+    /// Lets the node that lost its vote start recovering it.
     fn recall(&mut self) {
         let Some(me) = self.forgetful.filter(|node| self.acceptors[node].memory.has_no_vote) else {
             return;
@@ -260,7 +261,7 @@ impl Trial {
             }
             Progress::Elsewhere(members) => {
                 if self.broken == Broken::TakesOverAnySet {
-                    // It takes the fresh set instead of the members of the value.
+                    // Use the fresh member set instead of the value's members.
                     let asked = proposal.acceptors.clone();
                     let own = Arc::new(layout(self.rng.random(), &asked, &self.roles));
                     for &to in &asked {
@@ -306,7 +307,7 @@ fn following(current: &Layout) -> Layout {
     Layout { epoch: current.epoch + 1, ..current.clone() }
 }
 
-/// Runs trials until one goes wrong; the number of the first such.
+/// Runs trials until one fails, and returns its seed.
 fn first_failure(trials: u64, is_birth: bool, broken: Broken) -> Option<u64> {
     let nodes = |seed: u64| usize::try_from(3 + seed % 3).unwrap();
     (0..trials).find(|&seed| Trial::new(seed, nodes(seed), is_birth, broken).run())
@@ -334,8 +335,8 @@ fn every_broken_rule_is_caught() {
     assert!(first_failure(500, true, Broken::TakesOverAnySet).is_some(), "sets");
 }
 
-/// A proposer asks, stops, and asks for another value in its next life, whose generation is this.
-/// Returns whether it then believes in the other value while a majority holds the first one.
+/// A proposer proposes one value, restarts as `next_generation`, and proposes another. Returns
+/// whether it then considers the second value chosen while a majority holds the first.
 fn believes_wrongly(next_generation: u32) -> bool {
     let role = |index| (settings(index, &[]).node(), settings(index, &[]).role());
     let roles: BTreeMap<NodeId, Role> = (0..3).map(role).collect();
@@ -356,7 +357,7 @@ fn believes_wrongly(next_generation: u32) -> bool {
     };
     let (first, _) = ask(1, value(1), [0, 1], &mut acceptors);
     let (second, mut proposal) = ask(next_generation, value(2), [1, 2], &mut acceptors);
-    // What the first life asked to accept arrives only now.
+    // The accept requests from before the restart arrive only now.
     let mut believes = false;
     for index in [0, 1] {
         if acceptors[index].accept(first, value(1)).is_ok() {

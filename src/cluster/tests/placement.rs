@@ -1,5 +1,5 @@
-//! Placement against its oracle: the printed table of the model that it was ported from, and the
-//! invariants counted by hand over random histories of roles.
+//! Placement against two oracles: the table printed by the model that it was ported from, and its
+//! invariants, recounted independently over random histories of roles.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -42,7 +42,7 @@ fn moved(before: &Table, after: &Table) -> usize {
     before.iter().zip(after).map(fresh).sum()
 }
 
-/// What any placement with the loads of `after` must move: what each node holds more than it held.
+/// A lower bound on moves for any placement with the loads of `after`: the sum of the nodes' gains.
 fn moved_at_least(before: &Table, after: &Table, roles: &Roles) -> usize {
     let held = |id: &NodeId| before.iter().filter(|row| row.contains(id)).count();
     loads(after, roles).iter().map(|(id, load)| load.saturating_sub(held(id))).sum()
@@ -64,8 +64,8 @@ fn deviations(table: &Table, roles: &Roles) -> (i64, i64) {
 
 #[test]
 fn balance_and_movement_are_those_of_the_model() {
-    // partitions, nodes, zones; deviations in 0.01 %; the least that a join and a leave must move,
-    // which the model moves too but in the last row and by one or two elsewhere.
+    // Columns: partitions, nodes, zones; deviations in 0.01 %; the minimum moves for a join and for
+    // a leave. The model matches these within one or two, except in the last case.
     let expected = [
         (256, 3, 1, (0, 0), 192, 192),
         (256, 5, 1, (26, -39), 128, 128),

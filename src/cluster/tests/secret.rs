@@ -1,4 +1,4 @@
-//! Whoever holds the secret is let in, and nobody else, whatever they have overheard.
+//! Peer authentication: only holders of the secret are admitted, whatever others have overheard.
 
 use super::*;
 
@@ -21,14 +21,14 @@ fn answer(byte: u8, me: Claim, number: u8) -> Exchange {
     Exchange::answer(secret(byte), me, nonce(number))
 }
 
-/// What the other side says, which proves nobody yet.
+/// The peer's next message, asserting that it authenticates no one yet.
 fn say(exchange: &mut Exchange, said: Said) -> Said {
     let next = exchange.hear(said).unwrap();
     assert_eq!(next.proven, None);
     next.say.unwrap()
 }
 
-/// A whole exchange: everything that was said, in order.
+/// The transcript of a complete exchange.
 fn overheard(number: u8) -> [Said; 5] {
     let (mut mary, first) = dial(7, MARY, number);
     let mut john = answer(7, JOHN, number + 1);
@@ -70,7 +70,7 @@ fn another_secret_is_refused_by_the_side_that_hears_its_proof() {
         let challenge = say(&mut john, first);
         say(&mut stranger, challenge)
     };
-    // It has seen a nonce, and nothing else of this node.
+    // The dialler has seen only a nonce from this node.
     assert_eq!(john.hear(opening), Err(NotProven::WrongProof));
     let (mut mary, first) = dial(7, MARY, 1);
     let challenge = say(&mut answer(8, JOHN, 2), first);
@@ -86,7 +86,7 @@ fn what_is_sent_back_to_its_sender_proves_nothing() {
     let (mut mary, _) = dial(7, MARY, 1);
     let opening = say(&mut mary, Said::Challenge(nonce(2)));
     assert_eq!(mary.hear(opening), Err(NotProven::WrongProof));
-    // An answer is no confirmation either.
+    // An answer cannot be replayed as a confirmation either.
     let (mut mary, first) = dial(7, MARY, 1);
     let mut john = answer(7, JOHN, 2);
     let challenge = say(&mut john, first);
@@ -98,7 +98,7 @@ fn what_is_sent_back_to_its_sender_proves_nothing() {
 
 #[test]
 fn a_second_connection_to_a_node_makes_no_proof_for_the_first() {
-    // Mary dials somebody who holds no secret, and who dials John to let him do the work.
+    // Mary dials an impostor without the secret, who relays the exchange to John.
     let (mut mary, first) = dial(7, MARY, 1);
     let mut john = answer(7, JOHN, 2);
     let challenge = say(&mut john, first);
@@ -118,7 +118,7 @@ fn what_was_overheard_opens_no_later_exchange() {
     let (mut mary, _) = dial(7, MARY, 8);
     say(&mut mary, old[1]);
     assert_eq!(mary.hear(old[3]), Err(NotProven::WrongProof));
-    // The same nonces would make the same proofs, so that nonces are drawn anew is all there is.
+    // The same nonces give the same proofs, so replay protection relies entirely on fresh nonces.
     assert_eq!(overheard(1), old);
 }
 
@@ -142,7 +142,7 @@ fn a_proof_is_of_one_node_and_one_cluster() {
         let confirmation = mary.hear(answered).unwrap().say.unwrap();
         assert!(john.hear(with(confirmation, change)).is_err());
     }
-    // The cluster of no node and the node of no cluster are different things.
+    // An all-zero cluster id is distinct from no cluster.
     let zeros = Claim { node: NodeId([0; 16]), cluster: Some(ClusterId([0; 16])) };
     let (_, first) = dial(7, zeros, 1);
     let (mut same, _) = dial(7, Claim { cluster: None, ..zeros }, 1);

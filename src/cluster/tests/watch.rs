@@ -1,5 +1,5 @@
-//! How fast a cluster learns who came and who died, what it costs, and that nobody is taken for
-//! dead who is not. `PEERAGE_FULL=1` asks it of the sizes and times of docs/testing.md.
+//! Failure detection: how fast joins and deaths spread, what that costs, and that there are no
+//! false positives. `PEERAGE_FULL=1` uses the sizes and durations in `docs/testing.md`.
 
 use rand::RngExt;
 
@@ -8,7 +8,7 @@ use super::world::{World, settings};
 use crate::causality::NodeId;
 use crate::is_full;
 
-/// Members that have lived together for a while.
+/// A cluster that has been running for a while.
 fn standing(seed: u64, count: usize) -> World {
     let mut world = World::standing(seed, count);
     for node in 0..count {
@@ -21,7 +21,7 @@ fn standing(seed: u64, count: usize) -> World {
     world
 }
 
-/// The 99th of a hundred, or the worst of fewer.
+/// The 99th percentile, or the maximum of fewer than 100 samples.
 fn p99(mut all: Vec<u64>) -> u64 {
     all.sort_unstable();
     all[(all.len() * 99).div_ceil(100) - 1]
@@ -79,8 +79,8 @@ fn a_dead_machine_is_routed_around_suspected_and_down_in_time() {
     assert!(times[2] <= 20_000);
 }
 
-/// One of ten stands still again and again, for up to ten seconds: it is not dead, and what it
-/// misses meanwhile does not make it take the others for dead.
+/// One node in ten pauses repeatedly for up to ten seconds. It is not declared down, and the
+/// messages that it misses do not make it declare others down.
 #[test]
 fn a_slow_node_is_never_taken_for_dead_nor_takes_others_for_it() {
     let minutes = if is_full() { 24 * 60 } else { 4 };
@@ -124,7 +124,7 @@ fn an_idle_cluster_says_little() {
     }
 }
 
-/// A node that is cut off from one other is neither accused nor down: others hear it.
+/// A node that is partitioned from one peer is neither suspected nor down, because others hear it.
 #[test]
 fn a_broken_way_between_two_is_no_death() {
     let mut world = standing(3, 5);

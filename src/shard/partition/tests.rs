@@ -1,4 +1,4 @@
-//! What one replica makes of writes, of what others send, and of damage.
+//! How one replica handles local writes, replicated writes and corruption.
 
 use bytes::Bytes;
 
@@ -7,9 +7,9 @@ use crate::api::{Attempt, Expiry};
 use crate::causality::{NodeId, NodeTag};
 use crate::time::Hlc;
 
-/// A replica whose record of a key had rotted was healed by a read. It filled the empty object
-/// with its clock, which knew the event of the value, so the merge took the value for deleted
-/// and the next read took it away from everybody.
+/// A read repaired a replica whose record was corrupt. The replica filled the empty object with its
+/// clock, which covered the value's dot, so the merge treated the value as deleted and the next
+/// read removed it everywhere.
 #[test]
 fn a_damaged_record_is_healed_and_deletes_nothing() {
     let actor = Actor::new(NodeTag(7), 1);
@@ -36,8 +36,9 @@ fn a_damaged_record_is_healed_and_deletes_nothing() {
     assert_eq!(healed.object.entries.len(), 1);
 }
 
-/// Two values were deleted, and the record names the one that the clock did not cover. Without
-/// that clock the other came back, and all clocks were equal (seed 9220).
+/// Two values were deleted, and the tombstone names only the one that the clock did not cover.
+/// After that clock was lost, the other value was resurrected although all clocks were equal (seed
+/// 9220).
 #[test]
 fn of_a_delete_whose_clock_was_lost_no_half_is_left() {
     let dots = [1, 2].map(|tag| Dot { actor: Actor::new(NodeTag(tag), 1), seq: 1 });
@@ -53,8 +54,8 @@ fn of_a_delete_whose_clock_was_lost_no_half_is_left() {
     assert_eq!(merged.object.entries, [entry(dots[0])]);
 }
 
-/// An event that came before an earlier one of its actor lies above the base of the clock. A
-/// replica that could not tell the events of a key left it out, and the session forgot it.
+/// An event that arrives out of order lies above the clock's base. A replica whose dot log could
+/// not single out a key's events omitted it, and the session forgot it.
 #[test]
 fn a_session_remembers_an_event_that_came_before_an_earlier_one() {
     let row = [1, 2].map(|byte| NodeId([byte; 16]));
@@ -89,7 +90,7 @@ fn replica(actor: Actor) -> Partition {
     replica
 }
 
-/// A write at time 100 that replaces what its leader holds.
+/// A write that replaces all versions at its leader.
 fn write(value: &'static str, expiry: Expiry) -> Write {
     let (key, value) = (Key::plain("k"), Some(Bytes::from_static(value.as_bytes())));
     let (seen, hlc) = (Seen::All, Hlc(1));
@@ -107,7 +108,7 @@ fn stored(minted: &Minted) -> Object {
     record(minted).object.clone()
 }
 
-/// What the other members are told of a write that was just made.
+/// The item that replicates a write that was just made.
 fn told(leader: &Partition, minted: &Minted) -> ReplicaItem {
     leader.item(record(minted))
 }
@@ -140,7 +141,7 @@ fn a_write_that_comes_while_the_old_value_goes_stays() {
     let at_other = at_other.expect("it is news to it").object;
     let key = Key::plain("k");
     let purge = one.tidied(key.clone(), &stored(&old), 150).expect("it is over");
-    // The clock of the other one is slow: for it the old value lives on, and is replaced.
+    // The other replica's clock is slow, so it sees the old value as live and replaces it.
     let new = other.mint(at_other, write("new", Expiry::Never), 120);
     assert!(new.existed);
     let merged =
@@ -163,7 +164,8 @@ fn what_is_over_is_not_there_for_a_writer_and_what_ends_at_once_is_a_delete() {
     assert!(stored(&gone).entries.is_empty());
 }
 
-/// The leader answers a retry from memory, and others hear of the write by that alone.
+/// The leader answers a retry from its deduplication table, and other replicas learn of the write
+/// only from that.
 #[test]
 fn a_repeated_write_still_takes_away_what_the_first_try_replaced() {
     let [mut first, mut second, mut third] = [1, 2, 3].map(ready);
@@ -181,8 +183,8 @@ fn a_repeated_write_still_takes_away_what_the_first_try_replaced() {
     assert_eq!(merged.object.entries, stored(&minted).entries);
 }
 
-/// The clock of this replica does not know it yet, and a message may still bring back what the
-/// others had seen deleted.
+/// This replica's clock does not cover the event yet, and a late message could still resurrect a
+/// value that the others had seen deleted.
 #[test]
 fn the_record_of_a_write_keeps_what_a_comparison_has_told_of_its_key() {
     let seen_elsewhere = Dot { actor: Actor::new(NodeTag(2), 1), seq: 5 };

@@ -1,4 +1,4 @@
-//! Batches: all or nothing through a crash at any step, isolated on a node, and never in a circle.
+//! Batches: atomic through a crash at any step, isolated on one node, and free of deadlock.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -51,7 +51,7 @@ fn slow(cold: u32) -> Faults {
 fn a_batch_is_read_back_through_every_node() {
     for (nodes, shards, replicas) in [(1, 1, 3), (1, 3, 3), (2, 2, 3), (3, 2, 3), (3, 3, 2)] {
         let mut world = World::new(1, nodes, shards, replicas, 8, slow(50));
-        // With rows of two among three nodes only keys of one partition have a leader in common.
+        // With two replicas on three nodes, only keys of one partition are sure to share a leader.
         let keys = if replicas < nodes { keys(1) } else { keys(20) };
         for version in 0..3 {
             let reply = world.call(version % nodes, batch(&keys, version));
@@ -72,7 +72,7 @@ fn a_batch_is_read_back_through_every_node() {
 
 #[test]
 fn rows_without_a_common_node_are_refused_and_a_node_outside_forwards() {
-    // Row p is nodes p and p + 1 of five.
+    // Partition p is on nodes p and p + 1 of five.
     let mut world = World::new(2, 5, 2, 2, 8, slow(0));
     let mut by_partition: BTreeMap<u16, Vec<Key>> = BTreeMap::new();
     for key in keys(200) {
@@ -106,7 +106,7 @@ fn what_is_not_a_batch_is_refused() {
     world.heal();
 }
 
-/// One crash of the leader's node at each instant at which something happens.
+/// Crashes the victim once at every possible step of a batch.
 fn crash_at_every_step(nodes: usize, shards: u16, victim: usize) {
     let keys = keys(9);
     let mut crashes = 0;
@@ -128,7 +128,7 @@ fn crash_at_every_step(nodes: usize, shards: u16, victim: usize) {
             world.crash(victim);
             crashes += 1;
             world.restart(victim);
-            // Before replicas find out what they missed.
+            // Check before anti-entropy repairs the replicas.
             let soon = world.now.mono.plus_ms(400);
             world.run_until(soon);
             for node in 0..nodes {
@@ -179,7 +179,7 @@ fn readers_never_go_back(seed: u64, shards: u16) -> usize {
             writers.push(world.ask(0, shard, batch(&keys, next)));
             next += 1;
         }
-        // A reader asks again only when it has its answer: then it may not see less than before.
+        // A reader sends its next read only after a reply, so it must never see an older version.
         for reader in 0..5 {
             let shown = match readers.get(reader) {
                 None => Some(0),
@@ -295,7 +295,7 @@ fn a_full_disk_refuses_a_batch_and_leaves_nothing_of_it() {
     let mut world = World::new(7, 1, 3, 1, 8, slow(0));
     world.call(0, batch(&keys, 1));
     world.run();
-    // The last shard refuses when the others hold already.
+    // The last shard refuses when the others already hold their locks.
     world.nodes[0].units[2].table.full = true;
     let reply = world.call(0, batch(&keys, 2));
     assert_eq!(reply, Reply::Fault(Fault::DiskFull));
@@ -312,7 +312,7 @@ fn a_batch_that_too_few_members_acknowledge_is_unknown_and_not_refused() {
     let mut world = World::new(8, 3, 2, 3, 8, slow(0));
     world.call(0, batch(&keys, 1));
     world.run();
-    // Nobody has noticed yet that the others are gone.
+    // The failures have not been detected yet.
     world.crash(1);
     world.crash(2);
     let reply = world.call(0, batch(&keys, 2));
@@ -377,7 +377,7 @@ fn another_node_cannot_hold_keys_here() {
 
 #[test]
 fn batches_beyond_the_bound_of_a_shard_are_refused_and_one_always_fits() {
-    // The disk is asleep, so nothing that begins comes to its end.
+    // The disk is stalled, so no batch completes.
     let faults = Faults { sync_us: 60_000_000, ..Faults::default() };
     let mut world = World::new(9, 1, 1, 1, 8, faults);
     let large = |name: usize| {

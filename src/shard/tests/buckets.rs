@@ -1,4 +1,4 @@
-//! Buckets: one name in two of them is two keys, and each is written by its own policy.
+//! Buckets: one name in two buckets is two keys, and each bucket applies its own policy.
 
 use bytes::Bytes;
 
@@ -80,7 +80,7 @@ fn a_bucket_of_siblings_keeps_every_loser_and_refuses_one_too_many() {
     for name in ["carts", "plain"] {
         let Reply::Read(read) = world.call(0, get(&key(name, "k"))) else { panic!("it is read") };
         assert_eq!(read.siblings.len(), SIBLINGS_MAX, "{name}");
-        // Who has seen them all may write.
+        // A writer that has seen all siblings may write.
         let merged = put(&key(name, "k"), "merged", WriteContext::Token(read.context));
         assert!(matches!(world.call(0, merged), Reply::Written(_)));
     }
@@ -92,7 +92,8 @@ fn a_bucket_of_siblings_keeps_every_loser_and_refuses_one_too_many() {
     assert_eq!(found.items, []);
 }
 
-/// A key always travels whole: what did not fit a message reached no other node any more.
+/// A key is always replicated whole, so one that outgrew a message could no longer reach other
+/// nodes.
 #[test]
 fn siblings_of_a_key_are_refused_when_they_are_too_long_together() {
     let mut world = World::new(5, 1, 1, 1, 4, CALM);

@@ -1,4 +1,4 @@
-//! Values that get another end.
+//! Changing the expiry of a value: EXPIRE, PERSIST and GETEX.
 
 use bytes::Bytes;
 
@@ -31,7 +31,8 @@ fn changed(reply: Reply) -> Written {
     written
 }
 
-/// Whether there is a value, which kept its end, and what is shown of it.
+/// Unwraps a reply that left the expiry unchanged: whether a value exists, and the value if
+/// returned.
 #[track_caller]
 fn unchanged(reply: Reply) -> (bool, Option<Bytes>) {
     let Reply::Unchanged { existed, shown } = reply else { panic!("changed: {reply:?}") };
@@ -44,7 +45,7 @@ fn siblings(reply: Reply) -> Vec<Entry> {
     read.siblings
 }
 
-/// Lets everything arrive. A world that runs until it rests has seen every value end.
+/// Delivers all messages. Running until idle instead would expire every value.
 fn settle(world: &mut World) {
     world.run_until(world.now.mono.plus_ms(100));
 }
@@ -117,7 +118,7 @@ fn a_retry_is_answered_as_its_first_try_though_the_value_was_overwritten() {
     assert_eq!((left.len(), &left[0].payload, left[0].expiry_ms), (1, &"2".into(), 0));
 }
 
-/// A leader that has missed a write would bring the old value back with its new end.
+/// A leader that missed a write would resurrect the old value with the new expiry.
 #[test]
 fn a_leader_learns_what_it_has_missed_before_it_decides() {
     let mut world = World::new(1, 3, 1, 3, 1, CALM);
@@ -144,8 +145,8 @@ fn a_leader_learns_what_it_has_missed_before_it_decides() {
     }
 }
 
-/// A member that was cut off has missed a value. It deleted what it held, which was nothing, and
-/// the value was still there though its deletion was acknowledged.
+/// A partitioned replica missed a value. It deleted only what it held, which was nothing, so the
+/// value survived an acknowledged delete.
 #[test]
 fn a_deletion_is_about_what_a_majority_holds() {
     for members in [3, 5] {
@@ -167,8 +168,9 @@ fn a_deletion_is_about_what_a_majority_holds() {
     }
 }
 
-/// One member knows that a value is gone, and one has missed the deletion. The next one was led by
-/// a member that had never heard of the value, nor of its end: it did not cover that.
+/// One replica knows that a value was deleted, and another missed the delete. The next delete was
+/// coordinated by a replica that had seen neither the value nor its delete, so it did not cover the
+/// value.
 #[test]
 fn a_deletion_knows_what_those_know_who_were_asked() {
     for previous in [false, true] {
@@ -209,8 +211,7 @@ fn a_deletion_reads_no_value() {
     }
 }
 
-/// The value that was shown got another end, and what had been written beside it was gone though
-/// nobody had seen it.
+/// Changing the winner's expiry removed a concurrent sibling that no client had seen.
 #[test]
 fn another_end_takes_nothing_from_a_key_with_a_rule() {
     let mut world = World::new(4, 3, 1, 3, 1, CALM);
@@ -231,8 +232,8 @@ fn another_end_takes_nothing_from_a_key_with_a_rule() {
     assert!(siblings(world.call(0, get(&cart))).is_empty(), "it was deleted");
 }
 
-/// Seed 64 of a random run: a batch was sent again through a leader that had not heard of it, and
-/// its value had got another end meanwhile. A reader was shown it twice.
+/// Random seed 64: a batch was retried through a leader that had not seen it, after its value's
+/// expiry had changed. A reader saw the value twice.
 #[test]
 fn a_value_with_another_end_is_still_that_of_its_request() {
     let mut world = World::new(1, 3, 1, 3, 1, CALM);
@@ -269,8 +270,8 @@ fn two_leaders_that_change_one_end_leave_one_value() {
     assert_eq!(siblings(world.call(2, all)).len(), 1);
 }
 
-/// Seed 50204 of a random run: the end that one leader had taken away was back at another, and the
-/// value that lasts was hidden behind that which was over.
+/// Random seed 50204: one leader removed an expiry while another set one, and the expired copy hid
+/// the persistent one.
 #[test]
 fn a_value_that_lasts_is_not_hidden_by_its_own_earlier_end() {
     for ends in [[HOUR, Expiry::Never], [Expiry::Never, HOUR]] {
@@ -287,7 +288,7 @@ fn a_value_that_lasts_is_not_hidden_by_its_own_earlier_end() {
         }
         world.cut.clear();
         world.publish();
-        // What is over is still there for a while.
+        // Expired values are not purged immediately.
         world.run_until(world.now.mono.plus_ms(3_601_000));
         assert_eq!(world.table(2, &key).holds(&key).entries.len(), 2);
         let left = siblings(world.call(2, Request { level: Level::All, ..get(&key) }));
@@ -295,7 +296,7 @@ fn a_value_that_lasts_is_not_hidden_by_its_own_earlier_end() {
     }
 }
 
-/// It asks other members first, and what was sent behind it overtook it.
+/// EXPIRE reads from other replicas first, and later requests used to overtake it.
 #[test]
 fn what_is_sent_behind_another_end_comes_after_it() {
     let mut world = World::new(1, 3, 1, 3, 1, CALM);
@@ -316,7 +317,7 @@ fn what_is_sent_behind_another_end_comes_after_it() {
     assert_eq!(world.nodes[0].units[0].shard.waiting(), (0, 0));
 }
 
-/// The others are asked in vain, and those that wait behind go on.
+/// The pre-read fails, and the queued requests proceed.
 #[test]
 fn what_is_sent_behind_another_end_outlives_its_failure() {
     let mut world = World::new(1, 3, 1, 3, 1, CALM);

@@ -1,5 +1,5 @@
-//! Sloppy quorums and hinted handoff, in a cluster of five with rows of three: who keeps what, what
-//! the writer is told, and that it arrives.
+//! Sloppy quorums and hinted handoff with five nodes and three replicas: where hints are stored,
+//! what the writer is told, and their delivery.
 
 use bytes::Bytes;
 
@@ -33,7 +33,7 @@ fn value(world: &mut World, node: usize, key: &Key) -> Option<String> {
     object.winner().map(|entry| String::from_utf8_lossy(&entry.payload).into_owned())
 }
 
-/// Two members of the row are down, and everybody knows it.
+/// Two of the three replicas are down, and every node knows it.
 fn with_one_member(faults: Faults) -> World {
     let mut world = world(1, faults);
     for member in [1, 2] {
@@ -95,7 +95,7 @@ fn a_delete_is_kept_as_well_and_hints_of_one_key_are_one() {
     for _ in 0..3 {
         token = written(world.call(0, put(&key, "w", WriteContext::Known))).context;
     }
-    // Without a token it would have to ask a majority what there is.
+    // Without a token, the delete would need to read from a majority.
     let op = Op::Delete { key: key.clone(), context: WriteContext::Token(token) };
     written(world.call(0, Request::new(op)));
     assert_eq!(hints(&world), 1);
@@ -140,7 +140,7 @@ fn hints_are_found_again_after_a_restart() {
     assert_eq!(hints(&world), 0);
 }
 
-/// Found by random seed 9046: who had waited for its disk in vain did not try again.
+/// Random seed 9046: a handoff that timed out on its own disk was never retried.
 #[test]
 fn hints_that_a_slow_disk_kept_back_are_handed_over_later() {
     let mut world = with_one_member(FAULTS);

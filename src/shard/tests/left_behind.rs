@@ -1,5 +1,6 @@
-//! A member is cut off with a try of a write, and the next try is acknowledged and then deleted.
-//! The first one came back when the cut healed. Found by random seed 430.
+//! Retry markers: a replica is partitioned away with one attempt of a write, and the next attempt
+//! is acknowledged and then deleted. The first attempt used to reappear when the partition healed
+//! (random seed 430).
 
 use super::harness::world::{World, delete, expire, get, put};
 use super::requests::{CALM, code, three_nodes, values, with_id, written};
@@ -27,7 +28,7 @@ fn again(request: Request) -> Request {
     Request { attempt: Attempt::Again, ..request }
 }
 
-/// A retry under an id that a node has made, which no disk remembers.
+/// A retry with a coordinator-generated id, which is never persisted.
 fn passed_on(request: Request) -> Request {
     Request { request_id: Some(RequestId::of_node(1_700_000_000_000, 7)), ..again(request) }
 }
@@ -39,7 +40,8 @@ fn restart(world: &mut World, nodes: &[usize]) {
     }
 }
 
-/// The first of three nodes is cut off with the first try; the reply to the second one.
+/// Partitions the first of three nodes away with the first attempt. Returns the reply to the
+/// second.
 fn left_behind(request: Request) -> (World, Reply) {
     let (mut world, request) = (three_nodes(), with_id(7, request));
     world.cut = [(0, 1), (0, 2)].into();
@@ -57,7 +59,7 @@ fn held(world: &mut World, node: usize) -> Object {
     }
 }
 
-/// Once the world has healed, every member holds just these values, though nobody has read them.
+/// Asserts that after healing every replica holds exactly these values, without any read repair.
 fn ends_with(world: &mut World, expected: &[&str]) {
     world.heal();
     for node in world.place(&key()).1 {
@@ -112,7 +114,7 @@ fn it_may_be_the_second_try_of_a_coordinator_whose_first_leader_was_only_slow() 
     while held(&mut world, row[1]).is_void() {
         assert!(world.step_once());
     }
-    // The third member is not asked to lead.
+    // Keep the third replica from becoming the leader.
     world.cut.insert((outside.min(row[2]), outside.max(row[2])));
     world.faults.sync_us = CALM.sync_us;
     world.run_until(world.now.mono.plus_ms(2_000));
@@ -122,7 +124,7 @@ fn it_may_be_the_second_try_of_a_coordinator_whose_first_leader_was_only_slow() 
     ends_with(&mut world, &[]);
 }
 
-/// Found by random seed 78: a leader did not know the id, and undid the write that had come after.
+/// Random seed 78: a leader did not know the request id, and undid a later write.
 #[test]
 fn a_try_that_comes_when_its_value_is_gone_writes_and_replaces_nothing() {
     for (request, next) in [(set("v"), delete(&key())), (batch("v"), set("w"))] {
@@ -138,14 +140,13 @@ fn a_try_that_comes_when_its_value_is_gone_writes_and_replaces_nothing() {
     }
 }
 
-/// Found by random seed 137: one replica dropped the try, the others kept it, and their clocks were
-/// equal.
+/// Random seed 137: one replica dropped the attempt and the others kept it, with equal clocks.
 #[test]
 fn replicas_become_equal_where_one_of_them_has_let_go_of_the_note() {
     let mut world = three_nodes();
     world.call(1, passed_on(batch("v")));
     written(world.call(2, Request { level: Level::All, ..delete(&key()) }));
-    // Only the one in the middle hears all others.
+    // Only the middle node reaches both others.
     world.cut = [(0, 2)].into();
     world.publish();
     world.run_until(world.now.mono.plus_ms(3_600_000));

@@ -1,11 +1,12 @@
-//! Levels x reachable members x row lengths, against an oracle that only counts.
+//! Every combination of consistency level, reachable replicas and replica set size, against a
+//! counting oracle.
 
 use super::harness::world::{Faults, World, delete, get, node_id, put};
 use crate::api::{Expiry, Fault, Level, Op, Outcome, Reply, Request, WriteContext};
 use crate::hash::Key;
 
 const FAULTS: Faults = Faults { lost: 0, doubled: 0, delay_us: 300, sync_us: 300, cold: 0 };
-/// Five members at most, and one node that owns nothing.
+/// Up to five replicas, and one node that owns nothing.
 const NODES: usize = 6;
 const OUTSIDER: usize = 5;
 
@@ -15,7 +16,7 @@ struct Case {
     /// Bit i is set where member i is down.
     down: usize,
     coordinator: usize,
-    /// Whether everybody knows who is down.
+    /// Whether every node has detected the failures.
     known: bool,
     level: Level,
 }
@@ -40,7 +41,7 @@ impl Case {
         }
     }
 
-    /// Nodes outside the row stand in where one member of it can lead.
+    /// Fallback nodes stand in if at least one replica is up to coordinate.
     fn write(self) -> Outcomes {
         let others = NODES - self.row;
         let is_kept = self.level == Level::Sloppy && self.up() > 0;
@@ -53,7 +54,7 @@ impl Case {
         }
     }
 
-    /// A delete asks the members first, and nodes outside the row are no help.
+    /// A delete first reads from the replicas, so fallback nodes do not help.
     fn delete(self) -> Outcomes {
         if self.level == Level::One || self.row == 1 || self.up() >= self.needed() {
             self.write()
@@ -120,7 +121,8 @@ fn every_level_is_met_exactly_when_enough_members_can_be_reached() {
             let mut world = case.world(&key);
             let reply = world.call(case.coordinator, Request { level: case.level, ..request });
             assert_eq!(outcome(&reply), expected, "{case:?}: {reply:?}");
-            // Who does not know that a member is down never stops asking it what it knows.
+            // Bound the run: anti-entropy never stops polling a replica whose failure is
+            // undetected.
             let later = world.now.mono.plus_ms(5_000);
             world.run_until(later);
             if expected == Outcomes::Refused {
@@ -175,8 +177,8 @@ fn the_first_reachable_member_leads_where_the_coordinator_owns_nothing() {
     assert_eq!(written.dot.actor.tag(), node_id(1).tag());
 }
 
-/// One replica knows of a delete, another one never had the key, and the third still has it: who
-/// was told once that there is nothing must not find the value later.
+/// One replica has a delete, another never had the key, and the third still has the value. After a
+/// strict read has found nothing, no later one may find the value.
 #[test]
 fn what_a_strict_read_did_not_find_stays_gone() {
     let mut world = World::new(1, 3, 1, 3, 1, FAULTS);

@@ -1,5 +1,5 @@
-//! Batches whose keys lie on several groups of nodes: all or nothing through a crash of anybody at
-//! any step, finished by others, and nothing left of their logs.
+//! Logged batches across replica groups: atomic through a crash of any node at any step, replayed
+//! by other nodes, and leaving no batch log behind.
 
 use std::collections::BTreeSet;
 
@@ -47,7 +47,7 @@ fn versions(world: &mut World, node: usize) -> BTreeSet<String> {
     keys().iter().map(version).collect()
 }
 
-/// Logs that are held anywhere.
+/// Number of batch logs on all nodes.
 fn logs(world: &World) -> u64 {
     let units = world.nodes.iter().flat_map(|node| &node.units);
     let of = |table: &super::harness::table::MemoryTable| -> u64 {
@@ -99,7 +99,7 @@ fn a_batch_is_refused_before_its_log_where_one_group_cannot_take_its_part() {
     assert_eq!(versions(&mut world, 0), BTreeSet::from([String::new()]));
 }
 
-/// One crash of `victim` at each instant at which something happens; the batch is led by node 0.
+/// Crashes `victim` once at every possible step of a batch that node 0 coordinates.
 fn crash_at_every_step(victim: usize, shards: u16, comes_back: bool) {
     let mut ends = BTreeSet::new();
     let mut finished = 0;
@@ -154,8 +154,8 @@ fn a_batch_outlives_the_loss_of_a_member() {
     crash_at_every_step(3, 1, false);
 }
 
-/// The coordinator died between the parts and the end of the log: what was deleted since must not
-/// come back when the batch is finished.
+/// The coordinator died after writing the parts but before deleting the log. The replay must not
+/// resurrect keys that were deleted since.
 #[test]
 fn what_was_deleted_meanwhile_stays_deleted_when_a_batch_is_finished() {
     let mut world = world(5, 1);
@@ -185,8 +185,8 @@ fn what_was_deleted_meanwhile_stays_deleted_when_a_batch_is_finished() {
     assert_eq!(versions(&mut world, 0), BTreeSet::from([String::new()]));
 }
 
-/// A holder of the log was cut off while the batch was finished: when it comes back it looks before
-/// it writes, and what has been written since stays.
+/// A replica of the log was partitioned while the batch completed. On its return it rereads the log
+/// before replaying, so later writes survive.
 #[test]
 fn who_missed_the_end_of_a_batch_does_not_write_it_again() {
     let mut world = world(4, 1);
@@ -213,9 +213,9 @@ fn who_missed_the_end_of_a_batch_does_not_write_it_again() {
     world.check_converged(&keys());
 }
 
-/// Only the coordinator has the log when it finishes what it began, and it is cut off from the
-/// others of the row at any instant meanwhile: no part is written before a majority has the log.
-/// Else they would call the batch done, and the rest of it would never be written.
+/// Only the coordinator has the log when it replays its own batch, and it is partitioned from the
+/// log's other replicas at every possible step. No part may be written before a majority has the
+/// log, or they would consider the batch complete and never write the rest.
 #[test]
 fn no_part_is_written_while_the_log_may_be_overlooked() {
     let request_id = RequestId(78 << 64);
@@ -258,9 +258,9 @@ fn no_part_is_written_while_the_log_may_be_overlooked() {
     assert!(with_parts > 0 && without > 0, "{with_parts} and {without}");
 }
 
-/// A batch is refused by who is to lead its log, if that node remembers the id; from then on its
-/// parts are owed, also by those who remember it. Such a part was refused for ever, and the batch
-/// stayed half.
+/// The log's leader refuses a batch if it remembers the id. Once the log is written, the parts must
+/// be applied, even by nodes that remember the id. They used to refuse forever, leaving half a
+/// batch.
 #[test]
 fn a_batch_under_a_used_id_is_refused_whole_or_written_whole() {
     let mut ends = BTreeSet::new();
@@ -285,8 +285,8 @@ fn a_batch_under_a_used_id_is_refused_whole_or_written_whole() {
     assert_eq!(ends.len(), 2, "{ends:?}");
 }
 
-/// The log of a batch is its id: a second batch of that id took its place, and the first one stayed
-/// half where its coordinator was gone.
+/// A batch log's key is its request id. A second batch with that id overwrote the log, leaving the
+/// first half applied if its coordinator had failed.
 #[test]
 fn a_batch_does_not_take_the_place_of_another_one_in_the_log() {
     let mut world = world(6, 1);
@@ -304,8 +304,8 @@ fn a_batch_does_not_take_the_place_of_another_one_in_the_log() {
     assert_eq!(logs(&world), 0);
 }
 
-/// A log that was written by a clock which is ahead would have taken away what was acknowledged
-/// after it.
+/// Replaying a log whose timestamp came from a fast clock would have removed later acknowledged
+/// writes.
 #[test]
 fn what_was_written_after_a_log_stays_though_the_clock_of_the_log_was_ahead() {
     let mut world = world(6, 1);
@@ -330,8 +330,8 @@ fn what_was_written_after_a_log_stays_though_the_clock_of_the_log_was_ahead() {
     }
 }
 
-/// The same after more than the time for which requests are remembered: nobody could finish the
-/// batch for so long.
+/// A replay must not resurrect deleted keys even if it is delayed beyond the normal retention of
+/// request ids.
 #[test]
 fn what_was_deleted_stays_deleted_when_a_batch_is_finished_after_ten_minutes() {
     let mut world = world(5, 1);

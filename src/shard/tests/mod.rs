@@ -1,4 +1,4 @@
-//! The shard against a world that loses, doubles, reorders, lags and crashes.
+//! Shard tests in a world with message loss, duplication, reordering, slow disks and crashes.
 
 #![expect(clippy::wildcard_enum_match_arm, reason = "a test names what it is about, and no more")]
 

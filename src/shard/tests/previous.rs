@@ -1,4 +1,4 @@
-//! Writes whose reply shows what they replaced.
+//! Writes that return the value that they replaced.
 
 use bytes::Bytes;
 
@@ -15,7 +15,7 @@ fn showing(request: Request) -> Request {
     Request { previous: true, ..request }
 }
 
-/// What a write says that it replaced.
+/// The replaced value in a write's reply.
 fn replaced(reply: &Reply) -> Option<Bytes> {
     let Reply::Written(written) = reply else { panic!("not written: {reply:?}") };
     written.previous.clone()
@@ -93,7 +93,7 @@ fn a_repeated_write_does_not_say_that_it_replaced_nothing() {
     world.run();
     let Reply::Fault(fault) = world.call(1, showing(again.clone())) else { panic!("it is known") };
     assert_eq!(fault.code(), "outcome_unknown");
-    // So it is when the network repeats the message of a coordinator.
+    // The same holds when the network duplicates a coordinator's message.
     let (partition, _) = world.place(&key);
     let request = Box::new(showing(again));
     let forward = Message::Forward { call: CallId(5), partition, request };

@@ -1,4 +1,5 @@
-//! Requests with ids: however often and through whichever node one comes, it is done once.
+//! Idempotency: a request with an id is applied once, however often and through whichever node it
+//! arrives.
 
 use super::harness::world::{Faults, World, delete, get, node_id, put};
 use crate::api::{
@@ -36,7 +37,7 @@ pub(super) fn code(reply: Reply) -> &'static str {
     fault.code()
 }
 
-/// A put of "1" under an id, then another one of "2" by somebody else.
+/// A put of "1" with a request id, then another client's put of "2".
 fn overwritten() -> (World, Key, Request, Written) {
     let mut world = three_nodes();
     let key = Key::plain("k");
@@ -126,7 +127,7 @@ fn a_batch_that_is_sent_again_writes_nothing_new() {
     assert_eq!(values(world.call(2, get(&keys[4]))), [b"1"]);
 }
 
-/// A member that was cut off has missed the first try, and what overwrote it at the others.
+/// A partitioned replica missed both the first attempt and the write that replaced it.
 #[test]
 fn a_retry_that_another_leader_cannot_know_shows_once() {
     let mut world = three_nodes();
@@ -146,7 +147,7 @@ fn a_retry_that_another_leader_cannot_know_shows_once() {
     assert_eq!(written(world.call(1, request)).siblings, 1);
 }
 
-/// A write that a coordinator passes on to node `to` under an id of its own, as its try `call`.
+/// Forwards a write with a coordinator-generated id to node `to`, as attempt `call`.
 fn forward(world: &mut World, to: usize, call: u64, request: &Request) {
     let Op::Put { key, .. } = &request.op else { panic!("{request:?}") };
     let (partition, _) = world.place(key);
@@ -161,7 +162,7 @@ fn of_coordinator(world: &World, key: &Key) -> Request {
     Request { request_id: Some(id), ..put(key, "1", WriteContext::Known) }
 }
 
-/// The coordinator has asked another member meanwhile, which led it.
+/// Meanwhile the coordinator failed over to another replica, which applied the write.
 #[test]
 fn a_leader_that_was_slow_does_not_write_again_what_another_has_led() {
     let mut world = World::new(1, 10, 1, 3, 1, CALM);
@@ -177,7 +178,8 @@ fn a_leader_that_was_slow_does_not_write_again_what_another_has_led() {
     assert_eq!(values(world.call(row[2], get(&key))), [b"2"]);
 }
 
-/// Its record was on its way from the disk, and what the others had done waited behind the write.
+/// The leader's record was being read from disk, and the other replicas' writes queued behind its
+/// own.
 #[test]
 fn a_leader_whose_record_was_cold_brings_no_deleted_value_back() {
     let mut world = World::new(1, 10, 1, 3, 1, CALM);
@@ -218,8 +220,8 @@ fn what_a_slow_leader_writes_is_no_newer_than_what_it_has_not_heard_of() {
     assert_eq!(values(world.call(row[2], get(&key)))[0], b"2");
 }
 
-/// What had replaced a batch was sent to the other replicas without its payload when the batch came
-/// again, because a batch lets go of what it is about to replace.
+/// When a batch was retried, the value that had replaced it was replicated without its payload,
+/// because a batch drops the payloads that it is about to replace.
 #[test]
 fn a_batch_that_is_sent_again_leaves_whole_what_has_replaced_it() {
     let mut world = three_nodes();
@@ -238,8 +240,8 @@ fn a_batch_that_is_sent_again_leaves_whole_what_has_replaced_it() {
     }
 }
 
-/// The second try had looked for the first one before it began to wait for its keys, and wrote them
-/// once more when it had them.
+/// The second attempt checked for duplicates before waiting for its locks, and wrote the keys again
+/// once it had them.
 #[test]
 fn two_tries_of_a_batch_at_one_time_are_one() {
     let mut world = three_nodes();
@@ -258,9 +260,8 @@ fn two_tries_of_a_batch_at_one_time_are_one() {
     }
 }
 
-/// A member stood still with a request in its hands. Its client went on to another one, which did
-/// it, and then somebody deleted the value. The first one came to, and wrote it once more: it was
-/// back.
+/// A replica was paused with a pending request. The client retried at another replica, which
+/// applied it, and the value was then deleted. The first replica resumed and resurrected the value.
 #[test]
 fn a_request_that_waited_in_a_node_which_stood_still_is_not_done_again() {
     for (is_passed_on, others_answer) in [(false, true), (true, true), (false, false)] {
@@ -296,7 +297,7 @@ fn a_request_that_waited_in_a_node_which_stood_still_is_not_done_again() {
     }
 }
 
-/// An id that says when it was made.
+/// A time-ordered request id.
 fn timed(random: u128) -> RequestId {
     RequestId::of_time(1_700_000_000_000, random)
 }
@@ -364,7 +365,7 @@ fn an_outcome_is_unknown_where_a_member_is_silent_or_may_have_forgotten() {
     assert_eq!(outcome(&mut world, 0, timed(1), &key), Known::Unknown, "others may know");
 }
 
-/// The value of the first try was overwritten before the member heard of it.
+/// The first attempt's value was overwritten before the replica received it.
 #[test]
 fn who_missed_a_write_and_what_replaced_it_learns_its_id() {
     let mut world = three_nodes();

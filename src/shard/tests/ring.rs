@@ -1,9 +1,9 @@
-//! The ring of a test world: every node in turn leads a partition.
+//! The ring of a test world, which assigns partitions to nodes round-robin.
 
 use super::harness::world::node_id;
 use crate::cluster::{ClusterId, Layout, Role};
 
-/// Rows of so many of the nodes.
+/// A layout of `nodes` nodes with `row` replicas per partition.
 pub(super) fn layout(nodes: usize, row: usize, partitions: u16) -> Layout {
     let roles = (0..nodes).map(|index| {
         let role = Role {

@@ -1,4 +1,4 @@
-//! Scans, counts, conflicts and explanations against a `BTreeMap` of what was written.
+//! Scans, counts, conflict listings and EXPLAIN, checked against a `BTreeMap` of the writes.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -129,7 +129,7 @@ fn a_sparse_ring_takes_few_rounds() {
     let found = page(&mut world, 0, Level::Quorum, scan(Token(0), 1_000));
     assert_eq!(found.items.len(), held.len());
     assert_eq!(found.next, Token(0));
-    // A round is there and back; asked one by one, 1,024 partitions would take 1,024 of them.
+    // Querying 1,024 partitions one by one would take 1,024 round trips.
     let took = world.now.mono.0 - before.0;
     assert!(took < 24 * lag, "a page took {took} us at a delay of up to {lag} us");
 }
@@ -235,7 +235,7 @@ fn a_scan_goes_on_without_a_member_and_says_when_too_few_are_left() {
     let mut world = World::new(8, 3, 2, 3, 16, faults(0));
     let held = fill(&mut world, 60);
     world.crash(1);
-    // Before anybody notices, a silent member costs some patience and nothing else.
+    // Before its failure is detected, a silent replica costs only a timeout.
     let found = page(&mut world, 0, Level::Quorum, scan(Token(0), 1_000));
     assert_eq!(found.items.len(), held.len());
     world.crash(2);
@@ -252,7 +252,7 @@ fn a_scan_goes_on_without_a_member_and_says_when_too_few_are_left() {
 fn a_member_that_falls_silent_costs_its_patience_once() {
     let mut world = World::new(13, 3, 2, 3, 1_024, faults(0));
     let held = fill(&mut world, 20);
-    // Nobody has noticed yet.
+    // The failure has not been detected yet.
     world.crash(1);
     let before = world.now.mono;
     let found = page(&mut world, 0, Level::Quorum, scan(Token(0), 1_000));
@@ -286,7 +286,7 @@ fn a_damaged_record_is_answered_for_by_another_member() {
     assert!(next == Token(0) || next <= key.token, "the page ends in front of the damage");
 }
 
-/// It was made good once, so others do hold the key. Found by random seed 9218.
+/// The record was repaired once, so other replicas do hold the key. Found by random seed 9218.
 #[test]
 fn a_record_that_is_damaged_a_second_time_is_answered_for_as_well() {
     let mut world = World::new(9, 3, 2, 3, 4, faults(0));
@@ -296,7 +296,7 @@ fn a_record_that_is_damaged_a_second_time_is_answered_for_as_well() {
         world.table(0, key).damage(key);
         let found = page(&mut world, 0, Level::Quorum, scan(Token(0), 1_000));
         assert_eq!(found.items.len(), held.len());
-        // Damage is looked after in a round, and news begin one.
+        // Corruption is repaired in an anti-entropy round, and new writes start one.
         for other in held.keys().skip(1) {
             world.call(0, put(other, "v", WriteContext::Known));
         }

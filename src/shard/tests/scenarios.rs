@@ -1,4 +1,4 @@
-//! Single situations, each by a name that says what must happen.
+//! Individual scenarios, each named after its expected behaviour.
 
 use bytes::Bytes;
 
@@ -42,7 +42,7 @@ fn values(read: &Read) -> Vec<&[u8]> {
     read.siblings.iter().map(|entry| entry.payload.as_ref()).collect()
 }
 
-/// A write that must read what it replaces, because its client wants to see that.
+/// A write that must read the replaced value, because its client asks for it.
 fn showing(request: Request) -> Request {
     Request { previous: true, ..request }
 }
@@ -64,7 +64,7 @@ fn what_is_put_is_read_and_what_is_deleted_is_gone() {
         assert!(!written(world.call(last, delete(&key))).existed);
         assert!(read(world.call(0, get(&key))).siblings.is_empty());
         world.run();
-        // The metadata of a delete goes as soon as the clocks cover it.
+        // A tombstone is collected as soon as the clocks cover it.
         let partition = key.token.partition(world.layout.partitions);
         assert!(world.table(0, &key).holds(&key).is_void(), "{partition:?} keeps a tombstone");
     }
@@ -170,7 +170,7 @@ fn a_damaged_record_is_never_an_absence_and_a_quorum_read_heals_it() {
     world.table(0, &key).damage(&key);
     assert_eq!(values(&read(world.call(0, get(&key)))), [b"v"]);
     world.run();
-    // Healed: it counts again, and even alone.
+    // Once repaired, the replica counts again, even on its own.
     world.nodes[1].is_up = false;
     world.nodes[2].is_up = false;
     let alone = Request { level: Level::One, ..get(&key) };
@@ -198,8 +198,8 @@ fn a_read_that_cannot_do_without_a_damaged_record_heals_it_first() {
     }
 }
 
-/// Found by seed 50206 of the random simulations: the network kept a repair for three seconds, in
-/// which a value was written and its record lost.
+/// Random seed 50206: the network delayed a repair for three seconds, during which a value was
+/// written and its record lost.
 #[test]
 fn a_repair_that_is_older_than_what_was_lost_does_not_stand_in_for_it() {
     let mut world = three_nodes();
@@ -275,7 +275,7 @@ fn a_replica_that_is_being_rebuilt_stores_and_answers_for_nothing() {
     let key = Key::plain("k");
     world.call(0, put(&key, "v", WriteContext::Known));
     world.run();
-    // One other member is not enough to learn from what two may know.
+    // One other replica is not enough to rebuild from, since the third may know more.
     world.nodes[2].is_up = false;
     world.restart_rebuilding(0);
     let led = written(world.call(0, put(&key, "w", WriteContext::Known)));
@@ -296,8 +296,8 @@ fn a_replica_that_is_being_rebuilt_stores_and_answers_for_nothing() {
     assert_eq!(values(&read(world.call(0, get(&key)))), [b"w"], "two others made it whole");
 }
 
-/// Written at level one, so on one node only, which then loses something else: what it still has is
-/// no answer that counts, but nobody else has it. Found by seed 546 of the random simulations.
+/// A value is written at level `one` to a single node, which then loses other data. Its answer no
+/// longer counts towards a quorum, but no other replica has the value. Found by random seed 546.
 #[test]
 fn what_a_replica_still_has_is_shown_while_it_is_being_rebuilt() {
     let mut world = three_nodes();
@@ -318,8 +318,9 @@ fn what_a_replica_still_has_is_shown_while_it_is_being_rebuilt() {
     }
 }
 
-/// A read passed on what a replica still had to one that held the value before it. That one knew
-/// the event from then on, so nobody told it what this had replaced. Found by random seed 613.
+/// A read repair copied a rebuilding replica's surviving value to a replica that held its
+/// predecessor. That replica then had the dot, so it was never told what the value had replaced.
+/// Found by random seed 613.
 #[test]
 fn what_a_replica_still_has_is_not_passed_on_without_its_past() {
     let mut world = three_nodes();
@@ -395,7 +396,7 @@ fn two_clients_that_were_shown_the_same_value_both_keep_theirs() {
     world.call(0, put(&key, "2", WriteContext::Shown(first)));
     let both = read(world.call(0, get(&key)));
     assert_eq!(values(&both), [b"2", b"1"], "the winner first");
-    // Who was shown the winner only replaces the winner only, though one actor minted both.
+    // A client that saw only the winner replaces only the winner, although one actor minted both.
     world.call(0, put(&key, "3", WriteContext::Shown(both.siblings[0].dot)));
     let read_again = read(world.call(0, get(&key)));
     assert_eq!(values(&read_again), [b"3", b"1"]);
@@ -434,7 +435,7 @@ fn requests_for_keys_that_their_node_holds_no_copy_of_are_counted() {
 fn losers_are_kept_within_their_bounds_and_counted_when_they_go() {
     let mut world = one_node();
     let key = Key::plain("k");
-    // Plain writes of connections that were shown a value which is gone by now.
+    // Plain writes from connections whose last read returned a value that has since been replaced.
     let gone = written(world.call(0, put(&key, "gone", WriteContext::Known))).dot;
     let stale = || WriteContext::Shown(gone);
     for index in 0..LOSERS_MAX + 4 {
@@ -445,7 +446,7 @@ fn losers_are_kept_within_their_bounds_and_counted_when_they_go() {
     assert_eq!(shown.siblings[0].payload, "v11");
     assert_eq!(shown.siblings[LOSERS_MAX].payload, "v3", "the oldest went");
     assert_eq!(world.nodes[0].units[0].shard.counters().conflicts_dropped, 3);
-    // Large ones are bounded by their bytes.
+    // Large losers are limited by their total size.
     let large = Key::plain("large");
     for _ in 0..4 {
         world.call(0, put(&large, vec![0; 30_000], stale()));
@@ -457,7 +458,7 @@ fn losers_are_kept_within_their_bounds_and_counted_when_they_go() {
     }
     let kept = read(world.call(0, get(&large))).siblings;
     assert_eq!(kept.iter().map(|entry| entry.payload[0]).collect::<Vec<_>>(), [3, 2]);
-    // Old ones go with the next write.
+    // The next write drops old losers.
     let later = world.now.mono.plus_ms(LOSER_AGE_MS_MAX + 1_000);
     world.run_until(later);
     world.call(0, put(&key, "new", stale()));
@@ -532,7 +533,7 @@ fn a_strict_read_shows_only_what_is_durable_on_a_majority() {
     assert_eq!(shown.siblings[0].dot, dot);
     let durable = (0..3).filter(|&node| world.is_durable_at(node, &key, dot)).count();
     assert_eq!(durable, 2, "it was repaired before it was shown");
-    // Where no majority can be made to store it, it is not shown.
+    // If a majority cannot store the value, it is not returned.
     let (mut world, key) = stale(10);
     world.table(1, &key).full = true;
     assert_eq!(fault(world.call(0, strict)).code(), "unavailable");

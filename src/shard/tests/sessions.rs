@@ -1,4 +1,5 @@
-//! Sessions: who has seen something is never shown less, whichever node and replica answers.
+//! Session guarantees: a client never reads older data than it has seen, whichever node and replica
+//! answers.
 
 use super::harness::world::{Faults, World, delete, get, put};
 use crate::api::{Fault, Item, Level, Op, Reply, Request, WriteContext};
@@ -22,7 +23,7 @@ fn dot_of(reply: &Reply) -> Dot {
     written.dot
 }
 
-/// The request as a client sends it that has seen `seen` of the partition of its key.
+/// Attaches a session that has seen `seen` in the partition of the request's key.
 fn after(world: &World, seen: &PartitionClock, request: Request) -> Request {
     let key = request.op.key().expect("it is about a key").clone();
     let mut session = SessionToken::default();
@@ -45,7 +46,7 @@ fn cut_off() -> World {
     world
 }
 
-/// It can be reached again, and was not told yet what it missed.
+/// Heals the network partition, before anti-entropy has run.
 fn mend(world: &mut World) {
     world.cut.clear();
     world.publish();
@@ -87,7 +88,7 @@ fn a_read_waits_for_what_its_session_has_seen_and_says_so_when_it_does_not_come(
     let refused = world.call(2, read.clone());
     let Reply::Fault(Fault::Stale { detail }) = refused else { panic!("{refused:?}") };
     assert!(detail.contains("n1 cannot be reached"), "{detail}");
-    // It has been waiting for a while when the others can be reached again.
+    // The read has been waiting for a while when the other replicas become reachable.
     let ticket = world.ask(2, 0, read);
     world.run_until(world.now.mono.plus_ms(300));
     assert!(!world.replies.contains_key(&ticket));
@@ -96,8 +97,9 @@ fn a_read_waits_for_what_its_session_has_seen_and_says_so_when_it_does_not_come(
     assert_eq!(value(&world.replies[&ticket]), Some(&b"new"[..]));
 }
 
-/// After a cut each side knows what the other one lacks, and no replica knows all of it. A read was
-/// refused then until they had told one another, though its answers held everything together.
+/// After a network partition, each side has events that the other lacks and no replica has them
+/// all. Reads used to fail until anti-entropy had run, although the answers together held
+/// everything.
 #[test]
 fn what_no_replica_knows_alone_is_read_from_several() {
     let (mut world, key) = (cut_off(), Key::plain("k"));
@@ -113,8 +115,8 @@ fn what_no_replica_knows_alone_is_read_from_several() {
     assert_eq!(read.siblings.len(), 2);
 }
 
-/// All members were asked anew every 25 ms, and what they had answered was dropped. Where answers
-/// take longer than that, they never met (seed 1864).
+/// All replicas were asked again every 25 ms and their earlier answers discarded, so slower answers
+/// never formed a quorum (seed 1864).
 #[test]
 fn answers_that_are_slow_are_put_together_as_well() {
     let (mut world, key) = (cut_off(), Key::plain("k"));
@@ -133,8 +135,8 @@ fn answers_that_are_slow_are_put_together_as_well() {
     assert_eq!(read.siblings.len(), 2);
 }
 
-/// Nothing that all replicas know needs to be remembered, and nothing that a session cannot need:
-/// also where a replica has started anew, and does not know what the others lack.
+/// A session keeps neither events that all replicas have nor events that it cannot need, even if a
+/// replica has restarted and does not know what the others lack.
 #[test]
 fn a_session_remembers_what_some_replica_may_lack_and_no_more() {
     let (mut world, key, other) = (cut_off(), Key::plain("k"), Key::plain("other"));
@@ -161,8 +163,8 @@ fn a_session_remembers_what_some_replica_may_lack_and_no_more() {
     }
 }
 
-/// Only a replica that was being rebuilt still had a value, and no clock spoke of it. A reader was
-/// shown it, and its session did not remember (seeds 914 and 1843).
+/// Only a rebuilding replica still had a value, and no clock covered it. A reader saw the value,
+/// but its session did not record it (seeds 914 and 1843).
 #[test]
 fn a_session_remembers_what_is_left_where_a_replica_is_being_rebuilt() {
     let (mut world, key) = (cut_off(), Key::plain("k"));
@@ -178,8 +180,8 @@ fn a_session_remembers_what_is_left_where_a_replica_is_being_rebuilt() {
     assert!(read.unsettled.contains(dot_of(&written)));
 }
 
-/// A replica that was being rebuilt still had a value, but did not know what that had replaced. It
-/// vouched for the value, and a session was shown again what it had seen go.
+/// A rebuilding replica still had a value but not the record of what it replaced. It vouched for
+/// the value, and a session saw a superseded version again.
 #[test]
 fn what_is_left_where_a_replica_is_being_rebuilt_vouches_for_nothing() {
     let mut world = World::new(1, 3, 1, 3, 1, FAULTS);
@@ -208,8 +210,8 @@ fn the_session_of_another_cluster_is_refused() {
     assert!(matches!(refused, Reply::Fault(Fault::BadSession { .. })), "{refused:?}");
 }
 
-/// A batch of several partitions, written by a node that owns all of them, by one that owns none,
-/// and logged because nobody does.
+/// A multi-partition batch, sent to a node that owns all its partitions, to one that owns none, and
+/// as a logged batch because no node owns all.
 #[test]
 fn a_batch_names_each_of_its_events_where_a_session_asks() {
     for (nodes, replicas, coordinator) in [(3, 3, 0), (4, 3, 3), (6, 1, 0)] {

@@ -1,4 +1,4 @@
-//! Anti-entropy: replicas become equal although nobody reads, and then they are silent.
+//! Anti-entropy: replicas converge without any reads, and then send nothing.
 
 use std::sync::Arc;
 
@@ -19,7 +19,7 @@ fn keys(count: usize) -> Vec<Key> {
     (0..count).map(|number| Key::plain(format!("k{number}"))).collect()
 }
 
-/// Cuts the third node off, lets the others write, and mends the network.
+/// Partitions the third node away, lets the others write, and heals the network.
 fn world_in_which_a_node_missed(keys: &[Key], write: impl Fn(&mut World, &Key)) -> World {
     let mut world = World::new(7, 3, 2, 3, 4, CALM);
     for key in keys {
@@ -88,7 +88,7 @@ fn both_sides_of_a_cut_are_told_what_the_other_one_wrote() {
     assert_eq!(world.table(1, &key).holds(&key).entries.len(), 3, "old, here and there");
 }
 
-/// The keys of events from before a restart cannot be named any more.
+/// The dot log does not survive a restart, so it cannot name the keys of earlier events.
 #[test]
 fn what_nobody_can_name_is_found_by_comparing_keys() {
     let keys = keys(300);
@@ -124,9 +124,9 @@ fn what_nobody_can_name_is_found_by_comparing_keys() {
     }
 }
 
-/// A client read a value on one side of a cut and deleted it on the other, where it was unknown.
-/// After all logs of recent events were lost, the clocks of the other side said that the delete had
-/// been seen here, and the value stayed (found by random seed 9100).
+/// A client read a value on one side of a network partition and deleted it on the other, where it
+/// was unknown. After all dot logs were lost, the clocks showed the delete as seen here, and the
+/// value survived (random seed 9100).
 #[test]
 fn a_delete_of_what_its_leader_did_not_know_counts_where_keys_are_compared() {
     let keys = keys(50);
@@ -156,8 +156,8 @@ fn a_delete_of_what_its_leader_did_not_know_counts_where_keys_are_compared() {
     }
 }
 
-/// A node replaced a value, lost its clock before the others heard of that, and was given the old
-/// value back by them. Then what it had told one of them arrived: the old value was gone there
+/// A node replaced a value, lost its clock before the write was replicated, and got the old value
+/// back from its peers. Then the delayed write reached one of them, removing the old value there
 /// alone, with equal clocks everywhere (seed 1253).
 #[test]
 fn what_is_older_than_a_loss_takes_a_value_away_from_all() {
@@ -197,8 +197,8 @@ fn what_is_older_than_a_loss_takes_a_value_away_from_all() {
     assert_eq!(held(&mut world), [1; 3]);
 }
 
-/// The third node missed all keys, and that one of them was deleted again. Returns that key, and a
-/// message that was under way since before its delete.
+/// The third node missed all keys, and the delete of one of them. Returns that key and a message
+/// that has been in flight since before the delete.
 fn world_with_a_late_message(mut world: World) -> (World, Key, Message) {
     let keys = keys(40);
     for node in 0..3 {
@@ -237,8 +237,8 @@ fn check_void(world: &mut World, key: &Key) {
     }
 }
 
-/// A message is under way for so long that its value is deleted meanwhile. It arrives where the key
-/// was just compared, and other keys are not yet: no clock there knows of the delete.
+/// A message is delayed until after its value is deleted. It arrives when its key has been compared
+/// but other keys have not, so the replica's clock does not cover the delete yet.
 #[test]
 fn what_comes_late_while_keys_are_compared_brings_no_value_back() {
     let mut world = World::new(7, 3, 2, 3, 4, CALM);
@@ -258,8 +258,8 @@ fn what_comes_late_while_keys_are_compared_brings_no_value_back() {
     check_void(&mut world, &late);
 }
 
-/// It arrives after the replica has listed its own keys, and before anybody else has: the key is in
-/// no list.
+/// The late message arrives after the replica has listed its own keys but before the others have,
+/// so the key is in no listing.
 #[test]
 fn what_comes_late_between_two_lists_of_keys_brings_no_value_back() {
     let mut world = World::new(7, 3, 1, 3, 1, CALM);
@@ -277,8 +277,8 @@ fn what_comes_late_between_two_lists_of_keys_brings_no_value_back() {
     check_void(&mut world, &late);
 }
 
-/// Of one record the third node can make nothing until all others are there. It was sent again and
-/// again, and what nobody could name was never looked for.
+/// The third node cannot accept one key until all other replicas are up. That key was resent
+/// forever, and the key comparison for events missing from the dot log never started.
 #[test]
 fn a_key_that_cannot_be_taken_keeps_no_other_one_away() {
     let (keys, damaged) = (keys(100), Key::plain("damaged"));
@@ -309,8 +309,8 @@ fn a_key_that_cannot_be_taken_keeps_no_other_one_away() {
     check_equal(&mut world, &[damaged]);
 }
 
-/// A node made two events while it was cut off, and its disk died when the others had only the
-/// second one: their clocks have a gap for good.
+/// A partitioned node minted two events, and its disk died when the others had only the second.
+/// Their clocks have a permanent gap.
 #[test]
 fn an_event_that_is_lost_for_good_leaves_no_trace_of_other_deleted_keys() {
     let keys = keys(50);
@@ -365,7 +365,7 @@ fn a_damaged_record_is_made_good_though_nobody_reads_it() {
     check_equal(&mut world, &keys);
 }
 
-/// Two of three have lost something: neither may wait for the other one to be whole.
+/// Two of three replicas lost data; neither may wait for the other to finish rebuilding.
 #[test]
 fn two_that_lost_something_get_it_back_from_the_third_one() {
     let keys = keys(100);
@@ -382,8 +382,8 @@ fn two_that_lost_something_get_it_back_from_the_third_one() {
     check_equal(&mut world, &keys);
 }
 
-/// A node has just started, and does not answer for its replicas yet. Those that ask it wait for it
-/// to speak up, and it had not looked at what they said (random seed 1918).
+/// A node has just started and does not serve its replicas yet. Peers that sent their clocks wait
+/// for it to restart the exchange, but it had never examined those clocks (random seed 1918).
 #[test]
 fn who_was_asked_on_trial_compares_itself_when_that_is_over() {
     let keys = ["{k}1", "{k}2"].map(Key::plain);
@@ -408,7 +408,7 @@ fn who_was_asked_on_trial_compares_itself_when_that_is_over() {
     check_equal(&mut world, &keys);
 }
 
-/// One at a time, at intervals of two seconds, they took minutes (random seed 1041).
+/// Repairing one record every two seconds took minutes (random seed 1041).
 #[test]
 fn many_damaged_records_are_made_good_within_seconds() {
     let keys = keys(400);
@@ -435,7 +435,7 @@ fn equal_replicas_are_silent() {
     assert!(world.sent.is_empty(), "{:?}", world.sent);
 }
 
-/// Whatever they missed of one another before, gossip says when they are equal.
+/// Gossip tells replicas that they are equal, whatever they had missed before.
 #[test]
 fn after_a_burst_of_writes_no_replica_asks_another_whether_they_are_equal() {
     let keys = keys(100);
@@ -452,7 +452,7 @@ fn after_a_burst_of_writes_no_replica_asks_another_whether_they_are_equal() {
     }
 }
 
-/// Two replicas, and one that gets all that it missed from the other one.
+/// Two replicas, one of which receives everything that it missed from the other.
 #[test]
 fn what_members_are_sent_keeps_to_the_pace_that_is_set() {
     const BYTES_PER_S: u64 = 256 * 1024;
@@ -474,7 +474,7 @@ fn what_members_are_sent_keeps_to_the_pace_that_is_set() {
     world.run();
     world.cut.clear();
     world.publish();
-    // The first moments are for finding out, the last ones for what is left.
+    // Measure only the steady state, after detection and before the final remainder.
     let begin = world.now.mono.plus_ms(5_000);
     world.run_until(begin);
     let before = world.replicated_bytes;
@@ -504,7 +504,7 @@ fn explanations_tell_how_a_version_came_to_each_replica_and_what_became_of_it() 
         let fates: Vec<Fate> = told.versions().iter().map(|version| version.fate).collect();
         (causes.into_iter().map(|(_, cause)| cause).collect::<Vec<_>>(), fates)
     };
-    // The third one holds what a later write has replaced.
+    // The third replica holds a superseded version.
     let (causes, fates) = tell(&mut world);
     assert!(causes[..2].contains(&Cause::Led) && causes[..2].contains(&Cause::Write), "{causes:?}");
     assert_eq!(fates, [Fate::Shown, Fate::Replaced]);
@@ -547,7 +547,7 @@ fn verify_tells_which_replica_lacks_how_much_and_when_all_are_equal_again() {
     assert!(told.iter().all(|it| !it.is_equal() && it.equal_ms > 0), "{told:?}");
 }
 
-/// Clocks say that all is equal, and one replica holds something else.
+/// The clocks are equal, but one replica's data differs.
 #[test]
 fn keys_are_found_to_differ_where_clocks_are_equal() {
     let keys = keys(40);
@@ -561,7 +561,7 @@ fn keys_are_found_to_differ_where_clocks_are_equal() {
     assert_eq!(different[0].partition, world.place(&keys[3]).0);
 }
 
-/// What the first node is told of all four partitions.
+/// The VERIFY results for all four partitions, through the first node.
 fn verify(world: &mut World, keys: bool, left_ms: u32) -> Vec<Compared> {
     let (mut next, mut told) = (Some(PartitionId(0)), Vec::new());
     while let Some(from) = next {
@@ -574,8 +574,8 @@ fn verify(world: &mut World, keys: bool, left_ms: u32) -> Vec<Compared> {
     told
 }
 
-/// The clock of another node was an hour ahead when it wrote. Every write of this node would hide
-/// those of others for as long.
+/// Another node's clock was an hour ahead when it wrote. Adopting its timestamp would make this
+/// node's writes hide everyone else's for that long.
 #[test]
 fn a_start_adopts_no_timestamp_that_was_far_ahead() {
     let mut world = World::new(7, 1, 1, 1, 1, CALM);

@@ -1,4 +1,4 @@
-//! What the test world checks: of every message and reply that leaves, and when all is quiet.
+//! The test world's checks, on every outgoing message and reply and after convergence.
 
 use super::oracle::Fate;
 use super::world::World;
@@ -9,7 +9,7 @@ use crate::shard::message::{CallId, ReadAnswer, ReplicaItem};
 use crate::shard::{Message, Ticket};
 
 impl World {
-    /// An acknowledgement leaves when what it acknowledges is durable.
+    /// An acknowledgement is sent only after the data is durable.
     pub(in crate::shard::tests) fn check_ack(&self, from: usize, to: NodeId, call: CallId) {
         for (key, dots) in &self.replicates[&(to, call)] {
             for &dot in dots {
@@ -32,8 +32,8 @@ impl World {
         units[usize::from(partition.0) % units.len()].table.keeps(partition, dot)
     }
 
-    /// A write is acknowledged when it is durable on as many members as were asked for, and a
-    /// sloppy one when others keep it for those that lack.
+    /// A write is acknowledged only when it is durable on the required number of replicas, counting
+    /// hints for a sloppy write.
     pub(in crate::shard::tests) fn check_durable(
         &self,
         key: &Key,
@@ -51,7 +51,7 @@ impl World {
         assert!(kept == 0 || request.level == Level::Sloppy, "only a sloppy write is kept");
     }
 
-    /// O1: nothing leaves a node before the put that it rests on is durable.
+    /// O1: nothing leaves a node before the put that it depends on is durable.
     pub(in crate::shard::tests) fn check_departure(&self, from: usize, message: &Message) {
         let of_node = |key: &Key, object: &Object| {
             let (partition, _) = self.place(key);
@@ -67,7 +67,7 @@ impl World {
             }
         };
         match message {
-            // What a read merged rests on other disks too, and names no new dots.
+            // A read repair also depends on other disks, and lists no new dots.
             Message::Replicate { items, .. } => {
                 let led = items.iter().filter(|item| !item.dots.is_empty());
                 led.for_each(|item| of_node(&item.key, &item.object));
@@ -166,7 +166,7 @@ impl World {
         }
     }
 
-    /// Reads everything from everybody until nobody is stale, then compares with the oracle.
+    /// Reads every key through every node until no replica is stale, then compares with the oracle.
     pub(in crate::shard) fn check_converged(&mut self, keys: &[Key]) {
         for round in 0..2 {
             for key in keys {

@@ -1,5 +1,5 @@
-//! The exact history of every key as plain sets of events: what each write knew of, what was
-//! promised of it, and what must therefore be read.
+//! The oracle: every key's exact history as plain sets of events. It records each write's causal
+//! past and outcome, and derives the values that reads must return.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -13,7 +13,7 @@ use crate::shard::Record;
 /// An event of one partition.
 pub(in crate::shard) type Event = (PartitionId, Dot);
 
-/// What the client was told of a write.
+/// The outcome reported to a write's client.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(in crate::shard) enum Fate {
     Open,
@@ -31,7 +31,7 @@ struct Minted {
 
 #[derive(Clone, Debug)]
 struct Written {
-    /// `None` = whatever the leader held.
+    /// `None` means all versions at the leader.
     seen: Option<BTreeSet<Dot>>,
     fate: Fate,
 }
@@ -64,11 +64,11 @@ impl Oracle {
             let seen = self.closure(record.partition, seen.into_iter());
             let values: BTreeSet<_> =
                 seen.iter().filter_map(|&dot| self.value(record.partition, dot)).collect();
-            // Who was shown one try of a request has seen them all.
+            // A client that saw one attempt of a request has seen them all.
             let is_try = |dot: Dot| {
                 self.value(record.partition, dot).is_some_and(|value| values.contains(value))
             };
-            // What another write had replaced already is no loss either.
+            // A version that another write had already replaced is no loss either.
             let is_harmless = |dot: &Dot| {
                 seen.contains(dot) || is_try(*dot) || self.is_replaced(record.partition, *dot)
             };
@@ -86,7 +86,7 @@ impl Oracle {
         assert!(before.is_none(), "{dot} was minted twice in {:?}", record.partition);
     }
 
-    /// A crash took a record before it was durable: the event never was.
+    /// Forgets the event of a record that a crash lost before it was durable.
     pub(in crate::shard) fn on_lost(&mut self, record: &Record, actor: Actor) {
         for &dot in record.dots.iter().filter(|dot| dot.actor == actor) {
             self.events.remove(&(record.partition, dot));
@@ -98,13 +98,13 @@ impl Oracle {
         }
     }
 
-    /// The events that wrote a value: one for each try.
+    /// The dots that wrote a value: one for each attempt.
     pub(in crate::shard) fn dots_of(&self, value: &Bytes) -> impl Iterator<Item = Dot> {
         let tries = self.events.iter().filter(move |(_, it)| it.value.as_ref() == Some(value));
         tries.map(|((_, dot), _)| *dot)
     }
 
-    /// A client was told.
+    /// Records the outcome reported to a client.
     pub(in crate::shard) fn tell(
         &mut self,
         key: &Key,
@@ -120,13 +120,13 @@ impl Oracle {
         }
     }
 
-    /// The last copy of a key was destroyed: what was acknowledged of it is no promise any more.
+    /// Waives a key's acknowledged writes after its last copy was destroyed.
     pub(in crate::shard) fn excuse(&mut self, key: &Key) {
         self.acknowledged.remove(key);
     }
 
-    /// Events that were acknowledged by now on so many members that a read of `members` members of
-    /// a row of `row` meets one of them.
+    /// The acknowledged events whose write quorum intersects every read of `members` out of `row`
+    /// replicas.
     pub(in crate::shard) fn visible(&self, key: &Key, row: usize, members: usize) -> BTreeSet<Dot> {
         let acknowledged = self.acknowledged.get(key).into_iter().flatten();
         acknowledged.filter(|&(_, &written)| written + members > row).map(|(&dot, _)| dot).collect()
@@ -146,8 +146,8 @@ impl Oracle {
             let Some(event) = self.events.get(&(partition, dot)) else {
                 panic!("{dot} was shown, which nobody minted or a crash took: {whole}");
             };
-            // A token names what was shown, not its past: until the leader hears of the write in
-            // between, it shows the first and the third write of a chain side by side.
+            // A token covers the versions read, not their past. Until the leader receives the
+            // middle write of a chain, it shows the first and third as siblings.
             for other in shown.iter().filter(|_| of_all) {
                 assert!(!event.past.contains(other), "{other} is in the past of {dot}: {whole}");
             }
@@ -161,7 +161,8 @@ impl Oracle {
                 );
             }
             if event.value.is_some() && !shown.contains(acknowledged) {
-                // Who replaces one try of a request may have known, and meant, the others too.
+                // A write that replaces one attempt of a request may be meant to replace the others
+                // too.
                 let tries = self.events.iter().filter(|(_, other)| other.value == event.value);
                 let replaced =
                     tries.map(|((_, dot), _)| *dot).any(|dot| self.is_replaced(partition, dot));
@@ -172,7 +173,7 @@ impl Oracle {
         }
     }
 
-    /// When all is quiet: what is read of a key must be what nothing has replaced.
+    /// After convergence, a read must return exactly the values that were not replaced.
     pub(in crate::shard) fn check_converged(
         &self,
         key: &Key,
@@ -211,7 +212,7 @@ impl Oracle {
         lines.collect()
     }
 
-    /// No event of a write that was refused.
+    /// Checks that no refused write minted a dot.
     pub(in crate::shard) fn check_refusals(&self) {
         for (event, minted) in &self.events {
             let write = minted.value.as_ref().and_then(|value| self.writes.get(value));

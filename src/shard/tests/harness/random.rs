@@ -1,5 +1,5 @@
-//! Random histories: whatever happens, no acknowledged write is lost, siblings are exact, nothing
-//! comes back, and every request is answered once and in time.
+//! Random histories: no acknowledged write is lost, siblings are exact, no value is resurrected,
+//! and every request is answered once and in time.
 
 use std::collections::BTreeSet;
 
@@ -13,7 +13,7 @@ use crate::hash::{Key, PartitionId};
 use crate::shard::Ticket;
 use crate::time::Mono;
 
-/// What a client knows of one key: its token, the events that it stands for, and what was shown.
+/// A client's state for one key: its token, the events that the token covers, and the version read.
 #[derive(Clone, Debug, Default)]
 struct Known {
     token: Bytes,
@@ -125,8 +125,8 @@ fn request(world: &mut World, known: &Known, key: &Key, operation: usize) -> Req
     request
 }
 
-/// Damages one copy of a key of which all others are whole and equal: less than what a promise
-/// outlives.
+/// Corrupts one copy of a key whose other copies are intact and equal, which the guarantees must
+/// survive.
 fn damage(world: &mut World) {
     let key = Key::plain(format!("k{}", world.random.random_range(0..4)));
     let (_, row) = world.place(&key);

@@ -1,6 +1,6 @@
-//! A table in memory that behaves as badly as the contract of [`Table`] allows: puts become
-//! durable when the world says so, records go cold, undurable puts are lost in a crash, records
-//! are damaged.
+//! An in-memory table that behaves as badly as the [`Table`] contract allows: puts become durable
+//! only when the world says so, records go cold, a crash loses undurable puts, and records get
+//! corrupted.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -20,22 +20,22 @@ pub(in crate::shard) struct MemoryTable {
     objects: BTreeMap<Key, (Object, Seq)>,
     /// Every record that was put, in order.
     log: Vec<(Seq, Record)>,
-    /// Clocks that were taken over from others, in order.
+    /// Clocks adopted from other replicas, in order.
     adopted: Vec<(Seq, PartitionId, PartitionClock)>,
-    /// Puts of this life that are parts of groups.
+    /// Puts since the last restart that are parts of groups.
     pub(in crate::shard) groups: Vec<(Seq, Group)>,
     next: u64,
     pub(in crate::shard) durable: Seq,
     damaged: BTreeSet<Key>,
-    /// Tokens of damaged records that the shard was not told of.
+    /// Tokens of corrupt records not yet reported to the shard.
     found: Vec<Token>,
     /// Percentage of reads of durable records that are cold.
     pub(in crate::shard) cold_percent: u32,
-    /// Of the whole ring.
+    /// Number of partitions in the ring.
     pub(in crate::shard) partitions: u16,
     fetching: BTreeSet<Token>,
     warm: BTreeSet<Token>,
-    /// Tokens asked of the disk since the world last looked.
+    /// Tokens whose disk reads the world has not picked up yet.
     pub(in crate::shard) asked: Vec<Token>,
     pub(in crate::shard) full: bool,
     pub(in crate::shard) out_of_memory: bool,
@@ -87,19 +87,19 @@ impl MemoryTable {
         self.warm.insert(token);
     }
 
-    /// What is not being fetched may go cold again.
+    /// Evicts all fetched records, so that they may go cold again.
     pub(in crate::shard) fn evict(&mut self) {
         self.warm.clear();
     }
 
-    /// Damages the durable record of a key.
+    /// Corrupts the durable record of a key.
     pub(in crate::shard) fn damage(&mut self, key: &Key) {
         assert!(self.objects.contains_key(key), "only a record that is there can be damaged");
         self.damaged.insert(key.clone());
         self.found.push(key.token);
     }
 
-    /// Whether there is damage of which the shard was not told.
+    /// Whether there is corruption not yet reported to the shard.
     pub(in crate::shard) fn has_found_damage(&self) -> bool {
         !self.found.is_empty()
     }
@@ -117,12 +117,12 @@ impl MemoryTable {
         self.log.len()
     }
 
-    /// What the table holds of a key now, durable or not.
+    /// The current object of a key, durable or not.
     pub(in crate::shard) fn holds(&self, key: &Key) -> Object {
         self.objects.get(key).map_or_else(Object::default, |(object, _)| object.clone())
     }
 
-    /// What would be left of a key after a crash.
+    /// The object of a key that would survive a crash.
     pub(in crate::shard) fn holds_durably(&self, key: &Key) -> Object {
         self.log
             .iter()
@@ -131,8 +131,7 @@ impl MemoryTable {
             .map_or_else(Object::default, |(_, record)| record.object.clone())
     }
 
-    /// Whether a record with this dot, or a clock that was taken over with it, would be left after
-    /// a crash.
+    /// Whether a record or an adopted clock with this dot would survive a crash.
     pub(in crate::shard) fn is_durable(&self, partition: PartitionId, dot: Dot) -> bool {
         let is_in_record = self.log.iter().any(|(seq, record)| {
             *seq <= self.durable && record.partition == partition && record.dots.contains(&dot)
@@ -143,7 +142,7 @@ impl MemoryTable {
             })
     }
 
-    /// Whether a record that keeps this dot for another node would be left after a crash.
+    /// Whether a hint with this dot would survive a crash.
     pub(in crate::shard) fn keeps(&self, partition: PartitionId, dot: Dot) -> bool {
         self.log.iter().any(|(seq, record)| {
             *seq <= self.durable
@@ -152,7 +151,7 @@ impl MemoryTable {
         })
     }
 
-    /// Loses what is not durable, and tells what recovery would.
+    /// Drops undurable puts and returns the state that recovery would find.
     pub(in crate::shard) fn crash(&mut self) -> Recovered {
         let durable = self.durable;
         self.log.retain(|(seq, _)| *seq <= durable);
@@ -167,7 +166,7 @@ impl MemoryTable {
             if record.object.is_void() {
                 self.objects.remove(&record.key);
             } else {
-                // What recovery found is durable: nothing rests on a put of this life.
+                // Recovered data is durable, so it depends on no put of the new process.
                 self.objects.insert(record.key.clone(), (record.object.clone(), Seq(0)));
             }
         }
@@ -184,7 +183,7 @@ impl MemoryTable {
         };
         recovered.expiring =
             self.objects.iter().filter(is_left).map(|(key, _)| (key.token, 0)).collect();
-        // Puts are numbered per life of the process.
+        // Put numbers restart with the process.
         self.log.iter_mut().for_each(|(seq, _)| *seq = Seq(0));
         self.groups.clear();
         self.next = 0;
@@ -197,7 +196,7 @@ impl MemoryTable {
 }
 
 impl MemoryTable {
-    /// Forgets a key as if it had never been put, and nobody notices.
+    /// Silently loses a key, as if it had never been put.
     pub(in crate::shard) fn lose(&mut self, key: &Key) {
         self.objects.remove(key).expect("it holds the key");
     }
@@ -205,7 +204,7 @@ impl MemoryTable {
 
 impl Table for MemoryTable {
     fn get(&mut self, key: &Key) -> (Lookup, Seq) {
-        // An absence rests on the put that made it one, which the log still knows.
+        // An absent key depends on the put that deleted it, which is still in the log.
         let depends_on = self
             .log
             .iter()

@@ -1,9 +1,8 @@
-//! A small cluster in one process: nodes with shards and tables, a network that loses, doubles and
-//! reorders, disks that lag, crashes. Time and chance come from one seed.
+//! A small in-process cluster: nodes with shards and tables, a network that drops, duplicates and
+//! reorders, slow disks, and crashes. Time and randomness come from one seed.
 //!
-//! It is also the shell: it holds replies and messages back until their put is durable, and checks
-//! that nothing which leaves a node is more than its disk knows.
-//!
+//! It also acts as the shell: it holds replies and messages until their put is durable, and checks
+//! that nothing leaves a node before it is on disk.
 
 use std::collections::btree_map::OccupiedEntry;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -33,7 +32,7 @@ const FRAME_HEAD_BYTES: u64 = 28;
 /// How long gossip takes to tell everybody, in microseconds.
 const GOSSIP_US: u64 = 500_000;
 
-/// What may go wrong.
+/// The faults to inject.
 #[derive(Clone, Copy, Debug, Default)]
 pub(in crate::shard) struct Faults {
     /// Percentage of messages between nodes that are lost.
@@ -56,21 +55,22 @@ pub(in crate::shard) struct Node {
     pub units: Vec<Unit>,
 }
 
-/// A shard, its table, and what waits for durability.
+/// A shard, its table, and the output that is waiting for durability.
 #[derive(Debug)]
 pub(in crate::shard) struct Unit {
     pub shard: Shard,
     pub table: MemoryTable,
     held: VecDeque<(Seq, Outgoing)>,
     syncing: bool,
-    /// What its own syncs have covered; a group is durable when all of its parts are.
+    /// The newest put covered by this shard's own fsyncs. A group is durable when all its parts
+    /// are.
     written: Seq,
-    /// Whether a slice of its jobs is to come.
+    /// Whether a slice of background work is scheduled.
     working: bool,
 }
 
 impl Unit {
-    /// When it wants a `Tick`.
+    /// When the shard needs its next `Tick`.
     fn due(&self) -> Option<Mono> {
         if self.table.has_found_damage() { Some(Mono(0)) } else { self.shard.deadline() }
     }
@@ -115,22 +115,22 @@ pub(in crate::shard) struct World {
     pub open: BTreeMap<Ticket, Open>,
     /// The latest reply to each ticket.
     pub replies: BTreeMap<Ticket, Reply>,
-    /// Pairs of nodes that cannot talk, lower index first.
+    /// Partitioned pairs of nodes, lower index first.
     pub cut: BTreeSet<(usize, usize)>,
     /// Whether nodes hear the digests of others.
     pub gossips: bool,
-    /// Whether what anti-entropy sends gets lost.
+    /// Whether anti-entropy messages are dropped.
     pub loses_syncs: bool,
-    /// What nodes that start from now on send to members that missed something.
+    /// The anti-entropy settings for nodes that start from now on.
     pub sync: SyncConfig,
     /// Bytes of the frames in which one node replicated something to another.
     pub replicated_bytes: u64,
     queue: BTreeMap<(u64, u64), Event>,
     events: u64,
     tickets: u64,
-    /// Records that were damaged.
+    /// Number of records corrupted.
     pub damages: u64,
-    /// What each Replicate under way asks to be merged.
+    /// The dots of each `Replicate` message in flight.
     pub(in crate::shard::tests) replicates: BTreeMap<(NodeId, CallId), Merged>,
     /// Messages that crossed a link, by kind.
     pub sent: BTreeMap<&'static str, u64>,
@@ -142,7 +142,7 @@ pub(in crate::shard) fn node_id(index: usize) -> NodeId {
 }
 
 impl World {
-    /// A born cluster of `nodes` nodes with `shards` shards each, everybody reachable.
+    /// An established cluster of `nodes` nodes with `shards` shards each, all reachable.
     pub(in crate::shard) fn new(
         seed: u64,
         nodes: usize,
@@ -204,7 +204,7 @@ impl World {
         Unit { shard: Shard::new(shard), table, held, syncing, written, working }
     }
 
-    /// Tells every node what it can reach now.
+    /// Publishes each node's current view of reachability.
     pub(in crate::shard) fn publish(&mut self) {
         for index in 0..self.nodes.len() {
             self.publish_to(index);
@@ -268,7 +268,7 @@ impl World {
         self.ask_having_seen(node, shard, request, None)
     }
 
-    /// The same, of a client whose token stands for these events and their past.
+    /// Like `ask`, for a client whose token covers these events and their past.
     pub(in crate::shard) fn ask_having_seen(
         &mut self,
         node: usize,
@@ -316,7 +316,7 @@ impl World {
         self.set_now(until);
     }
 
-    /// Runs until nothing happens by itself any more.
+    /// Runs until the world is idle.
     pub(in crate::shard) fn run(&mut self) {
         let mut steps = 0;
         while let Some(at) = self.next_at() {
@@ -326,7 +326,7 @@ impl World {
         }
     }
 
-    /// Runs until one more thing has happened. `false` = nothing happens by itself any more.
+    /// Runs one more event. Returns `false` if the world is idle.
     pub(in crate::shard) fn step_once(&mut self) -> bool {
         let Some(at) = self.next_at() else { return false };
         self.set_now(at);
@@ -384,7 +384,7 @@ impl World {
         match event {
             Event::Deliver { from, to, epoch, message } => {
                 let node = &self.nodes[to];
-                // A link dies with the process; what was under way on it is gone.
+                // A link dies with its process, and messages in flight are lost.
                 if !node.is_up || node.epoch != epoch {
                     return;
                 }
@@ -434,7 +434,7 @@ impl World {
         }
     }
 
-    /// Hands one input to a shard, as the turn of a worker does.
+    /// Hands one input to a shard, as a worker's event loop does.
     pub(in crate::shard) fn step(&mut self, node: usize, shard: usize, input: Input) {
         self.step_or_work(node, shard, Some(input));
     }
@@ -481,7 +481,7 @@ impl World {
         }
     }
 
-    /// What the control planes would agree on at once.
+    /// Commits a bucket change at once, in place of the control planes.
     fn change(&mut self, change: &BucketChange) {
         let layout = Arc::make_mut(&mut self.layout);
         layout.buckets.change(change, layout.replicas).expect("the shard has looked at it");
@@ -489,8 +489,8 @@ impl World {
         self.publish();
     }
 
-    /// Makes durable what the syncs of a node cover: of each shard a run of puts, and of each group
-    /// all of its parts or none.
+    /// Marks durable the puts that a node's fsyncs cover: a prefix for each shard, with each group
+    /// complete or excluded.
     fn commit(&mut self, node: usize) {
         let units = &mut self.nodes[node].units;
         let mut upto: Vec<Seq> = units.iter().map(|unit| unit.written).collect();
@@ -520,7 +520,7 @@ impl World {
         }
     }
 
-    /// Starts another sync for what came while one was under way.
+    /// Starts another fsync for the puts that arrived during the last one.
     fn sync_rest(&mut self, node: usize, shard: usize) {
         let epoch = self.nodes[node].epoch;
         let unit = &mut self.nodes[node].units[shard];
@@ -537,7 +537,7 @@ impl World {
         self.queue.insert((self.now.mono.0 + delay_us, self.events), event);
     }
 
-    /// Lets go what is durable, in order per kind.
+    /// Releases the output whose puts are durable, in order for each kind.
     fn release(&mut self, node: usize, shard: usize) {
         let unit = &mut self.nodes[node].units[shard];
         let durable = unit.table.durable;
@@ -601,7 +601,7 @@ impl World {
         }
     }
 
-    /// Kills a node: what is not durable is gone, with everything that waits.
+    /// Kills a node, which loses its undurable puts and all waiting work.
     pub(in crate::shard) fn crash(&mut self, node: usize) {
         let actor = Actor::new(self.nodes[node].id.tag(), self.nodes[node].epoch);
         self.nodes[node].is_up = false;
@@ -632,12 +632,12 @@ impl World {
         }
     }
 
-    /// Starts a node again, under a new actor, with what its disk holds.
+    /// Restarts a node from its disk under a new actor.
     pub(in crate::shard) fn restart(&mut self, node: usize) {
         self.start(node, false);
     }
 
-    /// The same, of a node whose log has lost something, nobody knows what.
+    /// Restarts a node whose log has lost unknown records.
     pub(in crate::shard) fn restart_rebuilding(&mut self, node: usize) {
         self.crash(node);
         self.start(node, true);
@@ -656,7 +656,7 @@ impl World {
         self.publish();
     }
 
-    /// Everything works from now on, and what is under way comes to its end.
+    /// Removes all faults and lets everything in flight finish.
     pub(in crate::shard) fn heal(&mut self) {
         self.cut.clear();
         self.faults.lost = 0;
@@ -682,7 +682,7 @@ pub(in crate::shard) fn put(key: &Key, value: impl Into<Bytes>, context: WriteCo
     Request::new(Op::Put { key: key.clone(), value: value.into(), context, expiry: Expiry::Never })
 }
 
-/// Another end for a value, with the default level.
+/// An EXPIRE with the default level.
 pub(in crate::shard) fn expire(key: &Key, expiry: Expiry, only_if: OnlyIf) -> Request {
     Request::new(Op::Expire { key: key.clone(), expiry, only_if })
 }
