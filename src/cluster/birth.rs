@@ -3,7 +3,7 @@
 //! A set of unborn nodes may be born when it is *closed* (every seed of every one of them is one of
 //! them) and all of them can reach one another. Of all closed sets the largest is taken, so a node
 //! that nobody names but that is there in time is born with the others and owns its part; one that
-//! comes later joins without partitions. A set is not closed while a seed does not answer: nobody
+//! comes later joins the cluster. A set is not closed while a seed does not answer: nobody
 //! is left behind who was named. Source: ours.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -155,8 +155,8 @@ fn clash(members: &BTreeSet<NodeId>, nodes: &BTreeMap<NodeId, Candidate>) -> Opt
         let node = &nodes[id];
         if let Some(other) = names.insert(&node.name, &node.cluster_addr) {
             return Some(format!(
-                "cannot be born: {other} and {} are both named {}; restart one of them with \
-                 another --node-id",
+                "cannot be born: {other} and {} are both named {}; restart one of them with an \
+                 empty data directory and another --node-id",
                 node.cluster_addr, node.name
             ));
         }

@@ -9,7 +9,8 @@ use rand::RngExt;
 use super::journal::AcceptorRecord;
 use super::message::{Ballot, CODE_MEMORY_LOST, CODE_REMOVED};
 use super::paxos::{Progress, Proposal, Vote};
-use super::{Cluster, ClusterId, Layout, Message, Output, Refusal, Role, Severity, birth};
+use super::versions::Version;
+use super::{Cluster, ClusterId, LEVEL_1, Layout, Message, Output, Refusal, Role, Severity, birth};
 use crate::causality::NodeId;
 use crate::marks::sometimes;
 use crate::planted::{Bug, planted};
@@ -76,7 +77,8 @@ impl Cluster {
             let cluster = ClusterId(self.rng.random());
             let (partitions, replicas) = (self.settings.partitions, self.settings.replicas);
             let first = Layout::born(cluster, partitions, replicas, roles);
-            Arc::new(first.at_level(self.options.bootstrap_level))
+            let has_old = members.iter().any(|&id| self.version_of(id) == Version::Old);
+            Arc::new(first.at_level(if has_old { LEVEL_1 } else { self.options.bootstrap_level }))
         });
         let proposal = Proposal::birth(self.next_ballot(), members, own);
         self.begin(proposal, fresh, out);
@@ -161,7 +163,9 @@ impl Cluster {
         }
         self.attempts.round = self.attempts.round.max(ballot.round);
         let consents = self.acceptor.accepted.is_some()
-            || fresh_birth.is_none_or(|members| birth::admits(&self.seeds(), members));
+            || fresh_birth.is_none_or(|members| {
+                birth::admits(&self.seeds(), members) && self.bootstrap_obstacle(members).is_none()
+            });
         let answer = if consents { self.acceptor.prepare(ballot) } else { Err(ballot) };
         match answer {
             Ok(accepted) => {

@@ -10,9 +10,10 @@ use bytes::Bytes;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
+use super::addresses::Moved;
 use super::amnesia::Healing;
 use super::message::{Ballot, Refusal, Remembered};
-use super::{ClusterId, ControlRecord, Layout, Output};
+use super::{ClusterId, ControlRecord, LEVEL_2, Layout, Output};
 use crate::causality::NodeId;
 use crate::seq::Seq;
 
@@ -26,6 +27,10 @@ const SLOT_ACCEPTOR: u8 = 1;
 const SLOT_ASKED: u8 = 2;
 const SLOT_HEALING: u8 = 3;
 const SLOT_OTHERS: u8 = 4;
+/// Written only from feature level 2 on.
+const SLOT_MOVED: u8 = 14;
+/// Comes before the first record that holds a level-2 layout. It makes the log move to format 3.
+pub(crate) const SLOT_LOG_FORMAT: u8 = 15;
 /// The layout of epoch e lies in slot `SLOT_CHAIN + e % CHAIN_LINKS_MAX`.
 const SLOT_CHAIN: u8 = 16;
 
@@ -46,6 +51,7 @@ pub(super) struct Recovered {
     pub(super) healing: Healing,
     /// What was known of the other members.
     pub(super) others: BTreeMap<NodeId, Remembered>,
+    pub(super) moved: Moved,
     /// Ascending by epoch, without gaps, the newest last.
     pub(super) chain: Vec<Arc<Layout>>,
 }
@@ -55,6 +61,8 @@ pub(super) struct Recovered {
 pub(super) struct Journal {
     newest: Seq,
     durable: Seq,
+    /// Whether this process has written [`SLOT_LOG_FORMAT`].
+    has_raised_format: bool,
 }
 
 impl Journal {
@@ -75,6 +83,9 @@ impl Journal {
     }
 
     pub(super) fn remember_acceptor(&mut self, state: &AcceptorRecord, out: &mut Output) -> Seq {
+        if let Some((_, layout)) = &state.accepted {
+            self.raise_format_for(layout, out);
+        }
         self.write(SLOT_ACCEPTOR, state, out)
     }
 
@@ -94,9 +105,21 @@ impl Journal {
         self.write(SLOT_OTHERS, others, out)
     }
 
+    pub(super) fn remember_moved(&mut self, moved: &Moved, out: &mut Output) -> Seq {
+        self.write(SLOT_MOVED, moved, out)
+    }
+
     pub(super) fn remember_layout(&mut self, layout: &Layout, out: &mut Output) -> Seq {
+        self.raise_format_for(layout, out);
         let place = u8::try_from(layout.epoch % CHAIN_LINKS_MAX).expect("a remainder of 32");
         self.write(SLOT_CHAIN + place, layout, out)
+    }
+
+    fn raise_format_for(&mut self, layout: &Layout, out: &mut Output) {
+        if layout.feature_level >= LEVEL_2 && !self.has_raised_format {
+            self.has_raised_format = true;
+            self.write(SLOT_LOG_FORMAT, &(), out);
+        }
     }
 
     fn write<T: Serialize>(&mut self, slot: u8, state: &T, out: &mut Output) -> Seq {
@@ -118,6 +141,8 @@ impl Recovered {
                 SLOT_ASKED => recovered.asked = Some(decode(slot, body)?),
                 SLOT_HEALING => recovered.healing = decode(slot, body)?,
                 SLOT_OTHERS => recovered.others = decode(slot, body)?,
+                SLOT_MOVED => recovered.moved = decode(slot, body)?,
+                SLOT_LOG_FORMAT => decode::<()>(slot, body)?,
                 SLOT_CHAIN.. => recovered.chain.push(Arc::new(decode(slot, body)?)),
                 _ => return Err(newer(slot)),
             }
@@ -139,7 +164,7 @@ fn decode<T: DeserializeOwned>(slot: u8, body: &[u8]) -> Result<T, Refusal> {
                 "control_record_damaged",
                 format!(
                     "what the log holds of the cluster (slot {slot}) cannot be read: {error}; \
-                     restore the directory from a copy, or begin with an empty one"
+                     restore the directory from a copy, or empty it and start with --replace"
                 ),
             )
         }),

@@ -72,6 +72,8 @@ pub const CODE_CLUSTER_FULL: &str = "cluster_full";
 pub const CODE_MEMORY_LOST: &str = "memory_lost";
 /// The layout no longer lists the node.
 pub const CODE_REMOVED: &str = "removed";
+/// The node runs a version that is too old for the feature level of the cluster.
+pub const CODE_UPGRADE_NEEDED: &str = "upgrade_needed";
 
 impl Refusal {
     pub(super) fn new(code: &str, text: impl Into<String>) -> Self {

@@ -3,6 +3,7 @@
 //! One [`View`] at a time is published to the shards; they never ask back. Like a shard it is one
 //! struct with a `step` that never waits, never fails and reads neither clock nor chance.
 
+mod addresses;
 mod amnesia;
 mod birth;
 mod buckets;
@@ -23,11 +24,13 @@ mod paxos;
 mod placement;
 mod probe;
 mod secret;
+mod seeds;
 mod spread;
 mod suspicion;
 #[cfg(test)]
 mod tests;
 mod unborn;
+mod versions;
 mod view;
 mod watch;
 
@@ -41,6 +44,7 @@ use rand::{RngExt, SeedableRng};
 pub use extension::{Extension, LEVEL_1, LEVEL_2, LEVEL_MAX};
 pub use gossip::GOSSIP_MS_DEFAULT;
 pub use identity::{Settings, node_id};
+pub(crate) use journal::SLOT_LOG_FORMAT;
 pub use layout::{CAPACITY_DEFAULT, ClusterId, Layout, LayoutHash, Owners, Role};
 pub use message::{Hello, Message, Refusal};
 pub use options::Options;
@@ -214,6 +218,10 @@ pub struct Cluster {
     acceptor: AcceptorRecord,
     attempts: Attempts,
     unborn: Unborn,
+    seeds: seeds::Seeds,
+    moved: addresses::Moved,
+    /// Linked nodes that run the first release.
+    old_peers: BTreeSet<NodeId>,
     newcomers: Newcomers,
     wishes: Wishes,
     facts: Facts,
@@ -257,7 +265,7 @@ impl Cluster {
             return Err(Refusal::new(
                 message::CODE_MEMORY_LOST,
                 "the log has lost the newest layout; restore the data directory from a copy, or \
-                 clear it with the identity file and join as a new node",
+                 empty it completely and start with --replace",
             ));
         }
         sometimes!("a promise was found at recovery", acceptor.is_some());
@@ -278,6 +286,9 @@ impl Cluster {
             chain,
             attempts: Attempts::default(),
             unborn: Unborn::remembering(recovered.asked),
+            seeds: seeds::Seeds::new(now.mono),
+            moved: recovered.moved,
+            old_peers: BTreeSet::new(),
             newcomers: Newcomers::default(),
             wishes: Wishes::default(),
             facts: Facts::default(),
@@ -329,6 +340,9 @@ impl Cluster {
         out.digests.append(&mut self.digests);
         if self.changed {
             self.changed = false;
+            self.close_old_links(out);
+            self.remember_addresses(out);
+            self.warn_of_seeds(out);
             self.watch_members();
             self.publish(out);
             self.dial(out);
@@ -375,7 +389,7 @@ impl Cluster {
             out.notices.push((Severity::Warning, text));
         }
         let bound = self.acceptor.accepted.is_some() || self.unborn.asked.is_some();
-        if self.chain.newest().is_none() && self.settings.seeds.is_empty() && !bound {
+        if self.chain.newest().is_none() && self.bootstraps_alone() && !bound {
             let cluster = ClusterId(self.rng.random());
             let roles = BTreeMap::from([(self.me, self.settings.role())]);
             let Settings { partitions, replicas, .. } = self.settings;

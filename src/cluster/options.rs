@@ -14,10 +14,22 @@ pub struct Options {
     /// Whether the node, if its data directory is empty, takes the place of the dead member of
     /// the same name. Default: false.
     pub replace: bool,
+    /// The number of nodes that a bootstrap waits for. Default: one for a node without seeds, else
+    /// two.
+    pub bootstrap_expect: Option<u16>,
+    /// How long after its start a node with seeds does not bootstrap, in milliseconds, so that the
+    /// members of an existing cluster have time to dial it. Default: 0.
+    pub bootstrap_delay_ms: u64,
 }
 
 impl Default for Options {
     fn default() -> Self {
-        Self { bootstrap_level: LEVEL_MAX, auto_join: true, replace: false }
+        Self {
+            bootstrap_level: LEVEL_MAX,
+            auto_join: true,
+            replace: false,
+            bootstrap_expect: None,
+            bootstrap_delay_ms: 0,
+        }
     }
 }

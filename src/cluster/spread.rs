@@ -23,7 +23,7 @@ impl Cluster {
         let phase = match (&self.refused, link) {
             (Some(refusal), _) => Phase::Refused(refusal.to_string()),
             (None, Some(_)) => Phase::Member,
-            (None, None) => Phase::Unborn(self.unborn_text()),
+            (None, None) => Phase::Unborn(self.unborn_text() + &self.seed_problems()),
         };
         let durable = self.may_greet() || planted(Bug::EpochNotDurable);
         let recall = self.amnesia.recall();
@@ -79,7 +79,10 @@ impl Cluster {
         if let Some(link) = self.chain.durable(&self.journal) {
             let others = link.layout.roles.iter().filter(|&(&node, _)| node != self.me);
             return others
-                .map(|(&node, role)| known(node, &role.name, &role.cluster_addr, &role.client_addr))
+                .map(|(&node, role)| {
+                    let (cluster_addr, client_addr) = self.addresses_of(node, role);
+                    known(node, &role.name, cluster_addr, client_addr)
+                })
                 .collect();
         }
         let met = self.links.iter().map(|(_, peer)| &peer.hello);
@@ -114,14 +117,13 @@ impl Cluster {
         if !self.may_greet() {
             return;
         }
-        let seeds = self.settings.seeds.iter().map(String::as_str);
+        let seeds = self.seed_addrs();
         let mut addrs: BTreeSet<&str> =
             seeds.filter(|addr| self.seed_node(addr) != Some(self.me)).collect();
         if let Some(link) = self.chain.newest() {
             for (&node, role) in &link.layout.roles {
-                let told = self.facts.addresses(node).map(|(cluster_addr, _)| cluster_addr);
                 if node != self.me {
-                    addrs.insert(told.unwrap_or(&role.cluster_addr));
+                    addrs.insert(self.addresses_of(node, role).0);
                 }
             }
         } else {

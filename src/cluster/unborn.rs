@@ -78,12 +78,6 @@ impl Unborn {
 }
 
 impl Cluster {
-    /// The seeds of this node, and who answers there.
-    pub(super) fn seeds(&self) -> Vec<Seed> {
-        let seed = |addr: &String| Seed { addr: addr.clone(), node: self.seed_node(addr) };
-        self.settings.seeds.iter().map(seed).collect()
-    }
-
     /// Who answers at the address of a seed.
     pub(super) fn seed_node(&self, addr: &str) -> Option<NodeId> {
         if addr == self.settings.cluster_addr {
@@ -104,7 +98,9 @@ impl Cluster {
         self.unborn.next_look = self.now.mono.plus_ms(LOOK_INTERVAL_MS);
         let bound = self.acceptor.accepted.is_some();
         let seeds = self.seeds();
-        if !bound && !seeds.is_empty() && seeds.iter().all(|seed| seed.node == Some(self.me)) {
+        self.note_living_cluster();
+        let is_own_seed = !seeds.is_empty() && seeds.iter().all(|seed| seed.node == Some(self.me));
+        if !bound && is_own_seed && !self.expects_other_nodes() {
             let text = format!(
                 "every seed of {} ({}) is this node itself; name another node, or start without \
                  seeds to begin a new cluster of one",
@@ -147,6 +143,14 @@ impl Cluster {
         for node in seeds.iter().filter_map(|seed| seed.node) {
             if let Some(cluster) = self.links.peer(node).and_then(|peer| peer.cluster) {
                 clusters.entry(cluster).or_default().push(node);
+            }
+        }
+        if clusters.is_empty() && self.options.replace {
+            // Its seeds may have lost their data too, but the members dial the old address.
+            for (node, peer) in self.links.iter() {
+                if let Some(cluster) = peer.cluster {
+                    clusters.entry(cluster).or_default().push(node);
+                }
             }
         }
         let mut known: Vec<String> = clusters.keys().map(ClusterId::to_string).collect();
@@ -239,7 +243,11 @@ impl Cluster {
             }
             Verdict::Begun(members) => self.give_birth(members, false, &nodes, out),
             Verdict::Closed(members) => {
-                if self.closed_for(&members, true) >= SETTLE_MS {
+                let has_settled = self.closed_for(&members, true) >= SETTLE_MS;
+                if let Some(text) = self.bootstrap_obstacle(&members) {
+                    return text;
+                }
+                if has_settled {
                     return self.give_birth(members, true, &nodes, out);
                 }
                 format!("is about to be born with {}", names(&members, &nodes))
@@ -249,8 +257,10 @@ impl Cluster {
                     return text;
                 }
                 match birth::closed_from(self.me, &nodes) {
-                    Some(fewer) => self.give_birth(fewer, true, &nodes, out),
-                    None => text,
+                    Some(fewer) if self.bootstrap_obstacle(&fewer).is_none() => {
+                        self.give_birth(fewer, true, &nodes, out)
+                    }
+                    Some(_) | None => text,
                 }
             }
         }

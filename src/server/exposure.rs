@@ -89,12 +89,14 @@ pub(super) fn advertised_host(config: &Config) -> Result<String, StartError> {
     }
 }
 
-/// Whether it may be the name of a host: labels of letters, digits and hyphens.
+/// Whether it may be the name of a host: labels of letters, digits, hyphens and underscores,
+/// with or without a final dot.
 fn is_host_name(name: &str) -> bool {
     let is_label = |label: &str| {
         (1..=63).contains(&label.len())
-            && label.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'-')
+            && label.bytes().all(|byte| byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'_'))
     };
+    let name = name.strip_suffix('.').unwrap_or(name);
     name.len() <= 253 && name.split('.').all(is_label)
 }
 
@@ -123,7 +125,12 @@ mod tests {
         assert_eq!(advertised("::1", None).unwrap(), "::1");
         assert_eq!(advertised("::1", Some("[2001:db8::1]")).unwrap(), "2001:db8::1");
         assert_eq!(advertised("10.0.0.1", Some("n-1.example")).unwrap(), "n-1.example");
-        for wrong in ["", "0.0.0.0", "::", "n1:6379", "10.0.0.1:6379", "a b", "n..1", "\u{e9}.de"] {
+        for name in ["shop_db_1", "db-0.db.example."] {
+            assert_eq!(advertised("0.0.0.0", Some(name)).unwrap(), name);
+        }
+        for wrong in
+            ["", ".", "0.0.0.0", "::", "n1:6379", "10.0.0.1:6379", "a b", "n..1", "\u{e9}.de"]
+        {
             assert!(advertised("0.0.0.0", Some(wrong)).is_err(), "{wrong:?}");
         }
     }

@@ -7,6 +7,7 @@
 mod client;
 mod data_dir;
 mod exposure;
+mod extras;
 mod fault_injection;
 mod memory;
 mod metrics;
@@ -21,6 +22,7 @@ mod threads;
 
 pub use data_dir::DirectoryError;
 pub use data_dir::identity::IdentityError;
+pub(crate) use extras::Extras;
 pub use metrics::{Counter, Metrics};
 pub use node::{Failure, Node, NodeOptions, StartError};
 pub use peer::link_control::LinkControl;

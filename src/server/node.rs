@@ -22,6 +22,7 @@ use super::client::per_address::Failures;
 use super::data_dir::files::Files;
 use super::data_dir::{Directory, DirectoryError};
 use super::exposure::{Exposure, advertised_host};
+use super::extras::Extras;
 use super::fault_injection::Injection;
 use super::memory::{Budget, Memory};
 use super::metrics::Metrics;
@@ -29,6 +30,7 @@ use super::os::clock::Clock;
 use super::panic;
 use super::peer::link_control::LinkControl;
 use super::peer::links::Peers;
+use super::peer::seeds;
 use super::shared::{Security, Shared, Stage, Stats};
 use super::threads;
 use super::threads::control;
@@ -155,14 +157,23 @@ impl StartError {
 impl Node {
     /// Starts every thread of a node and returns once it listens. Blocks while the log is read.
     pub fn start(config: Config, options: NodeOptions) -> Result<Self, StartError> {
+        Self::start_with(config, options, &Extras::default())
+    }
+
+    /// As [`Node::start`], with further settings.
+    pub(crate) fn start_with(
+        config: Config,
+        options: NodeOptions,
+        extras: &Extras,
+    ) -> Result<Self, StartError> {
         check(&config)?;
         exposure(&config, &options).check(&config)?;
         let clock = Clock::start();
-        let addresses = Addresses::bind(&config)?;
+        let addresses = Addresses::bind(&config, extras)?;
         let directory = Directory::open(
             &config.data_dir,
             config.node_id.as_deref(),
-            &addresses.advertised(addresses.clients),
+            &addresses.advertised(addresses.client_port),
         )?;
         let name = directory.identity.name.clone();
         let shards = config.shards.unwrap_or_else(shards_default);
@@ -170,6 +181,10 @@ impl Node {
         let recovered = log.take_recovered();
         let cluster =
             control_plane(&config, &name, &directory, &addresses, shards, &recovered, clock)?;
+        let mut cluster = cluster.with_options(extras.cluster.clone());
+        for name in config.seeds.iter().filter(|seed| seeds::is_name(seed)) {
+            cluster.set_seed_addresses(name, Vec::new());
+        }
         let shared = share(config, options, name, &directory, &addresses, shards, clock);
         let mut node = Self {
             shared: Arc::new(shared),
@@ -456,11 +471,14 @@ struct Addresses {
     peers: SocketAddr,
     /// Where others reach it, without a port.
     host: String,
+    /// The ports at which others reach it.
+    client_port: u16,
+    cluster_port: u16,
     sockets: Sockets,
 }
 
 impl Addresses {
-    fn bind(config: &Config) -> Result<Self, StartError> {
+    fn bind(config: &Config, extras: &Extras) -> Result<Self, StartError> {
         let host = advertised_host(config)?;
         let cluster_port = match (config.cluster_port, config.port) {
             (Some(port), _) => port,
@@ -470,12 +488,13 @@ impl Addresses {
         let (client_socket, clients) = bind("clients", config.host, config.port)?;
         let (peer_socket, peers) = bind("other nodes", config.host, cluster_port)?;
         let sockets = Sockets { clients: client_socket, peers: peer_socket };
-        Ok(Self { clients, peers, host, sockets })
+        let client_port = extras.advertise_port.unwrap_or(clients.port());
+        let cluster_port = extras.advertise_cluster_port.unwrap_or(peers.port());
+        Ok(Self { clients, peers, host, client_port, cluster_port, sockets })
     }
 
     /// HOST:PORT by which others reach a socket.
-    fn advertised(&self, bound: SocketAddr) -> String {
-        let port = bound.port();
+    fn advertised(&self, port: u16) -> String {
         if self.host.contains(':') {
             format!("[{}]:{port}", self.host)
         } else {
@@ -522,7 +541,7 @@ fn control_plane(
     if !recovered.damage.slots.is_empty() {
         let text = format!(
             "what this node promised its cluster is damaged in {}; restore the folder from a copy, \
-             or begin with an empty directory as a new node",
+             or empty the data directory and start with --replace",
             directory.log.display()
         );
         return Err(StartError::Refused { text });
@@ -531,8 +550,8 @@ fn control_plane(
         public_key: directory.identity.public_key,
         name: name.to_owned(),
         zone: config.zone.clone(),
-        cluster_addr: addresses.advertised(addresses.peers),
-        client_addr: addresses.advertised(addresses.clients),
+        cluster_addr: addresses.advertised(addresses.cluster_port),
+        client_addr: addresses.advertised(addresses.client_port),
         seeds: config.seeds.clone(),
         partitions: config.partitions,
         replicas: config.replicas,
@@ -568,6 +587,8 @@ fn share(
     let memory = Memory::new(Budget::of(&config), shards);
     Shared {
         host: addresses.host.clone(),
+        advertised_port: addresses.client_port,
+        advertised_cluster_port: addresses.cluster_port,
         config,
         name,
         identity: directory.identity.clone(),

@@ -45,6 +45,8 @@ pub(crate) struct Shared {
     pub(crate) name: String,
     pub(crate) identity: Identity,
     pub(crate) host: String,
+    pub(crate) advertised_port: u16,
+    pub(crate) advertised_cluster_port: u16,
     pub(crate) client_addr: std::net::SocketAddr,
     pub(crate) cluster_addr: std::net::SocketAddr,
     pub(crate) clock: Clock,

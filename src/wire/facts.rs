@@ -18,9 +18,9 @@ pub struct Facts<'a> {
     pub config: &'a Config,
     /// Address that clients reach.
     pub host: &'a str,
-    /// Port for clients, as bound.
+    /// Port for clients, as advertised.
     pub port: u16,
-    /// Port for other nodes, as bound.
+    /// Port for other nodes, as advertised.
     pub cluster_port: u16,
     /// When the process started, in milliseconds since the Unix epoch.
     pub started_unix_ms: u64,

@@ -1,6 +1,7 @@
 //! `serve`: one node, from its settings to its end.
 
 pub(super) mod client_limits;
+mod cluster_settings;
 pub(super) mod settings;
 
 use std::io::Write;
@@ -14,8 +15,9 @@ use tokio::sync::watch;
 use super::failure::Failure;
 use crate::cluster::{Phase, View};
 use crate::config::{Config, Durability};
-use crate::server::{self, Node, NodeOptions, StartError};
-use settings::Settings;
+use crate::server::{self, Extras, Node, NodeOptions, StartError};
+use cluster_settings::Requested;
+use settings::{Loaded, Settings};
 
 /// Arguments of `serve`.
 #[derive(Args, Debug)]
@@ -48,7 +50,7 @@ pub(crate) struct StopSignals {
 
 impl Serve {
     pub(crate) fn run(&self) -> Result<(), Failure> {
-        let config = self.settings.load()?;
+        let Loaded { config, extras, requested } = self.settings.load()?;
         let options = NodeOptions {
             secret: super::admin::secret::load(&config)?,
             tokens: super::admin::token::load(&config)?.map(Arc::new),
@@ -58,9 +60,9 @@ impl Serve {
         runtime.block_on(async {
             // Before the node starts: a signal while the log is read must not be lost.
             let mut signals = StopSignals::new()?;
-            let node = start(config.clone(), options).await?;
+            let node = start(config.clone(), options, extras).await?;
             say(&format!("{}\n", start_line(&node, &config)));
-            let ended = watch_node(&node, &mut signals).await;
+            let ended = watch_node(&node, requested, &mut signals).await;
             if ended.is_ok() {
                 say("stopping: what is in flight is finished; once more stops at once\n");
             }
@@ -105,17 +107,29 @@ pub(crate) fn start_failure(error: &StartError) -> Failure {
     if error.exit_code() == 2 { Failure::Usage(text) } else { Failure::Failed(text) }
 }
 
-async fn start(config: Config, options: NodeOptions) -> Result<Node, Failure> {
-    let started = tokio::task::spawn_blocking(|| Node::start(config, options)).await;
+async fn start(config: Config, options: NodeOptions, extras: Extras) -> Result<Node, Failure> {
+    let started =
+        tokio::task::spawn_blocking(move || Node::start_with(config, options, &extras)).await;
     started.expect("starting a node does not panic").map_err(|error| start_failure(&error))
 }
 
 /// Tells what the node waits for and becomes, until it is to stop or has failed.
-async fn watch_node(node: &Node, signals: &mut StopSignals) -> Result<(), Failure> {
+async fn watch_node(
+    node: &Node,
+    requested: Requested,
+    signals: &mut StopSignals,
+) -> Result<(), Failure> {
+    let mut unchecked = Some(requested);
     let (mut views, mut failures) = (node.views(), node.failures());
     let mut said = String::new();
     loop {
-        let now = standing(&views.borrow_and_update());
+        let view = Arc::clone(&views.borrow_and_update());
+        if let Some(requested) = unchecked.take_if(|_| view.layout.is_some()) {
+            for warning in requested.warnings(&view) {
+                tracing::warn!(node = %node.name(), "{warning}");
+            }
+        }
+        let now = standing(&view);
         if now != said {
             say(&format!("{now}\n"));
             said = now;

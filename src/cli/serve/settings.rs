@@ -7,9 +7,11 @@ use std::path::{Path, PathBuf};
 use clap::{Args, ValueEnum};
 
 use super::client_limits::ClientSettings;
+use super::cluster_settings::{ClusterSettings, Requested};
 use crate::cli::failure::Failure;
 use crate::config::{Config, Durability};
 use crate::limits;
+use crate::server::Extras;
 
 /// Settings that were given on the command line or as variables.
 #[derive(Args, Clone, Debug, Default)]
@@ -96,7 +98,17 @@ pub(crate) struct Settings {
     #[arg(default_missing_value = "true")]
     allow_fault_injection: Option<bool>,
     #[command(flatten)]
+    cluster: ClusterSettings,
+    #[command(flatten)]
     clients: ClientSettings,
+}
+
+/// All settings of a node.
+#[derive(Debug, Default)]
+pub(crate) struct Loaded {
+    pub(crate) config: Config,
+    pub(crate) extras: Extras,
+    pub(crate) requested: Requested,
 }
 
 /// The durability levels as words of the command line.
@@ -112,9 +124,9 @@ pub(crate) enum DurabilityWord {
 
 impl Settings {
     /// The settings of the node, read from the file if there is one.
-    pub(crate) fn load(&self) -> Result<Config, Failure> {
-        let base = match &self.config {
-            None => Config::default(),
+    pub(crate) fn load(&self) -> Result<Loaded, Failure> {
+        let Loaded { config: base, mut extras, requested } = match &self.config {
+            None => Loaded::default(),
             Some(path) => {
                 let text = std::fs::read_to_string(path).map_err(|error| {
                     Failure::Usage(format!("cannot read {}: {error}", path.display()))
@@ -123,8 +135,14 @@ impl Settings {
             }
         };
         let config = self.over(base);
+        self.cluster.apply(&mut extras)?;
+        let requested = Requested {
+            replicas: self.replicas.or(requested.replicas),
+            partitions: self.partitions.or(requested.partitions),
+            zone: self.zone.clone().or(requested.zone),
+        };
         match config.seeds.iter().find(|seed| !is_address(seed)) {
-            None => Ok(config),
+            None => Ok(Loaded { config, extras, requested }),
             Some(seed) => Err(Failure::Usage(format!(
                 "{seed:?} is no seed; give HOST:CLUSTER_PORT, such as 127.0.0.1:7379"
             ))),
@@ -180,9 +198,21 @@ fn is_address(text: &str) -> bool {
     parts.is_some_and(|(host, port)| !host.is_empty() && port.parse::<u16>().is_ok_and(|p| p > 0))
 }
 
-fn parse_file(path: &Path, text: &str) -> Result<Config, Failure> {
-    toml::from_str(text).map_err(|error| {
+fn parse_file(path: &Path, text: &str) -> Result<Loaded, Failure> {
+    let bad = |error: toml::de::Error| {
         Failure::Usage(format!("{} is not a settings file:\n{error}", path.display()))
+    };
+    let mut extras = Extras::default();
+    toml::from_str::<ClusterSettings>(text).map_err(bad)?.apply(&mut extras)?;
+    // `Config` refuses keys that it does not know. Only errors from the text have line numbers.
+    let mut table: toml::Table = toml::from_str(text).map_err(bad)?;
+    let count = table.len();
+    table.retain(|key, _| !ClusterSettings::KEYS.contains(&key));
+    let config = if table.len() == count { toml::from_str(text) } else { table.try_into() };
+    Ok(Loaded {
+        config: config.map_err(bad)?,
+        extras,
+        requested: toml::from_str(text).map_err(bad)?,
     })
 }
 
@@ -211,7 +241,7 @@ mod tests {
     }
 
     fn file(text: &str) -> Result<Config, Failure> {
-        parse_file(Path::new("node.toml"), text)
+        parse_file(Path::new("node.toml"), text).map(|loaded| loaded.config)
     }
 
     #[test]
@@ -238,6 +268,18 @@ mod tests {
     }
 
     #[test]
+    fn the_file_holds_the_cluster_settings_too() {
+        let text = "auto_join = false\nadvertise_port = 81\nbootstrap_expect = 3\nreplicas = 3\n";
+        let Loaded { mut extras, requested, .. } = parse_file(Path::new("f"), text).unwrap();
+        settings("--advertise-port 82 --replace").cluster.apply(&mut extras).unwrap();
+        assert_eq!((extras.advertise_port, extras.cluster.bootstrap_expect), (Some(82), Some(3)));
+        assert!(extras.cluster.replace && !extras.cluster.auto_join);
+        assert_eq!((requested.replicas, requested.partitions), (Some(3), None));
+        assert!(file("replace = true\nprot = 1\n").unwrap_err().to_string().contains("prot"));
+        assert!(file("bootstrap_expect = 0\n").is_err());
+    }
+
+    #[test]
     fn without_anything_the_defaults_hold() {
         assert_eq!(settings("").over(Config::default()), Config::default());
     }
@@ -251,7 +293,7 @@ mod tests {
 
     #[test]
     fn a_seed_has_a_host_and_a_port() {
-        let load = |line: &str| settings(line).load().map(|config| config.seeds);
+        let load = |line: &str| settings(line).load().map(|loaded| loaded.config.seeds);
         assert_eq!(load("--seed [::1]:7379").unwrap(), ["[::1]:7379"]);
         for wrong in ["here", ":7379", "here:0", "here:70000"] {
             let failure = load(&format!("--seed {wrong}")).unwrap_err();

@@ -305,6 +305,12 @@ impl World {
         self.step(node, Input::Change { change, left_ms });
     }
 
+    /// Calls the control plane of a running node as the shell does between two steps.
+    pub(super) fn update(&mut self, node: usize, tell: impl FnOnce(&mut Cluster)) {
+        tell(self.nodes[node].cluster.as_mut().unwrap());
+        self.step(node, Input::Tick);
+    }
+
     pub(super) fn tell_to_stop(&mut self, node: usize) {
         self.step(node, Input::Stop);
     }

@@ -63,7 +63,10 @@ pub enum IdentityError {
         format: u32,
     },
     /// The file is not an identity.
-    #[error("{path} is damaged ({what}); restore it from a copy, or begin with an empty directory")]
+    #[error(
+        "{path} is damaged ({what}); restore it from a copy, or empty the data directory and \
+         start with --replace"
+    )]
     Damaged {
         /// Which file.
         path: PathBuf,

@@ -21,7 +21,7 @@ use std::time::Duration;
 use bytes::BytesMut;
 use socket2::{SockRef, TcpKeepalive};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::net::TcpStream;
+use tokio::net::{TcpStream, lookup_host};
 use tokio::time::timeout;
 
 use super::auth;
@@ -55,6 +55,8 @@ struct Acquaintance {
     stream: TcpStream,
     received: BytesMut,
     hello: Hello,
+    /// The version of the peer protocol that both ends speak.
+    protocol: u8,
     lane: Lane,
     dialer: NodeId,
 }
@@ -72,10 +74,10 @@ enum Seating {
 /// Dials a node for its control link; returns who answered.
 pub(in crate::server) async fn dial(control: &Rc<Control>, addr: &str) -> Result<NodeId, String> {
     let met = meet(control, addr, Lane::Control).await?;
-    let (node, hello) = (met.hello.node, met.hello.clone());
+    let (node, hello, protocol) = (met.hello.node, met.hello.clone(), met.protocol);
     match seat(control, met) {
         Seating::Seated(link) => {
-            control.step(Input::LinkUp { hello, dialed: Some(addr.to_owned()) });
+            control.on_link_up(hello, protocol, Some(addr.to_owned()));
             let lanes = control.shared.shard_count().min(LANES_MAX);
             for number in 0..u8::try_from(lanes).expect("there are at most four lanes") {
                 let (addr, lane) = (addr.to_owned(), Lane::Data(number));
@@ -85,7 +87,7 @@ pub(in crate::server) async fn dial(control: &Rc<Control>, addr: &str) -> Result
         }
         // The node is linked already; that it answers at this address is news.
         Seating::Spare => {
-            control.step(Input::LinkUp { hello, dialed: Some(addr.to_owned()) });
+            control.on_link_up(hello, protocol, Some(addr.to_owned()));
         }
         Seating::Stale => return Err(String::from("a past life of the node answered")),
     }
@@ -98,7 +100,7 @@ pub(in crate::server) async fn answer(control: Rc<Control>, mut stream: TcpStrea
         return;
     }
     let greeted = timeout(GREETING_PATIENCE, listen(&control, &mut stream)).await;
-    let (hello, lane, received) = match greeted {
+    let (hello, protocol, lane, received) = match greeted {
         Ok(Ok(greeted)) => greeted,
         Ok(Err(reason)) => {
             tracing::debug!(node = %control.shared.name, reason, "a node was not greeted");
@@ -108,11 +110,11 @@ pub(in crate::server) async fn answer(control: Rc<Control>, mut stream: TcpStrea
     };
     let dialer = hello.node;
     let is_control = lane == Lane::Control;
-    let met = Acquaintance { stream, received, hello: hello.clone(), lane, dialer };
+    let met = Acquaintance { stream, received, hello: hello.clone(), protocol, lane, dialer };
     if let Seating::Seated(_) = seat(&control, met)
         && is_control
     {
-        control.step(Input::LinkUp { hello, dialed: None });
+        control.on_link_up(hello, protocol, None);
     }
 }
 
@@ -141,18 +143,36 @@ fn watch(stream: &TcpStream) -> io::Result<()> {
     socket.set_tcp_keepalive(&KEEPALIVE)
 }
 
+/// Connects to the first address of `addr` that answers. The lookup has the timeouts of the
+/// resolver and each address has its own, so neither can use up the time of the others.
+async fn connect(addr: &str) -> Result<TcpStream, String> {
+    let found = lookup_host(addr).await.map_err(|error| error.to_string())?;
+    let mut reason = String::from("the name has no address");
+    for addr in found {
+        match timeout(CONNECT_PATIENCE, TcpStream::connect(addr)).await {
+            Ok(Ok(stream)) => return Ok(stream),
+            Ok(Err(error)) => reason = error.to_string(),
+            Err(_) => reason = String::from("no answer"),
+        }
+    }
+    Err(reason)
+}
+
 /// Dials and greets.
 async fn meet(control: &Rc<Control>, addr: &str, lane: Lane) -> Result<Acquaintance, String> {
-    let mut stream = match timeout(CONNECT_PATIENCE, TcpStream::connect(addr)).await {
-        Ok(Ok(stream)) => stream,
-        Ok(Err(error)) => return Err(error.to_string()),
-        Err(_) => return Err(String::from("no answer")),
-    };
+    let mut stream = connect(addr).await?;
     watch(&stream).and_then(|()| stream.set_nodelay(true)).map_err(|error| error.to_string())?;
     let greeted = timeout(GREETING_PATIENCE, introduce(control, &mut stream, addr, lane)).await;
-    let (hello, received) =
+    let (hello, protocol, received) =
         greeted.unwrap_or_else(|_| Err(String::from("no answer to the greeting")))?;
-    Ok(Acquaintance { stream, received, hello, lane, dialer: control.shared.identity.node })
+    Ok(Acquaintance {
+        stream,
+        received,
+        hello,
+        protocol,
+        lane,
+        dialer: control.shared.identity.node,
+    })
 }
 
 /// The dialler's half of the greeting.
@@ -161,7 +181,7 @@ async fn introduce(
     stream: &mut TcpStream,
     addr: &str,
     lane: Lane,
-) -> Result<(Hello, BytesMut), String> {
+) -> Result<(Hello, u8, BytesMut), String> {
     let dialed = (lane == Lane::Control).then(|| addr.to_owned());
     let mut received = BytesMut::new();
     let mut door = AuthStream { control, stream, received: &mut received };
@@ -178,8 +198,8 @@ async fn introduce(
         return Err(String::from("this node is writing down that it has started"));
     }
     say(stream, Frame::Hello(Greeting::new(lane, control.hello()))).await?;
-    let hello = match hear(stream, &mut received).await? {
-        Frame::HelloAck(Greeting { hello, .. }) => hello,
+    let (protocol, hello) = match hear(stream, &mut received).await? {
+        Frame::HelloAck(greeting) => (agreed(&greeting)?, greeting.hello),
         Frame::Refusal(refusal) => {
             let reason = refusal.to_string();
             if dialed.is_some() {
@@ -192,7 +212,7 @@ async fn introduce(
     if claim.is_some_and(|claim| !claim.is_of(&hello)) {
         return Err(not_as_proven(&hello));
     }
-    if let Err(refusal) = control.admit(&hello) {
+    if let Err(refusal) = control.admit(&hello, protocol) {
         // The other side may be gone already; what counts is that this side does not go on.
         let _ = say(stream, Frame::Refusal(refusal.clone())).await;
         if dialed.is_some() {
@@ -204,25 +224,25 @@ async fn introduce(
         return Err(format!("the link to {} is cut", hello.name));
     }
     say(stream, Frame::HelloAck(Greeting::new(lane, control.hello()))).await?;
-    Ok((hello, received))
+    Ok((hello, protocol, received))
 }
 
 /// The answerer's half of the greeting.
 async fn listen(
     control: &Rc<Control>,
     stream: &mut TcpStream,
-) -> Result<(Hello, Lane, BytesMut), String> {
+) -> Result<(Hello, u8, Lane, BytesMut), String> {
     let mut received = BytesMut::new();
     let mut door = AuthStream { control, stream, received: &mut received };
     let claim = auth::prove_answering(&mut door).await.map_err(|closed| closed.to_string())?;
-    let Frame::Hello(Greeting { hello, link: lane, .. }) = hear(stream, &mut received).await?
-    else {
+    let Frame::Hello(greeting) = hear(stream, &mut received).await? else {
         return Err(out_of_turn());
     };
+    let (protocol, lane, hello) = (agreed(&greeting)?, greeting.link, greeting.hello);
     if claim.is_some_and(|claim| !claim.is_of(&hello)) {
         return Err(not_as_proven(&hello));
     }
-    if let Err(refusal) = control.admit(&hello) {
+    if let Err(refusal) = control.admit(&hello, protocol) {
         let _ = say(stream, Frame::Refusal(refusal.clone())).await;
         if lane == Lane::Control {
             control.step(Input::NotAdmitted { hello, dialed: None });
@@ -234,7 +254,7 @@ async fn listen(
     }
     say(stream, Frame::HelloAck(Greeting::new(lane, control.hello()))).await?;
     match hear(stream, &mut received).await? {
-        Frame::HelloAck(_) => Ok((hello, lane, received)),
+        Frame::HelloAck(_) => Ok((hello, protocol, lane, received)),
         Frame::Refusal(refusal) => {
             let reason = refusal.to_string();
             if lane == Lane::Control {
@@ -244,6 +264,10 @@ async fn listen(
         }
         Frame::Hello(_) | Frame::Cluster(_) | Frame::Shard(_) => Err(out_of_turn()),
     }
+}
+
+fn agreed(greeting: &Greeting) -> Result<u8, String> {
+    peer::agree(greeting.protocol_min, greeting.protocol_max).map_err(|error| error.to_string())
 }
 
 fn out_of_turn() -> String {
@@ -298,9 +322,9 @@ fn refusal_of(error: &FrameError) -> Option<Refusal> {
 
 /// Makes an acquaintance one of the links, unless a better one is there.
 fn seat(control: &Rc<Control>, met: Acquaintance) -> Seating {
-    let Acquaintance { stream, received, hello, lane, dialer } = met;
+    let Acquaintance { stream, received, hello, protocol, lane, dialer } = met;
     let Ok(stream) = stream.into_std() else { return Seating::Stale };
-    let link = Arc::new(Link::new(control.next_link(), &hello, lane, dialer));
+    let link = Arc::new(Link::new(control.next_link(), &hello, lane, dialer, protocol));
     let me = control.shared.identity.node;
     let seating = control
         .shared
@@ -393,7 +417,7 @@ mod tests {
             partitions: 16,
             replicas: 3,
         };
-        Arc::new(Link::new(0, &hello, lane, dialer))
+        Arc::new(Link::new(0, &hello, lane, dialer, peer::PROTOCOL_MAX))
     }
 
     #[test]

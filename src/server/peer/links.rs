@@ -53,6 +53,8 @@ pub(crate) struct Link {
     pub(crate) lane: peer::Link,
     /// Who dialled it.
     pub(crate) dialer: NodeId,
+    /// The version of the peer protocol that its two ends agreed on.
+    pub(crate) protocol: u8,
     queue: Mutex<Queue>,
     bell: Notify,
     closed: AtomicBool,
@@ -176,7 +178,13 @@ impl PeerLinks {
 
 impl Link {
     /// A link that is not served yet.
-    pub(crate) fn new(id: u64, hello: &Hello, lane: peer::Link, dialer: NodeId) -> Self {
+    pub(crate) fn new(
+        id: u64,
+        hello: &Hello,
+        lane: peer::Link,
+        dialer: NodeId,
+        protocol: u8,
+    ) -> Self {
         Self {
             id,
             node: hello.node,
@@ -184,6 +192,7 @@ impl Link {
             generation: hello.generation,
             lane,
             dialer,
+            protocol,
             queue: Mutex::default(),
             bell: Notify::new(),
             closed: AtomicBool::new(false),
@@ -191,8 +200,13 @@ impl Link {
         }
     }
 
-    /// Queues whole frames; returns whether there was room for them.
+    /// Queues whole frames of the newest protocol version, to be sent in that of this link.
+    /// Returns whether they were queued.
     pub(crate) fn push(&self, frames: Bytes) -> bool {
+        let frames = if self.protocol == 1 { peer::to_version_1(&frames) } else { frames };
+        if frames.is_empty() {
+            return false;
+        }
         let first = {
             let mut queue = self.queue.lock().unwrap_or_else(PoisonError::into_inner);
             let full = queue.bytes + frames.len() > LINK_QUEUE_BYTES_MAX && queue.bytes > 0;
@@ -402,7 +416,7 @@ mod tests {
             partitions: 16,
             replicas: 3,
         };
-        Link::new(7, &hello, lane, NodeId([1; 16]))
+        Link::new(7, &hello, lane, NodeId([1; 16]), peer::PROTOCOL_MAX)
     }
 
     #[test]

@@ -5,3 +5,4 @@ pub(super) mod handshake;
 pub(super) mod link_control;
 pub(super) mod links;
 pub(super) mod pending;
+pub(super) mod seeds;

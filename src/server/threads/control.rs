@@ -24,16 +24,16 @@ use tokio::time::{Duration, interval, sleep};
 use super::shard::Mail;
 use crate::api::BucketChange;
 use crate::causality::NodeId;
-use crate::cluster::{Claim, Cluster, Input, Message, Output, Phase, Severity};
+use crate::cluster::{Claim, Cluster, Hello, Input, Message, Output, Phase, Severity};
 use crate::hash::PartitionId;
 use crate::limits::{KEEPALIVE_MS, STRANGERS_MAX};
 use crate::server::client::per_address::Origin;
 use crate::server::client::reject::Desk;
 use crate::server::os::notsent_lowat;
 use crate::server::panic;
-use crate::server::peer::handshake;
 use crate::server::peer::links::{Link, Peers};
 use crate::server::peer::pending::PendingPeers;
+use crate::server::peer::{handshake, seeds};
 use crate::server::shared::{Shared, Stage};
 use crate::server::{Failure, StartError};
 use crate::shard::{Seq, ShardId};
@@ -45,7 +45,7 @@ const BACKLOG: u32 = 1_024;
 /// Wait before the first redial, in milliseconds; it doubles up to the most.
 const REDIAL_MS_MIN: u64 = 50;
 /// Longest wait between two dials of an address, in milliseconds.
-const REDIAL_MS_MAX: u64 = 1_000;
+const REDIAL_MS_MAX: u64 = 500;
 /// Pause after a failed accept, in milliseconds: the usual cause is a lack of file descriptors.
 const ACCEPT_PAUSE_MS: u64 = 100;
 
@@ -144,9 +144,15 @@ pub(crate) fn run(shared: &Arc<Shared>, plane: Plane) -> io::Result<()> {
         panic::spawn(shared, "the control plane", keep_time(Rc::clone(&control)));
         panic::spawn(shared, "the warnings", warn_each_minute(Arc::clone(shared)));
         panic::spawn(shared, "accepting clients", accept_clients(Arc::clone(shared), clients));
+        for name in shared.config.seeds.iter().filter(|seed| seeds::is_name(seed)) {
+            panic::spawn(shared, "a seed", seeds::resolve(Rc::clone(&control), name.clone()));
+        }
+        panic::spawn(shared, "the seeds", seeds::find_client_ports(Rc::clone(&control)));
         panic::spawn(shared, "accepting nodes", accept_peers(control, peers));
         shared.stage_reached(Stage::Ended).await;
     });
+    // A lookup that hangs must not hold up the end.
+    runtime.shutdown_background();
     Ok(())
 }
 
@@ -372,8 +378,30 @@ impl Control {
         self.stepped.notify_one();
     }
 
+    /// Tells the control plane something that is no input, and lets it draw the conclusions.
+    pub(in crate::server) fn update(self: &Rc<Self>, tell: impl FnOnce(&mut Cluster)) {
+        tell(&mut self.cluster.borrow_mut());
+        self.step(Input::Tick);
+    }
+
+    /// Asks the control plane something.
+    pub(in crate::server) fn inspect<T>(&self, ask: impl FnOnce(&Cluster) -> T) -> T {
+        ask(&self.cluster.borrow())
+    }
+
+    /// A handshake has succeeded, in this version of the peer protocol.
+    pub(in crate::server) fn on_link_up(
+        self: &Rc<Self>,
+        hello: Hello,
+        protocol: u8,
+        dialed: Option<String>,
+    ) {
+        self.cluster.borrow_mut().note_protocol(hello.node, protocol);
+        self.step(Input::LinkUp { hello, dialed });
+    }
+
     /// What this node says first on a link.
-    pub(in crate::server) fn hello(&self) -> crate::cluster::Hello {
+    pub(in crate::server) fn hello(&self) -> Hello {
         self.cluster.borrow().hello()
     }
 
@@ -391,9 +419,10 @@ impl Control {
     /// Whether the control plane talks to the one that said `hello`.
     pub(in crate::server) fn admit(
         &self,
-        hello: &crate::cluster::Hello,
+        hello: &Hello,
+        protocol: u8,
     ) -> Result<(), crate::cluster::Refusal> {
-        self.cluster.borrow().admit(hello)
+        self.cluster.borrow().admit_version(hello, protocol)
     }
 
     /// The number of a new link.

@@ -224,8 +224,19 @@ pub(in crate::store) fn verify(bytes: &[u8], seed: Seed, offset: u64) -> Option<
     (crc == header.crc).then_some(header)
 }
 
+/// Whether `bytes` begin with a record whose checksum holds but whose kind or flags are unknown.
+/// Neither a crash nor corruption makes one: a newer version wrote it.
+pub(in crate::store) fn is_of_newer_format(bytes: &[u8], seed: Seed, offset: u64) -> bool {
+    let field = |at| array_at(bytes, at).map(u32::from_le_bytes);
+    let (Some(crc), Some(length)) = (field(0), field(4)) else { return false };
+    let record = bytes.get(..to_usize(u64::from(length))).unwrap_or_default();
+    record.len() >= HEADER_BYTES
+        && Header::decode(record).is_none()
+        && checksum(record, seed, offset) == crc
+}
+
 /// The checksum of a record at this place: of all of it but the checksum itself.
-fn checksum(record: &[u8], seed: Seed, offset: u64) -> u32 {
+pub(in crate::store) fn checksum(record: &[u8], seed: Seed, offset: u64) -> u32 {
     let from = if planted(Bug::CrcNotOverLength) { HEADER_BYTES } else { CRC_BYTES };
     crc32c::crc32c_append(seed.at(offset), record.get(from..).unwrap_or_default())
 }

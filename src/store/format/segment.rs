@@ -16,8 +16,10 @@ use crate::store::messages::LogError;
 
 /// Bytes in front of the first record.
 pub(in crate::store) const SEGMENT_HEADER_BYTES: usize = 64;
-/// The format of segments and manifests that this version reads and writes.
+/// The format of segments and sidecars, and of MANIFEST at feature level 1: the oldest one read.
 pub(in crate::store) const FORMAT: u16 = 2;
+/// The format of MANIFEST once the log may hold something that the first release cannot read.
+pub(in crate::store) const FORMAT_MAX: u16 = 3;
 
 const SEGMENT_MAGIC: [u8; 8] = *b"PEERSEG1";
 const MANIFEST_MAGIC: [u8; 8] = *b"PEERMAN1";
@@ -117,10 +119,14 @@ impl Segment {
 }
 
 /// The contents of MANIFEST: the list twice, for nothing else says what the log consists of.
-pub(in crate::store) fn encode_manifest(node: NodeId, segments: &[&Segment]) -> Vec<u8> {
+pub(in crate::store) fn encode_manifest(
+    node: NodeId,
+    format: u16,
+    segments: &[&Segment],
+) -> Vec<u8> {
     let mut bytes = Vec::new();
     bytes.put_slice(&MANIFEST_MAGIC);
-    bytes.put_u16_le(FORMAT);
+    bytes.put_u16_le(format);
     bytes.put_u16_le(TWICE);
     let count = u32::try_from(segments.len()).expect("segment numbers are 24 bits long");
     bytes.put_u32_le(count);
@@ -145,6 +151,17 @@ pub(in crate::store) fn has_all_copies(bytes: &[u8]) -> bool {
     first == second || flags.is_some_and(|flags| flags & TWICE == 0)
 }
 
+/// The format of a MANIFEST that [can be decoded](decode_manifest).
+pub(in crate::store) fn manifest_format(bytes: &[u8]) -> u16 {
+    whole_list(bytes).and_then(|list| array_at(list, 8)).map_or(FORMAT, u16::from_le_bytes)
+}
+
+/// The first copy of the list in a MANIFEST whose checksum holds.
+fn whole_list(bytes: &[u8]) -> Option<&[u8]> {
+    let (first, second) = bytes.split_at(bytes.len() / 2);
+    [bytes, first, second].into_iter().find_map(checked)
+}
+
 /// A list without its checksum, if that holds.
 fn checked(list: &[u8]) -> Option<&[u8]> {
     let (body, crc) = list.split_last_chunk::<4>()?;
@@ -160,8 +177,7 @@ pub(in crate::store) fn decode_manifest(
     bytes: &[u8],
     node: NodeId,
 ) -> Result<Option<Vec<Segment>>, LogError> {
-    let (first, second) = bytes.split_at(bytes.len() / 2);
-    let Some(body) = [bytes, first, second].into_iter().find_map(checked) else { return Ok(None) };
+    let Some(body) = whole_list(bytes) else { return Ok(None) };
     check_origin(FileName::Manifest, body, node)?;
     let Some((head, entries)) = body.split_at_checked(MANIFEST_HEAD_BYTES) else { return Ok(None) };
     let (entries, rest) = entries.as_chunks::<MANIFEST_ENTRY_BYTES>();
@@ -188,8 +204,8 @@ fn decode_entry(bytes: &[u8; MANIFEST_ENTRY_BYTES]) -> Option<Segment> {
 /// Format and node stand at fixed places in every version of both files.
 fn check_origin(file: FileName, head: &[u8], node: NodeId) -> Result<(), LogError> {
     let found = array_at(head, 8).map_or(0, u16::from_le_bytes);
-    if found > FORMAT {
-        return Err(LogError::NewerFormat { file, found, known: FORMAT });
+    if found > FORMAT_MAX {
+        return Err(LogError::NewerFormat { file, found, known: FORMAT_MAX });
     }
     if found < FORMAT {
         return Err(LogError::OlderFormat { file, found, known: FORMAT });

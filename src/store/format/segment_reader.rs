@@ -15,7 +15,7 @@ use bytes::Bytes;
 
 use super::codec::{to_u64, to_usize};
 use super::commit::{Name, decode_commit};
-use super::record::{HEADER_BYTES, Header, Kind, Seed, verify};
+use super::record::{HEADER_BYTES, Header, Kind, Seed, is_of_newer_format, verify};
 use super::segment::{SEGMENT_HEADER_BYTES, Segment};
 use crate::planted::{Bug, planted};
 
@@ -101,6 +101,15 @@ pub(in crate::store) fn find(bytes: &[u8], seed: Seed) -> Vec<Found> {
         }
     }
     found
+}
+
+/// Whether a record of a newer format lies at the start of the file or behind one that was found.
+pub(in crate::store) fn has_newer_record(bytes: &[u8], seed: Seed, found: &[Found]) -> bool {
+    let mut ends =
+        std::iter::once(to_u64(SEGMENT_HEADER_BYTES)).chain(found.iter().map(Found::end));
+    ends.any(|offset| {
+        is_of_newer_format(bytes.get(to_usize(offset)..).unwrap_or_default(), seed, offset)
+    })
 }
 
 /// Whether a second look at the file may find more: there is a hole, or a tail that says nothing.

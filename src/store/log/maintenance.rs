@@ -467,7 +467,8 @@ impl Log {
 
     fn begin_manifest(&mut self) -> Task {
         self.maintenance.dirty = false;
-        let bytes = encode_manifest(self.config.node, &self.listable());
+        self.format.writing = self.format.wanted;
+        let bytes = encode_manifest(self.config.node, self.format.writing, &self.listable());
         let listed = self.listable().iter().map(|segment| segment.number).collect();
         Task::Manifest(listed, bytes.into(), FileStep::Create)
     }
@@ -480,6 +481,7 @@ impl Log {
     }
 
     fn on_listed(&mut self, listed: &[u32]) {
+        self.on_format_durable();
         for number in listed {
             if let Some(held) = self.segments.files.get_mut(number) {
                 held.listed = true;
@@ -494,7 +496,8 @@ impl Log {
     fn on_space(&mut self, now: Now, free: u64, total: u64) {
         // One segment for deletes, one for what a compaction writes, and the list of both: without
         // a new MANIFEST no old segment may go, and the disk would stay full.
-        let manifest = to_u64(encode_manifest(self.config.node, &self.listable()).len());
+        let manifest = encode_manifest(self.config.node, self.format.wanted, &self.listable());
+        let manifest = to_u64(manifest.len());
         let reserve = RESERVE_SEGMENTS * self.config.segment_bytes + 2 * manifest + PAGE_BYTES;
         let share = (total / FREE_SHARE).min(FREE_BYTES_MAX);
         self.maintenance.space_due = now.mono.plus_ms(SPACE_MS);

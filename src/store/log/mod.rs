@@ -9,6 +9,7 @@
 pub(super) mod append;
 pub(super) mod bloom;
 pub(super) mod compaction;
+mod format_gate;
 pub(super) mod live_bitmap;
 pub(super) mod maintenance;
 pub(super) mod queue;
@@ -42,6 +43,7 @@ use crate::shard::{Seq, ShardId};
 use crate::time::{Mono, Now};
 use append::{Append, Lsns};
 use compaction::request_ids::Ages;
+use format_gate::FormatGate;
 use maintenance::Maintenance;
 use queue::{Put, Queue};
 pub(super) use segments::SegmentInfo;
@@ -69,6 +71,7 @@ pub struct Log {
     pub(super) rng: Xoshiro256PlusPlus,
     pub(super) events: Vec<Event>,
     pub(super) status: LogStatus,
+    format: FormatGate,
     io: Vec<(IoId, Owner)>,
     next_io: u64,
 }
@@ -128,6 +131,7 @@ impl Log {
             rng: Xoshiro256PlusPlus::seed_from_u64(config.seed),
             events: Vec::new(),
             status: LogStatus::default(),
+            format: FormatGate::default(),
             io: Vec::new(),
             next_io: 0,
             config,
@@ -164,7 +168,7 @@ impl Log {
         let tally = Tally::one(encode_control(&mut bytes, record.slot, &record.body), 0);
         self.writers.handed[writer] = seq;
         self.control.pending.push((seq, record.slot, record.body));
-        self.queue.push(writer, Put { seq, group: None, bytes, tally });
+        self.queue_control(record.slot, Put { seq, group: None, bytes, tally });
     }
 
     /// Submits every operation that can begin now.
@@ -302,6 +306,7 @@ impl Log {
         let Phase::Recovering(recovery) = std::mem::replace(&mut self.phase, Phase::Running) else {
             unreachable!("only a recovery is finished");
         };
+        let format = recovery.format;
         let Outcome { segments, replay, next_lsn, has_lost_its_end, last_number, torn_bytes } =
             recovery.into_outcome();
         self.maintenance.is_behind_a_gap = has_lost_its_end;
@@ -357,6 +362,7 @@ impl Log {
             .cloned()
             .unwrap_or_default();
         self.control.durable = found.control;
+        self.recover_format(format);
         self.clock_records = found.clock_records;
         self.maintenance.dirty = !self.segments.files.is_empty();
         self.note_recovered_tail();

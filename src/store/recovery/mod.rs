@@ -15,7 +15,10 @@ use bytes::{Bytes, BytesMut};
 
 use super::disk::{DiskDone, DiskError, DiskOp, FileName, may_read_again};
 use super::format::codec::{to_u64, to_usize};
-use super::format::segment::{SEGMENT_HEADER_BYTES, Segment, decode_manifest, has_all_copies};
+use super::format::segment::{
+    FORMAT, FORMAT_MAX, SEGMENT_HEADER_BYTES, Segment, decode_manifest, has_all_copies,
+    manifest_format,
+};
 use super::format::segment_reader;
 use super::format::segment_reader::{Contents, Expected, Found};
 use super::format::sidecar::Summary;
@@ -41,6 +44,8 @@ pub(super) struct Recovery {
     files: BTreeMap<FileName, u64>,
     /// Whether MANIFEST was there and whole; without it segments vouch for themselves.
     manifest: bool,
+    /// The format of MANIFEST.
+    pub(super) format: u16,
     /// Segments to be read, in the order of their numbers.
     waiting: VecDeque<Segment>,
     /// The newest segment read so far that was appended to and holds a record, and empty ones
@@ -144,6 +149,7 @@ impl Recovery {
             step: Step::List,
             files: BTreeMap::new(),
             manifest: false,
+            format: FORMAT,
             waiting: VecDeque::new(),
             held: Vec::new(),
             next_lsn: None,
@@ -298,6 +304,7 @@ impl Recovery {
             if !is_whole {
                 self.report_manifest("one copy of its list does not verify; the other was read");
             }
+            self.format = manifest_format(bytes);
             (self.manifest, self.waiting) = (true, segments.into());
             self.next_segment();
         } else {
@@ -438,6 +445,10 @@ impl Recovery {
         let whole = header.is_some_and(|header| header.salt == segment.salt);
         let found = segment_reader::find(&bytes, segment.seed());
         let suspicious = !whole || segment_reader::is_suspicious(&bytes, &found);
+        if suspicious && segment_reader::has_newer_record(&bytes, segment.seed(), &found) {
+            let file = FileName::Segment(segment.number);
+            return Err(LogError::NewerFormat { file, found: FORMAT_MAX + 1, known: FORMAT_MAX });
+        }
         let scanned = Scanned { segment, bytes, found, damaged: !whole };
         let failed = failed + u8::from(suspicious);
         let is_alike = before.as_ref().is_some_and(|before| before.bytes == scanned.bytes);

@@ -4,6 +4,7 @@ mod compaction;
 mod disk;
 mod failed_sync;
 mod faults;
+mod formats;
 mod model;
 mod names;
 mod node;

@@ -8,9 +8,9 @@
 //! | 4 | CRC32C of everything behind it |
 //! | 1 | kind of frame |
 //! | 1 | version of the protocol that the payload is written in |
-//! | 2 | flags, 0 in version 1 |
+//! | 2 | flags, 0 |
 //! | 8 | call id: a question and its answer carry the same; 0 where nothing is answered |
-//! | 4 | reserved for the layout epoch, 0 in version 1 |
+//! | 4 | reserved for the layout epoch, 0 |
 //! | 4 | milliseconds within which an answer is of use; 0 where that has no meaning |
 //! | n | payload |
 //!
@@ -22,6 +22,7 @@
 //!
 //! A frame that does not parse is an error, never a panic: the shell closes the link and counts.
 
+mod downgrade;
 mod entry;
 mod greeting;
 mod reader;
@@ -31,6 +32,7 @@ use bytes::{Buf, BufMut, Bytes, BytesMut};
 use thiserror::Error;
 
 pub use crate::cluster::Refusal;
+pub(crate) use downgrade::to_version_1;
 pub use entry::{Entry, decode_entry, encode_entry};
 pub use greeting::{Greeting, Link, PROTOCOL_MAX, PROTOCOL_MIN, agree};
 
@@ -147,7 +149,7 @@ mod kind {
     pub(super) const REFUSAL: u8 = 62;
 }
 
-/// Appends a frame.
+/// Appends a frame in the newest version of the protocol.
 ///
 /// # Errors
 /// [`FrameError::TooLong`]: nothing was appended.
@@ -240,7 +242,7 @@ fn parse(header: Header, payload: Bytes) -> Result<Frame, FrameError> {
     if matches!(header.kind, kind::CHALLENGE | kind::PROOF) {
         return Err(FrameError::SecretAsked);
     }
-    if header.version != PROTOCOL_MAX {
+    if !(PROTOCOL_MIN..=PROTOCOL_MAX).contains(&header.version) {
         return Err(FrameError::UnknownVersion { version: header.version });
     }
     if header.flags != 0 || header.epoch != 0 {

@@ -595,9 +595,10 @@ fn payloads_are_slices_of_the_frame() {
 #[test]
 fn nodes_agree_on_the_highest_version_that_both_speak() {
     assert_eq!(agree(1, 1), Ok(1));
-    assert_eq!(agree(1, 200), Ok(1));
+    assert_eq!(agree(1, 200), Ok(2));
+    assert_eq!(agree(2, 5), Ok(2));
     assert_eq!(agree(0, 1), Ok(1));
-    for (min, max) in [(2, 5), (0, 0), (2, 1)] {
+    for (min, max) in [(3, 5), (0, 0), (2, 1)] {
         let error = agree(min, max).unwrap_err();
         assert_eq!(error, FrameError::NoCommonVersion { min, max });
         assert!(error.to_string().contains(&format!("{min} to {max}")));
@@ -641,7 +642,7 @@ fn fixed_greeting() -> Greeting {
         partitions: 1_024,
         replicas: 3,
     };
-    Greeting::new(Link::Data(1), hello)
+    Greeting { protocol_max: 1, ..Greeting::new(Link::Data(1), hello) }
 }
 
 #[test]

@@ -1,0 +1,102 @@
+//! Settings of `serve` for joining a cluster, and warnings about flags that the cluster overrides.
+
+use std::num::NonZeroU16;
+
+use clap::Args;
+use serde::Deserialize;
+
+use crate::cli::failure::Failure;
+use crate::cluster::View;
+use crate::limits::NODES_MAX;
+use crate::server::Extras;
+
+/// How a node finds its place in a cluster. Given as flags, as variables or in the file.
+#[derive(Args, Clone, Debug, Default, Deserialize)]
+#[serde(default)]
+pub(crate) struct ClusterSettings {
+    /// Port at which clients reach this node, such as a published container port [default: PORT]
+    #[arg(long, value_name = "PORT", env = "PEERAGE_ADVERTISE_PORT", hide_env_values = true)]
+    advertise_port: Option<NonZeroU16>,
+    /// Port at which other nodes reach this node [default: the cluster port]
+    #[arg(long, value_name = "PORT", env = "PEERAGE_ADVERTISE_CLUSTER_PORT")]
+    #[arg(hide_env_values = true)]
+    advertise_cluster_port: Option<NonZeroU16>,
+    /// Bootstrap a new cluster only when this many nodes are there; has no effect on a node that
+    /// finds an existing cluster
+    #[arg(long, value_name = "N", env = "PEERAGE_BOOTSTRAP_EXPECT", hide_env_values = true)]
+    bootstrap_expect: Option<NonZeroU16>,
+    /// Take a share of the data after joining; with false the node owns nothing until `peerage
+    /// cluster add` [default: true]
+    #[arg(long, value_name = "BOOL", env = "PEERAGE_AUTO_JOIN", hide_env_values = true)]
+    #[arg(num_args = 0..=1, default_missing_value = "true")]
+    auto_join: Option<bool>,
+    /// With an empty data directory, take the place of the dead member that has this node's name
+    #[arg(long, env = "PEERAGE_REPLACE", hide_env_values = true)]
+    #[arg(value_name = "BOOL", num_args = 0..=1, require_equals = true)]
+    #[arg(default_missing_value = "true")]
+    replace: Option<bool>,
+}
+
+/// The settings that a cluster decides for its members, where they were given explicitly.
+#[derive(Clone, Debug, Default, Deserialize)]
+#[serde(default)]
+pub(crate) struct Requested {
+    pub(super) replicas: Option<u8>,
+    pub(super) partitions: Option<u16>,
+    pub(super) zone: Option<String>,
+}
+
+impl ClusterSettings {
+    /// The names of these settings in the file.
+    pub(super) const KEYS: [&str; 5] =
+        ["advertise_port", "advertise_cluster_port", "bootstrap_expect", "auto_join", "replace"];
+
+    /// Sets in `extras` whatever was given.
+    pub(super) fn apply(&self, extras: &mut Extras) -> Result<(), Failure> {
+        if self.bootstrap_expect.is_some_and(|count| usize::from(count.get()) > NODES_MAX) {
+            return Err(Failure::Usage(format!("bootstrap-expect must be 1 to {NODES_MAX}")));
+        }
+        let set = |setting: &mut Option<u16>, given: Option<NonZeroU16>| {
+            *setting = given.map(NonZeroU16::get).or(*setting);
+        };
+        set(&mut extras.advertise_port, self.advertise_port);
+        set(&mut extras.advertise_cluster_port, self.advertise_cluster_port);
+        let options = &mut extras.cluster;
+        set(&mut options.bootstrap_expect, self.bootstrap_expect);
+        options.auto_join = self.auto_join.unwrap_or(options.auto_join);
+        options.replace = self.replace.unwrap_or(options.replace);
+        Ok(())
+    }
+}
+
+impl Requested {
+    /// A warning for each setting that has no effect in this cluster.
+    pub(super) fn warnings(&self, view: &View) -> Vec<String> {
+        let Some(layout) = &view.layout else { return Vec::new() };
+        let mut warnings = Vec::new();
+        if let Some(replicas) = self.replicas.filter(|&replicas| replicas != layout.replicas) {
+            warnings.push(format!(
+                "--replicas {replicas} has no effect: the replication factor of this cluster is \
+                 {}; change it with `peerage cluster set-replicas {replicas}`",
+                layout.replicas
+            ));
+        }
+        if let Some(count) = self.partitions.filter(|&count| count != layout.partitions) {
+            warnings.push(format!(
+                "--partitions {count} has no effect: this cluster has {} partitions, fixed when \
+                 it was bootstrapped",
+                layout.partitions
+            ));
+        }
+        if let (Some(zone), Some(role)) = (&self.zone, layout.roles.get(&view.me))
+            && *zone != role.zone
+        {
+            warnings.push(format!(
+                "--zone {zone} has no effect: {} joined in zone {}; to move it, run `peerage \
+                 cluster remove {0}` and let it join again with an empty data directory",
+                role.name, role.zone
+            ));
+        }
+        warnings
+    }
+}

@@ -1,0 +1,31 @@
+//! Settings of a node beyond [`Config`](crate::config::Config), whose fields are frozen.
+
+use crate::cluster;
+
+/// How long an empty node with seeds listens for members of an existing cluster before it
+/// bootstraps a new one, in milliseconds. Members redial a lost address well within this time.
+const BOOTSTRAP_DELAY_MS: u64 = 2_000;
+
+/// Further settings for [`Node::start_with`](super::Node::start_with).
+#[derive(Clone, Debug)]
+pub(crate) struct Extras {
+    /// How the node bootstraps or joins a cluster.
+    pub(crate) cluster: cluster::Options,
+    /// The port at which clients reach the node, if it is not the one that it listens on.
+    pub(crate) advertise_port: Option<u16>,
+    /// The same for other nodes.
+    pub(crate) advertise_cluster_port: Option<u16>,
+}
+
+impl Default for Extras {
+    fn default() -> Self {
+        Self {
+            cluster: cluster::Options {
+                bootstrap_delay_ms: BOOTSTRAP_DELAY_MS,
+                ..cluster::Options::default()
+            },
+            advertise_port: None,
+            advertise_cluster_port: None,
+        }
+    }
+}

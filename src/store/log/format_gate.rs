@@ -1,0 +1,68 @@
+//! The step from log format 2 to 3, which makes the first release refuse a data directory.
+//!
+//! The control plane announces the step with a record in [`SLOT_LOG_FORMAT`]. That record and all
+//! later control records wait until a MANIFEST of format 3 is durable. Shards write nothing new
+//! before their layout is durable, so nothing new is ever in a log whose MANIFEST says format 2.
+
+use super::Log;
+use super::queue::Put;
+use crate::cluster::SLOT_LOG_FORMAT;
+use crate::store::format::segment::{FORMAT, FORMAT_MAX};
+
+/// The format of MANIFEST, and the control records that wait for a newer one.
+#[derive(Debug)]
+pub(in crate::store) struct FormatGate {
+    /// The format in which MANIFEST is written from now on.
+    pub(super) wanted: u16,
+    /// The format of the MANIFEST that is being written.
+    pub(super) writing: u16,
+    durable: u16,
+    waiting: Vec<Put>,
+}
+
+impl FormatGate {
+    pub(super) fn new(format: u16) -> Self {
+        Self { wanted: format, writing: format, durable: format, waiting: Vec::new() }
+    }
+}
+
+impl Default for FormatGate {
+    fn default() -> Self {
+        Self::new(FORMAT)
+    }
+}
+
+impl Log {
+    /// Continues in the format of the recovered MANIFEST, or in that which the records need if
+    /// MANIFEST was lost.
+    pub(super) fn recover_format(&mut self, manifest_format: u16) {
+        self.format = FormatGate::new(manifest_format);
+        if self.control.durable.contains_key(&SLOT_LOG_FORMAT) {
+            self.format.wanted = FORMAT_MAX;
+        }
+    }
+
+    /// Queues a control record, or holds it back until MANIFEST has the format that it needs.
+    pub(super) fn queue_control(&mut self, slot: u8, put: Put) {
+        if slot == SLOT_LOG_FORMAT && self.format.wanted < FORMAT_MAX {
+            self.format.wanted = FORMAT_MAX;
+            // A new log writes its first MANIFEST when it has a segment.
+            self.maintenance.dirty |= !self.segments.files.is_empty();
+        }
+        if self.format.durable < self.format.wanted {
+            self.format.waiting.push(put);
+        } else {
+            self.queue.push(self.control_writer(), put);
+        }
+    }
+
+    /// A MANIFEST has become durable.
+    pub(super) fn on_format_durable(&mut self) {
+        self.format.durable = self.format.writing;
+        if self.format.durable == self.format.wanted {
+            for put in std::mem::take(&mut self.format.waiting) {
+                self.queue.push(self.control_writer(), put);
+            }
+        }
+    }
+}

@@ -1,0 +1,86 @@
+//! Log formats: when MANIFEST becomes format 3, and records that only a newer version can read.
+
+use super::disk::MemoryDisk;
+use super::node::{Node, config};
+use crate::cluster::SLOT_LOG_FORMAT;
+use crate::hash::Key;
+use crate::shard::Seq;
+use crate::store::format::record::{Kind, checksum};
+use crate::store::format::segment::decode_manifest;
+use crate::store::format::segment_reader::find;
+use crate::store::{FileName, LogError};
+
+const SEGMENT_BYTES: u64 = 4096;
+
+fn manifest_format(node: &Node) -> u8 {
+    node.disk.bytes(FileName::Manifest)[8]
+}
+
+fn node_with_a_key() -> Node {
+    let mut node = Node::start(config(1, SEGMENT_BYTES), MemoryDisk::default(), 0);
+    node.put(&Key::plain("key"), Some(b"value"));
+    node.put_control(Seq(1), 3, b"level 1");
+    node.restart()
+}
+
+#[test]
+fn manifest_is_format_3_before_the_first_new_record_wherever_the_power_fails() {
+    let mut outcomes = [0, 0];
+    for turns in 0..40 {
+        let mut node = node_with_a_key();
+        assert_eq!(manifest_format(&node), 2);
+        node.put_control(Seq(1), SLOT_LOG_FORMAT, b"marker");
+        node.put_control(Seq(2), 3, b"level 2");
+        for _ in 0..turns {
+            node.turn();
+        }
+        for disk in node.disk.after_every_loss_of_power() {
+            let format = disk.bytes(FileName::Manifest)[8];
+            let mut node = Node::start(config(1, SEGMENT_BYTES), disk, 2);
+            let has_new =
+                node.control.contains_key(&SLOT_LOG_FORMAT) || node.control[&3] != b"level 1"[..];
+            assert!(format == 3 || !has_new, "after {turns} turns");
+            assert_eq!(node.value(&Key::plain("key")), Ok(Some(b"value".to_vec())));
+            outcomes[usize::from(has_new)] += 1;
+        }
+    }
+    assert!(outcomes.iter().all(|&count| count > 0), "{outcomes:?}");
+}
+
+#[test]
+fn format_3_stays_through_restarts_and_the_loss_of_manifest() {
+    let mut node = node_with_a_key();
+    node.put_control(Seq(1), SLOT_LOG_FORMAT, b"marker");
+    let mut node = node.restart();
+    node.settle();
+    assert_eq!(manifest_format(&node), 3);
+    node.disk.lose_file(FileName::Manifest);
+    let mut node = Node::start(config(1, SEGMENT_BYTES), node.disk, 3);
+    node.settle();
+    assert_eq!(manifest_format(&node), 3);
+}
+
+#[test]
+fn a_record_of_an_unknown_kind_with_a_valid_checksum_is_a_newer_format_and_stays() {
+    let node = node_with_a_key();
+    let file = FileName::Segment(1);
+    let listed = decode_manifest(node.disk.bytes(FileName::Manifest), node.config.node);
+    let seed = listed.unwrap().unwrap()[0].seed();
+    let records = find(node.disk.bytes(file), seed);
+    assert!(records.iter().any(|record| record.header.kind == Kind::Write));
+    // An unknown kind, and an unknown flag, in every record up to the very last one.
+    for (record, (field, value)) in records.iter().flat_map(|it| [(it, (36, 99)), (it, (37, 4))]) {
+        let mut disk = node.disk.clone();
+        disk.damage(file, |bytes| {
+            let start = usize::try_from(record.offset).unwrap();
+            let bytes = &mut bytes[start..start + record.header.bytes()];
+            bytes[field] = value;
+            let crc = checksum(bytes, seed, record.offset);
+            bytes[..4].copy_from_slice(&crc.to_le_bytes());
+        });
+        let before = disk.bytes(file).to_vec();
+        let refused = Node::start(config(1, SEGMENT_BYTES), disk, 2);
+        assert_eq!(refused.fatal, Some(LogError::NewerFormat { file, found: 4, known: 3 }));
+        assert_eq!(refused.disk.bytes(file), before);
+    }
+}

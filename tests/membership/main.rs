@@ -1,0 +1,6 @@
+//! Real processes whose cluster changes: upgrades, seeds and addresses, and ring changes.
+
+#[path = "../common/mod.rs"]
+mod common;
+mod compatibility;
+mod seeds;
