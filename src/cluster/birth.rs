@@ -11,7 +11,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::message::{BirthSeeds, Seed};
 use crate::causality::{NodeId, NodeTag};
 
-/// An unborn node as the judge sees it: itself, or one that it has a link to.
+/// An unjoined node that could bootstrap: this node, or one that it has a link to.
 #[derive(Clone, Debug)]
 pub(super) struct Candidate {
     pub(super) name: String,
@@ -21,20 +21,20 @@ pub(super) struct Candidate {
     pub(super) told: BirthSeeds,
 }
 
-/// What may be done now.
+/// The next step of the bootstrap.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Verdict {
-    /// Nothing; the text says what is missing.
+    /// Wait; the text says what is missing.
     Wait(String),
-    /// These may be born together.
+    /// These nodes may bootstrap together.
     Closed(BTreeSet<NodeId>),
-    /// They could be born together if they all reached one another.
+    /// These nodes could bootstrap together if they all reached one another.
     Apart(BTreeSet<NodeId>, String),
-    /// A birth of these members has begun and must be finished before any other.
+    /// A bootstrap of these nodes has begun and must finish before any other.
     Begun(BTreeSet<NodeId>),
 }
 
-/// Judges what `me` knows. `nodes` holds `me` and every unborn node that it has a link to.
+/// Decides the next step. `nodes` holds `me` and every unjoined node that it has a link to.
 pub(super) fn judge(me: NodeId, nodes: &BTreeMap<NodeId, Candidate>) -> Verdict {
     let claims = nodes.values().filter_map(|node| node.told.claim.as_ref());
     if let Some((_, members)) = claims.filter(|(_, members)| members.contains(&me)).max() {
@@ -53,8 +53,8 @@ pub(super) fn judge(me: NodeId, nodes: &BTreeMap<NodeId, Candidate>) -> Verdict 
     }
 }
 
-/// The nodes that can be reached from `me` by following seeds, if they may be born without anybody
-/// else: what is left to do when somebody whom they do not name cannot reach them all.
+/// The nodes reachable from `me` by following seeds, if they can bootstrap on their own. This is
+/// the fallback when a node that none of them names cannot reach them all.
 pub(super) fn closed_from(
     me: NodeId,
     nodes: &BTreeMap<NodeId, Candidate>,
@@ -72,7 +72,7 @@ pub(super) fn closed_from(
     (agree && strangers(&closed, nodes).is_none()).then_some(closed)
 }
 
-/// Whether a node with these seeds may be born with `members`: its own word on the matter.
+/// Whether a node with these seeds consents to bootstrap with `members`.
 pub(super) fn admits(seeds: &[Seed], members: &BTreeSet<NodeId>) -> bool {
     seeds.iter().all(|seed| seed.node.is_some_and(|node| members.contains(&node)))
 }
@@ -95,7 +95,7 @@ fn begun(members: &BTreeSet<NodeId>, nodes: &BTreeMap<NodeId, Candidate>) -> Ver
 }
 
 fn largest_closed_set(nodes: &BTreeMap<NodeId, Candidate>) -> BTreeSet<NodeId> {
-    // Who is bound by the birth of others cannot be born with these.
+    // A node that is bound to another bootstrap cannot take part in this one.
     let mut closed: BTreeSet<NodeId> =
         nodes.iter().filter(|(_, node)| node.told.claim.is_none()).map(|(&id, _)| id).collect();
     loop {
@@ -133,7 +133,7 @@ fn missing_seeds(nodes: &BTreeMap<NodeId, Candidate>) -> String {
     format!("waits for {}", parts.join("; "))
 }
 
-/// Why they cannot be one cluster: they were started with different rings.
+/// An error message if the nodes were started with different ring settings.
 fn difference(members: &BTreeSet<NodeId>, nodes: &BTreeMap<NodeId, Candidate>) -> Option<String> {
     let first = &nodes[members.first()?];
     let other = members
@@ -147,7 +147,7 @@ fn difference(members: &BTreeSet<NodeId>, nodes: &BTreeMap<NodeId, Candidate>) -
     ))
 }
 
-/// Why they cannot be one cluster: two of them cannot be told apart.
+/// An error message if two of the nodes share a name or a tag.
 fn clash(members: &BTreeSet<NodeId>, nodes: &BTreeMap<NodeId, Candidate>) -> Option<String> {
     let mut names: BTreeMap<&str, &str> = BTreeMap::new();
     let mut tags: BTreeMap<NodeTag, &str> = BTreeMap::new();
@@ -171,7 +171,7 @@ fn clash(members: &BTreeSet<NodeId>, nodes: &BTreeMap<NodeId, Candidate>) -> Opt
     None
 }
 
-/// Which two of them cannot reach one another.
+/// A status message if two of the nodes cannot reach each other.
 fn strangers(members: &BTreeSet<NodeId>, nodes: &BTreeMap<NodeId, Candidate>) -> Option<String> {
     for one in members {
         let linked: BTreeSet<NodeId> =

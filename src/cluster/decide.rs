@@ -1,5 +1,5 @@
-//! How this node takes part in decisions: it proposes, votes, adopts what was decided, and passes
-//! it on. The rules are those of `paxos`; here are messages, records and time.
+//! Drives layout consensus: proposes, votes, adopts decided layouts and passes them on. `paxos` has
+//! the rules; this module adds messages, persistence and timers.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -17,29 +17,29 @@ use crate::planted::{Bug, planted};
 use crate::seq::Seq;
 use crate::time::Mono;
 
-/// Time that the first attempt at a decision may take, in milliseconds: two round trips, each with
-/// a sync of a slow disk. It doubles with every attempt.
+/// Timeout of the first ballot, in milliseconds: two round trips, each with an fsync on a slow
+/// disk. It doubles with every failed attempt.
 const ATTEMPT_MS: u64 = 1_000;
-/// Doublings of that time, at most.
+/// Maximum number of doublings of that timeout.
 const ATTEMPT_DOUBLINGS: u32 = 3;
-/// Time after which a question is asked again of those who have not answered, in milliseconds. A
-/// link that breaks takes with it what was on its way, and a birth needs every answer.
+/// Retransmission interval for unanswered requests, in milliseconds. A broken link loses the
+/// messages in flight, and a bootstrap needs every answer.
 const REPEAT_MS: u64 = 250;
-/// Least pause after an attempt that failed, in milliseconds; a random part comes on top of it.
+/// Minimum backoff after a failed attempt, in milliseconds; random jitter is added.
 const PAUSE_MS: u64 = 100;
 
-/// What this node proposes now, and when it may try again.
+/// The proposer's state: its current proposal and its backoff.
 #[derive(Debug, Default)]
 pub(super) struct Attempts {
     current: Option<(Proposal, Mono)>,
-    /// Whether `current` is a birth that nobody has begun before.
+    /// Whether `current` is a new bootstrap rather than the completion of an earlier one.
     is_fresh_birth: bool,
-    /// When those who have not answered are asked again.
+    /// When to retransmit unanswered requests.
     repeat_at: Mono,
-    /// Nothing is proposed before this.
+    /// The end of the backoff.
     not_before: Mono,
     failures: u32,
-    /// The highest round heard of.
+    /// The highest round seen.
     round: u64,
 }
 
@@ -48,12 +48,12 @@ impl Attempts {
         self.current.is_none() && now >= self.not_before
     }
 
-    /// When the next attempt may begin; `None` = one is under way.
+    /// When the next attempt may begin; `None` while one is in progress.
     pub(super) fn next(&self) -> Option<Mono> {
         self.current.is_none().then_some(self.not_before)
     }
 
-    /// Drops what is under way: the node is not who began it any more.
+    /// Drops the current proposal, which belongs to this node's previous epoch.
     pub(super) fn abandon(&mut self) {
         self.current = None;
     }
@@ -64,7 +64,7 @@ impl Attempts {
 }
 
 impl Cluster {
-    /// Proposes the birth of `members`, or (`fresh` = false) the completion of one that has begun.
+    /// Proposes to bootstrap `members`, or, unless `fresh`, to complete a bootstrap that has begun.
     pub(super) fn propose_birth(
         &mut self,
         members: BTreeSet<NodeId>,
@@ -113,7 +113,7 @@ impl Cluster {
         self.ask(out);
     }
 
-    /// Asks everybody who has not answered, for the first time or again.
+    /// Sends or resends the current phase's request to every acceptor that has not answered.
     fn ask(&mut self, out: &mut Output) {
         self.attempts.repeat_at = self.now.mono.plus_ms(REPEAT_MS);
         let Some((proposal, _)) = &self.attempts.current else { return };
@@ -131,7 +131,7 @@ impl Cluster {
         }
     }
 
-    /// Gives up an attempt whose time is over, and asks again where answers are late.
+    /// Abandons an attempt that has timed out, or retransmits if answers are late.
     pub(super) fn attempts_on_time(&mut self, out: &mut Output) {
         let Some((_, until)) = &self.attempts.current else { return };
         if self.now.mono >= *until {
@@ -202,8 +202,8 @@ impl Cluster {
         }
     }
 
-    /// Whether this node votes on that epoch now. If it is ahead or behind, it says or asks what
-    /// was decided instead.
+    /// Whether this node votes on that epoch now. If it is ahead or behind, it pushes or pulls the
+    /// decided layouts instead.
     fn may_vote(&mut self, from: NodeId, instance: u64, out: &mut Output) -> bool {
         let epoch = self.chain.epoch();
         if instance <= epoch {
@@ -218,7 +218,7 @@ impl Cluster {
             return false;
         }
         match self.chain.newest() {
-            // Who has asked to join a cluster may be a member of it by now.
+            // A node that has asked to join a cluster may already be a member of it.
             None => self.unborn.asked.is_none(),
             Some(link) => {
                 self.amnesia.may_vote()
@@ -289,8 +289,8 @@ impl Cluster {
         }
     }
 
-    /// This node is the first to know that `layout` was decided: everybody hears it from here, and
-    /// later from each other.
+    /// Announces and adopts a layout that this node's ballot has just decided. Gossip spreads it to
+    /// any node that misses the announcement.
     fn on_chosen(&mut self, layout: &Arc<Layout>, out: &mut Output) {
         let linked: Vec<NodeId> = self
             .links
@@ -302,7 +302,7 @@ impl Cluster {
             let chain = vec![Arc::clone(layout)];
             self.tell(node, Message::LayoutPush { asked_from: None, chain }, out);
         }
-        // The completer of a birth need not be one of its members.
+        // The node that completes a bootstrap need not be one of its members.
         if layout.roles.contains_key(&self.me) && layout.epoch == self.chain.epoch() + 1 {
             self.adopt(layout, out);
         }
@@ -311,7 +311,7 @@ impl Cluster {
         }
     }
 
-    /// Takes over decided layouts that another node sent.
+    /// Adopts decided layouts that another node sent.
     pub(super) fn on_chain(
         &mut self,
         from: NodeId,
@@ -369,9 +369,10 @@ impl Cluster {
         }
     }
 
-    /// An unborn node hears that it is a member. It must have agreed to that: in the birth that it
-    /// accepted, or by asking to join. One that remembers neither has lost its memory, and its
-    /// votes and its data with it: it begins anew. One that is bound elsewhere cannot go on.
+    /// Handles an unjoined node's first layouts that list it as a member. It must have consented,
+    /// by accepting the bootstrap or by asking to join. If it remembers neither, it has lost its
+    /// disk, including its votes and data, and must rebuild. If it is bound to another cluster, it
+    /// stops.
     fn on_first_chain(&mut self, chain: &[Arc<Layout>], out: &mut Output) {
         let newest = chain.last().expect("a chain has links");
         let lists_me = newest.roles.get(&self.me);
@@ -397,7 +398,7 @@ impl Cluster {
         if has_forgotten && !planted(Bug::ZombieIncarnation) {
             self.begin_anew(out);
         } else {
-            // It has just been born, or taken in: there is nothing that it could have forgotten.
+            // The node has just bootstrapped or joined, so it cannot have lost anything.
             self.amnesia.acquit();
         }
     }
@@ -444,7 +445,7 @@ impl Cluster {
         self.changed = true;
     }
 
-    /// Tells a node that asked about the past where this one stands.
+    /// Sends a lagging node the newest layout, or only the cluster id if it is not a member.
     pub(super) fn tell_standing(&mut self, to: NodeId, out: &mut Output) {
         let Some(link) = self.chain.newest() else { return };
         let message = if link.layout.roles.contains_key(&to) {
@@ -455,7 +456,7 @@ impl Cluster {
         self.tell(to, message, out);
     }
 
-    /// Sends what rests on everything that this node has to remember.
+    /// Sends a message once all journal records written so far are durable.
     pub(super) fn tell(&mut self, to: NodeId, message: Message, out: &mut Output) {
         let seq = self.journal.newest();
         if to == self.me {
@@ -465,7 +466,7 @@ impl Cluster {
         }
     }
 
-    /// Sends what rests on nothing.
+    /// Sends a message without waiting for the journal.
     pub(super) fn tell_at_once(to: NodeId, message: Message, out: &mut Output) {
         out.messages.push((Seq(0), to, message));
     }

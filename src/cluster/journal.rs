@@ -1,7 +1,8 @@
-//! What the control plane must not forget: its slots of the log, and how far they are durable.
+//! The control plane's persistent state: its slots in the log, and which records are durable.
 //!
-//! Every record is a whole state that replaces the older one of its slot. Each body begins with the
-//! number of its format. Invariant: a message that rests on a record leaves with its [`Seq`].
+//! Every record is a complete state that replaces the previous record of its slot. Each body starts
+//! with a format number. Invariant: a message that depends on a record carries its [`Seq`] and is
+//! sent only once that record is durable.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -17,8 +18,8 @@ use super::{ClusterId, ControlRecord, LEVEL_2, Layout, Output};
 use crate::causality::NodeId;
 use crate::seq::Seq;
 
-/// Layouts of the chain that a node keeps: who was away for more changes than that is bridged.
-/// Fewer in tests, so that they reach the bound.
+/// Number of layouts that a node retains. A node that missed more changes skips the gap. Smaller in
+/// tests, so that they reach the limit.
 pub(super) const CHAIN_LINKS_MAX: u64 = if cfg!(test) { 4 } else { 32 };
 
 pub(super) const FORMAT: u8 = 2;
@@ -31,10 +32,10 @@ const SLOT_OTHERS: u8 = 4;
 const SLOT_MOVED: u8 = 14;
 /// Comes before the first record that holds a level-2 layout. It makes the log move to format 3.
 pub(crate) const SLOT_LOG_FORMAT: u8 = 15;
-/// The layout of epoch e lies in slot `SLOT_CHAIN + e % CHAIN_LINKS_MAX`.
+/// The layout of epoch e is stored in slot `SLOT_CHAIN + e % CHAIN_LINKS_MAX`.
 const SLOT_CHAIN: u8 = 16;
 
-/// What an acceptor has promised and accepted for one epoch.
+/// A Paxos acceptor's promised ballot and accepted value for one epoch.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct AcceptorRecord {
     pub(super) instance: u64,
@@ -42,14 +43,14 @@ pub(super) struct AcceptorRecord {
     pub(super) accepted: Option<(Ballot, Arc<Layout>)>,
 }
 
-/// What the log returns at the start.
+/// The control-plane state recovered from the log at startup.
 #[derive(Debug, Default)]
 pub(super) struct Recovered {
     pub(super) epoch: Option<u32>,
     pub(super) acceptor: Option<AcceptorRecord>,
     pub(super) asked: Option<ClusterId>,
     pub(super) healing: Healing,
-    /// What was known of the other members.
+    /// The last known log positions of the other members.
     pub(super) others: BTreeMap<NodeId, Remembered>,
     pub(super) moved: Moved,
     /// Ascending by epoch, without gaps, the newest last.
@@ -148,7 +149,7 @@ impl Recovered {
             }
         }
         recovered.chain.sort_by_key(|layout| layout.epoch);
-        // After a bridged gap older links lie below it; only the run up to the newest counts.
+        // Links from before a skipped gap may remain; keep only the run that ends at the newest.
         let run = recovered.chain.windows(2).rposition(|pair| pair[0].epoch + 1 != pair[1].epoch);
         if let Some(gap) = run {
             recovered.chain.drain(..=gap);

@@ -1,4 +1,4 @@
-//! What control planes say to one another.
+//! The control-plane messages between nodes.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -11,64 +11,65 @@ use super::{ClusterId, Layout};
 use crate::causality::NodeId;
 use crate::hash::PartitionId;
 
-/// The first frame on every link, in both directions: who speaks, and what it belongs to.
+/// The handshake: the first frame on every link, in both directions. It identifies the sender and
+/// its cluster.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Hello {
-    /// Who speaks.
+    /// The sender's id.
     pub node: NodeId,
-    /// Its Ed25519 public key; its digest is `node`.
+    /// The sender's Ed25519 public key, whose digest is `node`.
     pub public_key: [u8; 32],
-    /// Its name.
+    /// The sender's name.
     pub name: String,
-    /// Its failure domain.
+    /// The sender's failure domain.
     pub zone: String,
-    /// Epoch of this start of the node; a message of an older one is from a past life.
+    /// The epoch of the sender's current start. A lower one comes from before a restart.
     pub generation: u32,
-    /// Where other nodes reach it, HOST:PORT.
+    /// The sender's address for other nodes, HOST:PORT.
     pub cluster_addr: String,
-    /// Where clients reach it, HOST:PORT.
+    /// The sender's address for clients, HOST:PORT.
     pub client_addr: String,
-    /// The cluster that it belongs to; `None` = it is unborn.
+    /// The sender's cluster; `None` if it has not joined one.
     pub cluster: Option<ClusterId>,
-    /// The newest layout that it adopted; 0 = none.
+    /// The epoch of the sender's newest layout; 0 if it has none.
     pub layout_epoch: u64,
     /// SHA-256 of that layout.
     pub layout_hash: LayoutHash,
-    /// Partitions that it would be born with; equal in all nodes of a birth.
+    /// Number of partitions to bootstrap with; all founders must agree.
     pub partitions: u16,
-    /// Replicas that it would be born with; equal in all nodes of a birth.
+    /// The replication factor to bootstrap with; all founders must agree.
     pub replicas: u8,
 }
 
-/// Why a node does not talk to another one, or does not take it in. Nothing was changed.
+/// The reason why a node rejects a peer's link or join request. Nothing was changed.
 #[derive(Clone, Debug, PartialEq, Eq, Error, Serialize, Deserialize)]
 #[error("{code}: {text}")]
 pub struct Refusal {
-    /// Stable: one of the `CODE_` constants.
+    /// A stable code: one of the `CODE_` constants.
     pub code: String,
-    /// What is wrong, and what to do.
+    /// A description of the problem and its remedy.
     pub text: String,
 }
 
-/// A hello that no node of this version sends.
+/// The hello is invalid.
 pub const CODE_BAD_HELLO: &str = "bad_hello";
 /// The node dialled itself.
 pub const CODE_SEED_IS_SELF: &str = "seed_is_self";
 /// Two processes run with one identity.
 pub const CODE_IDENTITY_CLONED: &str = "identity_cloned";
-/// Two processes run with one identity, and this one was there first: the other is to stop.
+/// Two processes run with one identity. The refused one started first, so the other must stop.
 pub const CODE_IDENTITY_IN_USE: &str = "identity_in_use";
-/// The two belong to different clusters.
+/// The two nodes belong to different clusters.
 pub const CODE_OTHER_CLUSTER: &str = "other_cluster";
-/// A name or tag that a member already has.
+/// A member already has this name or tag.
 pub const CODE_NAME_TAKEN: &str = "name_taken";
-/// The node has just started, and dials by itself in a moment.
+/// The node is still starting, and will dial out shortly.
 pub const CODE_STARTING: &str = "starting";
-/// The node is about to stop and takes nobody in.
+/// The node is stopping and accepts no links.
 pub const CODE_STOPPING: &str = "stopping";
-/// The cluster has as many members as it can have.
+/// The cluster has reached its maximum size.
 pub const CODE_CLUSTER_FULL: &str = "cluster_full";
-/// The directory of the node has lost what the cluster remembers of it.
+/// The node's data directory has lost state that the cluster knows it had.
 pub const CODE_MEMORY_LOST: &str = "memory_lost";
 /// The layout no longer lists the node.
 pub const CODE_REMOVED: &str = "removed";
@@ -81,258 +82,260 @@ impl Refusal {
     }
 }
 
-/// Orders the attempts of proposers; no two proposers share one.
+/// A Paxos ballot number. Ballots are totally ordered, and no two proposers share one.
 #[derive(
     Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize,
 )]
 pub struct Ballot {
-    /// Number of the attempt; 0 = none yet.
+    /// The round number; 0 means none yet.
     pub round: u64,
-    /// Who attempts it.
+    /// The proposer.
     pub node: NodeId,
-    /// In which of its lives: a proposer forgets its attempts when it stops, and must not give one
-    /// ballot to two values.
+    /// The proposer's generation. A proposer forgets its rounds when it restarts, and must not use
+    /// one ballot for two values.
     pub generation: u32,
 }
 
-/// One thing that a node says of itself. Of each topic its newest word counts.
+/// A gossip fact that a node publishes about itself. The newest fact of each topic wins.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Fact {
-    /// Where it is reached, HOST:PORT each.
+    /// The node's addresses, each HOST:PORT.
     Addresses {
-        /// By other nodes.
+        /// The address for other nodes.
         cluster_addr: String,
-        /// By clients.
+        /// The address for clients.
         client_addr: String,
     },
-    /// The newest layout that it adopted.
+    /// The newest layout that the node has adopted.
     Layout {
-        /// Its epoch.
+        /// The layout's epoch.
         epoch: u64,
-        /// Its SHA-256.
+        /// The layout's SHA-256.
         hash: LayoutHash,
     },
-    /// How often it has answered an accusation in this life.
+    /// The SWIM incarnation number: how often the node has refuted a suspicion since it started.
     Incarnation(u32),
-    /// It is about to stop, or has.
+    /// The node is stopping or has stopped.
     Left,
-    /// Neither it nor those that it asked can reach another member in this life of it.
+    /// The node suspects a member, which neither it nor its indirect probes can reach.
     Suspects {
-        /// Which member.
+        /// The suspected member.
         node: NodeId,
-        /// Epoch of the start of that member.
+        /// The suspected member's generation.
         generation: u32,
-        /// Its incarnation.
+        /// The suspected member's incarnation.
         incarnation: u32,
     },
-    /// What it knows of one partition, for the other replicas to compare with their own.
+    /// The digest of one partition clock, for other replicas to compare with their own.
     Digest {
-        /// Which partition.
+        /// The partition of the clock.
         partition: PartitionId,
-        /// The digest of its clock.
+        /// The clock's digest.
         clock: u64,
     },
 }
 
-/// How much is known of what a node said in one of its lives.
+/// The gossip version up to which one node's facts are known.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Known {
-    /// Who said it.
+    /// The node that published the facts.
     pub node: NodeId,
-    /// Epoch of the start of that node.
+    /// That node's generation.
     pub generation: u32,
-    /// Everything up to this version of its words is known.
+    /// All facts up to this version are known.
     pub version: u64,
 }
 
-/// What a node said between two versions of its words, as far as it still holds.
+/// A gossip delta: one node's still-current facts between two versions.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct News {
-    /// Who said it.
+    /// The node that published the facts.
     pub node: NodeId,
-    /// Epoch of the start of that node.
+    /// That node's generation.
     pub generation: u32,
-    /// It begins behind this version: of use only to who knows everything up to there.
+    /// The delta starts after this version, and is usable only by a node that has all earlier
+    /// facts.
     pub after: u64,
-    /// It is complete up to this one.
+    /// The delta is complete up to this version.
     pub upto: u64,
-    /// Each with its version, the oldest first.
+    /// The facts with their versions, oldest first.
     pub facts: Vec<(u64, Fact)>,
 }
 
-/// How much the disk of a node holds: of two extents the greater one is of a later time, over all
-/// lives of the node, unless its disk was replaced by an older one.
+/// A node's durable log position. It only grows, even across restarts, unless the disk is replaced
+/// by an older copy.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Extent {
-    /// The epoch in which the node last began anew, after a loss of its memory; 0 = never.
+    /// The epoch in which the node last restarted after data loss; 0 if it never did.
     pub since: u32,
     /// Log sequence number of the newest record that is on stable storage.
     pub records: u64,
 }
 
-/// How far a node has come: what it says, and what others remember of that.
+/// A node's generation and log position, as it reports them and as its peers remember them.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Remembered {
-    /// Epoch of its latest start; 0 = none is known.
+    /// The epoch of the node's latest start; 0 if none is known.
     pub generation: u32,
-    /// The most that was on its disk.
+    /// The node's furthest log position.
     pub extent: Extent,
 }
 
-/// A seed of an unborn node, as its operator wrote it, and who answered there last.
+/// A seed address of an unjoined node, and the node that last answered there.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Seed {
-    /// HOST:PORT.
+    /// The address as the operator wrote it, HOST:PORT.
     pub addr: String,
-    /// Who answered; `None` = nobody yet.
+    /// The node that answered; `None` if none has yet.
     pub node: Option<NodeId>,
 }
 
-/// An unborn node to which another one has a link now.
+/// An unjoined node to which the sender has a link.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Neighbor {
-    /// Which one.
+    /// The neighbor's id.
     pub node: NodeId,
-    /// Where it is reached, HOST:PORT.
+    /// The neighbor's cluster address, HOST:PORT.
     pub cluster_addr: String,
 }
 
-/// What an unborn node tells everybody it meets.
+/// The bootstrap information that an unjoined node sends to every node that it meets.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct BirthSeeds {
-    /// Its seeds.
+    /// The sender's seeds.
     pub seeds: Vec<Seed>,
-    /// Whom it has a link to that is unborn too.
+    /// The unjoined nodes to which the sender has links.
     pub neighbors: Vec<Neighbor>,
-    /// The birth that it has accepted and that may have happened: attempt and members.
+    /// The ballot and members of a bootstrap that the sender has accepted, and that may have been
+    /// decided.
     pub claim: Option<(Ballot, BTreeSet<NodeId>)>,
 }
 
-/// What control planes say once they know each other.
+/// A control-plane message, sent after the handshake.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Message {
-    /// Are you there?
+    /// A heartbeat.
     Ping {
-        /// Number of the question.
+        /// The heartbeat's sequence number.
         seq: u64,
     },
-    /// I am.
+    /// The response to `Ping`.
     Ack {
-        /// Number of the question.
+        /// The sequence number of the ping.
         seq: u64,
     },
-    /// Do you hear this node?
+    /// An indirect probe: asks whether the receiver hears from a third node.
     PingReq {
-        /// Number of the question.
+        /// The probe's sequence number.
         seq: u64,
-        /// Which node.
+        /// The probed node.
         node: NodeId,
     },
-    /// Yes or no.
+    /// The response to `PingReq`.
     PingReqAck {
-        /// Number of the question.
+        /// The sequence number of the probe.
         seq: u64,
-        /// Whether it has answered the speaker just now.
+        /// Whether the probed node has recently answered the sender.
         is_heard: bool,
     },
-    /// This node is about to stop; it stays a member.
+    /// The sender is about to stop; it stays a member.
     Leaving,
-    /// This is the sum of what I know; if yours is another one, tell me what you know.
+    /// Opens a gossip exchange with a checksum. The receiver replies only if its own differs.
     GossipSyn {
-        /// Newest layout of the speaker.
+        /// The epoch of the sender's newest layout.
         epoch: u64,
-        /// Its hash.
+        /// That layout's hash.
         hash: LayoutHash,
-        /// Equal in all nodes that know the same.
+        /// The checksum of the sender's gossip state.
         sum: u64,
     },
-    /// This is how much I know.
+    /// The response to `GossipSyn`: the sender's gossip versions.
     GossipSynAck {
         /// One entry for each node.
         known: Vec<Known>,
     },
-    /// This is what you lack, and where I am behind you.
+    /// Carries gossip deltas, and requests those that the sender lacks.
     GossipAck {
-        /// What the receiver lacks, as far as one message holds it.
+        /// The facts that the receiver lacks, as far as they fit in one message.
         news: Vec<News>,
-        /// What the speaker knows of those of whom the receiver knows more.
+        /// The sender's versions for the nodes about which the receiver knows more.
         behind: Vec<Known>,
     },
-    /// Send me the layouts from this epoch on.
+    /// Requests the layouts from an epoch on.
     LayoutPull {
-        /// The first one that the speaker lacks.
+        /// The first epoch that the sender lacks.
         from_epoch: u64,
     },
     /// Decided layouts, in order.
     LayoutPush {
-        /// The epoch that was asked for, if this is an answer: what lies between it and the first
-        /// layout here is no longer kept.
+        /// The requested epoch, if this is a response. Layouts between it and the first one in
+        /// `chain` are no longer retained.
         asked_from: Option<u64>,
         /// A run of the chain.
         chain: Vec<Arc<Layout>>,
     },
-    /// Promise me to follow no lower attempt.
+    /// Paxos phase 1a: asks an acceptor to promise to reject lower ballots.
     PaxPrepare {
-        /// The epoch to be decided; 1 = birth.
+        /// The epoch to be decided; 1 is the bootstrap.
         instance: u64,
-        /// The attempt.
+        /// The proposer's ballot.
         ballot: Ballot,
-        /// Who is to be born together, when nobody is known to have accepted a birth.
+        /// The founders of a new bootstrap, if no node is known to have accepted one yet.
         fresh_birth: Option<BTreeSet<NodeId>>,
     },
-    /// I do.
+    /// Paxos phase 1b: the acceptor's promise.
     PaxPromise {
         /// The epoch to be decided.
         instance: u64,
-        /// The attempt.
+        /// The promised ballot.
         ballot: Ballot,
-        /// What the speaker accepted before, and in which attempt.
+        /// The ballot and value that the sender last accepted.
         accepted: Option<(Ballot, Arc<Layout>)>,
     },
-    /// Accept this.
+    /// Paxos phase 2a: asks an acceptor to accept a value.
     PaxAccept {
-        /// The attempt.
+        /// The proposer's ballot.
         ballot: Ballot,
         /// The value; its epoch is the instance.
         layout: Arc<Layout>,
     },
-    /// I have.
+    /// Paxos phase 2b: the acceptor has accepted the value.
     PaxAccepted {
         /// The epoch to be decided.
         instance: u64,
-        /// The attempt.
+        /// The accepted ballot.
         ballot: Ballot,
     },
-    /// I do not.
+    /// The acceptor rejects a ballot.
     PaxReject {
         /// The epoch to be decided.
         instance: u64,
-        /// The attempt that is refused.
+        /// The rejected ballot.
         ballot: Ballot,
-        /// The attempt that the speaker follows.
+        /// The ballot that the sender has promised.
         promised: Ballot,
     },
-    /// An unborn node tells what a birth needs to know.
+    /// An unjoined node's bootstrap information.
     BirthSeeds(BirthSeeds),
-    /// The answer of a member to an unborn node.
+    /// A member's reply to an unjoined node that is not in its layout.
     Belongs {
-        /// The cluster of the speaker.
+        /// The sender's cluster.
         cluster: ClusterId,
     },
-    /// Take me in, as the hello says.
+    /// Asks to join the cluster with the role given in the sender's hello.
     JoinRequest,
-    /// Not yet.
+    /// The join request is staged but not committed yet.
     JoinPending {
-        /// What it waits for.
+        /// What the join is waiting for.
         text: String,
     },
-    /// Never like this.
+    /// The join request is rejected.
     JoinRefused {
         /// Why, and what to do.
         refusal: Refusal,
     },
-    /// In this life of mine so much is on my disk.
+    /// Reports the sender's generation and durable log position, for rollback detection.
     Holds(Remembered),
-    /// This is what I knew of you when you greeted me.
+    /// Reports the position that the sender remembered for the receiver at the handshake.
     Remembers(Remembered),
 }

@@ -1,7 +1,7 @@
-//! The control plane: who is in the cluster, who owns what, who can be reached.
+//! The control plane: membership, partition ownership and failure detection.
 //!
-//! One [`View`] at a time is published to the shards; they never ask back. Like a shard it is one
-//! struct with a `step` that never waits, never fails and reads neither clock nor chance.
+//! It publishes one [`View`] at a time to the shards, which never query it. Like a shard, it is one
+//! struct with a `step` that never blocks, never fails, and reads no clock or global randomness.
 
 mod addresses;
 mod amnesia;
@@ -70,53 +70,54 @@ use probe::Prober;
 use suspicion::Suspicions;
 use unborn::Unborn;
 
-/// Digests of the clocks of some partitions, by the word of one node.
+/// Partition clock digests published by one node.
 pub type Digests = Arc<[(PartitionId, u64)]>;
 
-/// What happens to the control plane.
+/// An event that drives the control plane.
 #[derive(Clone, Debug)]
 pub enum Input {
-    /// The deadline that it asked for is due.
+    /// The control plane's deadline is due.
     Tick,
-    /// A handshake succeeded: a node is connected and has said who it is. Passed for every link,
-    /// also for a second one to the same node: its address may be a seed.
+    /// A handshake succeeded. This is passed for every link, even a second one to the same node,
+    /// because its address may be a seed.
     LinkUp {
-        /// What it said.
+        /// The peer's hello.
         hello: Hello,
-        /// The address that was dialled to reach it; `None` = it dialled us.
+        /// The dialled address; `None` for an inbound link.
         dialed: Option<String>,
     },
     /// The last link to a node is gone.
     LinkDown {
-        /// Which node.
+        /// The disconnected node.
         node: NodeId,
     },
     /// A handshake ended because [`Cluster::admit`] refused the hello of the other side.
     NotAdmitted {
-        /// What it said.
+        /// The peer's hello.
         hello: Hello,
-        /// The address that was dialled to reach it; `None` = it dialled us.
+        /// The dialled address; `None` for an inbound link.
         dialed: Option<String>,
     },
     /// A handshake ended because the other side refused this node.
     Refused {
-        /// The address that was dialled; `None` = it dialled us.
+        /// The dialled address; `None` for an inbound link.
         dialed: Option<String>,
-        /// What it said.
+        /// The peer's reason.
         refusal: Refusal,
     },
-    /// An address of `Output::dial` did not answer; the shell goes on trying by itself.
+    /// Dialling an address from `Output::dial` failed. The shell keeps retrying by itself.
     DialFailed {
-        /// Which address.
+        /// The dialled address.
         addr: String,
-        /// What the system said.
+        /// The operating system's error.
         reason: String,
     },
-    /// A node speaks. Late, repeated, reordered, or from a past life of that node.
+    /// A message from another node. It may be delayed, duplicated, reordered, or sent before that
+    /// node restarted.
     Peer {
-        /// Which node.
+        /// The sending node.
         from: NodeId,
-        /// What it says.
+        /// The message.
         message: Message,
     },
     /// Every record at or below this is on stable storage.
@@ -124,68 +125,67 @@ pub enum Input {
         /// The newest such record.
         upto: Seq,
     },
-    /// A shard says the digests of the clocks of some partitions, for the other replicas to compare
-    /// with theirs.
+    /// A local shard's partition clock digests, to be gossiped to the other replicas.
     Digests(Vec<(PartitionId, u64)>),
-    /// The log has stored every record up to this number, of whatever writer; at least once a
-    /// second while there is anything new.
+    /// The log is durable up to this record, from any writer. Passed at least once a second while
+    /// the log grows.
     Stored {
         /// Log sequence number of the newest one.
         records: u64,
     },
-    /// All partitions of a shard are whole again.
+    /// A shard has rebuilt all its partitions.
     Rebuilt {
-        /// Which shard.
+        /// The shard's index.
         shard: u16,
-        /// After which loss: what [`Recall::Lost`] said.
+        /// The epoch of the data loss, from [`Recall::Lost`].
         since: u32,
     },
-    /// A client wants a bucket changed. The view says when it is.
+    /// A client requests a bucket change. A later view shows when it is committed.
     Change {
-        /// What is to be different.
+        /// The requested change.
         change: BucketChange,
-        /// For how long the client waits, in milliseconds: then it is dropped.
+        /// The client's timeout in milliseconds, after which the change is dropped.
         left_ms: u32,
     },
-    /// The process is about to stop: tell the others.
+    /// The process is about to stop, so the peers must be told.
     Stop,
 }
 
-/// What the control plane does. The caller owns it and empties it after every step.
+/// The output of the control plane. The caller owns it and drains it after every step.
 #[derive(Debug, Default)]
 pub struct Output {
-    /// Messages, each with the record that it rests on.
+    /// Messages, each with the record that must be durable before it is sent.
     pub messages: Vec<(Seq, NodeId, Message)>,
-    /// What must be remembered; numbered from 1 in the order of their making.
+    /// Records to persist, numbered from 1 in order of creation.
     pub records: Vec<(Seq, ControlRecord)>,
-    /// A new view for everybody.
+    /// A new view to publish.
     pub view: Option<Arc<View>>,
-    /// Digests that other nodes said of partitions which are held here too, for the shards. They
+    /// Other nodes' digests of partitions that this node also replicates, for the shards. They
     /// change too often to be part of the view.
     pub digests: Vec<(NodeId, Digests)>,
-    /// Set when it changed: every address to which the shell keeps a link, redialling with
-    /// back-off.
+    /// The addresses to which the shell must keep links, redialling with backoff. Set only when
+    /// they change.
     pub dial: Option<BTreeSet<String>>,
-    /// Nodes whose links are dead although they stand: the shell closes them, and dials anew.
+    /// Nodes whose links are open but dead. The shell closes and redials them.
     pub reset: Vec<NodeId>,
     /// Lines for the operator's log, with their severity.
     pub notices: Vec<(Severity, String)>,
 }
 
-/// How urgent a line for the operator is.
+/// The severity of a log line.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Severity {
-    /// Something that was expected happened.
+    /// An expected event.
     Info,
-    /// Something to look at.
+    /// An event that needs the operator's attention.
     Warning,
 }
 
-/// Something that the control plane must remember. The newest record of a slot replaces the older
-/// ones; recovery returns the newest of each slot. The body is opaque to the store.
+/// A persistent record of the control plane. The newest record of a slot replaces the older ones,
+/// and recovery returns the newest of each slot. The body is opaque to the store.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ControlRecord {
-    /// What it is about.
+    /// The slot, which identifies the piece of state.
     pub slot: u8,
     /// The encoded state.
     pub body: Bytes,
@@ -203,9 +203,9 @@ pub struct Cluster {
     me: NodeId,
     /// Epoch of this start: the generation of this node and the epoch of its actor.
     generation: u32,
-    /// The one that its process began with.
+    /// The epoch with which this process started.
     started_as: u32,
-    /// The record of the newest one; `None` = not written yet.
+    /// The journal record of the newest epoch; `None` until it is written.
     generation_seq: Option<Seq>,
     /// The epoch that writes are minted under, once there is one.
     minting: Option<u32>,
@@ -225,29 +225,29 @@ pub struct Cluster {
     newcomers: Newcomers,
     wishes: Wishes,
     facts: Facts,
-    /// Digests that the shards are to be told.
+    /// Digests to pass to the shards.
     digests: Vec<(NodeId, Digests)>,
     prober: Prober,
     suspicions: Suspicions,
     next_gossip: Mono,
-    /// What this node says to itself, and the record that it rests on.
+    /// Messages to this node itself, each with the record that must be durable first.
     mail: VecDeque<(Seq, Message)>,
     cloned_since: Option<Mono>,
-    /// Refusals that people were told of.
+    /// Refusals that were already logged.
     warned: BTreeSet<String>,
     refused: Option<Refusal>,
     stopping: bool,
-    /// Whether something changed that the view or the addresses to dial show.
+    /// Whether the view or the addresses to dial may have changed.
     changed: bool,
     published: Option<Arc<View>>,
     dialed: BTreeSet<String>,
 }
 
 impl Cluster {
-    /// A control plane from what the log returned: the newest control record of each slot, and the
-    /// highest log sequence number.
+    /// Creates the control plane from the newest control record of each slot and the highest log
+    /// sequence number.
     ///
-    /// Refused when a record is damaged or of a newer version: the process must not start.
+    /// Fails if a record is corrupt or has a newer format; the process must then not start.
     pub fn new(
         settings: Settings,
         recovered: &BTreeMap<u8, Bytes>,
@@ -260,8 +260,8 @@ impl Cluster {
         let instance = chain.epoch() + 1;
         let acceptor = recovered.acceptor.filter(|acceptor| acceptor.instance >= instance);
         if acceptor.as_ref().is_some_and(|acceptor| acceptor.instance > instance) {
-            // It voted on what follows a layout that is not there: its memory has a hole, and
-            // a second vote in a decided epoch could undo the decision.
+            // The node voted on the successor of a layout that is missing. Its log has a gap, and a
+            // second vote in a decided epoch could undo the decision.
             return Err(Refusal::new(
                 message::CODE_MEMORY_LOST,
                 "the log has lost the newest layout; restore the data directory from a copy, or \
@@ -279,7 +279,7 @@ impl Cluster {
             now,
             journal: Journal::default(),
             amnesia: Amnesia::new(recovered.healing, records, recovered.others, now.mono),
-            // A random start, so that an answer to a past life matches no question.
+            // A random start, so that a response meant for an earlier process matches no ping.
             links: Links::new(now.mono, rng.random::<u64>() >> 1),
             rng,
             acceptor: acceptor.unwrap_or_else(|| AcceptorRecord::of(instance)),
@@ -315,7 +315,7 @@ impl Cluster {
         Self { options, ..self }
     }
 
-    /// Takes one input. What comes of it is in `out`.
+    /// Handles one input and appends the resulting output to `out`.
     pub fn step(&mut self, now: Now, input: Input, out: &mut Output) {
         self.now = now;
         if self.generation_seq.is_none() {
@@ -373,7 +373,7 @@ impl Cluster {
         .map(|due| due.max(self.now.mono))
     }
 
-    /// What it has promised, for observers: in the decision of which epoch, to which ballot.
+    /// The acceptor's current epoch and promised ballot. For observers.
     pub fn promised(&self) -> (u64, message::Ballot) {
         (self.acceptor.instance, self.acceptor.promised)
     }
@@ -410,7 +410,7 @@ impl Cluster {
                 self.unborn.on_down(node);
             }
             Input::Peer { from, message } => {
-                // Without a link there is nobody to answer, and the word is of a past life.
+                // Without a link, the message is stale and cannot be answered.
                 if self.links.peer(from).is_some() {
                     self.on_message(from, message, out);
                 }
@@ -439,7 +439,8 @@ impl Cluster {
         self.links.on_up(hello);
         self.changed = true;
         self.remind(node, generation, out);
-        // One that is in the layout and does not know it was away when the birth was decided.
+        // An unjoined peer may be in the layout already, if it was away when the bootstrap was
+        // decided.
         if unborn {
             self.tell_standing(node, out);
         }
@@ -522,7 +523,7 @@ impl Cluster {
         self.spread_leave(out);
     }
 
-    /// Hears what it said to itself, as far as what that rests on is durable.
+    /// Handles this node's messages to itself whose records are durable.
     fn read_mail(&mut self, out: &mut Output) {
         while let Some((seq, message)) = self.mail.pop_front() {
             if !self.journal.is_durable(seq) {

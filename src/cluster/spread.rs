@@ -1,4 +1,4 @@
-//! What spreads without being decided: layouts to whoever lags, the view to the shards, and the
+//! Dissemination that needs no consensus: layouts to lagging nodes, the view to the shards, and the
 //! addresses to dial to the shell.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -111,8 +111,8 @@ impl Cluster {
         }
     }
 
-    /// Says which addresses to keep links to: the seeds, and every node known. Nobody is dialled
-    /// before the epoch of this start is durable.
+    /// Publishes the addresses to keep links to: the seeds and every known node. Nothing is dialled
+    /// until the epoch of this start is durable.
     pub(super) fn dial(&mut self, out: &mut Output) {
         if !self.may_greet() {
             return;

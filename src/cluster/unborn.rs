@@ -1,8 +1,8 @@
-//! The life of a node before it belongs to a cluster: it asks its seeds, and is then born together
-//! with others or taken in by a member.
+//! Seed discovery: an unjoined ("unborn") node contacts its seeds, then either bootstraps a cluster
+//! with other such nodes or joins an existing one.
 //!
-//! A node that has accepted a birth is bound to it, and one that has asked to join is bound to that
-//! cluster; both are remembered across restarts, so no node ever belongs to two clusters.
+//! A node that has accepted a bootstrap is bound to it, and one that has asked to join is bound to
+//! that cluster. Both survive restarts, so no node ever belongs to two clusters.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -13,35 +13,35 @@ use crate::causality::NodeId;
 use crate::limits;
 use crate::time::Mono;
 
-/// Time between two looks at the world, in milliseconds.
+/// The polling interval in milliseconds.
 const LOOK_INTERVAL_MS: u64 = 250;
-/// Time for which a set must stay closed before it is born, in milliseconds: who starts together is
-/// born together.
+/// How long a set must stay closed before it bootstraps, in milliseconds, so that nodes started
+/// together become founders together.
 const SETTLE_MS: u64 = 1_000;
-/// Time for which nodes that cannot all reach one another are waited for, in milliseconds.
+/// How long to wait for nodes that cannot all reach one another, in milliseconds.
 const APART_MS: u64 = 10_000;
-/// Time for which other seeds are waited for once one has a cluster, in milliseconds: they might
-/// belong to another one.
+/// How long to wait for the other seeds once one has a cluster, in milliseconds. They might belong
+/// to a different one.
 const OTHER_SEEDS_MS: u64 = 2_000;
-/// Time between two requests to be taken in, in milliseconds.
+/// Interval between join requests, in milliseconds.
 const ASK_INTERVAL_MS: u64 = 1_000;
 
-/// What an unborn node knows. Nothing of it matters after birth.
+/// The discovery state of an unjoined node; irrelevant once it is a member.
 #[derive(Debug, Default)]
 pub(super) struct Unborn {
-    /// Who answered at each seed address last.
+    /// The node that last answered at each seed address.
     answered: BTreeMap<String, NodeId>,
-    /// What the unborn nodes that are linked told last.
+    /// The latest bootstrap information from each linked unjoined node.
     heard: BTreeMap<NodeId, BirthSeeds>,
-    /// The set that was closed at the last look, whether all of it was linked, and since when.
+    /// The closed set at the last poll, whether it was fully linked, and since when.
     closed: Option<(BTreeSet<NodeId>, bool, Mono)>,
     /// The cluster that this node has asked to join. Remembered across restarts.
     pub(super) asked: Option<ClusterId>,
-    /// Since when it knows of a cluster.
+    /// When this node first found a cluster.
     met_cluster: Option<Mono>,
     next_ask: Mono,
     next_look: Mono,
-    /// What it waits for, for people.
+    /// The status message that says what the node is waiting for.
     pub(super) text: String,
 }
 
@@ -70,7 +70,7 @@ impl Unborn {
         self.next_look
     }
 
-    /// Addresses of unborn nodes that others have links to.
+    /// Addresses of the unjoined nodes that peers have links to.
     pub(super) fn neighbor_addrs(&self) -> impl Iterator<Item = (NodeId, &str)> {
         let neighbors = self.heard.values().flat_map(|told| &told.neighbors);
         neighbors.map(|neighbor| (neighbor.node, neighbor.cluster_addr.as_str()))
@@ -78,7 +78,7 @@ impl Unborn {
 }
 
 impl Cluster {
-    /// Who answers at the address of a seed.
+    /// The node that answers at a seed address.
     pub(super) fn seed_node(&self, addr: &str) -> Option<NodeId> {
         if addr == self.settings.cluster_addr {
             return Some(self.me);
@@ -87,7 +87,7 @@ impl Cluster {
         self.unborn.answered.get(addr).copied().or_else(|| by_name().map(|(node, _)| node))
     }
 
-    /// Looks at the world when it is time to, and does what can be done.
+    /// Polls the discovery state and takes the next step towards joining or bootstrapping.
     pub(super) fn unborn_on_time(&mut self, out: &mut Output) {
         if self.chain.newest().is_some() || self.refused.is_some() {
             return;
@@ -134,7 +134,8 @@ impl Cluster {
         }
     }
 
-    /// The cluster that the seeds belong to, and who of them does. Two clusters are refused.
+    /// The seeds' cluster and the seeds that belong to it. Fails if they belong to different
+    /// clusters.
     fn look_for_cluster(
         &self,
         seeds: &[Seed],
@@ -196,8 +197,8 @@ impl Cluster {
                 || self.links.peer(*node).is_some_and(|peer| peer.knows_me_not)
         };
         let Some(member) = reachable.iter().copied().find(knows_me_not) else {
-            // Who remembers nothing asks first whether it is a member, lest a node that lost its
-            // memory gets its votes back by joining.
+            // A node with no state first asks whether it is already a member. Otherwise a node that
+            // lost its disk could regain its vote just by joining.
             let told = self.birth_seeds();
             for node in reachable {
                 self.tell(node, Message::BirthSeeds(told.clone()), out);
@@ -223,7 +224,8 @@ impl Cluster {
         }
     }
 
-    /// Tells the other unborn nodes what it knows, and proposes a birth if it is its turn.
+    /// Sends this node's bootstrap information to the other unjoined nodes, and proposes the
+    /// bootstrap if this node is the designated proposer.
     fn look_for_birth(&mut self, out: &mut Output) -> String {
         let nodes = self.candidates();
         let told = nodes[&self.me].told.clone();
@@ -266,7 +268,7 @@ impl Cluster {
         }
     }
 
-    /// Milliseconds since when this is the set that can be born.
+    /// For how many milliseconds this has been the set that can bootstrap.
     fn closed_for(&mut self, members: &BTreeSet<NodeId>, linked: bool) -> u64 {
         let now = self.now.mono;
         match &self.unborn.closed {

@@ -1,4 +1,4 @@
-//! `serve`: one node, from its settings to its end.
+//! `serve`: runs one node, from loading its settings to shutdown.
 
 pub(super) mod client_limits;
 mod cluster_settings;
@@ -42,7 +42,7 @@ pub(crate) struct Serve {
     settings: Settings,
 }
 
-/// The two signals that ask a process to end.
+/// SIGTERM and SIGINT.
 pub(crate) struct StopSignals {
     terminate: Signal,
     interrupt: Signal,
@@ -58,7 +58,7 @@ impl Serve {
         };
         let runtime = runtime()?;
         runtime.block_on(async {
-            // Before the node starts: a signal while the log is read must not be lost.
+            // Install the handlers first, so that a signal during log replay is not lost.
             let mut signals = StopSignals::new()?;
             let node = start(config.clone(), options, extras).await?;
             say(&format!("{}\n", start_line(&node, &config)));
@@ -72,7 +72,7 @@ impl Serve {
     }
 }
 
-/// The runtime of the main thread: it waits for signals and changes, and nothing else.
+/// A single-threaded runtime for the main thread, which only waits for events.
 pub(crate) fn runtime() -> Result<runtime::Runtime, Failure> {
     runtime::Builder::new_current_thread()
         .enable_all()
@@ -81,7 +81,7 @@ pub(crate) fn runtime() -> Result<runtime::Runtime, Failure> {
 }
 
 impl StopSignals {
-    /// From now on these signals do not end the process by themselves.
+    /// Installs the handlers, so that these signals no longer terminate the process.
     pub(crate) fn new() -> Result<Self, Failure> {
         let catch = |kind| {
             signal(kind).map_err(|error| Failure::Failed(format!("cannot catch signals: {error}")))
@@ -92,7 +92,7 @@ impl StopSignals {
         })
     }
 
-    /// The next of them.
+    /// Waits for the next signal.
     pub(crate) async fn next(&mut self) {
         tokio::select! {
             _ = self.terminate.recv() => {}
@@ -101,7 +101,7 @@ impl StopSignals {
     }
 }
 
-/// Why a node did not start, with the exit code that it asks for.
+/// Converts a startup error, keeping its exit code.
 pub(crate) fn start_failure(error: &StartError) -> Failure {
     let text = format!("the node did not start: {error}");
     if error.exit_code() == 2 { Failure::Usage(text) } else { Failure::Failed(text) }
@@ -113,7 +113,7 @@ async fn start(config: Config, options: NodeOptions, extras: Extras) -> Result<N
     started.expect("starting a node does not panic").map_err(|error| start_failure(&error))
 }
 
-/// Tells what the node waits for and becomes, until it is to stop or has failed.
+/// Prints the node's state changes until a stop signal arrives or the node fails.
 async fn watch_node(
     node: &Node,
     requested: Requested,
@@ -139,14 +139,14 @@ async fn watch_node(
         }
         tokio::select! {
             () = signals.next() => return Ok(()),
-            // A node that has ended changes nothing any more; its failure says why.
+            // A stopped node publishes no more changes; its failure gives the reason.
             () = changed(&mut views) => {}
             () = changed(&mut failures) => {}
         }
     }
 }
 
-/// Returns when the value changes; never, once nobody can change it.
+/// Waits until the value changes, or for ever if the sender is gone.
 async fn changed<T>(watched: &mut watch::Receiver<T>) {
     if watched.changed().await.is_err() {
         std::future::pending::<()>().await;
@@ -189,7 +189,7 @@ fn start_line(node: &Node, config: &Config) -> String {
     )
 }
 
-/// Where a node stands in its life, in one line.
+/// The node's membership state, in one line.
 pub(crate) fn standing(view: &Arc<View>) -> String {
     match (&view.phase, &view.layout) {
         (Phase::Unborn(waits), _) => format!("waiting: {waits}"),
@@ -212,7 +212,7 @@ pub(crate) fn standing(view: &Arc<View>) -> String {
     }
 }
 
-/// One line for whoever started the process. Nobody may be listening any more, which is fine.
+/// Prints a status line, ignoring errors because stdout may be closed.
 fn say(line: &str) {
     let mut out = std::io::stdout().lock();
     let _ = out.write_all(line.as_bytes()).and_then(|()| out.flush());

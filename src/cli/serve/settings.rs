@@ -1,5 +1,5 @@
-//! The settings of a node: flags win over variables, which win over the TOML file, which wins over
-//! the defaults of [`Config`].
+//! Node settings. In order of precedence: flags, environment variables, the TOML file, and the
+//! defaults of [`Config`].
 
 use std::net::{IpAddr, Ipv4Addr};
 use std::path::{Path, PathBuf};
@@ -13,39 +13,39 @@ use crate::config::{Config, Durability};
 use crate::limits;
 use crate::server::Extras;
 
-/// Settings that were given on the command line or as variables.
+/// Settings given as flags or environment variables.
 #[derive(Args, Clone, Debug, Default)]
 pub(crate) struct Settings {
-    /// Another node, by the port for nodes; may be repeated, or hold several with commas
+    /// Seed node, with its cluster port; may be repeated or comma-separated
     #[arg(long, value_name = "HOST:CLUSTER_PORT", value_delimiter = ',')]
     #[arg(env = "PEERAGE_SEED", hide_env_values = true)]
     seed: Option<Vec<String>>,
-    /// Where everything that the node must remember lies [default: peerage-data]
+    /// Data directory [default: peerage-data]
     #[arg(long, value_name = "DIR", env = "PEERAGE_DATA_DIR", hide_env_values = true)]
     data_dir: Option<PathBuf>,
-    /// Address to listen on; beyond loopback the node needs a cluster secret and tokens
-    /// [default: 127.0.0.1]
+    /// Address to listen on; any but loopback requires a cluster secret and tokens [default:
+    /// 127.0.0.1]
     #[arg(long, value_name = "ADDRESS", env = "PEERAGE_HOST", hide_env_values = true)]
     #[arg(value_parser = parse_host)]
     host: Option<IpAddr>,
-    /// Address or name by which other nodes and cluster clients reach this node; needed where it
-    /// listens on every address, such as 0.0.0.0 or :: [default: HOST]
+    /// Address or hostname advertised to other nodes and cluster-aware clients; required when
+    /// listening on 0.0.0.0 or :: [default: HOST]
     #[arg(long, value_name = "HOST", env = "PEERAGE_ADVERTISE_HOST", hide_env_values = true)]
     advertise_host: Option<String>,
-    /// Port for clients, newline-JSON and RESP; 0 is any free one [default: 6379]
+    /// Client port, for newline-JSON and RESP; 0 picks a free port [default: 6379]
     #[arg(long, env = "PEERAGE_PORT", hide_env_values = true)]
     port: Option<u16>,
-    /// Port for other nodes; 0 is any free one [default: PORT + 1000]
+    /// Port for traffic between nodes; 0 picks a free port [default: PORT + 1000]
     #[arg(long, value_name = "PORT", env = "PEERAGE_CLUSTER_PORT", hide_env_values = true)]
     cluster_port: Option<u16>,
-    /// File with the secret that the nodes of the cluster prove to each other; `peerage secret`
-    /// makes one. The variable `PEERAGE_CLUSTER_SECRET` may hold the secret itself instead
+    /// File with the shared secret that authenticates nodes to each other; `peerage secret`
+    /// generates one. Alternatively, put the secret itself in `PEERAGE_CLUSTER_SECRET`
     #[arg(long, value_name = "FILE", env = "PEERAGE_CLUSTER_SECRET_FILE", hide_env_values = true)]
     cluster_secret_file: Option<PathBuf>,
-    /// File with the tokens of clients; `peerage token create` adds one
+    /// File with the digests of client tokens; `peerage token create` adds one
     #[arg(long, value_name = "FILE", env = "PEERAGE_TOKENS_FILE", hide_env_values = true)]
     tokens_file: Option<PathBuf>,
-    /// Be reached from other machines without a secret or tokens; for labs, and said each minute
+    /// Allow remote access without a secret or tokens; for labs only, logs a warning every minute
     #[arg(long, env = "PEERAGE_INSECURE_I_KNOW", hide_env_values = true)]
     #[arg(value_name = "BOOL", num_args = 0..=1, require_equals = true)]
     #[arg(default_missing_value = "true")]
@@ -60,36 +60,34 @@ pub(crate) struct Settings {
     #[arg(long, value_name = "N", env = "PEERAGE_SHARDS", hide_env_values = true)]
     #[arg(value_parser = clap::value_parser!(u16).range(1..=i64::from(limits::SHARDS_MAX)))]
     shards: Option<u16>,
-    /// When a write is acknowledged [default: always]
+    /// Durability mode: when a write is acknowledged [default: always]
     #[arg(long, env = "PEERAGE_DURABILITY", hide_env_values = true)]
     durability: Option<DurabilityWord>,
-    /// Copies of each key, 1 to 7; the same on all nodes of a new cluster [default: 3]
+    /// Replication factor, 1 to 7; must match on all nodes of a new cluster [default: 3]
     #[arg(long, value_name = "N", env = "PEERAGE_REPLICAS", hide_env_values = true)]
     #[arg(value_parser = clap::value_parser!(u8).range(1..=i64::from(limits::REPLICAS_MAX)))]
     replicas: Option<u8>,
-    /// Partitions of the ring, a power of two up to 16384; the same on all nodes of a new cluster
-    /// [default: 1024]
+    /// Number of ring partitions, a power of two up to 16384; must match on all nodes of a new
+    /// cluster [default: 1024]
     #[arg(long, value_name = "Q", env = "PEERAGE_PARTITIONS", hide_env_values = true)]
     partitions: Option<u16>,
-    /// Longest value in bytes, up to 16777216 [default: 1048576]
+    /// Maximum value size in bytes, up to 16777216 [default: 1048576]
     #[arg(long, value_name = "BYTES", env = "PEERAGE_VALUE_BYTES_MAX", hide_env_values = true)]
     value_bytes_max: Option<usize>,
-    /// Bytes to which log segments grow, 1048576 to 1073741824 [default: 67108864]
+    /// Maximum log segment size, 1048576 to 1073741824 [default: 67108864]
     #[arg(long, value_name = "BYTES", env = "PEERAGE_SEGMENT_BYTES", hide_env_values = true)]
     segment_bytes: Option<u64>,
-    /// Bytes of memory that the node may take, 67108864 or more [default: 60 % of the machine or
-    /// of the control group]
+    /// Memory budget of the node, at least 67108864 [default: 60 % of the machine's memory or
+    /// cgroup limit]
     #[arg(long, value_name = "BYTES", env = "PEERAGE_MEMORY_BYTES", hide_env_values = true)]
     memory_bytes: Option<u64>,
-    /// Bytes a second that the node sends to others that missed something, 65536 or more
-    /// [default: 16777216]
+    /// Anti-entropy rate limit in bytes per second, at least 65536 [default: 16777216]
     #[arg(long, value_name = "BYTES", env = "PEERAGE_SYNC_BYTES_PER_S", hide_env_values = true)]
     sync_bytes_per_s: Option<u64>,
-    /// Bytes of writes that the node keeps for others which did not acknowledge them
-    /// [default: 268435456]
+    /// Maximum size of the hints stored for hinted handoff [default: 268435456]
     #[arg(long, value_name = "BYTES", env = "PEERAGE_HINT_BYTES_MAX", hide_env_values = true)]
     hint_bytes_max: Option<u64>,
-    /// TOML file with settings, named as these flags with _ for -; seeds is a list
+    /// TOML settings file; keys are these flag names with _ for -, and seeds is a list
     #[arg(long, value_name = "FILE", env = "PEERAGE_CONFIG", hide_env_values = true)]
     config: Option<PathBuf>,
     /// Let requests with "debug":true inject faults; for tests only
@@ -111,19 +109,19 @@ pub(crate) struct Loaded {
     pub(crate) requested: Requested,
 }
 
-/// The durability levels as words of the command line.
+/// Values of `--durability`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub(crate) enum DurabilityWord {
-    /// When it is on stable storage: survives the loss of power
+    /// After fsync; survives power loss
     Always,
-    /// When the system has it, which stores it every 50 ms: survives the death of the process
+    /// After the write reaches the OS, with fsync every 50 ms; survives a process crash
     Interval,
-    /// When the system has it, which stores it when it pleases
+    /// After the write reaches the OS, which decides when to flush it
     Os,
 }
 
 impl Settings {
-    /// The settings of the node, read from the file if there is one.
+    /// Builds the node's configuration, reading the settings file if there is one.
     pub(crate) fn load(&self) -> Result<Loaded, Failure> {
         let Loaded { config: base, mut extras, requested } = match &self.config {
             None => Loaded::default(),
@@ -149,7 +147,7 @@ impl Settings {
         }
     }
 
-    /// `base` with everything that was given in its place.
+    /// Overrides `base` with the settings that were given.
     fn over(&self, base: Config) -> Config {
         let given = self.clone();
         let base = given.clients.over(base);
@@ -192,7 +190,7 @@ impl DurabilityWord {
     }
 }
 
-/// Whether it has the form HOST:PORT; whether anybody answers there is seen later.
+/// Whether `text` has the form HOST:PORT. Reachability is not checked here.
 fn is_address(text: &str) -> bool {
     let parts = text.rsplit_once(':');
     parts.is_some_and(|(host, port)| !host.is_empty() && port.parse::<u16>().is_ok_and(|p| p > 0))

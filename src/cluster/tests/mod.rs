@@ -1,4 +1,4 @@
-//! Stories of whole clusters, in a world of virtual time.
+//! Whole-cluster tests of the control plane in virtual time.
 
 mod amnesia;
 mod birth;
@@ -17,7 +17,7 @@ use std::collections::BTreeMap;
 use super::{Cluster, Hello};
 use crate::time::{Mono, Now};
 
-/// What the `index`-th node of a world says first, before it is born.
+/// The hello of the `index`-th node of a world before it joins a cluster.
 pub(super) fn hello_of(index: usize) -> Hello {
     let now = Now { mono: Mono(0), unix_ms: 1_790_000_000_000 };
     let settings = world::settings(index, &[0]);

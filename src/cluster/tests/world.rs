@@ -1,8 +1,8 @@
-//! A world of control planes for tests: virtual time, links with delay that break, disks that
-//! forget what was not synced, crashes. Everything follows from one seed.
+//! A simulated cluster of control planes: virtual time, links that delay and break, disks that lose
+//! unsynced data, and crashes. Everything is determined by one seed.
 //!
-//! It checks after every step what must never happen: two layouts of one epoch, a node in two
-//! clusters, a layout that a restart forgot, an actor epoch that comes twice.
+//! After every step it checks the safety invariants: no two layouts with one epoch, no node in two
+//! clusters, no layout lost in a restart, and no actor epoch used twice.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -25,7 +25,7 @@ use std::sync::Arc;
 /// Unix time at which every world begins.
 const BEGIN_UNIX_MS: u64 = 1_790_000_000_000;
 const REDIAL_MS: u64 = 300;
-/// Time after which a link over a cut is given up by both sides.
+/// Time after which both sides give up a link across a network partition.
 const CUT_LINK_MS: u64 = 3_000;
 
 pub(super) struct World {
@@ -36,9 +36,9 @@ pub(super) struct World {
     queue: BTreeMap<(u64, u64), Event>,
     next: u64,
     cut: BTreeSet<(usize, usize)>,
-    /// Longest delay of a message and longest sync, in microseconds.
+    /// Maximum message delay in microseconds.
     pub(super) delay_us_max: u64,
-    /// Messages of a hundred that are lost.
+    /// Percentage of messages that are lost.
     pub(super) loss_percent: u32,
     pub(super) sync_us_max: u64,
     decided: BTreeMap<(ClusterId, u64), LayoutHash>,
@@ -49,15 +49,15 @@ pub(super) struct Node {
     pub(super) settings: Settings,
     id: NodeId,
     cluster: Option<Cluster>,
-    /// How much its wall clock is behind, in milliseconds.
+    /// How far the node's wall clock is behind, in milliseconds.
     pub(super) behind_ms: u64,
-    /// Until when it stands still: what happens to it meanwhile it finds afterwards.
+    /// The end of the node's pause. Events that arrive meanwhile are handled afterwards.
     frozen_us: u64,
-    /// Bytes of the frames that it sent, reckoned from every [`CODED_EVERY`]th.
+    /// Bytes of the frames sent, estimated by sampling one in [`CODED_EVERY`].
     pub(super) sent_bytes: u64,
     life: u64,
     disk: BTreeMap<u8, Bytes>,
-    /// Records that were stored, those included that others replaced.
+    /// Number of records stored, including replaced ones.
     records: u64,
     pub(super) copy: Option<(BTreeMap<u8, Bytes>, u64)>,
     unsynced: VecDeque<(Seq, ControlRecord)>,
@@ -67,9 +67,9 @@ pub(super) struct Node {
     links: BTreeMap<NodeId, BTreeSet<u64>>,
     pub(super) view: Option<Arc<View>>,
     pub(super) notices: Vec<String>,
-    /// What it thought of others, whenever that changed, with the time in milliseconds.
+    /// Every change in the node's view of another member, with the time in milliseconds.
     pub(super) seen: Vec<(u64, NodeId, Member)>,
-    /// What it was told of the partitions of others.
+    /// The partition digests received from other nodes.
     pub(super) digests: BTreeMap<(NodeId, PartitionId), u64>,
     actors: BTreeSet<Actor>,
     synced_layout: u64,
@@ -83,8 +83,8 @@ struct Link {
     last_us: [u64; 2],
 }
 
-/// A message is encoded and decoded again once in so many times: often enough to find what the
-/// codec loses, and the tests stay fast without optimisation.
+/// One in this many messages is encoded and decoded: often enough to find codec bugs, while
+/// unoptimised tests stay fast.
 const CODED_EVERY: u64 = 17;
 /// Bytes of a frame before its message.
 const FRAME_HEAD_BYTES: u64 = 28;
@@ -100,7 +100,7 @@ enum Event {
     Down(usize, u64, NodeId),
 }
 
-/// Before an address: another name of the same place.
+/// A prefix that turns an address into an alias of itself.
 pub(super) const ALIAS: &str = "alias-of-";
 
 /// The address of the `index`-th node.
@@ -152,7 +152,7 @@ impl World {
         }
     }
 
-    /// Members of one cluster that was born long ago; none of them is started.
+    /// Members of an established cluster; none of them is started.
     pub(super) fn standing(seed: u64, count: usize) -> Self {
         let mut world = Self::new(seed, &vec![&[][..]; count]);
         let roles = world.nodes.iter().map(|node| (node.id, node.settings.role())).collect();
@@ -202,14 +202,14 @@ impl World {
         self.nodes[node].cluster.is_some()
     }
 
-    /// The process dies: links break at once, what was not synced is lost.
+    /// Kills the process: links break at once, and unsynced records are lost.
     pub(super) fn kill(&mut self, node: usize) {
         for link in self.stop(node) {
             self.at(1_000, Event::Break(link));
         }
     }
 
-    /// The machine dies: nobody is told.
+    /// Kills the machine: peers get no notification.
     pub(super) fn vanish(&mut self, node: usize) {
         for link in self.stop(node) {
             self.at(60_000_000, Event::Break(link));
@@ -228,7 +228,7 @@ impl World {
         links.into_values().flatten().collect()
     }
 
-    /// The process stands still for a while.
+    /// Pauses the process.
     pub(super) fn freeze(&mut self, node: usize, ms: u64) {
         self.nodes[node].frozen_us = self.now_us + ms * 1_000;
     }
@@ -247,13 +247,13 @@ impl World {
         self.nodes[node] = Node::new(self.nodes[node].settings.clone());
     }
 
-    /// Keeps a copy of what lies on the disk of a node.
+    /// Backs up a node's disk.
     pub(super) fn back_up(&mut self, node: usize) {
         let state = &mut self.nodes[node];
         state.copy = Some((state.disk.clone(), state.records));
     }
 
-    /// The log of a stopped node is replaced by its copy.
+    /// Restores the log of a stopped node from its backup.
     pub(super) fn restore(&mut self, node: usize) {
         assert!(!self.is_up(node));
         let state = &mut self.nodes[node];
@@ -261,14 +261,14 @@ impl World {
         state.synced_layout = 0;
     }
 
-    /// The shards of a node put records: clients are at work.
+    /// Simulates client writes that grow a node's log.
     pub(super) fn write(&mut self, node: usize, records: u64) {
         self.nodes[node].records += records;
         let records = self.nodes[node].records;
         self.step(node, Input::Stored { records });
     }
 
-    /// The shards of a node have got everything back from others.
+    /// Simulates a node's shards finishing their rebuild.
     pub(super) fn rebuild(&mut self, node: usize) {
         let Recall::Lost { since } = self.view(node).recall else { panic!("nothing is lost") };
         self.step(node, Input::Rebuilt { shard: 0, since });
@@ -296,7 +296,7 @@ impl World {
         }
     }
 
-    /// A shard of a node says what it knows of a partition.
+    /// Simulates a shard publishing a partition digest.
     pub(super) fn say_digest(&mut self, node: usize, digest: (PartitionId, u64)) {
         self.step(node, Input::Digests(vec![digest]));
     }
@@ -410,7 +410,7 @@ impl World {
         }
     }
 
-    /// Whose process has to do something for this.
+    /// The node whose process handles this event.
     fn whom(&self, event: &Event) -> Option<usize> {
         match event {
             Event::Wake(node, _)
@@ -437,10 +437,10 @@ impl World {
         assert!(epoch >= self.nodes[node].synced_layout, "a restart forgot a layout");
     }
 
-    /// Dials once; again after a while where no link comes of it, or when that link breaks.
+    /// Dials once, and retries later if that fails or the link breaks.
     fn dial(&mut self, node: usize, addr: String) {
         let life = self.nodes[node].life;
-        // One place may have two names.
+        // An address may have an alias.
         let place = addr.strip_prefix(ALIAS).unwrap_or(&addr);
         let listens =
             |other: &usize| self.is_up(*other) && self.nodes[*other].settings.cluster_addr == place;
@@ -459,7 +459,7 @@ impl World {
         let verdict = |world: &Self, at: usize, hello: &Hello| -> Result<(), Refusal> {
             world.nodes[at].cluster.as_ref().unwrap().admit(hello)
         };
-        // As in the shell: who answers judges first, and who dials only if it was admitted.
+        // As in the shell, the listener checks first, and the dialler only if it was admitted.
         if let Err(refusal) = verdict(self, other, &mine) {
             self.step(other, Input::NotAdmitted { hello: mine, dialed: None });
             self.at(REDIAL_MS * 1_000, Event::Dial(node, life, addr.clone()));
@@ -585,7 +585,7 @@ impl World {
         }
         if matches!(self.nodes[node].view.as_ref().map(|view| &view.phase), Some(Phase::Refused(_)))
         {
-            // The process ends; what it said last stays readable.
+            // The process exits; its last view stays readable.
             let view = self.nodes[node].view.clone();
             self.kill(node);
             self.nodes[node].view = view;
@@ -593,7 +593,7 @@ impl World {
     }
 
     fn send(&mut self, node: usize, to: NodeId, message: &Message) {
-        // The newest link: an older one may lead to a past life of that node.
+        // Use the newest link, since an older one may lead to a process that has since restarted.
         let Some(&id) = self.nodes[node].links.get(&to).and_then(BTreeSet::last) else { return };
         let Some(link) = self.links.get_mut(&id) else { return };
         let end = usize::from(link.ends[0] == node);
@@ -624,7 +624,7 @@ impl World {
         }
     }
 
-    /// What must never happen.
+    /// Checks the safety invariants.
     fn check(&mut self, node: usize, view: &View) {
         let state = &mut self.nodes[node];
         if let Some(actor) = view.actor

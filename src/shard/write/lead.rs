@@ -156,7 +156,7 @@ impl Shard {
         let log = value.filter(|_| key.bucket == BATCH_LOG_BUCKET);
         self.check_log(log)?;
         let is_deletion = matches!(request.op, Op::Delete { .. });
-        // The result of a pre-read is stored together with the local values, unless all are deleted.
+        // A pre-read's result is stored with the local values, unless all are being deleted.
         let needs_value = log.is_some() || write.done.is_some() || found.is_some() && !is_deletion;
         let replaced = if needs_value { None } else { replaced(step.table, request, &write.seen) };
         let held = match replaced {
@@ -186,7 +186,7 @@ impl Shard {
         let stored = match lookup {
             Lookup::Found(object) => object,
             Lookup::Absent => Object::default(),
-            // The last copy has nobody to learn from; a new value is better than none.
+            // The only replica has no peer to repair from; a new value is better than none.
             Lookup::Unknown if place.replica_set.len() == 1 => Object::default(),
             Lookup::Unknown if planted(Bug::DamageTakenForAbsent) => Object::default(),
             Lookup::Unknown => {
@@ -212,7 +212,7 @@ impl Shard {
         let Admitted { origin, place, needed, seen, named, done, keeps_losers } = admitted;
         let request_id = match request.request_id {
             Some(id) => id,
-            // Where the leader alone decides, no retry can come to a second one.
+            // If the leader's own copy suffices, no retry can reach a second leader.
             None if needed == 1 => RequestId(0),
             None => self.new_request_id(step.now),
         };
@@ -252,8 +252,8 @@ impl Shard {
     }
 }
 
-/// The object of a key without its value, where this write replaces that and nobody asks what it
-/// was: then its record need not be read. A retry must see the value, for it may be its own.
+/// A key's object without its value, if this write replaces the value and does not return it. This
+/// avoids reading the record. A possible retry must see the value, which may be its own.
 fn replaced<T: Table>(table: &mut T, request: &Request, seen: &Seen) -> Option<Object> {
     let may_meet_itself = request.request_id.is_some() && matches!(request.op, Op::Put { .. });
     if request.previous || may_meet_itself || matches!(request.op, Op::Expire { .. }) {
@@ -263,7 +263,7 @@ fn replaced<T: Table>(table: &mut T, request: &Request, seen: &Seen) -> Option<O
     object.entries.iter().all(|entry| seen.replaces(entry)).then_some(object)
 }
 
-/// Refuses a write that would make too many siblings, or too long ones. A retry makes none.
+/// Refuses a write that would exceed the limit on sibling count or size. A retry adds no sibling.
 fn check_siblings(stored: &Object, seen: &Seen, request: &Request) -> Result<(), Fault> {
     let mark = request.request_id.map_or(0, RequestId::mark);
     let value = parts(&request.op).1;
@@ -282,7 +282,7 @@ fn check_siblings(stored: &Object, seen: &Seen, request: &Request) -> Result<(),
     Ok(())
 }
 
-/// Refuses a write that there is no room for: what only removes needs next to none.
+/// Refuses a write under backpressure or for lack of space. Removals need almost no space.
 fn check_room<T: Table>(table: &T, adds: bool) -> Result<(), Fault> {
     if table.undurable_bytes() > UNDURABLE_BYTES_MAX {
         return Err(overloaded("too many writes wait for the disk"));
@@ -297,8 +297,8 @@ fn check_room<T: Table>(table: &T, adds: bool) -> Result<(), Fault> {
     Ok(())
 }
 
-/// Takes key and value out of a write that is about to be made, but out of an [`Op::Expire`], which
-/// may have to wait for other members.
+/// Moves the key and value out of a write. The key of an [`Op::Expire`] is cloned instead, because
+/// it may have to wait for other replicas.
 fn take_parts(op: &mut Op) -> (Key, Option<Bytes>) {
     let take = |key: &mut Key| Key { bytes: mem::take(&mut key.bytes), ..*key };
     if let Op::Put { key, value, .. } = op {
@@ -316,7 +316,7 @@ fn removes(op: &Op, unix_ms: u64) -> bool {
     matches!(op, Op::Delete { .. }) || matches!(op, Op::Expire { expiry, .. } if is_past(*expiry))
 }
 
-/// What the writer has seen, as far as its leader can check it.
+/// Validates a write's context and returns the versions that it covers.
 fn seen(id: PartitionId, owned: &Partition, context: &WriteContext) -> Result<Seen, Fault> {
     match context {
         _ if planted(Bug::ContextIgnored) => Ok(Seen::All),
@@ -324,7 +324,7 @@ fn seen(id: PartitionId, owned: &Partition, context: &WriteContext) -> Result<Se
         WriteContext::Shown(dot) => Ok(Seen::Only(*dot)),
         WriteContext::Token(token) => {
             let known = decode(id, token)?;
-            // Such an entry would cover events that are still to come, and they would be lost.
+            // Such a context would cover future writes, which would then be lost.
             if owned.claims_the_future(&known) {
                 let text = String::from("the context token names a write that never was");
                 return Err(Fault::BadContext { text });

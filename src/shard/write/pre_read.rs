@@ -30,7 +30,7 @@ use crate::time::Mono;
 pub(in crate::shard) enum Asked {
     /// None yet.
     Nothing,
-    /// What they hold of its key, but no majority answered.
+    /// A pre-read, which no majority answered.
     InVain,
     /// Whether one of them has already applied the write.
     Whether,

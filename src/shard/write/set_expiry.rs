@@ -1,9 +1,9 @@
-//! EXPIRE and its like: the value that is there ends at another time.
+//! EXPIRE, PERSIST and GETEX: change the expiry of the current value.
 //!
-//! Their leader has asked others what they hold (`pre_read.rs`), and decides in one step, by what it
-//! holds and by its own clock. The value keeps its timestamp, so whoever writes at the same time
-//! through another leader wins; and it keeps the mark of the request that wrote it, so it is shown
-//! once beside what a retry of that has made.
+//! The leader first reads from the other replicas (`pre_read.rs`), then decides in one step from
+//! its own copy and clock. The value keeps its timestamp, so a concurrent write through another
+//! leader wins. It also keeps the fingerprint of the request that wrote it, so it reads as one
+//! value alongside any retry of that request.
 
 use super::Goal;
 use crate::api::{Expiry, OnlyIf, Reply};
