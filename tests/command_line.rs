@@ -55,7 +55,7 @@ fn a_misspelt_setting_is_refused_in_the_file_and_told_as_a_variable() {
     let mut command = Command::new(binary());
     command.args(["serve", "--host", "10.0.0.1"]).env("PEERAGE_PROT", "6379");
     let text = said(&command.output().expect("the binary can be started"));
-    assert!(text.contains("the variable PEERAGE_PROT means nothing here"), "{text}");
+    assert!(text.contains("ignoring unknown environment variable PEERAGE_PROT"), "{text}");
 }
 
 #[test]
@@ -102,8 +102,8 @@ fn keys_and_values_of_any_bytes_pass_through_commands_and_files() {
     let input = [b"{\"key\":\"k\"}\n\n[]\n".as_slice(), &before].concat();
     let output = cli_with_input(&import[..4], &input);
     assert_eq!(output.status.code(), Some(1), "{}", said(&output));
-    assert!(said(&output).contains("line 1: it has no value"), "{}", said(&output));
-    assert!(said(&output).contains("line 3: it is not a JSON object"), "{}", said(&output));
+    assert!(said(&output).contains("line 1: missing value"), "{}", said(&output));
+    assert!(said(&output).contains("line 3: not a JSON object"), "{}", said(&output));
 }
 
 #[test]

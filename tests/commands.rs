@@ -240,7 +240,7 @@ fn a_bulk_is_written_whole_or_refused_with_nothing_applied() {
     assert!(said(&output).contains("tag"), "it says what to do: {}", said(&output));
     assert_eq!(nodes[1].json().call(&json!({"cmd": "COUNT"}))["count"], 2);
     let output = cli_with_input(&bulk, wide.as_bytes());
-    assert!(said(&output).contains("old and new together"), "{}", said(&output));
+    assert!(said(&output).contains("old and new values"), "{}", said(&output));
     assert_eq!(nodes[1].json().call(&json!({"cmd": "COUNT"}))["count"], 52);
 }
 
@@ -331,7 +331,7 @@ fn exit_codes_tell_what_became_of_a_request() {
     let nodes = Node::cluster(1, &[]);
     let output = run(&nodes[0], &["get", "a", "-r", "2"]);
     assert_eq!(output.status.code(), Some(1), "{}", said(&output));
-    assert!(said(&output).contains("replicas"), "{}", said(&output));
+    assert!(said(&output).contains("replication factor"), "{}", said(&output));
     done(&nodes[0], &["set", "a", "1"]);
     let output = run(&nodes[0], &["del", "--base64", "YQ==", "no base64"]);
     assert_eq!(output.status.code(), Some(2), "{}", said(&output));
@@ -353,8 +353,8 @@ fn the_dev_prompt_kills_restarts_cuts_and_heals_what_a_pipe_says() {
     };
     assert_eq!(after("@5 get k"), "v", "{text}");
     assert_eq!(after("@3 get k"), "w", "the others go on: {text}");
-    assert!(after("kill 2").contains("dead"), "{text}");
-    assert!(after("restart 2").contains("serves again"), "{text}");
+    assert!(after("kill 2").contains("was killed"), "{text}");
+    assert!(after("restart 2").contains("running again"), "{text}");
     assert!(after("frob").contains("help"), "{text}");
     for name in ["n1", "n2", "n3", "n4", "n5"] {
         assert!(after("status").contains(name), "{text}");

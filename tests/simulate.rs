@@ -80,15 +80,15 @@ fn every_mistake_of_a_file_is_told_with_its_line() {
     let text = STORY.replace("do = \"set\"", "do = \"sett\"").replace("2s", "-2s");
     let wrong = file(&folder, "wrong.toml", &text);
     let text = sim(2, &["run", &wrong]);
-    assert!(text.contains(&format!("{wrong}:3: a time cannot be negative")), "{text}");
+    assert!(text.contains(&format!("{wrong}:3: a duration cannot be negative")), "{text}");
     let expected = format!("{wrong}:7: \"sett\" is no step; did you mean `set`?");
     assert!(text.contains(&expected) && text.contains("nothing was run"), "{text}");
     assert!(sim(2, &["run", "/nowhere.toml"]).contains("cannot read /nowhere.toml"));
-    assert!(sim(2, &["run", "--seeds", "2", "--html", "f"]).contains("name its --seed"));
+    assert!(sim(2, &["run", "--seeds", "2", "--html", "f"]).contains("use --seed instead"));
     let text = sim(2, &["replay", "--expect-hash", "xyz"]);
-    assert!(text.contains("no hash"), "{text}");
+    assert!(text.contains("not a hash"), "{text}");
     let text = sim(2, &["run", "--seed", "1", "--planted", "nonsense"]);
-    assert!(text.contains("no mistake is called nonsense"), "{text}");
+    assert!(text.contains("unknown planted bug nonsense"), "{text}");
 }
 
 #[test]
@@ -107,7 +107,7 @@ fn a_run_has_one_hash_for_any_number_of_threads() {
     let text = sim(0, &["replay", &held, "--seed", seed, "--expect-hash", hash]);
     assert!(text.contains(&format!("twice the same: {hash}")), "{text}");
     let text = sim(1, &["replay", &held, "--seed", "5", "--expect-hash", hash]);
-    assert!(text.contains("the hash should be"), "{text}");
+    assert!(text.contains("expected hash"), "{text}");
 }
 
 #[test]
@@ -128,14 +128,14 @@ for = \"10ms\"
     let path = |name: &str| folder.path().join(name).to_str().map(String::from).expect("UTF-8");
     let (small, page) = (path("small.toml"), path("page.html"));
     let text = sim(1, &["shrink", &broken, "--to", &small]);
-    assert!(text.contains("0 faults, 1 operations"), "{text}");
-    assert!(fs::read_to_string(&small).expect("it was written").starts_with("# Made smaller from"));
+    assert!(text.contains("0 faults, 1 operation "), "{text}");
+    assert!(fs::read_to_string(&small).expect("it was written").starts_with("# Shrunk from"));
     let text = sim(1, &["run", &small, "--html", &page]);
     assert!(text.contains("VIOLATED"), "{text}");
     let drawn = fs::read_to_string(&page).expect("it was written");
     assert!(drawn.contains("<html"), "{drawn}");
     let held = file(&folder, "held.toml", STORY);
-    assert!(sim(0, &["shrink", &held]).contains("nothing to make smaller"));
+    assert!(sim(0, &["shrink", &held]).contains("nothing to shrink"));
 }
 
 #[test]

@@ -44,7 +44,9 @@ pub struct Tokens(Vec<Arc<Grant>>);
 
 /// A malformed line in a tokens file.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
-#[error("line {line}: {what}; a line is SHA256 ROLE NAME, as `peerage token create` writes it")]
+#[error(
+    "line {line}: {what}; each line must be SHA256 ROLE NAME, as written by `peerage token create`"
+)]
 pub struct BadTokens {
     /// The line number, starting at 1.
     pub line: usize,
@@ -56,22 +58,22 @@ pub struct BadTokens {
 #[derive(Clone, Debug, PartialEq, Eq, Error, Serialize, Deserialize)]
 pub enum Denial {
     /// The client has not authenticated.
-    #[error("Authentication required: send AUTH with a token of this cluster first")]
+    #[error("Authentication required: send AUTH with a valid token first")]
     NotAuthenticated,
     /// The token is unknown, or does not belong to the named user.
-    #[error("the token is not one of this cluster, or not of that user")]
+    #[error("the token is not valid for this cluster or this user")]
     WrongToken,
     /// The client's address is locked out after too many wrong tokens.
     #[error(
-        "too many wrong tokens from this address; AUTH is refused for {retry_after_ms} ms, the \
-         right token too"
+        "too many failed AUTH attempts from this address; every AUTH is refused for \
+         {retry_after_ms} ms"
     )]
     TooManyFailures {
         /// Remaining lockout, in milliseconds.
         retry_after_ms: u64,
     },
     /// The token's role is insufficient.
-    #[error("the token `{name}` may {role}, and this needs a token that may {needed}")]
+    #[error("the token `{name}` has the {role} role, but this command requires the {needed} role")]
     NotPermitted {
         /// The name of the token.
         name: String,
@@ -81,7 +83,7 @@ pub enum Denial {
         needed: Role,
     },
     /// Authentication is disabled on this node.
-    #[error("this node has no tokens (serve --tokens-file), so there is nothing to authenticate")]
+    #[error("this node does not use authentication (it was started without --tokens-file)")]
     NoTokens,
 }
 
@@ -148,19 +150,19 @@ impl Grant {
 
     fn parse(line: &str) -> Result<Self, &'static str> {
         let words: Vec<&str> = line.split_whitespace().collect();
-        let &[hex, role, name] = words.as_slice() else { return Err("it has not three words") };
+        let &[hex, role, name] = words.as_slice() else { return Err("expected three fields") };
         let digits = hex.as_bytes();
         let mut digest = [0; 32];
         if digits.len() != 64 || !digits.iter().all(u8::is_ascii_hexdigit) {
-            return Err("its first word is not 64 hexadecimal digits");
+            return Err("the first field is not 64 hexadecimal digits");
         }
         for (byte, pair) in digest.iter_mut().zip(digits.chunks_exact(2)) {
             let pair = std::str::from_utf8(pair).expect("digits are ASCII");
             *byte = u8::from_str_radix(pair, 16).expect("two digits fit a byte");
         }
-        let role = Role::parse(role).ok_or("its second word is none of read, write and admin")?;
+        let role = Role::parse(role).ok_or("the second field is not read, write or admin")?;
         if !is_name(name) {
-            return Err("its name is not 1 to 64 visible ASCII characters");
+            return Err("the name is not 1 to 64 visible ASCII characters");
         }
         Ok(Self { digest, role, name: name.to_owned() })
     }
@@ -288,10 +290,10 @@ mod tests {
         assert_eq!(grants[1], Grant::of(TOKEN, Role::Write, "app"));
         let hex = "0".repeat(64);
         for (text, what) in [
-            (format!("{hex} write"), "three words"),
+            (format!("{hex} write"), "three fields"),
             (format!("\n{} write a", &hex[1..]), "64 hexadecimal"),
             (format!("{} write a", "g".repeat(64)), "64 hexadecimal"),
-            (format!("{hex} owner a"), "read, write and admin"),
+            (format!("{hex} owner a"), "read, write or admin"),
             (format!("{hex} read {}", "n".repeat(65)), "64 visible"),
         ] {
             let error = Tokens::parse(&text).unwrap_err();

@@ -128,7 +128,7 @@ impl Buckets {
         let found = self.0.get(&id);
         if let Some(other) = found.filter(|bucket| bucket.name != change.name) {
             return refuse(format!(
-                "{} and {} would have the same number; choose another name",
+                "bucket names {} and {} hash to the same id; choose another name",
                 change.name, other.name
             ));
         }
@@ -137,7 +137,9 @@ impl Buckets {
                 return Err(Fault::NoBucket);
             }
             if self.0.len() >= BUCKETS_MAX {
-                return refuse(format!("there are {BUCKETS_MAX} buckets, the most there can be"));
+                return refuse(format!(
+                    "the cluster already has the maximum of {BUCKETS_MAX} buckets"
+                ));
             }
         }
         let old = found.cloned().unwrap_or_else(|| Bucket::named(&change.name));
@@ -152,7 +154,9 @@ impl Buckets {
         let longest =
             new.value_bytes_max.map_or(0, |max| usize::try_from(max).unwrap_or(usize::MAX));
         if longest > VALUE_BYTES_CEILING {
-            return refuse(format!("no value can be longer than {VALUE_BYTES_CEILING} bytes"));
+            return refuse(format!(
+                "the value size limit cannot exceed {VALUE_BYTES_CEILING} bytes"
+            ));
         }
         let is_there = self.has(id);
         let new = Bucket { name: old.name.clone(), policy: new, rules };
@@ -161,7 +165,7 @@ impl Buckets {
         }
         if is_there && change.creates {
             return refuse(format!(
-                "there is a bucket {} already, with another policy; `bucket set` changes that",
+                "bucket {} already exists with a different policy; use `bucket set` to change it",
                 change.name
             ));
         }
@@ -228,13 +232,17 @@ impl BucketChange {
             Some((start, None)) => drop(rules.remove(start)),
             Some((start, Some(merge))) => {
                 if start.len() > KEY_BYTES_MAX {
-                    return refuse(format!("no key has more than {KEY_BYTES_MAX} bytes"));
+                    return refuse(format!(
+                        "a prefix cannot exceed the key size limit of {KEY_BYTES_MAX} bytes"
+                    ));
                 }
                 rules.insert(start.clone(), *merge);
             }
         }
         if rules.len() > RULES_MAX {
-            return refuse(format!("a bucket has at most {RULES_MAX} rules; take one away first"));
+            return refuse(format!(
+                "a bucket can have at most {RULES_MAX} rules; remove one first"
+            ));
         }
         Ok(rules)
     }

@@ -153,13 +153,14 @@ impl Explained {
                 let knows = self.replicas.iter().filter(|replica| has_replaced(replica, dot));
                 let is_gone = knows.clone().all(|replica| siblings(replica).is_empty());
                 let what = if is_gone { "a delete" } else { "a later write" };
-                return format!("{what} that had seen it reached {}", names(knows).join(", "));
+                return format!(
+                    "it was superseded by {what}, which has reached {}",
+                    names(knows).join(", ")
+                );
             }
-            Fate::Shown if has_siblings => {
-                "it has the latest time of those whose writers had not seen one another"
-            }
+            Fate::Shown if has_siblings => "it has the latest timestamp among concurrent writes",
             Fate::Shown => "nothing has replaced it",
-            Fate::Sibling => "its writer and that of the shown one had not seen one another",
+            Fate::Sibling => "it was written concurrently with the winning version",
         };
         let lacks = |replica: &&Replica| match &replica.holds {
             Some(Holding::Versions { vector_clock, .. }) => !vector_clock.covers(dot),
@@ -236,16 +237,16 @@ mod tests {
         assert_eq!(told(&[(&[2], &[1]), (&[2], &[1])]), [(2, Fate::Shown, shown.into())]);
         // The second replica missed the newer write.
         let late = format!("{shown}; it has not reached n2 yet");
-        let gone = "a later write that had seen it reached n1";
+        let gone = "it was superseded by a later write, which has reached n1";
         assert_eq!(
             told(&[(&[2], &[1]), (&[1], &[])]),
             [(2, Fate::Shown, late), (1, Fate::Replaced, gone.into())]
         );
-        let deleted = "a delete that had seen it reached n1";
+        let deleted = "it was superseded by a delete, which has reached n1";
         assert_eq!(told(&[(&[], &[1, 2]), (&[1], &[])]), [(1, Fate::Replaced, deleted.into())]);
         let both = told(&[(&[1, 2], &[]), (&[1, 2], &[])]);
         assert_eq!([both[0].1, both[1].1], [Fate::Shown, Fate::Sibling]);
-        assert!(both[1].2.contains("had not seen one another"), "{both:?}");
+        assert!(both[1].2.contains("concurrent"), "{both:?}");
     }
 
     #[test]

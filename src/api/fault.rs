@@ -35,15 +35,15 @@ pub enum Fault {
         instead: String,
     },
     /// The key is too long.
-    #[error("the key has {bytes} bytes, the limit is {max}", max = limits::KEY_BYTES_MAX)]
+    #[error("the key is {bytes} bytes long; the limit is {max}", max = limits::KEY_BYTES_MAX)]
     KeyTooLarge {
         /// The key's length in bytes.
         bytes: u64,
     },
     /// The value is too long.
     #[error(
-        "the value has {bytes} bytes, the limit is {max} (serve --value-bytes-max, or that of its \
-         bucket)"
+        "the value is {bytes} bytes long; the limit is {max} (set by serve --value-bytes-max or \
+         by the bucket)"
     )]
     ValueTooLarge {
         /// The value's length in bytes.
@@ -53,8 +53,8 @@ pub enum Fault {
     },
     /// The batch has too many keys or bytes.
     #[error(
-        "the batch has {keys} keys and {bytes} bytes, \
-         the limits are {max_keys} keys and {max_bytes} bytes",
+        "the batch is too large (keys: {keys}, bytes: {bytes}); the limits are {max_keys} keys \
+         and {max_bytes} bytes",
         max_keys = limits::BATCH_KEYS_MAX, max_bytes = limits::BATCH_BYTES_MAX
     )]
     BatchTooLarge {
@@ -71,33 +71,33 @@ pub enum Fault {
     },
     /// The batch must be isolated, but no single node replicates all its keys.
     #[error(
-        "the keys of the batch lie on different groups of nodes, so it cannot be isolated; \
-         give them one {{tag}}, or do without require"
+        "the batch cannot be isolated because its keys belong to different replica sets; give the \
+         keys the same {{tag}}, or do not require isolation"
     )]
     NotOneGroup,
     /// The context token cannot be used.
-    #[error("{text}; read the key again and send the token of that reply")]
+    #[error("{text}; read the key again and use the context token from that reply")]
     BadContext {
         /// The reason.
         text: String,
     },
     /// The session token cannot be used.
-    #[error("{text}; begin a new session with an empty token")]
+    #[error("{text}; start a new session with an empty token")]
     BadSession {
         /// The reason.
         text: String,
     },
     /// The replicas that answered lack events that the session has seen.
     #[error(
-        "the replicas that answered do not know all that this session has seen of the partition \
-         ({detail}); retry, bring the others back, or read without the session"
+        "the replicas that answered have not caught up with this session ({detail}); retry, or \
+         read without the session"
     )]
     Stale {
         /// The replicas that did not answer, and why.
         detail: String,
     },
     /// r or w is 0 or above the number of replicas of the key.
-    #[error("{which}={number} cannot be met: this key has {row} replicas")]
+    #[error("{which}={number} is out of range: the replication factor of this key is {row}")]
     BadLevel {
         /// `r` or `w`.
         which: String,
@@ -107,15 +107,15 @@ pub enum Fault {
         row: u8,
     },
     /// The cursor is not one that a scan returned.
-    #[error("the cursor is not valid here: {text}")]
+    #[error("invalid cursor: {text}")]
     BadCursor {
         /// The reason.
         text: String,
     },
     /// The request id was already used for a different request.
     #[error(
-        "the request id {request_id} was used for another request (other key, value or command); \
-         nothing was applied; give each operation an id of its own"
+        "request id {request_id} was already used for a different key, value or command; nothing \
+         was applied; use a new id for each operation"
     )]
     RequestIdReused {
         /// The reused id.
@@ -123,15 +123,15 @@ pub enum Fault {
     },
     /// The request id is fenced: its outcome was queried before this attempt arrived.
     #[error(
-        "this try was not applied: the outcome of request id {request_id} was asked for before, \
-         and no new try of it is taken since; give a new write a new id"
+        "this attempt was not applied: the outcome of request id {request_id} has already been \
+         queried, which blocks further attempts; use a new id for a new write"
     )]
     RequestIdRefused {
         /// The fenced id.
         request_id: RequestId,
     },
     /// Too few replicas can be reached, are ready, or answered.
-    #[error("{answered} of the {needed} replicas needed answered; {detail}")]
+    #[error("too few replicas answered ({answered} of {needed} required): {detail}")]
     Unavailable {
         /// Number of replicas required.
         needed: u8,
@@ -141,7 +141,7 @@ pub enum Fault {
         detail: String,
     },
     /// This node is not yet part of a cluster.
-    #[error("this node belongs to no cluster yet: {detail}")]
+    #[error("this node has not joined a cluster yet: {detail}")]
     NoCluster {
         /// The condition that the node is waiting for.
         detail: String,
@@ -156,16 +156,20 @@ pub enum Fault {
     },
     /// The disk of a replica that must take part is full.
     #[error(
-        "the disk is full: reads and deletes go on, new values are refused until space is freed"
+        "the disk is full; nothing was applied; new values are refused until space is freed, but \
+         reads and deletes still work"
     )]
     DiskFull,
     /// The memory budget is used up.
-    #[error("the memory budget is used up: reads and deletes go on, new values are refused")]
+    #[error(
+        "the memory budget is exhausted; nothing was applied; new values are refused, but reads \
+         and deletes still work"
+    )]
     OutOfMemory,
     /// Every replica that could answer holds a corrupt record of this key.
     #[error(
-        "the record of this key is damaged on {damaged} replica(s) \
-         and too few others can answer for it"
+        "the record of this key is corrupt on {damaged} of its replicas, and too few others can \
+         serve it"
     )]
     Damaged {
         /// Number of replicas with a corrupt record.
@@ -173,8 +177,8 @@ pub enum Fault {
     },
     /// One more sibling would exceed the bucket's limit on sibling count or total size.
     #[error(
-        "the key has {siblings} unresolved siblings, and there is no room for one more; read it \
-         and write with its context"
+        "the key has reached its sibling limit ({siblings} unresolved); nothing was applied; read \
+         it and write with its context"
     )]
     TooManySiblings {
         /// The current number of siblings.
@@ -182,8 +186,8 @@ pub enum Fault {
     },
     /// The cluster has no such bucket.
     #[error(
-        "there is no such bucket here: `peerage bucket list` shows those that there are, and \
-         `peerage bucket create` makes one, which other nodes know a moment later"
+        "no such bucket; see `peerage bucket list`, or run `peerage bucket create` (a new bucket \
+         takes a moment to reach all nodes)"
     )]
     NoBucket,
     /// The bucket cannot be created or changed as requested.
@@ -193,15 +197,14 @@ pub enum Fault {
         text: String,
     },
     /// The request timed out before anything was applied.
-    #[error("the time ran out before anything was done; nothing was applied")]
+    #[error("the request timed out; nothing was applied")]
     TimedOut,
     /// The node is stopping.
-    #[error("this node is shutting down; retry at another node")]
+    #[error("this node is shutting down; retry on another node")]
     ShuttingDown,
     /// The write may have been applied.
     #[error(
-        "it is not known whether the write was applied ({detail}); \
-         {advice} (request id {request_id})",
+        "the write may or may not have been applied ({detail}); {advice} (request id {request_id})",
         advice = advice(*request_id)
     )]
     OutcomeUnknown {
@@ -218,9 +221,9 @@ pub enum Fault {
 /// The advice for a write whose outcome is unknown.
 fn advice(id: RequestId) -> &'static str {
     if id.is_given() {
-        "send it again with the same request id, to this node or another one"
+        "resend it to any node with the same request id"
     } else {
-        "read the key before you write it again"
+        "read the key before writing it again"
     }
 }
 

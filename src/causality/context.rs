@@ -23,7 +23,7 @@ const FORMAT: u8 = 1;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ContextError {
     /// The token is corrupt, truncated or not from Peerage.
-    #[error("the context token is damaged or was not made by Peerage")]
+    #[error("the context token is corrupt or was not issued by Peerage")]
     Malformed,
     /// The token is well-formed but belongs to another partition.
     #[error("the context token belongs to another key")]

@@ -94,7 +94,9 @@ pub(crate) fn parse_addr(text: &str) -> Result<String, String> {
     match text.rsplit_once(':') {
         None if !text.is_empty() => Ok(format!("{text}:{port}")),
         Some((host, port)) if !host.is_empty() && port.parse::<u16>().is_ok() => Ok(text.into()),
-        None | Some(_) => Err(format!("give HOST:PORT, such as 127.0.0.1:{port} or [::1]:{port}")),
+        None | Some(_) => {
+            Err(format!("expected HOST:PORT, such as 127.0.0.1:{port} or [::1]:{port}"))
+        }
     }
 }
 
@@ -213,8 +215,8 @@ impl Client {
         }
         answer.map_err(|error| match (&error, call.id()) {
             (Error::Unknown(unknown), Some(id)) => Failure::Unknown(format!(
-                "{unknown}.\n  \
-                 The same command with --request-id {id} goes on with it for ten minutes."
+                "{unknown}.\n  The same command with --request-id {id} is safe to run for ten \
+                 minutes."
             )),
             (Error::Unknown(_) | Error::Refused(_), _) => failure(&error, call.kind()),
         })
@@ -227,7 +229,9 @@ impl Client {
         };
         fs::write(file, session).map_err(|error| {
             let file = file.display();
-            Failure::Failed(format!("it was done, but {file} does not know what was seen: {error}"))
+            Failure::Failed(format!(
+                "the request succeeded, but the session could not be saved to {file}: {error}"
+            ))
         })
     }
 
@@ -257,13 +261,12 @@ fn with_next_step(reason: &Reason) -> String {
 /// CLI-specific advice for an error code whose message gives none.
 fn next_step(code: &str) -> &'static str {
     match code {
-        "unavailable" => "; retry, or ask for fewer replicas with --level one",
-        "bad_session" => "; delete the file of --session-file",
-        "timed_out" => "; retry, or allow more time with --timeout-ms",
-        "no_cluster" => "; `peerage status` shows what it waits for",
-        "bad_level" => "; use a smaller number, or --level all",
-        "not_authenticated" => "; set PEERAGE_TOKEN, or give --token-file",
-        "wrong_token" => "; correct PEERAGE_TOKEN or --token-file",
+        "bad_session" => " (delete the file given by --session-file)",
+        "timed_out" => "; retry, or raise --timeout-ms",
+        "no_cluster" => "; `peerage status` shows what it is waiting for",
+        "bad_level" => "; use a number from 1 to the replication factor, or --level all",
+        "not_authenticated" => " (set PEERAGE_TOKEN or use --token-file)",
+        "wrong_token" => "; check PEERAGE_TOKEN or --token-file",
         "damaged" => "; `peerage explain KEY` shows what each replica holds",
         _ => "",
     }
@@ -283,11 +286,11 @@ fn no_node_did_it(refused: &Refused, kind: Kind) -> String {
     let applied = applied(kind, &text);
     let refused_to_connect = reasons.iter().all(|reason| reason.contains("efused (os error"));
     let next = if refused_to_connect {
-        "Start a node with `peerage serve` or `peerage dev`, or name another with --addr."
+        "Start a node with `peerage serve` or `peerage dev`, or select another with --addr."
     } else {
-        "Retry, or name more nodes with --addr."
+        "Use --addr to try other nodes."
     };
-    let head = if reasons.len() > 1 { "no node did it.\n  " } else { "" };
+    let head = if reasons.len() > 1 { "the request failed on every node:\n  " } else { "" };
     format!("{head}{text}.{applied}\n  {next}")
 }
 

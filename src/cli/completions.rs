@@ -13,10 +13,11 @@ use super::failure::Failure;
 #[command(after_long_help = "\
 Examples:
   peerage completions bash > ~/.local/share/bash-completion/completions/peerage
-  peerage completions zsh > ~/.zfunc/_peerage         a directory of $fpath
+  peerage completions zsh > ~/.zfunc/_peerage         a directory in $fpath
   peerage completions fish > ~/.config/fish/completions/peerage.fish
 
-Write the file anew after an update. Keys are not completed: nothing is asked of a cluster.")]
+Regenerate the file after an upgrade. Completion never contacts a cluster, so it does not complete
+keys.")]
 pub(crate) struct Completions {
     /// Shell to generate the script for
     shell: Shell,

@@ -47,7 +47,7 @@ impl Failure {
     /// A malformed reply.
     #[expect(clippy::needless_pass_by_value, reason = "it takes the place of the reason")]
     pub(crate) fn unreadable(why: String) -> Self {
-        Self::Failed(format!("the node sent a reply that cannot be read: {why}"))
+        Self::Failed(format!("the node sent a malformed reply: {why}"))
     }
 
     /// Prints the error to stderr and returns the exit code.

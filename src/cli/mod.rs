@@ -29,29 +29,31 @@ use failure::Failure;
 /// The command line of `peerage`.
 #[derive(Parser, Debug)]
 #[command(name = "peerage", version, propagate_version = true, max_term_width = 100)]
-#[command(about = "A key-value store of equals: masterless and durable")]
-#[command(long_about = "\
-A key-value store of equals. Every node takes every request, for every key; before a write is
-acknowledged it is on the disks of as many nodes as are a majority of its replicas.")]
+#[command(about = "A masterless, durable key-value store")]
+#[command(
+    long_about = "A masterless, Dynamo-style key-value store. Any node accepts any request. By \
+                  default, a write is acknowledged once it is on disk on a majority of its \
+                  replicas."
+)]
 #[command(after_long_help = "\
-A cluster in one process, to try it out:
+Try a cluster in one process:
   peerage dev
 
-Three nodes that become one cluster, whatever order they are started in:
+Start a three-node cluster, in any order:
   peerage serve --port 6379 --data-dir d1 --seed 127.0.0.1:7380
   peerage serve --port 6380 --data-dir d2 --seed 127.0.0.1:7381
   peerage serve --port 6381 --data-dir d3 --seed 127.0.0.1:7379
 
-Data, through any node:
+Read and write through any node:
   peerage set user:1 Ada --addr 127.0.0.1:6379
   peerage get user:1 --addr 127.0.0.1:6381
   peerage status
 
-What happens when things go wrong, from a seed:
+Run a deterministic simulation with faults:
   peerage sim run --seed 17
 
-Exit codes: 0 done, 1 the operation failed, 2 bad usage, 3 outcome unknown.
-`peerage help COMMAND` has examples for each command. PEERAGE_LOG=debug shows more of `serve`.")]
+Exit codes: 0 success, 1 the operation failed, 2 bad usage, 3 outcome unknown.
+`peerage help COMMAND` shows examples. PEERAGE_LOG=debug makes `serve` log more.")]
 struct Cli {
     #[command(subcommand)]
     command: Command,
@@ -183,7 +185,7 @@ fn warn_of_unknown_variables() {
             continue;
         };
         if !known.iter().any(|known| known == name) {
-            eprintln!("peerage: the variable {name} means nothing here and is ignored");
+            eprintln!("peerage: ignoring unknown environment variable {name}");
         }
     }
 }

@@ -55,7 +55,7 @@ impl Directory {
         if std::mem::take(&mut self.is_scratch)
             && let Err(error) = fs::remove_dir_all(&self.path)
         {
-            eprintln!("peerage: {} was not removed: {error}", self.path.display());
+            eprintln!("peerage: cannot remove {}: {error}", self.path.display());
         }
     }
 }
@@ -68,7 +68,7 @@ pub(crate) fn ports(first: u16, count: usize) -> Result<Vec<(u16, u16)>, Failure
             Some((port, port.checked_add(CLUSTER_PORT_OFFSET)?))
         };
         return (0..count).map(pair).collect::<Option<Vec<_>>>().ok_or_else(|| {
-            Failure::Usage(format!("ports from {first} on do not fit; take a smaller --port"))
+            Failure::Usage(format!("not enough ports from {first} upwards; use a lower --port"))
         });
     }
     // Keep all listeners open until the end, so that no port is returned twice.

@@ -89,7 +89,7 @@ impl Connection {
 }
 
 async fn within<T>(time: Duration, work: impl Future<Output = io::Result<T>>) -> io::Result<T> {
-    let late = |_| io::Error::new(io::ErrorKind::TimedOut, "it took too long");
+    let late = |_| io::Error::new(io::ErrorKind::TimedOut, "timed out");
     timeout(time, work).await.map_err(late)?
 }
 
@@ -100,14 +100,14 @@ async fn receive(reader: &mut BufReader<OwnedReadHalf>) -> io::Result<Answer> {
     let invalid = |text: String| io::Error::new(io::ErrorKind::InvalidData, text);
     let cut = |text: &str| io::Error::new(io::ErrorKind::UnexpectedEof, text);
     match line.last() {
-        None => Err(cut("the node closed it")),
+        None => Err(cut("the node closed the connection")),
         Some(b'\n') => serde_json::from_slice(&line).map_err(|error| {
-            invalid(format!("that is not a reply of a Peerage node ({error}): {}", start_of(&line)))
+            invalid(format!("not a Peerage reply ({error}): {}", start_of(&line)))
         }),
         Some(_) if line.len() == REPLY_BYTES_MAX => {
             Err(invalid(format!("the reply is longer than {REPLY_BYTES_MAX} bytes")))
         }
-        Some(_) => Err(cut("the node closed it in the middle of a reply")),
+        Some(_) => Err(cut("the node closed the connection in the middle of a reply")),
     }
 }
 

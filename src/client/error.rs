@@ -84,7 +84,7 @@ impl Error {
 impl Reason {
     /// The refusal in a reply from `node`.
     pub(super) fn of(node: &str, answer: &Answer) -> Self {
-        let text = answer.text("error").unwrap_or_else(|| String::from("an error without text"));
+        let text = answer.text("error").unwrap_or_else(|| String::from("no error message"));
         let retry_after_ms = answer.number("retry_after_ms").unwrap_or(0);
         Self { node: node.to_owned(), code: answer.text("code"), text, retry_after_ms }
     }
@@ -138,8 +138,8 @@ impl Unknown {
     /// The write was sent to `node`, which did not answer.
     pub(super) fn silent(node: &str, error: &impl fmt::Display) -> Self {
         let text = format!(
-            "the node was sent the write and did not say what became of it ({error}). It may or \
-             may not have been applied. Read the key to see; write it again if that does no harm"
+            "the write was sent, but the node did not reply ({error}). It may or may not have \
+             been applied. Read the key to check, or repeat the write if that is safe"
         );
         Self { node: node.to_owned(), text }
     }

@@ -106,7 +106,7 @@ impl Client {
             let is_said = |known: &Known| answer.text("outcome").as_deref() == Some(known.name());
             let said =
                 [Known::Applied, Known::NotApplied, Known::Unknown].into_iter().find(is_said);
-            said.ok_or_else(|| String::from("it has no outcome"))
+            said.ok_or_else(|| String::from("missing `outcome`"))
         })
     }
 
@@ -224,7 +224,7 @@ impl Context {
     }
 
     fn of(answer: &Answer) -> Result<Self, String> {
-        answer.text("context").map(Self).ok_or_else(|| String::from("it has no context"))
+        answer.text("context").map(Self).ok_or_else(|| String::from("missing `context`"))
     }
 }
 
@@ -234,18 +234,18 @@ impl Answer {
         if self.is_not_found() {
             return Ok(None);
         }
-        self.bytes("value")?.map(Some).ok_or_else(|| String::from("it has no value"))
+        self.bytes("value")?.map(Some).ok_or_else(|| String::from("missing `value`"))
     }
 
     /// The values of a reply that lists siblings, the winner first.
     pub fn values(&self) -> Result<Vec<Vec<u8>>, String> {
-        let list = self.list("values").ok_or_else(|| String::from("it has no values"))?;
+        let list = self.list("values").ok_or_else(|| String::from("missing `values`"))?;
         list.iter().map(|raw| self.decoded(raw)).collect()
     }
 
     /// The values of a reply to MGET, in the order of the keys.
     pub fn optional_values(&self) -> Result<Vec<Option<Vec<u8>>>, String> {
-        let list = self.list("values").ok_or_else(|| String::from("it has no values"))?;
+        let list = self.list("values").ok_or_else(|| String::from("missing `values`"))?;
         let is_null = |raw: &RawValue| raw.get() == "null";
         list.iter()
             .map(|raw| if is_null(raw) { Ok(None) } else { self.decoded(raw).map(Some) })
@@ -260,17 +260,17 @@ impl Answer {
 }
 
 fn acks(answer: &Answer) -> Result<u64, String> {
-    answer.acks().ok_or_else(|| String::from("it has no acks"))
+    answer.acks().ok_or_else(|| String::from("missing `acks`"))
 }
 
 fn count(answer: &Answer) -> Result<u64, String> {
-    answer.number("count").ok_or_else(|| String::from("it has no count"))
+    answer.number("count").ok_or_else(|| String::from("missing `count`"))
 }
 
 /// The error for a successful reply that lacks required fields: unknown for a write, refused for a
 /// read.
 pub(super) fn unreadable(kind: Kind, node: &str, why: &str) -> Error {
-    let text = format!("the node sent a reply that cannot be read: {why}");
+    let text = format!("the node sent a malformed reply: {why}");
     match kind {
         Kind::Read => Error::Refused(Refused::from(Reason::silent(node, &text))),
         Kind::Write => Error::Unknown(Unknown { node: node.to_owned(), text }),

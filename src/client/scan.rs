@@ -20,7 +20,7 @@ use crate::limits;
 /// # }
 /// ```
 #[derive(Debug)]
-#[must_use = "a walk goes on when its next key is asked for"]
+#[must_use = "a scan does nothing until its next key is requested"]
 pub struct Scan<'a> {
     client: &'a mut Client,
     page_keys: u64,
@@ -142,16 +142,16 @@ impl Answer {
             (None, Some(items)) => {
                 items.iter().map(|item| self.record(item)).collect::<Result<Vec<_>, String>>()?
             }
-            (None, None) => return Err(String::from("it has no keys")),
+            (None, None) => return Err(String::from("missing `keys`")),
         };
-        let next = self.number("cursor").ok_or("it has no cursor")?;
+        let next = self.number("cursor").ok_or("missing `cursor`")?;
         Ok(Page { records, next: (next != 0).then_some(next) })
     }
 
     /// Decodes one item, using the encoding of the enclosing reply.
     fn record(&self, item: &Self) -> Result<Record, String> {
         let field = |name: &str| {
-            let raw = item.raw(name).ok_or_else(|| format!("an item has no {name}"))?;
+            let raw = item.raw(name).ok_or_else(|| format!("an item is missing `{name}`"))?;
             self.decoded(raw)
         };
         Ok(Record { key: field("key")?, value: field("value")? })

@@ -224,7 +224,8 @@ impl Cluster {
         }
         self.amnesia.whole.insert(shard);
         if self.amnesia.whole.len() == usize::from(self.settings.shards) {
-            let text = "everything that this node had forgotten is back from the others";
+            let text =
+                "rebuild complete: this node has recovered its lost data from the other members";
             out.notices.push((Severity::Info, String::from(text)));
             self.amnesia.healing.is_rebuilding = false;
             self.journal.remember_healing(self.amnesia.healing, out);
@@ -247,15 +248,15 @@ impl Cluster {
         if is_behind {
             // Only a clone of this disk can have started later, and the reported position may be
             // the clone's.
-            let text = "a copy of the data directory of this node has run elsewhere, and members \
-                        know that as the later start; the next start of this node is later again";
+            let text = "a copy of this node's data directory has run elsewhere, and the members \
+                        consider that copy newer; restart this node to supersede it";
             return self.warn_once(&Refusal::new(CODE_IDENTITY_IN_USE, text), out);
         }
         if has_forgotten {
             sometimes!("a node heard too late that it had forgotten something");
-            let text = "the other members know more of this node than its disk remembers, and \
-                        could not say so when it started; start it again, and it gets everything \
-                        back from them";
+            let text = "this node's data directory is older than what the other members know of \
+                        it, and they were unreachable at startup; restart the node to rebuild it \
+                        from them";
             return self.refuse(Refusal::new(CODE_MEMORY_LOST, text));
         }
         let others = link.layout.roles.len().saturating_sub(1);
@@ -289,9 +290,9 @@ impl Cluster {
         self.amnesia.found = Extent { since: healing.since, records };
         self.amnesia.held = self.amnesia.found;
         self.journal.remember_healing(healing, out);
-        let text = "the other members know more of this node than its disk remembers: its data \
-                    directory was emptied, or comes from an older copy. It begins anew and gets \
-                    everything back from them; until then it answers for nothing and has no vote";
+        let text = "this node's data directory is older than what the other members know of it: \
+                    it was wiped or restored from a backup. Rebuilding from the other members; \
+                    until that finishes, this node serves none of its data and does not vote";
         out.notices.push((Severity::Warning, String::from(text)));
         self.end_trial();
     }

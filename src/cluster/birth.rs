@@ -87,8 +87,8 @@ fn begun(members: &BTreeSet<NodeId>, nodes: &BTreeMap<NodeId, Candidate>) -> Ver
         return Verdict::Begun(members.clone());
     }
     Verdict::Wait(format!(
-        "the birth of a cluster of {} nodes has begun and needs all of them; waits for {}; if one \
-         will never come back, clear the data directories of all and start again",
+        "bootstrap of a {}-node cluster has started and needs every node; waiting for {}; if a \
+         node is gone for good, clear the data directories of all nodes and start again",
         members.len(),
         missing.join(", ")
     ))
@@ -119,18 +119,18 @@ fn missing_seeds(nodes: &BTreeMap<NodeId, Candidate>) -> String {
         }
     }
     if missing.is_empty() {
-        return String::from("waits for the birth of the nodes that its seeds belong to");
+        return String::from("the seeds have not finished bootstrapping their cluster");
     }
     let more = missing.len().saturating_sub(NAMED_MAX);
     let mut parts: Vec<String> = missing
         .into_iter()
         .take(NAMED_MAX)
-        .map(|(addr, names)| format!("{addr}, named as seed by {}", names.join(" and ")))
+        .map(|(addr, names)| format!("{addr} (a seed of {})", names.join(" and ")))
         .collect();
     if more > 0 {
         parts.push(format!("{more} more"));
     }
-    format!("waits for {}", parts.join("; "))
+    format!("no contact yet with {}", parts.join("; "))
 }
 
 /// An error message if the nodes were started with different ring settings.
@@ -141,8 +141,8 @@ fn difference(members: &BTreeSet<NodeId>, nodes: &BTreeMap<NodeId, Candidate>) -
         .map(|id| &nodes[id])
         .find(|node| (node.partitions, node.replicas) != (first.partitions, first.replicas))?;
     Some(format!(
-        "cannot be born: {} was started with partitions={} replicas={}, {} with partitions={} \
-         replicas={}; restart one of them with the settings of the other",
+        "cannot bootstrap: {} was started with partitions={} replicas={}, but {} with \
+         partitions={} replicas={}; restart one of them with the other's settings",
         first.name, first.partitions, first.replicas, other.name, other.partitions, other.replicas
     ))
 }
@@ -155,15 +155,15 @@ fn clash(members: &BTreeSet<NodeId>, nodes: &BTreeMap<NodeId, Candidate>) -> Opt
         let node = &nodes[id];
         if let Some(other) = names.insert(&node.name, &node.cluster_addr) {
             return Some(format!(
-                "cannot be born: {other} and {} are both named {}; restart one of them with an \
-                 empty data directory and another --node-id",
+                "cannot bootstrap: {other} and {} are both named {}; restart one of them with an \
+                 empty data directory and a different --node-id",
                 node.cluster_addr, node.name
             ));
         }
         if let Some(other) = tags.insert(id.tag(), &node.cluster_addr) {
             return Some(format!(
-                "cannot be born: the keys of {other} and {} begin alike; clear the data directory \
-                 of one of them and start it again",
+                "cannot bootstrap: the node ids of {other} and {} have the same prefix; clear the \
+                 data directory of one of them and restart it",
                 node.cluster_addr
             ));
         }
@@ -178,7 +178,7 @@ fn strangers(members: &BTreeSet<NodeId>, nodes: &BTreeMap<NodeId, Candidate>) ->
             nodes[one].told.neighbors.iter().map(|neighbor| neighbor.node).collect();
         if let Some(other) = members.iter().find(|&id| id != one && !linked.contains(id)) {
             return Some(format!(
-                "waits until {} can reach {} at {}",
+                "{} cannot reach {} at {} yet",
                 nodes[one].name, nodes[other].name, nodes[other].cluster_addr
             ));
         }
@@ -242,7 +242,7 @@ mod tests {
         let ring = nodes(&[(1, &[2]), (2, &[3]), (3, &[1])], &[]);
         assert_eq!(judge(id(1), &ring), closed(&[1, 2, 3]));
         let pair = nodes(&[(1, &[2]), (2, &[3])], &[3]);
-        assert_eq!(text(judge(id(1), &pair)), "waits for a3, named as seed by n2");
+        assert_eq!(text(judge(id(1), &pair)), "no contact yet with a3 (a seed of n2)");
         assert_eq!(closed_from(id(1), &pair), None);
     }
 
@@ -258,14 +258,14 @@ mod tests {
     fn who_waits_for_somebody_else_does_not_hold_up_a_closed_pair() {
         let three = nodes(&[(1, &[2]), (2, &[1]), (3, &[1, 4])], &[4]);
         assert_eq!(judge(id(1), &three), closed(&[1, 2]));
-        assert_eq!(text(judge(id(3), &three)), "waits for a4, named as seed by n3");
+        assert_eq!(text(judge(id(3), &three)), "no contact yet with a4 (a seed of n3)");
     }
 
     #[test]
     fn who_cannot_reach_everybody_is_left_to_join_later() {
         let mut three = nodes(&[(1, &[2]), (2, &[1]), (3, &[1])], &[]);
         three.get_mut(&id(3)).unwrap().told.neighbors.retain(|other| other.node != id(2));
-        assert_eq!(text(judge(id(1), &three)), "waits until n3 can reach n2 at a2");
+        assert_eq!(text(judge(id(1), &three)), "n3 cannot reach n2 at a2 yet");
         assert_eq!(closed_from(id(1), &three), Some(BTreeSet::from([id(1), id(2)])));
     }
 
@@ -291,7 +291,7 @@ mod tests {
         assert_eq!(judge(id(1), &three), Verdict::Begun(members));
         assert_eq!(
             text(judge(id(3), &three)),
-            "waits for the birth of the nodes that its seeds belong to"
+            "the seeds have not finished bootstrapping their cluster"
         );
     }
 }

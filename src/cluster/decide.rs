@@ -321,7 +321,7 @@ impl Cluster {
     ) {
         let Some(newest) = chain.last() else { return };
         if !is_chain(chain) {
-            let text = format!("node {from:?} sent layouts that are no chain; they were ignored");
+            let text = format!("ignored layouts from node {from:?} that do not form a chain");
             out.notices.push((Severity::Warning, text));
             return;
         }
@@ -340,7 +340,7 @@ impl Cluster {
             return;
         }
         if begins > next {
-            let text = format!("layouts {next} to {} are no longer kept anywhere", begins - 1);
+            let text = format!("layouts {next} to {} are no longer stored on any node", begins - 1);
             out.notices.push((Severity::Info, text));
             self.chain.forget(&self.journal);
         }
@@ -361,8 +361,8 @@ impl Cluster {
         let kept = self.chain.hash_of(layout.epoch);
         if layout.epoch > self.chain.epoch() || kept.is_some_and(|hash| hash != layout.hash()) {
             let text = format!(
-                "another node follows a different layout of epoch {}; this should be impossible: \
-                 compare `status` of all nodes",
+                "another node has a different layout for epoch {}; this should be impossible: \
+                 compare `status` on all nodes",
                 layout.epoch
             );
             out.notices.push((Severity::Warning, text));
@@ -383,9 +383,9 @@ impl Cluster {
         let bound = accepted.or(self.unborn.asked);
         if let Some(other) = bound.filter(|&bound| bound != newest.cluster) {
             let text = format!(
-                "cluster {} counts this node as a member, but its data directory is bound to \
-                 cluster {other}; restore the directory from a copy, or clear all of it and join \
-                 as a new node",
+                "cluster {} lists this node as a member, but its data directory belongs to \
+                 cluster {other}; restore the directory from a backup, or clear it and join as a \
+                 new node",
                 newest.cluster
             );
             self.refuse(Refusal::new(CODE_MEMORY_LOST, text));
@@ -405,7 +405,7 @@ impl Cluster {
 
     pub(super) fn adopt(&mut self, layout: &Arc<Layout>, out: &mut Output) {
         let text = format!(
-            "layout {} of cluster {}: {} members",
+            "adopted layout {} of cluster {} (members: {})",
             layout.epoch,
             layout.cluster,
             layout.roles.len()
@@ -425,8 +425,8 @@ impl Cluster {
         }
         if !layout.roles.contains_key(&self.me) {
             let text = format!(
-                "layout {} of cluster {} no longer lists this node; its data is with the others. \
-                 To join again, start it with an empty data directory",
+                "layout {} of cluster {} no longer lists this node, and its data is on the other \
+                 nodes; to rejoin, start it with an empty data directory",
                 layout.epoch, layout.cluster
             );
             self.refuse(Refusal::new(CODE_REMOVED, text));

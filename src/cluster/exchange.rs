@@ -82,7 +82,7 @@ impl Cluster {
         } else if epoch < mine {
             self.on_pull(from, epoch + 1, out);
         } else if self.chain.hash_of(epoch).is_some_and(|known| known != hash) {
-            let text = format!("node {from:?} follows a different layout of epoch {epoch}");
+            let text = format!("node {from:?} has a different layout for epoch {epoch}");
             out.notices.push((Severity::Warning, text));
         }
         if sum != self.facts.sum() {

@@ -49,11 +49,11 @@ impl Cluster {
     pub fn admit(&self, hello: &Hello) -> Result<(), Refusal> {
         check(hello)?;
         if !self.may_greet() {
-            let text = format!("{} is writing down that it has started", self.settings.name);
+            let text = format!("{} is still starting", self.settings.name);
             return Err(Refusal::new(CODE_STARTING, text));
         }
         if self.stopping || self.refused.is_some() {
-            let text = format!("{} is about to stop", self.settings.name);
+            let text = format!("{} is shutting down", self.settings.name);
             return Err(Refusal::new(CODE_STOPPING, text));
         }
         if hello.node == self.me {
@@ -72,8 +72,8 @@ impl Cluster {
             (Some(mine), Some(theirs)) if mine != theirs => Err(Refusal::new(
                 CODE_OTHER_CLUSTER,
                 format!(
-                    "{} belongs to cluster {mine}, {} to cluster {theirs}; name only the nodes of \
-                     one cluster as seeds",
+                    "{} belongs to cluster {mine}, but {} to cluster {theirs}; all seeds must be \
+                     in the same cluster",
                     self.settings.name, hello.name
                 ),
             )),
@@ -195,13 +195,13 @@ impl Hello {
 fn check(hello: &Hello) -> Result<(), Refusal> {
     let texts = [&hello.name, &hello.zone, &hello.cluster_addr, &hello.client_addr];
     let text = if node_id(&hello.public_key) != hello.node {
-        "the hello names a node id that is not the digest of its public key"
+        "the node id in the handshake does not match its public key"
     } else if texts.iter().any(|text| text.len() > TEXT_BYTES_MAX) {
-        "the hello holds a name, zone or address of more than 255 bytes"
+        "the handshake has a name, zone or address longer than 255 bytes"
     } else if hello.name.is_empty() || hello.cluster_addr.is_empty() {
-        "the hello holds no name or no address"
+        "the handshake has no name or no address"
     } else if !layout::ring_is_valid(hello.partitions, hello.replicas) {
-        "the hello names a ring that cannot be"
+        "the handshake has invalid ring settings"
     } else {
         return Ok(());
     };
@@ -218,8 +218,8 @@ fn in_use(later: &Hello) -> Refusal {
     Refusal::new(
         CODE_IDENTITY_IN_USE,
         format!(
-            "{} at {} runs with the identity of this node and started later; it is about to be \
-             told to stop, and this node goes on",
+            "{} at {} has the same identity as this node and started later; it will be told to \
+             stop, and this node continues",
             later.name, later.cluster_addr
         ),
     )
@@ -229,7 +229,7 @@ fn cloned(one: &Hello, other: &Hello) -> Refusal {
     Refusal::new(
         CODE_IDENTITY_CLONED,
         format!(
-            "{} at {} and {} at {} run with one identity; stop one of them and start it with an \
+            "{} at {} and {} at {} have the same identity; stop one of them and start it with an \
              empty data directory",
             one.name, one.cluster_addr, other.name, other.cluster_addr
         ),

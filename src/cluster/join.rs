@@ -118,14 +118,14 @@ impl Cluster {
         if let Some((_, member)) = same {
             let text = if member.name == role.name {
                 format!(
-                    "{} at {} is a member of cluster {} already; start this node with another \
+                    "{} at {} is already a member of cluster {}; start this node with a different \
                      --node-id",
                     member.name, member.cluster_addr, layout.cluster
                 )
             } else {
                 format!(
-                    "the keys of this node and of {} begin alike; clear the data directory of \
-                     this node and start it again",
+                    "the node ids of this node and {} have the same prefix; clear this node's \
+                     data directory and restart it",
                     member.name
                 )
             };
@@ -134,7 +134,8 @@ impl Cluster {
         let members = layout.roles.len() + self.newcomers.staged.len();
         let full = members >= limits::NODES_MAX && !self.newcomers.staged.contains_key(&id);
         full.then(|| {
-            let text = format!("cluster {} has {members} members, the most it can", layout.cluster);
+            let text =
+                format!("cluster {} already has the maximum of {members} members", layout.cluster);
             Refusal::new(CODE_CLUSTER_FULL, text)
         })
     }
@@ -147,14 +148,15 @@ impl Cluster {
             layout.voters.iter().partition(|&&id| id == self.me || self.links.reaches(id));
         if up.len() >= needed {
             return format!(
-                "{} takes it into cluster {} with the next change, two seconds after the last \
-                 newcomer",
+                "{} will add this node to cluster {} in the next layout change, two seconds after \
+                 the last join request",
                 self.settings.name, layout.cluster
             );
         }
         let names: Vec<&str> = down.iter().map(|id| layout.roles[id].name.as_str()).collect();
         format!(
-            "{} of the {} voters of cluster {} must agree, {} can be reached; waits for {}",
+            "needs a quorum of voters ({} of {}) in cluster {}, but can reach only {}; waiting \
+             for {}",
             needed,
             layout.voters.len(),
             layout.cluster,

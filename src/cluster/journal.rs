@@ -164,8 +164,8 @@ fn decode<T: DeserializeOwned>(slot: u8, body: &[u8]) -> Result<T, Refusal> {
             Refusal::new(
                 "control_record_damaged",
                 format!(
-                    "what the log holds of the cluster (slot {slot}) cannot be read: {error}; \
-                     restore the directory from a copy, or empty it and start with --replace"
+                    "cannot read the cluster metadata in the log (slot {slot}): {error}; restore \
+                     the data directory from a backup, or empty it and start with --replace"
                 ),
             )
         }),
@@ -177,8 +177,8 @@ fn newer(slot: u8) -> Refusal {
     Refusal::new(
         "newer_format",
         format!(
-            "the log holds a record of the cluster (slot {slot}) that this version cannot read; \
-             run the version that wrote it"
+            "the log has cluster metadata (slot {slot}) that this version cannot read; run the \
+             version that wrote it"
         ),
     )
 }

@@ -272,10 +272,10 @@ impl<'de> Visitor<'de> for LayoutVisitor {
     }
 
     fn visit_seq<A: SeqAccess<'de>>(self, mut parts: A) -> Result<Layout, A::Error> {
-        let cut_short = || A::Error::custom("a layout is cut short");
+        let cut_short = || A::Error::custom("the layout is truncated");
         let form: LayoutForm = parts.next_element()?.ok_or_else(cut_short)?;
         if !(LEVEL_1..=LEVEL_MAX).contains(&form.feature_level) {
-            return Err(A::Error::custom("a layout has an unknown feature level"));
+            return Err(A::Error::custom("the layout has an unknown feature level"));
         }
         let mut layout = Layout::try_from(form).map_err(A::Error::custom)?;
         if layout.has_level_2() {
@@ -333,21 +333,23 @@ impl TryFrom<LayoutForm> for Layout {
                 .iter()
                 .map(|&place| order.get(usize::from(place)).copied())
                 .collect::<Option<_>>()
-                .ok_or("a row or the voters of a layout name nobody")?;
+                .ok_or("a replica set or the voter list of the layout names an unknown node")?;
             // Replica sets and voter lists are short, so a quadratic check is fine.
             if (1..ids.len()).any(|index| ids[..index].contains(&ids[index])) {
-                return Err("a row or the voters of a layout name one node twice");
+                return Err("a replica set or the voter list of the layout names a node twice");
             }
             Ok(ids)
         };
         if form.table.len() != usize::from(form.partitions) {
-            return Err("a layout has another number of rows than of partitions");
+            return Err("the layout does not have one replica set per partition");
         }
         if form.table.iter().any(|row| row.is_empty() || row.len() > usize::from(form.replicas)) {
-            return Err("a row of a layout is empty or longer than the number of replicas");
+            return Err(
+                "a replica set of the layout is empty or larger than the replication factor",
+            );
         }
         if form.voters.is_empty() || form.voters.len() > limits::VOTERS_MAX {
-            return Err("a layout has no voters or too many");
+            return Err("the layout has no voters or too many");
         }
         Ok(Self {
             epoch: form.epoch,
@@ -372,21 +374,21 @@ impl TryFrom<LayoutForm> for Layout {
 impl LayoutForm {
     fn check_members(&self) -> Result<(), &'static str> {
         if self.epoch == 0 {
-            return Err("a layout has epoch 0");
+            return Err("the layout has epoch 0");
         }
         if !ring_is_valid(self.partitions, self.replicas) {
-            return Err("a layout has a ring that cannot be");
+            return Err("the layout has invalid ring settings");
         }
         if self.roles.is_empty() || self.roles.len() > limits::NODES_MAX {
-            return Err("a layout has no members or too many");
+            return Err("the layout has no members or too many");
         }
         if self.roles.iter().any(|(&id, role)| node_id(&role.public_key) != id) {
-            return Err("a layout lists a member under an id that is not of its key");
+            return Err("a member's id in the layout does not match its public key");
         }
         let names: BTreeSet<&str> = self.roles.values().map(|role| role.name.as_str()).collect();
         let tags: BTreeSet<NodeTag> = self.roles.keys().map(|id| id.tag()).collect();
         if names.len() < self.roles.len() || tags.len() < self.roles.len() {
-            return Err("two members of a layout share a name or a tag");
+            return Err("two members of the layout share a name or a tag");
         }
         Ok(())
     }

@@ -264,8 +264,8 @@ impl Cluster {
             // second vote in a decided epoch could undo the decision.
             return Err(Refusal::new(
                 message::CODE_MEMORY_LOST,
-                "the log has lost the newest layout; restore the data directory from a copy, or \
-                 empty it completely and start with --replace",
+                "the latest layout is missing from the log; restore the data directory from a \
+                 backup, or empty it completely and start with --replace",
             ));
         }
         sometimes!("a promise was found at recovery", acceptor.is_some());
@@ -382,7 +382,7 @@ impl Cluster {
         self.generation_seq = Some(self.journal.remember_epoch(self.generation, out));
         if self.name() != self.settings.name {
             let text = format!(
-                "this node is a member under the name {}; --node-id {} has no effect",
+                "this node is already a member named {}; --node-id {} has no effect",
                 self.name(),
                 self.settings.name
             );

@@ -72,16 +72,16 @@ pub enum Said {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 pub enum NotProven {
     /// The peer reflected this node's nonce.
-    #[error("it returned the nonce that it was given")]
+    #[error("the peer echoed this node's nonce")]
     Reflected,
     /// The proof is not valid for this exchange and secret.
-    #[error("its proof is not one under this secret")]
+    #[error("the peer's proof does not match this node's secret")]
     WrongProof,
     /// The peer sent a message out of order.
-    #[error("it spoke out of turn")]
+    #[error("the peer sent a message out of order")]
     OutOfTurn,
     /// The peer changed its identity after the opening.
-    #[error("it changed its name between two proofs")]
+    #[error("the peer changed its identity during authentication")]
     OtherNode,
 }
 

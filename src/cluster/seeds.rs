@@ -123,10 +123,7 @@ impl Cluster {
         let name = &self.settings.name;
         let needed = usize::from(self.options.bootstrap_expect.unwrap_or(2));
         if self.options.replace {
-            Some(format!(
-                "waits for a member of the cluster in which it replaces {name}; name one with \
-                 --seed"
-            ))
+            Some(format!("replacing {name} needs a member of its cluster; specify one with --seed"))
         } else if let Some((member, addr)) = &self.seeds.living_member {
             Some(format!(
                 "does not bootstrap a second cluster, because {member} at {addr} belongs to one. \
@@ -134,15 +131,18 @@ impl Cluster {
                  as a new member, restart it with --seed {addr}"
             ))
         } else if members.len() < needed && self.options.bootstrap_expect.is_some() {
-            Some(format!("waits for {needed} nodes (--bootstrap-expect); has {}", members.len()))
+            Some(format!(
+                "bootstrap needs {needed} nodes (--bootstrap-expect); found {}",
+                members.len()
+            ))
         } else if members.len() < needed {
             Some(format!(
-                "waits for another node: so far {} resolves only to this one; use \
+                "bootstrap needs another node: so far {} resolves only to this one; use \
                  --bootstrap-expect 1 to bootstrap alone",
                 self.settings.seeds.join(", ")
             ))
         } else if self.now.mono < self.seeds.started.plus_ms(self.options.bootstrap_delay_ms) {
-            Some(String::from("listens for members of an existing cluster before it bootstraps"))
+            Some(String::from("listening for members of an existing cluster before bootstrapping"))
         } else {
             None
         }

@@ -51,10 +51,10 @@ impl Cluster {
     fn unborn_text(&self) -> String {
         if self.unborn.text.is_empty() {
             if self.settings.seeds.is_empty() {
-                return String::from("is being born alone");
+                return String::from("bootstrapping a new single-node cluster");
             }
             let seeds = self.settings.seeds.join(", ");
-            return format!("waits for {seeds}, named as seed by {}", self.settings.name);
+            return format!("no contact yet with {seeds} (a seed of {})", self.settings.name);
         }
         self.unborn.text.clone()
     }
@@ -100,12 +100,12 @@ impl Cluster {
                 let text = format!("{} at {} cannot be reached", member.name, member.cluster_addr);
                 out.notices.push((Severity::Warning, text));
             } else if member.reachable && !was {
-                let text = format!("{} at {} can be reached", member.name, member.cluster_addr);
+                let text = format!("{} at {} is reachable", member.name, member.cluster_addr);
                 out.notices.push((Severity::Info, text));
             }
             let was_down = before.members.get(node).is_some_and(|it| it.health == Health::Down);
             if member.health == Health::Down && !was_down {
-                let text = format!("{} counts as down: no member reaches it", member.name);
+                let text = format!("{} is marked down: no member can reach it", member.name);
                 out.notices.push((Severity::Warning, text));
             }
         }

@@ -102,8 +102,8 @@ impl Cluster {
         let is_own_seed = !seeds.is_empty() && seeds.iter().all(|seed| seed.node == Some(self.me));
         if !bound && is_own_seed && !self.expects_other_nodes() {
             let text = format!(
-                "every seed of {} ({}) is this node itself; name another node, or start without \
-                 seeds to begin a new cluster of one",
+                "every seed of {} ({}) is this node itself; use another node as a seed, or start \
+                 without seeds to bootstrap a single-node cluster",
                 self.settings.name,
                 self.settings.seeds.join(", ")
             );
@@ -121,7 +121,7 @@ impl Cluster {
                 Ok(Some((cluster, members))) => self.ask_to_join(cluster, &members, &seeds, out),
                 Ok(None) => match self.unborn.asked {
                     Some(cluster) => format!(
-                        "has asked to join cluster {cluster}; waits until a member answers at {}",
+                        "asked to join cluster {cluster}; no member has answered yet at {}",
                         self.settings.seeds.join(", ")
                     ),
                     None => self.look_for_birth(out),
@@ -157,14 +157,15 @@ impl Cluster {
         let mut known: Vec<String> = clusters.keys().map(ClusterId::to_string).collect();
         let asked = self.unborn.asked.filter(|asked| !clusters.contains_key(asked));
         if let Some(asked) = asked.filter(|_| !clusters.is_empty()) {
-            known.push(format!("{asked} (which this node has asked to join before)"));
+            known.push(format!("{asked} (which this node previously asked to join)"));
         }
         if known.len() > 1 {
             let text = format!(
-                "the seeds of {} belong to different clusters: {}; name only the nodes of one{}",
+                "the seeds of {} belong to different clusters: {}; use seeds from one cluster \
+                 only{}",
                 self.settings.name,
                 known.join(" and "),
-                if asked.is_some() { ", and begin with an empty data directory" } else { "" }
+                if asked.is_some() { ", and start with an empty data directory" } else { "" }
             );
             return Err(Refusal::new(CODE_OTHER_CLUSTER, text));
         }
@@ -185,7 +186,7 @@ impl Cluster {
         };
         let patient = now < met.plus_ms(OTHER_SEEDS_MS);
         if self.unborn.asked.is_none() && patient && !seeds.iter().all(linked) {
-            return format!("has found cluster {cluster}; waits a moment for its other seeds");
+            return format!("found cluster {cluster}; briefly waiting for the other seeds");
         }
         if now < self.unborn.next_ask {
             return String::new();
@@ -203,7 +204,7 @@ impl Cluster {
             for node in reachable {
                 self.tell(node, Message::BirthSeeds(told.clone()), out);
             }
-            return format!("has found cluster {cluster}");
+            return format!("found cluster {cluster}");
         };
         if self.unborn.asked.is_none() {
             self.unborn.asked = Some(cluster);
@@ -211,15 +212,15 @@ impl Cluster {
         }
         self.unborn.next_ask = now.plus_ms(ASK_INTERVAL_MS);
         self.tell(member, Message::JoinRequest, out);
-        if self.unborn.text.is_empty() || self.unborn.text.starts_with("has found") {
-            return format!("has asked to join cluster {cluster}");
+        if self.unborn.text.is_empty() || self.unborn.text.starts_with("found cluster") {
+            return format!("asked to join cluster {cluster}");
         }
         String::new()
     }
 
     pub(super) fn on_join_pending(&mut self, text: &str) {
         if self.chain.newest().is_none() {
-            self.unborn.text = format!("joins a cluster: {text}");
+            self.unborn.text = format!("joining a cluster: {text}");
             self.changed = true;
         }
     }
@@ -252,7 +253,7 @@ impl Cluster {
                 if has_settled {
                     return self.give_birth(members, true, &nodes, out);
                 }
-                format!("is about to be born with {}", names(&members, &nodes))
+                format!("about to bootstrap a cluster with {}", names(&members, &nodes))
             }
             Verdict::Apart(members, text) => {
                 if self.closed_for(&members, false) < APART_MS {
@@ -289,7 +290,7 @@ impl Cluster {
         nodes: &BTreeMap<NodeId, Candidate>,
         out: &mut Output,
     ) -> String {
-        let text = format!("is being born with {}", names(&members, nodes));
+        let text = format!("bootstrapping a cluster with {}", names(&members, nodes));
         if members.first() == Some(&self.me) && self.attempts.is_idle(self.now.mono) {
             self.propose_birth(members, fresh, out);
         }

@@ -99,11 +99,11 @@ impl Recall {
     /// A status message for the operator, if there is anything to report.
     pub fn text(self) -> Option<&'static str> {
         match self {
-            Self::Asking => Some("has just started, and asks the others what they know of it"),
+            Self::Asking => Some("starting: checking its state against the other members"),
             Self::Whole => None,
             Self::Lost { .. } => Some(
-                "its disk had forgotten a part of its data, which comes back from the others; \
-                 until then it answers for nothing",
+                "rebuilding lost data from the other members; serves none of its data until that \
+                 finishes",
             ),
         }
     }
@@ -128,8 +128,8 @@ impl View {
         let owned = layout.owned_by(self.me);
         if owned == 0 {
             return String::from(
-                "member without partitions: coordinates every key; owns data after the next \
-                 planned change",
+                "member without partitions: coordinates requests for any key, and will own data \
+                 after the next planned layout change",
             );
         }
         format!("member: owns {owned} of {} partitions", layout.partitions)

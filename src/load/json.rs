@@ -31,7 +31,7 @@ impl Wire for Json {
         } else if line.starts_with(b"{") {
             Outcome::Failed(String::from_utf8_lossy(line).into_owned())
         } else {
-            return Err(format!("no reply in JSON: {}", line.escape_ascii()));
+            return Err(format!("invalid JSON reply: {}", line.escape_ascii()));
         };
         Ok(Some((length + 1, outcome)))
     }

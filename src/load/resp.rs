@@ -30,11 +30,11 @@ impl Wire for Resp {
             b'$' => {
                 let length: usize = words()
                     .parse()
-                    .map_err(|error| format!("no length of a reply: {} ({error})", words()))?;
+                    .map_err(|error| format!("invalid length in a reply: {} ({error})", words()))?;
                 let whole = end + 2 + length + 2;
                 Ok((bytes.len() >= whole).then_some((whole, Outcome::Done)))
             }
-            _ => Err(format!("no reply in RESP: {}", bytes[..end].escape_ascii())),
+            _ => Err(format!("invalid RESP reply: {}", bytes[..end].escape_ascii())),
         }
     }
 }

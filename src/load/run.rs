@@ -39,7 +39,7 @@ pub async fn run<W: Wire>(
     let mut streams = Vec::with_capacity(plan.clients);
     for addr in plan.addrs.iter().cycle().take(plan.clients) {
         let connected = timeout(PATIENCE, TcpStream::connect(addr)).await;
-        let connected = connected.map_err(|_elapsed| format!("{addr}: no connection in time"))?;
+        let connected = connected.map_err(|_elapsed| format!("{addr}: connection timed out"))?;
         let stream = connected.map_err(|error| format!("{addr}: {error}"))?;
         stream.set_nodelay(true).map_err(|error| format!("{addr}: {error}"))?;
         streams.push(stream);
@@ -100,7 +100,7 @@ impl<W: Wire> Loop<W> {
             let failure = match group {
                 Ok(Ok(())) => continue,
                 Ok(Err(failure)) => failure,
-                Err(_late) => String::from("replies did not come in time"),
+                Err(_late) => String::from("timed out waiting for replies"),
             };
             let answered = self.tally.latency.len() - before;
             self.tally.fail(sent as u64 - answered, failure);

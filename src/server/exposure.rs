@@ -25,8 +25,8 @@ impl Exposure {
         let missing = match (self.has_secret, self.has_tokens) {
             (true, true) => None,
             (false, true) => Some("no cluster secret"),
-            (true, false) => Some("no tokens of clients"),
-            (false, false) => Some("neither a cluster secret nor tokens of clients"),
+            (true, false) => Some("no client tokens"),
+            (false, false) => Some("neither a cluster secret nor client tokens"),
         };
         match missing {
             Some(missing) if self.is_exposed && !config.insecure_i_know => {
@@ -41,20 +41,20 @@ impl Exposure {
         let mut warnings = Vec::new();
         if self.is_exposed && !self.has_secret {
             warnings.push(
-                "INSECURE, as asked for: every machine that reaches the port for nodes can join \
-                 the cluster and read and write everything (no cluster secret)",
+                "INSECURE (--insecure-i-know): any machine that can reach the cluster port can \
+                 join the cluster and read and write all data (no cluster secret)",
             );
         }
         if self.is_exposed && !self.has_tokens {
             warnings.push(
-                "INSECURE, as asked for: every machine that reaches the port for clients can read \
-                 and write everything (no tokens)",
+                "INSECURE (--insecure-i-know): any machine that can reach the client port can \
+                 read and write all data (no tokens)",
             );
         }
         if self.is_exposed {
             warnings.push(
-                "traffic is not encrypted: whoever can listen on the network reads keys, values \
-                 and tokens; this version has no TLS, so use a tunnel or a network of its own",
+                "traffic is not encrypted: anyone who can observe the network can read keys, \
+                 values and tokens; this version has no TLS, so use a tunnel or a private network",
             );
         }
         warnings
@@ -67,9 +67,9 @@ pub(super) fn advertised_host(config: &Config) -> Result<String, StartError> {
     let Some(host) = &config.advertise_host else {
         if config.host.to_canonical().is_unspecified() {
             return bad(format!(
-                "{} stands for every address of this machine, and other nodes and cluster clients \
-                 must be told one: add --advertise-host with the address or name by which they \
-                 reach this node, or give that address as --host",
+                "{} is a wildcard address, but other nodes and cluster clients need a specific \
+                 one: set --advertise-host to the address or name at which they reach this node, \
+                 or use that address as --host",
                 config.host
             ));
         }
@@ -78,13 +78,13 @@ pub(super) fn advertised_host(config: &Config) -> Result<String, StartError> {
     let bare = host.strip_prefix('[').and_then(|host| host.strip_suffix(']')).unwrap_or(host);
     match bare.parse::<IpAddr>() {
         Ok(addr) if addr.to_canonical().is_unspecified() => {
-            bad(format!("advertise-host {host} is no address that anybody can reach"))
+            bad(format!("advertise-host {host} is not a reachable address"))
         }
         Ok(addr) => Ok(addr.to_string()),
         Err(_) if is_host_name(bare) => Ok(bare.to_owned()),
         Err(_) => bad(format!(
-            "advertise-host {host:?} is neither an address nor a name; give it without a port, \
-             such as 10.0.0.1 or node-1.example"
+            "advertise-host {host:?} is neither an address nor a host name; give it without a \
+             port, such as 10.0.0.1 or node-1.example"
         )),
     }
 }
@@ -141,7 +141,7 @@ mod tests {
 
     #[test]
     fn beyond_loopback_a_node_needs_a_secret_and_tokens_or_an_operator_who_insists() {
-        const BOTH: &str = "neither a cluster secret nor tokens";
+        const BOTH: &str = "neither a cluster secret nor client tokens";
         let cases: [Case; 16] = [
             ("127.0.0.1", false, false, false, Ok(0)),
             ("127.0.0.1", false, true, true, Ok(0)),
@@ -150,11 +150,11 @@ mod tests {
             ("::ffff:127.0.0.1", false, false, false, Ok(0)),
             ("127.0.0.1", true, false, false, Ok(0)),
             ("10.0.0.1", false, false, false, Err(BOTH)),
-            ("10.0.0.1", false, true, false, Err("no tokens")),
+            ("10.0.0.1", false, true, false, Err("no client tokens")),
             ("10.0.0.1", false, false, true, Err("no cluster secret")),
             ("10.0.0.1", false, true, true, Ok(1)),
             ("0.0.0.0", false, false, false, Err(BOTH)),
-            ("::", false, true, false, Err("no tokens")),
+            ("::", false, true, false, Err("no client tokens")),
             ("10.0.0.1", true, false, false, Ok(3)),
             ("10.0.0.1", true, true, false, Ok(2)),
             ("10.0.0.1", true, false, true, Ok(2)),

@@ -86,10 +86,10 @@ pub struct Failure {
 pub enum StartError {
     /// Others than this machine could reach it, and it could not tell whom to trust.
     #[error(
-        "{host} can be reached from other machines, and it has {missing}. Give both \
-         --cluster-secret-file (`peerage secret FILE` makes one) and --tokens-file (`peerage \
-         token create`), or use a loopback address such as 127.0.0.1, or, in a lab that nobody \
-         else can reach, add --insecure-i-know"
+        "{host} can be reached from other machines, but this node has {missing}. Set both \
+         --cluster-secret-file (see `peerage secret`) and --tokens-file (see `peerage token \
+         create`), or use a loopback address such as 127.0.0.1, or, on an isolated test network, \
+         add --insecure-i-know"
     )]
     Exposed {
         /// The address asked for.
@@ -131,7 +131,7 @@ pub enum StartError {
         text: String,
     },
     /// The operating system gives no thread, or no randomness.
-    #[error("the operating system gives no {what}: {source}")]
+    #[error("operating system error ({what}): {source}")]
     System {
         /// What was asked for.
         what: &'static str,
@@ -329,7 +329,7 @@ impl Node {
         self.told = Some(told);
         // The thread says something unless it could not even make its runtime.
         starting.recv().unwrap_or_else(|mpsc::RecvError| {
-            let source = io::Error::other("the control thread ended");
+            let source = io::Error::other("the control thread exited");
             Err(StartError::System { what: "runtime", source })
         })
     }
@@ -340,7 +340,7 @@ impl Node {
         body: impl FnOnce(&Arc<Shared>) + Send + 'static,
     ) -> Result<(), StartError> {
         let shared = Arc::clone(&self.shared);
-        let name = format!("the thread {what}");
+        let name = format!("the {what} thread");
         let thread = std::thread::Builder::new()
             .name(what.to_owned())
             .spawn(move || panic::guard(&shared, &name, body))
@@ -362,7 +362,7 @@ impl Drop for Node {
 
 impl Failure {
     fn no_runtime(error: &io::Error) -> Self {
-        Self { text: format!("the operating system gives no runtime: {error}"), exit_code: 1 }
+        Self { text: format!("cannot create the async runtime: {error}"), exit_code: 1 }
     }
 }
 
@@ -383,16 +383,14 @@ fn check(config: &Config) -> Result<(), StartError> {
         return bad(format!("shards must be 1 to {}", limits::SHARDS_MAX));
     }
     if config.node_id.as_ref().is_some_and(|name| !is_name(name)) {
-        return bad(format!(
-            "node-id must have 1 to {NAME_BYTES_MAX} bytes, all of them printable"
-        ));
+        return bad(format!("node-id must be 1 to {NAME_BYTES_MAX} bytes of printable text"));
     }
     if config.replicas == 0 || config.replicas > limits::REPLICAS_MAX {
         return bad(format!("replicas must be 1 to {}", limits::REPLICAS_MAX));
     }
     if !config.partitions.is_power_of_two() || config.partitions > limits::PARTITIONS_MAX {
         let max = limits::PARTITIONS_MAX;
-        return bad(format!("partitions must be a power of two, {max} at most"));
+        return bad(format!("partitions must be a power of two, at most {max}"));
     }
     if config.value_bytes_max == 0 || config.value_bytes_max > limits::VALUE_BYTES_CEILING {
         let max = limits::VALUE_BYTES_CEILING;
@@ -405,14 +403,14 @@ fn check(config: &Config) -> Result<(), StartError> {
     }
     check_clients(config)?;
     if config.memory_bytes.is_some_and(|bytes| bytes < limits::MEMORY_BYTES_MIN) {
-        return bad(format!("memory-bytes must be {} or more", limits::MEMORY_BYTES_MIN));
+        return bad(format!("memory-bytes must be at least {}", limits::MEMORY_BYTES_MIN));
     }
     if config.sync_bytes_per_s < limits::SYNC_BYTES_PER_S_MIN {
-        return bad(format!("sync-bytes-per-s must be {} or more", limits::SYNC_BYTES_PER_S_MIN));
+        return bad(format!("sync-bytes-per-s must be at least {}", limits::SYNC_BYTES_PER_S_MIN));
     }
     if config.cluster_port.is_none() && config.port.checked_add(CLUSTER_PORT_OFFSET).is_none() {
         let max = u16::MAX - CLUSTER_PORT_OFFSET;
-        return bad(format!("give --cluster-port where the port is above {max}"));
+        return bad(format!("--cluster-port is required when the port is above {max}"));
     }
     Ok(())
 }
@@ -427,7 +425,7 @@ fn check_clients(config: &Config) -> Result<(), StartError> {
     } else if per_address.is_some_and(|number| !connections.contains(&number)) {
         format!("connections-per-address-max must be 1 to {}", limits::CONNECTIONS_CEILING)
     } else if config.client_bytes_max < limits::CLIENT_BYTES_MIN {
-        format!("client-bytes-max must be {} at least", limits::CLIENT_BYTES_MIN)
+        format!("client-bytes-max must be at least {}", limits::CLIENT_BYTES_MIN)
     } else {
         let patience = [
             ("first-request-ms", config.first_request_ms),
@@ -536,11 +534,11 @@ fn control_plane(
     clock: Clock,
 ) -> Result<Cluster, StartError> {
     for region in &recovered.damage.regions {
-        tracing::warn!(node = name, "damage in the log: {region}");
+        tracing::warn!(node = name, "corruption in the log: {region}");
     }
     if !recovered.damage.slots.is_empty() {
         let text = format!(
-            "what this node promised its cluster is damaged in {}; restore the folder from a copy, \
+            "this node's cluster metadata in {} is corrupt; restore the directory from a backup, \
              or empty the data directory and start with --replace",
             directory.log.display()
         );
@@ -577,7 +575,7 @@ fn share(
         me: directory.identity.node,
         name: name.clone(),
         actor: None,
-        phase: Phase::Unborn(String::from("it is starting")),
+        phase: Phase::Unborn(String::from("the node is starting")),
         recall: Recall::Asking,
         layout: None,
         members: BTreeMap::new(),

@@ -45,8 +45,8 @@ async fn watch(task: impl Future<Output = ()>, on_bug: impl FnMut()) {
 
 fn failure(what: &str) -> Failure {
     let text = format!(
-        "a bug stopped {what}; what was acknowledged is safe: start the node again, and report \
-         the lines above"
+        "a bug crashed {what}; acknowledged writes are safe; restart the node and report the \
+         lines above"
     );
     Failure { text, exit_code: 1 }
 }

@@ -109,9 +109,9 @@ impl Shard {
     /// The fault that explains why there is no layout.
     pub(super) fn no_cluster(&self) -> Fault {
         let detail = match self.view.as_ref().map(|view| &view.phase) {
-            None => String::from("it is starting"),
+            None => String::from("the node is starting"),
             Some(Phase::Unborn(detail) | Phase::Refused(detail)) => detail.clone(),
-            Some(Phase::Member) => String::from("it is about to adopt the layout"),
+            Some(Phase::Member) => String::from("the node is about to adopt the layout"),
         };
         Fault::NoCluster { detail }
     }
@@ -209,7 +209,11 @@ pub(super) fn unavailable(needed: usize, answered: usize, troubles: &[String]) -
     if !detail.is_empty() {
         detail.push_str("; ");
     }
-    detail.push_str("nothing was applied; retry, or ask for a lower level");
+    detail.push_str(if needed > 1 {
+        "nothing was applied; retry, or use a lower consistency level"
+    } else {
+        "nothing was applied; retry when a replica is available"
+    });
     Fault::Unavailable { needed: byte(needed), answered: byte(answered), detail }
 }
 
@@ -221,14 +225,14 @@ pub(super) fn overloaded(what: &str) -> Fault {
 /// Describes a refusal as a phrase to follow a node name.
 pub(super) fn words(why: Nack) -> &'static str {
     match why {
-        Nack::Overloaded => "has too much in flight",
+        Nack::Overloaded => "is overloaded",
         Nack::DiskFull => "has a full disk",
-        Nack::Rebuilding => "is being rebuilt after damage",
-        Nack::NotOwner => "does not own the key by its layout",
-        Nack::Expired => "got the question too late",
-        Nack::Stopping => "is stopping",
-        Nack::HintsFull => "keeps as many hints as it may",
-        Nack::Done => "knows of an earlier try",
+        Nack::Rebuilding => "is being rebuilt after data loss",
+        Nack::NotOwner => "is not a replica of the key in its layout",
+        Nack::Expired => "received the request after its deadline",
+        Nack::Stopping => "is shutting down",
+        Nack::HintsFull => "has reached its hint limit",
+        Nack::Done => "has seen an earlier attempt",
     }
 }
 

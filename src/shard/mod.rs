@@ -582,7 +582,9 @@ impl Shard {
     /// Converts a peer refusal to a client fault.
     fn fault_of(&self, why: Nack) -> Fault {
         match why {
-            Nack::Overloaded => coordinator::overloaded("too many inputs wait for the disk"),
+            Nack::Overloaded => {
+                coordinator::overloaded("too many requests are waiting for the disk")
+            }
             Nack::DiskFull | Nack::HintsFull => Fault::DiskFull,
             Nack::Expired => Fault::TimedOut,
             Nack::Stopping => Fault::ShuttingDown,
@@ -595,7 +597,11 @@ impl Shard {
     /// The fault for a request that this node cannot serve now. Nothing was changed.
     fn unavailable_here(&self, why: &str) -> Fault {
         let name = self.me().map_or_else(String::new, |me| self.name(me));
-        Fault::Unavailable { needed: 1, answered: 0, detail: format!("{name} {why}") }
+        Fault::Unavailable {
+            needed: 1,
+            answered: 0,
+            detail: format!("{name} {why}; nothing was applied; retry shortly"),
+        }
     }
 }
 
@@ -605,7 +611,7 @@ impl Late {
         match self {
             Self::TimedOut => Fault::TimedOut,
             Self::Unknown(request_id) => {
-                let detail = String::from("its leader has not yet made it durable");
+                let detail = String::from("the coordinator has not yet made it durable");
                 Fault::OutcomeUnknown { request_id, detail }
             }
         }

@@ -169,7 +169,8 @@ impl TryFrom<StampParts> for Stamp {
     type Error = &'static str;
 
     fn try_from((id, at_ms, dot, print, flags): StampParts) -> Result<Self, Self::Error> {
-        let (existed, owed) = Self::of_flags(flags).ok_or("a stamp has unknown flags")?;
+        let (existed, owed) =
+            Self::of_flags(flags).ok_or("an idempotency record has unknown flags")?;
         Ok(Self { id, at_ms, dot, print, existed, owed })
     }
 }

@@ -286,11 +286,11 @@ impl fmt::Display for Trial {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "seed {}: ", self.seed)?;
         match &self.verdict {
-            Ok(()) => f.write_str("the application is right")?,
-            Err(text) => write!(f, "the application is wrong: {text}")?,
+            Ok(()) => f.write_str("the application's check passed")?,
+            Err(text) => write!(f, "the application's check failed: {text}")?,
         }
         let violations = self.outcome.violations.iter();
-        violations.take(5).try_for_each(|violation| write!(f, "\n  Peerage broke {violation}"))
+        violations.take(5).try_for_each(|violation| write!(f, "\n  Peerage violated {violation}"))
     }
 }
 

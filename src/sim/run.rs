@@ -239,11 +239,16 @@ impl World {
         // Requests whose clients have given up may still execute until their deadline.
         self.run_until(self.now_us + STRAGGLERS_US);
         if !self.wait_long(FINISHING_US, |world| world.logged_batches() == 0) {
-            let text = format!("{} logs are left: {}", self.logged_batches(), self.states());
+            let text = format!(
+                "batch logs were not cleared ({} left): {}",
+                self.logged_batches(),
+                self.states()
+            );
             self.complain("B1 a logged batch is finished", text);
         }
         if !self.wait_long(HANDOFF_US, |world| world.hints() == 0) {
-            let text = format!("{} hints are left: {}", self.hints(), self.states());
+            let text =
+                format!("hints were not delivered ({} left): {}", self.hints(), self.states());
             self.complain("H1 hints arrive", text);
         }
         self.await_equality();
@@ -264,7 +269,7 @@ impl World {
                 self.run_until(self.now_us + LOOK_US);
             }
             if let Some(key) = self.undecided().first().cloned() {
-                let text = format!("no replica-wide answer in round {round} within 20 s");
+                let text = format!("no reply from all replicas within 20 s in round {round}");
                 self.history.violate("V1 a mended cluster answers", &key, text);
                 return;
             }
@@ -285,7 +290,7 @@ impl World {
             expected.sort();
             if found != expected {
                 let (found, expected) = (Answered::Values(found), Answered::Values(expected));
-                let text = format!("at the end {expected}, and there is {found}");
+                let text = format!("expected {expected} at the end, found {found}");
                 self.history.violate(SCENARIO, &key, text);
             }
         }

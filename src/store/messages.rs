@@ -270,13 +270,15 @@ pub struct DamagedRegion {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum LogError {
     /// The data directory belongs to another node. Start with this node's own directory.
-    #[error("{file} was written by another node; this is not its data directory")]
+    #[error("{file} was written by another node; this is the wrong data directory")]
     OtherNode {
         /// The file that names another node.
         file: FileName,
     },
     /// A newer version wrote the file. Start that version.
-    #[error("{file} has format {found}, this version reads format {known}: start a newer version")]
+    #[error(
+        "{file} has format {found}, but this version reads format {known}; run a newer version"
+    )]
     NewerFormat {
         /// The file with the newer format.
         file: FileName,
@@ -288,8 +290,8 @@ pub enum LogError {
     /// An older version wrote the file in a format that is no longer read. Export with that
     /// version.
     #[error(
-        "{file} has format {found}, this version reads format {known}: export the data with the \
-         version that wrote them, and import them into an empty directory"
+        "{file} has format {found}, but this version reads format {known}; export the data with \
+         the version that wrote it, and import it into an empty directory"
     )]
     OlderFormat {
         /// The file with the older format.
@@ -311,7 +313,7 @@ pub enum LogError {
         error: DiskError,
     },
     /// There is no disk space for the first segment.
-    #[error("no room for a log segment of {bytes} bytes; free some space and start again")]
+    #[error("no space for a log segment of {bytes} bytes; free some disk space and restart")]
     NoRoom {
         /// The requested segment size in bytes.
         bytes: u64,

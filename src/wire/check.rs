@@ -37,8 +37,8 @@ pub(super) fn bucket(name: &str) -> Result<BucketId, Fault> {
         return Ok(BucketId::named(name));
     }
     let text = format!(
-        "a bucket has a name of 1 to {BUCKET_NAME_BYTES_MAX} letters, digits, dots, underscores \
-         and hyphens"
+        "a bucket name must be 1 to {BUCKET_NAME_BYTES_MAX} letters, digits, dots, underscores or \
+         hyphens"
     );
     Err(Fault::BadRequest { text })
 }
@@ -54,7 +54,7 @@ pub(super) fn place(cursor: u64) -> Result<Token, Fault> {
 }
 
 pub(super) fn bad_cursor() -> Fault {
-    let text = "a cursor is the number that the page before it returned, or 0".to_string();
+    let text = "use 0 or the cursor returned by the previous page".to_string();
     Fault::BadCursor { text }
 }
 
@@ -135,7 +135,9 @@ const SHOWN_BYTES_MAX: usize = 128;
 /// The level of this name.
 pub(super) fn level(name: &str) -> Result<Level, Fault> {
     Level::from_name(name).ok_or_else(|| Fault::BadRequest {
-        text: format!("{name:?} is no level; the levels are one, sloppy, quorum, strict, all"),
+        text: format!(
+            "unknown consistency level {name:?}; the levels are one, sloppy, quorum, strict, all"
+        ),
     })
 }
 
@@ -146,7 +148,7 @@ pub(super) fn context(text: &[u8]) -> Result<Bytes, Fault> {
         return Err(Fault::BadContext { text });
     }
     from_base64(text).ok_or_else(|| Fault::BadContext {
-        text: "the context token is not base64url, as reads return it".to_string(),
+        text: "the context token is not valid base64url".to_string(),
     })
 }
 
@@ -158,7 +160,7 @@ pub(super) fn session(text: &[u8]) -> Result<SessionToken, Fault> {
     }
     let session = from_base64(text).and_then(|token| SessionToken::decode(&token));
     let session =
-        session.ok_or_else(|| bad("the session token is damaged or was not made by Peerage"))?;
+        session.ok_or_else(|| bad("the session token is corrupt or was not issued by Peerage"))?;
     in_bounds(&session)?;
     Ok(session)
 }
@@ -169,7 +171,7 @@ pub(super) fn in_bounds(session: &SessionToken) -> Result<(), Fault> {
 }
 
 fn seen_too_much() -> Fault {
-    let text = format!("the session has seen more than {SESSION_ENTRIES_MAX} actors of partitions");
+    let text = format!("the session token has more than {SESSION_ENTRIES_MAX} entries");
     Fault::BadSession { text }
 }
 

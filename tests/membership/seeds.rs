@@ -26,7 +26,7 @@ fn a_name_that_resolves_to_the_node_itself_waits_for_the_expected_nodes() {
     nodes[0].start();
     wait_for_detail(&nodes[0], "resolves only to this one");
     nodes[1].start();
-    wait_for_detail(&nodes[1], "waits for 3 nodes");
+    wait_for_detail(&nodes[1], "needs 3 nodes");
     let_pass(Duration::from_secs(3));
     wait_for_detail(&nodes[1], "has 2");
     nodes[2].start();

@@ -14,17 +14,18 @@ use crate::limits;
 /// Arguments of `bucket`.
 #[derive(Args, Debug)]
 #[command(after_long_help = "\
-A bucket is a named set of keys: one name in two buckets is two keys. `default` is always there, and
-is what commands use that name none. Where tokens are needed, create and set need an admin's.
+A bucket is a namespace: the same key name in two buckets is two separate keys. The `default` bucket
+always exists and is used when --bucket is not given. With authentication enabled, create and set
+require an admin token.
 
 Examples:
   peerage bucket create carts --view siblings --level quorum
   peerage set anna 'milk' --bucket carts
-  peerage bucket set carts --level strict      how it is read and written from now on
-  peerage bucket set carts --value-bytes-max 0   as long as the nodes take again
+  peerage bucket set carts --level strict        change its consistency level
+  peerage bucket set carts --value-bytes-max 0   use the nodes' value size limit again
   peerage bucket list
 
-Both may be repeated: what is as it should be is left as it is.")]
+Both create and set are idempotent.")]
 pub(crate) struct BucketCommand {
     #[command(subcommand)]
     what: What,

@@ -15,16 +15,16 @@ use crate::limits;
 /// Arguments of `policy`.
 #[derive(Args, Debug)]
 #[command(after_long_help = "\
-Two clients that write a key without having seen one another leave two values. A plain read shows
-the newer one. Where the key begins with a prefix that has a rule, it shows what the rule makes of
-both, and the next write of the reader replaces both. All values stay until then, so a rule can be
-changed or taken away at any time. Where a value is not of the kind that the rule is for, the newer
-one is shown as ever. Where tokens are needed, set needs an admin's.
+Concurrent writes to a key leave several values (siblings), and a plain read returns the newest. If
+the key has a prefix with a merge rule, the read returns the merged value instead, and the reader's
+next write replaces all the siblings. The siblings are kept until then, so a rule can be changed or
+removed at any time. If a value does not have the type that the rule expects, the read returns the
+newest value. With authentication enabled, set requires an admin token.
 
 Examples:
   peerage policy set cart/ union             [\"milk\"] and [\"tea\"] are read as [\"milk\",\"tea\"]
   peerage policy set profile/ json-merge --bucket users
-  peerage policy set cart/ none              the newer value again
+  peerage policy set cart/ none              return the newest value again
   peerage policy list")]
 pub(crate) struct PolicyCommand {
     #[command(subcommand)]

@@ -22,11 +22,11 @@ const FILE_BYTES_MAX: u64 = 4 * 1024;
 /// Arguments of `secret`.
 #[derive(Args, Debug)]
 #[command(after_long_help = "\
-The nodes of a cluster prove to each other that they hold one secret; whoever does not is not let
-in. Copy the file to every node over a channel that you trust, and keep it from other users.
+Nodes authenticate to each other with a shared cluster secret; a node without it cannot connect.
+Copy the file to every node over a secure channel, and do not let other users read it.
 
 Examples:
-  peerage secret cluster.secret              a new file that only its owner can read
+  peerage secret cluster.secret                     create a file that only its owner can read
   peerage serve --cluster-secret-file cluster.secret
   export PEERAGE_CLUSTER_SECRET=$(peerage secret)   for a shell that starts all nodes")]
 pub(crate) struct SecretCommand {
@@ -42,7 +42,7 @@ impl SecretCommand {
             return print(&line);
         };
         create_private(path, &line)?;
-        eprintln!("a new cluster secret is in {}; give each node a copy", path.display());
+        eprintln!("wrote a new cluster secret to {}; copy it to every node", path.display());
         Ok(())
     }
 }
@@ -58,7 +58,7 @@ fn choose(given: Option<String>, file: Option<&Path>) -> Result<Option<Secret>, 
         (None, None) => return Ok(None),
         (Some(_), Some(file)) => {
             return Err(Failure::Usage(format!(
-                "both {VARIABLE} and the file {} give a cluster secret; give one of them",
+                "both {VARIABLE} and the file {} set a cluster secret; use only one",
                 file.display()
             )));
         }
@@ -67,8 +67,8 @@ fn choose(given: Option<String>, file: Option<&Path>) -> Result<Option<Secret>, 
     };
     Secret::parse(&text).map(Some).ok_or_else(|| {
         Failure::Usage(format!(
-            "{place} holds no cluster secret, which has {} hexadecimal digits; `peerage secret` \
-             makes one",
+            "{place} does not contain a cluster secret ({} hexadecimal digits); create one with \
+             `peerage secret`",
             2 * SECRET_BYTES
         ))
     })
@@ -85,9 +85,9 @@ pub(in crate::cli) fn print(line: &str) -> Result<(), Failure> {
 /// Cryptographically secure random bytes from the operating system.
 pub(in crate::cli) fn random() -> Result<[u8; SECRET_BYTES], Failure> {
     let mut bytes = [0; SECRET_BYTES];
-    SysRng
-        .try_fill_bytes(&mut bytes)
-        .map_err(|error| Failure::Failed(format!("the system gives no randomness: {error}")))?;
+    SysRng.try_fill_bytes(&mut bytes).map_err(|error| {
+        Failure::Failed(format!("cannot get random bytes from the operating system: {error}"))
+    })?;
     Ok(bytes)
 }
 
@@ -96,7 +96,7 @@ fn create_private(path: &Path, text: &str) -> Result<(), Failure> {
     let mut options = OpenOptions::new();
     let made = options.write(true).create_new(true).mode(0o600).open(path);
     made.and_then(|mut file| file.write_all(text.as_bytes()).and_then(|()| file.sync_all()))
-        .map_err(|error| Failure::Failed(format!("cannot make {}: {error}", path.display())))
+        .map_err(|error| Failure::Failed(format!("cannot create {}: {error}", path.display())))
 }
 
 /// Reads a small file, and warns if it is world-readable.
@@ -106,11 +106,14 @@ pub(in crate::cli) fn read_private(path: &Path) -> Result<String, Failure> {
     let about = std::fs::metadata(path).map_err(cannot)?;
     if about.len() > FILE_BYTES_MAX {
         let bytes = about.len();
-        let text = format!("{} has {bytes} bytes and is no secret", path.display());
+        let text = format!("{} is too large to be a secret ({bytes} bytes)", path.display());
         return Err(Failure::Usage(text));
     }
     if about.permissions().mode() & 0o007 != 0 {
-        eprintln!("peerage: every user can read {}; `chmod o= FILE` stops it", path.display());
+        eprintln!(
+            "peerage: {} is readable by all users; fix this with `chmod o= FILE`",
+            path.display()
+        );
     }
     std::fs::read_to_string(path).map_err(cannot)
 }
@@ -131,7 +134,7 @@ mod tests {
         assert_eq!(choose(Some(text.clone()), None).unwrap().unwrap(), read);
         assert_eq!(choose(None, None).unwrap(), None);
         let both = choose(Some(text.clone()), Some(&path)).unwrap_err();
-        assert!(both.to_string().contains("give one of them"), "{both}");
+        assert!(both.to_string().contains("use only one"), "{both}");
         // An existing secret is never overwritten.
         assert!(command.run().is_err());
         assert_eq!(std::fs::read_to_string(&path).unwrap(), text);

@@ -10,6 +10,7 @@ use crate::cli::client::{Client, ClientFlags};
 use crate::cli::data::argument;
 use crate::cli::failure::Failure;
 use crate::cli::output::text;
+use crate::cli::output::text::counted;
 use crate::cli::output::{Cell, Format, Printer};
 use crate::client::{Answer, Call};
 
@@ -18,10 +19,10 @@ use crate::client::{Answer, Call};
 #[command(after_long_help = "\
 Examples:
   peerage status
-  peerage status --addr 127.0.0.1:6381 -o json   the reply of that node as it is
+  peerage status --addr 127.0.0.1:6381 -o json   that node's raw reply
 
-Shown is what the asked node believes; ask another one to compare. A member without partitions
-joined after the birth of the cluster: it answers for every key and stores none itself.")]
+Shows the cluster as one node sees it; query another node to compare. A member without partitions
+joined after bootstrap: it coordinates requests for any key but stores no data.")]
 pub(crate) struct Status {
     #[command(flatten)]
     client: ClientFlags,
@@ -31,11 +32,11 @@ pub(crate) struct Status {
 #[derive(Args, Debug)]
 #[command(after_long_help = "\
 Examples:
-  peerage ring                 each arc of the ring with its owners, the most preferred first
-  peerage ring -o json         the same with the number of partitions of each node
+  peerage ring                 each range of the ring with its replicas, in preference order
+  peerage ring -o json         the same, with the number of partitions on each node
 
-An arc is a run of neighbouring partitions with the same owners. Slots are those of Redis
-Cluster.")]
+A range (arc) is a run of adjacent partitions with the same replica set. Slots are Redis Cluster
+hash slots.")]
 pub(crate) struct Ring {
     #[command(flatten)]
     client: ClientFlags,
@@ -48,9 +49,9 @@ Examples:
   peerage explain user:1
   peerage explain user:1 -o json
 
-Shows the slot, token and partition of a key, its owners in order of preference, and what each of
-them holds: the events (actor:number) of its versions, the newest first. All replicas of a key
-that nobody writes to show the same after a moment; a read mends those that differ.")]
+Shows a key's slot, token and partition, its replicas in preference order, and the versions
+(actor:number) on each replica, newest first. Replicas converge shortly after the last write, and a
+read repairs any that differ.")]
 pub(crate) struct Explain {
     /// Key to inspect; it need not exist
     key: OsString,
@@ -68,8 +69,8 @@ Examples:
   peerage conflicts
   peerage conflicts -o jsonl | jq .key
 
-Lists the keys that hold several values because their writers did not know of one another. The
-first value of a key is the one that a plain read shows. To resolve one, read it with
+Lists the keys that have several values (siblings) because of concurrent writes. A plain read
+returns the first value listed. To resolve a conflict, read the key with
 `peerage get KEY --siblings` and write it with `peerage set KEY VALUE --context TOKEN`.")]
 pub(crate) struct Conflicts {
     /// Maximum number of keys to show
@@ -105,11 +106,11 @@ pub(crate) fn show_status(
     if format == Format::Table {
         let head = match words("phase").as_str() {
             "member" => format!(
-                "{} is a member of cluster {}\nlayout {}: {} partitions, {} copies of each key",
+                "{} is a member of cluster {}\nlayout {}: {}, replication factor {}",
                 words("node"),
                 words("cluster"),
                 number("epoch"),
-                number("partitions"),
+                counted(number("partitions"), "partition"),
                 number("replicas")
             ),
             phase => format!("{} is {phase}: {}", words("node"), words("detail")),
@@ -160,11 +161,14 @@ fn divergence(answer: &Answer) -> Option<String> {
     let (partitions, events) = (figure("partitions_behind"), figure("events_missing"));
     let healed = figure("events_healed_per_second");
     let left = match events.checked_div(healed) {
-        Some(seconds) => format!("{healed} a second are sent, {seconds} s are left"),
-        None => String::from("none is sent now"),
+        Some(seconds) => format!("sending {healed} per second, about {seconds} s left"),
+        None => String::from("none are being sent now"),
     };
-    let text =
-        format!("others lack {events} writes of this node, in {partitions} partitions: {left}");
+    let text = format!(
+        "other replicas are missing {} from this node in {}: {left}",
+        counted(events, "write"),
+        counted(partitions, "partition")
+    );
     (events > 0).then_some(text)
 }
 
@@ -189,8 +193,8 @@ impl Ring {
         let arcs = printer.end().map_err(Failure::output)?;
         if arcs == 0 {
             return Err(Failure::Failed(String::from(
-                "there is no ring yet: the node belongs to no cluster; `peerage status` shows what \
-                 it waits for",
+                "there is no ring yet because the node has not joined a cluster; `peerage status` \
+                 shows why",
             )));
         }
         Ok(())
@@ -282,12 +286,13 @@ fn tell_fates(answer: &Answer, out: &mut impl Write) -> Result<(), Failure> {
     }
     for version in versions {
         let words = |name: &str| version.text(name).unwrap_or_default();
-        let led =
-            version.text("leader").map_or_else(String::new, |name| format!(", led by {name},"));
+        let led = version
+            .text("leader")
+            .map_or_else(String::new, |name| format!(", coordinated by {name},"));
         let fate = match words("fate").as_str() {
-            "shown" => "is what a plain read shows",
+            "shown" => "is returned by a plain read",
             "replaced" => "was replaced",
-            _ => "stands beside it",
+            _ => "is a sibling",
         };
         writeln!(out, "{}{led} {fate}: {}", words("dot"), words("why")).map_err(Failure::output)?;
     }
@@ -317,9 +322,9 @@ impl Conflicts {
         };
         let rows = printer.end().map_err(Failure::output)?;
         if let Some(next) = next {
-            eprintln!("peerage: there may be more from --cursor {next}");
+            eprintln!("peerage: there may be more; continue with --cursor {next}");
         } else if rows == 0 {
-            eprintln!("peerage: no key holds more than one value");
+            eprintln!("peerage: no key has more than one value");
         }
         Ok(())
     }
@@ -328,7 +333,7 @@ impl Conflicts {
 /// One row per sibling; the first is the one that a plain read returns.
 fn conflict_rows(answer: &Answer, conflict: &Answer) -> Result<Vec<[Cell; 5]>, Failure> {
     let bytes = |object: &Answer, name: &str| {
-        let raw = object.raw(name).ok_or_else(|| format!("a conflict has no {name}"));
+        let raw = object.raw(name).ok_or_else(|| format!("a conflict is missing `{name}`"));
         raw.and_then(|raw| answer.decoded(raw)).map_err(Failure::unreadable)
     };
     let key = bytes(conflict, "key")?;
@@ -399,13 +404,13 @@ mod tests {
         assert_eq!(
             lines,
             "n1 is a member of cluster c0ffee\n\
-             layout 1: 1024 partitions, 3 copies of each key\n\n\
+             layout 1: 1024 partitions, replication factor 3\n\n\
              NAME  STATE        PARTITIONS  CLIENT_ADDR  CLUSTER_ADDR  ID  ME\n\
              n1    reachable    1024        127.0.0.1:1  127.0.0.1:2   a1  yes\n\
              n2    unreachable  0           127.0.0.1:3  127.0.0.1:4   b2  no\n\
              n3    down         0           127.0.0.1:5  127.0.0.1:6   c3  no\n\n\
-             others lack 900 writes of this node, in 2 partitions: 90 a second are sent, 10 s are \
-             left\n\n\
+             other replicas are missing 900 writes from this node in 2 partitions: sending 90 per \
+             second, about 10 s left\n\n\
              note: mind this\n"
         );
     }
@@ -437,8 +442,8 @@ mod tests {
              n1       present    a:2      3      1970-01-01 00:00:00.009Z  sync  {\"a\":2}\n\
              n1       present    b:1      4      1970-01-01 00:00:00.008Z  sync  {\"a\":2}\n\
              n2       no answer\n\n\
-             a:2, led by n1, is what a plain read shows: it is\n\
-             b:1 stands beside it: it was\n"
+             a:2, coordinated by n1, is returned by a plain read: it is\n\
+             b:1 is a sibling: it was\n"
         );
     }
 

@@ -24,13 +24,13 @@ const FILE_BYTES_MAX: u64 = 1024 * 1024;
 /// Arguments of `token`.
 #[derive(Args, Debug)]
 #[command(after_long_help = "\
-Clients of a node that was started with --tokens-file must show a token first: AUTH TOKEN or HELLO 3
-AUTH NAME TOKEN over RESP, {\"cmd\":\"AUTH\",\"token\":TOKEN} over newline-JSON, PEERAGE_TOKEN or
---token-file with the commands of this program. Nodes read the file when they start; give each the
-same one. To take a token back, delete its line and restart the nodes.
+A node started with --tokens-file requires clients to authenticate: AUTH TOKEN or HELLO 3 AUTH NAME
+TOKEN over RESP, {\"cmd\":\"AUTH\",\"token\":TOKEN} over newline-JSON, and PEERAGE_TOKEN or
+--token-file for peerage commands. Nodes read the file at startup; give every node the same file. To
+revoke a token, delete its line and restart the nodes.
 
 Examples:
-  peerage token create app --tokens-file tokens                a token that may read and write
+  peerage token create app --tokens-file tokens                a token that can read and write
   peerage token create report --role read --tokens-file tokens
   peerage token list --tokens-file tokens
   peerage serve --tokens-file tokens")]
@@ -83,7 +83,7 @@ impl TokenCommand {
                 let token = create(name, role, tokens_file)?;
                 print(&format!("{token}\n"))?;
                 eprintln!(
-                    "this is the only time that the token is shown; {} holds its digest",
+                    "the token is shown only once; {} stores its hash",
                     tokens_file.display()
                 );
                 Ok(())
@@ -103,8 +103,8 @@ pub(in crate::cli) fn load(config: &Config) -> Result<Option<Tokens>, Failure> {
     let tokens = read(path)?;
     if tokens.is_empty() {
         let text = format!(
-            "{} holds no token, so nobody could be let in; `peerage token create NAME \
-             --tokens-file {0}` adds one",
+            "{} contains no tokens, so no client could authenticate; add one with `peerage token \
+             create NAME --tokens-file {0}`",
             path.display()
         );
         return Err(Failure::Usage(text));
@@ -123,12 +123,12 @@ pub(in crate::cli) fn to_show(file: Option<&Path>) -> Result<Option<String>, Fai
 
 fn create(name: &str, role: Role, path: &Path) -> Result<String, Failure> {
     if !is_name(name) {
-        let text = "a token has a name of 1 to 64 visible ASCII characters without blanks";
+        let text = "a token name must be 1 to 64 visible ASCII characters, without spaces";
         return Err(Failure::Usage(String::from(text)));
     }
     let known = if path.exists() { read(path)? } else { Tokens::default() };
     if known.grants().any(|grant| grant.name == name) {
-        let text = format!("{} has a token named {name} already", path.display());
+        let text = format!("{} already has a token named {name}", path.display());
         return Err(Failure::Usage(text));
     }
     let token = URL_SAFE_NO_PAD.encode(random()?);
@@ -144,12 +144,13 @@ fn read(path: &Path) -> Result<Tokens, Failure> {
     let cannot =
         |error: std::io::Error| Failure::Usage(format!("cannot read {}: {error}", path.display()));
     if std::fs::metadata(path).map_err(cannot)?.len() > FILE_BYTES_MAX {
-        let text = format!("{} has more than {FILE_BYTES_MAX} bytes", path.display());
+        let text = format!("{} is larger than {FILE_BYTES_MAX} bytes", path.display());
         return Err(Failure::Usage(text));
     }
     let text = std::fs::read_to_string(path).map_err(cannot)?;
-    Tokens::parse(&text)
-        .map_err(|bad| Failure::Usage(format!("{} is no tokens file: {bad}", path.display())))
+    Tokens::parse(&text).map_err(|bad| {
+        Failure::Usage(format!("{} is not a valid tokens file: {bad}", path.display()))
+    })
 }
 
 #[cfg(test)]
@@ -181,7 +182,7 @@ mod tests {
         let config = Config { tokens_file: Some(path.clone()), ..Config::default() };
         assert!(load(&config).unwrap_err().to_string().contains("cannot read"));
         std::fs::write(&path, "# none yet\n").unwrap();
-        assert!(load(&config).unwrap_err().to_string().contains("holds no token"));
+        assert!(load(&config).unwrap_err().to_string().contains("contains no tokens"));
         std::fs::write(&path, "\nnonsense\n").unwrap();
         let failure = load(&config).unwrap_err();
         assert_eq!(failure.code(), 2);

@@ -9,6 +9,7 @@ use serde_json::json;
 use crate::cli::client::ClientFlags;
 use crate::cli::failure::Failure;
 use crate::cli::output::progress::Progress;
+use crate::cli::output::text::counted;
 use crate::cli::output::{Cell, Format, Printer};
 use crate::client::{Answer, Call};
 
@@ -24,13 +25,13 @@ const COLUMNS: &[&str] = &["partition", "equal_ms", "replica", "state", "lacks"]
 #[command(after_long_help = "\
 Examples:
   peerage verify
-  peerage verify --keys           reads every key of every replica: finds rot, and takes long
+  peerage verify --keys           read every key on every replica: slow, but finds corruption
   peerage verify -o json | jq .equal
 
-Asks every replica of every partition what it knows. What is still on its way has two seconds to
-arrive; later writes do not count. Shown are the partitions that are not equal, when they last were,
-and what each replica lacks: events (writes), or keys with --keys.
-Exit code 0: all replicas are equal. 1: some are not, or cannot say.")]
+Compares the replicas of every partition. Writes in flight get two seconds to arrive, and later
+writes are ignored. Lists the partitions that differ, when they were last equal, and what each
+replica is missing: events (writes), or keys with --keys.
+Exit codes: 0 all replicas are equal, 1 some differ or did not answer.")]
 pub(crate) struct Verify {
     /// Compare the stored keys instead of the partition clocks
     #[arg(long)]
@@ -126,7 +127,8 @@ impl Findings {
             for (name, (partitions, lacks)) in self.nodes() {
                 writeln!(
                     out,
-                    "{name} is behind, or silent, in {partitions}: it lacks {lacks} {unit}"
+                    "{name} is behind or did not answer in {}; missing {unit}: {lacks}",
+                    counted(partitions, "partition")
                 )
                 .map_err(Failure::output)?;
             }
@@ -178,16 +180,16 @@ impl Findings {
 
     fn verdict(&self) -> Result<(), Failure> {
         if self.partitions == 0 {
-            let text = "there is no ring yet: the node belongs to no cluster; `peerage status` \
-                        shows what it waits for";
+            let text = "there is no ring yet because the node has not joined a cluster; `peerage \
+                        status` shows why";
             return Err(Failure::Failed(String::from(text)));
         }
         if self.different.is_empty() {
             return Ok(());
         }
         Err(Failure::Failed(format!(
-            "{} of {} partitions are not equal on all replicas; they heal by themselves once their \
-             nodes can reach one another: `peerage status` shows who cannot",
+            "replicas differ in {} of {} partitions; anti-entropy repairs them once the nodes can \
+             reach each other, and `peerage status` shows unreachable nodes",
             self.different.len(),
             self.partitions
         )))
@@ -216,8 +218,8 @@ mod tests {
         assert_eq!(
             String::from_utf8(out).unwrap(),
             "1 of 2 partitions are equal on all replicas\n\
-             n2 is behind, or silent, in 1: it lacks 5 events\n\
-             n3 is behind, or silent, in 1: it lacks 0 events\n\n\
+             n2 is behind or did not answer in 1 partition; missing events: 5\n\
+             n3 is behind or did not answer in 1 partition; missing events: 0\n\n\
              PARTITION  EQUAL                     REPLICA  STATE      LACKS\n\
              1          1970-01-01 00:00:00.007Z  n1       equal      0\n\
              1          1970-01-01 00:00:00.007Z  n2       behind     5\n\

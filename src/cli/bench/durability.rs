@@ -42,16 +42,16 @@ const COMPLAINTS_SHOWN: usize = 10;
 /// Arguments of `bench durability`.
 #[derive(Args, Debug)]
 #[command(after_long_help = "\
-In each round clients write for --seconds, then one node is killed by kill -9 (in every third round
-all of them), they write on for as long, the dead start again, and every key is read from all of its
-replicas. A write that was acknowledged must be there, a refused one must not, a batch must be there
-whole or not at all.
+In each round, clients write for --seconds, one node is killed with kill -9 (all nodes in every
+third round), and clients write for as long again. The killed nodes then restart, and every key is
+read from all of its replicas. Acknowledged writes must be present, refused writes must be absent,
+and batches must be all or nothing.
 
 Examples:
   peerage bench durability
   peerage bench durability --nodes 1 --rounds 50 -o json
 
-Exit code 1: something acknowledged was lost, something refused was there, or half a batch.")]
+Exit code 1: a lost acknowledged write, an applied refused write, or a partial batch was found.")]
 pub(crate) struct Durability {
     /// Number of nodes to start
     #[arg(long, value_name = "N", default_value_t = 3)]
@@ -327,7 +327,7 @@ async fn read(
 fn number(answer: &Answer) -> Result<u64, Failure> {
     let Some(value) = answer.value().map_err(Failure::unreadable)? else { return Ok(0) };
     let number = std::str::from_utf8(&value).ok().and_then(|text| text.parse().ok());
-    number.ok_or_else(|| Failure::Failed(String::from("a key holds what nobody wrote")))
+    number.ok_or_else(|| Failure::Failed(String::from("a key has a value that was never written")))
 }
 
 impl Findings {
@@ -335,8 +335,8 @@ impl Findings {
         let (count, what) = match verdict {
             Verdict::Kept => return,
             Verdict::Lost => (&mut self.lost, "lost"),
-            Verdict::Wrong => (&mut self.wrong, "refused or never written, and there"),
-            Verdict::Half => (&mut self.half, "half of a batch"),
+            Verdict::Wrong => (&mut self.wrong, "present although refused or never written"),
+            Verdict::Half => (&mut self.half, "partial batch"),
         };
         *count += 1;
         if self.complaints.len() < COMPLAINTS_SHOWN {
@@ -351,7 +351,7 @@ fn verdict(findings: &Findings) -> Result<(), Failure> {
     }
     let wrong = findings.lost + findings.wrong + findings.half;
     Err(Failure::Failed(format!(
-        "{wrong} keys or batches do not hold what they must:\n  {}",
+        "keys or batches that failed the check: {wrong}\n  {}",
         findings.complaints.join("\n  ")
     )))
 }

@@ -20,13 +20,13 @@ use super::serve::{self, StopSignals};
 #[derive(Args, Debug)]
 #[command(after_long_help = "\
 Examples:
-  peerage bench throughput                            a node of its own, five sizes, all operations
+  peerage bench throughput                            a temporary node, five sizes, all operations
   peerage bench throughput --nodes 3 --sizes 100000 --operations set --clients 16
-  peerage bench throughput --addr 127.0.0.1:6379      nodes that run already
+  peerage bench throughput --addr 127.0.0.1:6379      nodes that are already running
   peerage bench durability                            three nodes, five rounds of kill -9 under load
   peerage bench durability --rounds 50 --output json
 
-docs/benchmarks.md says how it is measured.")]
+docs/benchmarks.md describes the method.")]
 pub(crate) struct Bench {
     #[command(subcommand)]
     command: BenchCommand,
@@ -57,7 +57,7 @@ impl Bench {
             };
             tokio::select! {
                 done = bench => done,
-                () = signals.next() => Err(Failure::Failed(String::from("stopped as asked for"))),
+                () = signals.next() => Err(Failure::Failed(String::from("interrupted"))),
             }
         })
     }

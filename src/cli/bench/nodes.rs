@@ -122,7 +122,7 @@ impl Nodes {
             }
             Ok(())
         };
-        let late = || Failure::Failed(format!("the nodes do not answer after {READY_WITHIN:?}"));
+        let late = || Failure::Failed(format!("the nodes did not answer within {READY_WITHIN:?}"));
         timeout(READY_WITHIN, all).await.map_err(|_elapsed| late())?
     }
 }
@@ -168,7 +168,7 @@ impl Process {
     fn ended(&mut self) -> Option<Failure> {
         let status = self.child.as_mut()?.try_wait().ok()??;
         let log = fs::read_to_string(&self.log).unwrap_or_default();
-        let said = log.lines().last().unwrap_or("it said nothing");
-        Some(Failure::Failed(format!("a node has ended ({status}): {said}")))
+        let said = log.lines().last().unwrap_or("no output");
+        Some(Failure::Failed(format!("a node exited ({status}): {said}")))
     }
 }

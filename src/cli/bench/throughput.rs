@@ -12,6 +12,7 @@ use super::nodes::{NodeFlags, Nodes};
 use crate::cli::client::parse_addr;
 use crate::cli::failure::Failure;
 use crate::cli::output::progress::Progress;
+use crate::cli::output::text::counted;
 use crate::cli::output::{Cell, Format, Printer};
 use crate::load::{self, Count, Json, Mix, Plan, Resp, Tally, Wire};
 
@@ -27,12 +28,12 @@ const SEED: u64 = 1;
 /// Arguments of `bench throughput`.
 #[derive(Args, Debug)]
 #[command(after_long_help = "\
-Without --addr it starts nodes of its own, new ones for each size, and removes them at the end. The
-nodes of --addr are measured as they are: keys are added to those that they have, and stay.
+Without --addr, the benchmark starts temporary nodes for each size and removes them afterwards. With
+--addr, it measures the given nodes as they are; the keys that it adds are not removed.
 
-Every connection sends --pipeline requests, waits for all replies, and goes on. SERVER_CPU_US is the
-time that one operation kept all nodes on a processor, where this machine tells it; GENERATOR says
-how busy this process was: near 100 % the nodes could do more than was asked of them.
+Each connection sends --pipeline requests, waits for all replies, and repeats. SERVER_CPU_US is the
+CPU time per operation across all nodes, if the operating system reports it. GENERATOR is the CPU
+usage of this process: near 100 %, the load generator is the bottleneck.
 
 Examples:
   peerage bench throughput
@@ -173,7 +174,7 @@ impl Throughput {
         show(printer, format, &machine, &set_up).map_err(Failure::output)?;
         match nothing_done {
             None => Ok(()),
-            Some(why) => Err(Failure::Failed(format!("no request was done: {why}"))),
+            Some(why) => Err(Failure::Failed(format!("no request succeeded: {why}"))),
         }
     }
 
@@ -181,7 +182,7 @@ impl Throughput {
         if keys == 0 {
             return Ok(());
         }
-        progress.stand(format!("filling {keys} keys"));
+        progress.stand(format!("loading {}", counted(keys, "key")));
         let plan = Plan {
             addrs: addrs.to_vec(),
             clients: usize::from(self.clients),
@@ -196,8 +197,8 @@ impl Throughput {
         if tally.done == keys {
             return Ok(());
         }
-        let why = tally.first_failure.unwrap_or_else(|| String::from("the time ran out"));
-        Err(Failure::Failed(format!("only {} of {keys} keys could be filled: {why}", tally.done)))
+        let why = tally.first_failure.unwrap_or_else(|| String::from("timed out"));
+        Err(Failure::Failed(format!("only {} of {keys} keys could be loaded: {why}", tally.done)))
     }
 
     fn plan(&self, addrs: &[String], keys: u64, operation: Operation) -> Plan {
@@ -345,7 +346,7 @@ fn word(value: &impl ValueEnum) -> String {
 
 fn warn(tally: &Tally, progress: &Progress) {
     if let Some(why) = tally.first_failure.as_ref().filter(|_| tally.failed > 0) {
-        progress.beside(|| eprintln!("bench: {} requests failed: {why}", tally.failed));
+        progress.beside(|| eprintln!("bench: {} of the requests failed: {why}", tally.failed));
     }
 }
 

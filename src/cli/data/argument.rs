@@ -43,9 +43,9 @@ pub(crate) fn value(
                 .map_err(|error| Failure::Usage(format!("cannot open {name}: {error}")))?;
             read_bounded(file, &name)
         }
-        (None, None) | (Some(_), Some(_)) => {
-            Err(Failure::Usage(String::from("give the value, or - for stdin, or --value-file")))
-        }
+        (None, None) | (Some(_), Some(_)) => Err(Failure::Usage(String::from(
+            "missing value: give a value, - for stdin, or --value-file",
+        ))),
     }
 }
 
@@ -60,7 +60,7 @@ fn read_bounded(source: impl Read, name: &str) -> Result<Vec<u8>, Failure> {
         .map_err(|error| Failure::Failed(format!("cannot read {name}: {error}")))?;
     if bytes.len() > max {
         return Err(Failure::Usage(format!(
-            "{name} holds more than {max} bytes, the most that a value can have"
+            "{name} is larger than the maximum value size of {max} bytes"
         )));
     }
     Ok(bytes)

@@ -11,6 +11,7 @@ use super::request_id::IdFlag;
 use crate::cli::client::{ClientFlags, WriteLevel};
 use crate::cli::failure::Failure;
 use crate::cli::output::text;
+use crate::cli::output::text::counted;
 use crate::cli::output::{Cell, Printer};
 use crate::client::Call;
 use crate::limits;
@@ -18,18 +19,18 @@ use crate::limits;
 /// Arguments of `bulk`.
 #[derive(Args, Debug)]
 #[command(after_long_help = "\
-Each line of FILE is {\"key\":K,\"value\":V}, as for `import`, with \"ttl\":S where the value ends
-after S seconds. All of them are written, or none.
+Each line of FILE is {\"key\":K,\"value\":V}, as for `import`; add \"ttl\":S to expire the value
+after S seconds. Either all lines are written or none.
 
 Examples:
   peerage bulk transfer.jsonl
   printf '{\"key\":\"{eve}a\",\"value\":7}\\n{\"key\":\"{eve}b\",\"value\":3}\\n' | peerage bulk -
 
-A batch has at most 10,000 keys and 16 MiB, and no key twice. Where its keys lie on different
-groups of nodes, a reader may for a moment see some of them new and others old: give them one {tag}
-in braces, which puts them in one partition. With --isolated such a batch is refused instead.
-For more data, or where the whole need not be atomic, use `peerage import`.
-Exit code 1: nothing was applied. 3: it is not known whether it was applied, but never in part.")]
+A batch can have at most 10,000 keys and 16 MiB, with no duplicate keys. If its keys belong to
+different replica sets, a reader may briefly see a mix of old and new values; --isolated refuses
+such a batch. Keys with the same {tag} in braces share a partition, which avoids this.
+For more data, or if you do not need atomicity, use `peerage import`.
+Exit codes: 1 nothing was applied, 3 outcome unknown (a batch is never partly applied).")]
 pub(crate) struct Bulk {
     /// JSON lines to write; - reads stdin
     file: String,
@@ -58,10 +59,14 @@ impl Bulk {
         let mut out = io::stdout().lock();
         let Some(format) = self.client.output else {
             let how = match answer.raw("isolated") {
-                Some(_) => "all of them; for a moment a reader may have seen old and new together",
-                None => "all at once",
+                Some(_) => {
+                    "atomically, but not in isolation: a reader may briefly have seen old and new \
+                     values"
+                }
+                None => "atomically",
             };
-            return writeln!(out, "{count} keys written, {how}").map_err(Failure::output);
+            return writeln!(out, "{} written {how}", counted(count, "key"))
+                .map_err(Failure::output);
         };
         let mut printer = Printer::new(format, &["count"], out);
         let row = [Cell::Number(count)];
@@ -83,19 +88,19 @@ fn read_batch(mut source: impl BufRead, values: Values) -> Result<Vec<Line>, Fai
         bytes += record.key.len() + record.value.len();
         if !seen.insert(record.key.clone()) {
             let key = text::printable_cut(&record.key, 60);
-            return Err(wrong(format!("the key {key} is in the batch twice")));
+            return Err(wrong(format!("duplicate key {key} in the batch")));
         }
         lines.push(line);
         if lines.len() > limits::BATCH_KEYS_MAX || bytes > limits::BATCH_BYTES_MAX {
             return Err(wrong(format!(
-                "a batch has at most {} keys and {} bytes; use `peerage import` for more",
+                "a batch can have at most {} keys and {} bytes; use `peerage import` for more",
                 limits::BATCH_KEYS_MAX,
                 limits::BATCH_BYTES_MAX
             )));
         }
     }
     if lines.is_empty() {
-        return Err(Failure::Usage(String::from("the batch has no lines; nothing was sent")));
+        return Err(Failure::Usage(String::from("the batch is empty; nothing was sent")));
     }
     Ok(lines)
 }
@@ -111,10 +116,10 @@ mod tests {
     #[test]
     fn a_batch_with_one_bad_line_is_not_sent() {
         let failure = batch("{\"key\":\"a\",\"value\":1}\n\n{\"key\":\"b\"}\n").unwrap_err();
-        assert_eq!(failure.to_string(), "line 3: it has no value. Nothing was applied.");
+        assert_eq!(failure.to_string(), "line 3: missing value. Nothing was applied.");
         let failure =
             batch("{\"key\":\"a\",\"value\":1}\n{\"key\":\"a\",\"value\":2}\n").unwrap_err();
-        assert!(failure.to_string().contains("line 2: the key a is in the batch twice"));
+        assert!(failure.to_string().contains("line 2: duplicate key a in the batch"));
         assert_eq!(batch("").unwrap_err().code(), 2);
     }
 

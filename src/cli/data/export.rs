@@ -11,25 +11,25 @@ use super::pages::{self, Content, Filter};
 use crate::cli::client::{ClientFlags, ReadLevel};
 use crate::cli::failure::Failure;
 use crate::cli::output::progress::Progress;
-use crate::cli::output::text;
+use crate::cli::output::text::{self, counted};
 use crate::cli::output::{Cell, Printer};
 use crate::limits;
 
 /// Arguments of `export`.
 #[derive(Args, Debug)]
 #[command(after_long_help = "\
-Each line is {\"key\":K,\"value\":V}, in the order of the ring. A key or value that is not UTF-8
-puts its line in base64 and says so. What is exported so can be imported again, byte for byte.
+Writes one {\"key\":K,\"value\":V} line per key, in ring order. If a key or value is not UTF-8, its
+line is base64-encoded and marked as such. Importing the output restores the same bytes.
 
 Examples:
   peerage export > all.jsonl
   peerage export all.jsonl --prefix user:
-  peerage export --json-values packages.jsonl   values as JSON, not as strings that hold JSON
+  peerage export --json-values packages.jsonl   write values as JSON instead of as strings
   peerage export - --addr 127.0.0.1:6380 | sort > sorted.jsonl
 
-With --json-values every value must be JSON: use it for what `import --json-values` has stored.
-A value that is not JSON is listed, left out, and makes the exit code 1.
-Values that are written while the export runs may or may not be in it.")]
+With --json-values every value must be JSON; use it for data stored by `import --json-values`.
+Other values are reported and skipped, and the exit code is 1.
+Values written during the export may or may not be included.")]
 pub(crate) struct Export {
     /// File to write; - is stdout
     #[arg(default_value = "-")]
@@ -54,7 +54,7 @@ impl Export {
     pub(crate) fn run(&self) -> Result<(), Failure> {
         if self.file == "-" && self.client.output.is_some() {
             return Err(Failure::Usage(String::from(
-                "--output shows a summary and needs stdout: name a FILE for the lines",
+                "--output prints a summary to stdout, so the exported lines need a FILE",
             )));
         }
         let progress = if self.file == "-" && io::stdout().is_terminal() {
@@ -75,8 +75,8 @@ impl Export {
         }
         if left_out > 0 {
             return Err(Failure::Failed(format!(
-                "{left_out} values are not JSON and were left out; export without --json-values \
-                 to have them too"
+                "skipped {} with invalid JSON; export without --json-values to include every value",
+                counted(left_out, "value")
             )));
         }
         Ok(())
@@ -105,7 +105,7 @@ impl Export {
         });
         if written.is_err() {
             if file.metadata().is_ok_and(|part| part.len() > 0) {
-                eprintln!("export: what came before that is in {}", part.display());
+                eprintln!("export: the partial output is in {}", part.display());
             } else {
                 let _ = fs::remove_file(part);
             }
@@ -156,7 +156,8 @@ fn create(path: &Path) -> Result<File, Failure> {
 fn broken_off(count: u64, failure: Failure) -> Failure {
     match failure {
         Failure::Failed(why) => Failure::Failed(format!(
-            "the export was broken off after {count} keys and is not whole: {why}"
+            "the export stopped after {} and is incomplete: {why}",
+            counted(count, "key")
         )),
         Failure::Usage(_) | Failure::Unknown(_) | Failure::OutputClosed => failure,
     }

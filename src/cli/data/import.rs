@@ -11,26 +11,27 @@ use super::pipeline::{Pipeline, Tally};
 use crate::cli::client::{ClientFlags, WriteLevel};
 use crate::cli::failure::Failure;
 use crate::cli::output::progress::Progress;
+use crate::cli::output::text::counted;
 use crate::cli::output::{Cell, Printer};
 
 /// Arguments of `import`.
 #[derive(Args, Debug)]
 #[command(after_long_help = "\
-Each line of FILE is {\"key\":K,\"value\":V}. A string is stored as its characters, any other
-value as its compact JSON text, numbers exactly as written. With \"encoding\":\"base64\" in the
-line, key and value are base64 of any bytes. With \"ttl\":S the value ends S seconds after it is
+Each line of FILE is {\"key\":K,\"value\":V}. A string value is stored as its characters; any other
+value is stored as compact JSON, with numbers exactly as written. With \"encoding\":\"base64\", the
+key and value are base64-encoded bytes. With \"ttl\":S, the value expires S seconds after it is
 stored. Other fields and blank lines are ignored.
 
 Examples:
   peerage import packages.jsonl
   peerage import packages.jsonl --addr 127.0.0.1:6379,127.0.0.1:6380
   zcat dump.jsonl.gz | peerage import -
-  peerage import data.jsonl --json-values      then `export --json-values` gives the same lines
-  peerage import data.jsonl --from-line 4001   go on where an import was broken off
+  peerage import data.jsonl --json-values      `export --json-values` then gives the same lines
+  peerage import data.jsonl --from-line 4001   resume an interrupted import
 
-Nodes that are overloaded or away are tried again for about a minute. Where a key appears twice,
-its last line wins. An import may be repeated: it writes the same values once more.
-Exit code 1: the lines that are listed were not stored. 3: of some lines it is not known.")]
+Overloaded or unreachable nodes are retried for about a minute. If a key appears twice, its last
+line wins. Repeating an import writes the same values again.
+Exit codes: 1 the listed lines were not stored, 3 the outcome of some lines is unknown.")]
 pub(crate) struct Import {
     /// JSON lines to write; - reads stdin
     file: String,
@@ -98,7 +99,7 @@ impl Import {
     }
 
     fn show(&self, tally: &Tally, summary: &str) -> Result<(), Failure> {
-        eprintln!("import: {summary}; {} lines failed", tally.failed);
+        eprintln!("import: {summary}; {} failed", counted(tally.failed, "line"));
         for (line, why) in tally.failures.iter().take(FAILURES_SHOWN) {
             eprintln!("  line {line}: {why}");
         }
@@ -118,16 +119,18 @@ impl Import {
 fn verdict(tally: &Tally) -> Result<(), Failure> {
     if let Some(stop) = &tally.stop {
         let text = format!(
-            "the import was broken off: {}\n  {} keys are stored. The same command with \
-             --from-line {} goes on.",
-            stop.why, tally.stored, stop.line
+            "the import stopped: {}\n  Stored {}. To resume, run the same command with \
+             --from-line {}.",
+            stop.why,
+            counted(tally.stored, "key"),
+            stop.line
         );
         return Err(if stop.unknown { Failure::Unknown(text) } else { Failure::Failed(text) });
     }
     if tally.failed > 0 {
         return Err(Failure::Failed(format!(
-            "{} lines were not stored; all others were. Mend them and import them again.",
-            tally.failed
+            "{} failed; all other lines were stored. Fix the failed lines and import them again.",
+            counted(tally.failed, "line")
         )));
     }
     Ok(())

@@ -82,7 +82,7 @@ impl Item for Line {
 impl Line {
     /// Parses a line; the error says why it is invalid.
     pub(crate) fn parse(line: &str, values: Values) -> Result<Self, String> {
-        let wrong = |why| format!("it is not a JSON object with key and value{why}");
+        let wrong = |why| format!("not a JSON object with key and value{why}");
         if !line.trim_start().starts_with('{') {
             return Err(wrong(String::new()));
         }
@@ -91,14 +91,16 @@ impl Line {
         let base64 = match line.encoding.as_deref() {
             None => false,
             Some("base64") => true,
-            Some(other) => return Err(format!("{other:?} is no encoding; only base64 is")),
+            Some(other) => {
+                return Err(format!("unknown encoding {other:?}; only base64 is supported"));
+            }
         };
-        let key = present(line.key).ok_or("it has no key")?;
+        let key = present(line.key).ok_or("missing key")?;
         let value = match values {
             Values::Text => present(line.value),
             Values::Json => line.value,
         };
-        let value = value.ok_or("it has no value")?;
+        let value = value.ok_or("missing value")?;
         let (key, value) = (
             field(key, base64)?,
             match values {
@@ -108,11 +110,11 @@ impl Line {
         );
         if key.len() > limits::KEY_BYTES_MAX {
             let max = limits::KEY_BYTES_MAX;
-            return Err(format!("its key has {} bytes, the limit is {max}", key.len()));
+            return Err(format!("the key is {} bytes long; the limit is {max}", key.len()));
         }
         let ttl = present(line.ttl).map(|ttl| match Expiry::after_seconds(ttl.get()) {
             Some(Expiry::After(ms)) => Ok(Duration::from_millis(ms)),
-            _ => Err(format!("its ttl must be {TTL_WORDS}")),
+            _ => Err(format!("ttl must be {TTL_WORDS}")),
         });
         Ok(Self { record: Record { key, value }, ttl: ttl.transpose()? })
     }
@@ -189,11 +191,11 @@ pub(crate) fn next_line(
         }
         if line.len() == LINE_BYTES_MAX && line.last() != Some(&b'\n') {
             source.skip_until(b'\n').map_err(failed)?;
-            return Ok(Some(Err(format!("it is longer than {LINE_BYTES_MAX} bytes"))));
+            return Ok(Some(Err(format!("the line is longer than {LINE_BYTES_MAX} bytes"))));
         }
         if !line.trim_ascii().is_empty() {
             let text =
-                String::from_utf8(line).map_err(|error| format!("it is not UTF-8 ({error})"));
+                String::from_utf8(line).map_err(|error| format!("the line is not UTF-8 ({error})"));
             return Ok(Some(text));
         }
     }
@@ -264,16 +266,16 @@ mod tests {
             let why = parse(line, Values::Text).unwrap_err();
             assert!(why.starts_with(expected), "{line}: {why}");
         };
-        check("[\"k\",\"v\"]", "it is not a JSON object");
-        check("{\"key\":1", "it is not a JSON object");
-        check("{\"value\":1}", "it has no key");
-        check("{\"key\":null,\"value\":1}", "it has no key");
-        check("{\"key\":\"k\"}", "it has no value");
-        check("{\"key\":\"k\",\"value\":null}", "it has no value");
-        check("{\"key\":\"k\",\"value\":\"v\",\"encoding\":\"hex\"}", "\"hex\" is no encoding");
+        check("[\"k\",\"v\"]", "not a JSON object");
+        check("{\"key\":1", "not a JSON object");
+        check("{\"value\":1}", "missing key");
+        check("{\"key\":null,\"value\":1}", "missing key");
+        check("{\"key\":\"k\"}", "missing value");
+        check("{\"key\":\"k\",\"value\":null}", "missing value");
+        check("{\"key\":\"k\",\"value\":\"v\",\"encoding\":\"hex\"}", "unknown encoding \"hex\"");
         check("{\"key\":\"k\",\"value\":\"?\",\"encoding\":\"base64\"}", "not base64");
         let long = format!("{{\"key\":\"{}\",\"value\":1}}", "k".repeat(limits::KEY_BYTES_MAX + 1));
-        check(&long, "its key has 4097 bytes");
+        check(&long, "the key is 4097 bytes long");
     }
 
     #[test]
@@ -285,7 +287,7 @@ mod tests {
         assert_eq!(ttl("1.5"), Ok(Some(Duration::from_millis(1_500))));
         assert_eq!(ttl("null"), Ok(None));
         for text in ["0", "-1", "\"5\"", "1e3"] {
-            assert!(ttl(text).is_err_and(|why| why.starts_with("its ttl must be")), "{text}");
+            assert!(ttl(text).is_err_and(|why| why.starts_with("ttl must be")), "{text}");
         }
     }
 
@@ -295,7 +297,7 @@ mod tests {
         let mut number = 0;
         let mut next = || next_line(&mut source, &mut number).unwrap();
         assert_eq!(next(), Some(Ok(String::from("a\n"))));
-        assert!(next().unwrap().unwrap_err().starts_with("it is not UTF-8"));
+        assert!(next().unwrap().unwrap_err().starts_with("the line is not UTF-8"));
         assert_eq!(next(), Some(Ok(String::from("last"))));
         assert_eq!(next(), None);
         assert_eq!(number, 6);

@@ -19,12 +19,12 @@ use crate::limits;
 #[derive(Args, Debug)]
 #[command(after_long_help = "\
 Examples:
-  peerage get user:1                        the value, byte by byte
-  peerage get photo > photo.jpg             no newline is added where stdout is not a terminal
-  peerage get user:1 --siblings -o json     every concurrent value, and the context for `set`
-  peerage get user:1 --level all            only if every replica answers
+  peerage get user:1                        print the raw value
+  peerage get photo > photo.jpg             no newline is added unless stdout is a terminal
+  peerage get user:1 --siblings -o json     all concurrent values, and the context for `set`
+  peerage get user:1 --level all            succeed only if every replica answers
 
-Without --output the value itself is written. A key that is not there is exit code 1.")]
+Without --output, prints only the value. Exit code 1 if the key does not exist.")]
 pub(crate) struct Get {
     /// Key to read
     key: OsString,
@@ -46,14 +46,14 @@ pub(crate) struct Get {
 Examples:
   peerage set user:1 Ada
   peerage set photo --value-file photo.jpg
-  date | peerage set now -                  the value from stdin, with its newline
-  peerage set user:1 Ada --context TOKEN    supersede just what that `get --siblings` showed
-  peerage set user:1 Bob --context ''       \"I have seen nothing\": becomes a sibling
+  date | peerage set now -                  read the value from stdin, including its newline
+  peerage set user:1 Ada --context TOKEN    replace only the values that `get --siblings` returned
+  peerage set user:1 Bob --context ''       an empty context: the value becomes a sibling
   peerage set user:1 Ada --level all        durable on every replica before it is acknowledged
-  peerage set session token --ttl 30        ends in 30 seconds
+  peerage set session token --ttl 30        expire in 30 seconds
 
-Without --context the write supersedes everything that the leader of the key holds.
-Exit code 1: not applied. 3: it is not known whether it was applied.")]
+Without --context, the write replaces all values that the coordinating replica has.
+Exit codes: 1 not applied, 3 outcome unknown.")]
 pub(crate) struct Set {
     /// Key to write
     key: OsString,
@@ -85,11 +85,11 @@ pub(crate) struct Set {
 #[command(after_long_help = "\
 Examples:
   peerage del user:1
-  peerage del user:1 user:2 user:3          one after the other; not atomic
-  peerage del user:1 --context TOKEN        remove just what that `get --siblings` showed
+  peerage del user:1 user:2 user:3          delete one by one, not atomically
+  peerage del user:1 --context TOKEN        delete only the values that `get --siblings` returned
 
-Deleting a key that is not there is no failure.
-Exit code 1: the key named in the message was not deleted, those before it were.")]
+Deleting a key that does not exist is not an error.
+Exit code 1: the key named in the message was not deleted, but the keys before it were.")]
 pub(crate) struct Del {
     /// Keys to delete
     #[arg(required = true)]
@@ -115,8 +115,8 @@ Examples:
   peerage mget user:1 user:2
   peerage mget user:1 user:2 -o csv
 
-Each key is read by itself: there is no common moment at which all values held.
-Keys that are not there have no value (null in JSON); that is no failure.")]
+Each key is read separately, so the result is not a snapshot.
+A missing key has no value (null in JSON) and is not an error.")]
 pub(crate) struct Mget {
     /// Keys to read
     #[arg(required = true)]
@@ -175,7 +175,7 @@ impl Get {
         printer.end().map_err(Failure::output)?;
         if absent {
             let text = text::printable_cut(key, 60);
-            let words = format!("{text}: key not found; what is known of it has context {context}");
+            let words = format!("{text}: key not found; its context is {context}");
             return Err(Failure::Failed(words));
         }
         Ok(())
@@ -206,7 +206,7 @@ impl Del {
             let call = with_context(Call::delete(&key), self.context.as_deref()).request_id(id);
             match client.call(&self.level.apply(call)) {
                 Ok(answer) => {
-                    let done = if answer.claim("deleted") { "deleted" } else { "was not there" };
+                    let done = if answer.claim("deleted") { "deleted" } else { "did not exist" };
                     written.push((key, done, answer));
                 }
                 Err(failure) => {
@@ -252,7 +252,7 @@ fn read_many(
     let values = answer.optional_values().map_err(Failure::unreadable)?;
     if values.len() != keys.len() {
         return Err(Failure::Failed(format!(
-            "the node answered {} values for {} keys",
+            "the node returned the wrong number of values ({} instead of {})",
             values.len(),
             keys.len()
         )));

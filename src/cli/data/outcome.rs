@@ -20,11 +20,11 @@ use crate::client::{Answer, Call};
 Examples:
   peerage outcome 01977a534b7c7def8123456789abcdef user:1
 
-Asks every replica of KEY what became of the write that had this id: a message about an unknown
-outcome shows it. `applied`: a replica knows of it. `not_applied`: none does, and from now on none
-will take it. `unknown`: a replica did not answer, or may have forgotten it; ask again, or read the
-key. Nodes remember a write for ten minutes.
-Exit code 0: applied. 1: not applied, now or later. 3: not known.")]
+Asks every replica of KEY whether the write with this request id was applied. An unknown-outcome
+error includes the id. `applied`: a replica has the write. `not_applied`: no replica has it, and
+none will accept it from now on. `unknown`: a replica did not answer or may have forgotten it; ask
+again, or read the key. Nodes remember request ids for ten minutes.
+Exit codes: 0 applied, 1 not applied and never will be, 3 unknown.")]
 pub(crate) struct Outcome {
     /// Request id of the write
     #[arg(value_parser = parse)]
@@ -60,7 +60,7 @@ impl Outcome {
         match outcome.as_str() {
             "applied" => Ok(()),
             "not_applied" => Err(Failure::Failed(format!("{name}: {detail}."))),
-            _ => Err(Failure::Unknown(format!("{name}: it is not known; {detail}."))),
+            _ => Err(Failure::Unknown(format!("{name}: outcome unknown; {detail}."))),
         }
     }
 }

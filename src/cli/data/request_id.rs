@@ -16,8 +16,9 @@ pub(crate) struct IdFlag {
 
 /// Parses a request id.
 pub(in crate::cli) fn parse(text: &str) -> Result<RequestId, String> {
-    RequestId::from_text(text)
-        .ok_or_else(|| String::from("an id is 32 hexadecimal digits, not all zero, or a UUID"))
+    RequestId::from_text(text).ok_or_else(|| {
+        String::from("a request id must be a UUID, or 32 hexadecimal digits that are not all zero")
+    })
 }
 
 impl IdFlag {

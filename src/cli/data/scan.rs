@@ -7,6 +7,7 @@ use clap::Args;
 use super::pages::{self, Content, Filter};
 use crate::cli::client::{ClientFlags, ReadLevel};
 use crate::cli::failure::Failure;
+use crate::cli::output::text::counted;
 use crate::cli::output::{Cell, Printer};
 use crate::limits;
 
@@ -17,10 +18,10 @@ Examples:
   peerage scan                              the first 1,000 keys
   peerage scan --prefix user: --limit 20
   peerage scan --match 'user:*:name' --values -o csv
-  peerage scan --cursor 2251799813685248    go on where a scan ended, at any node
+  peerage scan --cursor 2251799813685248    resume a scan, on any node
 
-Keys come in the order of the ring, which is the same on every node and says nothing about their
-names. A key that is there from the first page to the last is shown exactly once.")]
+Keys are returned in ring order, which is the same on every node and unrelated to their names. A key
+that exists throughout the scan is returned exactly once.")]
 pub(crate) struct Scan {
     #[command(flatten)]
     filter: Filter,
@@ -67,7 +68,10 @@ impl Scan {
         };
         let shown = printer.end().map_err(Failure::output)?;
         if let Some(next) = next {
-            eprintln!("peerage: {shown} keys shown; there may be more from --cursor {next}");
+            eprintln!(
+                "peerage: {} shown; there may be more; continue with --cursor {next}",
+                counted(shown, "key")
+            );
         }
         Ok(())
     }

@@ -78,7 +78,7 @@ impl Cluster {
         let links = self.links.clone();
         let slot = self.slot(number)?;
         if slot.node.as_ref().is_some_and(|node| node.failed().is_none()) {
-            return Err(Failure::Failed(format!("n{number} runs already; kill it first")));
+            return Err(Failure::Failed(format!("n{number} is already running; kill it first")));
         }
         // A failed node holds its directory lock until it is dropped.
         slot.node = None;
@@ -96,7 +96,7 @@ impl Cluster {
                 node.kill();
                 Ok(())
             }
-            None => Err(Failure::Failed(format!("n{number} does not run"))),
+            None => Err(Failure::Failed(format!("n{number} is not running"))),
         }
     }
 
@@ -125,13 +125,15 @@ impl Cluster {
             Some(number) => match &self.slot(number)?.node {
                 Some(node) => vec![node.client_addr().to_string()],
                 None => {
-                    return Err(Failure::Failed(format!("n{number} does not run; restart it")));
+                    return Err(Failure::Failed(format!("n{number} is not running; restart it")));
                 }
             },
             None => self.running().map(|node| node.client_addr().to_string()).collect(),
         };
         if addrs.is_empty() {
-            return Err(Failure::Failed(String::from("no node runs; `restart 1` starts one")));
+            return Err(Failure::Failed(String::from(
+                "no node is running; start one with `restart 1`",
+            )));
         }
         Client::new(&addrs, None)
     }
@@ -189,7 +191,7 @@ impl Cluster {
         }
         let port = self.slots[0].config.port;
         let path = self.directory.path().display();
-        let removed = if self.directory.is_scratch() { ", removed at the end" } else { "" };
+        let removed = if self.directory.is_scratch() { ", removed on exit" } else { "" };
         writeln!(text, "data in {path}{removed}\ntry: redis-cli -p {port} set k v      or: help")
             .expect("a string takes any text");
         text
@@ -205,7 +207,7 @@ impl Cluster {
                 .expect("a string takes any text");
         }
         if let Some(cut) = &self.cut {
-            writeln!(text, "links are cut between {cut}").expect("a string takes any text");
+            writeln!(text, "network partition between {cut}").expect("a string takes any text");
         }
         text
     }
@@ -245,7 +247,7 @@ fn name(number: usize) -> String {
 }
 
 fn with_number(number: usize, failure: &Failure) -> Failure {
-    let hint = "; --port takes other ports, --port 0 free ones";
+    let hint = "; choose other ports with --port, or free ones with --port 0";
     let hint = if failure.to_string().contains("cannot listen") { hint } else { "" };
     Failure::Failed(format!("n{number}: {failure}{hint}"))
 }
@@ -267,9 +269,9 @@ fn node_status(node: &Node) -> String {
         .collect();
     lost.sort_unstable();
     let reaches = if lost.is_empty() {
-        String::from("reaches all")
+        String::from("reaches all nodes")
     } else {
-        format!("does not reach {}", lost.join(", "))
+        format!("cannot reach {}", lost.join(", "))
     };
     format!("{}; {reaches}", standing(&view))
 }

@@ -16,17 +16,17 @@ use cluster::Cluster;
 /// Arguments of `dev`.
 #[derive(Args, Debug)]
 #[command(after_long_help = "\
-Starts the nodes with seeds in a ring, waits until every one of them answers, prints their addresses
-and reads commands; `help` lists them. Where stdin is not a terminal its lines are run as commands,
-and at their end the cluster is stopped, unless --keep is given.
+Starts a local cluster, waits until every node answers, prints the addresses and reads commands;
+`help` lists them. If stdin is not a terminal, its lines are run as commands and the cluster then
+stops, unless --keep is given.
 
 Examples:
   peerage dev
-  peerage dev --nodes 3 --port 7001 --data-dir here     the data stays for the next time
-  printf 'set k v\\nkill 2\\n@3 get k\\n' | peerage dev   a script; the exit code is 0 at its end
-  peerage dev --keep < /dev/null                         without a prompt, until SIGTERM
+  peerage dev --nodes 3 --port 7001 --data-dir here      keep the data for the next run
+  printf 'set k v\\nkill 2\\n@3 get k\\n' | peerage dev     run a script; exits with 0 at its end
+  peerage dev --keep < /dev/null                         run without a prompt until SIGTERM
 
-Any client can use the cluster meanwhile: redis-cli -p 6379 set k v")]
+Any client can use the cluster while it runs: redis-cli -p 6379 set k v")]
 pub(crate) struct Dev {
     /// Number of nodes
     #[arg(long, value_name = "N", default_value_t = 5)]

@@ -23,12 +23,12 @@ const HELP: &str = "\
   set KEY VALUE         write a key; VALUE goes to the end of the line
   del KEY..             delete keys
   explain KEY..         what each replica holds, and why
-  @N COMMAND            the same through node N; else through the first that answers
-  status                the nodes as they see themselves
-  kill N                end node N as kill -9 would
-  restart N             start it again, on the data it had
-  partition 1,2 | 3,4   cut the links between groups; nodes not named form one more
-  heal                  let every node talk to every other again
+  @N COMMAND            run a command through node N (default: the first that answers)
+  status                show each node's view of the cluster
+  kill N                stop node N abruptly, like kill -9
+  restart N             restart node N with its existing data
+  partition 1,2 | 3,4   partition the network; unlisted nodes form another group
+  heal                  remove the network partition
   wait [SECONDS]        wait until every running node answers, or for a time
   quit                  stop the cluster
 ";
@@ -71,7 +71,7 @@ pub(crate) fn run(cluster: &Mutex<Cluster>) -> Result<Ended, Failure> {
 }
 
 fn run_terminal(cluster: &Mutex<Cluster>) -> Result<Ended, Failure> {
-    let failed = |error: ReadlineError| Failure::Failed(format!("the terminal: {error}"));
+    let failed = |error: ReadlineError| Failure::Failed(format!("terminal error: {error}"));
     let mut editor = DefaultEditor::new().map_err(failed)?;
     loop {
         match editor.readline(PROMPT) {
@@ -129,22 +129,22 @@ fn perform(cluster: &mut Cluster, command: Command) -> Result<String, Failure> {
         Command::Status => Ok(cluster.status()),
         Command::Kill(number) => {
             cluster.kill(number)?;
-            Ok(format!("n{number} is dead\n"))
+            Ok(format!("n{number} was killed\n"))
         }
         Command::Restart(number) => {
             cluster.restart(number)?;
             cluster.wait_until_ready(&serve::runtime()?, Some(number))?;
-            Ok(format!("n{number} serves again\n"))
+            Ok(format!("n{number} is running again\n"))
         }
         Command::Partition(groups) => {
             cluster.partition(&groups)?;
-            Ok(String::from("the links are cut\n"))
+            Ok(String::from("the network is partitioned\n"))
         }
         Command::Heal => {
             cluster.heal();
             // Wait until the nodes notice, or the next command could still see the partition.
             cluster.wait_until_ready(&serve::runtime()?, None)?;
-            Ok(String::from("every link is whole\n"))
+            Ok(String::from("the network is healed\n"))
         }
         Command::Wait(None) => {
             cluster.wait_until_ready(&serve::runtime()?, None)?;
@@ -189,7 +189,7 @@ fn access(cluster: &mut Cluster, node: Option<usize>, verb: Verb) -> Result<Stri
             for key in keys {
                 let answer = client.call(&Call::delete(key.as_bytes()))?;
                 let there = answer.claim("deleted");
-                lines.push_str(if there { "deleted\n" } else { "(was not there)\n" });
+                lines.push_str(if there { "deleted\n" } else { "(did not exist)\n" });
             }
         }
         Verb::Explain(keys) => {
@@ -217,7 +217,7 @@ fn parse(line: &str) -> Result<Command, String> {
             | Command::Partition(_)
             | Command::Heal
             | Command::Wait(_)
-            | Command::Quit => Err(String::from("after @N comes get, set, del or explain")),
+            | Command::Quit => Err(String::from("@N must be followed by get, set, del or explain")),
         };
     }
     let (name, rest) = line.split_once(char::is_whitespace).unwrap_or((line, ""));
@@ -247,7 +247,7 @@ fn parse(line: &str) -> Result<Command, String> {
             Some((key, value)) => data(Verb::Set(key.into(), value.trim_start().into())),
             None => Err(String::from("set needs a key and a value")),
         },
-        _ => Err(format!("{line:?} is no command; help lists them")),
+        _ => Err(format!("unknown command {line:?}; type help for a list")),
     }
 }
 
@@ -263,9 +263,9 @@ fn node_number(word: &str) -> Result<usize, String> {
     let digits = word.trim().trim_start_matches('n');
     digits.parse().map_err(|_not_a_number| {
         if word.is_empty() {
-            String::from("which node? Give its number")
+            String::from("missing node number")
         } else {
-            format!("{word:?} is no number of a node")
+            format!("{word:?} is not a node number")
         }
     })
 }
@@ -278,7 +278,7 @@ fn partition(groups: &str) -> Result<Command, String> {
         let words = group.split(separator).filter(|word| !word.is_empty());
         let numbers = words.map(node_number).collect::<Result<Vec<usize>, _>>()?;
         if numbers.is_empty() {
-            return Err(String::from("give groups of nodes, as in: partition 1,2 | 3,4,5"));
+            return Err(String::from("expected groups of nodes, such as: partition 1,2 | 3,4,5"));
         }
         for number in &numbers {
             if seen.contains(number) {
@@ -335,15 +335,15 @@ mod tests {
         let check = |line: &str, expected: &str| {
             assert_eq!(parse(line).unwrap_err(), expected, "{line}");
         };
-        check("kil 2", "\"kil 2\" is no command; help lists them");
-        check("kill", "which node? Give its number");
-        check("kill two", "\"two\" is no number of a node");
+        check("kil 2", "unknown command \"kil 2\"; type help for a list");
+        check("kill", "missing node number");
+        check("kill two", "\"two\" is not a node number");
         check("get", "get needs a key");
         check("set k", "set needs a key and a value");
-        check("@2 kill 3", "after @N comes get, set, del or explain");
+        check("@2 kill 3", "@N must be followed by get, set, del or explain");
         check("wait long", "wait takes a number of seconds up to 3600");
         check("partition 1,2 | 2,3", "node 2 is in two groups");
-        check("partition", "give groups of nodes, as in: partition 1,2 | 3,4,5");
-        check("partition 1 |", "give groups of nodes, as in: partition 1,2 | 3,4,5");
+        check("partition", "expected groups of nodes, such as: partition 1,2 | 3,4,5");
+        check("partition 1 |", "expected groups of nodes, such as: partition 1,2 | 3,4,5");
     }
 }

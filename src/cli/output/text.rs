@@ -1,8 +1,15 @@
 //! Human-readable formatting of bytes and times. The JSON encoding of bytes is in `client::json`.
 
-use std::fmt::Write;
+use std::fmt::{Display, Write};
 
 pub(crate) use crate::client::json::{base64, bytes_of, compact, from_base64, json_string};
+
+/// A count followed by its noun, in the singular or plural: "1 key", "2 keys".
+pub(crate) fn counted(count: impl Display, noun: &str) -> String {
+    let count = count.to_string();
+    let ending = if count == "1" { "" } else { "s" };
+    format!("{count} {noun}{ending}")
+}
 
 /// Formats `bytes` on one line, escaping control characters and invalid UTF-8.
 pub(crate) fn printable(bytes: &[u8]) -> String {

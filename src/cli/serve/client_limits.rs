@@ -6,7 +6,7 @@ use crate::config::Config;
 
 /// Client limits given as flags or environment variables.
 #[derive(Args, Clone, Debug, Default)]
-#[command(next_help_heading = "Clients in bounds")]
+#[command(next_help_heading = "Client limits")]
 pub(crate) struct ClientSettings {
     /// Maximum client connections, capped by the open-file limit [default: 10000]
     #[arg(long, value_name = "N", env = "PEERAGE_CONNECTIONS_MAX", hide_env_values = true)]

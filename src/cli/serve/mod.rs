@@ -22,21 +22,21 @@ use settings::{Loaded, Settings};
 /// Arguments of `serve`.
 #[derive(Args, Debug)]
 #[command(after_long_help = "\
-Without seeds and with an empty directory the node is a new cluster of one. With seeds it joins
-their cluster, or, where they are new too, is born with them as one cluster: in any order, and with
-each node naming any other. On a restart all it needs is its directory.
+With an empty data directory and no seeds, the node bootstraps a new single-node cluster. With
+seeds, it joins their cluster; if they are new too, they all bootstrap one cluster together. Nodes
+can start in any order, and any node can be a seed. A restart needs only the data directory.
 
 Examples:
   peerage serve
   peerage serve --port 6379 --data-dir d1 --seed 127.0.0.1:7380
   peerage serve --port 6380 --data-dir d2 --seed 127.0.0.1:7381
-  peerage serve --port 6381 --data-dir d3 --seed 127.0.0.1:7379   three that name one another
-  peerage serve --config node.toml --port 6400                    flags win over the file
+  peerage serve --port 6381 --data-dir d3 --seed 127.0.0.1:7379   three nodes that seed each other
+  peerage serve --config node.toml --port 6400                    flags override the file
 
-Flags win over PEERAGE_* variables, which win over the file, which wins over the defaults.
-SIGTERM or Ctrl-C stops in order: what is in flight is finished, the log is synced. A second one
-stops at once, which is as safe as the loss of power.
-Exit code 1: it could not start or could not go on. 2: the settings are wrong.")]
+Precedence, highest first: flags, PEERAGE_* variables, the settings file, defaults.
+SIGTERM or Ctrl-C shuts down gracefully: requests in flight finish and the log is synced. A second
+signal stops the node immediately, which is as safe as a power loss.
+Exit codes: 1 the node could not start or continue, 2 invalid settings.")]
 pub(crate) struct Serve {
     #[command(flatten)]
     settings: Settings,
@@ -64,7 +64,7 @@ impl Serve {
             say(&format!("{}\n", start_line(&node, &config)));
             let ended = watch_node(&node, requested, &mut signals).await;
             if ended.is_ok() {
-                say("stopping: what is in flight is finished; once more stops at once\n");
+                say("stopping: finishing requests in flight; signal again to stop immediately\n");
             }
             stop(node, &mut signals).await?;
             ended.inspect(|()| say("stopped\n"))
@@ -77,14 +77,16 @@ pub(crate) fn runtime() -> Result<runtime::Runtime, Failure> {
     runtime::Builder::new_current_thread()
         .enable_all()
         .build()
-        .map_err(|error| Failure::Failed(format!("the system gives no event queue: {error}")))
+        .map_err(|error| Failure::Failed(format!("cannot create the event loop: {error}")))
 }
 
 impl StopSignals {
     /// Installs the handlers, so that these signals no longer terminate the process.
     pub(crate) fn new() -> Result<Self, Failure> {
         let catch = |kind| {
-            signal(kind).map_err(|error| Failure::Failed(format!("cannot catch signals: {error}")))
+            signal(kind).map_err(|error| {
+                Failure::Failed(format!("cannot install signal handlers: {error}"))
+            })
         };
         Ok(Self {
             terminate: catch(SignalKind::terminate())?,
@@ -158,7 +160,7 @@ async fn stop(node: Node, signals: &mut StopSignals) -> Result<(), Failure> {
     tokio::select! {
         _ = stopping => Ok(()),
         () = signals.next() => {
-            say("stopped at once, as asked for\n");
+            say("stopped immediately on a second signal\n");
             std::process::exit(1)
         }
     }
@@ -194,11 +196,12 @@ pub(crate) fn standing(view: &Arc<View>) -> String {
     match (&view.phase, &view.layout) {
         (Phase::Unborn(waits), _) => format!("waiting: {waits}"),
         (Phase::Refused(why), _) => format!("refused: {why}"),
-        (Phase::Member, None) => String::from("member, without a layout yet"),
+        (Phase::Member, None) => String::from("member, waiting for the layout"),
         (Phase::Member, Some(layout)) => {
             let owned = layout.table.iter().filter(|row| row.contains(&view.me)).count();
             let note = if owned == 0 {
-                "; it joined after the birth and owns no partitions, but answers for every key"
+                "; it joined after bootstrap and owns no partitions, but coordinates requests for \
+                 any key"
             } else {
                 ""
             };

@@ -142,7 +142,7 @@ impl Settings {
         match config.seeds.iter().find(|seed| !is_address(seed)) {
             None => Ok(Loaded { config, extras, requested }),
             Some(seed) => Err(Failure::Usage(format!(
-                "{seed:?} is no seed; give HOST:CLUSTER_PORT, such as 127.0.0.1:7379"
+                "invalid seed {seed:?}; expected HOST:CLUSTER_PORT, such as 127.0.0.1:7379"
             ))),
         }
     }
@@ -198,7 +198,7 @@ fn is_address(text: &str) -> bool {
 
 fn parse_file(path: &Path, text: &str) -> Result<Loaded, Failure> {
     let bad = |error: toml::de::Error| {
-        Failure::Usage(format!("{} is not a settings file:\n{error}", path.display()))
+        Failure::Usage(format!("{} is not a valid settings file:\n{error}", path.display()))
     };
     let mut extras = Extras::default();
     toml::from_str::<ClusterSettings>(text).map_err(bad)?.apply(&mut extras)?;
@@ -218,7 +218,7 @@ fn parse_host(text: &str) -> Result<IpAddr, String> {
     if text == "localhost" {
         return Ok(IpAddr::V4(Ipv4Addr::LOCALHOST));
     }
-    text.parse().map_err(|error| format!("{error}; give an address such as 127.0.0.1 or ::1"))
+    text.parse().map_err(|error| format!("{error}; expected an address such as 127.0.0.1 or ::1"))
 }
 
 #[cfg(test)]
@@ -296,7 +296,7 @@ mod tests {
         for wrong in ["here", ":7379", "here:0", "here:70000"] {
             let failure = load(&format!("--seed {wrong}")).unwrap_err();
             assert_eq!(failure.code(), 2);
-            assert!(failure.to_string().contains("is no seed"), "{failure}");
+            assert!(failure.to_string().contains("invalid seed"), "{failure}");
         }
     }
 

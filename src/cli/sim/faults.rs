@@ -13,9 +13,9 @@ use crate::sim::{Area, CATALOGUE, Context, Kind};
 #[derive(Args, Debug)]
 #[command(after_long_help = "\
 Examples:
-  peerage sim list-faults              what a step of a scenario can do to the world
+  peerage sim list-faults              the faults that a scenario step can inject
   peerage sim list-faults -o jsonl
-  peerage sim list-faults --planted    mistakes that `--planted NAME` puts into the code")]
+  peerage sim list-faults --planted    the bugs that `--planted NAME` enables")]
 pub(super) struct ListFaults {
     /// List the bugs that can be planted instead
     #[arg(long)]

@@ -42,7 +42,7 @@ pub(super) fn run(
     jobs: usize,
     out: Out,
 ) -> Result<Summary, Failure> {
-    let stop = stop_flag("peerage: stopping after the seeds that are under way")?;
+    let stop = stop_flag("peerage: stopping after the seeds in progress")?;
     let progress = Progress::of("sim", "seeds", Some(seeds.end - seeds.start));
     let mut summary = Summary::new(seeds.start, jobs);
     let mut result = Ok(());

@@ -21,21 +21,21 @@ use super::failure::Failure;
 /// Arguments of `sim`.
 #[derive(Args, Debug)]
 #[command(after_long_help = "\
-A simulation runs the code of production in a world where time, network, disks and crashes come from
-one seed. A run that fails fails again, event by event, wherever and however often it is run.
+A simulation runs the production code with time, network, disks and crashes all derived from one
+seed. A failing run reproduces exactly, event by event, on any machine.
 
 Examples:
-  peerage sim run --seeds 200                         two hundred random runs
-  peerage sim run --seed 17                           one of them, with its verdict in words
+  peerage sim run --seeds 200                         200 random runs
+  peerage sim run --seed 17                           one of them, with a detailed verdict
   peerage sim list                                    the built-in scenarios
   peerage sim run power_loss_of_all                   one of them, or a scenario file
-  peerage sim shrink --seed 17                        the smallest story that fails alike
-  peerage sim replay --seed 17                        twice, compared event by event
-  peerage sim list-faults                             what can go wrong
-  peerage sim strength                                in how many seeds planted bugs are found
+  peerage sim shrink --seed 17                        the smallest scenario with the same failure
+  peerage sim replay --seed 17                        run twice and compare event by event
+  peerage sim list-faults                             the faults that can be injected
+  peerage sim strength                                how often each planted bug is found
 
-docs/simulations.md describes the files. Exit codes: 0 every promise held, 1 one was broken, 2
-nothing could be run.")]
+docs/simulations.md describes scenario files.
+Exit codes: 0 every invariant held, 1 an invariant was violated, 2 nothing could be run.")]
 pub(crate) struct Sim {
     #[command(subcommand)]
     command: SimCommand,

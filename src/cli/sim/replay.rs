@@ -13,14 +13,14 @@ use crate::sim::{Lane, Outcome, TraceEvent};
 /// Arguments of `sim replay`.
 #[derive(Args, Debug)]
 #[command(after_long_help = "\
-Runs a scenario twice and compares the runs event by event. The hash stands for all events of a run:
-it is the same in every process, build and machine that runs the same code.
+Runs a scenario twice and compares the runs event by event. The hash covers all events of a run, and
+is the same in every process, build and machine that runs the same code.
 
 Examples:
   peerage sim replay --seed 17
   peerage sim replay simulations/bridge_partition.toml
-  peerage sim replay --seed 17 --expect-hash 0f3a...   as it was elsewhere
-  peerage sim replay --seed 17 --events here.txt       every event, to compare with elsewhere")]
+  peerage sim replay --seed 17 --expect-hash 0f3a...   check against a hash from another machine
+  peerage sim replay --seed 17 --events here.txt       write every event to a file, for diffing")]
 pub(super) struct Replay {
     #[command(flatten)]
     source: SourceFlags,
@@ -55,7 +55,7 @@ impl Replay {
         print(&format!("{}twice the same: {hash:032x}\n", verdict::text(&source, &one)))?;
         match expected {
             Some(expected) if expected != hash => Err(Failure::Failed(format!(
-                "the hash should be {expected:032x}: the code or the scenario has changed since"
+                "expected hash {expected:032x}: the code or the scenario has changed"
             ))),
             Some(_) | None if one.violations.is_empty() => Ok(()),
             Some(_) | None => Err(verdict::broken()),
@@ -65,14 +65,14 @@ impl Replay {
 
 fn parse_hash(text: &str) -> Result<u128, Failure> {
     u128::from_str_radix(text, 16).map_err(|error| {
-        Failure::Usage(format!("{text} is no hash of up to 32 hexadecimal digits: {error}"))
+        Failure::Usage(format!("{text} is not a hash of up to 32 hexadecimal digits: {error}"))
     })
 }
 
 fn write_events(path: &Path, outcome: &Outcome) -> Result<(), Failure> {
     let lines = outcome.trace.events().iter().flat_map(|event| [line(event), String::from("\n")]);
     std::fs::write(path, lines.collect::<String>())
-        .map_err(|error| Failure::Usage(format!("{} cannot be written: {error}", path.display())))
+        .map_err(|error| Failure::Usage(format!("cannot write {}: {error}", path.display())))
 }
 
 /// Formats an event as one line.
@@ -89,11 +89,11 @@ fn line(event: &TraceEvent) -> String {
 fn difference(one: &Outcome, other: &Outcome, at: u64) -> String {
     let event = |outcome: &Outcome| {
         let index = usize::try_from(at).expect("a trace fits memory");
-        outcome.trace.events().get(index).map_or_else(|| String::from("its end"), line)
+        outcome.trace.events().get(index).map_or_else(|| String::from("end of the run"), line)
     };
     format!(
-        "two runs of one scenario differ, first in event {at}: a bug of the simulator or of the \
-         core\n  first run   {}\n  second run  {}",
+        "two runs of the same scenario first differ at event {at}; this is a bug in the simulator \
+         or the core\n  first run   {}\n  second run  {}",
         event(one),
         event(other)
     )

@@ -16,20 +16,20 @@ const SEEDS_DEFAULT: u64 = 100;
 /// Arguments of `sim run`.
 #[derive(Args, Debug)]
 #[command(after_long_help = "\
-Without a file the scenarios are random: five nodes for 30 virtual seconds, clients that compete for
-a few keys, and whichever faults the seed draws. A file tells a story of its own
-(docs/simulations.md). The promises of the store are checked in every run.
+Without a file, each seed generates a random scenario: five nodes for 30 virtual seconds, clients
+that contend for a few keys, and random faults. A file describes a directed scenario (see
+docs/simulations.md). The store's invariants are checked in every run.
 
 Examples:
   peerage sim run --seeds 2000 --jobs 2     seeds 1 to 2,000 with a summary
   peerage sim run --seeds 50 --from 1000    seeds 1,000 to 1,049
-  peerage sim run --seed 17                 one seed, with its verdict in words
-  peerage sim run cable.toml                the story of a file
-  peerage sim run cable.toml --seeds 100    the same story with a hundred chances
+  peerage sim run --seed 17                 one seed, with a detailed verdict
+  peerage sim run cable.toml                a scenario file
+  peerage sim run cable.toml --seeds 100    the same scenario with 100 seeds
   peerage sim run --seeds 200 --hashes      `SEED HASH` lines, to compare builds and machines
   peerage sim run --seeds 200 -o json       the summary as JSON
 
-Ctrl-C ends after the seeds that are under way, with the summary of what ran.")]
+Ctrl-C stops after the seeds in progress and prints the summary so far.")]
 pub(super) struct Run {
     #[command(flatten)]
     source: SourceFlags,
@@ -75,7 +75,7 @@ impl Run {
             return self.run_one(&source);
         }
         if self.reports.are_wanted() {
-            let text = "a report shows one run: name its --seed instead of --seeds";
+            let text = "a report covers one run: use --seed instead of --seeds";
             return Err(Failure::Usage(String::from(text)));
         }
         let jobs = self.jobs.map_or_else(many::cores, usize::from);
@@ -100,8 +100,7 @@ impl Run {
     fn range(&self) -> Result<Range<u64>, Failure> {
         let count = self.seeds.unwrap_or(SEEDS_DEFAULT);
         let end = self.from.checked_add(count);
-        let end =
-            end.ok_or_else(|| Failure::Usage(String::from("seeds are numbers of 64 bits")))?;
+        let end = end.ok_or_else(|| Failure::Usage(String::from("seeds must fit in 64 bits")))?;
         Ok(self.from..end)
     }
 
@@ -124,7 +123,9 @@ impl Run {
         let keeps = self.reports.are_wanted() || outcome.violations.is_empty();
         let outcome = if keeps { Ok(outcome) } else { source::attempt(scenario, true) };
         let outcome = outcome.map_err(|panic| {
-            Failure::Failed(format!("a run that ended before panicked when it was kept: {panic}"))
+            Failure::Failed(format!(
+                "a run that had completed panicked when it was repeated with tracing: {panic}"
+            ))
         })?;
         self.reports.write(&outcome, &source.command("run", seed))?;
         if self.hashes {

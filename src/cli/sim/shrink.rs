@@ -13,6 +13,7 @@ use super::run::print;
 use super::source::{self, Source, SourceFlags};
 use crate::cli::failure::Failure;
 use crate::cli::output::progress::Progress;
+use crate::cli::output::text::counted;
 use crate::sim::{self, Scenario, Shrunk};
 
 /// Default directory for minimised scenarios.
@@ -24,18 +25,18 @@ type Found = (u64, String, Shrunk);
 /// Arguments of `sim shrink`.
 #[derive(Args, Debug)]
 #[command(after_long_help = "\
-Writes down everything that a failing run drew, and leaves out faults, operations, clients, keys and
-nodes as long as the same promise is broken. What is left is a scenario in TOML, to be read, run and
-kept.
+Records the random choices of a failing run, then removes faults, operations, clients, keys and
+nodes for as long as the same invariant is violated. The result is a TOML scenario that you can
+read, run and keep as a regression test.
 
 Examples:
-  peerage sim shrink --seed 17                    into simulations/regressions/
+  peerage sim shrink --seed 17                    write to simulations/regressions/
   peerage sim shrink --seed 17 --to small.toml
-  peerage sim shrink --seeds 300                  the smallest of all failures of 300 seeds
+  peerage sim shrink --seeds 300                  the smallest failure among 300 seeds
   peerage sim shrink cable.toml --seed 4 --to small.toml
 
-Ctrl-C ends with the smallest that was found until then. Exit codes: 0 everything held, so there is
-nothing to make smaller; 1 a promise is broken, and the file was written; 2 nothing could be run.")]
+Ctrl-C stops with the smallest scenario so far. Exit codes: 0 every invariant held, so there is
+nothing to shrink; 1 an invariant was violated and the file was written; 2 nothing could be run.")]
 pub(super) struct Shrink {
     #[command(flatten)]
     source: SourceFlags,
@@ -68,24 +69,24 @@ impl Shrink {
         let Some((seed, name, shrunk)) = smallest else {
             let first = source.scenario(seeds[0]);
             let which = match self.seeds {
-                Some(_) => format!("{run} seeds from {}", self.from),
+                Some(_) => format!("{} from {}", counted(run, "seed"), self.from),
                 None => format!("{}, seed {}", first.name, first.options.seed),
             };
-            return print(&format!("held: {which}: there is nothing to make smaller\n"));
+            return print(&format!("held: {which}: nothing to shrink\n"));
         };
         let path = self.to.clone().unwrap_or_else(|| default_path(&name));
         write(&path, &heading(&source.command("run", seed), &shrunk))?;
         let (left, file) = (shrunk.progress, path.display());
         print(&format!(
-            "VIOLATED: {}\n  {} faults, {} operations and {} nodes are left, after {} runs\n  \
-             written to {file}\n  again: peerage sim run {file}\n",
+            "VIOLATED: {}\n  shrunk to {}, {} and {} in {}\n  written to {file}\n  again: peerage \
+             sim run {file}\n",
             shrunk.violation,
-            left.faults,
-            left.operations,
-            left.nodes,
-            HumanCount(left.runs),
+            counted(left.faults, "fault"),
+            counted(left.operations, "operation"),
+            counted(left.nodes, "node"),
+            counted(HumanCount(left.runs), "run"),
         ))?;
-        Err(Failure::Failed(String::from("a promise was broken; the file shows how")))
+        Err(Failure::Failed(String::from("an invariant was violated; the file reproduces it")))
     }
 
     /// Returns the number of seeds run and the smallest failure, or `None` if all passed.
@@ -94,7 +95,7 @@ impl Shrink {
         source: &Source,
         seeds: &[Option<u64>],
     ) -> Result<(usize, Option<Found>), Failure> {
-        let stop = many::stop_flag("peerage: stopping with what was found until now")?;
+        let stop = many::stop_flag("peerage: stopping with the smallest scenario so far")?;
         let progress = Progress::of("sim", "runs", None);
         let mut smallest: Option<Found> = None;
         let (mut run, mut panicked) = (0, None);
@@ -117,7 +118,7 @@ impl Shrink {
         progress.finish();
         match (smallest, panicked) {
             (None, Some((seed, panic))) => Err(Failure::Failed(format!(
-                "the core panicked with seed {seed}, and such runs are not made smaller: {panic}"
+                "the core panicked with seed {seed}, and panics cannot be shrunk: {panic}"
             ))),
             (smallest, _) => Ok((run, smallest)),
         }
@@ -135,8 +136,10 @@ fn smaller(
     let search = || {
         sim::shrink(scenario, &mut |now| {
             progress.stand(format!(
-                "{} faults, {} operations, {} nodes",
-                now.faults, now.operations, now.nodes
+                "{}, {}, {}",
+                counted(now.faults, "fault"),
+                counted(now.operations, "operation"),
+                counted(now.nodes, "node")
             ));
             progress.advance(now.runs - runs, now.runs - runs);
             runs = now.runs;
@@ -149,7 +152,7 @@ fn smaller(
 
 /// The file's contents: a comment with the origin and the violation, then the scenario.
 fn heading(command: &str, shrunk: &Shrunk) -> String {
-    let mut text = format!("# Made smaller from: {command}\n# Broke: ");
+    let mut text = format!("# Shrunk from: {command}\n# Violated: ");
     let mut columns = 9;
     for word in shrunk.violation.to_string().split_whitespace() {
         if columns + word.chars().count() >= 100 {

@@ -88,7 +88,7 @@ pub(super) fn attempt(scenario: Scenario, keep_trace: bool) -> Ending {
 pub(super) fn panic_text(panic: &(dyn Any + Send)) -> String {
     let text = panic.downcast_ref::<String>().map(String::as_str);
     let text = text.or_else(|| panic.downcast_ref::<&str>().copied());
-    String::from(text.unwrap_or("it panicked without a text"))
+    String::from(text.unwrap_or("panic without a message"))
 }
 
 /// Reads a scenario file, reporting all of its errors at once.
@@ -99,7 +99,7 @@ pub(super) fn load(path: &Path) -> Result<Scenario, Failure> {
         let builtin = path.to_str().filter(|_| !path.is_file()).and_then(builtin::text);
         builtin.map(String::from).ok_or_else(|| {
             Failure::Usage(format!(
-                "cannot read {name}: {error}; `peerage sim list` names the built-in scenarios"
+                "cannot read {name}: {error}; `peerage sim list` shows the built-in scenarios"
             ))
         })
     })?;
@@ -117,7 +117,10 @@ pub(super) fn load(path: &Path) -> Result<Scenario, Failure> {
 fn planted_bug(name: &str) -> Result<Bug, Failure> {
     let bug = Bug::from_name(name).ok_or_else(|| {
         let names: Vec<&str> = Bug::ALL.iter().map(|bug| bug.name()).collect();
-        Failure::Usage(format!("no mistake is called {name}; there are {}", names.join(", ")))
+        Failure::Usage(format!(
+            "unknown planted bug {name}; the known bugs are {}",
+            names.join(", ")
+        ))
     })?;
     available(bug)
 }

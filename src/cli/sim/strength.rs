@@ -14,6 +14,7 @@ use clap::Args;
 use serde::{Deserialize, Serialize};
 
 use crate::cli::failure::Failure;
+use crate::cli::output::text::counted;
 use crate::cli::output::{Cell, Format, Printer};
 use crate::planted::{AVAILABLE, Bug};
 use crate::sim::strength::{self, Measured};
@@ -22,7 +23,7 @@ use crate::sim::strength::{self, Measured};
 const SEEDS_AT_ONCE: u64 = 5;
 /// Error message for a build without planted bugs.
 const HOW_TO_BUILD: &str = "\
-this build has no planted bugs, so it has nothing to measure; nothing was run. Build one that has:
+this build has no planted bugs to measure; nothing was run. Use a build that has them:
   cargo run --release --features planted-bugs -- sim strength";
 
 /// Arguments of `sim strength`.
@@ -31,10 +32,10 @@ this build has no planted bugs, so it has nothing to measure; nothing was run. B
 Examples:
   peerage sim strength
   peerage sim strength --bug torn-fill --bug ack-before-sync --seeds 200
-  peerage sim strength --state strength.json -o json    goes on where it was interrupted
+  peerage sim strength --state strength.json -o json    resume an interrupted measurement
 
 Needs a build with planted bugs: cargo run --release --features planted-bugs -- sim strength
-Exit codes: 0 every bug was found, 1 some were not, 2 this build or the command line is wrong.")]
+Exit codes: 0 every bug was found, 1 some were not, 2 wrong build or bad usage.")]
 pub(crate) struct Strength {
     /// Number of random seeds per bug, starting at seed 1
     #[arg(long, default_value_t = 2_000, value_parser = clap::value_parser!(u64).range(1..))]
@@ -97,7 +98,7 @@ impl Strength {
         let work = work.into_inner().expect("no thread panics while it shares its work");
         if let Some(error) = work.failed {
             return Err(Failure::Failed(format!(
-                "cannot save what was measured: {error}; what the state file held is unharmed"
+                "cannot save the results: {error}; the state file is unchanged"
             )));
         }
         self.print(&work.state)
@@ -136,7 +137,7 @@ impl Strength {
         if missed.is_empty() {
             return Ok(());
         }
-        let text = format!("not found in {} seeds: {}", self.seeds, missed.join(", "));
+        let text = format!("not found in {}: {}", counted(self.seeds, "seed"), missed.join(", "));
         Err(Failure::Failed(text))
     }
 }
@@ -198,7 +199,7 @@ impl State {
 /// Loads the state file, or returns an empty state if it does not exist.
 fn load(path: &Path) -> Result<State, Failure> {
     let wrong = |why: String| {
-        let text = format!("{}: {why}; name another file, or remove it", path.display());
+        let text = format!("{}: {why}; use another file, or remove this one", path.display());
         Failure::Usage(text)
     };
     let bytes = match fs::read(path) {
@@ -207,11 +208,11 @@ fn load(path: &Path) -> Result<State, Failure> {
         Err(error) => return Err(wrong(error.to_string())),
     };
     let state: State = serde_json::from_slice(&bytes)
-        .map_err(|error| wrong(format!("is no state of this command: {error}")))?;
+        .map_err(|error| wrong(format!("not a valid state file: {error}")))?;
     if state.mix == strength::mix() {
         Ok(state)
     } else {
-        Err(wrong(String::from("was measured with another mix of faults")))
+        Err(wrong(String::from("measured with a different mix of faults")))
     }
 }
 
@@ -226,7 +227,7 @@ fn save(path: &Path, state: &State) -> io::Result<()> {
 fn bug(name: &str) -> Result<Bug, String> {
     Bug::from_name(name).ok_or_else(|| {
         let names: Vec<&str> = Bug::ALL.iter().map(|bug| bug.name()).collect();
-        format!("no such bug; there are {}", names.join(", "))
+        format!("no such bug; the known bugs are {}", names.join(", "))
     })
 }
 
@@ -276,7 +277,7 @@ mod tests {
         let path = folder.path().join("state.json");
         save(&path, &State { mix: String::from("old"), bugs: BTreeMap::new() }).unwrap();
         let Err(Failure::Usage(text)) = load(&path) else { panic!("it does not belong here") };
-        assert!(text.contains("another mix"), "{text}");
+        assert!(text.contains("different mix"), "{text}");
         fs::write(&path, b"{").unwrap();
         assert!(matches!(load(&path), Err(Failure::Usage(_))));
     }

@@ -9,6 +9,7 @@ use serde_json::json;
 
 use super::source::{Ending, Source};
 use crate::cli::failure::Failure;
+use crate::cli::output::text::counted;
 use crate::marks::Marks;
 use crate::sim::{Action, Tally};
 
@@ -166,11 +167,12 @@ impl Summary {
     /// Fails with exit code 1 if an invariant was violated, or 2 if nothing ran.
     pub(super) fn failure(&self) -> Result<(), Failure> {
         match (self.seeds, self.broken.len()) {
-            (0, _) => Err(Failure::Usage(String::from("stopped before any seed came to its end"))),
+            (0, _) => Err(Failure::Usage(String::from("stopped before any seed finished"))),
             (_, 0) => Ok(()),
-            (seeds, broken) => {
-                Err(Failure::Failed(format!("{broken} of {seeds} seeds broke a promise")))
-            }
+            (seeds, broken) => Err(Failure::Failed(format!(
+                "{broken} of {} violated an invariant",
+                counted(seeds, "seed")
+            ))),
         }
     }
 
@@ -196,7 +198,7 @@ impl Summary {
             .map(|(word, count)| format!("{word} {}", HumanCount(*count)))
             .collect();
         row("faults", if faults.is_empty() { String::from("none") } else { faults.join(", ") });
-        row("ended by themselves", self.of_all(self.ended));
+        row("process exits", self.of_all(self.ended));
         let (hit, missed) = (self.marks.hit().count(), self.marks.missed().count());
         row("coverage points", format!("{hit} of {} reached", hit + missed));
         if coverage || self.seeds >= LONG_RUN_SEEDS {
@@ -207,7 +209,7 @@ impl Summary {
         row(
             "speed",
             format!(
-                "{} seeds a minute, {} events a second, with {} job{}",
+                "{} seeds per minute, {} events per second, with {} job{}",
                 HumanCount(self.rate(self.seeds * 60)),
                 HumanCount(self.rate(self.events)),
                 self.jobs,
@@ -222,7 +224,7 @@ impl Summary {
             return String::from("nothing ran\n");
         }
         let (first, last) = (self.from, self.from + (self.seeds - 1));
-        let seeds = format!("{} seeds, {first} to {last}", HumanCount(self.seeds));
+        let seeds = format!("{}, {first} to {last}", counted(HumanCount(self.seeds), "seed"));
         match self.broken.as_slice() {
             [] => format!("held: {seeds}\n"),
             [(seed, _), rest @ ..] => {

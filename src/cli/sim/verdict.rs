@@ -9,6 +9,7 @@ use serde_json::json;
 
 use super::source::Source;
 use crate::cli::failure::Failure;
+use crate::cli::output::text::counted;
 use crate::sim::{Outcome, Scenario, report};
 
 /// Maximum number of violations to show; later ones usually follow from the first.
@@ -61,13 +62,13 @@ pub(super) fn text(source: &Source, outcome: &Outcome) -> String {
     let recorded = Scenario { steps: outcome.recorded.clone(), ..outcome.scenario.clone() };
     writeln!(
         text,
-        "  {} nodes, {} virtual s, {} events; {} faults, {} operations, {} writes acknowledged",
-        outcome.scenario.options.nodes,
+        "  {}, {} virtual s, {} events; {}, {}, {} acknowledged",
+        counted(outcome.scenario.options.nodes, "node"),
         outcome.ended_us / 1_000_000,
         HumanCount(outcome.tally.events),
-        HumanCount(recorded.faults() as u64),
-        HumanCount(recorded.operations() as u64),
-        HumanCount(outcome.acknowledged as u64),
+        counted(HumanCount(recorded.faults() as u64), "fault"),
+        counted(HumanCount(recorded.operations() as u64), "operation"),
+        counted(HumanCount(outcome.acknowledged as u64), "write"),
     )
     .expect("a string takes any text");
     for violation in outcome.violations.iter().take(SHOWN_MAX) {
@@ -123,7 +124,7 @@ pub(super) fn panicked_json(name: &str, seed: u64, panic: &str) -> String {
 
 /// The error that a command returns when it finds a violation.
 pub(super) fn broken() -> Failure {
-    Failure::Failed(String::from("a promise was broken; the run above shows how"))
+    Failure::Failed(String::from("an invariant was violated; see the run above"))
 }
 
 /// The commands that reproduce and minimise the run.

@@ -47,7 +47,7 @@ fn a_disk_from_an_older_copy_is_noticed_and_healed_and_then_trusted() {
     world.run_ms(3_000);
     assert!(is_rebuilding(&world, 1), "{}", world.describe());
     assert!(world.view(1).actor > before);
-    assert!(world.nodes[1].notices.iter().any(|text| text.contains("older copy")));
+    assert!(world.nodes[1].notices.iter().any(|text| text.contains("restored from a backup")));
     assert!(world.reaches(0, 1));
     // The rebuilding state survives a restart, whatever the peers now remember.
     world.kill(1);
@@ -230,7 +230,7 @@ fn who_is_told_too_late_stops_and_begins_anew_at_its_next_start() {
     world.heal();
     world.run_ms(3_000);
     let Phase::Refused(text) = &world.view(1).phase else { panic!("{}", world.describe()) };
-    assert!(text.contains("start it again"), "{text}");
+    assert!(text.contains("restart the node"), "{text}");
     world.start(1);
     world.run_ms(3_000);
     assert!(is_rebuilding(&world, 1), "{}", world.describe());

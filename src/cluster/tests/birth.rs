@@ -129,7 +129,7 @@ fn nobody_is_born_while_a_named_seed_is_missing_and_status_says_so() {
     world.start(0);
     world.start(1);
     world.run_ms(60_000);
-    let expected = format!("waits for {}, named as seed by n1", addr(2));
+    let expected = format!("no contact yet with {} (a seed of n1)", addr(2));
     for node in [0, 1] {
         assert_eq!(world.view(node).phase, Phase::Unborn(expected.clone()));
     }

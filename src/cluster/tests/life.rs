@@ -103,8 +103,8 @@ fn without_a_majority_of_voters_nobody_is_taken_in_and_the_newcomer_says_why() {
     world.start(late);
     world.run_ms(20_000);
     let Phase::Unborn(text) = &world.view(late).phase else { panic!("{}", world.describe()) };
-    assert!(text.contains("2 of the 3 voters"), "{text}");
-    assert!(text.contains("waits for"), "{text}");
+    assert!(text.contains("voters (2 of 3)"), "{text}");
+    assert!(text.contains("waiting for"), "{text}");
     world.start(1);
     world.run_ms(10_000);
     assert_eq!(world.layout(late).map(|layout| layout.epoch), Some(2), "{}", world.describe());

@@ -77,7 +77,8 @@ impl Failures {
         let before = failed.count;
         failed.count = failed.count.saturating_add(count);
         if before < AUTH_FAILURES_MAX && failed.count >= AUTH_FAILURES_MAX {
-            tracing::warn!(addr = %origin.0, "too many wrong tokens; AUTH waits for a minute");
+            tracing::warn!(addr = %origin.0, "too many failed AUTH attempts; refusing AUTH for a \
+                                              minute");
             // The lockout starts at the last failure.
             failed.since = now;
         }

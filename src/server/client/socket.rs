@@ -72,7 +72,7 @@ impl Shell {
         let stream = match TcpStream::from_std(stream) {
             Ok(stream) => stream,
             Err(error) => {
-                tracing::warn!(%error, "a client was lost while it was handed over");
+                tracing::warn!(%error, "a client disconnected while being handed to a shard");
                 self.release_permit(permit);
                 return;
             }

@@ -85,12 +85,10 @@ impl Overdue {
     /// The error message for the client, if it can be sent.
     pub(in crate::server) fn text(self) -> &'static str {
         match self {
-            Self::FirstRequest => "no request came in the time for the first one; connect again",
-            Self::Token => "no token was shown in the time for it; connect again and AUTH first",
-            Self::Request => {
-                "the rest of the request did not come in time; nothing of it was applied"
-            }
-            Self::Answers => "answers were not read in time",
+            Self::FirstRequest => "timed out waiting for the first request; reconnect",
+            Self::Token => "timed out waiting for authentication; reconnect and send AUTH first",
+            Self::Request => "timed out waiting for the rest of the request; nothing was applied",
+            Self::Answers => "timed out waiting for the client to read its replies",
         }
     }
 }

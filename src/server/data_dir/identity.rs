@@ -53,8 +53,8 @@ pub enum IdentityError {
     },
     /// The file was written by a newer version.
     #[error(
-        "{path} has format {format}, this version reads up to {FORMAT}; \
-         run the version that wrote it"
+        "{path} has format {format}, but this version reads only up to {FORMAT}; run the version \
+         that wrote it"
     )]
     Newer {
         /// Which file.
@@ -64,7 +64,7 @@ pub enum IdentityError {
     },
     /// The file is not an identity.
     #[error(
-        "{path} is damaged ({what}); restore it from a copy, or empty the data directory and \
+        "{path} is corrupt ({what}); restore it from a backup, or empty the data directory and \
          start with --replace"
     )]
     Damaged {
@@ -74,7 +74,7 @@ pub enum IdentityError {
         what: &'static str,
     },
     /// The system has no randomness to give.
-    #[error("the operating system gives no randomness for a new key pair")]
+    #[error("cannot get random bytes from the operating system for a new key pair")]
     NoRandomness,
 }
 
@@ -92,7 +92,7 @@ impl Identity {
             .next()
             .and_then(|line| line.strip_prefix(MAGIC))
             .and_then(|rest| rest.trim().parse().ok())
-            .ok_or_else(|| damaged("the first line is not that of an identity"))?;
+            .ok_or_else(|| damaged("the first line is not an identity header"))?;
         if format > FORMAT {
             return Err(IdentityError::Newer { path: path.to_owned(), format });
         }
@@ -104,7 +104,7 @@ impl Identity {
         let name = lines
             .next()
             .and_then(|line| line.strip_prefix(NAME))
-            .ok_or_else(|| damaged("it names no node"))?;
+            .ok_or_else(|| damaged("the node name is missing"))?;
         Self::of(&key, name).map(Some).ok_or_else(|| damaged("the key is not an Ed25519 key pair"))
     }
 
@@ -186,8 +186,11 @@ mod tests {
             assert!(error.contains(expected), "{error}");
             assert!(error.contains("identity"), "{error}");
         };
-        check(&whole.replace("identity 1", "identity 2"), "format 2, this version reads up to 1");
-        check(&whole.replace("name n1\n", ""), "names no node");
+        check(
+            &whole.replace("identity 1", "identity 2"),
+            "format 2, but this version reads only up to 1",
+        );
+        check(&whole.replace("name n1\n", ""), "node name is missing");
         check("", "first line");
         check("peerage-identity 1\ned25519-pkcs8 ???\n", "not base64");
         check("peerage-identity 1\ned25519-pkcs8 AAAA\nname n1\n", "not an Ed25519 key pair");

@@ -45,8 +45,8 @@ pub enum DirectoryError {
     },
     /// Another process has locked the directory.
     #[error(
-        "the data directory {path} is in use by {holder}; stop that process, or give this one \
-         another --data-dir"
+        "the data directory {path} is in use by {holder}; stop that process, or use a different \
+         --data-dir"
     )]
     InUse {
         /// The data directory.
@@ -56,22 +56,22 @@ pub enum DirectoryError {
     },
     /// The directory is not empty and is not a data directory.
     #[error(
-        "{path} is not empty and not the data directory of a node; give --data-dir a new folder"
+        "{path} is not empty and is not a Peerage data directory; use a new or empty --data-dir"
     )]
     Foreign {
         /// The directory.
         path: PathBuf,
     },
     /// The directory has a log but no identity file.
-    #[error("{path} is missing, but there is a log beside it; restore the file from a copy")]
+    #[error("{path} is missing, but the directory contains a log; restore the file from a backup")]
     NoIdentity {
         /// The path of the missing identity file.
         path: PathBuf,
     },
     /// The directory belongs to a node with another name.
     #[error(
-        "{path} is the data directory of node {holds}, not of {asked}; give this node its own \
-         --data-dir, or leave --node-id away to go on as {holds}"
+        "{path} is the data directory of node {holds}, not of {asked}; use a different \
+         --data-dir, or omit --node-id to run as {holds}"
     )]
     Other {
         /// The data directory.

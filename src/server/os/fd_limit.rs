@@ -18,7 +18,7 @@ pub(in crate::server) fn connections_max(wanted: usize) -> usize {
     let current = match setrlimit(Resource::Nofile, raised) {
         Ok(()) => limit.maximum,
         Err(error) => {
-            tracing::warn!(%error, "the limit of open files cannot be raised");
+            tracing::warn!(%error, "cannot raise the open file limit");
             limit.current
         }
     };

@@ -76,13 +76,14 @@ pub(in crate::server) async fn prove_answering(
 
 /// The refusal for every failed authentication.
 fn no_proof() -> Refusal {
-    let text = "the cluster secret was not proven; start both nodes with the same secret";
+    let text = "cluster secret authentication failed; start both nodes with the same secret";
     Refusal { code: String::from(CODE_NO_PROOF), text: String::from(text) }
 }
 
 /// The refusal that a node without a secret sends to one that has a secret.
 pub(in crate::server) fn no_secret() -> Refusal {
-    let text = "this node was started without a cluster secret; give it that of the other nodes";
+    let text = "this node was started without a cluster secret; give it the secret that the other \
+                nodes use";
     Refusal { code: String::from(CODE_NO_SECRET), text: String::from(text) }
 }
 
@@ -113,7 +114,7 @@ impl AuthStream<'_> {
                 Ok(Some(Entry::Refused(refusal))) => return Err(Closed::refused(refusal)),
                 Ok(None) => {}
                 Err(error) => {
-                    let reason = format!("no proof of the cluster secret: {error}");
+                    let reason = format!("cluster secret authentication failed: {error}");
                     return Err(Closed { reason, refusal: Some(no_proof()) });
                 }
             }
@@ -133,7 +134,7 @@ impl Closed {
     }
 
     fn not_proven(why: NotProven) -> Self {
-        Self { reason: format!("not let in: {why}"), refusal: Some(no_proof()) }
+        Self { reason: format!("peer rejected: {why}"), refusal: Some(no_proof()) }
     }
 
     fn refused(refusal: Refusal) -> Self {
@@ -143,6 +144,8 @@ impl Closed {
 
 fn nonce() -> Result<Nonce, String> {
     let mut bytes = [0; SECRET_BYTES];
-    SysRng.try_fill_bytes(&mut bytes).map_err(|error| format!("no randomness: {error}"))?;
+    SysRng
+        .try_fill_bytes(&mut bytes)
+        .map_err(|error| format!("cannot get random bytes: {error}"))?;
     Ok(Nonce(bytes))
 }

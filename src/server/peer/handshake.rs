@@ -82,7 +82,7 @@ pub(in crate::server) async fn dial(control: &Rc<Control>, addr: &str) -> Result
             for number in 0..u8::try_from(lanes).expect("there are at most four lanes") {
                 let (addr, lane) = (addr.to_owned(), Lane::Data(number));
                 let task = keep_lane(Rc::clone(control), addr, Arc::clone(&link), lane);
-                panic::spawn(&control.shared, "the dial of a data link", task);
+                panic::spawn(&control.shared, "the data link dialer", task);
             }
         }
         // The node is linked already; that it answers at this address is news.
@@ -103,7 +103,7 @@ pub(in crate::server) async fn answer(control: Rc<Control>, mut stream: TcpStrea
     let (hello, protocol, lane, received) = match greeted {
         Ok(Ok(greeted)) => greeted,
         Ok(Err(reason)) => {
-            tracing::debug!(node = %control.shared.name, reason, "a node was not greeted");
+            tracing::debug!(node = %control.shared.name, reason, "handshake with a peer failed");
             return;
         }
         Err(_) => return,
@@ -152,7 +152,7 @@ async fn connect(addr: &str) -> Result<TcpStream, String> {
         match timeout(CONNECT_PATIENCE, TcpStream::connect(addr)).await {
             Ok(Ok(stream)) => return Ok(stream),
             Ok(Err(error)) => reason = error.to_string(),
-            Err(_) => reason = String::from("no answer"),
+            Err(_) => reason = String::from("connection timed out"),
         }
     }
     Err(reason)
@@ -164,7 +164,7 @@ async fn meet(control: &Rc<Control>, addr: &str, lane: Lane) -> Result<Acquainta
     watch(&stream).and_then(|()| stream.set_nodelay(true)).map_err(|error| error.to_string())?;
     let greeted = timeout(GREETING_PATIENCE, introduce(control, &mut stream, addr, lane)).await;
     let (hello, protocol, received) =
-        greeted.unwrap_or_else(|_| Err(String::from("no answer to the greeting")))?;
+        greeted.unwrap_or_else(|_| Err(String::from("handshake timed out")))?;
     Ok(Acquaintance {
         stream,
         received,
@@ -195,7 +195,7 @@ async fn introduce(
         }
     };
     if !control.may_greet() {
-        return Err(String::from("this node is writing down that it has started"));
+        return Err(String::from("this node is still starting"));
     }
     say(stream, Frame::Hello(Greeting::new(lane, control.hello()))).await?;
     let (protocol, hello) = match hear(stream, &mut received).await? {
@@ -271,11 +271,11 @@ fn agreed(greeting: &Greeting) -> Result<u8, String> {
 }
 
 fn out_of_turn() -> String {
-    String::from("the other side does not know how to greet")
+    String::from("the peer did not send a valid handshake")
 }
 
 fn not_as_proven(hello: &Hello) -> String {
-    format!("{} is not the node that was proven", hello.name)
+    format!("{} is not the node that authenticated", hello.name)
 }
 
 async fn say(stream: &mut TcpStream, frame: Frame) -> Result<(), String> {
@@ -299,7 +299,7 @@ async fn hear(stream: &mut TcpStream, received: &mut BytesMut) -> Result<Frame, 
         }
         let count = stream.read_buf(received).await.map_err(|error| error.to_string())?;
         if count == 0 {
-            return Err(String::from("closed during the greeting"));
+            return Err(String::from("connection closed during the handshake"));
         }
     }
 }
@@ -343,7 +343,7 @@ fn seat(control: &Rc<Control>, met: Acquaintance) -> Seating {
     let seat = Seat { link: Arc::clone(&link), stream, received };
     match lane {
         Lane::Control => {
-            tracing::info!(node = %control.shared.name, peer = %hello.name, "the link is up");
+            tracing::info!(node = %control.shared.name, peer = %hello.name, "peer link is up");
             let task = links::serve(Arc::clone(&control.shared), seat);
             panic::spawn(&control.shared, "a control link", task);
         }

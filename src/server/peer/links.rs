@@ -249,7 +249,7 @@ pub(crate) async fn serve(shared: Arc<Shared>, seat: Seat) {
             let (reader, writer) = stream.into_split();
             tokio::select! {
                 biased;
-                () = link.closing.notified() => String::from("another link took its place"),
+                () = link.closing.notified() => String::from("replaced by another link"),
                 () = cut(&shared, &link) => String::from("cut"),
                 reason = read(&shared, &link, reader, received) => reason,
                 error = write(&link, writer) => error.to_string(),
@@ -340,7 +340,7 @@ async fn read(
             peer::Link::Data(_) => Ok(read.await),
         };
         match read {
-            Ok(Ok(0)) => return String::from("closed by the other side"),
+            Ok(Ok(0)) => return String::from("closed by the peer"),
             Ok(Ok(_)) => {}
             Ok(Err(error)) => return error.to_string(),
             Err(_) => return String::from("silence"),
@@ -372,7 +372,7 @@ impl<'a> Post<'a> {
             }
             Frame::Refusal(refusal) => return Err(format!("{}: {}", refusal.code, refusal.text)),
             Frame::Hello(_) | Frame::HelloAck(_) => {
-                return Err(String::from("a greeting in the middle of a link"));
+                return Err(String::from("unexpected handshake on an established link"));
             }
         }
         Ok(())

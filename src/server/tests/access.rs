@@ -164,7 +164,7 @@ fn an_address_that_sends_five_wrong_tokens_must_wait_on_every_connection() {
     }
     let mut late = Talk::to(node.client_addr());
     let answer = late.ask("AUTH right");
-    assert!(answer.starts_with("-ERR too many wrong tokens from this address"), "{answer}");
+    assert!(answer.starts_with("-ERR too many failed AUTH attempts from this address"), "{answer}");
     assert!(late.ask("GET k").starts_with("-NOAUTH"));
     // Who was let in before stays so.
     assert_eq!(known.ask("SET k v"), "+OK");

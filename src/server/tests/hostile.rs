@@ -33,7 +33,7 @@ fn a_connection_without_a_first_request_ends_and_one_between_requests_stays() {
     let node = node(folder.path(), |base| Config { first_request_ms: SOON_MS, ..base });
     let mut known = Talk::to(node.client_addr());
     assert_eq!(known.ask("PING"), "+PONG");
-    assert!(last_words(&node, b"").starts_with("-ERR no request came"));
+    assert!(last_words(&node, b"").starts_with("-ERR timed out waiting for the first request"));
     assert_eq!(node.metrics().connections_overdue.count(), 1);
     assert_eq!(known.ask("PING"), "+PONG");
 }
@@ -52,10 +52,10 @@ fn half_a_request_ends_its_connection_with_a_word_in_its_protocol() {
     ];
     for half in halves {
         let heard = last_words(&node, half);
-        assert!(heard.contains("-ERR the rest of the request did not come"), "{heard}");
+        assert!(heard.contains("-ERR timed out waiting for the rest of the request"), "{heard}");
     }
     let heard = last_words(&node, br#"{"cmd":"SET","#);
-    assert!(heard.contains(r#""ok":false"#) && heard.contains("nothing of it"), "{heard}");
+    assert!(heard.contains(r#""ok":false"#) && heard.contains("nothing was applied"), "{heard}");
 }
 
 #[test]
@@ -70,7 +70,7 @@ fn whoever_shows_no_token_in_time_must_go_whatever_it_says() {
     assert_eq!(known.ask("AUTH right"), "+OK");
     let heard = last_words(&node, b"GET k\r\nGET k\r\n");
     assert!(heard.starts_with("-NOAUTH"), "{heard}");
-    assert!(heard.contains("-ERR no token was shown"), "{heard}");
+    assert!(heard.contains("-ERR timed out waiting for authentication"), "{heard}");
     assert_eq!(known.ask("SET k v"), "+OK");
 }
 

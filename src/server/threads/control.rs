@@ -142,13 +142,13 @@ pub(crate) fn run(shared: &Arc<Shared>, plane: Plane) -> io::Result<()> {
         panic::spawn(shared, "stopping", stop(Rc::clone(&control), told));
         panic::spawn(shared, "the control plane", read_mail(Rc::clone(&control)));
         panic::spawn(shared, "the control plane", keep_time(Rc::clone(&control)));
-        panic::spawn(shared, "the warnings", warn_each_minute(Arc::clone(shared)));
-        panic::spawn(shared, "accepting clients", accept_clients(Arc::clone(shared), clients));
+        panic::spawn(shared, "the warning task", warn_each_minute(Arc::clone(shared)));
+        panic::spawn(shared, "the client listener", accept_clients(Arc::clone(shared), clients));
         for name in shared.config.seeds.iter().filter(|seed| seeds::is_name(seed)) {
             panic::spawn(shared, "a seed", seeds::resolve(Rc::clone(&control), name.clone()));
         }
         panic::spawn(shared, "the seeds", seeds::find_client_ports(Rc::clone(&control)));
-        panic::spawn(shared, "accepting nodes", accept_peers(control, peers));
+        panic::spawn(shared, "the peer listener", accept_peers(control, peers));
         shared.stage_reached(Stage::Ended).await;
     });
     // A lookup that hangs must not hold up the end.
@@ -240,7 +240,7 @@ async fn warn_each_minute(shared: Arc<Shared>) {
             let count = strangers - told;
             tracing::warn!(
                 node = %shared.name,
-                "{count} connections to the port for nodes did not prove the cluster secret"
+                "connections to the cluster port that failed authentication: {count}"
             );
             told = strangers;
         }
@@ -249,8 +249,8 @@ async fn warn_each_minute(shared: Arc<Shared>) {
             let count = pushed_out - told_pushed_out;
             tracing::warn!(
                 node = %shared.name,
-                "{count} connections to the port for nodes were closed before they had said who \
-                 they are: more than {STRANGERS_MAX} waited"
+                "unauthenticated connections to the cluster port closed because more than \
+                 {STRANGERS_MAX} were pending: {count}"
             );
             told_pushed_out = pushed_out;
         }
@@ -447,7 +447,7 @@ impl Control {
                     link.is_some_and(|link| link.push(bytes.freeze()))
                 }
                 Err(error) => {
-                    tracing::error!(%error, "a message of the control plane was dropped");
+                    tracing::error!(%error, "a control plane message was dropped");
                     false
                 }
             };
@@ -462,7 +462,7 @@ impl Control {
         self.links_changed.notify_waiters();
         if was_control {
             tracing::info!(
-                node = %self.shared.name, peer = %link.name, reason, "the link is down"
+                node = %self.shared.name, peer = %link.name, reason, "peer link is down"
             );
             self.step(Input::LinkDown { node: link.node });
         }

@@ -319,7 +319,7 @@ pub(crate) fn run_elsewhere(
         let before = injection.skipped();
         let instead = injection.instead(&op, &shared.debug_writes);
         if let Some(file) = injection.skipped().filter(|_| before != injection.skipped()) {
-            tracing::warn!(node = %shared.name, "{file} stays empty, as debug asked for");
+            tracing::warn!(node = %shared.name, "{file} is left empty by debug fault injection");
         }
         let result = instead.map_or_else(|| files.perform(op), Ok);
         shared.log.post(LogMail::Done(id, result));

@@ -223,7 +223,7 @@ fn deliver(shared: &Shared, log: &mut Log) -> bool {
             Event::Stored { lsn } => shared.control.post(ControlMail::Stored(lsn), 0),
             Event::Notice(text) => tracing::info!(node = %shared.name, "{text}"),
             Event::Fatal(error) => {
-                let text = format!("the log cannot go on: {error}");
+                let text = format!("fatal log error: {error}");
                 shared.fail(Failure { text, exit_code: 1 });
                 return false;
             }

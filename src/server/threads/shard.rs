@@ -118,8 +118,8 @@ pub(crate) fn run(shared: &Arc<Shared>, id: ShardId, worker: Worker) -> io::Resu
     let ended = Arc::clone(shared);
     LocalSet::new().block_on(&runtime, async {
         // Tasks of their own: what stands here is polled whenever any task of the thread is.
-        panic::spawn(&ended, "the draining of a shard", drain(Rc::clone(&shell)));
-        panic::spawn(&ended, "the look at connections", sweep(Rc::clone(&shell)));
+        panic::spawn(&ended, "the shard drain task", drain(Rc::clone(&shell)));
+        panic::spawn(&ended, "the connection reaper", sweep(Rc::clone(&shell)));
         panic::spawn(&ended, "a shard", work(shell));
         ended.stage_reached(Stage::Ended).await;
     });

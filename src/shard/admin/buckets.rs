@@ -73,8 +73,8 @@ impl DefineOp {
         step: &mut StepContext<'_, T>,
     ) {
         let detail = String::from(
-            "too few voters of the cluster agreed in time; `peerage bucket list` shows whether \
-             the bucket was changed, and the same command again does no harm",
+            "too few voters agreed in time; `peerage bucket list` shows whether the bucket \
+             changed, and the command is safe to repeat",
         );
         let request_id = shard.new_request_id(step.now);
         shard.fail(step, self.origin, Fault::OutcomeUnknown { request_id, detail });

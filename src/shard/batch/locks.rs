@@ -286,7 +286,7 @@ impl Shard {
         work: &HoldWork,
     ) -> Result<(), Fault> {
         let undurable = step.table.undurable_bytes();
-        let too_much = || Err(coordinator::overloaded("too many writes wait for the disk"));
+        let too_much = || Err(coordinator::overloaded("too many writes are waiting for the disk"));
         match work {
             HoldWork::Put { given, kind, items, .. } => {
                 for (partition, Item { key, value, .. }) in items {

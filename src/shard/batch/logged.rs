@@ -236,7 +236,7 @@ impl LoggedBatchOp {
             (Stage::Logging, Reply::Fault(fault)) => {
                 let fault = match fault.outcome() {
                     Outcome::Refused => fault,
-                    Outcome::Unknown => self.unknown("its log may have been written"),
+                    Outcome::Unknown => self.unknown("its batch log may have been written"),
                 };
                 self.fail(shard, step, fault)
             }
@@ -283,7 +283,8 @@ impl LoggedBatchOp {
         let now = step.now.mono;
         if now >= self.deadline {
             sometimes!("a logged batch was unknown at its deadline", self.client.is_some());
-            let fault = self.unknown("it is logged and will be applied, but was not in time");
+            let fault = self
+                .unknown("it is in the batch log and will be applied, but did not finish in time");
             return self.fail(shard, step, fault);
         }
         let is_due = |progress: Progress| matches!(progress, Progress::Again(at) if at <= now);

@@ -190,7 +190,7 @@ impl Shard {
             }
         }
         let (partition, nodes) = common
-            .ok_or_else(|| Fault::BadRequest { text: String::from("the batch names no key") })?;
+            .ok_or_else(|| Fault::BadRequest { text: String::from("the batch has no keys") })?;
         Ok((KeyPlacement { partition, replica_set: ReplicaSet::new(&nodes) }, replica_sets))
     }
 
@@ -256,7 +256,7 @@ impl Shard {
             })
             .sum();
         if under_way > 0 && under_way + bytes > BATCHES_BYTES_MAX {
-            return Err(overloaded("too many batches are under way"));
+            return Err(overloaded("too many batches are in progress"));
         }
         Ok(())
     }
@@ -402,7 +402,7 @@ impl BatchOp {
             }
             Stage::Applying { .. } => {
                 sometimes!("a batch was answered before its fate was known");
-                self.answer_unknown(shard, step, "its leader has not yet made it durable");
+                self.answer_unknown(shard, step, "the coordinator has not yet made it durable");
                 self.deadline = Mono(u64::MAX);
                 Some(self)
             }
@@ -567,7 +567,7 @@ impl BatchOp {
             })
             .collect();
         let detail = format!(
-            "its leader wrote all of it, and too few others acknowledged: {}",
+            "the coordinator wrote the whole batch, but too few other replicas acknowledged it: {}",
             troubles.join(", ")
         );
         self.answer_unknown(shard, step, &detail);

@@ -172,7 +172,9 @@ impl LateWrite {
         } else if is_done {
             shard.leave_to_others(step, (origin, self.place), self.request);
         } else {
-            let why = String::from("it came late, and others may have written it since");
+            let why = String::from(
+                "the write arrived late, and another replica may already have applied it",
+            );
             shard.fail(step, origin, unavailable(needed, answered, &[why]));
         }
         shard.go_on_behind(origin, token);

@@ -266,10 +266,10 @@ impl OutcomeOp {
             }
         };
         let settled = if applied > 0 {
-            Settled { known: Known::Applied, detail: String::from("a replica knows of it") }
+            Settled { known: Known::Applied, detail: String::from("a replica has applied it") }
         } else if denies && denied == self.members.len() {
             sometimes!("a write was found never to have been applied");
-            let detail = "no replica knows of it, and none will take it any more";
+            let detail = "no replica has applied it, and none will accept it from now on";
             Settled { known: Known::NotApplied, detail: String::from(detail) }
         } else {
             let detail = why_not(shard, &self.members, denies);
@@ -285,10 +285,13 @@ fn why_not(shard: &Shard, members: &[(NodeId, Answer)], denies: bool) -> String 
     let silent = members.iter().filter(|(_, answer)| *answer == Answer::Silent);
     let silent: Vec<String> = silent.map(|(node, _)| shard.name(*node)).collect();
     if !silent.is_empty() {
-        return format!("{} did not answer, and no other knows of it", silent.join(", "));
+        return format!(
+            "{} did not answer, and no other replica has a record of it",
+            silent.join(", ")
+        );
     }
     if !denies {
-        return String::from("no replica of the key knows of it, but other nodes may");
+        return String::from("no replica of the key has a record of it, but other nodes may");
     }
-    String::from("no replica knows of it, but some may have forgotten it")
+    String::from("no replica has a record of it, but some may have forgotten it")
 }

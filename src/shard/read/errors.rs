@@ -42,7 +42,7 @@ impl ReadOp {
         let troubles = self.troubles(shard);
         let is_known = !troubles.is_empty();
         let detail =
-            if is_known { troubles.join(", ") } else { String::from("all of them answered") };
+            if is_known { troubles.join(", ") } else { String::from("all replicas answered") };
         Fault::Stale { detail }
     }
 
@@ -63,7 +63,7 @@ fn trouble(answer: &Answer) -> Option<&'static str> {
     match answer {
         Answer::Waiting | Answer::Repairing => Some("did not answer in time"),
         Answer::Lost => Some("cannot be reached"),
-        Answer::Unknown(_) => Some("lost its record"),
+        Answer::Unknown(_) => Some("has a corrupt record"),
         Answer::Refused(why) => Some(words(*why)),
         Answer::Object(_) | Answer::Digest(_) | Answer::Repaired => None,
     }

@@ -122,7 +122,7 @@ impl Shard {
         };
         // An untagged cursor is a position chosen by the client, or by the shell on its behalf.
         if ![0, mark].contains(&scan.cursor.mark()) {
-            let text = "it is one of another cluster; start again with 0".to_string();
+            let text = "it belongs to another cluster; restart the scan from 0".to_string();
             return Err(Fault::BadCursor { text });
         }
         scan.cursor = scan.cursor.block();

@@ -240,7 +240,7 @@ impl ForwardOp {
         let answer = answers.max_by_key(is_written);
         let reply = if !silent.is_empty() {
             sometimes!("a forwarded write got no answer in time");
-            let detail = format!("{} led it and did not answer in time", silent.join(", "));
+            let detail = format!("the coordinator {} did not answer in time", silent.join(", "));
             let request_id = self.request.request_id.expect("forwarded requests have ids");
             Reply::Fault(Fault::OutcomeUnknown { request_id, detail })
         } else if let Some(answer) = answer {

@@ -285,7 +285,7 @@ fn check_siblings(stored: &Object, seen: &Seen, request: &Request) -> Result<(),
 /// Refuses a write under backpressure or for lack of space. Removals need almost no space.
 fn check_room<T: Table>(table: &T, adds: bool) -> Result<(), Fault> {
     if table.undurable_bytes() > UNDURABLE_BYTES_MAX {
-        return Err(overloaded("too many writes wait for the disk"));
+        return Err(overloaded("too many writes are waiting for the disk"));
     }
     if adds && table.is_full() {
         sometimes!("a full disk refused a write");
@@ -326,7 +326,7 @@ fn seen(id: PartitionId, owned: &Partition, context: &WriteContext) -> Result<Se
             let known = decode(id, token)?;
             // Such a context would cover future writes, which would then be lost.
             if owned.claims_the_future(&known) {
-                let text = String::from("the context token names a write that never was");
+                let text = String::from("the context token refers to a write that does not exist");
                 return Err(Fault::BadContext { text });
             }
             Ok(Seen::Upto(known))

@@ -230,7 +230,7 @@ impl Shard {
         let Goal { origin, place, request_id, needed, level, left_ms, previous, context } = goal;
         if previous && minted.is_repeated && minted.previous.is_none() {
             let detail = String::from(
-                "an earlier try of it was applied, and what that replaced is not known any more",
+                "an earlier attempt was applied, and the value that it replaced is no longer known",
             );
             return self.fail(step, origin, Fault::OutcomeUnknown { request_id, detail });
         }
@@ -412,7 +412,8 @@ impl WriteOp {
             troubles.extend(fallbacks.troubles(shard));
         }
         let detail = format!(
-            "its leader wrote it, and {durable} of the {} other replicas needed acknowledged: {}",
+            "the coordinator wrote it, but too few other replicas acknowledged it ({durable} of \
+             {} required): {}",
             self.needed - 1,
             troubles.join(", ")
         );

@@ -194,7 +194,9 @@ impl World {
         if !self.connect(client, operation.via) {
             if let Some(expected) = operation.expect.filter(|e| *e != Answered::Unknown) {
                 let via = operation.via.unwrap_or_default() + 1;
-                let text = format!("n{via} takes no requests, and the answer should be {expected}");
+                let text = format!(
+                    "n{via} is not accepting requests, but the expected reply is {expected}"
+                );
                 let keys = operation.request.keys();
                 let key = keys.first().map_or_else(|| Key::plain(""), |key| (*key).clone());
                 self.history.violate(promise, &key, text);
@@ -412,7 +414,7 @@ impl World {
             return;
         }
         let Some(pending) = self.clients[client].pending.take() else {
-            let text = format!("client {client} was answered without having asked");
+            let text = format!("client {client} got a reply without a request");
             return self.complain("V1 one answer to each question", text);
         };
         let answer: Answer = match serde_json::from_slice(bytes) {
@@ -423,7 +425,7 @@ impl World {
             }
         };
         if pending.is_half {
-            let text = format!("client {client} sent half of a request, which was answered");
+            let text = format!("client {client} got a reply to an incomplete request");
             self.complain("V1 half a request is no request", text);
         }
         let fate = answer.fate();
@@ -432,7 +434,7 @@ impl World {
             && !answer.is(expected)
             && !self.is_asked_again(promise, &pending.kind, &answer)
         {
-            let text = format!("the answer should be {expected}, not {}", bytes.escape_ascii());
+            let text = format!("expected the reply {expected}, got {}", bytes.escape_ascii());
             self.history.violate(promise, &pending.kind.key(), text);
         }
         if pending.kind.is_asked_for() {
@@ -452,7 +454,7 @@ impl World {
                     self.check_acknowledged(&key, id, firm, answer.acks);
                 }
                 if is_foreign && fate != Fate::Refused {
-                    let text = format!("write {} came with a token of something else", id.0);
+                    let text = format!("write {} carried a foreign context token", id.0);
                     self.history.violate("V1 a foreign token is refused", &key, text);
                 }
                 self.clients[client].shown.remove(&key);
@@ -551,7 +553,7 @@ impl World {
             let stood_still = self.machines[place].paused_until_us > pending.began_us;
             if self.is_alive(place, life) && !stood_still && !pending.is_half {
                 let text = format!(
-                    "client {client} has no answer of n{} after {} s: {:?}",
+                    "client {client} got no reply from n{} within {} s: {:?}",
                     place + 1,
                     PATIENCE_US / 1_000_000,
                     pending.kind
@@ -597,7 +599,7 @@ impl World {
         if let Some((expected, promise)) = &pending.expect
             && *expected != Answered::Unknown
         {
-            let text = format!("the answer should be {expected}, and none came");
+            let text = format!("expected the reply {expected}, got none");
             self.history.violate(promise, &pending.kind.key(), text);
         }
     }

@@ -183,7 +183,7 @@ impl World {
         if known == "not_applied" && !is_excused {
             self.tally.not_applied += 1;
             if fate == Fate::Acknowledged {
-                let text = String::from("an acknowledged write is said never to have been applied");
+                let text = String::from("an acknowledged write is reported as never applied");
                 self.history.violate(TRUE, key, text);
             }
             for &id in ids {
@@ -192,7 +192,7 @@ impl World {
             return self.insist(client, late);
         }
         if known == "applied" && fate == Fate::Refused {
-            let text = String::from("every try was refused, and the write was applied");
+            let text = String::from("every attempt was refused, but the write was applied");
             self.history.violate(TRUE, key, text);
         }
         false
@@ -215,7 +215,7 @@ impl World {
     pub(in crate::sim) fn on_late(&mut self, late: &Late, fate: Fate) {
         let is_excused = late.ids.iter().any(|&id| self.history.was_not_stored_of(id));
         if fate == Fate::Acknowledged && !is_excused {
-            let text = String::from("a write was said never to be applied, and then it was");
+            let text = String::from("a write was reported as never applied, and was applied later");
             self.history.violate(TRUE, &late.key, text);
         }
     }
@@ -224,7 +224,7 @@ impl World {
     pub(in crate::sim) fn check_doubles(&mut self, key: &Key, values: &[Bytes]) {
         let twice = values.iter().enumerate().find(|(at, value)| values[..*at].contains(value));
         if let Some((_, value)) = twice {
-            let text = format!("{} was shown twice", value.escape_ascii());
+            let text = format!("{} was returned twice", value.escape_ascii());
             self.history.violate("A1 a request shows once", key, text);
         }
     }

@@ -105,7 +105,7 @@ impl World {
                 if let Some(expected) = exactly
                     && walk.keys() != expected
                 {
-                    let text = format!("a walk lists {:?}, not {expected:?}", walk.keys());
+                    let text = format!("a scan returned {:?} instead of {expected:?}", walk.keys());
                     self.complain(COUNTED, text);
                 }
                 let partitions = self.scenario.options.partitions;
@@ -118,7 +118,7 @@ impl World {
                 let most = self.history.keys().count() as u64;
                 if counted > most || exactly.is_some_and(|expected| counted != expected) {
                     let there = exactly.unwrap_or(most);
-                    let text = format!("{counted} keys are counted, and there are {there}");
+                    let text = format!("the key count is {counted}, but should be {there}");
                     self.complain(COUNTED, text);
                 }
             }
@@ -170,13 +170,16 @@ impl World {
                 })
             };
             if let Some(dot) = told.iter().find(|dot| !is_there(dot)) {
-                found.push(format!("{name} is said to hold {dot}, which its disk never held"));
+                found
+                    .push(format!("{name} is reported to hold {dot}, which was never on its disk"));
             }
             if at_rest && !self.machines[place].is_rebuilding {
                 let held = self.ledger.siblings(place).remove(key).unwrap_or_default();
                 let held: Vec<String> = held.keys().map(ToString::to_string).collect();
                 if told != held.iter().map(String::as_str).collect() {
-                    found.push(format!("{name} is said to be {state} {told:?} and holds {held:?}"));
+                    found.push(format!(
+                        "{name} is reported as {state} {told:?}, but holds {held:?}"
+                    ));
                 }
             }
         }

@@ -308,7 +308,7 @@ fn a_node_that_runs_from_the_directory_of_another_one_is_stopped_and_gets_its_ow
     assert_eq!(world.machines[2].settings.node(), world.machines[0].settings.node());
     world.run_until(20_000_000);
     let why = world.machines[2].ended.clone().unwrap_or_default();
-    assert!(why.contains("run with one identity"), "{why}");
+    assert!(why.contains("have the same identity"), "{why}");
     world.end_work();
     world.mend();
     assert_eq!(world.machines[2].settings.node(), identity);

@@ -61,7 +61,7 @@ impl World {
                 let missing = events.iter().find(|&&event| !self.is_on_disk(place, event)).copied();
                 if let Some((_, dot)) = missing {
                     let text = format!(
-                        "n{} says that {dot} is durable there, and its disk never held it",
+                        "n{} reports {dot} as durable, but it was never on its disk",
                         place + 1
                     );
                     self.complain(O1, text);
@@ -70,8 +70,10 @@ impl World {
             Statement::Kept(partition, key, dots) => {
                 let is_kept = |dot: &&Dot| self.is_kept(place, key, (*partition, **dot));
                 if let Some(dot) = dots.iter().find(|dot| !is_kept(dot)) {
-                    let text =
-                        format!("n{} says that it keeps {dot}, and its disk never did", place + 1);
+                    let text = format!(
+                        "n{} reports that it stores {dot}, but it was never on its disk",
+                        place + 1
+                    );
                     self.history.violate(O1, key, text);
                 }
             }
@@ -81,7 +83,7 @@ impl World {
                 let early = self.ledger.all_in_memory(place).find(known).copied();
                 if let Some((_, dot)) = early {
                     let text = format!(
-                        "the clock that n{} tells of has {dot}, which is in its memory only",
+                        "the clock sent by n{} includes {dot}, which is not yet durable",
                         place + 1
                     );
                     self.complain(O1, text);
@@ -96,7 +98,7 @@ impl World {
         let early =
             told.iter().find(|dot| self.ledger.in_memory(place, (partition, **dot)).is_some());
         if let Some(dot) = early.copied() {
-            let text = format!("n{} tells of {dot}, which is in its memory only", place + 1);
+            let text = format!("n{} sent {dot}, which is not yet durable", place + 1);
             self.history.violate(O1, key, text);
         }
     }
@@ -108,7 +110,7 @@ impl World {
             .find(|entry| self.history.is_other_value(partition, entry.dot, &entry.payload));
         if let Some(entry) = wrong {
             let value = entry.payload.escape_ascii();
-            let text = format!("n{} ships {value} as {}", place + 1, entry.dot);
+            let text = format!("n{} sent {value} as {}", place + 1, entry.dot);
             self.history.violate("W3 no wrong value is shipped", key, text);
         }
     }
@@ -126,7 +128,8 @@ impl World {
         let needed = if majority { row / 2 + 1 } else { 1 };
         let acks = acks.unwrap_or(Acks { home: needed, fallback: 0 });
         if acks.home == 0 || acks.home + acks.fallback < needed {
-            let text = format!("write {} needs {needed} nodes, and is said to have {acks:?}", id.0);
+            let text =
+                format!("write {} reports {acks:?}, but the required count is {needed}", id.0);
             self.history.violate("O1 acknowledged is durable", key, text);
         }
         let partition = self.partition(key);
@@ -149,8 +152,8 @@ impl World {
         let copies: Vec<(usize, usize)> = copies.collect();
         if !copies.is_empty() && !copies.iter().any(is_enough) {
             let text = format!(
-                "write {} was acknowledged by {home} members and {fallback} others, and is on \
-                 {copies:?} disks",
+                "write {} was acknowledged (replicas: {home}, fallbacks: {fallback}), but the \
+                 copies on disk are {copies:?}",
                 id.0
             );
             self.history.violate("O1 acknowledged is durable", key, text);

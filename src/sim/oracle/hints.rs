@@ -39,8 +39,11 @@ impl World {
         };
         let all = members.iter().flat_map(|&member| kept.iter().map(move |&dot| (member, dot)));
         if let Some((member, dot)) = all.into_iter().find(lacks) {
-            let text =
-                format!("n{} gives up {dot}, which n{} has not stored", place + 1, member + 1);
+            let text = format!(
+                "n{} dropped the hint for {dot}, which n{} has not stored",
+                place + 1,
+                member + 1
+            );
             self.history.violate("H1 hints are kept until they have arrived", &item.key, text);
         }
     }

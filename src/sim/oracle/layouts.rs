@@ -26,8 +26,11 @@ impl Layouts {
         if self.last.get(&place).is_none_or(|last| !Arc::ptr_eq(last, layout)) {
             let known = self.by_epoch.entry(layout.epoch).or_insert_with(|| Arc::clone(layout));
             if known != layout {
-                let text =
-                    format!("n{} has another layout {} than others", place + 1, layout.epoch);
+                let text = format!(
+                    "n{} disagrees with other nodes about layout {}",
+                    place + 1,
+                    layout.epoch
+                );
                 return Some(text);
             }
             self.last.insert(place, Arc::clone(layout));

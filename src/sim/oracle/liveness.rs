@@ -55,7 +55,7 @@ impl World {
         if self.wait(|world| world.is_one_cluster(&core)) {
             self.question_core(&core);
         } else {
-            let text = format!("{:?} do not find one another: {}", named(&core), self.states());
+            let text = format!("{:?} cannot find each other: {}", named(&core), self.states());
             self.complain(PROMISE, text);
         }
         for machine in &mut self.machines {
@@ -85,7 +85,7 @@ impl World {
             }
             self.run_until(self.now_us + LOOK_US);
         }
-        let text = format!("{} questions are not answered within 20 s", questions.len());
+        let text = format!("requests without a reply within 20 s: {}", questions.len());
         self.complain(PROMISE, text);
     }
 

@@ -35,7 +35,7 @@ impl Promises {
         let told = self.0.get(&place).copied().unwrap_or_default();
         (told > (decision, ballot)).then(|| {
             format!(
-                "n{} promised ballot {} of epoch {} before it stopped, and remembers ballot {} of \
+                "n{} promised ballot {} of epoch {} before it stopped, but recovered ballot {} of \
                  epoch {decision}",
                 place + 1,
                 told.1.round,

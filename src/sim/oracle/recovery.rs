@@ -28,7 +28,7 @@ impl World {
             clocks.get(partition).is_none_or(|clock| !clock.contains(*dot))
         });
         if let Some((_, dot)) = missing.copied() {
-            let text = format!("n{} did not find {dot}, which its disk held", place + 1);
+            let text = format!("n{} did not recover {dot}, which was on its disk", place + 1);
             self.complain("W1 a start finds all that was durable", text);
         }
         if !damage.is_none() {
@@ -40,7 +40,7 @@ impl World {
     /// Checks that a process has stopped after handling a failed write or fsync.
     pub(in crate::sim) fn check_failure(&mut self, (place, life): (Place, u64), what: &str) {
         if self.is_alive(place, life) {
-            let text = format!("n{} goes on after {what} failed", place + 1);
+            let text = format!("n{} kept running after {what} failed", place + 1);
             self.complain("W4 a failed write or sync ends the process", text);
         }
     }

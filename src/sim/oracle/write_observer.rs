@@ -67,7 +67,7 @@ impl World {
             kept.extend(self.trace.cause());
             if let Some(dot) = minted {
                 if !self.machines[place].process.as_ref().is_some_and(Process::is_epoch_durable) {
-                    let text = format!("n{} minted {dot} before its epoch was", place + 1);
+                    let text = format!("n{} issued {dot} before its epoch was durable", place + 1);
                     self.history.violate(
                         "D3 an actor mints once its epoch is durable",
                         &record.key,
@@ -130,7 +130,7 @@ impl World {
         let is_back = |dot: &Dot| self.ledger.has_dropped(place, (record.partition, *dot));
         let back = record.object.dots().find(is_back);
         if let Some(dot) = back {
-            let text = format!("n{} took {dot} away, which was over, and has it again", place + 1);
+            let text = format!("n{} purged the expired {dot}, but has it again", place + 1);
             self.history.violate("E2 nothing that was over comes back", &record.key, text);
         }
     }
@@ -211,7 +211,7 @@ impl World {
         for dots in batches.into_values() {
             let there = dots.iter().filter(|dot| found(dot)).count();
             if damage.is_none() && there > 0 && there < dots.len() {
-                let text = format!("n{} found {there} of the events {dots:?}", place + 1);
+                let text = format!("n{} recovered only {there} of the events {dots:?}", place + 1);
                 self.history.violate("B1 batches are all or nothing", &Key::plain(""), text);
             }
             for (partition, dot) in dots.into_iter().filter(found) {

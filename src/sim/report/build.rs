@@ -259,7 +259,7 @@ impl Builder<'_> {
         self.asks.insert(row.lane, row.id);
         let mut notes = vec![format!("asks n{}", place + 1)];
         if verdict {
-            notes.push(String::from("what this shows is judged by the exact history of the key"));
+            notes.push(String::from("this result is checked against the exact history of the key"));
         }
         Row { kind: RowKind::Ask, title: event.text.clone(), notes, ..row }
     }
@@ -287,12 +287,12 @@ impl Builder<'_> {
         if row.lost {
             tone = Tone::Bad;
             notes.push(String::from(if cut {
-                "the network is cut here"
+                "dropped by a network partition"
             } else {
-                "the network loses it"
+                "lost in the network"
             }));
         } else if copies > 1 {
-            notes.push(format!("the network makes {copies} of it"));
+            notes.push(format!("duplicated by the network ({copies} copies)"));
         }
         Row { kind: RowKind::Send, tone, title: parcel.name.to_owned(), notes, ..row }
     }
@@ -311,7 +311,7 @@ impl Builder<'_> {
             Row { kind: RowKind::Arrive, ..row }
         } else {
             let mut notes = row.notes;
-            notes.push(String::from("nobody is there who knows this connection"));
+            notes.push(String::from("the receiver no longer has this connection"));
             Row { kind: RowKind::Unheard, tone: Tone::Bad, notes, ..row }
         })
     }
@@ -349,7 +349,7 @@ impl Builder<'_> {
             notes.push(String::from("holds no value"));
         }
         if !replaced.is_empty() {
-            notes.push(format!("in the place of {}", named(replaced)));
+            notes.push(format!("replaces {}", named(replaced)));
         }
         let tone = match (held.len() > 1, minted) {
             (true, _) => Tone::Siblings,
@@ -482,7 +482,7 @@ impl Builder<'_> {
         let violation = self.focus.violation.and_then(|id| self.row_of.get(&id)).copied();
         let broken = outcome.violations.first();
         let verdict = match broken {
-            None => String::from("Every promise was kept."),
+            None => String::from("Every invariant held."),
             Some(violation) => self.names.rename(&violation.to_string()),
         };
         let mut story = Story {

@@ -388,7 +388,7 @@ function tell(past) {
   const panel = $("event");
   panel.replaceChildren();
   if (chosen < 0) {
-    element(panel, "p", "Choose an event: what may have brought it about stays, the rest fades.",
+    element(panel, "p", "Select an event to highlight its possible causes.",
       { class: "soft" });
     return;
   }
@@ -485,14 +485,14 @@ function drawVersions() {
 
 function drawLegend() {
   const items = [
-    ["event put born", "circle", { r: 5.5 }, "a version is born"],
-    ["event put", "circle", { r: 5 }, "a replica learns of it"],
-    ["event put siblings", "circle", { r: 5.5 }, "versions side by side"],
+    ["event put born", "circle", { r: 5.5 }, "new version"],
+    ["event put", "circle", { r: 5 }, "replicated version"],
+    ["event put siblings", "circle", { r: 5.5 }, "siblings"],
     ["event durable", "path", { d: SHAPES.durable }, "durable"],
-    ["event stop", "path", { d: SHAPES.stop }, "the process is gone"],
-    ["event start", "path", { d: SHAPES.start }, "a process starts"],
+    ["event stop", "path", { d: SHAPES.stop }, "process stops"],
+    ["event start", "path", { d: SHAPES.start }, "process starts"],
     ["event fault", "path", { d: SHAPES.fault }, "disk, clock, pause"],
-    ["event violation", "path", { d: SHAPES.violation }, "a promise is broken"],
+    ["event violation", "path", { d: SHAPES.violation }, "invariant violated"],
   ];
   for (const [kind, shape, attributes, text] of items) {
     const item = element($("legend"), "li");
@@ -506,8 +506,8 @@ function drawLegend() {
     "aria-hidden": "true" });
   node(sample, "rect", { class: "band", x: -9, y: -9, width: 18, height: 18 });
   node(sample, "line", { class: "cutline", x1: 0, x2: 0, y1: -9, y2: 9 });
-  element(band, "span", "the network is cut");
-  const bars = [["ok", "asked and done"], ["refused", "refused"], ["unknown", "outcome unknown"]];
+  element(band, "span", "network partition");
+  const bars = [["ok", "succeeded"], ["refused", "refused"], ["unknown", "outcome unknown"]];
   for (const [tone, text] of bars) {
     const item = element($("legend"), "li");
     const svg = node(item, "svg", { width: 18, height: 18, viewBox: "-9 -9 18 18",
@@ -565,7 +565,7 @@ function drawTable() {
   });
 }
 
-$("badge").textContent = story.held ? "held" : "broken promise";
+$("badge").textContent = story.held ? "held" : "violated";
 $("badge").classList.toggle("broken", !story.held);
 $("verdict").textContent = story.verdict;
 $("name").textContent = `${story.name}, seed ${story.seed}.`;

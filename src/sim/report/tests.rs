@@ -152,9 +152,9 @@ fn a_timeline_fits_its_columns_and_tells_the_whole_story() {
         "network: n1 n2 | n3",
         "n2 crashes",
         "n2 starts",
-        "n3: stands still for 20.0 ms",
+        "n3: paused for 20.0 ms",
         "n1 puts n1.1 = milk",
-        "the network is cut here",
+        "dropped by a network partition",
         "ann is told: ok",
         "VIOLATION",
     ] {
@@ -191,7 +191,7 @@ fn a_run_that_held_has_a_story_too() {
     assert!(story.held && story.violation.is_none());
     assert_eq!(story.key, "basket");
     assert!(story.versions.iter().any(|version| version.state == VersionState::Live));
-    assert_eq!(story.verdict, "Every promise was kept.");
+    assert_eq!(story.verdict, "Every invariant held.");
 }
 
 #[test]
@@ -204,5 +204,5 @@ fn a_long_story_leaves_out_its_beginning_and_says_so() {
     assert_eq!(short.rows.last().map(|row| row.at_us), whole.rows.last().map(|row| row.at_us));
     assert!(short.violation.is_some());
     let text = timeline::text(&short);
-    assert!(text.contains(&format!("{} earlier events are left out", short.left_out)));
+    assert!(text.contains(&format!("earlier events omitted: {}", short.left_out)));
 }

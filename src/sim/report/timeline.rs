@@ -13,18 +13,18 @@ const TIME_COLUMNS: usize = 13;
 const PAUSE_US: i64 = 500_000;
 
 /// The legend of the symbols.
-const LEGEND: &str = "o asks or is answered, * hears or sends, # holds a version, = is durable, \
-                      x is lost, X dies, ^ starts, ! goes wrong, a gap: no process";
+const LEGEND: &str = "o request or reply, * message sent or received, # version stored, = \
+                      durable, x lost, X crash, ^ start, ! fault, gap: not running";
 
 /// Renders the timeline.
 pub(super) fn text(story: &Story) -> String {
     let mut lines = Lines::new(story);
     let mut text = format!("{}: {}\n{}\n", story.name, story.replay, story.verdict);
-    writeln!(text, "key {}; times in milliseconds since the cluster was there", story.key)
+    writeln!(text, "key {}; times in milliseconds since the cluster was bootstrapped", story.key)
         .expect("a string takes any text");
     writeln!(text, "{LEGEND}\n").expect("a string takes any text");
     if story.left_out > 0 {
-        writeln!(text, "{} earlier events are left out", story.left_out)
+        writeln!(text, "earlier events omitted: {}", story.left_out)
             .expect("a string takes any text");
     }
     text.push_str(&lines.names());

@@ -74,7 +74,7 @@ pub(super) fn options_in_words(options: &Options) -> Vec<(&'static str, String)>
         ("clock jump every", options.clock_every_us),
         ("bit rot every", options.rot_every_us),
         ("disk error every", options.disk_error_every_us),
-        ("write astray every", options.astray_every_us),
+        ("misplaced write every", options.astray_every_us),
         ("full disk every", options.disk_full_every_us),
         ("slow disk every", options.slow_disk_every_us),
         ("half request every", options.client_every_us),
@@ -91,18 +91,18 @@ pub(super) fn options_in_words(options: &Options) -> Vec<(&'static str, String)>
 /// Describes a fault without naming its nodes.
 pub(super) fn fault_in_words(fault: &Fault) -> String {
     match fault {
-        Fault::Pause(_, span_us) => format!("stands still for {}", span(*span_us)),
+        Fault::Pause(_, span_us) => format!("paused for {}", span(*span_us)),
         Fault::Clock(_, jump_ms) if jump_ms.abs() < 1_000 => format!("wall clock {jump_ms:+} ms"),
         Fault::Clock(_, jump_ms) => format!("wall clock {:+} s", jump_ms / 1_000),
         Fault::Disk(_, fault) => disk_fault_in_words(fault),
         Fault::Link(_, _, LinkFault::Clog(span_us)) => format!("clogged for {}", span(*span_us)),
-        Fault::Link(_, _, LinkFault::CutShort) => String::from("the next message is cut short"),
+        Fault::Link(_, _, LinkFault::CutShort) => String::from("the next message is truncated"),
         Fault::Node(_, fault) => node_fault_in_words(*fault),
         Fault::Client(client, ClientFault::HalfRequest) => {
-            format!("client {client} breaks off its next request")
+            format!("client {client} disconnects during its next request")
         }
         Fault::Client(client, ClientFault::Silence) => {
-            format!("client {client} falls silent in its next request")
+            format!("client {client} stalls during its next request")
         }
         Fault::Start(_)
         | Fault::Crash(_)
@@ -119,19 +119,19 @@ fn node_fault_in_words(fault: NodeFault) -> String {
             format!("{factor} times as slow for {}", span(span_us))
         }
         NodeFault::Drift(ppm) => format!("wall clock gains {ppm:+} ms in 1,000 s"),
-        NodeFault::Freeze(span_us) => format!("wall clock stands still for {}", span(span_us)),
-        NodeFault::Reshard(shards) => format!("starts anew with {shards} shards"),
-        NodeFault::Bucket(number) => format!("is asked for bucket b{number}"),
-        NodeFault::Wipe => String::from("its directory is emptied"),
-        NodeFault::Backup => String::from("its directory is copied"),
-        NodeFault::Restore => String::from("its directory is that of the copy"),
+        NodeFault::Freeze(span_us) => format!("wall clock frozen for {}", span(span_us)),
+        NodeFault::Reshard(shards) => format!("restarts with a shard count of {shards}"),
+        NodeFault::Bucket(number) => format!("is asked to create bucket b{number}"),
+        NodeFault::Wipe => String::from("its directory is wiped"),
+        NodeFault::Backup => String::from("its directory is backed up"),
+        NodeFault::Restore => String::from("its directory is restored from the backup"),
         NodeFault::Clone(of) => format!("runs from a copy of the directory of n{}", of + 1),
     }
 }
 
 fn disk_fault_in_words(fault: &DiskFault) -> String {
     match fault {
-        DiskFault::Rot(Rotting::Sector) => String::from("a sector is zeros"),
+        DiskFault::Rot(Rotting::Sector) => String::from("a sector is zeroed"),
         DiskFault::Rot(
             Rotting::Anywhere
             | Rotting::Record
@@ -139,22 +139,22 @@ fn disk_fault_in_words(fault: &DiskFault) -> String {
             | Rotting::Header
             | Rotting::Sealed
             | Rotting::Last,
-        ) => String::from("a bit rots"),
+        ) => String::from("a bit flips"),
         DiskFault::Death(Death { after, of, how, .. }) => {
             let how = match how {
                 Dying::Crash => "dies",
                 Dying::PowerLoss => "loses power",
-                Dying::Rot => "dies, and its log rots,",
+                Dying::Rot => "dies with log corruption",
             };
             match of {
-                Names::Any => format!("{how} once {after} names have changed"),
-                Names::Manifest => format!("{how} at MANIFEST number {after} from now"),
+                Names::Any => format!("{how} at file name change {after} from now"),
+                Names::Manifest => format!("{how} at MANIFEST change {after} from now"),
             }
         }
-        DiskFault::Error(number) => format!("disk fails, in {number} operations"),
+        DiskFault::Error(number) => format!("disk operation {number} from now fails"),
         DiskFault::Astray(Astray::Lost) => String::from("the next write is lost"),
-        DiskFault::Astray(Astray::Misdirected) => String::from("the next write goes astray"),
-        DiskFault::LoseFile => String::from("a segment is gone"),
+        DiskFault::Astray(Astray::Misdirected) => String::from("the next write is misdirected"),
+        DiskFault::LoseFile => String::from("a segment is deleted"),
         DiskFault::Full { span_us, .. } => format!("disk full for {}", span(*span_us)),
         DiskFault::Slow { span_us, .. } => format!("disk slow for {}", span(*span_us)),
         DiskFault::Stuck(span_us) => format!("disk stuck for {}", span(*span_us)),

@@ -161,25 +161,21 @@ pub enum Forgery {
 impl Context {
     /// Every context, with its name in scenario files and a description.
     pub const ALL: [(&'static str, Self, &'static str); 7] = [
-        ("absent", Self::Absent, "says nothing: the rule for plain writers applies"),
-        ("empty", Self::Empty, "says that it has seen nothing"),
-        ("last_read", Self::LastRead, "uses the token of its last read, stale and more than once"),
+        ("absent", Self::Absent, "sends no context, so the rule for plain writes applies"),
+        ("empty", Self::Empty, "sends an empty context"),
+        ("last_read", Self::LastRead, "reuses the token of its last read, even if it is stale"),
         (
             "other_cluster",
             Self::Forged(Forgery::OtherCluster),
-            "forges a token of events that never were here, as of another cluster",
+            "forges a token with unknown events, as if from another cluster",
         ),
+        ("future", Self::Forged(Forgery::Future), "forges a token with future events of a member"),
+        ("other_key", Self::Forged(Forgery::OtherKey), "uses a token that it read for another key"),
         (
-            "future",
-            Self::Forged(Forgery::Future),
-            "forges a token of events of some member that are still to come",
+            "damaged",
+            Self::Forged(Forgery::Damaged),
+            "changes one character of the token that it read",
         ),
-        (
-            "other_key",
-            Self::Forged(Forgery::OtherKey),
-            "uses the token that it read of another key",
-        ),
-        ("damaged", Self::Forged(Forgery::Damaged), "changes a letter of the token that it read"),
     ];
 }
 

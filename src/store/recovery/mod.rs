@@ -302,7 +302,9 @@ impl Recovery {
             self.step = Step::Manifest(failed + 1);
         } else if let Some(segments) = listed {
             if !is_whole {
-                self.report_manifest("one copy of its list does not verify; the other was read");
+                self.report_manifest(
+                    "one copy of the segment list is corrupt; the other copy was used",
+                );
             }
             self.format = manifest_format(bytes);
             (self.manifest, self.waiting) = (true, segments.into());
@@ -347,7 +349,7 @@ impl Recovery {
     /// this node may not be whole again yet?
     fn on_missing(&mut self, mut segment: Segment) {
         let reason = match segment.number {
-            UNLISTED => "stands for what may have gone unnoticed when MANIFEST was lost",
+            UNLISTED => "data may have been lost unnoticed together with MANIFEST",
             _ => "the file is missing",
         };
         self.replay.report(&segment, 0..segment.bytes, reason);
@@ -471,13 +473,13 @@ impl Recovery {
         let segment = scanned.segment;
         if scanned.damaged {
             let header = 0..to_u64(SEGMENT_HEADER_BYTES);
-            self.replay.report(&segment, header, "the header does not verify");
+            self.replay.report(&segment, header, "the header fails verification");
             // Without the salt nothing in the file can verify.
             self.replay.damage.unnamed |= !self.manifest;
         }
         let length = to_u64(scanned.bytes.len());
         if length < segment.bytes {
-            self.replay.report(&segment, length..segment.bytes, "the file is cut short");
+            self.replay.report(&segment, length..segment.bytes, "the file is truncated");
             self.replay.damage.unnamed |= segment.next == 0;
             scanned.damaged = true;
         }
@@ -548,7 +550,7 @@ impl Recovery {
         if blank && !self.files.contains_key(&FileName::Manifest) {
             return self.segments.clear();
         }
-        self.report_manifest("is missing or does not verify; every segment found was read instead");
+        self.report_manifest("is missing or corrupt; all segments found were read instead");
         if self.replay.damage.unnamed || !self.is_gapless() {
             let least_lsn = u64::MAX;
             self.on_missing(Segment { cold: true, least_lsn, ..Segment::unknown(UNLISTED) });

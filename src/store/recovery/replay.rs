@@ -113,14 +113,14 @@ impl Replay {
             let whole = bytes.slice(to_usize(record.offset)..to_usize(record.end()));
             if summary.add(segment, &record.header, &whole, record.offset).is_none() {
                 // A valid checksum with a malformed body counts as corruption.
-                self.report(segment, record.offset..record.end(), "says nothing that makes sense");
+                self.report(segment, record.offset..record.end(), "malformed record");
                 self.lose(&Name::of(&record.header));
             }
         }
         summary.settle();
         self.absorb(segment, summary);
         for region in &contents.regions {
-            self.report(segment, region.clone(), "does not verify");
+            self.report(segment, region.clone(), "fails verification");
         }
         contents.lost.iter().for_each(|name| self.lose(name));
         self.damage.unnamed |= contents.unnamed;

@@ -11,9 +11,9 @@ use crate::cluster::{Health, Layout, Phase};
 use crate::wire::Facts;
 
 /// What a member without partitions should know about itself.
-const OWNS_NOTHING: &str = "this member owns no partitions: it joined after the birth of the \
-    cluster, answers for every key through the owners, and stores none itself until partitions \
-    can move";
+const OWNS_NOTHING: &str = "this member owns no partitions because it joined after the cluster \
+                            was bootstrapped; it coordinates requests for any key, but stores no \
+                            data until partitions can move";
 
 /// INFO: this node in one flat object.
 pub(super) fn put_info(out: &mut BytesMut, facts: &Facts<'_>) {
@@ -61,18 +61,18 @@ fn storage_notes(facts: &Facts<'_>) -> Vec<String> {
     let figure = |name: &str| figures.get(name).copied().unwrap_or(0);
     let mut notes = Vec::new();
     if figure("storage_full") > 0 {
-        notes.push("the disk is full: new values are refused until there is room".to_owned());
+        notes.push("the disk is full: new values are refused until space is freed".to_owned());
     }
     let damaged = figure("storage_damaged_places");
     if damaged > 0 {
         notes.push(format!(
-            "the scrub found {damaged} damaged places since the start; the keys \
-            there answer from other nodes"
+            "corrupt regions found by the scrub since startup: {damaged}; the affected keys are \
+             served by other replicas"
         ));
     }
     if figure("storage_compacting") > 0 {
         let (files, live) = (figure("storage_file_bytes"), figure("storage_live_bytes"));
-        notes.push(format!("a compaction is under way: {files} bytes in files, {live} live"));
+        notes.push(format!("a compaction is in progress: {files} bytes in files, {live} live"));
     }
     notes
 }
@@ -92,11 +92,11 @@ fn hints(facts: &Facts<'_>) -> Value {
 fn hint_note(facts: &Facts<'_>) -> Option<String> {
     let held = facts.gauges.hints();
     let pace = match held.per_s {
-        0 => String::from("until these can be reached"),
-        per_s => format!("and handed over, {per_s} a second"),
+        0 => String::from("waiting until they are reachable"),
+        per_s => format!("handing off {per_s} per second"),
     };
     let (count, bytes) = (held.hints, held.bytes);
-    (count > 0).then(|| format!("{count} writes ({bytes} bytes) are kept here for members, {pace}"))
+    (count > 0).then(|| format!("hints stored for other members: {count} ({bytes} bytes), {pace}"))
 }
 
 /// STATUS: the cluster as this node sees it.

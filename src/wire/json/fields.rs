@@ -144,7 +144,7 @@ impl<'a> Fields<'a> {
     pub(super) fn timeout_ms(&self) -> Result<Option<u32>, Fault> {
         let Some(ms) = self.count(Field::TimeoutMs)? else { return Ok(None) };
         if ms == 0 || ms > TIMEOUT_MS_MAX {
-            return Err(bad(format!("timeout_ms must lie between 1 and {TIMEOUT_MS_MAX}")));
+            return Err(bad(format!("timeout_ms must be between 1 and {TIMEOUT_MS_MAX}")));
         }
         Ok(Some(ms))
     }
@@ -188,7 +188,7 @@ impl<'a> Fields<'a> {
         match name.as_ref() {
             "base64" => Ok(true),
             "utf8" | "utf-8" => Ok(false),
-            _ => Err(bad(format!("{name:?} is no encoding; base64 and utf8 are"))),
+            _ => Err(bad(format!("unknown encoding {name:?}; use base64 or utf8"))),
         }
     }
 
@@ -214,9 +214,9 @@ pub(super) fn bytes_of(line: &Bytes, raw: &str, base64: bool) -> Result<Bytes, F
         return Ok(bytes);
     }
     if !raw.starts_with('"') {
-        return Err(bad("with encoding base64, keys and values are strings".to_string()));
+        return Err(bad("with encoding base64, keys and values must be strings".to_string()));
     }
-    from_base64(&bytes).ok_or_else(|| bad("a key or value is not base64 as it says".to_string()))
+    from_base64(&bytes).ok_or_else(|| bad("a key or value is not valid base64".to_string()))
 }
 
 pub(super) fn bad(text: String) -> Fault {
@@ -245,7 +245,7 @@ impl<'de> Deserialize<'de> for Text<'de> {
 }
 
 /// What [`Fields`] says about a field that is there twice; the parser looks for it.
-pub(super) const TWICE: &str = "one field is there twice";
+pub(super) const TWICE: &str = "a field appears twice";
 
 impl<'de> Deserialize<'de> for Fields<'de> {
     fn deserialize<D: serde::Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {

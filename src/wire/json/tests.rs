@@ -165,11 +165,11 @@ fn base64_is_taken_when_asked_for_and_given_where_needed() {
             &b64(r#""values":["/wA="],"context":"Af4","vclock":{"00000001.7":2}"#),
         ),
     ]);
-    let not = "a key or value is not base64 as it says";
+    let not = "a key or value is not valid base64";
     check_refused(r#"{"cmd":"GET","key":"*","encoding":"base64"}"#, not, "bad_request");
-    let not = "with encoding base64, keys and values are strings";
+    let not = "with encoding base64, keys and values must be strings";
     check_refused(r#"{"cmd":"GET","key":5,"encoding":"base64"}"#, not, "bad_request");
-    let not = "\"hex\" is no encoding; base64 and utf8 are";
+    let not = "unknown encoding \"hex\"; use base64 or utf8";
     check_refused(r#"{"cmd":"GET","key":"k","encoding":"hex"}"#, not, "bad_request");
 }
 
@@ -210,11 +210,11 @@ fn options_of_the_wrong_kind_are_refused_by_name() {
         (r#""w":"2""#, "w must be a number from 0 to 255"),
         (
             r#""level":"most""#,
-            "\"most\" is no level; the levels are one, sloppy, quorum, strict, all",
+            "unknown consistency level \"most\"; the levels are one, sloppy, quorum, strict, all",
         ),
         (r#""level":1"#, "level must be a string"),
-        (r#""timeout_ms":0"#, "timeout_ms must lie between 1 and 60000"),
-        (r#""timeout_ms":60001"#, "timeout_ms must lie between 1 and 60000"),
+        (r#""timeout_ms":0"#, "timeout_ms must be between 1 and 60000"),
+        (r#""timeout_ms":60001"#, "timeout_ms must be between 1 and 60000"),
         (r#""timeout_ms":-1"#, "timeout_ms must be a number from 0 to 4294967295"),
         (
             r#""request_id":"+0102030405060708090a0b0c0d0e0f0""#,
@@ -229,14 +229,13 @@ fn options_of_the_wrong_kind_are_refused_by_name() {
     ] {
         check_refused(&format!(r#"{{"cmd":"GET","key":"k",{field}}}"#), text, "bad_request");
     }
-    let text = "the context token is not base64url, as reads return it; \
-                read the key again and send the token of that reply";
+    let text = "the context token is not valid base64url; read the key again and use the context \
+                token from that reply";
     check_refused(r#"{"cmd":"SET","key":"k","value":1,"context":"?"}"#, text, "bad_context");
     let text = "require knows `isolated`, not \"luck\"";
     let line = r#"{"cmd":"BULK_SET","items":[{"key":1,"value":1}],"require":"luck"}"#;
     check_refused(line, text, "bad_request");
-    let text = "the cursor is not valid here: \
-                a cursor is the number that the page before it returned, or 0";
+    let text = "invalid cursor: use 0 or the cursor returned by the previous page";
     check_refused(r#"{"cmd":"SCAN","cursor":"x"}"#, text, "bad_cursor");
     check_refused(r#"{"cmd":"SCAN","limit":0}"#, "limit must be at least 1", "bad_request");
 }
@@ -244,7 +243,7 @@ fn options_of_the_wrong_kind_are_refused_by_name() {
 #[test]
 fn unknown_fields_are_ignored_and_doubled_ones_refused() {
     check(&[(r#"{"cmd":"PING","client":"x","trace":{"id":1}}"#, PONG)]);
-    let twice = "one field is there twice";
+    let twice = "a field appears twice";
     check_refused(r#"{"cmd":"PING","cmd":"GET"}"#, twice, "bad_request");
     check_refused(r#"{"cmd":"PING","x":1,"x":2}"#, twice, "bad_request");
     check_refused(r#"{"cmd":"PING","key":1,"k\u0065y":2}"#, twice, "bad_request");
@@ -290,7 +289,7 @@ fn a_bucket_holds_for_every_key_of_its_request() {
 }
 
 const BAD_BUCKET: &str =
-    "a bucket has a name of 1 to 64 letters, digits, dots, underscores and hyphens";
+    "a bucket name must be 1 to 64 letters, digits, dots, underscores or hyphens";
 
 #[test]
 fn a_change_of_a_bucket_says_what_is_to_be_different() {
@@ -484,11 +483,11 @@ fn keys_and_count_walk_page_after_page() {
 #[test]
 fn limits_are_answered_and_the_connection_goes_on() {
     let key = "k".repeat(KEY_BYTES_MAX + 1);
-    let text = "the key has 4097 bytes, the limit is 4096";
+    let text = "the key is 4097 bytes long; the limit is 4096";
     check_refused(&format!(r#"{{"cmd":"GET","key":"{key}"}}"#), text, "key_too_large");
     let value = "v".repeat(VALUE_BYTES_MAX + 1);
-    let text = "the value has 1048577 bytes, the limit is 1048576 \
-                (serve --value-bytes-max, or that of its bucket)";
+    let text = "the value is 1048577 bytes long; the limit is 1048576 (set by serve \
+                --value-bytes-max or by the bucket)";
     check_refused(
         &format!(r#"{{"cmd":"SET","key":1,"value":"{value}"}}"#),
         text,

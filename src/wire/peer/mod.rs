@@ -70,38 +70,36 @@ pub enum Frame {
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 pub enum FrameError {
     /// The frame is longer than [`FRAME_BYTES_MAX`], or than any that may come here.
-    #[error("a frame of {bytes} bytes is longer than it may be at this point of a link")]
+    #[error("a frame of {bytes} bytes exceeds the limit for this stage of the connection")]
     TooLong {
         /// Its length.
         bytes: u64,
     },
     /// The length cannot hold a header.
-    #[error("a frame announces {bytes} bytes, fewer than its header has")]
+    #[error("a frame length of {bytes} is shorter than the frame header")]
     TooShort {
         /// The length announced.
         bytes: u64,
     },
     /// The bytes changed on their way.
-    #[error("the checksum of a frame does not match its bytes")]
+    #[error("frame checksum mismatch")]
     Checksum,
     /// A kind that this version does not have.
-    #[error("a frame is of the unknown kind {kind}")]
+    #[error("unknown frame kind {kind}")]
     UnknownKind {
         /// The kind.
         kind: u8,
     },
     /// A version that was not agreed on.
-    #[error(
-        "a frame is written in version {version} of the peer protocol, which is not spoken here"
-    )]
+    #[error("a frame uses unsupported peer protocol version {version}")]
     UnknownVersion {
         /// The version.
         version: u8,
     },
     /// The two nodes have no version in common.
     #[error(
-        "no common version: this node speaks {PROTOCOL_MIN} to {PROTOCOL_MAX} of the peer \
-         protocol, the other {min} to {max}; upgrade the older one"
+        "no common peer protocol version: this node supports {PROTOCOL_MIN} to {PROTOCOL_MAX}, \
+         the other {min} to {max}; upgrade the older one"
     )]
     NoCommonVersion {
         /// The oldest version that the other node speaks.
@@ -110,10 +108,10 @@ pub enum FrameError {
         max: u8,
     },
     /// A challenge or a proof where none may come.
-    #[error("a frame asks for a proof of the cluster secret, which is not expected here")]
+    #[error("unexpected request for cluster secret authentication")]
     SecretAsked,
     /// The payload is not what its kind says.
-    #[error("the payload of a frame of kind {kind} does not parse")]
+    #[error("malformed payload in a frame of kind {kind}")]
     Malformed {
         /// The kind.
         kind: u8,

@@ -38,7 +38,9 @@ pub(super) fn hello(
             return Err(Refusal::Text(text.to_string()));
         }
         Some(_) | None => {
-            return Err(Refusal::Text("NOPROTO only versions 2 and 3 are spoken here".to_string()));
+            return Err(Refusal::Text(
+                "NOPROTO only protocol versions 2 and 3 are supported".to_string(),
+            ));
         }
     }
     let (mut index, mut shown) = (2, None);
@@ -115,7 +117,8 @@ fn client_name(arguments: Arguments<'_>, index: usize) -> Result<Bytes, Refusal>
     let name = arguments.at(index);
     if name.len() > NAME_BYTES_MAX || !name.iter().all(u8::is_ascii_graphic) {
         return Err(Refusal::Text(format!(
-            "ERR a client name has up to {NAME_BYTES_MAX} visible ASCII characters without blanks"
+            "ERR a client name must be at most {NAME_BYTES_MAX} visible ASCII characters, without \
+             spaces"
         )));
     }
     // A copy: a slice would keep the buffer of the whole read alive as long as the connection.
@@ -131,7 +134,11 @@ pub(super) fn config(command: &'static Command, arguments: Arguments<'_>) -> Res
         });
     }
     let what = format!("CONFIG {}", arguments.shown(1, NAME_BYTES_MAX).to_ascii_uppercase());
-    Err(not_supported(&what, "settings are flags, variables and a file, read at the start").into())
+    Err(not_supported(
+        &what,
+        "settings come from flags, environment variables and a file, and are read at startup",
+    )
+    .into())
 }
 
 /// The reply to HELLO.

@@ -164,13 +164,13 @@ fn commands_are_told_with_their_real_key_positions() {
 fn commands_say_what_they_do() {
     let mut world = World::new();
     let docs = world.say(&command(&["COMMAND", "DOCS", "echo"]));
-    let summary = "$7\r\nsummary\r\n$19\r\nanswers the message\r\n";
+    let summary = "$7\r\nsummary\r\n$19\r\nreturns the message\r\n";
     assert!(docs.starts_with(&format!("*2\r\n$4\r\necho\r\n*8\r\n{summary}")), "{docs}");
     let docs = world.say(&command(&["COMMAND", "DOCS", "config"]));
     assert!(docs.contains("$11\r\nsubcommands\r\n*4\r\n$10\r\nconfig|get\r\n"), "{docs}");
     for name in ["CLIENT", "COMMAND", "CONFIG"] {
         let help = world.say(&command(&[name, "HELP"]));
-        assert!(help.contains(&format!("+{name} HELP: this list\r\n")), "{help}");
+        assert!(help.contains(&format!("+{name} HELP: prints this help\r\n")), "{help}");
     }
 }
 
@@ -348,7 +348,7 @@ fn faults_have_their_first_word() {
     let unknown = Fault::OutcomeUnknown { request_id: RequestId(1), detail: "late".to_string() };
     for (fault, start) in [
         (Fault::Overloaded { what: "inbox".to_string(), retry_after_ms: 5 }, "-OVERLOADED "),
-        (unavailable, "-UNAVAILABLE 1 of the 2 replicas needed answered; n3  is away\r\n"),
+        (unavailable, "-UNAVAILABLE too few replicas answered (1 of 2 required): n3  is away\r\n"),
         (Fault::OutOfMemory, "-OOM "),
         (Fault::TimedOut, "-ERR "),
         (unknown, "-UNKNOWN request id 00000000000000000000000000000001: "),
@@ -495,15 +495,15 @@ fn a_value_above_the_limit_is_dropped_as_it_comes_and_the_connection_stays() {
         left -= part;
     }
     let answer = world.say("\r\n*1\r\n$4\r\nPING\r\n");
-    let text = "the value has 1048577 bytes, the limit is 1048576 \
-                (serve --value-bytes-max, or that of its bucket)";
+    let text = "the value is 1048577 bytes long; the limit is 1048576 (set by serve \
+                --value-bytes-max or by the bucket)";
     assert_eq!(answer, format!("-ERR {text}\r\n+PONG\r\n"));
     assert_eq!(world.node().requests, []);
     let exact = "v".repeat(VALUE_BYTES_MAX);
     assert_eq!(world.say(&command(&["SET", "k", &exact])), "+OK\r\n");
     let key = "k".repeat(KEY_BYTES_MAX + 1);
     let answer = world.say(&command(&["GET", &key]));
-    assert_eq!(answer, "-ERR the key has 4097 bytes, the limit is 4096\r\n");
+    assert_eq!(answer, "-ERR the key is 4097 bytes long; the limit is 4096\r\n");
 }
 
 #[test]
@@ -517,7 +517,7 @@ fn a_batch_above_the_limit_is_dropped_as_it_comes_and_the_connection_stays() {
         answer.push_str(&world.say(&format!("$1\r\nk\r\n${}\r\n{value}\r\n", value.len())));
         assert!(world.pending_bytes() <= BATCH_BYTES_MAX + VALUE_BYTES_MAX);
     }
-    assert!(answer.starts_with("-ERR the batch has "), "{answer}");
+    assert!(answer.starts_with("-ERR the batch is too large "), "{answer}");
     assert_eq!(world.pending_bytes(), 0);
     check_on(&mut world, &[("PING", "+PONG\r\n")]);
 }

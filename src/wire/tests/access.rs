@@ -41,13 +41,16 @@ fn redis_clients_authenticate_in_each_of_their_ways() {
         assert_eq!(world.node().requests.len(), 3);
     }
     let mut other = World::new();
-    check(&mut other, &[("AUTH x", "-ERR this node has no tokens"), ("PING", "+PONG")]);
+    check(
+        &mut other,
+        &[("AUTH x", "-ERR this node does not use authentication"), ("PING", "+PONG")],
+    );
 }
 
 #[test]
 fn a_json_client_authenticates_with_a_command() {
     let mut world = world();
-    let denied = r#"{"ok":false,"error":"Authentication required: send AUTH with a token"#;
+    let denied = r#"{"ok":false,"error":"Authentication required: send AUTH with a valid token"#;
     let auth = r#"{"cmd":"AUTH","token":"t-read"}"#;
     check(
         &mut world,
@@ -80,7 +83,8 @@ fn a_role_reaches_as_far_as_it_says() {
             ("INFO server", "$"),
             (
                 "SET k v",
-                "-NOPERM the token `reader` may read, and this needs a token that may write",
+                "-NOPERM the token `reader` has the read role, but this command requires the \
+                 write role",
             ),
             ("DEL k", "-NOPERM"),
             ("MSET a 1", "-NOPERM"),
@@ -98,7 +102,8 @@ fn the_fifth_wrong_token_is_told_apart_from_those_that_follow() {
     for _ in 0..5 {
         check(&mut world, &[("AUTH t-wrong", "-WRONGPASS invalid username-password pair")]);
     }
-    let late = "-ERR too many wrong tokens from this address; AUTH is refused for 60000 ms";
+    let late =
+        "-ERR too many failed AUTH attempts from this address; every AUTH is refused for 60000 ms";
     check(&mut world, &[("AUTH t-write", late), ("HELLO 3 AUTH default t-write", late)]);
     check(&mut world, &[("GET k", "-NOAUTH")]);
     assert_eq!(world.node().requests, []);

@@ -92,7 +92,7 @@ fn a_redis_client_has_its_session_with_its_connection() {
     other.say("GET k\r\n");
     assert_eq!(carried(&mut other), Some(1));
     let refused = other.say("KV.SESSION AQID\r\n");
-    assert!(refused.starts_with("-ERR the session token is damaged"), "{refused}");
+    assert!(refused.starts_with("-ERR the session token is corrupt"), "{refused}");
     other.say("RESET\r\n");
     other.say("GET k\r\n");
     assert_eq!(carried(&mut other), None);

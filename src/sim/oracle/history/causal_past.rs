@@ -23,7 +23,7 @@ impl History {
                     past.join(&event.past);
                 }
             } else {
-                let text = format!("{dot} replaced {other}, which nobody minted");
+                let text = format!("{dot} replaced {other}, which was never issued");
                 self.violate("D4 contexts are sound", key, text);
             }
             past.insert(other);

@@ -43,7 +43,7 @@ impl History {
         if facts.was_crowded && back.is_some_and(is_retried) {
             self.excused.insert(key.clone());
         } else if let Some(value) = back {
-            let text = format!("{} was shown after it had been deleted", value.escape_ascii());
+            let text = format!("{} was returned after it had been deleted", value.escape_ascii());
             self.violate(GONE, key, text);
         }
     }

@@ -277,7 +277,7 @@ impl History {
         let Mint { partition, dot, key, .. } = mint;
         self.check_once(&mint);
         if let Some(earlier) = self.events.get(&(partition, dot)) {
-            let text = format!("{dot} was minted twice, first for {}", show(&earlier.key));
+            let text = format!("{dot} was issued twice, first for {}", show(&earlier.key));
             return self.violate("D3 a dot names one write", key, text);
         }
         let mut past = self.past_of(partition, key, mint.replaced, dot);
@@ -447,7 +447,7 @@ impl History {
         let strange = values.iter().filter(|value| !facts.by_value.contains_key(*value));
         let strange: Vec<Bytes> = strange.cloned().collect();
         for value in strange {
-            let text = format!("{} was shown, which nobody wrote", value.escape_ascii());
+            let text = format!("{} was returned but never written", value.escape_ascii());
             self.violate("W3 no wrong value is returned", key, text);
         }
         let missed = reader.and_then(|reader| self.missed(partition, key, values, reader));
@@ -458,7 +458,10 @@ impl History {
             let (promise, when) = if is_alone {
                 ("Q1 reads see what was acknowledged", "acknowledged")
             } else {
-                ("B1 batches are isolated", "of a batch that was acknowledged or shown in part")
+                (
+                    "B1 batches are isolated",
+                    "part of a batch that was acknowledged or partly visible",
+                )
             };
             let text = format!("a read missed write {} ({dots:?}), {when} before it began", id.0);
             self.violate(promise, key, text);
@@ -554,13 +557,13 @@ impl History {
                 let replacer = |copy| replacers(copy).find(|it| !is_lost(it));
                 if copies.clone().all(|copy| replacer(copy).is_some()) {
                     let by = replacer(dot).map(|it| format!(" by {it}")).unwrap_or_default();
-                    let text = format!("{dot} was replaced{by} and is back");
+                    let text = format!("{dot} was replaced{by} but has reappeared");
                     found.push(("T1 nothing replaced returns", text, Dots::default()));
                 } else if copies.all(|copy| replacers(copy).next().is_some()) {
                     is_excused = true;
                 }
                 if fate == Fate::Refused {
-                    let text = format!("{dot} was refused and is there");
+                    let text = format!("{dot} was refused but is present");
                     found.push(("V1 refused is never applied", text, Dots::default()));
                 }
             } else if fate == Fate::Acknowledged
@@ -572,7 +575,8 @@ impl History {
                 })
             {
                 let dots = write.map_or_else(|| [dot].into(), |write| write.dots.clone());
-                let text = format!("{dot} was acknowledged; nothing that is left descends from it");
+                let text =
+                    format!("{dot} was acknowledged, but no surviving version descends from it");
                 found.push(("D1 nothing acknowledged is lost", text, dots));
             }
         }

@@ -20,7 +20,10 @@ impl History {
         });
         if !is_known {
             let value = value.escape_ascii();
-            let text = format!("write {} shows {value}, which it did not replace", id.0);
+            let text = format!(
+                "write {} returned {value} as the previous value, but did not replace it",
+                id.0
+            );
             self.violate("W4 a write shows what it replaced", key, text);
         }
     }

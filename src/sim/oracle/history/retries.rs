@@ -43,7 +43,7 @@ impl History {
         let is_same = |dot: &Dot| *dot != mint.dot && self.remembers(mint, *dot);
         let earlier = self.dots_of(id).find(is_same);
         if let Some(earlier) = earlier {
-            let text = format!("{} carries out again what {earlier} did", mint.dot);
+            let text = format!("{} repeats the request that {earlier} already applied", mint.dot);
             return self.violate(ONCE, mint.key, text);
         }
         if self.owed.contains(&id) {
@@ -54,7 +54,8 @@ impl History {
         let others = others.filter(|other| self.named.get(other) == self.named.get(&id));
         let earlier = others.flat_map(|other| self.dots_of(*other)).find(is_same);
         if let Some(earlier) = earlier {
-            let text = format!("{} has the id of {earlier}, which is another write", mint.dot);
+            let text =
+                format!("{} has the request id of {earlier}, which is a different write", mint.dot);
             self.violate(ONCE, mint.key, text);
         }
     }

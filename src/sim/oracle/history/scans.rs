@@ -44,10 +44,13 @@ impl History {
         let mut found = Vec::new();
         for (key, times) in &walk.listed {
             if *times > 1 {
-                found.push((key.clone(), format!("a walk lists it {times} times")));
+                found.push((key.clone(), format!("a scan returned the key {times} times")));
             }
             if self.keys.get(key).is_none_or(|facts| facts.by_value.is_empty()) {
-                found.push((key.clone(), String::from("a walk lists it, and nobody wrote it")));
+                found.push((
+                    key.clone(),
+                    String::from("a scan returned the key, but it was never written"),
+                ));
             }
         }
         let is_missed = |(key, facts): (&Key, &Facts)| {
@@ -58,7 +61,10 @@ impl History {
         let missed: Vec<(Key, WriteId, Dots)> = self.keys.iter().filter_map(is_missed).collect();
         for (key, id, dots) in missed {
             if !self.excuses(home(&key), &key, &dots) {
-                let text = format!("a walk missed it; write {} was acknowledged before", id.0);
+                let text = format!(
+                    "a scan missed the key, although write {} was acknowledged earlier",
+                    id.0
+                );
                 found.push((key, text));
             }
         }

@@ -68,9 +68,10 @@ impl History {
         };
         let is_disputed = |dot: &Dot| who_know(dot).iter().all(|event| event.past_is_disputed);
         let back = shown.iter().filter(is_back);
-        let back = back.map(|dot| (*dot, "is back that was gone", is_disputed(dot)));
+        let back =
+            back.map(|dot| (*dot, "reappeared after the session saw it removed", is_disputed(dot)));
         let missed = witnessed.seen.iter().filter(|dot| has_all && !is_known(dot));
-        let missed = missed.map(|dot| (*dot, "is missed that was seen", false));
+        let missed = missed.map(|dot| (*dot, "is missing although the session saw it", false));
         let broken: Vec<(Dot, &str, bool)> = back.chain(missed).collect();
         let mut gone: Dots = shown
             .iter()
@@ -170,7 +171,11 @@ mod tests {
         }
         assert_eq!(found(&history), [""; 0]);
         history.witness_read(HOME, &key, &[old], false, &mut witnessed);
-        assert!(found(&history)[0].ends_with("is back that was gone"), "{:?}", found(&history));
+        assert!(
+            found(&history)[0].ends_with("after the session saw it removed"),
+            "{:?}",
+            found(&history)
+        );
     }
 
     /// A node had both values, kept only the newer one after corruption, and replicated it. The
@@ -196,7 +201,11 @@ mod tests {
         history.witness_read(HOME, &key, &[new], true, &mut witnessed);
         history.forgot(1);
         history.witness_read(HOME, &key, &[old], true, &mut witnessed);
-        assert!(found(&history)[0].ends_with("is missed that was seen"), "{:?}", found(&history));
+        assert!(
+            found(&history)[0].ends_with("is missing although the session saw it"),
+            "{:?}",
+            found(&history)
+        );
     }
 
     #[test]
@@ -211,6 +220,10 @@ mod tests {
         witnessed = Witnessed::default();
         witnessed.note_written(&dots);
         history.witness_read(HOME, &key, &[old], true, &mut witnessed);
-        assert!(found(&history)[0].ends_with("is missed that was seen"), "{:?}", found(&history));
+        assert!(
+            found(&history)[0].ends_with("is missing although the session saw it"),
+            "{:?}",
+            found(&history)
+        );
     }
 }

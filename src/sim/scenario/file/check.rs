@@ -25,7 +25,7 @@ pub(super) fn answer_fits(
     let Answered::Values(values) = answer else { return };
     match request {
         Some(Request::Get { siblings: false, .. }) if values.len() > 1 => {
-            desk.say(at, "a plain read shows one value; ask with `siblings = true`");
+            desk.say(at, "a plain read returns one value; use `siblings = true`");
         }
         Some(Request::Get { .. }) | None => {}
         Some(
@@ -37,7 +37,7 @@ pub(super) fn answer_fits(
             | Request::Count
             | Request::Explain { .. },
         ) => {
-            desk.say(at, format!("`{word}` shows no values; it is ok, refused or unknown"));
+            desk.say(at, format!("`{word}` returns no values; expect ok, refused or unknown"));
         }
     }
 }
@@ -62,7 +62,7 @@ pub(super) fn contradictions(
             for value in values {
                 let write = writes.get(&(key, value));
                 if write.is_none_or(|write| write.at_us > step.at_us) {
-                    desk.say(*at, format!("nobody has written {} until then", named(key, value)));
+                    desk.say(*at, format!("{} has not been written by then", named(key, value)));
                 }
             }
         }
@@ -92,7 +92,7 @@ fn writes<'s>(
             let refused = operation.expect == Some(Answered::Refused);
             if writes.insert(item, Write { at_us: step.at_us, refused }).is_some() {
                 let text = format!(
-                    "{} is written twice; a value tells its write from all others",
+                    "{} is written twice; each write needs a unique value",
                     named(item.0, item.1)
                 );
                 desk.say(*at, text);
@@ -114,17 +114,20 @@ fn ends(
     for (at, expectation) in expects {
         match expectation {
             Expectation::Converged(_) if converged => {
-                desk.say(*at, "another `converged` is expected already");
+                desk.say(*at, "`converged` is already expected");
             }
             Expectation::Converged(_) => converged = true,
             Expectation::Values(key, values) => {
                 let mut sorted: Vec<&Bytes> = values.iter().collect();
                 sorted.sort();
                 match expected.insert(key, sorted.clone()) {
-                    Some(before) if before == sorted => desk.say(*at, "this is expected already"),
+                    Some(before) if before == sorted => desk.say(*at, "duplicate expectation"),
                     Some(_) => {
                         let name = key.bytes.escape_ascii();
-                        desk.say(*at, format!("other values of \"{name}\" are expected already"));
+                        desk.say(
+                            *at,
+                            format!("different values of \"{name}\" are already expected"),
+                        );
                     }
                     None => {}
                 }
@@ -132,13 +135,14 @@ fn ends(
                     match writes.get(&(key, value)) {
                         Some(write) if write.refused => {
                             let text = format!(
-                                "the write of {} is to be refused, so it can never be read",
+                                "the write of {} is expected to be refused, so it can never be \
+                                 read",
                                 named(key, value)
                             );
                             desk.say(*at, text);
                         }
                         None if is_told => {
-                            desk.say(*at, format!("nobody writes {}", named(key, value)));
+                            desk.say(*at, format!("no step writes {}", named(key, value)));
                         }
                         Some(_) | None => {}
                     }

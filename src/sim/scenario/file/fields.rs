@@ -57,7 +57,7 @@ impl<'t> Desk<'t> {
     /// Reads a string.
     pub(super) fn text(&self, value: &'t Value<'t>) -> Option<&'t str> {
         let DeValue::String(text) = value.get_ref() else {
-            return self.wrong(value, "a text in quotes");
+            return self.wrong(value, "a quoted string");
         };
         Some(text)
     }
@@ -66,7 +66,7 @@ impl<'t> Desk<'t> {
     pub(super) fn name(&self, value: &'t Value<'t>) -> Option<&'t str> {
         let text = self.text(value)?;
         if text.is_empty() {
-            self.say(value.span().start, "it is empty");
+            self.say(value.span().start, "the string is empty");
         }
         (!text.is_empty()).then_some(text)
     }
@@ -80,7 +80,7 @@ impl<'t> Desk<'t> {
         let number = number.filter(|number| (min..=max).contains(number));
         if number.is_none() {
             let bounds = if max == u64::MAX {
-                format!("at least {min} and of 64 bits")
+                format!("at least {min} and fit in 64 bits")
             } else {
                 format!("{min} to {max}")
             };
@@ -114,7 +114,7 @@ impl<'t> Desk<'t> {
     /// Reads a duration, in microseconds.
     pub(super) fn time(&self, value: &'t Value<'t>, max: u64) -> Option<u64> {
         let DeValue::String(text) = value.get_ref() else {
-            return self.wrong(value, "a time with its unit, as \"5s\"");
+            return self.wrong(value, "a duration with a unit, such as \"5s\"");
         };
         self.read(value.span().start, literals::time_us(text, max))
     }
@@ -138,14 +138,14 @@ impl<'t> Desk<'t> {
         let word = known.iter().find(|word| **word == text).copied();
         if word.is_none() {
             let hint = literals::hint(text, known);
-            self.say(value.span().start, format!("{text:?} is no {what}{hint}"));
+            self.say(value.span().start, format!("{text:?} is not a known {what}{hint}"));
         }
         word
     }
 
     fn wrong<T>(&self, value: &Value<'_>, wanted: &str) -> Option<T> {
         let found = match value.get_ref() {
-            DeValue::String(text) => format!("the text {text:?}"),
+            DeValue::String(text) => format!("the string {text:?}"),
             DeValue::Integer(digits) => format!("the number {digits}"),
             DeValue::Float(digits) => format!("the number {digits}"),
             DeValue::Boolean(flag) => flag.to_string(),
@@ -153,7 +153,7 @@ impl<'t> Desk<'t> {
             DeValue::Array(_) => String::from("a list"),
             DeValue::Table(_) => String::from("a table"),
         };
-        self.say(value.span().start, format!("{wanted} is wanted here, and there is {found}"));
+        self.say(value.span().start, format!("expected {wanted}, found {found}"));
         None
     }
 }
@@ -185,7 +185,7 @@ impl<'t> Fields<'t> {
     pub(super) fn need(&mut self, desk: &Desk<'t>, name: &'static str) -> Option<&'t Value<'t>> {
         let value = self.take(name);
         if value.is_none() {
-            desk.say(self.at, format!("{} has no `{name}`", self.what));
+            desk.say(self.at, format!("{} is missing `{name}`", self.what));
         }
         value
     }
@@ -196,7 +196,7 @@ impl<'t> Fields<'t> {
             let name: &str = key.get_ref();
             if !self.known.contains(&name) {
                 let hint = literals::hint(name, &self.known);
-                desk.say(key.span().start, format!("{} takes no `{name}`{hint}", self.what));
+                desk.say(key.span().start, format!("{} does not accept `{name}`{hint}", self.what));
             }
         }
     }

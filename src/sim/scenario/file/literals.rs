@@ -17,15 +17,17 @@ pub(super) fn time_us(text: &str, max: u64) -> Result<u64, String> {
     let split = text.find(|c: char| c.is_ascii_alphabetic()).unwrap_or(text.len());
     let (number, unit) = (text[..split].trim(), &text[split..]);
     if number.starts_with('-') {
-        return Err(format!("a time cannot be negative, as {text} is"));
+        return Err(format!("a duration cannot be negative: {text}"));
     }
     let Some((_, unit_us)) = UNITS.iter().find(|(name, _)| *name == unit) else {
-        return Err(format!("{text:?} is no time; write a number and us, ms, s, min or h"));
+        return Err(format!(
+            "{text:?} is not a duration; use a number followed by us, ms, s, min or h"
+        ));
     };
     let (whole, fraction) = number.split_once('.').unwrap_or((number, "0"));
     let digits = |part: &str| !part.is_empty() && part.bytes().all(|byte| byte.is_ascii_digit());
     if !digits(whole) || !digits(fraction) {
-        return Err(format!("{text:?} is no time; write it as \"5s\" or \"1.5ms\""));
+        return Err(format!("{text:?} is not a duration; write it like \"5s\" or \"1.5ms\""));
     }
     let too_long = || format!("{text} is longer than {}", time_text(max));
     let whole: u64 = whole.parse().map_err(|_overflow| too_long())?;
@@ -77,7 +79,9 @@ pub(super) fn jump_text(ms: i64) -> String {
 pub(super) fn chance(text: &str) -> Result<u32, String> {
     let (whole, fraction) = text.split_once('.').unwrap_or((text, "0"));
     let fraction = fraction.trim_end_matches('0');
-    let wrong = || format!("{text} is no chance; write 0 to 1 with at most six digits, as 0.01");
+    let wrong = || {
+        format!("{text} is not a probability; use 0 to 1 with at most six decimals, such as 0.01")
+    };
     if fraction.len() > 6 || !fraction.bytes().all(|byte| byte.is_ascii_digit()) {
         return Err(wrong());
     }
@@ -103,7 +107,7 @@ pub(super) fn hint(word: &str, known: &[&str]) -> String {
         Some(nearest) if distance(word, nearest) <= word.len().max(3) / 3 => {
             format!("; did you mean `{nearest}`?")
         }
-        Some(_) => format!("; known are {}", known.join(", ")),
+        Some(_) => format!("; expected one of {}", known.join(", ")),
         None => String::new(),
     }
 }
@@ -148,12 +152,12 @@ mod tests {
             ("0.5us", "finer than a microsecond"),
             ("25h", "longer than 86400s"),
             ("99999999999999999999h", "longer than"),
-            ("5", "no time"),
-            ("5 parsec", "no time"),
-            ("s", "no time"),
-            ("1e3s", "no time"),
-            ("1.s", "no time"),
-            ("", "no time"),
+            ("5", "not a duration"),
+            ("5 parsec", "not a duration"),
+            ("s", "not a duration"),
+            ("1e3s", "not a duration"),
+            ("1.s", "not a duration"),
+            ("", "not a duration"),
         ] {
             let told = time(text).expect_err(text);
             assert!(told.contains(expected), "{text}: {told}");
@@ -187,6 +191,6 @@ mod tests {
         let known = ["partition", "pause", "power_loss"];
         assert_eq!(hint("partion", &known), "; did you mean `partition`?");
         assert_eq!(hint("powerloss", &known), "; did you mean `power_loss`?");
-        assert_eq!(hint("kill", &known), "; known are partition, pause, power_loss");
+        assert_eq!(hint("kill", &known), "; expected one of partition, pause, power_loss");
     }
 }

@@ -28,7 +28,7 @@ enum Slot<'a> {
     Time(&'a mut u64),
     Times(&'a mut u64, &'a mut u64),
     Jump(&'a mut i64),
-    SimRng(&'a mut u32),
+    Probability(&'a mut u32),
     Flag(&'a mut bool),
 }
 
@@ -70,21 +70,21 @@ pub(super) const SETTINGS: &[Setting] = &[
     setting("network", "delay", ANY_TIME, |o| {
         Slot::Times(&mut o.network.delay_min_us, &mut o.network.delay_max_us)
     }),
-    setting("network", "loss", ANY, |o| Slot::SimRng(&mut o.network.loss)),
-    setting("network", "dup", ANY, |o| Slot::SimRng(&mut o.network.dup)),
-    setting("network", "corrupt", ANY, |o| Slot::SimRng(&mut o.network.corrupt)),
-    setting("network", "stale", ANY, |o| Slot::SimRng(&mut o.network.stale)),
+    setting("network", "loss", ANY, |o| Slot::Probability(&mut o.network.loss)),
+    setting("network", "dup", ANY, |o| Slot::Probability(&mut o.network.dup)),
+    setting("network", "corrupt", ANY, |o| Slot::Probability(&mut o.network.corrupt)),
+    setting("network", "stale", ANY, |o| Slot::Probability(&mut o.network.stale)),
     setting("network", "queue", ANY, |o| Slot::Long(&mut o.network.queue)),
-    setting("network", "straggler", ANY, |o| Slot::SimRng(&mut o.network.straggler)),
+    setting("network", "straggler", ANY, |o| Slot::Probability(&mut o.network.straggler)),
     setting("network", "straggler_factor", (1, 10_000), |o| {
         Slot::Long(&mut o.network.straggler_factor)
     }),
     setting("disk", "delay", (1, TIME_US_MAX), |o| Slot::Time(&mut o.disk_us)),
-    setting("disk", "read_error", ANY, |o| Slot::SimRng(&mut o.disk.read_error)),
-    setting("disk", "write_error", ANY, |o| Slot::SimRng(&mut o.disk.write_error)),
-    setting("disk", "sync_error", ANY, |o| Slot::SimRng(&mut o.disk.sync_error)),
-    setting("disk", "read_flip", ANY, |o| Slot::SimRng(&mut o.disk.read_flip)),
-    setting("disk", "open_error", ANY, |o| Slot::SimRng(&mut o.disk.open_error)),
+    setting("disk", "read_error", ANY, |o| Slot::Probability(&mut o.disk.read_error)),
+    setting("disk", "write_error", ANY, |o| Slot::Probability(&mut o.disk.write_error)),
+    setting("disk", "sync_error", ANY, |o| Slot::Probability(&mut o.disk.sync_error)),
+    setting("disk", "read_flip", ANY, |o| Slot::Probability(&mut o.disk.read_flip)),
+    setting("disk", "open_error", ANY, |o| Slot::Probability(&mut o.disk.open_error)),
     setting("disk", "names_reorder", ANY, |o| Slot::Flag(&mut o.disk.names_reorder)),
     setting("disk", "capacity", ANY, |o| Slot::Long(&mut o.disk.capacity)),
     setting("random", "clients", (0, 1_000), |o| Slot::Size(&mut o.clients)),
@@ -158,11 +158,11 @@ pub(super) fn read<'t>(
 pub(super) fn named_faults<'t>(desk: &Desk<'t>, value: &'t Value<'t>, options: &mut Options) {
     let names: Vec<&str> = SETTINGS.iter().filter_map(|setting| setting.fault(options)).collect();
     for word in desk.list(value).unwrap_or_default() {
-        let Some(word) = desk.word(word, "fault that is drawn", &names) else { continue };
+        let Some(word) = desk.word(word, "random fault", &names) else { continue };
         let setting = SETTINGS.iter().find(|setting| setting.fault(options) == Some(word));
         match setting.map(|setting| (setting.slot)(options)) {
             Some(Slot::Time(every_us)) if *every_us == 0 => *every_us = USUAL_EVERY_US,
-            Some(Slot::SimRng(chance)) if *chance == 0 => *chance = USUAL_CHANCE,
+            Some(Slot::Probability(chance)) if *chance == 0 => *chance = USUAL_CHANCE,
             Some(_) | None => {}
         }
     }
@@ -191,7 +191,7 @@ impl Setting {
     /// The name in `faults` of the fault that this setting enables.
     fn fault(&self, options: &mut Options) -> Option<&'static str> {
         let is_of_links =
-            self.section == "network" && matches!((self.slot)(options), Slot::SimRng(_));
+            self.section == "network" && matches!((self.slot)(options), Slot::Probability(_));
         if is_of_links { Some(self.name) } else { self.name.strip_suffix("_every") }
     }
 
@@ -206,7 +206,7 @@ impl Setting {
             Slot::Time(slot) => {
                 let time = desk.time(value, max).filter(|us| {
                     if *us < min {
-                        desk.say(at, format!("at least {} is possible", literals::time_text(min)));
+                        desk.say(at, format!("the minimum is {}", literals::time_text(min)));
                     }
                     *us >= min
                 });
@@ -218,7 +218,7 @@ impl Setting {
                 let from = desk.read(at, literals::time_us(from, max));
                 let to = desk.read(at, literals::time_us(to, max));
                 if from > to && to.is_some() {
-                    desk.say(at, format!("{text} begins with the longer time"));
+                    desk.say(at, format!("{text} must start with the shorter duration"));
                 }
                 store(shortest, from);
                 store(longest, to);
@@ -226,12 +226,14 @@ impl Setting {
             Slot::Jump(slot) => {
                 let text = desk.text(value).unwrap_or("0s");
                 match desk.read(at, literals::jump_ms(text)) {
-                    Some(ms) if ms < 0 => desk.say(at, "it is drawn from -T to T; leave the sign"),
+                    Some(ms) if ms < 0 => {
+                        desk.say(at, "the jump is drawn from -T to T, so omit the sign")
+                    }
                     Some(ms) => *slot = ms,
                     None => {}
                 }
             }
-            Slot::SimRng(slot) => *slot = desk.chance(value).unwrap_or_default(),
+            Slot::Probability(slot) => *slot = desk.chance(value).unwrap_or_default(),
             Slot::Flag(slot) => *slot = desk.flag(value).unwrap_or_default(),
         }
     }
@@ -257,7 +259,7 @@ impl Slot<'_> {
                 literals::quoted(&format!("{from}..{to}"))
             }
             Self::Jump(ms) => literals::quoted(&literals::jump_text(**ms)),
-            Self::SimRng(per_million) => literals::chance_text(**per_million),
+            Self::Probability(per_million) => literals::chance_text(**per_million),
             Self::Flag(flag) => flag.to_string(),
         }
     }

@@ -81,7 +81,7 @@ fn sections<'t>(desk: &Desk<'t>, top: &mut Fields<'t>, options: &mut Options) ->
         if section == "cluster" {
             usual = level(desk, fields.take("level")).unwrap_or_default();
             if !options.partitions.is_power_of_two() {
-                let text = "`partitions` must be a power of two, as 16";
+                let text = "`partitions` must be a power of two, such as 16";
                 desk.say(fields.at, text);
             }
         }
@@ -125,7 +125,7 @@ fn values<'t>(desk: &Desk<'t>, value: &'t Value<'t>) -> Option<Vec<Bytes>> {
     for item in desk.list(value)? {
         let text = bytes(desk, item)?;
         if !seen.insert(text.clone()) {
-            desk.say(item.span().start, format!("\"{}\" stands here twice", text.escape_ascii()));
+            desk.say(item.span().start, format!("\"{}\" is listed twice", text.escape_ascii()));
         }
         values.push(text);
     }
@@ -214,7 +214,7 @@ impl Reader {
         {
             let (name, _) = kind.fields[1];
             let at = fields.take(name).map_or(fields.at, |value| value.span().start);
-            desk.say(at, "a node always reaches itself, and is its own copy");
+            desk.say(at, "the two nodes must be different");
         }
         Fault::of_parts(word, &parts)
     }
@@ -304,7 +304,7 @@ impl Reader {
         if known.is_none() && self.listed {
             let names: Vec<&str> = self.clients.iter().map(String::as_str).collect();
             let hint = literals::hint(name, &names);
-            desk.say(value.span().start, format!("`clients` lists no {name:?}{hint}"));
+            desk.say(value.span().start, format!("`clients` does not list {name:?}{hint}"));
         }
         known.or_else(|| {
             self.clients.push(String::from(name));
@@ -332,13 +332,13 @@ impl Reader {
     fn nodes<'t>(&self, desk: &Desk<'t>, value: &'t Value<'t>) -> Option<Vec<Place>> {
         let list = desk.list(value)?;
         if list.is_empty() {
-            desk.say(value.span().start, "no node is named here");
+            desk.say(value.span().start, "expected at least one node");
         }
         let mut places = Vec::new();
         for item in list {
             let Some(place) = self.node(desk, Some(item)) else { continue };
             if places.contains(&place) {
-                desk.say(item.span().start, format!("n{} stands here twice", place + 1));
+                desk.say(item.span().start, format!("n{} is listed twice", place + 1));
             }
             places.push(place);
         }
@@ -349,7 +349,7 @@ impl Reader {
     fn groups<'t>(&self, desk: &Desk<'t>, value: &'t Value<'t>) -> Option<Vec<Vec<Place>>> {
         let list = desk.list(value)?;
         if list.is_empty() {
-            desk.say(value.span().start, "no group is named here");
+            desk.say(value.span().start, "expected at least one group");
         }
         Some(list.iter().filter_map(|group| self.nodes(desk, group)).collect())
     }
@@ -368,7 +368,7 @@ fn sized<'t>(desk: &Desk<'t>, value: Option<Bytes>, size: Option<&'t Value<'t>>)
     let (at, size) = (size.span().start, desk.number(size, 1, SIZE_MAX)?);
     let (mut value, size) = (value?.to_vec(), usize::try_from(size).ok()?);
     if size < value.len() {
-        desk.say(at, "the value alone is longer than that");
+        desk.say(at, "the value is longer than this size");
     }
     value.resize(size.max(value.len()), b'.');
     Some(Bytes::from(value))
@@ -379,7 +379,10 @@ fn ttl<'t>(desk: &Desk<'t>, value: Option<&'t Value<'t>>) -> u64 {
     let Some(value) = value else { return 0 };
     let us = desk.time(value, TIME_US_MAX).unwrap_or_default();
     if us == 0 || !us.is_multiple_of(1_000) {
-        desk.say(value.span().start, "`ttl` is a time of whole milliseconds, as \"1.5s\"");
+        desk.say(
+            value.span().start,
+            "`ttl` must be a whole number of milliseconds, such as \"1.5s\"",
+        );
     }
     us
 }
@@ -393,20 +396,20 @@ fn bulk<'t>(desk: &Desk<'t>, value: &'t Value<'t>) -> Option<Vec<(Key, Bytes)>> 
             [name, value] => (name, value, None),
             [name, value, size] => (name, value, Some(size)),
             _ => {
-                desk.say(pair.span().start, "an item is [\"KEY\", \"VALUE\"]");
+                desk.say(pair.span().start, "an item must be [\"KEY\", \"VALUE\"]");
                 continue;
             }
         };
         let value = sized(desk, bytes(desk, value), size);
         let Some((key, bytes)) = key(desk, Some(name)).zip(value) else { continue };
         if items.iter().any(|(known, _)| *known == key) {
-            let text = format!("key \"{}\" stands here twice", key.bytes.escape_ascii());
+            let text = format!("key \"{}\" is listed twice", key.bytes.escape_ascii());
             desk.say(name.span().start, text);
         }
         items.push((key, bytes));
     }
     if list.is_empty() {
-        desk.say(value.span().start, "a bulk has at least one item, [\"KEY\", \"VALUE\"]");
+        desk.say(value.span().start, "a bulk needs at least one item, [\"KEY\", \"VALUE\"]");
     }
     Some(items)
 }

@@ -220,14 +220,14 @@ fn a_long_value_is_written_by_its_size() {
     assert!(text.contains("value = \"w1\"\nsize = 5000\n"), "{text}");
     assert!(text.contains("[[\"k\", \"w2\", 5000], [\"l\", \"w3...\"]]"), "{text}");
     let set = "at = \"1s\"\ndo = \"set\"\nclient = \"a\"\nkey = \"k\"\nvalue = \"long\"\n";
-    check_step(&format!("{set}size = 3"), &[(8, "longer than that")]);
+    check_step(&format!("{set}size = 3"), &[(8, "longer than this size")]);
 }
 
 #[test]
 fn unknown_words_are_refused_with_the_nearest_one() {
     check_step("at = \"1s\"\ndo = \"partion\"", &[(4, "did you mean `partition`?")]);
-    check_step("at = \"1s\"\ndo = \"explode\"", &[(4, "known are start, crash, power_loss")]);
-    check_step("at = \"1s\"\ndo = \"heal\"\nnod = \"n1\"", &[(5, "`heal` takes no `nod`")]);
+    check_step("at = \"1s\"\ndo = \"explode\"", &[(4, "expected one of start, crash, power_loss")]);
+    check_step("at = \"1s\"\ndo = \"heal\"\nnod = \"n1\"", &[(5, "`heal` does not accept `nod`")]);
     check_step(
         "at = \"1s\"\ndo = \"crash\"\nnode = \"n1\"\nnodes = []",
         &[(6, "did you mean `node`?")],
@@ -243,7 +243,7 @@ fn unknown_words_are_refused_with_the_nearest_one() {
     let set = "do = \"set\"\nat = \"1s\"\nclient = \"a\"\nkey = \"k\"\nvalue = \"v\"\n";
     check_step(&format!("{set}level = \"qorum\""), &[(8, "did you mean `quorum`?")]);
     check_step(&format!("{set}context = \"last-read\""), &[(8, "did you mean `last_read`?")]);
-    check_step(&format!("{set}expect = \"okay\""), &[(8, "is no answer")]);
+    check_step(&format!("{set}expect = \"okay\""), &[(8, "is not a known answer")]);
     let expect = "name = \"x\"\n[[expect]]\ncheck = \"sibling\"\n";
     check_refused(expect, &[(3, "did you mean `siblings`?")]);
 }
@@ -264,29 +264,29 @@ fn a_fault_that_is_only_named_has_its_usual_pace() {
 fn impossible_times_are_refused() {
     check_step("at = \"31s\"\ndo = \"heal\"", &[(3, "after the end: the run lasts 30s")]);
     check_step("at = \"-1s\"\ndo = \"heal\"", &[(3, "negative")]);
-    check_step("at = 5\ndo = \"heal\"", &[(3, "a time with its unit")]);
+    check_step("at = 5\ndo = \"heal\"", &[(3, "a duration with a unit")]);
     check_step("at = \"99999999999999999999s\"\ndo = \"heal\"", &[(3, "longer than 86400s")]);
     check_step(
         "at = \"1s\"\ndo = \"clock\"\nnode = \"n1\"\nby = \"99999999h\"",
         &[(6, "longer than")],
     );
-    check_refused("name = \"x\"\nduration = \"0s\"", &[(2, "at least 1ms")]);
+    check_refused("name = \"x\"\nduration = \"0s\"", &[(2, "the minimum is 1ms")]);
     check_refused("name = \"x\"\nduration = \"25h\"", &[(2, "longer than 86400s")]);
     let delay = "name = \"x\"\n[network]\ndelay = \"20ms..1ms\"";
-    check_refused(delay, &[(3, "begins with the longer time")]);
+    check_refused(delay, &[(3, "must start with the shorter duration")]);
 }
 
 #[test]
 fn nodes_clients_and_keys_that_are_not_there_are_refused() {
     check_step(
         "at = \"1s\"\ndo = \"partition\"\ngroups = [[\"n1\", \"n1\"], [\"n4\"]]",
-        &[(5, "n1 stands here twice"), (5, "there is no node \"n4\"; the nodes are n1 to n3")],
+        &[(5, "n1 is listed twice"), (5, "there is no node \"n4\"; the nodes are n1 to n3")],
     );
-    check_step("at = \"1s\"\ndo = \"partition\"\ngroups = []", &[(5, "no group")]);
-    check_step("at = \"1s\"\ndo = \"power_loss\"\nnodes = []", &[(5, "no node")]);
+    check_step("at = \"1s\"\ndo = \"partition\"\ngroups = []", &[(5, "at least one group")]);
+    check_step("at = \"1s\"\ndo = \"power_loss\"\nnodes = []", &[(5, "at least one node")]);
     check_step(
         "at = \"1s\"\ndo = \"one_way\"\nfrom = \"n2\"\nto = \"n2\"",
-        &[(6, "always reaches itself, and is its own copy")],
+        &[(6, "the two nodes must be different")],
     );
     check_step(
         "at = \"1s\"\ndo = \"get\"\nclient = \"\"\nkey = \"\"",
@@ -311,14 +311,14 @@ fn what_cannot_be_true_together_is_refused() {
     let twice = file(&[set("v", ""), set("v", "")]);
     check_refused(&twice, &[(9, "\"v\" to \"k\" is written twice")]);
     let differs = file(&[set("v", ""), end("[\"v\"]"), end("[]")]);
-    check_refused(&differs, &[(13, "other values of \"k\"")]);
+    check_refused(&differs, &[(13, "different values of \"k\"")]);
     let again = file(&[set("v", ""), end("[\"v\"]"), end("[\"v\"]")]);
-    check_refused(&again, &[(13, "expected already")]);
+    check_refused(&again, &[(13, "duplicate expectation")]);
     let refused = file(&[set("v", "expect = \"refused\""), end("[\"v\"]")]);
     check_refused(&refused, &[(9, "can never be read")]);
-    check_refused(&file(&[end("[\"v\"]")]), &[(2, "nobody writes \"v\"")]);
+    check_refused(&file(&[end("[\"v\"]")]), &[(2, "no step writes \"v\"")]);
     let converged = "[[expect]]\ncheck = \"converged\"\nwithin = \"1s\"\n".repeat(2);
-    check_refused(&file(&[converged]), &[(5, "another `converged`")]);
+    check_refused(&file(&[converged]), &[(5, "`converged` is already expected")]);
 }
 
 #[test]
@@ -326,14 +326,14 @@ fn answers_that_no_question_has_are_refused() {
     let get = "at = \"1s\"\ndo = \"get\"\nclient = \"a\"\nkey = \"k\"\n";
     check_step(
         &format!("{get}expect = [\"v\"]"),
-        &[(2, "nobody has written \"v\" to \"k\" until")],
+        &[(2, "\"v\" to \"k\" has not been written by then")],
     );
     let plain = format!("{get}expect = [\"v\", \"w\"]\n");
     let complaints = Scenario::from_toml(&format!("name = \"x\"\n[[step]]\n{plain}"));
     let complaints = complaints.expect_err("a plain read shows one value");
     assert!(complaints.iter().any(|told| told.line == 7 && told.text.contains("siblings = true")));
     let set = "at = \"1s\"\ndo = \"set\"\nclient = \"a\"\nkey = \"k\"\nvalue = \"v\"\n";
-    check_step(&format!("{set}expect = [\"v\"]"), &[(8, "`set` shows no values")]);
+    check_step(&format!("{set}expect = [\"v\"]"), &[(8, "`set` returns no values")]);
 }
 
 #[test]
@@ -349,8 +349,8 @@ fn all_that_is_wrong_is_told_at_once_also_of_text_that_is_no_toml() {
     let complaints = Scenario::from_toml(broken).expect_err("it is no TOML");
     let lines: BTreeSet<usize> = complaints.iter().map(|told| told.line).collect();
     assert_eq!(lines, BTreeSet::from([1, 2]), "{complaints:?}");
-    check_refused("", &[(1, "has no `name`")]);
-    check_refused("step = 5", &[(1, "has no `name`"), (1, "a list in [] is wanted")]);
+    check_refused("", &[(1, "is missing `name`")]);
+    check_refused("step = 5", &[(1, "is missing `name`"), (1, "expected a list in []")]);
 }
 
 #[test]

@@ -602,8 +602,9 @@ impl Log {
     fn give_up(&mut self, compaction: &Compaction) {
         sometimes!("a compaction gave a damaged segment up");
         let file = FileName::Segment(compaction.victim());
-        let line =
-            format!("{file} is damaged: it is not compacted, its records are read as before");
+        let line = format!(
+            "{file} is corrupt and will not be compacted; its records are still read as before"
+        );
         self.events.push(Event::Notice(line));
         if let Some(held) = self.segments.files.get_mut(&compaction.victim()) {
             held.damaged = true;

@@ -11,43 +11,55 @@ const fn sub(
     Subcommand { name, arity, usage, summary }
 }
 
-const HELP: Subcommand = sub("help", 2, "", "this list");
+const HELP: Subcommand = sub("help", 2, "", "prints this help");
 
 pub(super) const CLIENT: &[Subcommand] = &[
-    sub("getname", 2, "", "the name that the connection gave itself"),
-    sub("getredir", 2, "", "-1: nothing is tracked"),
+    sub("getname", 2, "", "returns the connection's name"),
+    sub("getredir", 2, "", "returns -1: tracking is not supported"),
     HELP,
-    sub("id", 2, "", "the number of this connection"),
-    sub("info", 2, "", "one line about this connection"),
-    sub("list", -2, "[filter ...]", "this connection, the only one that it is shown"),
-    sub("no-evict", 3, "ON|OFF", "no connection is ended for want of memory"),
-    sub("no-touch", 3, "ON|OFF", "no read changes what is kept"),
-    sub("reply", 3, "ON", "every command is answered"),
-    sub("setinfo", 4, "LIB-NAME|LIB-VER value", "notes which library speaks"),
-    sub("setname", 3, "name", "gives the connection a name"),
-    sub("tracking", 3, "OFF", "nothing is tracked"),
+    sub("id", 2, "", "returns the connection's id"),
+    sub("info", 2, "", "returns information about this connection"),
+    sub("list", -2, "[filter ...]", "lists only this connection"),
+    sub("no-evict", 3, "ON|OFF", "accepted for compatibility; clients are never evicted"),
+    sub("no-touch", 3, "ON|OFF", "accepted for compatibility; reads never affect eviction"),
+    sub("reply", 3, "ON", "every command gets a reply"),
+    sub("setinfo", 4, "LIB-NAME|LIB-VER value", "records the client library's name or version"),
+    sub("setname", 3, "name", "sets the connection's name"),
+    sub("tracking", 3, "OFF", "tracking is not supported"),
 ];
 
 pub(super) const CLUSTER: &[Subcommand] = &[
-    sub("countkeysinslot", 3, "slot", "the number of keys of a slot in the whole cluster"),
-    sub("getkeysinslot", 4, "slot count", "keys of a slot, so many at most"),
+    sub("countkeysinslot", 3, "slot", "returns the number of keys in a slot, across the cluster"),
+    sub("getkeysinslot", 4, "slot count", "returns up to count keys in a slot"),
     HELP,
-    sub("info", 2, "", "whether this node can serve, how many members there are, the epoch"),
-    sub("keyslot", 3, "key", "the slot of a key"),
-    sub("myid", 2, "", "the name of this node, 40 hexadecimal digits"),
-    sub("nodes", 2, "", "a line for each member, with the slots that it is the first owner of"),
-    sub("shards", 2, "", "each row of owners with its slots"),
-    sub("slots", 2, "", "each arc of slots with its owners, the first that can be reached first"),
+    sub("info", 2, "", "returns the cluster state, member count and epoch"),
+    sub("keyslot", 3, "key", "returns the hash slot of a key"),
+    sub("myid", 2, "", "returns this node's id, 40 hexadecimal digits"),
+    sub("nodes", 2, "", "lists each member with the slots for which it is the preferred replica"),
+    sub("shards", 2, "", "lists each replica set with its slots"),
+    sub(
+        "slots",
+        2,
+        "",
+        "lists each slot range with its replicas, starting with the first reachable one",
+    ),
 ];
 
 pub(super) const COMMAND: &[Subcommand] = &[
-    sub("count", 2, "", "how many commands are served"),
-    sub("docs", -2, "[name ...]", "what commands do"),
-    sub("getkeys", -3, "command [argument ...]", "the keys of a command with its arguments"),
+    sub("count", 2, "", "returns the number of supported commands"),
+    sub("docs", -2, "[name ...]", "returns documentation for commands"),
+    sub("getkeys", -3, "command [argument ...]", "returns the keys in a full command"),
     HELP,
-    sub("info", -2, "[name ...]", "arity, flags and positions of keys"),
-    sub("list", 2, "", "the names of the commands that are served"),
+    sub("info", -2, "[name ...]", "returns the arity, flags and key positions of commands"),
+    sub("list", 2, "", "returns the names of the supported commands"),
 ];
 
-pub(super) const CONFIG: &[Subcommand] =
-    &[sub("get", -3, "pattern [pattern ...]", "settings, by name or the start of it and *"), HELP];
+pub(super) const CONFIG: &[Subcommand] = &[
+    sub(
+        "get",
+        -3,
+        "pattern [pattern ...]",
+        "returns settings by name, or by a prefix followed by *",
+    ),
+    HELP,
+];

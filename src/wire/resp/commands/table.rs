@@ -5,43 +5,43 @@
 
 use super::{Command, Group, Verb, later, never, served, subcommands};
 
-pub(in crate::wire::resp) const CONDITIONAL: &str = "it is true only where one node decides, so \
-    it will exist in primary-secondary mode; without a master two nodes could both say yes";
-const COUNTERS: &str = "counters that add up without a master come in a later version";
+pub(in crate::wire::resp) const CONDITIONAL: &str = "it needs a single deciding node, so it will \
+                                                     exist in primary-secondary mode; without a \
+                                                     master, two nodes could both succeed";
+const COUNTERS: &str = "masterless counters come in a later version";
 const SUBSTRING: &str = "it comes in a later version; GET reads the whole value";
-const SETS: &str = "sets that merge without a master come in a later version";
-const HASHES: &str = "hashes that merge without a master come in a later version";
+const SETS: &str = "masterless sets come in a later version";
+const HASHES: &str = "masterless hashes come in a later version";
 const HYPERLOGLOG: &str = "it comes in a later version";
-const EVENTS: &str = "events between clients come in a later version";
+const EVENTS: &str = "publish/subscribe and events come in a later version";
 const ACL: &str =
-    "rules for users come in a later version; tokens have roles (`peerage token --help`)";
-const ADMIN: &str = "it comes in a later version; INFO shows what there is";
+    "access control lists come in a later version; tokens have roles (`peerage token --help`)";
+const ADMIN: &str = "it comes in a later version; use INFO";
 const SEARCH: &str = "search comes in a later version; SCAN with MATCH finds keys";
-const OWN: &str = "it comes in a later version; newline-JSON on this port has RING now";
-const LISTS: &str =
-    "positions in a list do not merge without a master; keep one key an element, or a whole value";
-const SORTED: &str = "it is not planned: order and removal by rank do not merge without a master";
-const STREAMS: &str =
-    "it is not planned: the order of a stream needs a master; keep one key an entry";
-const GEO: &str = "it is not planned; keep positions in values";
-const SCRIPTS: &str = "code of clients does not run on nodes; do it in the client";
+const OWN: &str = "it comes in a later version; use RING over newline-JSON on this port";
+const LISTS: &str = "list positions cannot be merged without a master; use one key per element, \
+                     or store the list as one value";
+const SORTED: &str = "it is not planned: ranks cannot be merged without a master";
+const STREAMS: &str = "it is not planned: ordering a stream needs a master; use one key per entry";
+const GEO: &str = "it is not planned; store positions in values";
+const SCRIPTS: &str = "nodes do not run client code; run it in the client";
 const SORT: &str = "it is not planned; sort in the client";
-const ONE_DATABASE: &str = "there is one database; prefixes keep sets of keys apart";
-const FLUSH: &str = "nothing deletes all keys at once; SCAN and DEL do it step by step";
-const REPLICATION: &str = "nodes replicate by themselves, each key on its own row of nodes";
-const DUMPS: &str = "`peerage export` and `peerage import` move data";
-const PERSISTENCE: &str = "every acknowledged write is in the log already";
-const PROCESS: &str = "the process is controlled by signals and flags, never by clients of data";
-const MODULES: &str = "it belongs to a module of Redis that has no counterpart here";
+const ONE_DATABASE: &str = "there is only one database; use key prefixes to separate data";
+const FLUSH: &str = "no command deletes all keys at once; use SCAN and DEL";
+const REPLICATION: &str = "replication is automatic: each key is stored on its own replica set";
+const DUMPS: &str = "use `peerage export` and `peerage import` to move data";
+const PERSISTENCE: &str = "every acknowledged write is already in the log";
+const PROCESS: &str = "the process is controlled by signals and flags, not by clients";
+const MODULES: &str = "it belongs to a Redis module that has no equivalent here";
 
 /// Sorted by name.
 pub static TABLE: &[Command] = &[
     later("acl", ACL),
     later("append", CONDITIONAL),
     served("asking", Verb::NoRedirect, 1, Group::Connection)
-        .says("", "answers OK: nothing is redirected"),
+        .says("", "returns OK; requests are never redirected"),
     served("auth", Verb::Auth, -2, Group::Connection)
-        .says("[username] token", "shows a token of the cluster; from then on its role counts"),
+        .says("[username] token", "authenticates the connection with a token"),
     never("bf.add", MODULES),
     never("bf.exists", MODULES),
     never("bgrewriteaof", PERSISTENCE),
@@ -61,35 +61,32 @@ pub static TABLE: &[Command] = &[
     never("bzpopmin", SORTED),
     never("cf.add", MODULES),
     never("cf.exists", MODULES),
-    served("client", Verb::Client, -2, Group::Connection).with(subcommands::CLIENT).says(
-        "SUBCOMMAND [argument ...]",
-        "what this connection says about itself, and is told of itself",
-    ),
+    served("client", Verb::Client, -2, Group::Connection)
+        .with(subcommands::CLIENT)
+        .says("SUBCOMMAND [argument ...]", "reads and sets properties of this connection"),
     served("cluster", Verb::Cluster, -2, Group::Node)
         .with(subcommands::CLUSTER)
-        .says("SUBCOMMAND [argument ...]", "the map of slots and owners, and who is a member"),
+        .says("SUBCOMMAND [argument ...]", "returns the slot map and cluster membership"),
     never("cms.initbydim", MODULES),
     served("command", Verb::Command, -1, Group::Node).with(subcommands::COMMAND).says(
         "[SUBCOMMAND [argument ...]]",
-        "every command that is served, with the positions of its keys",
+        "describes the supported commands and their key positions",
     ),
-    served("config", Verb::Config, -2, Group::Node).with(subcommands::CONFIG).says(
-        "SUBCOMMAND [argument ...]",
-        "the settings of Redis that clients ask for, as they are true here",
-    ),
+    served("config", Verb::Config, -2, Group::Node)
+        .with(subcommands::CONFIG)
+        .says("SUBCOMMAND [argument ...]", "returns the equivalents of common Redis settings"),
     later("copy", CONDITIONAL),
     served("dbsize", Verb::Dbsize, 1, Group::Read)
-        .says("", "the number of keys in the whole cluster"),
+        .says("", "returns the number of keys in the whole cluster"),
     never("debug", PROCESS),
     later("decr", COUNTERS),
     later("decrby", COUNTERS),
-    served("del", Verb::Del, -2, Group::Removal).keys(1, -1, 1).says(
-        "key [key ...]",
-        "removes keys, each with all of its siblings; answers how many were there",
-    ),
+    served("del", Verb::Del, -2, Group::Removal)
+        .keys(1, -1, 1)
+        .says("key [key ...]", "deletes keys with all their siblings; returns how many existed"),
     later("discard", CONDITIONAL),
     never("dump", DUMPS),
-    served("echo", Verb::Echo, 2, Group::Connection).says("message", "answers the message"),
+    served("echo", Verb::Echo, 2, Group::Connection).says("message", "returns the message"),
     never("eval", SCRIPTS),
     never("eval_ro", SCRIPTS),
     never("evalsha", SCRIPTS),
@@ -97,16 +94,17 @@ pub static TABLE: &[Command] = &[
     later("exec", CONDITIONAL),
     served("exists", Verb::Exists, -2, Group::Read)
         .keys(1, -1, 1)
-        .says("key [key ...]", "how many of these keys are there"),
-    served("expire", Verb::Expire, -3, Group::Write)
-        .keys(1, 1, 1)
-        .says("key seconds [option]", "the value ends then; in the past: it is deleted"),
+        .says("key [key ...]", "returns how many of the keys exist"),
+    served("expire", Verb::Expire, -3, Group::Write).keys(1, 1, 1).says(
+        "key seconds [option]",
+        "sets a key's TTL in seconds; a time in the past deletes the key",
+    ),
     served("expireat", Verb::Expireat, -3, Group::Write)
         .keys(1, 1, 1)
-        .says("key unix-time-seconds [option]", "the value ends at this second"),
+        .says("key unix-time-seconds [option]", "sets a key's expiry time as a Unix timestamp"),
     served("expiretime", Verb::Expiretime, 2, Group::Read)
         .keys(1, 1, 1)
-        .says("key", "the second at which the value ends"),
+        .says("key", "returns a key's expiry time as a Unix timestamp"),
     never("failover", REPLICATION),
     never("fcall", SCRIPTS),
     never("fcall_ro", SCRIPTS),
@@ -150,21 +148,21 @@ pub static TABLE: &[Command] = &[
     never("geosearchstore", GEO),
     served("get", Verb::Get, 2, Group::Read)
         .keys(1, 1, 1)
-        .says("key", "the value of a key: of siblings the winner, of an absent key null"),
+        .says("key", "returns a key's value (the winner among siblings), or null"),
     later("getbit", SUBSTRING),
     served("getdel", Verb::Getdel, 2, Group::Removal)
         .keys(1, 1, 1)
-        .says("key", "the value of a key, and removes what was read"),
+        .says("key", "returns a key's value and deletes what was read"),
     served("getex", Verb::Getex, -2, Group::Write)
         .keys(1, 1, 1)
-        .says("key [option ...]", "the value of a key, which ends at another time from now on"),
+        .says("key [option ...]", "returns a key's value and changes its expiry time"),
     later("getrange", SUBSTRING),
     later("getset", CONDITIONAL),
     never("graph.query", MODULES),
     later("hdel", HASHES),
     served("hello", Verb::Hello, -1, Group::Connection).says(
         "[version [AUTH username token] [SETNAME name]]",
-        "agrees on the version of the protocol; answers facts about the node",
+        "negotiates the protocol version and returns node information",
     ),
     later("hexists", HASHES),
     later("hexpire", HASHES),
@@ -194,7 +192,7 @@ pub static TABLE: &[Command] = &[
     later("incrby", COUNTERS),
     later("incrbyfloat", CONDITIONAL),
     served("info", Verb::Info, -1, Group::Node)
-        .says("[section ...]", "facts about this node and its cluster"),
+        .says("[section ...]", "returns information about this node and its cluster"),
     never("json.del", MODULES),
     never("json.get", MODULES),
     never("json.mget", MODULES),
@@ -202,38 +200,42 @@ pub static TABLE: &[Command] = &[
     never("json.set", MODULES),
     never("json.type", MODULES),
     served("keys", Verb::Keys, 2, Group::Read)
-        .says("pattern", "the keys that match, 10,000 at most"),
+        .says("pattern", "returns up to 10,000 keys that match a pattern"),
     served("kv.bucket", Verb::KvBucket, 2, Group::Connection)
-        .says("name", "what follows on this connection is about the keys of this bucket"),
-    served("kv.conflicts", Verb::KvConflicts, -1, Group::Read)
-        .says("[cursor [COUNT count]]", "a page of the keys with several siblings, and these"),
+        .says("name", "selects the bucket for this connection"),
+    served("kv.conflicts", Verb::KvConflicts, -1, Group::Read).says(
+        "[cursor [COUNT count]]",
+        "returns a page of keys that have siblings, with their values",
+    ),
     served("kv.consistency", Verb::KvConsistency, -1, Group::Connection)
-        .says("[LEVEL level]", "the level of what follows on this connection"),
+        .says("[LEVEL level]", "sets or returns the consistency level of this connection"),
     served("kv.del", Verb::KvDel, -2, Group::Removal).keys(1, 1, 1).says(
         "key [CONTEXT context] [LEVEL level] [W replicas]",
-        "removes what the context has seen of a key, without one all that is there",
+        "deletes the versions that the context covers, or all without a context",
     ),
     served("kv.explain", Verb::KvExplain, 2, Group::Read)
         .keys(1, 1, 1)
-        .says("key", "where a key lies, and what each of its replicas holds"),
+        .says("key", "returns a key's placement and the versions on each replica"),
     served("kv.get", Verb::KvGet, -2, Group::Read)
         .keys(1, 1, 1)
-        .says("key [LEVEL level] [R replicas]", "the context of a key and all of its siblings"),
+        .says("key [LEVEL level] [R replicas]", "returns a key's context and all its siblings"),
     served("kv.id", Verb::KvId, -2, Group::Connection)
-        .says("id [FIRST]", "names the next write: it is done once however often it is sent"),
+        .says("id [FIRST]", "sets the next write's request id, which makes retries idempotent"),
     served("kv.outcome", Verb::KvOutcome, 3, Group::Read)
         .keys(2, 2, 1)
-        .says("id key", "whether a write of this id was applied: applied, not_applied, unknown"),
+        .says("id key", "returns the outcome of a request id: applied, not_applied or unknown"),
     served("kv.put", Verb::KvPut, -3, Group::Write).keys(1, 1, 1).says(
         "key value [CONTEXT context] [LEVEL level] [W replicas]",
-        "writes a key: replaces what the context has seen, keeps the rest as siblings",
+        "writes a key, replacing the versions that the context covers; others become siblings",
     ),
     later("kv.ring", OWN),
     later("kv.search", OWN),
     served("kv.session", Verb::KvSession, -1, Group::Connection)
-        .says("[token]", "what this connection has seen, to go on from there at any node"),
-    served("kv.verify", Verb::KvVerify, -1, Group::Read)
-        .says("[cursor [COUNT count]] [KEYS]", "whether the replicas of partitions are equal"),
+        .says("[token]", "returns or sets the session token, to continue a session on any node"),
+    served("kv.verify", Verb::KvVerify, -1, Group::Read).says(
+        "[cursor [COUNT count]] [KEYS]",
+        "checks whether the replicas of each partition are equal",
+    ),
     never("lastsave", PERSISTENCE),
     later("latency", ADMIN),
     later("lcs", SUBSTRING),
@@ -254,7 +256,7 @@ pub static TABLE: &[Command] = &[
     later("memory", ADMIN),
     served("mget", Verb::Mget, -2, Group::Read)
         .keys(1, -1, 1)
-        .says("key [key ...]", "the values of keys, each read by itself"),
+        .says("key [key ...]", "returns the values of keys, each read separately"),
     never("migrate", DUMPS),
     never("module", PROCESS),
     later("monitor", ADMIN),
@@ -267,44 +269,47 @@ pub static TABLE: &[Command] = &[
     later("object", ADMIN),
     served("persist", Verb::Persist, 2, Group::Write)
         .keys(1, 1, 1)
-        .says("key", "the value never ends"),
+        .says("key", "removes a key's expiry time"),
     served("pexpire", Verb::Pexpire, -3, Group::Write)
         .keys(1, 1, 1)
-        .says("key milliseconds [option]", "as EXPIRE, in milliseconds"),
+        .says("key milliseconds [option]", "like EXPIRE, in milliseconds"),
     served("pexpireat", Verb::Pexpireat, -3, Group::Write)
         .keys(1, 1, 1)
-        .says("key unix-time-milliseconds [option]", "as EXPIREAT, in milliseconds"),
+        .says("key unix-time-milliseconds [option]", "like EXPIREAT, in milliseconds"),
     served("pexpiretime", Verb::Pexpiretime, 2, Group::Read)
         .keys(1, 1, 1)
-        .says("key", "as EXPIRETIME, in milliseconds"),
+        .says("key", "like EXPIRETIME, in milliseconds"),
     later("pfadd", HYPERLOGLOG),
     later("pfcount", HYPERLOGLOG),
     later("pfdebug", HYPERLOGLOG),
     later("pfmerge", HYPERLOGLOG),
     later("pfselftest", HYPERLOGLOG),
     served("ping", Verb::Ping, -1, Group::Connection)
-        .says("[message]", "answers PONG, or the message"),
+        .says("[message]", "returns PONG, or the message"),
     served("psetex", Verb::Psetex, 4, Group::Write)
         .keys(1, 1, 1)
-        .says("key milliseconds value", "as SETEX, in milliseconds"),
+        .says("key milliseconds value", "like SETEX, in milliseconds"),
     later("psubscribe", EVENTS),
     never("psync", REPLICATION),
-    served("pttl", Verb::Pttl, 2, Group::Read).keys(1, 1, 1).says("key", "as TTL, in milliseconds"),
+    served("pttl", Verb::Pttl, 2, Group::Read)
+        .keys(1, 1, 1)
+        .says("key", "like TTL, in milliseconds"),
     later("publish", EVENTS),
     later("pubsub", EVENTS),
     later("punsubscribe", EVENTS),
-    served("quit", Verb::Quit, -1, Group::Connection).says("[argument ...]", "ends the connection"),
+    served("quit", Verb::Quit, -1, Group::Connection)
+        .says("[argument ...]", "closes the connection"),
     later("randomkey", ADMIN),
     served("readonly", Verb::NoRedirect, 1, Group::Connection)
-        .says("", "answers OK: every node answers reads"),
+        .says("", "returns OK; every node serves reads"),
     served("readwrite", Verb::NoRedirect, 1, Group::Connection)
-        .says("", "answers OK: every node takes writes"),
+        .says("", "returns OK; every node accepts writes"),
     later("rename", CONDITIONAL),
     later("renamenx", CONDITIONAL),
     never("replconf", REPLICATION),
     never("replicaof", REPLICATION),
     served("reset", Verb::Reset, 1, Group::Connection)
-        .says("", "forgets what the connection has chosen and was shown"),
+        .says("", "resets the connection's settings and remembered reads"),
     never("restore", DUMPS),
     never("restore-asking", REPLICATION),
     later("role", ADMIN),
@@ -316,21 +321,21 @@ pub static TABLE: &[Command] = &[
     never("save", PERSISTENCE),
     served("scan", Verb::Scan, -2, Group::Read).says(
         "cursor [MATCH pattern] [COUNT count] [TYPE type]",
-        "a page of the keys of the whole cluster",
+        "returns a page of keys from the whole cluster",
     ),
     later("scard", SETS),
     never("script", SCRIPTS),
     later("sdiff", SETS),
     later("sdiffstore", SETS),
-    served("select", Verb::Select, 2, Group::Connection).says("index", "knows database 0"),
+    served("select", Verb::Select, 2, Group::Connection).says("index", "accepts only database 0"),
     served("set", Verb::Set, -3, Group::Write).keys(1, 1, 1).says(
         "key value [GET] [EX seconds] [PX ms] [EXAT second] [PXAT ms] [KEEPTTL]",
-        "writes a key: replaces what this connection was shown, else all",
+        "writes a key, replacing the versions that this connection read, or else all",
     ),
     later("setbit", CONDITIONAL),
     served("setex", Verb::Setex, 4, Group::Write)
         .keys(1, 1, 1)
-        .says("key seconds value", "writes a value that ends in so many seconds"),
+        .says("key seconds value", "writes a key with a TTL in seconds"),
     later("setnx", CONDITIONAL),
     later("setrange", CONDITIONAL),
     never("shutdown", PROCESS),
@@ -353,7 +358,7 @@ pub static TABLE: &[Command] = &[
     later("ssubscribe", EVENTS),
     served("strlen", Verb::Strlen, 2, Group::Read)
         .keys(1, 1, 1)
-        .says("key", "the length of a value in bytes, 0 of an absent key"),
+        .says("key", "returns a value's length in bytes, or 0 for a missing key"),
     later("subscribe", EVENTS),
     later("substr", SUBSTRING),
     later("sunion", SETS),
@@ -363,18 +368,20 @@ pub static TABLE: &[Command] = &[
     never("sync", REPLICATION),
     never("tdigest.create", MODULES),
     served("time", Verb::Time, 1, Group::Node)
-        .says("", "seconds of Unix time on this node, and microseconds within the second"),
+        .says("", "returns this node's Unix time as seconds and microseconds"),
     never("topk.add", MODULES),
     later("touch", ADMIN),
     never("ts.add", MODULES),
     never("ts.range", MODULES),
     served("ttl", Verb::Ttl, 2, Group::Read)
         .keys(1, 1, 1)
-        .says("key", "seconds until the value ends; -1: never, -2: there is none"),
+        .says("key", "returns a key's TTL in seconds; -1 if it has none, -2 if the key is missing"),
     served("type", Verb::Type, 2, Group::Read)
         .keys(1, 1, 1)
-        .says("key", "string, or none of an absent key"),
-    served("unlink", Verb::Del, -2, Group::Removal).keys(1, -1, 1).says("key [key ...]", "as DEL"),
+        .says("key", "returns string, or none for a missing key"),
+    served("unlink", Verb::Del, -2, Group::Removal)
+        .keys(1, -1, 1)
+        .says("key [key ...]", "like DEL"),
     later("unsubscribe", EVENTS),
     later("unwatch", CONDITIONAL),
     later("vadd", SEARCH),
