@@ -1,8 +1,8 @@
 #!/usr/bin/env bash
-# Builds the binary for production, target/dist/peerage, guided by a profile: a first build counts
-# the branches that it takes under load, and the second one is laid out and inlined by these counts.
-# It takes three to four times as long as `cargo build --release`; docs/benchmarks.md says what it
-# gains. Needs python3 and `rustup component add llvm-tools`.
+# Builds the production binary, target/dist/peerage, with the `production` profile and
+# profile-guided optimisation: an instrumented build counts branches under load, and a second build
+# uses the counts. This is several times slower than `cargo build --release`; docs/benchmarks.md
+# gives the gain. Needs python3 and `rustup component add llvm-tools`.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 

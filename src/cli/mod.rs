@@ -241,7 +241,7 @@ mod tests {
     #[test]
     fn every_setting_of_the_documents_has_the_variable_that_they_name() {
         let known = known_variables(Cli::command());
-        let page = include_str!("../../docs/operations.md");
+        let page = include_str!("../../docs/settings.md");
         let table = page.split("| setting | default |").nth(1).expect("there is a table").lines();
         let rows = table.skip(2).take_while(|line| line.starts_with("| `"));
         let names = rows.map(|row| {

@@ -1,11 +1,10 @@
 #!/usr/bin/env bash
-# Five nodes, and kill -9 of the coordinator after each step of a logged batch. A step is what can
-# be seen of a process from outside: it sends, writes to its log, or syncs. strace kills it where it
-# is about to do so for the first time, the second time, and so on, until the batch gets through.
-# Every round has the same data and the same request, so steps differ only as answers race; and the
-# kills must have left every stage behind, from nothing logged to acknowledged.
-# The batch must be whole or absent within 15 s, and whole if it was acknowledged, whether its
-# coordinator stays away or comes back at once. It takes some minutes, nearly all of it waiting.
+# Kills the coordinator of a logged batch with kill -9 at each step, on five nodes. A step is a
+# send, a log write or an fsync; strace kills the process before the first, then the second, and so
+# on, until the batch succeeds. Every round uses the same data and request, and the kills must cover
+# every stage from nothing logged to acknowledged. Within 15 s the batch must be complete or absent,
+# and complete if it was acknowledged, whether or not the coordinator restarts. This takes several
+# minutes, mostly waiting.
 set -euo pipefail
 . "$(dirname "$0")/lib.sh"
 need strace strace

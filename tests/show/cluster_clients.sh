@@ -1,10 +1,9 @@
 #!/usr/bin/env bash
-# Real libraries in cluster mode, unmodified: redis-py RedisCluster, ioredis Cluster and
-# redis-benchmark --cluster find the owners by CLUSTER SLOTS and NODES. No answer redirects, and no
-# request of one key comes to a node that does not own it. First three nodes, then five.
-# valkey-glide takes a node for a part of one shard, that of the first slots for which it is named
-# at all, and sends all slots that it leads there. Some of its requests are passed on, none is
-# redirected.
+# Runs unmodified Redis libraries in cluster mode, on three nodes and then five: redis-py
+# RedisCluster, ioredis Cluster and redis-benchmark --cluster. They find replicas by CLUSTER SLOTS
+# and NODES. No reply may redirect, and every single-key request must reach a replica directly.
+# valkey-glide assumes that a node belongs to only one shard, so some of its requests are forwarded;
+# none is redirected.
 set -euo pipefail
 source "$(dirname "${BASH_SOURCE[0]}")/lib.sh"
 need redis-cli redis-tools

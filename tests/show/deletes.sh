@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
-# Deletes leave nothing behind: KEYS keys (1,000,000) with values of 100 bytes are set and deleted
-# on a real node. Within three minutes of idleness what its log holds is less than 1 MB, segments
-# that wait for records not counted, and a scan of where the keys were takes less than 50 ms.
+# Checks that deletes leave nothing behind. KEYS keys (default 1,000,000) with 100-byte values are
+# set and deleted on a real node. Within three idle minutes the log must hold less than 1 MB, not
+# counting preallocated segments, and a scan must take less than 50 ms.
 #
 #   tests/show/deletes.sh [KEYS]
 set -euo pipefail

@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
-# One seed is one history: the same hash over all events in two processes, and in a debug and in a
-# release build, for SEEDS seeds (200). Where two differ, the first event in which they do is named.
+# Checks that each of SEEDS seeds (default 200) gives the same event hash in two processes, and in
+# debug and release builds. On a mismatch it prints the first event that differs.
 set -euo pipefail
 source "$(dirname "${BASH_SOURCE[0]}")/lib.sh"
 

@@ -1,8 +1,8 @@
 #!/usr/bin/env bash
-# The `dev` prompt through a pipe, with redis-cli beside it: five nodes answer within 10 s, a value
-# written through the first is read through the last, a killed node is missed by nobody, a
-# restarted one serves again, a partition is survived and healed, and what was written on both sides
-# of it is explained.
+# Drives the `dev` prompt through a pipe, alongside redis-cli. Five nodes must be ready within 10 s,
+# and a value written through the first must be readable through the last. The cluster must survive
+# a killed node, its restart and a network partition, and `explain` must show the writes of both
+# sides.
 set -euo pipefail
 source "$(dirname "${BASH_SOURCE[0]}")/lib.sh"
 need redis-cli redis-tools

@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
-# Values that end, on three real nodes: shown until then and not after, whatever node is asked, not
-# after kill -9 either, and gone from every disk within a minute. Then a thousand simulated worlds
-# in which clocks are an hour wrong: `SEEDS=50` makes it fifty.
+# Checks TTLs on three real nodes: every node returns a value until it expires and never after, even
+# across kill -9, and purges it within a minute. It then simulates SEEDS seeds (default 1,000) with
+# an hour of clock skew.
 set -euo pipefail
 source "$(dirname "$0")/lib.sh"
 mapfile -t ports < <(free_ports 6)

@@ -1,10 +1,10 @@
 #!/usr/bin/env bash
-# What the number of keys costs in long use. Two nodes are overwritten in turn, with values of 100
-# bytes: one has a thousand keys, one a million, which do not fit its caches. Both have taken four
-# million writes before, so that they compact. All of their processor time counts, that between the
-# turns too; with a million keys it may be 1.2 times that with a thousand.
+# Measures how the CPU cost of a write grows with the number of keys. Two nodes are overwritten
+# alternately with 100-byte values: one has a thousand keys, and the other a million, which exceeds
+# its caches. Both take four million writes first, so that compaction is running. All CPU time
+# counts, including background work between slices. The ratio must be at most 1.2.
 #
-#   tests/show/flat.sh [PIPELINE [FLAG...]]      pipeline 1; flags go to both nodes
+#   tests/show/flat.sh [PIPELINE [FLAG...]]      default pipeline 1; flags go to both nodes
 set -euo pipefail
 . "$(dirname "$0")/lib.sh"
 

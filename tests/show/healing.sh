@@ -1,9 +1,9 @@
 #!/usr/bin/env bash
-# Three real nodes with a million keys heal one another, though nobody reads:
-#   missed   one of them is killed, one key in a hundred is written anew, and it comes back: all
-#            replicas are equal within 60 s
-#   equal    it is killed and comes back once more, and has missed nothing: to find that out costs
-#            at most 1 KiB for each partition and pair of nodes, heartbeats and gossip included
+# Checks anti-entropy on three real nodes with a million keys, without any reads:
+#   missed   one node is killed, 1 % of the keys are rewritten, and it restarts: all replicas must
+#            be equal within 60 s
+#   equal    it is killed and restarted again, having missed nothing: confirming that may cost at
+#            most 1 KiB per partition and pair of nodes, including heartbeats and gossip
 #
 #   tests/show/healing.sh [KEYS]
 set -euo pipefail

@@ -1,8 +1,8 @@
 #!/usr/bin/env bash
-# 10,000 idle connections, 500 slow ones, 1,000 that never read, and random bytes on new ones:
-# the memory of the node stays within its budget, and the p99 of an honest client within twice
-# that of the same client alone. Half of the machine is the crowd itself, so run it when the
-# machine is idle. Where fewer files may be open, fewer come, and the script says so.
+# Opens 10,000 idle connections, 500 slow ones and 1,000 that never read, and sends random bytes on
+# new ones. The node must stay within its memory budget, and a normal client's p99 within twice its
+# p99 alone. The load takes half of the machine, so run this when it is idle. A low open-file limit
+# reduces the number of connections, and the script says so.
 set -euo pipefail
 source "$(dirname "${BASH_SOURCE[0]}")/lib.sh"
 need python3 python3

@@ -1,5 +1,6 @@
-# What the scripts of this folder share; sourced, not run.
-# Builds the binary unless PEERAGE names one, starts nodes on free loopback ports, kills them by id.
+# Shared functions for the scripts in this folder; source it instead of running it. It builds the
+# binary unless PEERAGE names one, starts nodes on free loopback ports, and kills them by process
+# id.
 
 here=$(cd "$(dirname "${BASH_SOURCE[0]}")" && pwd)
 root=$(cd "$here/../.." && pwd)

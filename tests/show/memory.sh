@@ -1,10 +1,9 @@
 #!/usr/bin/env bash
-# What a key costs in memory, and what happens when the memory budget is used up. Two nodes, one
-# after the other:
-#   per key  1,000,000 keys of 20 bytes with values of 100: resident bytes a key, at most 87, the
-#            cache of values not counted
-#   budget   a node with 64 MiB is filled until it refuses: with out_of_memory, alive, within its
-#            budget and what a process takes anyway; reads and deletes go on, and so do writes once
+# Measures memory per key, and checks the behaviour at the memory budget, on one node each:
+#   per key  1,000,000 keys of 20 bytes with 100-byte values: at most 87 resident bytes per key,
+#            excluding the value cache
+#   budget   a node with 64 MiB is filled until it refuses with out_of_memory; it must stay within
+#            its budget plus process overhead, serve reads and deletes, and accept writes again once
 #            enough is deleted
 #
 #   tests/show/memory.sh [KEYS]

@@ -1,8 +1,8 @@
 #!/usr/bin/env bash
-# One of three nodes is killed under load and comes back after a minute, in which it has missed some
-# 100,000 writes: none of them fails, and all nodes are equal within 30 s of its return. The longest
-# time without any acknowledgement stands beside that of etcd, of which the leader is killed under the
-# same load, where etcd is installed; and beside a bare sync, which the disk of all nodes can delay.
+# Kills one of three nodes under load and restarts it after a minute, in which it misses about
+# 100,000 writes. No write may fail, and all nodes must be equal within 30 s of its return. The
+# longest gap between acknowledgements is shown next to that of etcd with its leader killed, if etcd
+# is installed, and next to a bare fsync on the shared disk.
 set -euo pipefail
 . "$(dirname "$0")/lib.sh"
 

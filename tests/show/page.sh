@@ -1,8 +1,8 @@
 #!/usr/bin/env bash
-# The page of a failing run, in headless Chromium and from disk: no error on its console, nothing
-# loaded, no label over another one, and a click on the violation leaves exactly the causal past
-# that the simulator computed. Runs the story of page.toml and a random seed, both with a planted
-# bug. `PICTURE=FILE.png` also saves the picture of the README.
+# Opens the HTML report of a failing run in headless Chromium. There must be no console error,
+# network load or overlapping label, and clicking the violation must show exactly the causal past
+# that the simulator computed. It runs page.toml and a random seed, both with a planted bug.
+# `PICTURE=FILE.png` also saves the README's picture.
 set -euo pipefail
 root=$(cd "$(dirname "${BASH_SOURCE[0]}")/../.." && pwd)
 if [ -z "${PEERAGE:-}" ]; then

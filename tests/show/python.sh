@@ -1,8 +1,7 @@
 #!/usr/bin/env bash
-# The Python client of clients/python, installed as users install it, against real nodes: its unit
-# tests, a program of the KV Database with only its import changed, the page that introduces it,
-# contexts and siblings, binary keys and values, a scan of 1,000 keys, and a kill -9 of the node
-# that the client talks to, in silence and under load.
+# Installs the Python client with pip and tests it against real nodes: its unit tests, a KV Database
+# program with only its import changed, its README, contexts and siblings, binary keys and values, a
+# scan of 1,000 keys, and kill -9 of the connected node, both idle and under load.
 set -euo pipefail
 source "$(dirname "${BASH_SOURCE[0]}")/lib.sh"
 need python3 python3

@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
-# Which thread waits for the disk, by a trace of system calls: the only shard of a lone node while
-# it is asked for nothing but writes; the log thread beside reads, other shards or nodes, or a slow
-# disk. The first needs a disk that syncs in less than a millisecond.
+# Uses strace to check which thread fsyncs. The only shard of a single node does so inline while it
+# gets only writes. The log thread does if there are reads, other shards or nodes, or a slow disk.
+# The first case needs a disk that fsyncs in under a millisecond.
 set -euo pipefail
 . "$(dirname "$0")/lib.sh"
 need strace strace

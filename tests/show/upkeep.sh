@@ -1,15 +1,15 @@
 #!/usr/bin/env bash
-# Keys are overwritten at random on a file system of limited size, for a given time; then the node
-# is killed and started again. Shows three figures and fails where one is beyond its bound:
-#   space    most bytes of the log, all files counted, at most live bytes / 0.5
-#   p99      of the writes, at most ten times their median; beside it the same of a file to which
-#            the disk alone appends, for on a busy machine that is more than ten already; and that of
-#            each tenth of the time, which tells a disturbance from what the node does in long use
-#   restart  from the start of the process to the first read, less than 3 s
+# Overwrites random keys on a small file system for a given time, then kills and restarts the node.
+# It prints three figures and fails if one exceeds its bound:
+#   space    peak size of all log files: at most twice the live bytes
+#   p99      write latency: at most ten times the median. For comparison it also prints the p99 of
+#            bare appends, which a busy machine can push past that bound, and that of each tenth of
+#            the run, which separates outside disturbances from the node's steady state
+#   restart  from process start to the first read: under 3 s
 #
 #   tests/show/upkeep.sh [SECONDS [KEYS]]      120 s and 1,000,000 keys; PEERAGE_FULL=1: one hour
 #
-# Where this user may mount, the data lie on a file system of 4 GiB in a loop-mounted file.
+# If this user can mount, the data is on a loop-mounted file system of 4 GiB.
 set -euo pipefail
 . "$(dirname "$0")/lib.sh"
 
