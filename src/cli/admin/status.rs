@@ -9,8 +9,7 @@ use serde_json::value::RawValue;
 use crate::cli::client::{Client, ClientFlags};
 use crate::cli::data::argument;
 use crate::cli::failure::Failure;
-use crate::cli::output::text;
-use crate::cli::output::text::counted;
+use crate::cli::output::text::{self, counted};
 use crate::cli::output::{Cell, Format, Printer};
 use crate::client::{Answer, Call};
 

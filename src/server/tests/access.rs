@@ -180,7 +180,7 @@ fn beyond_loopback_a_node_starts_with_both_or_not_at_all() {
     let both = NodeOptions { secret: Some(secret(1)), tokens, ..NodeOptions::default() };
     let half = NodeOptions { secret: None, ..both.clone() };
     let error = Node::start(config.clone(), half.clone()).unwrap_err();
-    assert!(error.to_string().contains("it has no cluster secret"), "{error}");
+    assert!(error.to_string().contains("this node has no cluster secret"), "{error}");
     let error = Node::start(unknown, both.clone()).unwrap_err();
     assert!(error.to_string().contains("--advertise-host"), "{error}");
     Node::start(config.clone(), both).unwrap().kill();
