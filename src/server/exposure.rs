@@ -1,11 +1,11 @@
-//! Whether a node may be reached from other machines, and what its operator is told about it.
+//! Network exposure: refuses to listen beyond loopback without authentication, and warns about it.
 
 use std::net::IpAddr;
 
 use super::StartError;
 use crate::config::Config;
 
-/// What protects a node.
+/// Whether a node is reachable from other machines, and which authentication it has.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Exposure {
     is_exposed: bool,
@@ -14,13 +14,12 @@ pub(super) struct Exposure {
 }
 
 impl Exposure {
-    /// That of a node with these settings.
     pub(super) fn of(config: &Config, has_secret: bool, has_tokens: bool) -> Self {
         Self { is_exposed: !is_loopback(config.host), has_secret, has_tokens }
     }
 
-    /// Refuses to be reached by other machines where something is missing, unless the operator
-    /// insists.
+    /// Refuses to listen beyond loopback without both a cluster secret and tokens, unless
+    /// `--insecure-i-know` is set.
     pub(super) fn check(self, config: &Config) -> Result<(), StartError> {
         let missing = match (self.has_secret, self.has_tokens) {
             (true, true) => None,
@@ -36,7 +35,7 @@ impl Exposure {
         }
     }
 
-    /// What the operator is told when the node starts, and each minute.
+    /// The security warnings to log at startup and every minute.
     pub(super) fn warnings(self) -> Vec<&'static str> {
         let mut warnings = Vec::new();
         if self.is_exposed && !self.has_secret {
@@ -61,7 +60,7 @@ impl Exposure {
     }
 }
 
-/// The address or name by which others reach a node with these settings, IPv6 without brackets.
+/// The advertised address or host name, with IPv6 addresses unbracketed.
 pub(super) fn advertised_host(config: &Config) -> Result<String, StartError> {
     let bad = |text: String| Err(StartError::BadConfig { text });
     let Some(host) = &config.advertise_host else {
@@ -89,8 +88,8 @@ pub(super) fn advertised_host(config: &Config) -> Result<String, StartError> {
     }
 }
 
-/// Whether it may be the name of a host: labels of letters, digits, hyphens and underscores,
-/// with or without a final dot.
+/// Whether `name` is a valid host name: labels of letters, digits, hyphens and underscores, with or
+/// without a final dot.
 fn is_host_name(name: &str) -> bool {
     let is_label = |label: &str| {
         (1..=63).contains(&label.len())
@@ -135,8 +134,8 @@ mod tests {
         }
     }
 
-    /// Host, `--insecure-i-know`, secret, tokens: what is missing if it does not start, or else how
-    /// many warnings there are.
+    /// Host, `--insecure-i-know`, secret and tokens, then the number of warnings or the expected
+    /// error.
     type Case = (&'static str, bool, bool, bool, Result<usize, &'static str>);
 
     #[test]

@@ -1,8 +1,8 @@
-//! The shell of production: sockets, files, threads and clocks around the pure parts.
+//! The production shell: sockets, files, threads and clocks around the pure core.
 //!
 //! A [`Node`] is one member of a cluster. It owns its threads (shards, log, readers, control) and
-//! its data directory; several of them can live in one process. The shell carries bytes and values
-//! and holds no protocol decisions.
+//! its data directory, and several nodes can run in one process. The shell only moves bytes and
+//! messages; it makes no protocol decisions.
 
 mod client;
 mod data_dir;

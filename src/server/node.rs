@@ -1,4 +1,4 @@
-//! One node: how it starts, what can be asked of it from outside, and how it ends.
+//! A node's lifecycle and public handle: startup, status and shutdown.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -50,14 +50,14 @@ use crate::store::{LogConfig, LogError, LogStatus, Recovered, RecoveredShard};
 use crate::turn::Worker;
 use crate::wire::{Facts, Gauges};
 
-/// What a node shares with others of its process.
+/// Startup options that a node may share with other nodes in its process.
 #[derive(Clone, Debug, Default)]
 pub struct NodeOptions {
-    /// Which nodes of the process it can talk to.
+    /// Simulated network partitions between the nodes of this process.
     pub links: LinkControl,
-    /// What every node of the cluster must prove that it holds; `None`: nothing.
+    /// The cluster secret that authenticates peers; `None` disables peer authentication.
     pub secret: Option<Secret>,
-    /// What clients must show one of; `None`: nothing.
+    /// The accepted client tokens; `None` disables client authentication.
     pub tokens: Option<Arc<Tokens>>,
 }
 
@@ -66,25 +66,25 @@ pub struct NodeOptions {
 pub struct Node {
     shared: Arc<Shared>,
     threads: Vec<JoinHandle<()>>,
-    /// Says once that the others were told of the end.
+    /// Signals once the peers have been told of the shutdown.
     told: Option<Receiver<()>>,
     /// Held until every thread has ended.
     _directory: Directory,
 }
 
-/// Why a node ended without being asked to.
+/// The reason why a node stopped unexpectedly.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Failure {
-    /// What happened and what to do, for people.
+    /// A human-readable description, with advice.
     pub text: String,
-    /// What the process returns to its caller.
+    /// The process exit code.
     pub exit_code: u8,
 }
 
-/// Why a node did not start. Nothing was written but, perhaps, a new identity.
+/// Why a node did not start. Nothing was written, except perhaps a new identity.
 #[derive(Debug, Error)]
 pub enum StartError {
-    /// Others than this machine could reach it, and it could not tell whom to trust.
+    /// The node would be reachable from other machines without authentication.
     #[error(
         "{host} can be reached from other machines, but this node has {missing}. Set both \
          --cluster-secret-file (see `peerage secret`) and --tokens-file (see `peerage token \
@@ -92,25 +92,25 @@ pub enum StartError {
          add --insecure-i-know"
     )]
     Exposed {
-        /// The address asked for.
+        /// The requested listen address.
         host: IpAddr,
-        /// What is not there.
+        /// The missing credentials.
         missing: &'static str,
     },
     /// A setting is out of its range.
     #[error("{text}")]
     BadConfig {
-        /// Which one, and its range.
+        /// The setting and its valid range.
         text: String,
     },
-    /// A port cannot be had.
+    /// A port cannot be bound or listened on.
     #[error("cannot listen on {addr} for {whom}: {source}")]
     Listen {
-        /// Clients or other nodes.
+        /// The port's purpose: clients or other nodes.
         whom: &'static str,
-        /// Where.
+        /// The socket address.
         addr: SocketAddr,
-        /// What the system said.
+        /// The system's error.
         source: io::Error,
     },
     /// The data directory cannot be used.
@@ -119,29 +119,29 @@ pub enum StartError {
     /// The log cannot be used.
     #[error("{path}: {source}")]
     Log {
-        /// Where it lies.
+        /// The log directory.
         path: PathBuf,
-        /// What is wrong with it.
+        /// The log's error.
         source: LogError,
     },
-    /// What the node promised others is lost or damaged.
+    /// The control plane's durable state, such as its Paxos promises, is lost or corrupt.
     #[error("{text}")]
     Refused {
-        /// Why, and what to do.
+        /// The reason, with advice.
         text: String,
     },
-    /// The operating system gives no thread, or no randomness.
+    /// The operating system could not provide a thread, a runtime or randomness.
     #[error("operating system error ({what}): {source}")]
     System {
-        /// What was asked for.
+        /// The requested resource.
         what: &'static str,
-        /// What it said.
+        /// The system's error.
         source: io::Error,
     },
 }
 
 impl StartError {
-    /// What the process returns to its caller: 2 for bad usage, else 1.
+    /// The process exit code: 2 for bad usage, otherwise 1.
     pub fn exit_code(&self) -> u8 {
         match self {
             Self::Exposed { .. } | Self::BadConfig { .. } => 2,
@@ -155,7 +155,7 @@ impl StartError {
 }
 
 impl Node {
-    /// Starts every thread of a node and returns once it listens. Blocks while the log is read.
+    /// Starts all of a node's threads and returns once it is listening. Blocks during log recovery.
     pub fn start(config: Config, options: NodeOptions) -> Result<Self, StartError> {
         Self::start_with(config, options, &Extras::default())
     }
@@ -199,74 +199,74 @@ impl Node {
         Ok(node)
     }
 
-    /// Where clients reach it (newline-JSON and RESP).
+    /// The address for clients (newline-JSON and RESP).
     pub fn client_addr(&self) -> SocketAddr {
         self.shared.client_addr
     }
 
-    /// Where other nodes reach it.
+    /// The address for other nodes.
     pub fn cluster_addr(&self) -> SocketAddr {
         self.shared.cluster_addr
     }
 
-    /// Its name, unique in the cluster.
+    /// The node's name, unique in the cluster.
     pub fn name(&self) -> &str {
         &self.shared.name
     }
 
-    /// Its id, the same for ever.
+    /// The node's permanent id.
     pub fn id(&self) -> NodeId {
         self.shared.identity.node
     }
 
-    /// The world as it sees it now.
+    /// The node's current view of the cluster.
     pub fn view(&self) -> Arc<View> {
         Arc::clone(&self.shared.view.borrow())
     }
 
-    /// The same as it changes, for callers that wait for something.
+    /// Subscribes to changes of the cluster view.
     pub fn views(&self) -> watch::Receiver<Arc<View>> {
         self.shared.view.subscribe()
     }
 
-    /// Why it ended by itself; `None` while it runs.
+    /// The failure that stopped the node; `None` while it runs.
     pub fn failed(&self) -> Option<Failure> {
         self.shared.failure.borrow().clone()
     }
 
-    /// The same as it changes, for callers that wait for it.
+    /// Subscribes to the node's failure.
     pub fn failures(&self) -> watch::Receiver<Option<Failure>> {
         self.shared.failure.subscribe()
     }
 
-    /// What it has done since its start.
+    /// The node's counters since startup.
     pub fn metrics(&self) -> &Metrics {
         &self.shared.stats.metrics
     }
 
-    /// What its log has done and holds.
+    /// The log's counters and gauges.
     pub fn log_status(&self) -> LogStatus {
         *self.shared.stats.log_status.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Stops in order: no new connections, what is in flight is finished (10 s at most), the other
-    /// nodes are told, the log is synced. Blocks until every thread has ended.
+    /// Shuts down gracefully: stops accepting connections, drains in-flight requests (10 s at
+    /// most), tells the other nodes and fsyncs the log. Blocks until every thread has exited.
     pub fn shutdown(mut self) {
         self.shared.advance(Stage::Draining);
         if !self.shared.has_ended() {
             self.shared.admission.wait_until_none(DRAIN_PATIENCE);
             if let Some(told) = self.told.take() {
-                // Without an answer the others find out by themselves.
+                // After a timeout, the peers' failure detectors notice instead.
                 let _ = told.recv_timeout(TELL_PATIENCE);
             }
-            // Fails only when the node ended by itself meanwhile, which has been reported.
+            // Fails only if the node failed meanwhile, which has been reported.
             let _ = self.shared.log.finish().recv_timeout(SYNC_PATIENCE);
         }
         drop(self);
     }
 
-    /// Stops at once, as the death of the process would: nothing is finished, told or flushed.
-    /// Blocks until every thread has ended.
+    /// Stops immediately, like a process crash: no draining, no notice to peers and no fsync.
+    /// Blocks until every thread has exited.
     pub fn kill(self) {
         drop(self);
     }
@@ -327,7 +327,7 @@ impl Node {
             }
         })?;
         self.told = Some(told);
-        // The thread says something unless it could not even make its runtime.
+        // The thread always reports, unless it could not create its runtime.
         starting.recv().unwrap_or_else(|mpsc::RecvError| {
             let source = io::Error::other("the control thread exited");
             Err(StartError::System { what: "runtime", source })
@@ -354,7 +354,7 @@ impl Drop for Node {
     fn drop(&mut self) {
         self.shared.advance(Stage::Ended);
         for thread in self.threads.drain(..) {
-            // One that panicked has been reported by its guard.
+            // A panic has already been reported by the thread's guard.
             let _ = thread.join();
         }
     }
@@ -366,15 +366,15 @@ impl Failure {
     }
 }
 
-/// Time that clients have to be answered when the node stops.
+/// The timeout for draining client requests at shutdown.
 const DRAIN_PATIENCE: Duration = Duration::from_secs(10);
-/// Time that telling the other nodes may take when the node stops.
+/// The timeout for notifying peers at shutdown.
 const TELL_PATIENCE: Duration = Duration::from_secs(1);
-/// Time that the last sync may take when the node stops.
+/// The timeout for the final fsync at shutdown.
 const SYNC_PATIENCE: Duration = Duration::from_secs(30);
-/// Longest name of a node: it stands in tables and in every greeting.
+/// The maximum length of a node name, which appears in tables and in every handshake.
 const NAME_BYTES_MAX: usize = 64;
-/// What is added to the port for clients where no port for other nodes is given.
+/// The default cluster port is the client port plus this offset.
 const CLUSTER_PORT_OFFSET: u16 = 1_000;
 
 fn check(config: &Config) -> Result<(), StartError> {
@@ -415,7 +415,7 @@ fn check(config: &Config) -> Result<(), StartError> {
     Ok(())
 }
 
-/// The settings that keep clients in bounds.
+/// Validates the client limits and timeouts.
 fn check_clients(config: &Config) -> Result<(), StartError> {
     let connections = 1..=limits::CONNECTIONS_CEILING;
     let times = 1..=limits::PATIENCE_MS_CEILING;
@@ -445,7 +445,7 @@ fn exposure(config: &Config, options: &NodeOptions) -> Exposure {
     Exposure::of(config, options.secret.is_some(), options.tokens.is_some())
 }
 
-/// Whether people can read it and it fits one line.
+/// Whether `name` is a valid node name: printable and short.
 fn is_name(name: &str) -> bool {
     (1..=NAME_BYTES_MAX).contains(&name.len()) && !name.chars().any(char::is_control)
 }
@@ -463,11 +463,11 @@ fn random() -> Result<u64, StartError> {
         .map_err(|error| StartError::System { what: "randomness", source: io::Error::other(error) })
 }
 
-/// Where a node is reached, and its sockets, which do not listen yet.
+/// A node's addresses and its sockets, which are bound but not listening yet.
 struct Addresses {
     clients: SocketAddr,
     peers: SocketAddr,
-    /// Where others reach it, without a port.
+    /// The advertised host, without a port.
     host: String,
     /// The ports at which others reach it.
     client_port: u16,
@@ -491,7 +491,7 @@ impl Addresses {
         Ok(Self { clients, peers, host, client_port, cluster_port, sockets })
     }
 
-    /// HOST:PORT by which others reach a socket.
+    /// The advertised HOST:PORT of a bound socket.
     fn advertised(&self, port: u16) -> String {
         if self.host.contains(':') {
             format!("[{}]:{port}", self.host)
@@ -623,8 +623,7 @@ fn share(
     }
 }
 
-/// A socket that has its address but does not listen yet, so that nobody connects before the log
-/// is read.
+/// Binds a socket without listening, so that no connection arrives before recovery has finished.
 fn bind(
     whom: &'static str,
     host: IpAddr,

@@ -1,4 +1,4 @@
-//! What the threads of one node share.
+//! The state shared by all threads of a node.
 
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
@@ -27,14 +27,14 @@ use crate::shard::{Divergence, Message, ShardId};
 use crate::store::LogStatus;
 use crate::wire::Gauges;
 
-/// How far a node is in its life. Only grows.
+/// The node's lifecycle stage, which only moves forward.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Stage {
-    /// It serves.
+    /// Serving requests.
     Running,
-    /// It finishes what it has begun.
+    /// Finishing in-flight requests before shutdown.
     Draining,
-    /// Its threads stop at once, wherever they are.
+    /// All threads stop immediately.
     Ended,
 }
 
@@ -58,12 +58,12 @@ pub(crate) struct Shared {
     pub(crate) failure: watch::Sender<Option<Failure>>,
     pub(crate) view: watch::Sender<Arc<View>>,
     pub(crate) admission: Admission,
-    /// Writes that asked for faults since the last derived file was begun.
+    /// Writes that requested fault injection since the last sidecar was created.
     pub(crate) debug_writes: AtomicU64,
-    /// The `seq` of the last write that a client was told.
+    /// The `seq` of the last write reply.
     pub(crate) write_seq: AtomicU64,
     pub(crate) shards: Vec<Mailbox<Mail>>,
-    /// Connections of each shard thread.
+    /// The connection count of each shard thread.
     pub(crate) loads: Vec<AtomicUsize>,
     pub(crate) log: LogQueue,
     pub(crate) memory: Memory,
@@ -75,13 +75,13 @@ pub(crate) struct Shared {
 /// How a node authenticates peers and clients.
 #[derive(Debug)]
 pub(crate) struct Security {
-    /// What other nodes must prove that they hold; `None` = this machine is trusted.
+    /// The cluster secret that authenticates peers; `None` disables peer authentication.
     pub(crate) secret: Option<Secret>,
-    /// What clients must show one of; `None` = nothing.
+    /// The accepted client tokens; `None` disables client authentication.
     pub(crate) tokens: Option<Arc<Tokens>>,
-    /// What the operator is told each minute.
+    /// The source of the security warnings logged every minute.
     pub(crate) exposure: Exposure,
-    /// Wrong tokens of clients.
+    /// Failed client authentication attempts.
     pub(crate) failures: Failures,
 }
 
@@ -89,7 +89,7 @@ pub(crate) struct Security {
 #[derive(Debug)]
 pub(crate) struct Stats {
     pub(crate) metrics: Metrics,
-    /// What the log and the memory hold, for clients to see.
+    /// Log and memory gauges, reported to clients.
     pub(crate) gauges: Gauges,
     pub(crate) log_status: Mutex<LogStatus>,
     /// How far other replicas are behind each shard.
@@ -97,14 +97,14 @@ pub(crate) struct Stats {
 }
 
 impl Shared {
-    /// Waits until the node is at least that far.
+    /// Waits until the node reaches `stage` or a later one.
     pub(crate) async fn stage_reached(&self, stage: Stage) {
         let mut watch = self.stage.subscribe();
         // The sender lives as long as this value, so the wait cannot fail.
         let _ = watch.wait_for(|now| *now >= stage).await;
     }
 
-    /// Other replicas are so far behind a shard now.
+    /// Publishes how far other replicas are behind a shard.
     pub(crate) fn diverge(&self, shard: ShardId, now: Divergence) {
         let mut all = self.stats.divergence.lock().unwrap_or_else(PoisonError::into_inner);
         all[usize::from(shard.0)] = now;
@@ -121,7 +121,7 @@ impl Shared {
         *self.stage.borrow() == Stage::Ended
     }
 
-    /// Moves the node on; never back.
+    /// Advances the lifecycle stage; it never moves back.
     pub(crate) fn advance(&self, stage: Stage) {
         self.stage.send_if_modified(|now| {
             let later = stage > *now;
@@ -134,11 +134,11 @@ impl Shared {
         }
     }
 
-    /// The node cannot go on: every thread stops, and the caller of the node learns why. The first
-    /// reason stays.
+    /// Stops the node because of a fatal error, and reports it to the node's owner. The first
+    /// failure is kept.
     pub(crate) fn fail(&self, failure: Failure) {
         tracing::error!(node = %self.name, "{}", failure.text);
-        // First of all: whoever hears of the failure must find the node at its end.
+        // Stop first, so that any observer of the failure finds the node already stopped.
         self.advance(Stage::Ended);
         self.failure.send_if_modified(|kept| {
             let first = kept.is_none();
@@ -147,7 +147,7 @@ impl Shared {
         });
     }
 
-    /// Whether a node of this process can talk to another one.
+    /// Whether a simulated partition allows a link to the node `other`.
     pub(crate) fn connects(&self, other: &str) -> bool {
         self.links.watch().borrow().connects(&self.name, other)
     }
@@ -162,17 +162,18 @@ impl Shared {
         let count = self.shards.len();
         match message.route() {
             Route::Partition(partition) => usize::from(partition.0) % count,
-            // An answer to a past life, with more shards than now, matches nothing anywhere.
+            // A response addressed to an earlier run, which may have had more shards, matches
+            // nothing on any shard.
             Route::Shard(shard) => usize::from(shard.0) % count,
         }
     }
 
-    /// Connections of a shard thread.
+    /// The connection count of a shard thread.
     pub(crate) fn load(&self, shard: ShardId) -> &AtomicUsize {
         &self.loads[usize::from(shard.0)]
     }
 
-    /// The shard thread with the fewest connections; it gets one more.
+    /// Picks the shard thread with the fewest connections, and counts one more for it.
     pub(crate) fn lightest(&self) -> ShardId {
         let index = (0..self.loads.len())
             .min_by_key(|&index| self.loads[index].load(Ordering::Relaxed))

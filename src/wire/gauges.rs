@@ -1,75 +1,75 @@
-//! What a node stores, has done with it, and how much memory it takes, as INFO shows it.
+//! The storage, memory, anti-entropy and hint gauges that INFO and STATUS report.
 //!
-//! The threads of the log and of the shards set the figures, those of clients show them: each
-//! stands for itself, and an answer may mix two moments.
+//! The log and shard threads set the gauges, and client connections read them. Each is an
+//! independent atomic, so an answer is not a consistent snapshot.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use crate::shard::HintsHeld;
 
-/// One figure each, in this order: name, and what it means.
+/// The gauge names, in storage order.
 const NAMES: [&str; 20] = [
     // Segment files, and their bytes.
     "storage_segments",
     "storage_file_bytes",
     // Bytes of records that are the newest of their keys.
     "storage_live_bytes",
-    // Since the start: what was written, what compactions wrote again, segments that they removed.
+    // Since startup: bytes appended, bytes rewritten by compactions, and segments compacted.
     "storage_appended_bytes",
     "storage_moved_bytes",
     "storage_segments_compacted",
     // 1 = a compaction is under way.
     "storage_compacting",
-    // Syncs of the log since the start.
+    // Log fsyncs since startup.
     "storage_syncs",
-    // Full segments that have no sidecar yet: a start would read them.
+    // Sealed segments without a sidecar, which recovery would have to read in full.
     "storage_sidecars_due",
-    // What the surveys of full segments read, and rounds of the scrub, since the start.
+    // Bytes read by segment scans, and completed scrub rounds, since startup.
     "storage_surveyed_bytes",
     "storage_scrubs",
-    // Damaged places that the scrub found since the start.
+    // Corrupt regions found by the scrub since startup.
     "storage_damaged_places",
-    // 1 = new values are refused for want of space.
+    // 1 = new values are refused because the disk is full.
     "storage_full",
     // Records that have been written since the start.
     "storage_records",
-    // The memory budget, what clients keep of it, and the stores.
+    // The memory budget, and the memory used by client buffers and by the stores.
     "memory_budget_bytes",
     "memory_client_bytes",
     "memory_store_bytes",
-    // Partitions of which other replicas lack something, events that they lack, and by how many a
-    // second that shrinks.
+    // Anti-entropy: partitions in which other replicas are behind, the events they lack, and the
+    // repair rate per second.
     "sync_partitions_behind",
     "sync_events_missing",
     "sync_events_healed_per_second",
 ];
-/// Figures that are about replicas; they stand last.
+/// The number of anti-entropy gauges, which come last.
 const OF_REPLICAS: usize = 3;
 
-/// The figures of one node.
+/// The gauges of one node.
 #[derive(Debug, Default)]
 pub struct Gauges {
     figures: [AtomicU64; NAMES.len()],
-    /// What all shards keep for other nodes: hints, bytes, delivered, per second.
+    /// Hinted handoff totals of all shards: hints, bytes, delivered, delivered per second.
     hints: [AtomicU64; 4],
 }
 
 impl Gauges {
-    /// Sets the figures about storage and memory, in the order in which they are shown.
+    /// Sets the storage and memory gauges, in display order.
     pub fn set(&self, figures: [u64; NAMES.len() - OF_REPLICAS]) {
         for (gauge, figure) in self.figures.iter().zip(figures) {
             gauge.store(figure, Ordering::Relaxed);
         }
     }
 
-    /// Sets the figures about replicas, in the order in which they are shown.
+    /// Sets the anti-entropy gauges, in display order.
     pub fn set_divergence(&self, figures: [u64; OF_REPLICAS]) {
         for (gauge, figure) in self.figures.iter().skip(NAMES.len() - OF_REPLICAS).zip(figures) {
             gauge.store(figure, Ordering::Relaxed);
         }
     }
 
-    /// What a shard keeps for other nodes has changed.
+    /// Applies a change in one shard's hint statistics to the totals.
     pub fn change_hints(&self, before: HintsHeld, now: HintsHeld) {
         let figures = |held: HintsHeld| [held.hints, held.bytes, held.delivered, held.per_s];
         for (gauge, (before, now)) in
@@ -79,14 +79,14 @@ impl Gauges {
         }
     }
 
-    /// What this node keeps for others, or has given to them since its start.
+    /// The hints that this node stores, and those it has delivered since startup.
     pub(super) fn hints(&self) -> HintsHeld {
         let [hints, bytes, delivered, per_s] =
             self.hints.each_ref().map(|gauge| gauge.load(Ordering::Relaxed));
         HintsHeld { hints, bytes, delivered, per_s }
     }
 
-    /// Each figure with its name.
+    /// Each gauge's name and value.
     pub(super) fn figures(&self) -> impl Iterator<Item = (&'static str, u64)> {
         NAMES.into_iter().zip(self.figures.iter().map(|gauge| gauge.load(Ordering::Relaxed)))
     }

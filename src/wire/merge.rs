@@ -1,7 +1,8 @@
-//! What a plain read shows of a key, and what rules make of concurrent values.
+//! Read-time conflict resolution: a plain read returns the winning sibling, or merges the siblings
+//! by the bucket's rule.
 //!
-//! Nothing is merged where it is stored: all siblings stay until a write that has seen them, so a
-//! rule can be changed or taken away at any time, and members that do not know it yet lose nothing.
+//! Stored data is never merged. All siblings remain until a write supersedes them, so a rule can be
+//! changed or removed at any time, and nodes that do not know it yet lose nothing.
 
 use std::borrow::Cow;
 use std::cmp::Ordering;
@@ -12,14 +13,15 @@ use serde_json::value::RawValue;
 
 use crate::api::{Merge, Read, WriteContext};
 
-/// Objects within objects of which fields are merged; of those further in the newest is taken.
+/// The maximum depth to which JSON objects are merged; deeper down, the newest value wins.
 const DEPTH_MAX: u8 = 32;
 
-/// What a plain read shows, and the context of the next write of its reader. `None` = no value.
+/// The value that a plain read returns, and the context for the reader's next write. `None` if
+/// there is no value.
 pub(super) fn plain(read: &Read) -> Option<(Cow<'_, [u8]>, WriteContext)> {
     let winner = read.siblings.first()?;
     let texts = || read.siblings.iter().rev().map(|entry| std::str::from_utf8(&entry.payload).ok());
-    // One value is shown byte by byte: of several tries of one write, or where the others are over.
+    // A single value is returned unchanged, including one left by deduplication or expiry.
     let merge = read.merge.filter(|_| read.siblings.len() > 1);
     let merged = merge.and_then(|merge| merged(merge, &texts().collect::<Option<Vec<_>>>()?));
     Some(match merged {
@@ -28,8 +30,7 @@ pub(super) fn plain(read: &Read) -> Option<(Cow<'_, [u8]>, WriteContext)> {
     })
 }
 
-/// What these values, the oldest first, are together. `None` = one of them is not of the kind that
-/// the rule is for.
+/// Merges values given oldest first. `None` if one of them has the wrong type for the rule.
 fn merged(merge: Merge, texts: &[&str]) -> Option<String> {
     match merge {
         Merge::Union => union(texts),
@@ -39,7 +40,7 @@ fn merged(merge: Merge, texts: &[&str]) -> Option<String> {
     }
 }
 
-/// Elements keep their text: a number with more digits than a machine has stays as it is.
+/// The union of JSON arrays. Elements keep their text, so long numbers lose no precision.
 fn union(lists: &[&str]) -> Option<String> {
     let (mut seen, mut elements) = (BTreeSet::new(), Vec::new());
     for list in lists {
@@ -67,13 +68,13 @@ fn fields(objects: &[&str], depth: u8) -> Option<String> {
 }
 
 fn extreme(values: &[&str], smallest: bool) -> Option<String> {
-    // Words that floating point knows, as "nan" and "infinity", are no numbers here.
+    // Reject "nan" and "infinity", which the float parser would accept.
     let is_letter = |byte: u8| byte.is_ascii_alphabetic() && !byte.eq_ignore_ascii_case(&b'e');
     let is_word = |value: &&str| value.bytes().any(is_letter);
     if values.iter().any(is_word) {
         return None;
     }
-    // Floating point takes neighbours of 17 digits for equal.
+    // Try integers first: floats cannot tell adjacent 17-digit numbers apart.
     extreme_by(values, smallest, i128::cmp).or_else(|| extreme_by(values, smallest, f64::total_cmp))
 }
 

@@ -1,18 +1,18 @@
-//! Which protocol a connection speaks, told from its first bytes.
+//! Protocol detection from a connection's first bytes.
 //!
-//! `{` is newline-JSON, `*` is RESP, and a first line whose first word is a command is an inline
-//! command of RESP. What a browser sends is recognised and the connection closed without a word:
-//! no web page may be able to send commands. Any other line is answered as a JSON client expects
-//! ("Invalid JSON"), and the next line is looked at afresh.
+//! `{` starts newline-JSON, `*` starts RESP, and a first line that begins with a command name is an
+//! inline RESP command. An HTTP request closes the connection without a reply, so that no web page
+//! can send commands (cross-protocol scripting). Any other line gets the error that a JSON client
+//! expects ("Invalid JSON"), and detection restarts on the next line.
 
 use bytes::{Buf, BytesMut};
 
 use super::resp::commands;
 
-/// What the first bytes tell.
+/// The result of protocol detection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Sniffed {
-    /// Not enough.
+    /// More bytes are needed.
     NeedMore,
     /// Newline-JSON.
     Json,
@@ -29,11 +29,10 @@ pub(super) enum Sniffed {
     },
 }
 
-/// Looks at what has arrived. Blank lines in front are dropped, nothing else is taken.
+/// Detects the protocol from the buffered bytes, consuming only leading whitespace.
 ///
-/// A line has at most `line_bytes_max` bytes.
-///
-/// `searched` bytes at the start of the buffer are known to hold no newline; it starts at 0.
+/// A line has at most `line_bytes_max` bytes. The first `searched` bytes of the buffer are known to
+/// hold no newline; it starts at 0.
 pub(super) fn sniff(buffer: &mut BytesMut, searched: &mut usize, line_bytes_max: usize) -> Sniffed {
     let from = std::mem::take(searched);
     if from == 0 {
@@ -51,7 +50,7 @@ pub(super) fn sniff(buffer: &mut BytesMut, searched: &mut usize, line_bytes_max:
     let fresh = head.get(from..).unwrap_or_default();
     let Some(offset) = fresh.iter().position(|&byte| byte == b'\n') else {
         if head.len() == line_bytes_max {
-            // A line without end is refused by the decoder of inline commands.
+            // An overlong line is refused by the inline command decoder.
             return Sniffed::Resp;
         }
         *searched = head.len();

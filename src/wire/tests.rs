@@ -1,4 +1,4 @@
-//! What holds for both protocols of clients: order of answers, any cut of the stream, any bytes.
+//! Tests common to both client protocols: answer order, arbitrary splits and arbitrary input.
 
 mod access;
 mod expiry;
@@ -139,7 +139,7 @@ fn a_first_line_of_no_protocol_leaves_the_choice_open() {
     let mut world = World::new();
     let answer = world.say("good day\n{\"cmd\":\"GET\"}\n");
     assert_eq!(answer, format!("{invalid}{}", refusal("Missing key")));
-    // From here on it is JSON for ever.
+    // From here on the connection stays JSON.
     assert_eq!(world.say("PING\r\n"), invalid);
 }
 

@@ -1,14 +1,14 @@
-//! What a client has seen once it has the answer to a call: its session, as it goes on from there.
+//! Session guarantees: updates a client's session clock (witness) from the replies to a call.
 
 use super::call::Replies;
 use crate::api::{Reply, Request};
 use crate::causality::{Dot, PartitionClock, Ring, SessionToken};
 use crate::hash::Token;
 
-/// Where a key lies that is asked for, and what the request carried of the session.
+/// The token of a requested key, and the session clock that the request carried.
 pub(super) type Asked = (Token, PartitionClock);
 
-/// The keys that are asked for; `None` = the client carries no session.
+/// The requested keys; `None` if the client uses no session.
 pub(super) fn asked(requests: &[Request]) -> Option<Vec<Asked>> {
     requests.first()?.session.as_ref()?;
     let asked = |request: &Request| {
@@ -18,7 +18,7 @@ pub(super) fn asked(requests: &[Request]) -> Option<Vec<Asked>> {
     Some(requests.iter().filter_map(asked).collect())
 }
 
-/// Notes what the replies to these requests show, in the ring of this node.
+/// Adds the events in the replies to the session, using this node's ring.
 pub(super) fn note(session: &mut SessionToken, asked: &[Asked], replies: &Replies, ring: Ring) {
     match replies {
         Replies::One(reply) => {

@@ -33,36 +33,36 @@ use crate::wire::{self, Facts};
 /// Bytes that one read of a socket takes at most.
 pub(in crate::server) const READ_BYTES: usize = 64 * 1024;
 
-/// Buffers full of answers that one connection is given before others have their turn.
+/// The number of reply buffers written to one connection before it yields to others.
 const SETTLE_ROUNDS: u32 = 4;
 
-/// Requests for which a turn does not wait until every connection has been read: so many, and what
-/// they are answered, fit the cache of a processor.
+/// With this many queued requests, a turn runs without waiting for every connection to be read. The
+/// requests and their replies then still fit in the CPU cache.
 const SOON_INPUTS: usize = 64;
 
-/// One client.
+/// A client's socket and connection state.
 pub(in crate::server) struct ClientSocket {
     connection: u64,
     permit: Permit,
     writer: OwnedWriteHalf,
     pub(in crate::server) client: RefCell<Client>,
     interest: Cell<Interest>,
-    /// What is remembered of it from look to look.
+    /// The timeout state.
     pub(in crate::server) watch: RefCell<Watch>,
-    /// Bytes that it keeps, of those of the thread.
+    /// The memory held, as counted in the thread's total.
     pub(in crate::server) kept: Cell<usize>,
-    /// It was not read from because memory was short.
+    /// Reading is paused because of memory pressure.
     pub(in crate::server) is_held_back: Cell<bool>,
     unheard: Unheard,
-    /// Nothing can be told to it any more: its socket failed, or it took too long.
+    /// The connection must close: its socket failed or it timed out.
     pub(in crate::server) broken: Cell<bool>,
-    /// It is on a list of those to be settled.
+    /// The connection is already queued in `stalled` or `touched`.
     listed: Cell<bool>,
     pub(in crate::server) bell: Notify,
 }
 
 impl Shell {
-    /// Gives a new connection a seat and a task.
+    /// Gives a new connection a slab slot and a task.
     pub(in crate::server) fn accept(
         self: &Rc<Self>,
         stream: std::net::TcpStream,
@@ -116,9 +116,9 @@ impl Shell {
         let Some(socket) = self.socket(slot) else { return };
         let bytes = wire::reply_bytes(&reply);
         let mut client = socket.client.borrow_mut();
-        // What was expected of it is counted already.
+        // The expected reply size is already counted.
         let more = bytes.saturating_sub(client.expected_bytes());
-        // What a write has replaced is nowhere else any more, and a refusal would be a lie.
+        // Never refuse a write's reply: the write was applied, and the value it replaced is gone.
         let is_read = !matches!(*reply, Reply::Written(_) | Reply::Unchanged { .. });
         if is_read && bytes > PRESSED_READ_BYTES && self.is_full(more) {
             client.on_out_of_memory(number, bytes);
@@ -132,50 +132,51 @@ impl Shell {
         }
     }
 
-    /// Whether memory for what clients keep is short: half of it is for answers on their way.
+    /// Whether client buffers are under memory pressure: above half of their budget. The other half
+    /// is for replies in flight.
     pub(in crate::server) fn is_pressed(&self) -> bool {
         self.keep_more_than(self.shared.memory.budget.clients / 2, 0)
     }
 
-    /// Whether all of it is taken once clients of this thread keep so many more bytes.
+    /// Whether `more` additional bytes would exceed the client budget.
     fn is_full(&self, more: usize) -> bool {
         self.keep_more_than(self.shared.memory.budget.clients, more)
     }
 
-    /// Whether the clients of all threads keep more than `most` bytes, those to come included.
-    /// Where this thread has no more than its part, the greed of others costs it nothing, no look.
+    /// Whether the clients of all threads would hold more than `most` bytes after adding `more`. A
+    /// thread within its own share is exempt, and does not even read the other threads' counters.
     fn keep_more_than(&self, most: usize, more: usize) -> bool {
         self.kept.get() + more > self.kept_part && self.tell_kept() + more > most
     }
 
-    /// Says what the clients of this thread keep; returns what those of all threads do.
+    /// Publishes the memory held by this thread's clients, and returns the total of all threads.
     pub(in crate::server) fn tell_kept(&self) -> usize {
         self.shared.memory.set_clients(self.id, self.kept.get());
         self.shared.memory.clients()
     }
 
-    /// Brings the count of what a client keeps up to date.
+    /// Updates the accounting of a client's memory.
     fn count_kept(&self, socket: &ClientSocket) {
         let kept = socket.client.borrow().kept_bytes();
         self.kept.set(self.kept.get() - socket.kept.replace(kept) + kept);
     }
 
-    /// A client is about to go, and what it keeps with it.
+    /// Removes a closing client's memory from the accounting.
     pub(in crate::server) fn forget_kept(&self, socket: &ClientSocket) {
         self.kept.set(self.kept.get() - socket.kept.take());
     }
 
-    /// Seats of this thread, free ones too.
+    /// The number of slab slots, including free ones.
     pub(in crate::server) fn slots(&self) -> u32 {
         self.slots.borrow().count()
     }
 
-    /// The client in a seat.
+    /// The client in a slab slot.
     pub(in crate::server) fn socket(&self, slot: u32) -> Option<Rc<ClientSocket>> {
         self.slots.borrow().socket(slot)
     }
 
-    /// Bytes that may be read from a client now; 0 = it waits until memory is free.
+    /// How many bytes may be read from a client now; 0 = paused until the memory pressure ends.
     fn read_bytes(&self, socket: &ClientSocket) -> usize {
         let is_pressed = self.is_pressed();
         let is_held_back = is_pressed && socket.kept.get() > PRESSED_READ_BYTES;
@@ -201,7 +202,7 @@ impl Shell {
         }
     }
 
-    /// Lets connections go on that wait for room or for their turn.
+    /// Resumes connections that were waiting for inbox space or had yielded.
     pub(in crate::server) fn resume(&self, now: Now) {
         if self.has_room() {
             let stalled = self.stalled.take();
@@ -209,7 +210,7 @@ impl Shell {
         }
     }
 
-    /// Moves a connection on as far as it goes, up to its socket.
+    /// Advances a connection as far as possible, and flushes its output to the socket.
     pub(in crate::server) fn settle(&self, now: Now, slot: u32, socket: &ClientSocket) {
         self.settle_rounds(now, slot, socket);
         self.count_kept(socket);
@@ -241,8 +242,8 @@ impl Shell {
             if !client.can_resume() {
                 break;
             }
-            // Others come first: those whose requests fill the inbox, and those who wait while a
-            // client reads as fast as its answers are written.
+            // Yield for fairness if the inbox is full, or if this client reads replies as fast as
+            // they are written and would starve the others.
             if round == SETTLE_ROUNDS || !self.has_room() {
                 if !socket.listed.replace(true) {
                     self.stalled.borrow_mut().push(slot);
@@ -279,7 +280,7 @@ impl Shell {
         poll_fn(|context| {
             let bytes = self.read_bytes(socket);
             if bytes == 0 {
-                // Its bell rings when there is room.
+                // The connection's bell wakes it when memory is available.
                 return Poll::Pending;
             }
             let mut scratch = self.scratch.borrow_mut();
@@ -328,7 +329,7 @@ async fn serve(shell: Rc<Shell>, slot: u32, socket: Rc<ClientSocket>, mut reader
         }
         shell.settle(shell.shared.clock.now(), slot, &socket);
         if shell.inbox.borrow().len() >= SOON_INPUTS {
-            // The bell has rung for the first of them, so a turn follows.
+            // The first queued request already woke the event loop, so a full turn follows.
             shell.turn(Worker::step_ahead);
         }
     }
@@ -338,7 +339,7 @@ async fn serve(shell: Rc<Shell>, slot: u32, socket: Rc<ClientSocket>, mut reader
     shell.release_permit(socket.permit);
 }
 
-/// Asks nothing more of the clients once the node is stopping.
+/// Stops reading from clients once the node starts draining.
 pub(in crate::server) async fn drain(shell: Rc<Shell>) {
     shell.shared.stage_reached(Stage::Draining).await;
     for socket in (0..shell.slots()).filter_map(|slot| shell.socket(slot)) {
@@ -349,12 +350,12 @@ pub(in crate::server) async fn drain(shell: Rc<Shell>) {
 }
 
 impl ClientSocket {
-    /// Lets bytes gather that there is nothing to do for yet.
+    /// Raises the socket's low-water mark to the bytes needed for progress.
     pub(in crate::server) fn gather(&self) {
         self.unheard.gather(self.writer.as_ref(), self.client.borrow().awaited_bytes());
     }
 
-    /// Has what has gathered read soon. Returns whether bytes did gather.
+    /// Resets the low-water mark so that buffered bytes are read. Returns whether it was raised.
     pub(in crate::server) fn hear(&self) -> bool {
         self.unheard.gathers() && self.unheard.end(self.writer.as_ref()).is_ok()
     }

@@ -1,4 +1,4 @@
-//! Who this node is, for ever: an Ed25519 key pair and a name in the file `identity`.
+//! The node's permanent identity: an Ed25519 key pair and a name, stored in the file `identity`.
 //!
 //! | line | content |
 //! | --- | --- |
@@ -6,8 +6,8 @@
 //! | 2 | `ed25519-pkcs8 BASE64` |
 //! | 3 | `name NAME` |
 //!
-//! The file is written once, under another name first, so it is whole or absent. The node id is the
-//! first 16 bytes of SHA-256 of the public key, so nobody can claim it without the private one.
+//! The file is written once, under a temporary name, so it is either complete or absent. The node
+//! id is the first 16 bytes of SHA-256 of the public key, so claiming it requires the private key.
 
 use std::fs::{File, OpenOptions};
 use std::io::{self, Write};
@@ -29,26 +29,26 @@ const MAGIC: &str = "peerage-identity";
 const KEY_KIND: &str = "ed25519-pkcs8";
 const NAME: &str = "name ";
 
-/// Who a node is.
+/// A node's identity.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Identity {
     /// The digest of the public key.
     pub(crate) node: NodeId,
     /// The Ed25519 public key.
     pub(crate) public_key: [u8; 32],
-    /// What people call it.
+    /// The human-readable node name.
     pub(crate) name: String,
 }
 
-/// Why there is no identity. Nothing was changed on the disk.
+/// Why the identity cannot be read or created. Nothing was changed on disk.
 #[derive(Debug, Error)]
 pub enum IdentityError {
     /// The file cannot be read or written.
     #[error("cannot use {path}: {source}")]
     File {
-        /// Which file.
+        /// The identity file.
         path: PathBuf,
-        /// What the system said.
+        /// The system's error.
         source: io::Error,
     },
     /// The file was written by a newer version.
@@ -57,23 +57,23 @@ pub enum IdentityError {
          that wrote it"
     )]
     Newer {
-        /// Which file.
+        /// The identity file.
         path: PathBuf,
-        /// Its format.
+        /// The file's format version.
         format: u32,
     },
-    /// The file is not an identity.
+    /// The file is corrupt or not an identity file.
     #[error(
         "{path} is corrupt ({what}); restore it from a backup, or empty the data directory and \
          start with --replace"
     )]
     Damaged {
-        /// Which file.
+        /// The identity file.
         path: PathBuf,
-        /// What is wrong with it.
+        /// A description of the problem.
         what: &'static str,
     },
-    /// The system has no randomness to give.
+    /// The system's random number generator failed.
     #[error("cannot get random bytes from the operating system for a new key pair")]
     NoRandomness,
 }
@@ -108,8 +108,8 @@ impl Identity {
         Self::of(&key, name).map(Some).ok_or_else(|| damaged("the key is not an Ed25519 key pair"))
     }
 
-    /// A new identity, durable in `path` when this returns (but for the file's name in its
-    /// directory). `name` fits one line.
+    /// Creates a new identity in `path`. The contents are fsynced, but the caller must fsync the
+    /// directory. `name` must fit on one line.
     pub(crate) fn create(path: &Path, name: &str) -> Result<Self, IdentityError> {
         let key = Ed25519KeyPair::generate_pkcs8(&SystemRandom::new())
             .map_err(|ring::error::Unspecified| IdentityError::NoRandomness)?;
@@ -129,7 +129,7 @@ impl Identity {
     }
 }
 
-/// The node that a public key belongs to.
+/// The node id derived from a public key.
 pub(crate) fn node_id(public_key: &[u8; 32]) -> NodeId {
     let digest = Sha256::digest(public_key);
     NodeId(digest[..16].try_into().expect("a SHA-256 digest has 32 bytes"))
@@ -157,8 +157,8 @@ mod tests {
         assert_ne!(Identity::create(&folder.path().join("other"), "n1").unwrap(), made);
     }
 
-    /// W6: the rename comes after the sync of what is renamed, so a crash leaves a part of it under
-    /// the other name only.
+    /// W6: the file is fsynced before it is renamed, so a crash can leave a partial file only under
+    /// the temporary name.
     #[test]
     fn whatever_a_crash_leaves_of_a_first_start_another_one_makes_a_whole_identity() {
         let folder = tempfile::tempdir().unwrap();

@@ -1,17 +1,17 @@
-//! How two nodes get to know each other on a new connection, and which of several they keep.
+//! The peer handshake, and the choice between duplicate connections.
 //!
 //! ```text
-//! dialler  -> Hello        who I am, which lane this is
-//! answerer -> HelloAck     who I am       (or Refused: why I do not talk to you)
-//! dialler  -> HelloAck     let us begin   (or Refused)
+//! dialler  -> Hello        my identity, and the lane of this link
+//! answerer -> HelloAck     my identity    (or Refused, with the reason)
+//! dialler  -> HelloAck     confirmation   (or Refused)
 //! ```
 //!
-//! Where nodes share a secret, each side has proven it to the other before any of this (`entry`),
-//! and the hello must be of the node that was proven.
+//! If the nodes share a secret, they authenticate first (see `auth`), and the hello must come from
+//! the authenticated node.
 //!
-//! Where both dial each other at once, each lane keeps the connection that the smaller node id
-//! dialled; both sides decide so by themselves. A connection of a newer start of a node replaces
-//! all of an older one.
+//! If two nodes dial each other at once, each lane keeps the connection dialled by the smaller node
+//! id; both sides decide this independently. A connection from a newer generation of a node (after
+//! a restart) replaces all connections of the older one.
 
 use std::io;
 use std::rc::Rc;
@@ -34,23 +34,23 @@ use crate::server::threads::control::Control;
 use crate::server::threads::shard::Mail;
 use crate::wire::peer::{self, Frame, FrameError, Greeting, Link as Lane};
 
-/// Time that a connection may take to come up.
+/// The TCP connect timeout.
 const CONNECT_PATIENCE: Duration = Duration::from_secs(2);
-/// Time that a greeting may take.
+/// The handshake timeout.
 const GREETING_PATIENCE: Duration = Duration::from_secs(5);
-/// Most data links of a pair of nodes.
+/// The maximum number of data links between two nodes.
 const LANES_MAX: u16 = 4;
-/// How soon the kernel finds out that a link leads nowhere any more. Heartbeats only say so of
-/// their own one, and a firewall may have forgotten another.
+/// TCP keepalive, to detect dead links. Heartbeats cover only the control link, and a firewall may
+/// have dropped the state of a data link.
 const KEEPALIVE: TcpKeepalive = TcpKeepalive::new()
     .with_time(Duration::from_secs(5))
     .with_interval(Duration::from_secs(2))
     .with_retries(3);
-/// The same where something was sent.
+/// `TCP_USER_TIMEOUT`: detects a dead link that has unacknowledged data.
 #[cfg(target_os = "linux")]
 const UNACKNOWLEDGED: Duration = Duration::from_secs(10);
 
-/// A connection whose other end is known.
+/// A connection that has completed the handshake.
 struct Acquaintance {
     stream: TcpStream,
     received: BytesMut,
@@ -61,17 +61,17 @@ struct Acquaintance {
     dialer: NodeId,
 }
 
-/// What became of a connection after its greeting.
+/// The outcome of registering a connection as a link.
 enum Seating {
-    /// It is one of the links now.
+    /// The connection is now a link.
     Seated(Arc<Link>),
-    /// Another one of the same pair and lane is kept.
+    /// A duplicate: another connection for the same peer and lane is kept.
     Spare,
-    /// It is from a past life of the other node, or a data link without its control link.
+    /// It is from an earlier generation of the peer, or is a data link without a control link.
     Stale,
 }
 
-/// Dials a node for its control link; returns who answered.
+/// Dials a control link to `addr`, and returns the id of the node that answered.
 pub(in crate::server) async fn dial(control: &Rc<Control>, addr: &str) -> Result<NodeId, String> {
     let met = meet(control, addr, Lane::Control).await?;
     let (node, hello, protocol) = (met.hello.node, met.hello.clone(), met.protocol);
@@ -85,7 +85,7 @@ pub(in crate::server) async fn dial(control: &Rc<Control>, addr: &str) -> Result
                 panic::spawn(&control.shared, "the data link dialer", task);
             }
         }
-        // The node is linked already; that it answers at this address is news.
+        // The node is already linked, but the control plane learns that it has this address.
         Seating::Spare => {
             control.on_link_up(hello, protocol, Some(addr.to_owned()));
         }
@@ -94,7 +94,7 @@ pub(in crate::server) async fn dial(control: &Rc<Control>, addr: &str) -> Result
     Ok(node)
 }
 
-/// Greets a node that dialled this one.
+/// Runs the handshake on an incoming connection.
 pub(in crate::server) async fn answer(control: Rc<Control>, mut stream: TcpStream) {
     if watch(&stream).is_err() {
         return;
@@ -135,7 +135,7 @@ async fn keep_lane(control: Rc<Control>, addr: String, parent: Arc<Link>, lane: 
     }
 }
 
-/// Has the kernel close a connection whose other end is gone.
+/// Enables TCP keepalive and user timeout, so that the kernel closes a dead connection.
 fn watch(stream: &TcpStream) -> io::Result<()> {
     let socket = SockRef::from(stream);
     #[cfg(target_os = "linux")]
@@ -158,7 +158,7 @@ async fn connect(addr: &str) -> Result<TcpStream, String> {
     Err(reason)
 }
 
-/// Dials and greets.
+/// Connects and runs the handshake.
 async fn meet(control: &Rc<Control>, addr: &str, lane: Lane) -> Result<Acquaintance, String> {
     let mut stream = connect(addr).await?;
     watch(&stream).and_then(|()| stream.set_nodelay(true)).map_err(|error| error.to_string())?;
@@ -175,7 +175,7 @@ async fn meet(control: &Rc<Control>, addr: &str, lane: Lane) -> Result<Acquainta
     })
 }
 
-/// The dialler's half of the greeting.
+/// The dialler's half of the handshake.
 async fn introduce(
     control: &Rc<Control>,
     stream: &mut TcpStream,
@@ -213,7 +213,7 @@ async fn introduce(
         return Err(not_as_proven(&hello));
     }
     if let Err(refusal) = control.admit(&hello, protocol) {
-        // The other side may be gone already; what counts is that this side does not go on.
+        // Best effort: the peer may be gone, and this side closes either way.
         let _ = say(stream, Frame::Refusal(refusal.clone())).await;
         if dialed.is_some() {
             control.step(Input::NotAdmitted { hello, dialed });
@@ -227,7 +227,7 @@ async fn introduce(
     Ok((hello, protocol, received))
 }
 
-/// The answerer's half of the greeting.
+/// The answerer's half of the handshake.
 async fn listen(
     control: &Rc<Control>,
     stream: &mut TcpStream,
@@ -291,7 +291,7 @@ async fn hear(stream: &mut TcpStream, received: &mut BytesMut) -> Result<Frame, 
             Ok(None) => {}
             Err(error) => {
                 if let Some(refusal) = refusal_of(&error) {
-                    // Courtesy: this side closes in any case.
+                    // Best effort: this side closes either way.
                     let _ = say(stream, Frame::Refusal(refusal)).await;
                 }
                 return Err(error.to_string());
@@ -304,7 +304,7 @@ async fn hear(stream: &mut TcpStream, received: &mut BytesMut) -> Result<Frame, 
     }
 }
 
-/// What the other side is told of a first frame that does not parse.
+/// The refusal to send for a handshake frame that cannot be decoded, if any.
 fn refusal_of(error: &FrameError) -> Option<Refusal> {
     match error {
         FrameError::NoCommonVersion { .. } => {
@@ -320,7 +320,7 @@ fn refusal_of(error: &FrameError) -> Option<Refusal> {
     }
 }
 
-/// Makes an acquaintance one of the links, unless a better one is there.
+/// Registers a connection as a link, unless a preferred one exists.
 fn seat(control: &Rc<Control>, met: Acquaintance) -> Seating {
     let Acquaintance { stream, received, hello, protocol, lane, dialer } = met;
     let Ok(stream) = stream.into_std() else { return Seating::Stale };
@@ -355,9 +355,9 @@ fn seat(control: &Rc<Control>, met: Acquaintance) -> Seating {
     Seating::Seated(link)
 }
 
-/// What the links of a node did with one more.
+/// The result of adding a link to a peer's links.
 enum TakenIn {
-    /// It is in; `restarted` = those before it were of an older start of the node.
+    /// The link was added; `restarted` = the previous links were from an older generation.
     Yes {
         restarted: bool,
     },
@@ -366,7 +366,7 @@ enum TakenIn {
 }
 
 impl PeerLinks {
-    /// Takes a link in, closing what it replaces; `preferred` is whose dials are kept.
+    /// Adds a link and closes those it replaces. Connections dialled by `preferred` win ties.
     fn take_in(&mut self, link: &Arc<Link>, preferred: NodeId) -> TakenIn {
         let generation = self.control.as_ref().map(|control| control.generation);
         let restarted = generation.is_some_and(|old| old < link.generation);

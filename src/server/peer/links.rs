@@ -1,9 +1,9 @@
-//! Links to other nodes once they are greeted: queues of frames out, frames in to their readers.
+//! Established peer links: outgoing frame queues, and dispatch of incoming frames.
 //!
 //! A pair of nodes has one control link, owned by the control threads, and a few data links, each
-//! owned by one shard thread and shared by all. Messages may be lost: a node without a link, or
-//! whose queue is full, gets nothing, and whoever asked runs into its deadline. Bytes that do not
-//! parse or whose checksum is wrong close the link.
+//! owned by one shard thread and shared by all. Delivery is best effort: a message is dropped if
+//! there is no link or its queue is full, and the request then times out. A malformed frame or a
+//! checksum mismatch closes the link.
 
 use std::collections::BTreeMap;
 use std::io::{self, IoSlice};
@@ -27,31 +27,31 @@ use crate::server::threads::shard::Mail;
 use crate::shard::{Message, ShardId};
 use crate::wire::peer::{self, Frame};
 
-/// What a message counts at least against the bytes of an inbox, so that one bound serves for
-/// both its bytes and its inputs.
+/// The minimum weight of a message in an inbox, so that the byte limit also bounds the message
+/// count.
 const MESSAGE_WEIGHT_MIN: usize = INBOX_BYTES_MAX / INBOX_INPUTS_MAX;
-/// Room for bytes that is made before a read.
+/// The buffer space reserved before a read, in bytes.
 const READ_BYTES: usize = 64 * 1024;
 /// Chunks of one vectored write.
 const WRITE_PARTS_MAX: usize = 64;
-/// Silence after which a control link is given up. Control planes speak several times a second;
-/// where the network swallows everything, TCP would not try again for minutes after it heals.
+/// The read timeout of a control link. Control planes send several messages a second, and after a
+/// network partition heals, TCP's backoff could delay recovery for minutes.
 const CONTROL_SILENCE_MAX: Duration = Duration::from_secs(10);
 
-/// One link, as those see it who send over it.
+/// The sending side of a link.
 #[derive(Debug)]
 pub(crate) struct Link {
-    /// No two links of a process have the same.
+    /// Unique within the process.
     pub(crate) id: u64,
-    /// Who is at the other end.
+    /// The peer's id.
     pub(crate) node: NodeId,
-    /// Its name.
+    /// The peer's name.
     pub(crate) name: String,
-    /// Which start of that node.
+    /// The peer's generation, which grows with each restart.
     pub(crate) generation: u32,
-    /// What it carries.
+    /// Control or data lane.
     pub(crate) lane: peer::Link,
-    /// Who dialled it.
+    /// The node that dialled the connection.
     pub(crate) dialer: NodeId,
     /// The version of the peer protocol that its two ends agreed on.
     pub(crate) protocol: u8,
@@ -70,11 +70,9 @@ struct Queue {
 /// A link with its socket, on the way to the thread that serves it.
 #[derive(Debug)]
 pub(crate) struct Seat {
-    /// The link.
     pub(crate) link: Arc<Link>,
-    /// Its socket.
     pub(crate) stream: std::net::TcpStream,
-    /// What was read beyond the greeting.
+    /// Bytes already read past the handshake.
     pub(crate) received: BytesMut,
 }
 
@@ -99,7 +97,7 @@ impl Outgoing {
         let (bytes, count) = self.0.entry(to).or_default();
         match peer::encode(&Frame::Shard(message), bytes) {
             Ok(()) => *count += 1,
-            // The limits of requests keep messages below the limit of frames.
+            // Request limits should keep every message below the frame limit.
             Err(error) => tracing::error!(%error, "a message was dropped"),
         }
     }
@@ -128,8 +126,8 @@ impl Peers {
         })
     }
 
-    /// Forgets a link that ended; with the control link all links of its node end. Returns whether
-    /// it was the control link in use.
+    /// Removes a closed link; removing a control link closes all links to its node. Returns whether
+    /// it was the current control link.
     pub(crate) fn remove(&self, link: &Link) -> bool {
         self.change(|peers| {
             let Some(links) = peers.get_mut(&link.node) else { return false };
@@ -145,7 +143,7 @@ impl Peers {
         })
     }
 
-    /// Looks at, or changes, the links of all nodes.
+    /// Runs `change` on the links of all nodes, under the lock.
     pub(crate) fn change<T>(
         &self,
         change: impl FnOnce(&mut BTreeMap<NodeId, PeerLinks>) -> T,
@@ -228,19 +226,19 @@ impl Link {
         self.queue.lock().unwrap_or_else(PoisonError::into_inner).bytes == 0
     }
 
-    /// Whether it has ended.
     pub(crate) fn is_closed(&self) -> bool {
         self.closed.load(Ordering::Relaxed)
     }
 
-    /// Ends the task that serves it.
+    /// Closes the link, which stops the task that serves it.
     pub(crate) fn close(&self) {
         self.closed.store(true, Ordering::Relaxed);
         self.closing.notify_one();
     }
 }
 
-/// Serves a link until it breaks, is closed, or is cut. Runs on the thread that owns it.
+/// Serves a link until it breaks, is closed, or is cut by a simulated partition. Runs on the thread
+/// that owns the link.
 pub(crate) async fn serve(shared: Arc<Shared>, seat: Seat) {
     let Seat { link, stream, received } = seat;
     let reason = match TcpStream::from_std(stream) {
@@ -260,7 +258,7 @@ pub(crate) async fn serve(shared: Arc<Shared>, seat: Seat) {
     shared.control.post(ControlMail::LinkClosed { link, reason }, 0);
 }
 
-/// Waits until the link is cut from outside.
+/// Waits until a simulated partition cuts the link.
 async fn cut(shared: &Shared, link: &Link) {
     let mut groups = shared.links.watch();
     // The sender lives as long as the node, so the wait cannot fail.
@@ -348,7 +346,7 @@ async fn read(
     }
 }
 
-/// The frames of one read, sorted by who is to get them.
+/// The frames of one read, grouped by destination thread.
 struct Post<'a> {
     shared: &'a Shared,
     link: &'a Link,
@@ -378,8 +376,8 @@ impl<'a> Post<'a> {
         Ok(())
     }
 
-    /// Hands everything over, waiting where an inbox is full: then the other side's queue fills,
-    /// and what it cannot keep it drops.
+    /// Delivers the frames, waiting while an inbox is full. This backpressure fills the peer's send
+    /// queue, and the peer drops what does not fit.
     async fn deliver(&mut self) {
         if !self.control.is_empty() {
             let messages = std::mem::take(&mut self.control);
@@ -389,7 +387,7 @@ impl<'a> Post<'a> {
             if !letters.is_empty() {
                 mailbox.room(INBOX_BYTES_MAX).await;
                 let weight = std::mem::take(weight);
-                // The next read brings about as many.
+                // Preallocate: the next read will bring about as many.
                 let letters = std::mem::replace(letters, Vec::with_capacity(letters.len()));
                 mailbox.post(Mail::Messages(letters), weight);
             }
@@ -429,7 +427,7 @@ mod tests {
         assert!(!full.push(Bytes::from_static(b"x")));
         assert!(!full.is_flushed());
         let empty = link(peer::Link::Control);
-        // A frame may be longer than the bound; alone it still goes.
+        // A frame larger than the limit is still accepted into an empty queue.
         assert!(empty.push(vec![0; LINK_QUEUE_BYTES_MAX + 1].into()));
         let closed = link(peer::Link::Control);
         closed.close();
@@ -461,7 +459,7 @@ mod tests {
             let stream = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
             let (mut other, _) = listener.accept().await.unwrap();
             let (_reader, mut writer) = stream.into_split();
-            // Longer together than what a socket takes at once.
+            // The total is more than a socket accepts in one write.
             let mut chunks: Vec<Bytes> =
                 (0..60).map(|index| Bytes::from(vec![index; 200_000])).collect();
             let expected = chunks.concat();

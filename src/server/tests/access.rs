@@ -1,4 +1,4 @@
-//! Who is let in, and what the others hear.
+//! Tests of peer and client authentication, and of the errors for refused connections.
 
 use super::*;
 use crate::api::{Grant, Role, Tokens};
@@ -11,7 +11,7 @@ fn secret(byte: u8) -> Secret {
     Secret::new([byte; 32])
 }
 
-/// Polls, because counters ring no bell.
+/// Polls, because counters have no notifications.
 pub(super) fn wait_for(mut is_done: impl FnMut() -> bool) {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_time().build().unwrap();
     let waited = runtime.block_on(async {
@@ -25,7 +25,7 @@ pub(super) fn wait_for(mut is_done: impl FnMut() -> bool) {
     assert!(waited, "waited in vain");
 }
 
-/// Two nodes that name each other, each with its own secret or none.
+/// Two nodes that seed each other, each with its own secret or none.
 fn pair(folder: &Path, secrets: [Option<Secret>; 2]) -> [Node; 2] {
     let ports = free_ports(4);
     let mut index = 0;
@@ -69,7 +69,7 @@ fn nodes_with_different_secrets_never_link() {
     }
 }
 
-/// Far more silent connections than there is room for: the oldest go, and a node gets in.
+/// With far more silent connections than the limit, the oldest are evicted and a real node gets in.
 #[test]
 fn silent_connections_to_the_port_for_nodes_are_bounded_and_keep_no_node_out() {
     const TOO_MANY: usize = 44;
@@ -92,10 +92,10 @@ fn silent_connections_to_the_port_for_nodes_are_bounded_and_keep_no_node_out() {
         .collect();
     let pushed_out = || first.metrics().strangers_pushed_out.count();
     wait_for(|| pushed_out() >= u64::try_from(TOO_MANY).unwrap());
-    // The oldest hears its end, though it is not late yet for the greeting.
+    // The oldest is closed before its handshake timeout.
     let mut oldest = &silent[0];
     oldest.set_read_timeout(Some(PATIENCE)).unwrap();
-    // It may have been told a challenge.
+    // It may have received a challenge first.
     let _ = oldest.read_to_end(&mut Vec::new());
     let second = start(1).unwrap();
     for node in [&first, &second] {
@@ -106,7 +106,7 @@ fn silent_connections_to_the_port_for_nodes_are_bounded_and_keep_no_node_out() {
     assert_eq!(Talk::to(second.client_addr()).ask("SET k v"), "+OK");
 }
 
-/// What a node says to bytes that come to its port for nodes, up to its end.
+/// Sends bytes to a node's cluster port, and returns everything received until the node closes.
 fn told(node: &Node, bytes: &[u8]) -> Vec<u8> {
     let mut stream = TcpStream::connect(node.cluster_addr()).unwrap();
     stream.set_read_timeout(Some(PATIENCE)).unwrap();
@@ -131,7 +131,7 @@ fn whoever_cannot_prove_the_secret_learns_nothing_of_the_node() {
         panic!("{refusal:?}");
     };
     assert_eq!(heard.code, "no_proof");
-    // A greeting, and a wrong proof behind a challenge, hear the same sentence.
+    // An early greeting and a wrong proof after a challenge both get the same error.
     let mut greeting = BytesMut::new();
     peer::encode(&Frame::Cluster(crate::cluster::Message::Leaving), &mut greeting).unwrap();
     assert_eq!(told(&node, &greeting), refusal);
@@ -166,7 +166,7 @@ fn an_address_that_sends_five_wrong_tokens_must_wait_on_every_connection() {
     let answer = late.ask("AUTH right");
     assert!(answer.starts_with("-ERR too many failed AUTH attempts from this address"), "{answer}");
     assert!(late.ask("GET k").starts_with("-NOAUTH"));
-    // Who was let in before stays so.
+    // A connection that is already authenticated stays so.
     assert_eq!(known.ask("SET k v"), "+OK");
 }
 
@@ -232,7 +232,7 @@ fn debug_asks_for_faults_only_where_a_node_lets_it() {
             assert!(answer.starts_with(r#"{"ok":true"#), "{answer}");
             assert_eq!(answer.contains(r#""debug":"ignored""#), !allow_fault_injection, "{answer}");
         }
-        // Whatever fault came of it, nothing is lost.
+        // No injected fault loses data.
         for number in 0..200 {
             let got = talk.ask(&format!(r#"{{"cmd":"GET","key":"k{number}"}}"#));
             assert!(got.contains(r#""value":"v""#), "{got}");

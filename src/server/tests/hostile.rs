@@ -1,4 +1,4 @@
-//! Clients that are slow, silent or greedy, and what the others notice of them.
+//! Tests of slow, silent and greedy clients, and of their effect on other clients.
 
 use super::access::wait_for;
 use super::*;
@@ -9,7 +9,7 @@ use std::sync::Arc;
 /// Long enough for a node to notice, and short for a test.
 const SOON_MS: u64 = 300;
 
-/// A node with these settings, ready.
+/// Starts a node with these settings, and waits until it is ready.
 fn node(folder: &Path, change: impl FnOnce(Config) -> Config) -> Node {
     let config = change(config(&folder.join("n1"), vec![]));
     let node = Node::start(config, NodeOptions::default()).unwrap();
@@ -17,7 +17,7 @@ fn node(folder: &Path, change: impl FnOnce(Config) -> Config) -> Node {
     node
 }
 
-/// What a client hears up to the end of its connection, after it sent these bytes.
+/// Sends bytes as a client, and returns everything received until the node closes.
 fn last_words(node: &Node, bytes: &[u8]) -> String {
     let mut stream = TcpStream::connect(node.client_addr()).unwrap();
     stream.set_read_timeout(Some(PATIENCE)).unwrap();
@@ -47,7 +47,7 @@ fn half_a_request_ends_its_connection_with_a_word_in_its_protocol() {
         b"PING\r\n*2\r\n",
         b"PING\r\nGET ab",
         b"PI",
-        // A length is only announced, so nothing is kept for it.
+        // A declared length alone allocates nothing.
         b"PING\r\n*3\r\n$3\r\nSET\r\n$1\r\nk\r\n$500000000\r\nv",
     ];
     for half in halves {
@@ -74,8 +74,8 @@ fn whoever_shows_no_token_in_time_must_go_whatever_it_says() {
     assert_eq!(known.ask("SET k v"), "+OK");
 }
 
-/// The bytes of such a value gather in the system, which must still wake the shard for the last
-/// one, and for what follows. They gain time for it all the same.
+/// Such a value is buffered below the low-water mark. The kernel must still wake the shard for the
+/// last byte and for later input, and the buffered bytes must extend the request timeout.
 #[test]
 fn a_value_that_trickles_in_is_taken_and_the_connection_goes_on() {
     let folder = tempfile::tempdir().unwrap();
@@ -130,14 +130,14 @@ fn what_clients_keep_is_bounded_and_the_greediest_go_first() {
     let node = node(folder.path(), |base| Config { client_bytes_max: CLIENT_BYTES_MIN, ..base });
     let mut honest = Talk::to(node.client_addr());
     assert_eq!(honest.ask(&format!("SET k {}", "v".repeat(20_000))), "+OK");
-    // Each sends half a value, 40 MiB in all, or as much as it gets rid of.
+    // Each client sends half a value (40 MiB in all), or as much as its socket accepts.
     let mut head = b"*3\r\n$3\r\nSET\r\n$1\r\nx\r\n$1000000\r\n".to_vec();
     head.resize(512 * 1024, b'x');
     let greedy: Vec<TcpStream> = (0..80)
         .map(|_| {
             let mut stream = TcpStream::connect(node.client_addr()).unwrap();
             stream.set_nonblocking(true).unwrap();
-            // Its buffer in the kernel takes a part; the test needs no more.
+            // The kernel buffer accepts only part of it, which is enough here.
             let _ = stream.write(&head).unwrap();
             stream
         })
@@ -150,7 +150,7 @@ fn what_clients_keep_is_bounded_and_the_greediest_go_first() {
         }
         node.metrics().connections_pressed_out.count() > 0
     });
-    // Small ones are served throughout, large ones when the greedy are gone.
+    // Small values are served throughout, and large ones once the greedy clients are closed.
     assert_eq!(honest.ask("SET s v"), "+OK");
     assert_eq!(honest.ask("STRLEN s"), ":1");
     wait_for(|| honest.ask("STRLEN k") == ":20000");
@@ -199,7 +199,7 @@ fn the_kernel_asks_silent_clients_whether_they_are_still_there() {
     assert_eq!(talk.ask("PING"), "+PONG");
     let end = |addr: SocketAddr| format!(":{:04X}", addr.port());
     let ends = [end(node.client_addr()), end(talk.reader.get_ref().local_addr().unwrap())];
-    // Timer 2 is that of the next such question.
+    // Timer 2 is the keepalive timer.
     wait_for(|| {
         let connections = std::fs::read_to_string("/proc/self/net/tcp").unwrap();
         connections.lines().any(|line| {

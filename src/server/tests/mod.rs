@@ -15,7 +15,7 @@ use crate::cluster::{Hello, LayoutHash, Phase, View};
 use crate::config::Config;
 use crate::wire::peer::{self, Frame, Greeting};
 
-/// Time within which everything here must happen; reached only by a failure.
+/// The timeout for every wait in these tests; only a failure reaches it.
 const PATIENCE: Duration = Duration::from_secs(20);
 
 fn config(folder: &Path, seeds: Vec<String>) -> Config {
@@ -40,7 +40,7 @@ fn start(folder: &Path, seeds: Vec<String>, links: &LinkControl) -> Node {
     Node::start(config(folder, seeds), options(links)).unwrap()
 }
 
-/// Blocks until the view of a node is as wanted.
+/// Blocks until the node's view satisfies `wanted`.
 fn wait_until(node: &Node, what: &str, wanted: impl Fn(&View) -> bool) {
     let mut views = node.views();
     let runtime = tokio::runtime::Builder::new_current_thread().enable_time().build().unwrap();
@@ -54,7 +54,7 @@ fn is_ready(view: &View) -> bool {
     view.phase == Phase::Member && view.actor.is_some()
 }
 
-/// A connection that asks line by line.
+/// A line-based client connection.
 struct Talk {
     reader: BufReader<TcpStream>,
 }
@@ -282,7 +282,7 @@ fn what_is_no_greeting_closes_a_link_and_nothing_else() {
         stream.set_read_timeout(Some(PATIENCE)).unwrap();
         stream.write_all(bytes).unwrap();
         let mut answer = Vec::new();
-        // Closed with or without bytes that were never read; either way nothing is said.
+        // The read may end in a reset if input was left unread; either way there is no reply.
         let _ = stream.read_to_end(&mut answer);
         assert!(answer.is_empty(), "{answer:?}");
     }

@@ -1,7 +1,7 @@
 //! The control thread: the control plane, the listeners, and the links to other nodes.
 //!
-//! Nothing here waits for a shard, so a busy shard cannot delay a heartbeat. Messages of the
-//! control plane leave only when the records that they rest on are durable.
+//! It never waits for a shard, so a busy shard cannot delay a heartbeat. A control plane message is
+//! sent only after the records it depends on are durable.
 
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
@@ -40,44 +40,44 @@ use crate::shard::{Seq, ShardId};
 use crate::turn::HeldBack;
 use crate::wire::peer::{self, Frame};
 
-/// Connections that the kernel keeps for a listener until they are accepted.
+/// The listen backlog.
 const BACKLOG: u32 = 1_024;
-/// Wait before the first redial, in milliseconds; it doubles up to the most.
+/// The initial redial backoff in milliseconds; it doubles up to the maximum.
 const REDIAL_MS_MIN: u64 = 50;
 /// Longest wait between two dials of an address, in milliseconds.
 const REDIAL_MS_MAX: u64 = 500;
 /// Pause after a failed accept, in milliseconds: the usual cause is a lack of file descriptors.
 const ACCEPT_PAUSE_MS: u64 = 100;
 
-/// How the kernel finds out that a client is gone which never said so. Source: Redis.
+/// TCP keepalive, to detect clients that vanished without closing. Source: Redis.
 const KEEPALIVE: TcpKeepalive = TcpKeepalive::new()
     .with_time(Duration::from_millis(KEEPALIVE_MS))
     .with_interval(Duration::from_millis(KEEPALIVE_MS / 3))
     .with_retries(3);
 
-/// Pause between two looks at whether the last messages have left, in milliseconds.
+/// The poll interval while waiting for the last messages to be sent, in milliseconds.
 const FLUSH_PAUSE_MS: u64 = 5;
 
-/// What other threads tell the control thread.
+/// A message from another thread to the control thread.
 #[derive(Debug)]
 pub(crate) enum ControlMail {
-    /// Another control plane speaks.
+    /// Messages from a peer's control plane.
     Messages(NodeId, Vec<Message>),
-    /// A link ended.
+    /// A link closed.
     LinkClosed { link: Arc<Link>, reason: String },
-    /// Records are on stable storage.
+    /// Control records up to this one are durable.
     Durable(Seq),
-    /// A shard says the digests of some partitions.
+    /// A shard reports partition digests.
     Digests(Vec<(PartitionId, u64)>),
     /// Every record of the log up to this number is on stable storage.
     Stored(u64),
-    /// The partitions of a shard are whole again after a loss.
+    /// A shard has rebuilt its partitions after data loss.
     Rebuilt(ShardId, u32),
-    /// A client wants a bucket changed, and waits for so many milliseconds.
+    /// A client's bucket change, with its timeout in milliseconds.
     Change(BucketChange, u32),
 }
 
-/// Where the node listens, before it does.
+/// The node's sockets, bound but not listening yet.
 #[derive(Debug)]
 pub(crate) struct Sockets {
     pub(crate) clients: TcpSocket,
@@ -94,21 +94,21 @@ pub(in crate::server) struct Control {
     dials: RefCell<BTreeMap<String, JoinHandle<()>>>,
     random: RefCell<Xoshiro256PlusPlus>,
     links_made: Cell<u64>,
-    /// Rings when a link came or went.
+    /// Notified when a link is added or removed.
     pub(in crate::server) links_changed: Notify,
-    /// Rings when a step may have moved the deadline.
+    /// Notified when a step may have changed the deadline.
     stepped: Notify,
 }
 
-/// What the control thread starts with.
+/// The control thread's startup arguments.
 pub(crate) struct Plane {
     pub(crate) cluster: Cluster,
     pub(crate) sockets: Sockets,
     /// Seed of the jitter between dials.
     pub(crate) seed: u64,
-    /// Hears once whether the node listens.
+    /// Receives once whether the node started listening.
     pub(crate) started: Sender<Result<(), StartError>>,
-    /// Hears once that the other nodes were told of the end.
+    /// Receives a signal once the peers have been told of the shutdown.
     pub(crate) told: Sender<()>,
 }
 
@@ -215,18 +215,18 @@ async fn keep_time(control: Rc<Control>) {
     }
 }
 
-/// Tells the others once the node is stopping.
+/// Tells the peers when the node starts shutting down.
 async fn stop(control: Rc<Control>, told: Sender<()>) {
     control.shared.stage_reached(Stage::Draining).await;
     control.step(Input::Stop);
     while !control.shared.peers.are_flushed() {
         sleep(Duration::from_millis(FLUSH_PAUSE_MS)).await;
     }
-    // Nobody waits any more where the patience was over.
+    // The receiver is gone if its wait timed out.
     let _ = told.send(());
 }
 
-/// Tells the operator, at the start and each minute, what is not protected and who was refused.
+/// Logs security warnings and refused peer connections, at startup and every minute.
 async fn warn_each_minute(shared: Arc<Shared>) {
     let mut minutes = interval(Duration::from_mins(1));
     let (mut told, mut told_pushed_out) = (0, 0);
@@ -333,7 +333,7 @@ async fn accept(listener: &TcpListener) -> (TcpStream, SocketAddr) {
 }
 
 impl Control {
-    /// One step of the control plane, and everything that comes of it.
+    /// Steps the control plane and carries out its output.
     pub(in crate::server) fn step(self: &Rc<Self>, input: Input) {
         let mut output = self.output.borrow_mut();
         let now = self.shared.clock.now();
@@ -400,23 +400,23 @@ impl Control {
         self.step(Input::LinkUp { hello, dialed });
     }
 
-    /// What this node says first on a link.
+    /// This node's handshake message.
     pub(in crate::server) fn hello(&self) -> Hello {
         self.cluster.borrow().hello()
     }
 
-    /// Whether it may say that now.
+    /// Whether this node may start a handshake now.
     pub(in crate::server) fn may_greet(&self) -> bool {
         self.cluster.borrow().may_greet()
     }
 
-    /// Who this node says it is where it proves the secret.
+    /// The identity that this node claims during authentication.
     pub(in crate::server) fn claim(&self) -> Claim {
         let hello = self.hello();
         Claim { node: hello.node, cluster: hello.cluster }
     }
 
-    /// Whether the control plane talks to the one that said `hello`.
+    /// Whether the control plane admits the peer that sent `hello`.
     pub(in crate::server) fn admit(
         &self,
         hello: &Hello,
@@ -485,7 +485,7 @@ impl Control {
     }
 }
 
-/// Keeps a link to whoever answers at `addr`.
+/// Keeps a control link to `addr` up, redialling with exponential backoff.
 async fn redial(control: Rc<Control>, addr: String) {
     let mut wait_ms = REDIAL_MS_MIN;
     let mut known = None;
@@ -521,8 +521,8 @@ impl Control {
         self.pause(REDIAL_MS_MIN).await;
     }
 
-    /// Waits between half of that time and one and a half times of it, so that nodes that lost one
-    /// another at one time do not dial at one time.
+    /// Sleeps for 0.5 to 1.5 times `ms`. The jitter keeps nodes that were disconnected together
+    /// from redialling together.
     async fn pause(&self, ms: u64) {
         let jitter = self.random.borrow_mut().random_range(0..=ms);
         sleep(Duration::from_millis(ms / 2 + jitter)).await;

@@ -1,10 +1,10 @@
-//! One shard thread: its client connections, its worker, and what goes between them.
+//! A shard thread: the event loop that connects client sockets to the shard's worker.
 //!
-//! Everything here runs on one thread and one runtime, so nothing is locked. Connections put
-//! requests into the inbox. A turn comes when a few dozen wait, or when every connection has been
-//! read. It takes them, and hands out what it made: the batch to the log thread first, because
-//! everybody waits for the disk, then messages, then replies, which are written to their sockets at
-//! once, one system call for each connection.
+//! Everything here runs on one thread and one runtime, without locks. Connections put requests into
+//! the inbox. A turn runs when a few dozen are queued or when every connection has been read. Its
+//! output is delivered in order: first the batch to the log thread, because the disk is the
+//! critical path, then messages, then replies. Replies are written immediately, with one system
+//! call per connection.
 
 use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
@@ -39,18 +39,18 @@ use crate::store::{DiskDone, LogNote, ReadId, ReadRequest};
 use crate::time::{Mono, Now};
 use crate::turn::{Turn, Worker};
 
-/// What other threads tell a shard thread.
+/// A message from another thread to a shard thread.
 #[derive(Debug)]
 pub(crate) enum Mail {
-    /// Other shards speak, of this node or of others.
+    /// Messages from other shards, local or remote.
     Messages(Vec<(NodeId, Message)>),
-    /// The log thread did something for this shard.
+    /// A notification from the log.
     Logged(LogNote),
     /// A reader fetched a record.
     Fetched(ReadId, DiskResult),
     /// The control plane published a view.
     View(Arc<View>),
-    /// Another node said what its partitions hold.
+    /// A peer's partition digests.
     Digests(NodeId, Arc<[(PartitionId, u64)]>),
     /// A client connected.
     Client { stream: std::net::TcpStream, connection: u64, permit: Permit },
@@ -58,7 +58,7 @@ pub(crate) enum Mail {
     Link(LinkSeat),
 }
 
-/// The thread's side of everything but the worker.
+/// The thread's I/O state, which is everything except the worker.
 pub(in crate::server) struct Shell {
     pub(in crate::server) shared: Arc<Shared>,
     pub(in crate::server) id: ShardId,
@@ -67,19 +67,19 @@ pub(in crate::server) struct Shell {
     pub(in crate::server) inbox: RefCell<VecDeque<Input>>,
     inbox_bytes: Cell<usize>,
     pub(in crate::server) slots: RefCell<Slab>,
-    /// Connections that can go on, and wait for room in the inbox or for their turn.
+    /// Connections that can make progress, and are waiting for inbox space or have yielded.
     pub(in crate::server) stalled: RefCell<Vec<u32>>,
-    /// Connections that a turn has replies for; kept for its room.
+    /// Connections with replies from this turn; kept to reuse the allocation.
     touched: RefCell<Vec<u32>>,
     pub(in crate::server) scratch: RefCell<Box<[u8]>>,
-    /// Bytes that all clients of this thread keep, and their part of the half of what the clients
-    /// of all threads may.
+    /// The memory held by this thread's clients. `kept_part` is the thread's share of the pressure
+    /// threshold, which is half of the node's client budget.
     pub(in crate::server) kept: Cell<usize>,
     pub(in crate::server) kept_part: usize,
     self_sync: SelfSync,
 }
 
-/// The worker of the thread, what is kept for its room, and what the node was told last.
+/// The thread's worker, its reusable buffers, and the gauges last published.
 struct Desk {
     worker: Worker,
     mails: Vec<Mail>,
@@ -92,7 +92,7 @@ struct Desk {
 /// When the next turn is due.
 pub(in crate::server) enum Due {
     Now,
-    /// Then, if at all, or when something comes.
+    /// At this deadline, if any, or when a message arrives.
     At(Option<Mono>),
 }
 
@@ -117,7 +117,7 @@ pub(crate) fn run(shared: &Arc<Shared>, id: ShardId, worker: Worker) -> io::Resu
     });
     let ended = Arc::clone(shared);
     LocalSet::new().block_on(&runtime, async {
-        // Tasks of their own: what stands here is polled whenever any task of the thread is.
+        // Spawn separate tasks: this future is polled whenever any task of the thread is.
         panic::spawn(&ended, "the shard drain task", drain(Rc::clone(&shell)));
         panic::spawn(&ended, "the connection reaper", sweep(Rc::clone(&shell)));
         panic::spawn(&ended, "a shard", work(shell));
@@ -126,7 +126,7 @@ pub(crate) fn run(shared: &Arc<Shared>, id: ShardId, worker: Worker) -> io::Resu
     Ok(())
 }
 
-/// Turn after turn, whenever something waits.
+/// The event loop: runs a turn whenever there is work.
 async fn work(shell: Rc<Shell>) {
     let clock = shell.shared.clock;
     let mailbox = &shell.shared.shards[usize::from(shell.id.0)];
@@ -164,14 +164,15 @@ impl Desk {
 }
 
 impl Shell {
-    /// One turn of the worker with what waits for it, and everything that follows from it.
+    /// Runs one turn of the worker on the queued inputs, and delivers its output.
     pub(in crate::server) fn turn(
         self: &Rc<Self>,
         step: impl FnOnce(&mut Worker, Now, &mut VecDeque<Input>, &mut Turn),
     ) -> Due {
         let Desk { worker, mails, taken, turn, divergence, hints } = &mut *self.desk.borrow_mut();
         let shared = &self.shared;
-        // A full inbox leaves letters where they are, which stops those who write many.
+        // Backpressure: with a full inbox, messages stay in the mailbox, which blocks heavy
+        // senders.
         if self.has_room() {
             shared.shards[usize::from(self.id.0)].take(mails);
         }
@@ -233,7 +234,7 @@ impl Shell {
     fn take_inputs(&self, taken: &mut VecDeque<Input>) {
         let mut inbox = self.inbox.borrow_mut();
         if inbox.len() <= TURN_INPUTS_MAX {
-            // Nearly always: the whole queue, so that none of them is moved.
+            // The common case: swap the whole queue instead of moving each input.
             mem::swap(&mut *inbox, taken);
             return self.inbox_bytes.set(0);
         }
@@ -278,7 +279,7 @@ impl Shell {
         self.has_room()
     }
 
-    /// Gives the worker the records that can be read at once; the others are for the readers.
+    /// Serves reads from the page cache directly, and sends the rest to the reader threads.
     fn fetch(&self, worker: &mut Worker, reads: &mut Vec<ReadRequest>) {
         for read in reads.drain(..) {
             match self.shared.readers.read_now(&read) {
@@ -291,7 +292,7 @@ impl Shell {
         }
     }
 
-    /// Hands out what a turn made.
+    /// Delivers a turn's output.
     fn deliver(&self, now: Now, turn: &mut Turn) {
         if let Some(batch) = turn.batch.take() {
             let others = self.shared.shards.len() - 1 + self.view.borrow().members.len();
@@ -318,8 +319,8 @@ impl Shell {
         self.touched.replace(touched);
     }
 
-    /// Messages for other shards of this node go into their mailboxes, those for other nodes into
-    /// the queues of their links, each as one letter.
+    /// Sends messages to the mailboxes of local shards and the link queues of peers, in one batch
+    /// per destination.
     fn send(&self, messages: &mut Vec<(NodeId, Message)>) {
         if messages.is_empty() {
             return;
@@ -346,7 +347,7 @@ impl Shell {
     }
 }
 
-/// Bytes that a waiting request keeps.
+/// The memory held by a queued request, in bytes.
 fn input_bytes(input: &Input) -> usize {
     if let Input::Client { request, .. } = input { request.op.bytes() } else { 0 }
 }

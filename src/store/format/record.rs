@@ -1,10 +1,11 @@
-//! Records: what they say, how they are laid out, and how they prove themselves.
+//! The log record format: encoding, decoding and checksums.
 //!
-//! A record verifies only at the place that it was written to: its checksum is seeded with the
-//! salt and number of its segment and with its offset, so neither stale bytes nor a write that
-//! went astray can pass for it. Each also names its position in its *sync group*, the records
-//! that one sync made durable together; the group ends with a Commit that names every record of
-//! it. So recovery can tell an unfinished group from damage, and can name what is damaged.
+//! A record is valid only at the location it was written to. Its checksum is seeded with its
+//! segment's salt and number and with its offset, so neither stale bytes nor a misdirected write
+//! can pass for a record. Each record also stores its position in its *commit group*: the records
+//! that one fsync made durable together. The group ends with a Commit that lists all of them, so
+//! recovery can tell a torn tail from corruption and can identify corrupt records.
+//!
 //! Byte tables: docs/file-format.md. Source: ours; the torn-tail rule is that of Alagappan et al.,
 //! "Protocol-Aware Recovery", FAST 2018.
 
@@ -25,62 +26,60 @@ use crate::time::Hlc;
 
 /// Bytes of a record header.
 pub(in crate::store) const HEADER_BYTES: usize = 40;
-/// Bytes of the checksum, which stands first.
+/// The size of the checksum, which is the first field.
 const CRC_BYTES: usize = 4;
 /// Flags of a record.
 const AFTER_SYNC: u8 = 1;
 const STARTS_GROUP: u8 = 2;
-/// Siblings that there is room for before any is read.
+/// The sibling capacity to preallocate when decoding.
 const ENTRIES_LIKELY: usize = 1;
 
-/// What a record is.
+/// The record type.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(in crate::store) enum Kind {
     /// A key and its whole object.
     Write,
-    /// A key that need not be stored any more.
+    /// A tombstone: the key no longer needs to be stored.
     Forget,
-    /// Everything that the clock of a partition knew when it was written.
+    /// A snapshot of a partition's clock.
     ClockAdopt,
     /// A control record of one slot.
     Control,
-    /// What became of a request, whose own record is gone.
+    /// The idempotency record of a request whose write a compaction dropped.
     Stamp,
-    /// The end of a sync group.
+    /// The end of a commit group.
     Commit,
-    /// Nothing; it keeps the last acknowledged group from being the last.
+    /// Filler, so that the last acknowledged group is not the last group in the log.
     Noop,
 }
 
 /// The fixed part of a record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(in crate::store) struct Header {
-    /// Checksum of everything behind it.
+    /// The checksum of the rest of the record.
     pub(in crate::store) crc: u32,
     /// Bytes of header, body and padding.
     pub(in crate::store) length: u32,
-    /// Its number in the log; kept when a compaction copies it.
+    /// The log sequence number (LSN); a compaction's copy keeps it.
     pub(in crate::store) lsn: u64,
     /// Token of the key; 0 if it has none.
     pub(in crate::store) token: Token,
     /// Bucket of the key; 0 if it has none.
     pub(in crate::store) bucket: BucketId,
-    /// Its position in its sync group, from 0, the Commit being the last. In a cold segment: its
-    /// position in the file, counted over all groups.
+    /// The position in the commit group, from 0; the Commit comes last. In a cold segment it is the
+    /// position in the file, counted across all groups.
     pub(in crate::store) index: u32,
     /// The partition in which its dots were minted.
     pub(in crate::store) partition: PartitionId,
-    /// Bytes of the key.
     pub(in crate::store) key_bytes: u16,
-    /// What it is.
     pub(in crate::store) kind: Kind,
-    /// Everything before its group was on stable storage when it was written.
+    /// All earlier groups were fsynced when this record was written.
     pub(in crate::store) after_sync: bool,
     /// It is the first record of its group.
     pub(in crate::store) starts_group: bool,
-    /// Slot of a control record; of one of a key, how it came here.
+    /// The slot of a control record, or the `Cause` code of a key's record.
     pub(in crate::store) slot: u8,
-    /// Zeros at the end.
+    /// The number of trailing zero bytes.
     pub(in crate::store) padding: u8,
 }
 
@@ -89,7 +88,6 @@ pub(in crate::store) struct Header {
 pub(in crate::store) struct Seed(u32);
 
 impl Seed {
-    /// The seed of a segment.
     pub(in crate::store) fn new(salt: u32, segment: u32) -> Self {
         Self(salt ^ segment)
     }
@@ -101,12 +99,12 @@ impl Seed {
 }
 
 impl Kind {
-    /// Whether it says something of a key.
+    /// Whether this is a key's record: a write or a tombstone.
     pub(in crate::store) fn is_of_key(self) -> bool {
         matches!(self, Self::Write | Self::Forget)
     }
 
-    /// Whether its bytes count as live where it was appended.
+    /// Whether the record counts towards the live bytes of the segment it is appended to.
     pub(in crate::store) fn counts_as_live(self) -> bool {
         matches!(self, Self::Write | Self::Control)
     }
@@ -138,7 +136,7 @@ impl Kind {
 }
 
 impl Header {
-    /// The header of a record that is not in the log yet: checksum, number and index are 0.
+    /// The header of a record that is not in the log yet: checksum, LSN and index are 0.
     pub(in crate::store) fn new(kind: Kind, partition: PartitionId) -> Self {
         Self {
             crc: 0,
@@ -157,7 +155,7 @@ impl Header {
         }
     }
 
-    /// Reads a header; `None` if these bytes are none. Proves nothing yet.
+    /// Parses a header without verifying the checksum; `None` if it is malformed.
     pub(in crate::store) fn decode(bytes: &[u8]) -> Option<Self> {
         let length = u32::from_le_bytes(array_at(bytes, 4)?);
         let plausible = to_usize(u64::from(length)) >= HEADER_BYTES && length.is_multiple_of(8);
@@ -185,7 +183,7 @@ impl Header {
         })
     }
 
-    /// The header as it stands in the file, its checksum included.
+    /// The on-disk header, checksum included.
     fn encode(&self) -> [u8; HEADER_BYTES] {
         let flags = if self.after_sync { AFTER_SYNC } else { 0 }
             | if self.starts_group { STARTS_GROUP } else { 0 };
@@ -204,19 +202,19 @@ impl Header {
         bytes
     }
 
-    /// Bytes of the record.
+    /// The length of the whole record.
     pub(in crate::store) fn bytes(&self) -> usize {
         to_usize(u64::from(self.length))
     }
 
-    /// Number of the first record of its group; only in a segment that was appended to.
+    /// The LSN of the first record of the commit group; meaningful only in a hot segment.
     pub(in crate::store) fn group(&self) -> u64 {
         self.lsn.wrapping_sub(u64::from(self.index))
     }
 }
 
-/// The header of the record that begins `bytes`, if all of it is there and its checksum holds for
-/// this place.
+/// Returns the header of the record at the start of `bytes`, if the record is complete and its
+/// checksum is valid for this offset.
 pub(in crate::store) fn verify(bytes: &[u8], seed: Seed, offset: u64) -> Option<Header> {
     let header = Header::decode(bytes)?;
     let record = bytes.get(..header.bytes())?;
@@ -235,14 +233,13 @@ pub(in crate::store) fn is_of_newer_format(bytes: &[u8], seed: Seed, offset: u64
         && checksum(record, seed, offset) == crc
 }
 
-/// The checksum of a record at this place: of all of it but the checksum itself.
+/// The checksum of a record at `offset`, covering everything but the checksum field.
 pub(in crate::store) fn checksum(record: &[u8], seed: Seed, offset: u64) -> u32 {
     let from = if planted(Bug::CrcNotOverLength) { HEADER_BYTES } else { CRC_BYTES };
     crc32c::crc32c_append(seed.at(offset), record.get(from..).unwrap_or_default())
 }
 
-/// Makes an encoded record part of the log at `offset`: writes its number and its position, and
-/// seals it with its checksum.
+/// Seals an encoded record for `offset`: fills in its LSN, group position and checksum.
 pub(in crate::store) fn seal(
     record: &mut [u8],
     placing: Placing,
@@ -261,21 +258,19 @@ pub(in crate::store) fn seal(
     header
 }
 
-/// What the log adds to a record.
+/// The header fields that the log fills in when it seals a record.
 #[derive(Clone, Copy, Debug)]
 pub(in crate::store) struct Placing {
-    /// Its number.
     pub(in crate::store) lsn: u64,
-    /// Its position in its group.
+    /// The position in the commit group.
     pub(in crate::store) index: u32,
-    /// Whether everything before its group is on stable storage.
+    /// Whether all earlier groups are fsynced.
     pub(in crate::store) after_sync: bool,
-    /// Whether it is the first record of its group.
     pub(in crate::store) starts_group: bool,
 }
 
-/// Appends the record of a change, not sealed yet. Returns its length, and that of the part which
-/// says what the clock of its partition gains.
+/// Appends an unsealed write or tombstone record. Returns its length and the length of its encoded
+/// new dots.
 pub(in crate::store) fn encode_write(out: &mut BytesMut, record: &Record) -> (usize, usize) {
     let kind = if record.object.is_void() { Kind::Forget } else { Kind::Write };
     let mut header = Header::new(kind, record.partition);
@@ -302,7 +297,7 @@ pub(in crate::store) fn encode_write(out: &mut BytesMut, record: &Record) -> (us
     (length, gained)
 }
 
-/// Appends the record of a partition's clock, not sealed yet. Returns its length.
+/// Appends an unsealed clock snapshot and returns its length.
 pub(in crate::store) fn encode_clock(
     out: &mut BytesMut,
     partition: PartitionId,
@@ -312,21 +307,21 @@ pub(in crate::store) fn encode_clock(
     encode(out, Header::new(Kind::ClockAdopt, partition), |out| out.extend_from_slice(&body))
 }
 
-/// Appends a control record, not sealed yet. Returns its length.
+/// Appends an unsealed control record and returns its length.
 pub(in crate::store) fn encode_control(out: &mut BytesMut, slot: u8, body: &[u8]) -> usize {
     let mut header = Header::new(Kind::Control, PartitionId(0));
     header.slot = slot;
     encode(out, header, |out| out.extend_from_slice(body))
 }
 
-/// A Noop with so many zeros, not sealed yet.
+/// An unsealed Noop whose body is `zeros` zero bytes.
 pub(in crate::store) fn encode_noop(zeros: usize) -> BytesMut {
     let mut out = BytesMut::new();
     encode(&mut out, Header::new(Kind::Noop, PartitionId(0)), |out| out.put_bytes(0, zeros));
     out
 }
 
-/// The change that a verified Write or Forget says.
+/// Decodes a verified Write or Forget (tombstone).
 pub(in crate::store) fn decode_write(header: &Header, bytes: &Bytes) -> Option<Record> {
     let mut reader = Reader::new(bytes, HEADER_BYTES);
     let key = reader.slice(usize::from(header.key_bytes))?;
@@ -339,19 +334,19 @@ pub(in crate::store) fn decode_write(header: &Header, bytes: &Bytes) -> Option<R
     }
     let key = Key::at(header.token, header.bucket, key);
     let cause = Cause::of(header.slot);
-    // What it took away is known from the clock.
+    // Removed dots are not stored; the clock implies them.
     let removed = Dots::new();
     Some(Record { key, partition: header.partition, object, dots, removed, stamp, cause })
 }
 
-/// The object of a verified Write that begins at byte `at`, without what it says of clocks.
+/// Decodes only the object of a verified Write that starts at byte `at`.
 pub(in crate::store) fn decode_object(header: &Header, bytes: &Bytes, at: usize) -> Option<Object> {
     let mut reader = Reader::new(bytes, at + key_range(header).end);
     let dots = read_dots(&mut reader)?;
     read_object(&mut reader, &dots)
 }
 
-/// Context and siblings; `gained` are the events of their record.
+/// Reads the context and siblings; `gained` holds the record's new dots.
 pub(in crate::store) fn read_object(reader: &mut Reader<'_>, gained: &[Dot]) -> Option<Object> {
     let mut ctx = VersionVector::new();
     for _ in 0..reader.count()? {
@@ -365,8 +360,7 @@ pub(in crate::store) fn read_object(reader: &mut Reader<'_>, gained: &[Dot]) -> 
     Some(Object { entries, ctx })
 }
 
-/// Passes over the events, the context and the siblings of a record, where only what stands behind
-/// them is wanted.
+/// Skips a record's dots, context and siblings to reach the fields after them.
 pub(in crate::store) fn skip_object(reader: &mut Reader<'_>) -> Option<()> {
     skip_dots(reader)?;
     skip_dots(reader)?;
@@ -393,7 +387,7 @@ fn skip_dots(reader: &mut Reader<'_>) -> Option<()> {
     (0..reader.count()?).try_for_each(|_| reader.dot().map(drop))
 }
 
-/// The clock that a verified clock record says.
+/// Decodes a verified clock snapshot.
 pub(in crate::store) fn decode_clock(header: &Header, bytes: &Bytes) -> Option<PartitionClock> {
     postcard::from_bytes(bytes.get(HEADER_BYTES..body_end(header))?).ok()
 }
@@ -406,7 +400,7 @@ pub(in crate::store) fn decode_control(header: &Header, bytes: &Bytes) -> Option
 /// Clocks of all partitions, as a fold over records.
 pub(in crate::store) type Clocks = BTreeMap<PartitionId, PartitionClock>;
 
-/// Adds to the clock of its partition what a change says it gains.
+/// Adds a record's new dots to its partition's clock.
 pub(in crate::store) fn fold(clocks: &mut Clocks, partition: PartitionId, dots: &[Dot]) {
     let clock = clocks.entry(partition).or_default();
     for &dot in dots {
@@ -414,12 +408,12 @@ pub(in crate::store) fn fold(clocks: &mut Clocks, partition: PartitionId, dots: 
     }
 }
 
-/// Where the key of a Write or Forget stands.
+/// The byte range of the key in a Write or Forget.
 pub(in crate::store) fn key_range(header: &Header) -> Range<usize> {
     HEADER_BYTES..HEADER_BYTES + usize::from(header.key_bytes)
 }
 
-/// Where the body of a record ends.
+/// The end offset of the body, before the padding.
 pub(in crate::store) fn body_end(header: &Header) -> usize {
     header.bytes() - usize::from(header.padding)
 }
@@ -448,7 +442,7 @@ fn put_dots(out: &mut BytesMut, dots: impl Iterator<Item = Dot> + Clone) {
     dots.for_each(|dot| put_dot(out, dot));
 }
 
-/// Reads events. Nearly every record has one.
+/// Reads a list of dots. Nearly every record has exactly one.
 pub(in crate::store) fn read_dots(reader: &mut Reader<'_>) -> Option<Dots> {
     let count = reader.count()?;
     let mut dots = Dots::new();
@@ -458,8 +452,8 @@ pub(in crate::store) fn read_dots(reader: &mut Reader<'_>) -> Option<Dots> {
     Some(dots)
 }
 
-/// Flags of an entry: the parts that follow, and whether the record added it, which then lists its
-/// dot among those that it gained.
+/// Sibling flags: which optional fields follow, and whether this record added the sibling. If it
+/// did, the sibling's dot is stored as an index into the record's new dots.
 const ADDED: u8 = 1;
 const EXPIRES: u8 = 2;
 const HAS_RID: u8 = 4;
@@ -680,7 +674,7 @@ mod tests {
             for value in [0, 1, 0x7f, 0x80, 0xff] {
                 let mut forged = BytesMut::from(&bytes[..]);
                 forged[at] = value;
-                // Whatever it says, it says it within its bounds.
+                // Whatever is decoded stays within the record's bounds.
                 let record = decode_write(&header, &forged.freeze());
                 assert!(record.is_none_or(|record| record.key.bytes.len() == 3));
             }

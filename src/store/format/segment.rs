@@ -1,9 +1,10 @@
-//! Segment files and the list of those that are in use.
+//! Segment files, and the MANIFEST that lists the live ones.
 //!
-//! A segment is prepared under another name: zeros, then a header, all synced, then renamed. Only
-//! when MANIFEST lists it durably is a record written to it, and only when MANIFEST has ceased to
-//! list it is it removed. So at any crash the listed segments are whole files, and a file that is
-//! not listed holds nothing that counts. MANIFEST is replaced as a whole, by a rename.
+//! A segment is prepared under a temporary name: zero-filled, given a header, fsynced and renamed.
+//! Records are written to it only after MANIFEST durably lists it, and it is removed only after
+//! MANIFEST stops listing it. So after any crash the listed segments are complete files, and
+//! unlisted files can be discarded. MANIFEST is replaced atomically by a rename.
+//!
 //! Byte tables: docs/file-format.md.
 
 use bytes::BufMut;
@@ -14,7 +15,7 @@ use crate::causality::NodeId;
 use crate::store::disk::FileName;
 use crate::store::messages::LogError;
 
-/// Bytes in front of the first record.
+/// The size of the segment header, which precedes the first record.
 pub(in crate::store) const SEGMENT_HEADER_BYTES: usize = 64;
 /// The format of segments and sidecars, and of MANIFEST at feature level 1: the oldest one read.
 pub(in crate::store) const FORMAT: u16 = 2;
@@ -27,24 +28,24 @@ const MANIFEST_HEAD_BYTES: usize = 32;
 const MANIFEST_ENTRY_BYTES: usize = 48;
 /// Flag of segments that a compaction wrote.
 const COLD: u16 = 1;
-/// Flag of a list that stands twice in MANIFEST.
+/// Flag of a MANIFEST that holds two copies of the list.
 const TWICE: u16 = 1;
 
 /// A segment as MANIFEST lists it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(in crate::store) struct Segment {
-    /// Its number, never used again.
+    /// The segment number, which is never reused.
     pub(in crate::store) number: u32,
-    /// Makes its checksums different from those of every other segment.
+    /// Makes the segment's checksums differ from those of every other segment.
     pub(in crate::store) salt: u32,
-    /// Whether a compaction wrote it: its records then are counted by their position in the file
-    /// and keep the numbers that they had.
+    /// Whether a compaction wrote the segment. Its records then keep their original LSNs and are
+    /// counted by their position in the file.
     pub(in crate::store) cold: bool,
     /// Length of the file.
     pub(in crate::store) bytes: u64,
-    /// Number of its first record; 0 = it was not in use yet when MANIFEST was written.
+    /// The LSN of the first record; 0 = not yet in use when MANIFEST was written.
     pub(in crate::store) first: u64,
-    /// Number after its last record; 0 = it was not full yet when MANIFEST was written.
+    /// The count after the last record; 0 = not yet sealed when MANIFEST was written.
     pub(in crate::store) next: u64,
     /// No record in it has a lower log sequence number.
     pub(in crate::store) least_lsn: u64,
@@ -56,17 +57,17 @@ impl Segment {
         Self { number, salt: 0, cold: false, bytes: 0, first: 0, next: 0, least_lsn: 0 }
     }
 
-    /// The number of its first record, if it was in use when MANIFEST was written.
+    /// The LSN of the first record, if the segment was in use when MANIFEST was written.
     pub(in crate::store) fn in_use(&self) -> Option<u64> {
         (self.first != 0).then_some(self.first)
     }
 
-    /// No record of a key in it has a lower log sequence number.
+    /// A lower bound on the LSNs of the segment's writes and tombstones.
     pub(in crate::store) fn lowest(&self) -> u64 {
         if self.cold { self.least_lsn } else { self.least_lsn.max(self.first) }
     }
 
-    /// What makes its checksums.
+    /// The checksum seed.
     pub(in crate::store) fn seed(&self) -> Seed {
         Seed::new(self.salt, self.number)
     }
@@ -87,10 +88,11 @@ impl Segment {
         bytes
     }
 
-    /// The segment whose file of `length` bytes begins with `bytes`; `None` if that is damaged.
+    /// Parses the header of a segment file of `length` bytes; `None` if the header is corrupt.
     ///
     /// # Errors
-    /// When it is whole, but of another node or of another format.
+    ///
+    /// The header is intact but belongs to another node or has another format version.
     pub(in crate::store) fn decode_header(
         bytes: &[u8],
         number: u32,
@@ -111,14 +113,15 @@ impl Segment {
             let salt = u32::from_le_bytes(array_at(body, 48)?);
             let cold = flags & COLD != 0;
             let segment = Self { number, salt, cold, bytes: length, first: 0, next: 0, least_lsn };
-            // A file under the name of another is as good as damaged.
+            // A file under another segment's name counts as corrupt.
             (stated == number).then_some(segment)
         })();
         Ok(segment)
     }
 }
 
-/// The contents of MANIFEST: the list twice, for nothing else says what the log consists of.
+/// Encodes MANIFEST. The list is stored twice, because nothing else records which segments make up
+/// the log.
 pub(in crate::store) fn encode_manifest(
     node: NodeId,
     format: u16,
@@ -162,17 +165,18 @@ fn whole_list(bytes: &[u8]) -> Option<&[u8]> {
     [bytes, first, second].into_iter().find_map(checked)
 }
 
-/// A list without its checksum, if that holds.
+/// Returns the list without its checksum, if the checksum is valid.
 fn checked(list: &[u8]) -> Option<&[u8]> {
     let (body, crc) = list.split_last_chunk::<4>()?;
     let holds = crc32c::crc32c(body) == u32::from_le_bytes(*crc);
     (holds && body.starts_with(&MANIFEST_MAGIC)).then_some(body)
 }
 
-/// The segments that a MANIFEST lists; `None` if no copy of the list is whole.
+/// Decodes the segments that a MANIFEST lists; `None` if no copy of the list is intact.
 ///
 /// # Errors
-/// When it is whole, but of another node or of another format.
+///
+/// The list is intact but belongs to another node or has another format version.
 pub(in crate::store) fn decode_manifest(
     bytes: &[u8],
     node: NodeId,
@@ -201,7 +205,7 @@ fn decode_entry(bytes: &[u8; MANIFEST_ENTRY_BYTES]) -> Option<Segment> {
     })
 }
 
-/// Format and node stand at fixed places in every version of both files.
+/// Checks the format version and node id, which have fixed offsets in every version of both files.
 fn check_origin(file: FileName, head: &[u8], node: NodeId) -> Result<(), LogError> {
     let found = array_at(head, 8).map_or(0, u16::from_le_bytes);
     if found > FORMAT_MAX {

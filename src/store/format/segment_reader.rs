@@ -1,12 +1,11 @@
-//! What a segment file still says: which records verify, which are missing, and whether what is
-//! missing was ever acknowledged.
+//! Segment scanning for recovery: finds the valid records and tells a torn tail from corruption.
 //!
-//! Records are counted: in a segment that was appended to by their log sequence number, in a cold
-//! one by their position. So a hole in the count is a lost record even where its bytes are zeros.
-//! A hole is a *torn tail* if nothing proves that a sync came after its group: then the group, and
-//! all that follows, was never acknowledged and goes. Else it is *damage*: it stays, is reported,
-//! and every record that a Commit names is known by name. The Commit itself is the last of its
-//! group, so a single hole in front of a group start has lost nothing but a Commit.
+//! Records are counted by LSN in a hot segment and by position in a cold one, so a gap in the count
+//! is a lost record even if its bytes are zeros. A gap is a *torn tail* if no later record proves
+//! that its group was fsynced. That group and everything after it were never acknowledged, and are
+//! discarded. Any other gap is *corruption*: it is left in place and reported, and a Commit that
+//! lists a lost record identifies it. The Commit is the last record of its group, so a one-record
+//! gap just before a group start has lost only a Commit.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
@@ -19,54 +18,53 @@ use super::record::{HEADER_BYTES, Header, Kind, Seed, is_of_newer_format, verify
 use super::segment::{SEGMENT_HEADER_BYTES, Segment};
 use crate::planted::{Bug, planted};
 
-/// Most of the newest segment is zeros, and every start reads it: they are passed by the block.
+/// Most of the newest segment is zeros and every startup reads it, so zeros are skipped a block at
+/// a time.
 const ZEROS: [u8; 4_096] = [0; 4_096];
 
-/// A record that verifies.
+/// A record with a valid checksum.
 #[derive(Clone, Copy, Debug)]
 pub(in crate::store) struct Found {
-    /// Where it begins.
     pub(in crate::store) offset: u64,
-    /// What it is.
     pub(in crate::store) header: Header,
 }
 
-/// What is known from elsewhere of the records that a segment must hold.
+/// The range of records that a segment must hold, as known from MANIFEST or other segments.
 #[derive(Clone, Copy, Debug)]
 pub(in crate::store) struct Expected {
-    /// The count of the first one; `None` = whatever comes first.
+    /// The count of the first record; `None` = accept any.
     pub(in crate::store) first: Option<u64>,
-    /// The count after the last one; `None` = whatever comes last.
+    /// The count after the last record; `None` = accept any.
     pub(in crate::store) next: Option<u64>,
-    /// Whether it may end in an unfinished group: the newest segment that was appended to.
+    /// Whether this is the newest hot segment, the only one that may end in a torn tail.
     pub(in crate::store) newest: bool,
 }
 
-/// What a segment holds.
+/// The result of scanning a segment.
 #[derive(Debug, Default)]
 pub(in crate::store) struct Contents {
     /// Its records, in order, Commits and Noops included.
     pub(in crate::store) records: Vec<Found>,
-    /// Records that it lost, by name.
+    /// Lost records that a Commit identifies.
     pub(in crate::store) lost: Vec<Name>,
-    /// Whether it lost records that nothing names.
+    /// Whether records were lost that no Commit identifies.
     pub(in crate::store) unnamed: bool,
-    /// Damaged bytes.
+    /// Corrupt byte ranges.
     pub(in crate::store) regions: Vec<Range<u64>>,
-    /// Where its records end.
+    /// The end offset of the last record.
     pub(in crate::store) end: u64,
     /// The count after its last record.
     pub(in crate::store) next: Option<u64>,
-    /// Bytes behind its end that say nothing: an unfinished group, or a part of one.
+    /// The torn tail after `end`: an incomplete group, or part of one.
     pub(in crate::store) torn: Option<Range<u64>>,
     /// Whether records can be appended at its end.
     pub(in crate::store) appendable: bool,
 }
 
 impl Contents {
-    /// What may not be on stable storage: the last group that was written after a sync of all
-    /// others, and what follows it where not every group is synced. Without damaged bytes, which
-    /// stay as they are.
+    /// The byte ranges that may not be on stable storage: the last group written after all earlier
+    /// ones were fsynced, plus any unsynced groups after it. Corrupt ranges are excluded, because
+    /// they are never overwritten.
     pub(in crate::store) fn unsynced(&self) -> Vec<Range<u64>> {
         let last = self.records.iter().rfind(|found| found.header.after_sync);
         let first = last.and_then(|last| {
@@ -84,7 +82,7 @@ impl Contents {
     }
 }
 
-/// Every record of a segment file that verifies at its place, in order.
+/// Returns every record of a segment file whose checksum is valid at its offset, in order.
 pub(in crate::store) fn find(bytes: &[u8], seed: Seed) -> Vec<Found> {
     let mut found = Vec::new();
     let mut at = SEGMENT_HEADER_BYTES;
@@ -94,7 +92,7 @@ pub(in crate::store) fn find(bytes: &[u8], seed: Seed) -> Vec<Found> {
             at += header.bytes();
             found.push(Found { offset, header });
         } else if bytes[at..].starts_with(&ZEROS) {
-            // No record begins with eight zeros: its length stands there.
+            // No record starts with eight zeros, because they include its length.
             at += ZEROS.len();
         } else {
             at += 8;
@@ -112,7 +110,7 @@ pub(in crate::store) fn has_newer_record(bytes: &[u8], seed: Seed, found: &[Foun
     })
 }
 
-/// Whether a second look at the file may find more: there is a hole, or a tail that says nothing.
+/// Whether re-reading the file might find more records: it has a gap or an invalid tail.
 pub(in crate::store) fn is_suspicious(bytes: &[u8], found: &[Found]) -> bool {
     let mut end = to_u64(SEGMENT_HEADER_BYTES);
     for record in found {
@@ -125,18 +123,18 @@ pub(in crate::store) fn is_suspicious(bytes: &[u8], found: &[Found]) -> bool {
 }
 
 impl Found {
-    /// Where the next record begins.
+    /// The offset of the next record.
     pub(in crate::store) fn end(&self) -> u64 {
         self.offset + u64::from(self.header.length)
     }
 
-    /// By what the records of its segment are counted.
+    /// The record's count: its position in a cold segment, its LSN in a hot one.
     fn count(&self, cold: bool) -> u64 {
         if cold { u64::from(self.header.index) } else { self.header.lsn }
     }
 }
 
-/// Tells what a segment holds and what it lost.
+/// Works out which records a segment holds and which it lost.
 pub(in crate::store) fn resolve(
     segment: &Segment,
     bytes: &Bytes,
@@ -159,20 +157,20 @@ pub(in crate::store) fn resolve(
     }
     contents.end = records.last().map_or(to_u64(SEGMENT_HEADER_BYTES), Found::end);
     contents.regions = holes(&records);
-    // What is missing at the end lies somewhere behind the last record.
+    // Records missing at the end lie somewhere after the last valid one.
     let lost_end = last.or(first) < next;
     if lost_end {
         contents.regions.push(contents.end..to_u64(bytes.len()));
     }
     contents.appendable = expected.newest && !lost_end;
-    // An unfinished group right behind damage is the proof that the damage is none of its kind: it
-    // stays, and nothing is appended here.
+    // An incomplete group right after corruption is the evidence that the corruption is not a torn
+    // tail. So it is kept, and nothing is appended to this segment.
     contents.torn = if contents.appendable { tail(bytes, contents.end) } else { None };
     contents.records = records;
     contents
 }
 
-/// Without records whose count does not grow: they cannot be where they are.
+/// Drops records whose count does not increase, since they cannot belong where they are.
 fn in_order(mut found: Vec<Found>, cold: bool) -> Vec<Found> {
     let mut last = None;
     found.retain(|record| {
@@ -186,7 +184,7 @@ fn in_order(mut found: Vec<Found>, cold: bool) -> Vec<Found> {
     found
 }
 
-/// The count of the first record of the unfinished group at the end, if there is one.
+/// The count of the first record of the torn tail, if there is one.
 fn torn_from(records: &[Found], first: Option<u64>) -> Option<u64> {
     let synced_before = records
         .iter()
@@ -198,7 +196,8 @@ fn torn_from(records: &[Found], first: Option<u64>) -> Option<u64> {
     let mut group = expected;
     for record in records {
         let lsn = record.header.lsn;
-        // What is left of an older group may go on where a newer one ends, number and place alike.
+        // Leftovers of an older group can continue where a newer one ends, with matching LSN and
+        // offset, so check the group too.
         let follows = lsn == expected && record.header.group() == group;
         if !follows && (group >= synced_before || planted(Bug::DamageTakenForTornTail)) {
             return Some(group);
@@ -217,7 +216,7 @@ fn torn_from(records: &[Found], first: Option<u64>) -> Option<u64> {
     (group != expected).then_some(group)
 }
 
-/// Counts that no record has, as runs.
+/// The ranges of counts for which no record was found.
 fn missing(records: &[Found], cold: bool, all: Range<u64>) -> Vec<Range<u64>> {
     let mut missing = Vec::new();
     let mut expected = all.start;
@@ -233,7 +232,7 @@ fn missing(records: &[Found], cold: bool, all: Range<u64>) -> Vec<Range<u64>> {
     missing
 }
 
-/// Names what is missing, as far as Commits do.
+/// Identifies the missing records from the Commits that list them.
 fn name_missing(
     contents: &mut Contents,
     records: &[Found],
@@ -270,9 +269,9 @@ fn name_missing(
     }
 }
 
-/// Takes the names of a run of missing records, and tells whether nothing else is missing there but
-/// Commits, each right before the start of a group. The run is not walked through: it may be as
-/// long as a number says that rotted.
+/// Takes the Commit entries for a run of missing records. Also returns whether every other missing
+/// record is a Commit, directly before a group start. The run is not iterated, because a corrupt
+/// LSN can make it arbitrarily long.
 fn names_in<N>(
     run: &Range<u64>,
     names: &mut BTreeMap<u64, N>,
@@ -285,7 +284,7 @@ fn names_in<N>(
     (named.iter().filter_map(|count| names.remove(count)).collect(), is_all)
 }
 
-/// Bytes between records.
+/// The byte ranges between valid records.
 fn holes(records: &[Found]) -> Vec<Range<u64>> {
     let mut end = to_u64(SEGMENT_HEADER_BYTES);
     let mut holes = Vec::new();
@@ -319,8 +318,8 @@ mod tests {
         assert_eq!(names_in(&(8..10), &mut names, &starts), (vec!['c'], false));
     }
 
-    /// A number rotted, and with the planted bug `crc-not-over-length` nothing told: a start
-    /// counted up to it, for years.
+    /// Regression: with the planted bug `crc-not-over-length`, a corrupt LSN went undetected and
+    /// recovery counted up to it, which would have taken years.
     #[test]
     fn a_number_that_rotted_is_not_counted_up_to() {
         let end = 1 << 60;

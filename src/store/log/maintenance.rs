@@ -1,5 +1,5 @@
-//! What the log does besides appending: prepares segments, writes MANIFEST, removes files, watches
-//! the space, and lets compaction go on. One operation at a time, the most urgent first.
+//! Background maintenance of the log: segment preallocation, MANIFEST updates, file removal, free
+//! space checks and compaction. It runs one operation at a time, most urgent first.
 
 use std::collections::VecDeque;
 
@@ -20,68 +20,68 @@ use crate::store::format::segment::{Segment, encode_manifest};
 use crate::store::messages::{LogError, LogNote};
 use crate::time::{Mono, Now};
 
-/// Files are made in whole pages.
+/// File sizes are rounded up to whole pages.
 const PAGE_BYTES: u64 = 4096;
-/// Time between two looks at the free space, and before another try when there was none, in
-/// milliseconds.
+/// The interval between free space checks, and the retry delay on a full disk, in milliseconds.
 const SPACE_MS: u64 = 1_000;
-/// New values are refused when less than one part in this many of the file system is free, ...
+/// New values are refused when less than 1/`FREE_SHARE` of the file system is free.
 const FREE_SHARE: u64 = 20;
-/// ... but a large disk need not keep more than this free, in bytes.
+/// Caps that free space requirement on large disks, in bytes.
 const FREE_BYTES_MAX: u64 = 1024 * 1024 * 1024;
 
-/// Where a full disk has no room for a whole segment, one is prepared that is shorter by so many
-/// times: deletes need little, and so does the end of a compaction.
+/// If a full disk has no space for a whole segment, prepare one of 1/`SHORT_SHARE` the size.
+/// Deletes and the final step of a compaction need little space.
 const SHORT_SHARE: u64 = 16;
-/// Deletes that had to stay are looked at again when so many times their bytes were made free.
+/// Retained tombstones are re-examined once compactions have freed this multiple of their size.
 const FREED_TIMES: u64 = 2;
 
-/// Work that nobody waits for.
+/// The state of background maintenance.
 #[expect(clippy::struct_excessive_bools, reason = "each is a thing to do, and any may be due")]
 #[derive(Debug, Default)]
 pub(in crate::store) struct Maintenance {
     task: Task,
-    /// MANIFEST does not say what is.
+    /// MANIFEST is out of date.
     pub(in crate::store) dirty: bool,
-    /// Bytes of the segment that a group waits for; 0 = any will do.
+    /// The segment size that a blocked group needs; 0 = any size will do.
     wanted: u64,
-    /// Whether the next record does not follow the last one that is left. MANIFEST says then where
-    /// the next segment begins, before anything is written there: else a start would look for every
-    /// number in between.
+    /// Whether the next LSN does not follow the last surviving record. MANIFEST must then record
+    /// the next segment's first LSN before anything is written there, or recovery would look for
+    /// every LSN in the gap.
     pub(in crate::store) is_behind_a_gap: bool,
-    /// Segments that are not to be listed any more, and removed once they are not.
+    /// Segments to drop from MANIFEST and then remove.
     doomed: Vec<u32>,
     removable: VecDeque<FileName>,
-    /// After a removal names are put on stable storage.
+    /// A removal is awaiting its directory fsync.
     names_unsynced: bool,
-    /// A segment was removed since then.
+    /// A file was removed since the last directory fsync.
     freed: bool,
-    /// There was no room for MANIFEST.
+    /// The MANIFEST write failed for lack of space.
     manifest_waits: bool,
     /// A prepared file that could not be finished.
     unfinished: Option<u32>,
-    /// When to try again what found no space, ...
+    /// When to retry work that failed for lack of space.
     retry_at: Option<Mono>,
-    /// ... and when a segment: a compaction needs less, and must not wait for it.
+    /// When to retry preparing a segment. It is a separate timer because a compaction needs less
+    /// space and must not wait for it.
     prepare_at: Option<Mono>,
-    /// Free bytes at the last look, ...
+    /// Free bytes at the last check.
     free: u64,
-    /// ... and those of them that a compaction may write.
+    /// The free bytes that a compaction may use.
     room: u64,
-    /// Bytes that compactions made free since deletes that had to stay got another look.
+    /// Bytes freed by compactions since retained tombstones were last re-examined.
     freed_bytes: u64,
     space_due: Mono,
     groups_at_look: u64,
     pub(in crate::store) compaction: Option<Compaction>,
-    /// When one may begin that waits for calm, if nothing is written until then.
+    /// When a compaction that waits for an idle log may start, if nothing is written before then.
     pub(in crate::store) calm_due: Option<Mono>,
     pub(in crate::store) survey: Option<SegmentScan>,
-    /// When a sidecar is begun that waits.
+    /// When to start a deferred sidecar.
     pub(in crate::store) sidecar_due: Option<Mono>,
     pub(in crate::store) scrub: Scrub,
 }
 
-/// What is under way.
+/// The maintenance task in progress.
 #[derive(Debug, Default)]
 enum Task {
     #[default]
@@ -95,18 +95,18 @@ enum Task {
     SegmentScan,
 }
 
-/// How a file comes into being: under another name, whole and synced, then renamed.
+/// The steps of atomic file creation: write under a temporary name, fsync, then rename.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(in crate::store) enum FileStep {
-    /// Room is made for it.
+    /// Allocate the file.
     Create,
-    /// Its contents, or their beginning.
+    /// Write the contents, or the header.
     Write,
-    /// To stable storage.
+    /// Fsync the file.
     Sync,
-    /// It gets its name.
+    /// Rename it to its final name.
     Rename,
-    /// And its name too.
+    /// Fsync the directory.
     SyncDir,
 }
 
@@ -122,7 +122,7 @@ impl FileStep {
         }
     }
 
-    /// The operation of this step for a file that is made as `from` and named `to`.
+    /// The disk operation of this step, for a file created as `from` and renamed to `to`.
     pub(in crate::store) fn operation(
         self,
         from: FileName,
@@ -156,22 +156,22 @@ impl Maintenance {
         matches!(self.task, Task::None)
     }
 
-    /// Whether somebody waits for what is under way.
+    /// Whether a write is blocked waiting for a segment.
     pub(in crate::store) fn is_urgent(&self) -> bool {
         self.wanted > 0
     }
 
-    /// A group needs a segment of `bytes` bytes.
+    /// Requests a segment of at least `bytes` bytes for a blocked group.
     pub(in crate::store) fn want(&mut self, bytes: u64) {
         self.wanted = self.wanted.max(bytes);
     }
 
-    /// Whether every file that was given up is gone for good.
+    /// Whether every discarded file has been durably removed.
     pub(in crate::store) fn is_tidy(&self) -> bool {
         self.doomed.is_empty() && self.removable.is_empty() && !self.names_unsynced
     }
 
-    /// A file is removed soon: nothing lists it.
+    /// Queues an unlisted file for removal.
     pub(in crate::store) fn remove(&mut self, file: FileName) {
         self.removable.push_back(file);
     }
@@ -182,7 +182,7 @@ impl Maintenance {
 }
 
 impl Log {
-    /// The next operation of the upkeep.
+    /// The next maintenance operation.
     pub(in crate::store) fn begin_upkeep(&mut self, now: Now) -> Option<DiskOp> {
         if matches!(self.maintenance.task, Task::None) {
             self.maintenance.task = self.choose_task(now);
@@ -207,7 +207,7 @@ impl Log {
         }
     }
 
-    /// The operation of the upkeep has returned.
+    /// Handles the completion of a maintenance operation.
     pub(in crate::store) fn on_upkeep(
         &mut self,
         now: Now,
@@ -230,7 +230,7 @@ impl Log {
                 self.set_full(true);
                 self.maintenance.unfinished = Some(segment.number);
                 self.maintenance.free = self.maintenance.free.min(segment.bytes - 1);
-                // Whoever waits gets a shorter one at once, if there is room for that.
+                // If a write is blocked and a shorter segment would fit, retry at once.
                 let is_next = self.maintenance.wanted > 0 && self.prepared_bytes() < segment.bytes;
                 self.maintenance.prepare_at = (!is_next).then(|| now.mono.plus_ms(SPACE_MS));
             }
@@ -251,7 +251,7 @@ impl Log {
                 self.maintenance.names_unsynced = false;
                 self.maintenance.space_due = now.mono;
                 if self.maintenance.freed {
-                    // There is room now for what found none.
+                    // Space was freed, so retry the work that failed for lack of it.
                     self.maintenance.freed = false;
                     (self.maintenance.retry_at, self.maintenance.prepare_at) = (None, None);
                 }
@@ -264,12 +264,12 @@ impl Log {
         Ok(())
     }
 
-    /// When the upkeep has something to do though nothing happens.
+    /// The next maintenance timer.
     pub(in crate::store) fn upkeep_deadline(&self) -> Option<Mono> {
         let space = self.looks_at_space().then_some(self.maintenance.space_due);
         let next = [self.maintenance.calm_due, self.maintenance.sidecar_due, self.scrub_deadline()];
         let job = self.pace.rests_until.or(next.into_iter().flatten().min());
-        // A job waits for room too.
+        // A background job also waits for the disk-full retry time.
         let job = job.map(|at| self.maintenance.retry_at.map_or(at, |retry_at| at.max(retry_at)));
         [space, self.maintenance.retry_at, self.maintenance.prepare_at, job]
             .into_iter()
@@ -277,13 +277,13 @@ impl Log {
             .min()
     }
 
-    /// Whether the free space is watched: it may have changed.
+    /// Whether free space needs checking, because it may have changed.
     fn looks_at_space(&self) -> bool {
         self.full || self.status.groups != self.maintenance.groups_at_look
     }
 
-    /// A compaction made so many bytes free. What deletes hid may have gone with them: when it is
-    /// much more than the deletes that had to stay, they are worth another look.
+    /// Records that a compaction freed `bytes`. The values hidden by retained tombstones may be
+    /// gone now, so re-examine those tombstones once the freed bytes far exceed their size.
     pub(in crate::store) fn note_freed(&mut self, bytes: u64) {
         self.maintenance.freed_bytes += bytes;
         let kept: u64 = self.segments.files.values().map(|held| held.kept_forgets).sum();
@@ -298,7 +298,7 @@ impl Log {
         }
     }
 
-    /// A segment is given up: it is removed as soon as MANIFEST lists it no more.
+    /// Discards a segment. It is removed as soon as MANIFEST no longer lists it.
     pub(in crate::store) fn doom(&mut self, number: u32) {
         if self.segments.files.remove(&number).is_some_and(|held| held.sidecar.is_some()) {
             self.maintenance.remove(FileName::Sidecar(number));
@@ -318,12 +318,12 @@ impl Log {
         Ok(self.segments.last_number)
     }
 
-    /// What makes the checksums of a new segment.
+    /// A random checksum salt for a new segment.
     pub(in crate::store) fn new_salt(&mut self) -> u32 {
         self.rng.next_u32()
     }
 
-    /// There was no room for a file; what was made of it goes away again.
+    /// Handles a file creation that failed for lack of space; the partial file will be removed.
     pub(in crate::store) fn on_no_space(&mut self, now: Now, unfinished: Option<u32>) {
         self.maintenance.retry_at = Some(now.mono.plus_ms(SPACE_MS));
         self.maintenance.unfinished = unfinished;
@@ -339,15 +339,16 @@ impl Log {
             self.maintenance.retry_at = None;
             self.maintenance.manifest_waits = false;
         }
-        // First, or writes are refused for as long as short segments keep a slow disk busy.
+        // Check space first, or writes stay refused while short segments keep a slow disk busy.
         if self.full && self.maintenance.space_due <= now.mono {
             return self.look_at_space(now);
         }
-        // It is short, and what it lists no more can be removed: it does not wait for room.
+        // MANIFEST is small, and writing it lets old segments be removed, so it does not wait for
+        // space.
         if self.maintenance.dirty && !self.maintenance.manifest_waits {
             return self.begin_manifest();
         }
-        // Before the next segment: under a heavy load there is always one to be prepared.
+        // Remove before preparing: under heavy load there is always a segment to prepare.
         if let Some(file) = self.maintenance.removable.pop_front() {
             self.maintenance.names_unsynced = true;
             self.maintenance.freed = true;
@@ -375,8 +376,8 @@ impl Log {
         Task::Space
     }
 
-    /// Sidecars first, for starts wait for them; unless space gets scarce. The scrub comes last: it
-    /// has no end.
+    /// Chooses a background job. Sidecars come first because they speed up startup, unless space is
+    /// scarce. The scrub comes last because it never finishes.
     fn choose_job(&mut self, now: Now) -> Task {
         if self.pace.rests_until.is_some_and(|at| at > now.mono) || !self.maintenance.may_try(now) {
             return Task::None;
@@ -397,8 +398,9 @@ impl Log {
         task
     }
 
-    /// Whether what is left of a full disk goes to compactions before the next segment: they give
-    /// it back with more. Not once that is needed soon: a compaction waits for writes at its end.
+    /// Whether a full disk's remaining space goes to compactions rather than the next segment,
+    /// since they free more than they use. Not if the segment is needed soon, because a
+    /// compaction's final step waits for writes.
     fn room_is_for_compaction(&self) -> bool {
         let active = self.segments.active.and_then(|number| self.segments.files.get(&number));
         let has_time = active.is_some_and(|held| held.end < held.segment.bytes / 2);
@@ -412,14 +414,14 @@ impl Log {
         if self.full { self.maintenance.room } else { u64::MAX }
     }
 
-    /// What a compaction wrote did not fit, though it should have: the next one has to write less.
+    /// Lowers the size limit for the next compaction after one unexpectedly ran out of space.
     pub(in crate::store) fn on_no_room_to_compact(&mut self) {
         let less = self.config.segment_bytes / SHORT_SHARE;
         self.maintenance.room = self.maintenance.room.saturating_sub(less);
     }
 
-    /// Bytes of the next segment: a whole one, where a full disk has none a short one, and else as
-    /// much as what waits needs, and what proves it.
+    /// The size of the next segment: full size if it fits, otherwise a short one, otherwise just
+    /// enough for the blocked group and its proof.
     fn prepared_bytes(&self) -> u64 {
         let Maintenance { wanted, free, .. } = self.maintenance;
         let whole = self.space().segment_bytes();
@@ -429,7 +431,7 @@ impl Log {
         [whole, short].into_iter().find(fits).unwrap_or(least.min(whole))
     }
 
-    /// Prepares a segment unless one is there, or its room is better used.
+    /// Prepares a segment, unless a spare exists or compaction must go first.
     fn begin_prepare(&mut self) -> Option<Task> {
         let wanted = self.maintenance.wanted;
         let fits = |held: &SegmentInfo| held.spare && !held.damaged && held.segment.bytes >= wanted;
@@ -473,7 +475,8 @@ impl Log {
         Task::Manifest(listed, bytes.into(), FileStep::Create)
     }
 
-    /// What MANIFEST is to list: not what a compaction wrote before everything it relies on stays.
+    /// The segments for MANIFEST. A compaction's output is excluded until every record it relies on
+    /// is provably durable.
     fn listable(&self) -> Vec<&Segment> {
         let written = self.maintenance.compaction.as_ref().and_then(Compaction::written);
         let segments = self.segments.files.values().map(|held| &held.segment);
@@ -494,14 +497,14 @@ impl Log {
     }
 
     fn on_space(&mut self, now: Now, free: u64, total: u64) {
-        // One segment for deletes, one for what a compaction writes, and the list of both: without
-        // a new MANIFEST no old segment may go, and the disk would stay full.
+        // Reserve one segment for deletes, one for compaction output, and space for MANIFEST.
+        // Without a new MANIFEST no old segment can be removed, and the disk would stay full.
         let manifest = encode_manifest(self.config.node, self.format.wanted, &self.listable());
         let manifest = to_u64(manifest.len());
         let reserve = RESERVE_SEGMENTS * self.config.segment_bytes + 2 * manifest + PAGE_BYTES;
         let share = (total / FREE_SHARE).min(FREE_BYTES_MAX);
         self.maintenance.space_due = now.mono.plus_ms(SPACE_MS);
-        // Where no more is free than before, a compaction has no more room than it had.
+        // A compaction's allowance grows only when the free space has grown.
         let has_spare = self.segments.files.values().any(|held| held.spare && !held.damaged);
         let spare = if has_spare { 0 } else { self.config.segment_bytes / SHORT_SHARE };
         let kept = 2 * manifest + spare;

@@ -1,10 +1,11 @@
-//! The log of one node: takes what the shards and the control plane put, and makes it durable.
+//! The node's write-ahead log: makes the puts of the shards and the control plane durable.
 //!
-//! This file holds the state and the border; the path of a write is in `append`, segments and
-//! MANIFEST in `maintenance`, compaction in `compact`. Invariants: log sequence numbers grow by one
-//! per record and are given in the order in which records lie in the files; nothing is announced as
-//! durable before the operation that makes it so has returned; after the first failure nothing is
-//! announced and nothing is done.
+//! This file holds the state and the public interface. The write path is in `append`, segments and
+//! MANIFEST are in `maintenance`, and compaction is in `compaction`. Invariants:
+//!
+//! - Log sequence numbers (LSNs) increase by one per record, in file order.
+//! - Nothing is reported durable before the operation that makes it durable has completed.
+//! - After the first failure, the log reports nothing and does nothing.
 
 pub(super) mod append;
 pub(super) mod bloom;
@@ -50,7 +51,7 @@ pub(super) use segments::SegmentInfo;
 use segments::Segments;
 use throttle::Throttle;
 
-/// The log of one node.
+/// The write-ahead log of one node.
 #[derive(Debug)]
 pub struct Log {
     pub(super) config: LogConfig,
@@ -65,7 +66,7 @@ pub struct Log {
     /// The newest clock record of each partition; it covers every record up to that LSN.
     pub(super) clock_records: BTreeMap<PartitionId, (u64, Location)>,
     pub(super) writers: Writers,
-    /// Which records are so old that their requests are forgotten.
+    /// Tracks which records are older than the deduplication window.
     pub(super) ages: Ages,
     pub(super) full: bool,
     pub(super) rng: Xoshiro256PlusPlus,
@@ -94,7 +95,7 @@ pub(super) struct Writers {
     pub(super) durable: Vec<Seq>,
 }
 
-/// Where a log stands.
+/// The log's lifecycle phase.
 #[derive(Debug)]
 pub(super) enum Phase {
     Recovering(Box<Recovery>),
@@ -102,7 +103,7 @@ pub(super) enum Phase {
     Failed,
 }
 
-/// Whose operation it is.
+/// The component that submitted a disk operation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Owner {
     Recovery,
@@ -111,7 +112,7 @@ pub(super) enum Owner {
 }
 
 impl Log {
-    /// A log that recovers what its disk holds as soon as it is pumped.
+    /// Creates a log, which starts recovery from disk when it is first pumped.
     pub fn new(config: LogConfig) -> Self {
         assert!(config.shards > 0, "a node has at least one shard");
         let writers = usize::from(config.shards) + 1;
@@ -138,7 +139,7 @@ impl Log {
         }
     }
 
-    /// Takes what a shard has for the log after a turn. Only after `Event::Recovered`.
+    /// Accepts a shard's batch after a turn. Call it only after `Event::Recovered`.
     pub fn hand(&mut self, shard: ShardId, batch: LogBatch) {
         let writer = usize::from(shard.0);
         let LogBatch { mut bytes, puts, freed, answers } = batch;
@@ -161,7 +162,7 @@ impl Log {
         }
     }
 
-    /// Takes a record of the control plane; numbers grow. Only after `Event::Recovered`.
+    /// Accepts a control plane record; `seq` must increase. Call it only after `Event::Recovered`.
     pub fn hand_control(&mut self, seq: Seq, record: ControlRecord) {
         let writer = self.control_writer();
         let mut bytes = BytesMut::new();
@@ -184,7 +185,7 @@ impl Log {
         }
     }
 
-    /// Takes in what an operation returned.
+    /// Handles the completion of a disk operation.
     pub fn on_io(&mut self, now: Now, id: IoId, result: Result<DiskDone, DiskError>) {
         let position = self.io.iter().position(|(other, _)| *other == id);
         let Some((_, owner)) = position.map(|position| self.io.swap_remove(position)) else {
@@ -201,7 +202,7 @@ impl Log {
         }
     }
 
-    /// What happened since the last call.
+    /// Takes the events since the last call.
     pub fn take_events(&mut self) -> Vec<Event> {
         std::mem::take(&mut self.events)
     }
@@ -210,8 +211,8 @@ impl Log {
     pub fn deadline(&self) -> Option<Mono> {
         match self.phase {
             Phase::Running => {
-                // Where an operation is under way nothing can be done before it is done: a
-                // deadline that has passed by then would wake the log again and again.
+                // A component with an operation in flight cannot act until it completes, and an
+                // overdue deadline would wake the log in a busy loop.
                 let append = self.append_deadline().filter(|_| self.append.is_idle());
                 let maintenance = self.upkeep_deadline().filter(|_| self.maintenance.is_idle());
                 append.into_iter().chain(maintenance).min()
@@ -220,12 +221,12 @@ impl Log {
         }
     }
 
-    /// The file that is appended to.
+    /// The active segment's file.
     pub(super) fn appends_to(&self) -> Option<FileName> {
         self.segments.active.map(FileName::Segment)
     }
 
-    /// Whether everything handed is durable and no operation is under way.
+    /// Whether every put handed over is durable and no operation is in flight.
     pub fn is_idle(&self) -> bool {
         match self.phase {
             Phase::Running => {
@@ -238,19 +239,18 @@ impl Log {
         }
     }
 
-    /// Has everything that is written synced next, whatever the durability level.
+    /// Requests an fsync of everything written, regardless of the durability level.
     pub fn flush(&mut self) {
         self.append.flush = true;
     }
 
-    /// Whether the log is idle, and everything that was handed is on stable storage.
+    /// Whether the log is idle and every put handed over is fsynced.
     pub fn is_at_rest(&self) -> bool {
         self.is_idle() && (self.append.is_synced() || matches!(self.phase, Phase::Failed))
     }
 
-    /// How soon a segment that is being made is needed: how full the present one is, in percent;
-    /// 100 = somebody waits for it, or space gets scarce until it is there, or no write waits for
-    /// the disk meanwhile.
+    /// How urgently the next segment is needed: the active segment's fill level, in percent. It is
+    /// 100 if a write is blocked on it, if space is scarce, or if writes do not wait for the disk.
     pub fn need_percent(&self) -> u8 {
         if self.maintenance.is_urgent()
             || self.pace.pressed
@@ -263,7 +263,7 @@ impl Log {
         u8::try_from(filled).expect("records end within their segment")
     }
 
-    /// What it has done and holds.
+    /// The log's counters and gauges.
     pub fn status(&self) -> LogStatus {
         let segments = self.segments.files.values();
         let sealed = segments.clone().filter(|held| self.is_sealed(held));
@@ -290,7 +290,7 @@ impl Log {
                 self.next_operation(now)
             }
             Phase::Running => {
-                // It may ask for a sync, and for a new MANIFEST.
+                // This may request an fsync and a new MANIFEST, so it runs first.
                 self.settle_compaction();
                 let append = if append_free { self.begin_append(now) } else { None };
                 append.map(|op| (Owner::Append, op)).or_else(|| {
@@ -330,7 +330,7 @@ impl Log {
             if recalled.appendable && !spare {
                 self.segments.active = Some(segment.number);
             } else if !spare && segment.next == 0 && !recalled.open_ended {
-                // It cannot be appended to: it is full.
+                // It cannot be appended to, so seal it.
                 segment.next = next_lsn;
             }
             let forgets = found.forgets.get(&segment.number).copied().unwrap_or(0);
@@ -383,7 +383,7 @@ impl Log {
         self.events.push(Event::Fatal(error));
     }
 
-    /// Nothing points to the record at a place any more.
+    /// Marks the record at `place` as dead.
     pub(super) fn free(&mut self, place: Location) {
         // A segment that is gone has no live bytes to lose.
         let Some(number) = place.segment() else { return };
@@ -393,7 +393,7 @@ impl Log {
         }
     }
 
-    /// Whether a segment is full, for good, and MANIFEST lists it.
+    /// Whether a segment is sealed: listed in MANIFEST and never appended to again.
     pub(super) fn is_sealed(&self, held: &SegmentInfo) -> bool {
         let is_full = !held.spare && held.segment.next != 0;
         held.listed && is_full && Some(held.number()) != self.segments.active
@@ -403,7 +403,7 @@ impl Log {
         usize::from(self.config.shards)
     }
 
-    /// Tells the table of every shard.
+    /// Notifies the table of every shard.
     pub(super) fn notify_all(&mut self, note: &LogNote) {
         for shard in 0..self.config.shards {
             self.events.push(Event::Note { shard: ShardId(shard), note: note.clone() });

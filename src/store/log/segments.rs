@@ -43,35 +43,35 @@ impl Segments {
     }
 }
 
-/// A segment file.
+/// In-memory metadata of a segment file.
 #[derive(Clone, Copy, Debug)]
 pub(in crate::store) struct SegmentInfo {
-    /// Which one.
+    /// The MANIFEST entry.
     pub(in crate::store) segment: Segment,
-    /// Where its records end.
+    /// The end offset of the last record.
     pub(in crate::store) end: u64,
-    /// Bytes of records that are the newest of their keys, as places count them.
+    /// Bytes of records that are the newest for their key, rounded up to size classes.
     pub(in crate::store) live: u64,
-    /// Bytes of Forgets of which it is not known whether they must stay, ...
+    /// Bytes of tombstones that a compaction has yet to examine.
     pub(in crate::store) forgets: u64,
-    /// ... and of those that had to when they were copied. They count as live.
+    /// Bytes of tombstones that a compaction had to retain. They count as live.
     pub(in crate::store) kept_forgets: u64,
     /// Bytes of the Commits of a cold segment. They count as live: a copy would have them too.
     pub(in crate::store) commits: u64,
-    /// When its last record was written; the start, if that was before.
+    /// When the last record was written, or the startup time if that is later.
     pub(in crate::store) filled: Mono,
-    /// Something in it is damaged: it stays as it is.
+    /// The segment has corruption, and is left untouched.
     pub(in crate::store) damaged: bool,
     /// MANIFEST lists it durably.
     pub(in crate::store) listed: bool,
     /// It holds no record yet.
     pub(in crate::store) spare: bool,
-    /// Bytes of its sidecar, if it has one that says what it says.
+    /// The size of the segment's sidecar, if it has a valid one.
     pub(in crate::store) sidecar: Option<u64>,
 }
 
 impl SegmentInfo {
-    /// A file without records that nothing lists.
+    /// The metadata of an empty, unlisted segment.
     pub(in crate::store) fn new(segment: Segment) -> Self {
         Self {
             segment,
@@ -88,17 +88,16 @@ impl SegmentInfo {
         }
     }
 
-    /// Its number.
     pub(in crate::store) fn number(&self) -> u32 {
         self.segment.number
     }
 
-    /// Whether it can become the segment that is appended to.
+    /// Whether it can become the active segment.
     pub(in crate::store) fn is_ready(&self) -> bool {
         self.spare && self.listed && !self.damaged
     }
 
-    /// Bytes of its records, and of them those that are not live.
+    /// The bytes used by records, and how many of them are dead.
     pub(in crate::store) fn used_and_dead(&self) -> (u64, u64) {
         let used = self.end.saturating_sub(to_u64(SEGMENT_HEADER_BYTES));
         (used, used.saturating_sub(self.live))

@@ -1,10 +1,10 @@
-//! Reads everything that the disk holds, and puts right what a crash left unfinished.
+//! Crash recovery: reads the log from disk and cleans up after an interrupted write.
 //!
-//! One operation at a time: the list of files, MANIFEST, each segment, then zeros over an
-//! unfinished group, and away with files that no longer count. Nothing is written before everything
-//! was read and understood, and damaged bytes are never overwritten. A segment in which something
-//! is missing is read again until two readings are alike, because the fault may lie in the reading;
-//! one that cannot be read as a whole is read piece by piece, and a piece that fails is a hole.
+//! It runs one operation at a time: list the files, read MANIFEST, read each segment, zero any torn
+//! tail, and remove stray files. Nothing is written until everything has been read and interpreted,
+//! and corrupt bytes are never overwritten. A segment with missing records is re-read until two
+//! reads agree, in case of a transient read error. A segment that cannot be read whole is read in
+//! chunks, and an unreadable chunk counts as a gap.
 
 pub(super) mod replay;
 
@@ -27,13 +27,13 @@ use crate::marks::sometimes;
 use crate::planted::{Bug, planted};
 use replay::Replay;
 
-/// Bytes of a piece of a segment that cannot be read as a whole.
+/// The chunk size for a segment that cannot be read whole.
 const PIECE_BYTES: u64 = 64 * 1024;
 /// Bytes of zeros in one part of a write.
 const ZEROS: &[u8] = &[0; 64 * 1024];
 
-/// The number, which no file has, under which is listed whatever a lost MANIFEST may have listed
-/// beside what was found.
+/// A placeholder segment number, used by no file, for any segments that a lost MANIFEST listed but
+/// recovery did not find.
 const UNLISTED: u32 = 0;
 
 /// A recovery under way.
@@ -42,36 +42,36 @@ pub(super) struct Recovery {
     config: LogConfig,
     step: Step,
     files: BTreeMap<FileName, u64>,
-    /// Whether MANIFEST was there and whole; without it segments vouch for themselves.
+    /// Whether MANIFEST was present and intact. Without it, segment headers are trusted instead.
     manifest: bool,
     /// The format of MANIFEST.
     pub(super) format: u16,
     /// Segments to be read, in the order of their numbers.
     waiting: VecDeque<Segment>,
-    /// The newest segment read so far that was appended to and holds a record, and empty ones
-    /// behind it: only what follows tells which of them is the newest.
+    /// The newest non-empty hot segment read so far, and the empty ones after it. Only later
+    /// segments show which of them is the log's last.
     held: Vec<Scanned>,
-    /// The number after the last record of the segments that were appended to.
+    /// The LSN after the last record of the hot segments.
     next_lsn: Option<u64>,
     segments: Vec<Recalled>,
     replay: Replay,
-    /// What may not be on stable storage, to be written once more. If the process ended because a
-    /// sync failed, the kernel holds its pages as clean though the disk never got them: read back
-    /// they look whole, and a sync alone would store nothing.
+    /// Data that may not be on stable storage, to be rewritten. After a failed fsync the kernel
+    /// marks the pages clean although the disk never got them. They read back intact, and another
+    /// fsync alone would store nothing.
     tails: VecDeque<(FileName, u64, Bytes)>,
-    /// Bytes of unfinished groups.
+    /// The byte ranges of torn tails.
     torn: VecDeque<(FileName, Range<u64>)>,
     torn_bytes: u64,
-    /// Files to be synced: a process that was killed may have left its last group in memory only.
+    /// Files to fsync: a killed process may have left its last group only in the page cache.
     unsynced: BTreeSet<FileName>,
     strays: VecDeque<FileName>,
 }
 
-/// What is done next.
+/// The next recovery step.
 #[derive(Debug)]
 enum Step {
     List,
-    /// It did not verify so often.
+    /// Read MANIFEST; holds the number of failed attempts.
     Manifest(u8),
     Sidecar(Segment),
     Segment(Reading),
@@ -89,15 +89,15 @@ enum Step {
 struct Reading {
     segment: Segment,
     length: u64,
-    /// What the first reading found, when it is read again.
+    /// The best earlier read, when the segment is being re-read.
     before: Option<Scanned>,
-    /// How often something was missing.
+    /// The number of reads with missing records.
     failed: u8,
-    /// The pieces so far, when it cannot be read as a whole.
+    /// The chunks read so far, if the segment cannot be read whole.
     pieces: Option<BytesMut>,
 }
 
-/// A segment that was read and is not understood yet.
+/// A segment that was read but not yet interpreted.
 #[derive(Debug)]
 struct Scanned {
     segment: Segment,
@@ -106,42 +106,40 @@ struct Scanned {
     damaged: bool,
 }
 
-/// A segment that was read and understood.
+/// A recovered segment.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Recalled {
-    /// Which one.
     pub(super) segment: Segment,
-    /// Where its records end.
+    /// The end offset of the last record.
     pub(super) end: u64,
-    /// Whether something in it is damaged.
+    /// Whether the segment has corruption.
     pub(super) damaged: bool,
     /// Whether it can be appended to.
     pub(super) appendable: bool,
-    /// Nobody knows how much is missing at its end.
+    /// An unknown number of records is missing from the end.
     pub(super) open_ended: bool,
-    /// Bytes of its sidecar, if it has one that says what it says.
+    /// The size of the segment's sidecar, if it has a valid one.
     pub(super) sidecar: Option<u64>,
 }
 
-/// What a recovery found.
+/// The result of recovery.
 #[derive(Debug)]
 pub(super) struct Outcome {
     /// Segments, in the order of their numbers.
     pub(super) segments: Vec<Recalled>,
-    /// What their records say.
+    /// The state replayed from their records.
     pub(super) replay: Replay,
-    /// The number of the next record.
+    /// The LSN of the next record.
     pub(super) next_lsn: u64,
-    /// Whether numbers are missing before it, so that no segment can be appended to.
+    /// Whether LSNs are missing before `next_lsn`, so that no existing segment can be appended to.
     pub(super) has_lost_its_end: bool,
     /// The highest number that a file had.
     pub(super) last_number: u32,
-    /// Bytes of unfinished groups that were cut off.
+    /// Bytes of torn tails that were discarded.
     pub(super) torn_bytes: u64,
 }
 
 impl Recovery {
-    /// A recovery that has not begun.
     pub(super) fn new(config: LogConfig) -> Self {
         let replay = Replay::new(config.shards);
         Self {
@@ -199,7 +197,7 @@ impl Recovery {
         })
     }
 
-    /// Takes in what the operation returned.
+    /// Handles the completion of the current operation.
     pub(super) fn on_done(&mut self, result: Result<DiskDone, DiskError>) -> Result<(), LogError> {
         let step = std::mem::replace(&mut self.step, Step::Done);
         match (step, result) {
@@ -245,7 +243,7 @@ impl Recovery {
         Ok(())
     }
 
-    /// What was found, when there is nothing left to do.
+    /// The result, once no operation remains.
     pub(super) fn into_outcome(self) -> Outcome {
         let numbers = self.files.keys().filter_map(|file| match file {
             FileName::Segment(number) | FileName::Prepared(number) | FileName::Sidecar(number) => {
@@ -315,7 +313,7 @@ impl Recovery {
         Ok(())
     }
 
-    /// Every segment file is read, and its header says what MANIFEST would have said.
+    /// Without MANIFEST, reads every segment file and relies on its header instead.
     fn without_manifest(&mut self) {
         for (file, &bytes) in &self.files {
             if let FileName::Segment(number) = *file {
@@ -345,8 +343,8 @@ impl Recovery {
         };
     }
 
-    /// A segment is gone. It stays listed: what else would tell the next start that the replicas of
-    /// this node may not be whole again yet?
+    /// Handles a missing segment. It stays in MANIFEST, so that the next startup also knows that
+    /// this node's replicas may be incomplete.
     fn on_missing(&mut self, mut segment: Segment) {
         let reason = match segment.number {
             UNLISTED => "data may have been lost unnoticed together with MANIFEST",
@@ -368,7 +366,7 @@ impl Recovery {
         });
     }
 
-    /// Goes by a sidecar if it proves itself, else by its segment.
+    /// Uses the sidecar if it is valid, and otherwise reads the segment.
     fn on_sidecar(&mut self, segment: Segment, result: Result<DiskDone, DiskError>) {
         let summary = match result {
             Ok(DiskDone::Bytes(bytes)) => Summary::decode(&bytes, self.config.node, &segment),
@@ -421,7 +419,7 @@ impl Recovery {
                 if let Ok(DiskDone::Bytes(bytes)) = result {
                     pieces.extend_from_slice(&bytes);
                 }
-                // What cannot be read is a hole: zeros never verify.
+                // Treat unreadable bytes as a gap: zeros never pass verification.
                 pieces.resize(end, 0);
                 if to_u64(end) < reading.length {
                     reading.pieces = Some(pieces);
@@ -454,7 +452,7 @@ impl Recovery {
         let scanned = Scanned { segment, bytes, found, damaged: !whole };
         let failed = failed + u8::from(suspicious);
         let is_alike = before.as_ref().is_some_and(|before| before.bytes == scanned.bytes);
-        // The reading that shows more is the better one: a record cannot verify by mistake.
+        // Keep the read with more valid records, since a checksum does not pass by accident.
         let better = match before {
             Some(before) if before.found.len() > scanned.found.len() => before,
             Some(_) | None => scanned,
@@ -474,7 +472,7 @@ impl Recovery {
         if scanned.damaged {
             let header = 0..to_u64(SEGMENT_HEADER_BYTES);
             self.replay.report(&segment, header, "the header fails verification");
-            // Without the salt nothing in the file can verify.
+            // Without the salt, no record in the file can be verified.
             self.replay.damage.unnamed |= !self.manifest;
         }
         let length = to_u64(scanned.bytes.len());
@@ -499,7 +497,7 @@ impl Recovery {
         self.next_segment();
     }
 
-    /// Understands the segments held: another that was appended to follows, from record `next`.
+    /// Interprets the held segments, now that a later hot segment starting at LSN `next` was found.
     fn release_held(&mut self, next: Option<u64>) {
         let mut held = std::mem::take(&mut self.held).into_iter().peekable();
         while let Some(scanned) = held.next() {
@@ -514,7 +512,7 @@ impl Recovery {
         }
     }
 
-    /// The number of the first record that a segment must hold.
+    /// The LSN of the first record that a segment must hold.
     fn first_of(&self, scanned: &Scanned) -> Option<u64> {
         let follows = if self.manifest { Some(self.next_lsn.unwrap_or(1)) } else { None };
         let found = scanned.found.first().map(|first| first.header.group());
@@ -544,7 +542,7 @@ impl Recovery {
         self.put_right();
     }
 
-    /// Without MANIFEST: either nothing was ever written here, or it is damaged too.
+    /// Handles a missing or corrupt MANIFEST: either the log is new, or this is corruption.
     fn on_manifest_lost(&mut self) {
         let blank = self.replay.records == 0 && self.replay.damage.is_none();
         if blank && !self.files.contains_key(&FileName::Manifest) {
@@ -563,8 +561,8 @@ impl Recovery {
         self.replay.damage.regions.push(DamagedRegion { file, offset: 0, length, reason });
     }
 
-    /// Whether files and records are numbered from 1 without a gap. Only MANIFEST tells the gaps
-    /// that a compaction made from those of a lost file, or of the lost end of one.
+    /// Whether files and records are numbered from 1 without a gap. Only MANIFEST can tell a gap
+    /// left by compaction from a lost or truncated file.
     fn is_gapless(&self) -> bool {
         let mut follows = 1;
         (1..).zip(&self.segments).all(|(number, Recalled { segment, .. })| {
@@ -640,16 +638,16 @@ impl Recovery {
         } else if planted(Bug::StraysRemovedFirst) && !self.strays.is_empty() {
             Step::Remove
         } else {
-            // Whoever died here may have left names that are on no disk yet, that of MANIFEST too:
-            // no stray goes before it is certain that nothing will list it again, and nothing is
-            // written to a segment of which the next start may not know.
+            // The previous process may have left directory entries unsynced, including MANIFEST's.
+            // Fsync the directory first, so that no stray is removed while a crash could list it
+            // again, and nothing is written to a segment that the next startup might not see.
             Step::SyncNames
         };
     }
 }
 
 impl Recalled {
-    /// Nothing is appended to it any more, for the log goes on with higher numbers than `next`.
+    /// Seals the segment, because the log continues with LSNs above `next`.
     fn end_for_good(&mut self, next: u64) {
         let is_used = !self.segment.cold && self.segment.first != 0;
         if is_used && self.segment.next == 0 && !self.open_ended {
@@ -660,7 +658,7 @@ impl Recalled {
 }
 
 impl Scanned {
-    /// The number of its first record, if that is known for certain.
+    /// The LSN of the first record, if it is known for certain.
     fn first(&self) -> Option<u64> {
         let start = to_u64(SEGMENT_HEADER_BYTES);
         let found = self.found.first().filter(|first| first.offset == start);
@@ -673,7 +671,7 @@ impl Reading {
         FileName::Segment(self.segment.number)
     }
 
-    /// Bytes of the piece at `offset`.
+    /// The length of the chunk at `offset`.
     fn piece_bytes(&self, offset: u64) -> u64 {
         PIECE_BYTES.min(self.length - offset)
     }

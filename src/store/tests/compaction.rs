@@ -1,4 +1,4 @@
-//! Stories of compaction that random runs hardly ever tell.
+//! Directed compaction scenarios that random runs rarely reach.
 
 use super::disk::MemoryDisk;
 use super::node::{Node, config, partition_of};
@@ -19,7 +19,7 @@ fn key_of_shard(shard: u16) -> Key {
     keys.find(|key| partition_of(key).0 % 2 == shard).unwrap()
 }
 
-/// Writes until so many segments were compacted.
+/// Writes until `compactions` segments have been compacted.
 fn churn(node: &mut Node, compactions: u64) {
     for number in 0..1_000 {
         if node.log.status().compactions >= compactions {
@@ -31,8 +31,7 @@ fn churn(node: &mut Node, compactions: u64) {
     panic!("nothing is compacted: {:?}", node.log.status());
 }
 
-/// While keys are written again, old segments die by themselves: the later one is compacted, the
-/// less has to be moved.
+/// Under overwrites, old segments keep losing live records, so a later compaction copies less.
 #[test]
 fn a_compaction_waits_for_calm_or_until_room_gets_short() {
     let mut settings = config(1, SEGMENT_BYTES);
@@ -62,14 +61,14 @@ fn while_keys_are_written_no_more_is_compacted_than_room_asks_for() {
     assert_eq!(node.log.status().compactions, 2, "but not when nothing is written");
 }
 
-/// A record may go only when what replaced it is durable. Here the new one waits behind a batch
-/// whose other part never comes, the compaction goes by, and then the process dies.
+/// A record may be dropped only once its replacement is durable. Here the replacement is queued
+/// behind a batch whose other part never arrives, a compaction runs, and then the process crashes.
 #[test]
 fn a_record_stays_until_what_replaced_it_is_durable() {
     let mut node = Node::start(config(2, SEGMENT_BYTES), MemoryDisk::default(), 0);
     let (kept, other) = (key_of_shard(0), key_of_shard(1));
     node.put(&kept, Some(b"acknowledged"));
-    // The rest of the first segment dies, so that it is worth a compaction.
+    // Overwrite the rest of the first segment, so that it is worth compacting.
     for number in 0..40 {
         node.put(&other, Some(&[number; 150]));
         node.settle();
@@ -91,8 +90,8 @@ fn a_record_stays_until_what_replaced_it_is_durable() {
     assert_eq!(node.value(&kept), Ok(Some(b"acknowledged".to_vec())));
 }
 
-/// A value that is deleted before it is durable is freed only when its shard hears where it lies. A
-/// compaction that did not wait for that would copy the value and drop the delete.
+/// A value deleted before it is durable is freed only when its shard learns its location. A
+/// compaction that did not wait for that would copy the value and drop the tombstone.
 #[test]
 fn a_deleted_value_is_not_copied_though_its_shard_is_late_to_say_so() {
     let mut node = Node::start(config(2, SEGMENT_BYTES), MemoryDisk::default(), 0);
@@ -112,9 +111,9 @@ fn a_deleted_value_is_not_copied_though_its_shard_is_late_to_say_so() {
     assert_eq!(node.value(&deleted), Ok(None));
 }
 
-/// A compaction leaves out what the last record has replaced. A sector that dies then takes that
-/// record and whatever stands beside it, and a start must not take the key for one that never was
-/// (random seed 430).
+/// A compaction drops the versions that the last record replaced. If a bad sector then destroys
+/// that record and its neighbours, recovery must not conclude that the key never existed (random
+/// seed 430).
 #[test]
 fn a_sector_that_dies_takes_no_key_with_it() {
     let mut node = Node::start(config(1, 4 * SEGMENT_BYTES), MemoryDisk::default(), 0);
@@ -146,7 +145,7 @@ fn a_segment_stays_while_a_read_is_under_way_in_it() {
     node.put(&key, Some(b"a value"));
     node.settle();
     for _ in 0..2 {
-        // Records that were just written are not held for long.
+        // Recently written records are not pinned for long.
         node.stores[0].take_batch();
     }
     assert_eq!(node.stores[0].get(&key).0, Lookup::Cold);
@@ -181,8 +180,8 @@ fn the_next_segment_is_needed_as_soon_as_the_present_one_fills_or_at_once_where_
     assert_eq!(need(Durability::Os), 100);
 }
 
-/// A sync of the log waits for what lies before it in the device: a segment that was written as a
-/// whole and synced at its end would hold up every writer.
+/// A log fsync waits for the writes queued before it in the device, so writing a whole segment
+/// before its first fsync would stall every writer.
 #[test]
 fn a_new_segment_is_synced_while_it_is_written() {
     const LONG_SEGMENT_BYTES: u64 = 2 * 1024 * 1024;
@@ -228,7 +227,7 @@ fn merge_small_segments(calm_ms: u64) {
     }
 }
 
-/// Records longer than what a compaction reads at once, and others that lie across its borders.
+/// Covers records longer than a compaction slice, and records that span slice boundaries.
 #[test]
 fn long_records_are_moved_too() {
     let mut settings = config(2, 4 * 1024 * 1024);
@@ -315,8 +314,8 @@ fn a_table_says_when_its_memory_budget_is_used_up_and_when_it_is_not_any_more() 
     assert!(!node.stores[0].is_out_of_memory());
 }
 
-/// A node that has started after the segments behind a compacted one were deleted by hand, and the
-/// key that the compaction has copied.
+/// A node restarted after the segments following a compacted one were deleted manually, and the key
+/// that the compaction copied.
 fn behind_a_lost_end() -> (Node, Key) {
     let mut node = Node::start(config(1, SEGMENT_BYTES), MemoryDisk::default(), 0);
     let kept = Key::plain("kept");
@@ -340,8 +339,8 @@ fn behind_a_lost_end() -> (Node, Key) {
     (node, kept)
 }
 
-/// The log began to count from one again, so what was written then was older than the copy, and was
-/// lost at the next start (random worlds with operators, seed 41).
+/// Regression: LSNs restarted from one, so new writes were older than the compaction's copy and
+/// were lost at the next start (random worlds with operators, seed 41).
 #[test]
 fn what_is_written_after_a_loss_is_newer_than_what_a_compaction_has_copied() {
     let (node, kept) = behind_a_lost_end();
@@ -374,8 +373,8 @@ fn the_manifest_says_where_the_log_goes_on_behind_a_lost_end() {
     assert_eq!((next.first, next.next), (next.least_lsn, 0));
 }
 
-/// Only sealed segments are compacted, so one that is full of deletes would stay for ever where
-/// nothing is written any more.
+/// Only sealed segments are compacted, so on an idle node an active segment full of tombstones
+/// would otherwise stay forever.
 #[test]
 fn an_idle_log_lets_go_of_what_its_last_segment_holds_for_nothing() {
     for durability in [Durability::Always, Durability::Interval, Durability::Os] {
@@ -401,7 +400,7 @@ fn lets_go(settings: LogConfig) {
     }
     let status = node.log.status();
     assert_eq!(status.compactions, 1, "{status:?}");
-    // There is nothing more to gain, so it rests.
+    // There is nothing more to reclaim, so compaction stops.
     for _ in 0..200 {
         node.pass(1_000);
     }
@@ -411,7 +410,7 @@ fn lets_go(settings: LogConfig) {
     assert_eq!((node.stores[0].keys(), node.value(&of(0))), (1, Ok(Some(b"stays".to_vec()))));
 }
 
-/// No segment can be prepared there, and only a compaction makes room for one.
+/// No segment can be prepared on this disk until a compaction frees space.
 #[test]
 fn a_disk_without_room_for_a_segment_is_compacted_all_the_same() {
     const BYTES: u64 = 256 * 1024;
@@ -444,7 +443,7 @@ fn a_disk_without_room_for_a_segment_is_compacted_all_the_same() {
     assert!(node.log.is_idle());
 }
 
-/// Others have taken the room of the next segment, and there is nothing to compact.
+/// Other files have used up the next segment's space, and there is nothing to compact.
 #[test]
 fn the_log_goes_on_in_short_segments_where_no_whole_one_has_room() {
     const BYTES: u64 = 256 * 1024;
@@ -455,7 +454,7 @@ fn the_log_goes_on_in_short_segments_where_no_whole_one_has_room() {
     let others = DiskOp::Create { file: FileName::Prepared(999_999), bytes: free - BYTES / 2 };
     node.disk.perform(others).unwrap();
     let mut written = 0;
-    // The active segment, the one that was ready, and a quarter of what is left.
+    // The active segment, the spare one, and a quarter of the remaining space.
     while written < 2 * BYTES + BYTES / 8 {
         node.put(&Key::plain(format!("key {written}")), Some(&[7; 2_000]));
         node.settle();
@@ -467,7 +466,8 @@ fn the_log_goes_on_in_short_segments_where_no_whole_one_has_room() {
     assert_eq!(node.restart().stores[0].keys(), written / 2_000 + 1);
 }
 
-/// What a compaction keeps it holds in memory, deletes that may still matter as well.
+/// A compaction buffers its surviving records in memory, including tombstones that may still
+/// matter.
 #[test]
 fn a_compaction_takes_no_more_deletes_at_once_than_fit_a_segment() {
     const BYTES: u64 = 4 * SEGMENT_BYTES;
@@ -498,7 +498,7 @@ fn a_compaction_takes_no_more_deletes_at_once_than_fit_a_segment() {
     assert_eq!([0, 1].map(|it| node.value(&key(it)).unwrap().is_some()), [false, true]);
 }
 
-/// Deletes that hide old values go once those have gone, though nobody deletes anything more.
+/// Tombstones are dropped once the values they hide are gone, even without further deletes.
 #[test]
 fn deletes_go_when_there_is_nothing_left_that_they_hide() {
     const BYTES: u64 = 4 * SEGMENT_BYTES;
@@ -515,7 +515,7 @@ fn deletes_go_when_there_is_nothing_left_that_they_hide() {
     put(&mut node, (0..3_000).step_by(5).collect(), None);
     let mut node = node.restart();
     assert_eq!(node.stores[0].keys(), 2_400);
-    // The others are written again, so that the old segments die.
+    // Overwrite the other keys, so that the old segments become dead.
     put(&mut node, (0..3_000).filter(|it| it % 5 > 0).collect(), Some(vec![8; 10]));
     (0..60).for_each(|_| node.pass(1_000));
     let forgets = node.log.segments.files.values().map(|held| held.forgets + held.kept_forgets);

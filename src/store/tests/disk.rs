@@ -1,5 +1,4 @@
-//! A disk in memory with two images of everything: what the process sees, and what survives a
-//! loss of power.
+//! An in-memory disk with two images of each file: the page cache, and what survives a power loss.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -9,13 +8,12 @@ use rand::rngs::Xoshiro256PlusPlus;
 
 use crate::store::{Disk, DiskDone, DiskError, DiskOp, FileName, IoId};
 
-/// What a disk keeps or loses as one.
+/// The unit that a power loss keeps or loses atomically.
 const SECTOR_BYTES: usize = 512;
-/// Changes of names of which every subset is looked at; older ones have survived.
+/// The number of recent directory changes whose subsets are enumerated; older ones always survive.
 const CHANGES_MAX: usize = 6;
 
-/// The contents of a file: what the process sees, what is on stable storage, and which sectors may
-/// differ.
+/// A file's page cache contents, its contents on stable storage, and its dirty sectors.
 #[derive(Clone, Debug, Default)]
 struct File {
     cache: Vec<u8>,
@@ -30,16 +28,16 @@ type Names = BTreeMap<FileName, usize>;
 pub(super) struct MemoryDisk {
     files: Vec<File>,
     names: Names,
-    /// The names at the last sync of the directory, and after each change since.
+    /// The directory at its last fsync, and after each change since.
     name_history: Vec<Names>,
     submitted: VecDeque<(IoId, DiskOp)>,
-    /// Bytes that fit.
+    /// The capacity in bytes.
     capacity: Option<u64>,
-    /// The operation that fails, counted down, and how.
+    /// A countdown to the operation that fails, and its error.
     fault: Option<(u32, DiskError)>,
-    /// Whether it says that names are stored, and does not store them.
+    /// Whether directory fsyncs report success without persisting anything.
     pub(super) lies_of_names: bool,
-    /// A byte of a file with which every read fails.
+    /// A byte of a file that makes every read covering it fail.
     pub(super) unreadable: Option<(FileName, u64)>,
 }
 
@@ -50,8 +48,8 @@ impl Disk for MemoryDisk {
 }
 
 impl MemoryDisk {
-    /// A disk on which one operation fails: the one after `nth` others. `Full` strikes only where
-    /// room is asked for.
+    /// A disk on which the operation after `nth` others fails. `Full` affects only operations that
+    /// allocate space.
     pub(super) fn failing(nth: u32, error: DiskError) -> Self {
         Self { fault: Some((nth, error)), ..Self::default() }
     }
@@ -66,12 +64,12 @@ impl MemoryDisk {
         self.fault = Some((nth, error));
     }
 
-    /// Somebody has made room.
+    /// Removes the capacity limit.
     pub(super) fn enlarge(&mut self) {
         self.capacity = None;
     }
 
-    /// Nothing fails any more.
+    /// Cancels the pending fault.
     pub(super) fn mend(&mut self) {
         self.fault = None;
     }
@@ -88,7 +86,8 @@ impl MemoryDisk {
         let result = match self.strike(&op) {
             Some(error) => {
                 if let DiskOp::Sync { file } = op {
-                    // The pages count as clean from now on, and another sync would return at once.
+                    // As in Linux, the pages are now marked clean, so another fsync would succeed
+                    // at once.
                     self.file(file).ok()?.dirty.clear();
                 }
                 Err(error)
@@ -98,22 +97,22 @@ impl MemoryDisk {
         Some((id, result))
     }
 
-    /// The process dies before anything that it had submitted was begun.
+    /// Simulates a process crash before any submitted operation has started.
     pub(super) fn forget_submitted(&mut self) {
         self.submitted.clear();
     }
 
-    /// The process dies: what it had submitted was carried out or not.
+    /// Simulates a process crash: each submitted operation randomly runs or not.
     pub(super) fn kill(&mut self, rng: &mut Xoshiro256PlusPlus) {
         for (_, op) in std::mem::take(&mut self.submitted) {
             if rng.random_bool(0.5) {
-                // Whether it would have failed concerns nobody any more.
+                // The process is dead, so an error does not matter.
                 self.perform(op).ok();
             }
         }
     }
 
-    /// The power fails: of what was not synced any part survives.
+    /// Simulates a power loss, which any part of the unsynced data may survive.
     pub(super) fn lose_power(&mut self, rng: &mut Xoshiro256PlusPlus) {
         self.kill(rng);
         if !self.name_history.is_empty() {
@@ -126,21 +125,21 @@ impl MemoryDisk {
         }
     }
 
-    /// The power fails and takes with it whatever was not synced; names survive.
+    /// Simulates a power loss that drops all unsynced data but keeps the directory.
     pub(super) fn lose_everything_unsynced(&mut self) {
         self.submitted.clear();
         self.name_history = vec![self.names.clone()];
         self.files.iter_mut().for_each(|file| file.keep_sectors(0));
     }
 
-    /// Whether a loss of power could take away some name.
+    /// Whether a power loss could undo a directory change.
     pub(super) fn has_unsynced_names(&self) -> bool {
         self.name_history.len() > 1
     }
 
-    /// Every disk that a loss of power may leave now, as far as names go: any subset of the changes
-    /// that were not synced, the older ones first, and a rename may come apart into its two names;
-    /// each with none, all and every other one of the sectors that were not synced.
+    /// Every disk state that a power loss could leave now: each subset of the unsynced directory
+    /// changes, applied in order, with a rename split into its two names. Each comes with none,
+    /// all, and every second one of the unsynced sectors.
     pub(super) fn after_every_loss_of_power(&self) -> Vec<Self> {
         let mut changes = Vec::new();
         for pair in self.name_history.windows(2) {
@@ -178,18 +177,18 @@ impl MemoryDisk {
         left
     }
 
-    /// The bytes of a file, on both images at once.
+    /// The contents of a file as the process sees them.
     pub(super) fn bytes(&self, name: FileName) -> &[u8] {
         &self.files[self.names[&name]].cache
     }
 
-    /// Bytes that were written to files of which a name is `is_of`, and not synced since.
+    /// The unsynced bytes of the files whose names match `is_of`.
     pub(super) fn unsynced_bytes(&self, is_of: impl Fn(FileName) -> bool) -> usize {
         let files = self.names.iter().filter(|(name, _)| is_of(**name));
         files.map(|(_, index)| self.files[*index].dirty.len() * SECTOR_BYTES).sum()
     }
 
-    /// Changes the bytes of a file at rest.
+    /// Corrupts a file in both images.
     pub(super) fn damage(&mut self, name: FileName, change: impl FnOnce(&mut Vec<u8>)) {
         let file = &mut self.files[self.names[&name]];
         change(&mut file.cache);
@@ -305,7 +304,7 @@ impl File {
         self.dirty.clear();
     }
 
-    /// Power is gone, and of the sectors that were not synced none was stored, all or every other.
+    /// Simulates a power loss that keeps none, all or every second one of the unsynced sectors.
     fn keep_sectors(&mut self, which: usize) {
         let kept: Vec<usize> = match which {
             0 => Vec::new(),

@@ -1,6 +1,8 @@
-//! A process ended because a sync failed. The kernel kept the pages and marked them clean, so the
-//! next process read a whole group that no disk had, answered from it, and lost it with the power.
-//! Found by seed 169 of the random simulations.
+//! Tests of recovery after a failed fsync.
+//!
+//! The kernel keeps the pages and marks them clean. The next process once read a whole group that
+//! was never on disk, served it, and lost it at the next power loss. Found by seed 169 of the
+//! random simulations.
 
 use super::disk::MemoryDisk;
 use super::node::{Node, config};
@@ -29,7 +31,7 @@ fn fail_syncs(durability: Durability) {
             let seq = node.put(&Key::plain(vec![number]), Some(&[number; 1_500]));
             node.settle();
             if durability == Durability::Interval {
-                // So that a sync makes several groups durable.
+                // Lets one fsync cover several groups.
                 node.pass(20);
             }
             durable += usize::from(node.durable[0] >= seq);
@@ -56,10 +58,10 @@ fn fail_syncs(durability: Durability) {
     );
 }
 
-/// A start puts zeros over a group that a loss of power tore. Where their sync fails, the next one
-/// reads zeros, and the disk still has what was left of the group, behind the one that is written
-/// then. Numbers and places may go on there as if the newer group had never ended. Found where seed
-/// 1438 led the judges astray.
+/// Recovery zeroes a torn group. If the fsync of those zeros fails, the next recovery reads zeros
+/// while the disk still has the torn group's remains, right after the group written next. Their
+/// LSNs and offsets can line up as if the newer group continued. Found when seed 1438 misled the
+/// oracles.
 #[test]
 fn what_is_left_of_a_torn_group_is_no_part_of_the_next_one() {
     const SEGMENT: FileName = FileName::Segment(1);

@@ -1,4 +1,4 @@
-//! What the store does when the disk fails, fills up, or holds something that is not its own.
+//! Tests of the store with a failing disk, a full disk and foreign files.
 
 use std::collections::BTreeMap;
 
@@ -15,8 +15,8 @@ fn key(number: usize) -> Key {
     Key::plain(format!("key {number}"))
 }
 
-/// Puts until one is not acknowledged or `count` are. Returns for each key the value that it must
-/// have, and the one that it may have instead.
+/// Writes until a put is not acknowledged or `count` are. Returns for each key its acknowledged
+/// value, and the unacknowledged one that it may have instead.
 fn write(node: &mut Node, count: usize) -> BTreeMap<Key, [Option<Vec<u8>>; 2]> {
     let mut written: BTreeMap<Key, [Option<Vec<u8>>; 2]> = BTreeMap::new();
     for number in 0..count {
@@ -44,7 +44,7 @@ fn after_any_failed_operation_nothing_is_acknowledged_and_nothing_acknowledged_i
         let written = if node.fatal.is_none() { write(&mut node, 90) } else { BTreeMap::new() };
         if node.fatal.is_some() {
             failures += 1;
-            // The process goes on for a while all the same: nothing more may come of it.
+            // Even if the process keeps running for a while, nothing more may be acknowledged.
             let durable = node.durable.clone();
             if !node.stores.is_empty() {
                 write(&mut node, 3);
@@ -76,7 +76,7 @@ fn no_room_for_a_new_file_stops_nothing() {
             let seq = node.put(&key, Some(&value));
             node.settle();
             if node.durable[0] < seq {
-                // Without a segment it waits; another try comes by itself.
+                // Without a segment the put waits, and the log retries automatically.
                 node.pass(1_001);
             }
             assert_eq!(node.durable[0], seq, "create {nth}, round {round}");
@@ -133,7 +133,8 @@ fn a_full_disk_refuses_values_keeps_reads_and_deletes_and_recovers_by_itself() {
     }
 }
 
-/// Seeds 3297 and 3537: there was always a segment to prepare or to list, and no time for a look.
+/// Regression (seeds 3297 and 3537): there was always a segment to prepare or list, so the free
+/// space was never checked.
 #[test]
 fn a_slow_disk_that_is_kept_busy_is_soon_known_to_have_room_again() {
     let mut node =
@@ -144,7 +145,7 @@ fn a_slow_disk_that_is_kept_busy_is_soon_known_to_have_room_again() {
         node.pass(20);
     }
     node.disk.enlarge();
-    // What other replicas send is stored all the same. An operation takes 50 ms.
+    // Replicated writes are stored regardless. Each disk operation takes 50 ms.
     for key in keys.take(40) {
         node.put(&key, Some(&[1; 3_000]));
         node.now.mono = node.now.mono.plus_ms(50);
@@ -214,8 +215,9 @@ fn lost_files_are_reported() {
     assert!(node.damage.unnamed);
 }
 
-/// Seed 3092: MANIFEST rotted, as did the last group of a full segment. The node went on with an
-/// older value and a clock that covered the newer one, which a read then took from all replicas.
+/// Regression (seed 3092): MANIFEST and the last group of a sealed segment were both corrupt. The
+/// node kept an older value under a clock that covered the newer one, and read repair then removed
+/// the newer one from all replicas.
 #[test]
 fn what_is_lost_together_with_manifest_is_reported_at_every_start() {
     let losses: [fn(&mut MemoryDisk, FileName); 3] = [
@@ -274,7 +276,8 @@ fn one_copy_of_the_list_will_do_and_was_all_that_earlier_versions_wrote() {
     assert_eq!(reported(&as_earlier), 0);
 }
 
-/// Seed 4131: one bit that was misread made a node rebuild its replicas at every start.
+/// Regression (seed 4131): one transiently misread bit made a node rebuild its replicas at every
+/// start.
 #[test]
 fn a_manifest_that_is_misread_once_is_no_damage() {
     let mut node = Node::start(config(1, SEGMENT_BYTES), MemoryDisk::default(), 0);
@@ -288,9 +291,9 @@ fn a_manifest_that_is_misread_once_is_no_damage() {
     assert!(node.damage.is_none(), "{:?}", node.damage);
 }
 
-/// A value that was deleted, and whose own record is damaged: only the Commit says that its event
-/// was known. With a clock that forgot it, another replica would bring the value back (seed 566 of
-/// the random simulations), and contexts of other keys would say too little (seed 50685).
+/// If a deleted value's record is corrupt, only the Commit shows that its dot was known. If the
+/// clock forgot the dot, another replica would resurrect the value (seed 566 of the random
+/// simulations), and the contexts of other keys would be incomplete (seed 50685).
 #[test]
 fn the_event_of_a_damaged_record_stays_in_the_clock() {
     let mut node = Node::start(config(1, SEGMENT_BYTES), MemoryDisk::default(), 0);
@@ -338,8 +341,8 @@ fn a_record_that_goes_bad_while_the_node_runs_is_unknown_until_it_is_put_again()
     assert_eq!(node.value(&key(1)), Ok(Some(b"fresh".to_vec())));
 }
 
-/// Seed 2548: a reading failed, the next one had a wrong bit, and what the disk held whole was
-/// replaced by what another node had.
+/// Regression (seed 2548): one read failed and the next had a flipped bit, so a record that was
+/// intact on disk was replaced with another node's version.
 #[test]
 fn a_record_that_was_misread_several_times_in_a_row_is_not_damaged() {
     let mut settings = config(1, SEGMENT_BYTES);
@@ -407,7 +410,7 @@ fn a_batch_that_spans_shards_waits_for_all_its_parts() {
 #[test]
 fn keys_that_come_and_go_leave_nothing_behind() {
     let mut node = Node::start(config(1, SEGMENT_BYTES), MemoryDisk::default(), 0);
-    // Old records that stay: they must not keep the Forgets of others.
+    // Long-lived old records, which must not keep other keys' tombstones alive.
     for number in 0..30 {
         node.put(&Key::plain(format!("old {number}")), Some(&[1; 80]));
     }
@@ -427,7 +430,8 @@ fn keys_that_come_and_go_leave_nothing_behind() {
     assert_eq!(node.stores[0].keys(), 30);
 }
 
-/// Locks are taken and let go of again and again, while old keys stay beside their first records.
+/// Lock keys are created and deleted repeatedly, while long-lived keys pin the segment that holds
+/// the locks' first records.
 #[test]
 fn a_key_that_comes_and_goes_leaves_no_trail_of_deletes() {
     let mut node = Node::start(config(1, SEGMENT_BYTES), MemoryDisk::default(), 0);
@@ -498,9 +502,9 @@ fn a_failure_while_recovering_ends_the_start_or_costs_nothing() {
     assert!(recovered > 0, "a segment is read again");
 }
 
-/// Random seed 20054: the newest record of a key rotted, and a request for the key was refused
-/// later, of which a note lies at its token. The start took the note for the key put again, and the
-/// value of before the loss for the newest.
+/// Regression (random seed 20054): a key's newest record was corrupt, and a later refusal record
+/// shared its token. Recovery took that record for an overwrite of the key, and so treated the
+/// value from before the loss as the newest.
 #[test]
 fn a_loss_is_not_made_good_by_another_key_of_its_token() {
     for (bucket, values) in [(REFUSED_BUCKET, 1), (REFUSED_BUCKET, 2), (BucketId(7), 2)] {
@@ -520,7 +524,7 @@ fn a_loss_is_not_made_good_by_another_key_of_its_token() {
         let mut node = node.crash(false);
         assert_eq!(node.value(&key), Err(()), "{bucket:?}, {values} values");
         if bucket == REFUSED_BUCKET {
-            // What lies beside it ends, and says nothing of it.
+            // Deleting the refusal record says nothing about the key either.
             node.put(&Key::at(key.token, bucket, key.bytes.clone()), None);
             node.settle();
             assert_eq!(node.value(&key), Err(()), "after the end, {values} values");

@@ -1,4 +1,4 @@
-//! The store as a whole: tables, log and a disk that forgets.
+//! Tests of the whole store: tables, log and a disk that loses unsynced data.
 
 mod compaction;
 mod disk;

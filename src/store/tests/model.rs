@@ -1,9 +1,9 @@
-//! Tables and log against a map: random puts, deletes and batches, reads at any moment,
-//! compactions, crashes of the process and of the machine, restarts with other numbers of shards.
+//! A model-based test of tables and log against a map: random puts, deletes, batches and reads,
+//! with compactions, process crashes, power losses and restarts with different shard counts.
 //!
-//! After each start every shard holds a prefix of what was put there, with everything that was
-//! acknowledged; a batch that spans shards is in all of them or in none; and the clocks hold
-//! exactly the dots of what is there.
+//! After each start, every shard holds a prefix of its puts that includes all acknowledged ones. A
+//! cross-shard batch is in all of its shards or in none, and the clocks hold exactly the dots of
+//! the surviving puts.
 
 use std::collections::BTreeMap;
 
@@ -14,7 +14,7 @@ use crate::config::Durability;
 use crate::hash::{BucketId, Key, PartitionId};
 use crate::shard::{Lookup, Record, Seq, Table as _};
 
-/// What a key holds.
+/// The state of a key.
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum Held {
     Value(Vec<u8>),
@@ -32,12 +32,12 @@ struct Change {
     items: Vec<(Key, Option<Held>, Dot)>,
 }
 
-/// The node, and what it must say.
+/// The node under test, and its expected state.
 struct Model {
     node: Node,
     keys: Vec<Key>,
     base: State,
-    /// Since the last start, for each shard.
+    /// Each shard's puts since the last start.
     issued: Vec<Vec<Change>>,
     control: BTreeMap<u8, Vec<u8>>,
     control_issued: Vec<(Seq, u8, Vec<u8>)>,
@@ -220,7 +220,7 @@ impl Model {
         let empty = Node::start(self.node.config.clone(), MemoryDisk::default(), 0);
         self.node = std::mem::replace(&mut self.node, empty).crash_into(power, shards);
         assert!(self.node.damage.is_none(), "{:?}", self.node.damage);
-        // Without a sync before the acknowledgement, power may take what was acknowledged.
+        // If acknowledgements precede the fsync, a power loss may lose acknowledged puts.
         let acknowledged = |upto: Seq| if always || !power { upto } else { Seq(0) };
         self.resolve(&durable.iter().map(|&upto| acknowledged(upto)).collect::<Vec<_>>());
         self.resolve_control(acknowledged(*durable.last().unwrap()));

@@ -1,10 +1,10 @@
-//! W6: whatever a loss of power leaves of the names that were not synced, the next start finds
-//! everything that was acknowledged, and no damage.
+//! W6: whichever unsynced directory changes survive a power loss, recovery finds every acknowledged
+//! write and no corruption.
 //!
-//! Enumerated, not drawn: at every instant of a life that makes, fills, compacts and removes
-//! segments, and of the start after it, every subset of the changes of names that are open then
-//! (every prefix is one of them). Source of the idea: Pillai et al., "All File Systems Are Not
-//! Created Equal", OSDI 2014.
+//! The test is exhaustive, not random. At every step of a run that creates, fills, compacts and
+//! removes segments, and of the recovery after it, it tries every subset of the unsynced directory
+//! changes (which includes every prefix). Source of the idea: Pillai et al., "All File Systems Are
+//! Not Created Equal", OSDI 2014.
 
 use std::collections::BTreeMap;
 
@@ -17,14 +17,14 @@ const SEGMENT_BYTES: u64 = 4096;
 const PUTS: usize = 60;
 const KEYS: usize = 7;
 
-/// For each key the value that it must have, and the one that it may have instead.
+/// For each key, its acknowledged value and the unacknowledged one that it may have instead.
 type Written = BTreeMap<Key, [Option<Vec<u8>>; 2]>;
 
 fn shape() -> LogConfig {
     config(2, SEGMENT_BYTES)
 }
 
-/// Two lives on one disk; `look` sees the disk after each operation of it.
+/// Runs two processes in turn on one disk, calling `look` after each disk operation.
 fn live(disk: MemoryDisk, look: &mut dyn FnMut(&MemoryDisk, &Written)) {
     let mut written = Written::new();
     let mut disk = disk;
@@ -52,7 +52,7 @@ fn live(disk: MemoryDisk, look: &mut dyn FnMut(&MemoryDisk, &Written)) {
     }
 }
 
-/// What is wrong with a start on this disk.
+/// Recovers from this disk, and describes any error.
 fn wrong(disk: MemoryDisk, written: &Written) -> Option<String> {
     let names = disk.file_names();
     let mut node = Node::start(shape(), disk, 9);
@@ -66,7 +66,7 @@ fn wrong(disk: MemoryDisk, written: &Written) -> Option<String> {
     })
 }
 
-/// Number of disks that a loss of power can leave, and what is wrong with the first bad one.
+/// The number of disk states that a power loss can leave, and the error of the first bad one.
 fn enumerate(disk: MemoryDisk) -> (usize, Option<String>) {
     let (mut count, mut first) = (0, None);
     live(disk, &mut |disk, written| {
@@ -87,8 +87,8 @@ fn every_subset_of_unsynced_names_is_a_start_without_loss() {
     assert!(count > 1_000, "{count} disks");
 }
 
-/// The process dies at any instant, the next one puts the directory right, and then the power goes:
-/// the names that the first one had not synced may be taken back together with what the second did.
+/// The process crashes at any step, the next one cleans up the directory, and then the power fails.
+/// The first one's unsynced directory changes may be undone together with the second one's.
 #[test]
 fn a_start_among_unsynced_names_may_lose_power_at_any_step() {
     let (mut count, mut first) = (0, None);
@@ -115,7 +115,7 @@ fn a_start_among_unsynced_names_may_lose_power_at_any_step() {
     assert!(count > 1_000, "{count} disks");
 }
 
-/// The enumeration sees what a missing sync of the directory does.
+/// The enumeration detects a missing directory fsync.
 #[test]
 fn a_disk_that_forgets_synced_names_is_found() {
     let mut disk = MemoryDisk::default();

@@ -30,25 +30,25 @@ pub(super) struct Node {
     pub(super) clocks: Clocks,
     pub(super) control: BTreeMap<u8, Bytes>,
     pub(super) damage: Damage,
-    /// What the start found of requests: what each became, and notes of those that are not led.
+    /// The idempotency records that recovery found; `refused` has the refusal records.
     pub(super) stamps: Vec<(Token, Stamp)>,
     pub(super) refused: Vec<Key>,
-    /// Keys that the start found to want a look, and when.
+    /// The tokens that recovery scheduled for an expiry check, with their times.
     pub(super) expiring: Vec<(Token, u64)>,
     pub(super) recovered_lsn: u64,
     /// For each shard, and then the control plane, the newest durable put.
     pub(super) durable: Vec<Seq>,
     pub(super) notices: Vec<String>,
-    /// How much it said is stored.
+    /// The LSN of the last `Event::Stored`.
     pub(super) stored: u64,
     pub(super) fatal: Option<LogError>,
     /// A shard whose batches and answers do not come through.
     pub(super) late_shard: Option<usize>,
-    /// Reads that tables have asked for and nobody has carried out.
+    /// Reads that the tables have requested and that have not run yet.
     reads: Vec<(usize, ReadRequest)>,
     pub(super) now: Now,
     pub(super) rng: Xoshiro256PlusPlus,
-    /// The next number of each partition, under the actor of this start.
+    /// The last dot counter of each partition, under this run's actor.
     minted: BTreeMap<PartitionId, u64>,
     epoch: u32,
 }
@@ -81,7 +81,7 @@ impl Node {
         node
     }
 
-    /// Starts a process on a disk, which has done nothing yet.
+    /// Starts a process on a disk, without running recovery yet.
     pub(super) fn begin(config: LogConfig, disk: MemoryDisk, epoch: u32) -> Self {
         let writers = usize::from(config.shards) + 1;
         let seed = config.seed ^ u64::from(epoch);
@@ -110,7 +110,7 @@ impl Node {
         }
     }
 
-    /// The process dies, and another starts; with `power` the machine does.
+    /// Crashes the process and starts another; with `power`, the machine loses power too.
     pub(super) fn crash(mut self, power: bool) -> Self {
         if power {
             self.disk.lose_power(&mut self.rng);
@@ -120,13 +120,13 @@ impl Node {
         Self::start(self.config, self.disk, self.epoch + 1)
     }
 
-    /// Another process starts after this one has done everything.
+    /// Finishes all pending work, then restarts after a power loss.
     pub(super) fn restart(mut self) -> Self {
         self.settle();
         self.crash(true)
     }
 
-    /// The same, with another number of shards from then on.
+    /// Like `crash`, but restarts with another number of shards.
     pub(super) fn crash_into(mut self, power: bool, shards: u16) -> Self {
         self.config.shards = shards;
         self.crash(power)
@@ -144,7 +144,7 @@ impl Node {
         self.settle();
     }
 
-    /// One round of what a shell does. Returns whether anything happened.
+    /// Runs one iteration of the shell's loop. Returns whether anything happened.
     pub(super) fn turn(&mut self) -> bool {
         for (shard, store) in self.stores.iter_mut().enumerate() {
             if self.late_shard != Some(shard)
@@ -206,7 +206,7 @@ impl Node {
         usize::from(partition_of(key).0 % self.config.shards)
     }
 
-    /// A record that replaces what a key holds; `None` = a Forget.
+    /// A record that replaces a key's value; `None` = a tombstone.
     pub(super) fn record(&mut self, key: &Key, value: Option<&[u8]>) -> Record {
         let partition = partition_of(key);
         let seq = self.minted.entry(partition).or_default();
@@ -234,14 +234,14 @@ impl Node {
         record
     }
 
-    /// Puts records as one at the shard of the first.
+    /// Puts records atomically, on the first record's shard.
     pub(super) fn put_records(&mut self, records: Vec<Record>) -> Seq {
         let shard = self.shard_of(&records[0].key);
         let records = records.into_iter().map(Box::new).collect();
         self.stores[shard].put(Batch { records, group: None })
     }
 
-    /// Puts the part of a shard of a batch with `(id, parts)`.
+    /// Puts one shard's part of the batch `(id, parts)`.
     pub(super) fn put_part(
         &mut self,
         shard: usize,
@@ -259,7 +259,7 @@ impl Node {
         self.put_records(vec![record])
     }
 
-    /// Puts several keys as one; they may belong to several shards. Returns the part of each shard.
+    /// Puts several keys atomically, possibly across shards. Returns each shard's put.
     pub(super) fn put_all(
         &mut self,
         id: u64,
@@ -285,7 +285,7 @@ impl Node {
         self.log.hand_control(seq, record);
     }
 
-    /// What a key holds, read from the disk if need be.
+    /// Looks up a key, reading from disk if necessary.
     pub(super) fn get(&mut self, key: &Key) -> Lookup {
         let shard = self.shard_of(key);
         for _ in 0..3 {
@@ -298,7 +298,7 @@ impl Node {
         panic!("a record that was fetched is not cold");
     }
 
-    /// The value that a key holds; `Err` = its record is damaged.
+    /// A key's value; `Err` if its record is corrupt.
     pub(super) fn value(&mut self, key: &Key) -> Result<Option<Vec<u8>>, ()> {
         match self.get(key) {
             Lookup::Found(object) => Ok(object.winner().map(|entry| entry.payload.to_vec())),
@@ -308,7 +308,7 @@ impl Node {
         }
     }
 
-    /// Every key with what it holds, by the index.
+    /// Every key in the index, with its state.
     pub(super) fn scan(&mut self) -> BTreeMap<Key, Lookup> {
         let mut found = BTreeMap::new();
         for shard in 0..self.stores.len() {

@@ -1,4 +1,4 @@
-//! The upkeep beside clients that write as fast as the log lets them.
+//! Tests of compaction throttling while clients write as fast as the log allows.
 
 use super::disk::MemoryDisk;
 use super::node::{Node, config};
@@ -19,7 +19,7 @@ fn put(node: &mut Node, number: usize) {
     node.put(&Key::plain(format!("key {number}")), Some(&[7; 4_000]));
 }
 
-/// One turn, in which so many bytes wait for the log. Returns whether anything happened.
+/// Runs one turn with `bytes` bytes pending for the log. Returns whether anything happened.
 fn flood(node: &mut Node, keys: usize, bytes: usize) -> bool {
     while node.stores[0].undurable_bytes() < bytes {
         let number = node.draw(keys);
@@ -28,8 +28,8 @@ fn flood(node: &mut Node, keys: usize, bytes: usize) -> bool {
     node.turn()
 }
 
-/// There was always a segment to be prepared or a sidecar to be made, and these came first: a
-/// million keys took five times their bytes, and more with every second.
+/// Regression: segment preparation and sidecars always came first and starved compaction. A million
+/// keys took five times their live bytes, and kept growing.
 #[test]
 fn the_log_does_not_outgrow_its_compaction() {
     const KEYS: usize = 300;

@@ -1,4 +1,4 @@
-//! Records that lie on the disk only, for inputs that need several of them at once.
+//! Tests of cold reads, especially for inputs that need several records at once.
 
 use super::disk::MemoryDisk;
 use super::node::{Node, config};
@@ -6,9 +6,9 @@ use crate::hash::{Key, Token};
 use crate::shard::{Lookup, Table as _};
 use crate::store::DiskOp;
 
-/// An input that needs several records asks for one after the other, and begins anew with each. The
-/// first ones were gone by the time the last came, so it read until its time was up: replicas that
-/// were sent a few long values of keys that they knew never took them.
+/// An input that needs several records requests them one by one and restarts after each. The first
+/// ones used to be evicted before the last arrived, so it kept reading until it timed out. Replicas
+/// then never applied a message with several large values for keys that they already had.
 #[test]
 fn whoever_reads_several_records_one_after_the_other_has_them_all() {
     let mut settings = config(1, 4096);
@@ -25,7 +25,7 @@ fn whoever_reads_several_records_one_after_the_other_has_them_all() {
         assert!(reads <= keys.len(), "it reads what it had read before");
         let read = node.stores[0].take_reads()[0];
         for _ in 0..3 {
-            // Turns of others pass while the disk is at work.
+            // Other turns run while the read is in flight.
             node.stores[0].take_batch();
         }
         let op = DiskOp::Read { file: read.file, offset: read.offset, length: read.length };
@@ -63,7 +63,7 @@ fn copies_of_values_make_room_for_keys() {
     add(&mut node, 2_000..4_500);
 }
 
-/// A thousand names of values of a megabyte each took a gigabyte.
+/// Regression: listing a thousand keys with 1 MB values held a gigabyte of memory.
 #[test]
 fn whoever_lists_a_key_does_not_keep_its_record() {
     let mut node = Node::start(config(1, 1 << 20), MemoryDisk::default(), 0);

@@ -1,4 +1,4 @@
-//! What a start finds of requests, through compactions and sidecars.
+//! Tests that idempotency and refusal records survive compactions, sidecars and restarts.
 
 use super::disk::MemoryDisk;
 use super::node::{Node, config};
@@ -12,7 +12,7 @@ use crate::store::FileName;
 
 const SEGMENT_BYTES: u64 = 4096;
 
-/// Puts a key as the request of this number.
+/// Puts a key with this request id.
 fn put_named(node: &mut Node, key: &Key, id: u128) -> Stamp {
     let mut record = node.record(key, Some(b"a value"));
     let dot = record.dots[0];
@@ -23,7 +23,7 @@ fn put_named(node: &mut Node, key: &Key, id: u128) -> Stamp {
     stamp
 }
 
-/// Writes until so many more segments were compacted.
+/// Writes until `compactions` more segments have been compacted.
 fn churn(node: &mut Node, compactions: u64) {
     let wanted = node.log.status().compactions + compactions;
     for number in 0..1_000 {
@@ -31,13 +31,13 @@ fn churn(node: &mut Node, compactions: u64) {
             return;
         }
         node.put(&Key::plain(format!("filler {}", number % 3)), Some(&[7; 150]));
-        // A scrub, once it is due, rests for some time after each slice.
+        // A running scrub pauses after each slice, so let time pass.
         node.pass(20);
     }
     panic!("nothing is compacted: {:?}", node.log.status());
 }
 
-/// A named write that was overwritten, and the first segments with it compacted away.
+/// A node on which a write with a request id was overwritten, and its segment compacted away.
 fn compacted() -> (Node, Key, Stamp) {
     let mut node = Node::start(config(1, SEGMENT_BYTES), MemoryDisk::default(), 0);
     let key = Key::plain("named");
@@ -56,12 +56,12 @@ fn a_request_is_known_after_a_restart_though_its_record_was_compacted_away() {
         assert!(node.damage.is_none());
         assert_eq!(node.stamps, [(key.token, stamp)]);
         assert_eq!(node.value(&key), Ok(Some(b"another value".to_vec())));
-        // The stamp is moved on by the next compactions, and found by sidecars too.
+        // Later compactions carry the stamp along, and sidecars record it too.
         churn(&mut node, 3);
     }
 }
 
-/// Of a cold segment too, a compaction passes over what is dead, unless a stamp may be among it.
+/// A compaction skips dead records in cold segments too, unless they may hold a stamp.
 #[test]
 fn a_request_is_known_though_its_record_died_after_it_was_moved() {
     for is_moved_after_a_start in [false, true] {
@@ -88,7 +88,7 @@ fn a_request_whose_memory_is_over_is_kept_no_longer() {
         node.pass(REQUEST_MEMORY_MS);
         churn(&mut node, 2);
     }
-    // Nothing that is compacted now can be as old as the request, so it was let go of before.
+    // No record compacted now is as old as the request, so its stamp was dropped earlier.
     let cold = node.log.segments.files.values().filter(|held| held.segment.cold).count();
     node.pass(20);
     let mut node = node.restart();
@@ -96,16 +96,16 @@ fn a_request_whose_memory_is_over_is_kept_no_longer() {
     assert_eq!(node.value(&Key::plain("named")), Ok(Some(b"another value".to_vec())));
 }
 
-/// The note that a request for this key is not led.
+/// The refusal record of a request for this key.
 fn note(name: &'static str) -> Key {
     let key = Key::plain(name);
     let bytes = [&9_u128.to_be_bytes()[..], &key.bytes].concat().into();
     Key::at(key.token, REFUSED_BUCKET, bytes)
 }
 
-/// A note lies where its key does. Beside one, a value that was lost and put again passed for lost,
-/// a compaction left its newer records out, and the one after that showed an old value, which took
-/// the newest away from all others (random seed 62682).
+/// Regression (random seed 62682): a refusal record shares its key's token. Next to one, a value
+/// that was lost and rewritten still counted as lost, so a compaction dropped its newer records. An
+/// old value then resurfaced and removed the newest from all other replicas.
 #[test]
 fn a_value_that_was_put_after_a_loss_counts_beside_a_note() {
     let mut node = Node::start(config(1, SEGMENT_BYTES), MemoryDisk::default(), 0);

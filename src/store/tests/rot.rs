@@ -1,9 +1,9 @@
-//! What a start cannot know to be missing, it does not claim to have seen, and what the missing had
-//! replaced is still there.
+//! Tests of undetectable loss at the end of the log: the recovered clock must not cover the lost
+//! writes, and the values that they replaced must still exist.
 //!
-//! Two things take the end of a log away without a trace: rot in the last group, which looks like
-//! an unfinished write, and a loss of power where acknowledged does not mean synced. Enumerated:
-//! after each operation of a life that fills, compacts and removes segments.
+//! Two faults remove the end of a log without a trace: corruption in the last group, which looks
+//! like a torn tail, and a power loss when acknowledgements precede the fsync. Both are tried after
+//! each operation of a run that fills, compacts and removes segments.
 
 use super::disk::MemoryDisk;
 use super::node::{Node, config, partition_of};
@@ -16,11 +16,11 @@ use crate::store::LogConfig;
 const PUTS: usize = 120;
 const KEYS: usize = 5;
 
-/// What was put, in order: key, dot, value, and whether it was acknowledged.
+/// The puts in order: key, dot, value, and whether it was acknowledged.
 type History = Vec<(Key, Dot, Vec<u8>, bool)>;
 
-/// A life of which each put has so many `turns` until the next comes; `look` sees the node after
-/// each of them, until it returns something.
+/// Runs a workload with `turns` turns after each put. Calls `look` after each turn, until it
+/// returns something.
 fn live(
     durability: Durability,
     turns: usize,
@@ -34,7 +34,7 @@ fn live(
     let mut open = Vec::new();
     for number in 0..PUTS {
         let key = key(number * number);
-        // A read under way holds a compaction up while the log goes on.
+        // An in-flight read delays a compaction while the log continues.
         node.glance(&key);
         let value = format!("value {number} ").repeat(20).into_bytes();
         let record = node.record(&key, Some(&value));
@@ -59,7 +59,7 @@ fn live(
     None
 }
 
-/// What is wrong with a start on this disk, on which the newest puts from `kept` on may be missing.
+/// Recovers from this disk and describes any error. The puts from `kept` on may be missing.
 fn wrong(node: &Node, disk: MemoryDisk, history: &History, kept: usize) -> Option<String> {
     let mut node = Node::start(node.config.clone(), disk, 9);
     if !node.damage.is_none() {
@@ -92,8 +92,8 @@ fn what_a_rotten_last_group_took_along_is_not_claimed() {
     assert_eq!(found, None);
 }
 
-/// With the level `interval` a Noop once came before the sync of what it was to prove, and so
-/// proved nothing.
+/// Regression: at the level `interval`, a Noop came before the fsync that it was meant to prove,
+/// and so proved nothing.
 #[test]
 fn rot_in_what_was_written_last_is_damage_once_the_log_has_rested() {
     for durability in [Durability::Always, Durability::Interval] {
@@ -123,7 +123,7 @@ fn what_was_never_synced_is_not_claimed_after_a_loss_of_power() {
     }
 }
 
-/// A vote that was sent must not be forgotten: else two layouts of one epoch could be decided.
+/// A vote that was sent must never be lost, or two layouts could be decided for one epoch.
 #[test]
 fn what_the_control_plane_put_is_on_stable_storage_when_it_hears_so() {
     for durability in [Durability::Always, Durability::Interval, Durability::Os] {
@@ -141,7 +141,7 @@ fn what_the_control_plane_put_is_on_stable_storage_when_it_hears_so() {
     }
 }
 
-/// A node that stops in order syncs its log, though nobody has waited for that.
+/// A graceful shutdown fsyncs the log, even if no write was waiting for that.
 #[test]
 fn what_was_flushed_outlives_a_loss_of_power_at_every_level() {
     for durability in [Durability::Always, Durability::Interval, Durability::Os] {

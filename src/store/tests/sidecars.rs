@@ -1,4 +1,5 @@
-//! Sidecars and the scrub: a start that reads less finds the same, and rot is found unread.
+//! Tests of sidecars and the scrub: recovery from sidecars gives the same state as a full read, and
+//! corruption is found without a client read.
 
 use super::disk::MemoryDisk;
 use super::node::{Node, config};
@@ -16,7 +17,7 @@ fn key(number: usize) -> Key {
     Key::plain(format!("key {number}"))
 }
 
-/// A node with some full segments, each with its sidecar, that hold records of every kind.
+/// A node with several sealed segments, each with a sidecar, that hold records of every kind.
 fn filled() -> Node {
     let mut settings = config(2, SEGMENT_BYTES);
     settings.cache_bytes = 0;
@@ -42,7 +43,7 @@ fn sidecars(node: &Node) -> Vec<FileName> {
     names.filter(|name| matches!(name, FileName::Sidecar(_))).collect()
 }
 
-/// Everything that two nodes know is the same.
+/// Asserts that two nodes have the same state.
 fn check_equal(one: &mut Node, other: &mut Node) {
     assert!(other.damage.is_none(), "{:?}", other.damage);
     assert_eq!(one.scan(), other.scan());
@@ -103,7 +104,7 @@ fn a_sidecar_of_another_segment_or_of_a_past_one_is_not_believed() {
     disk.damage(names[0], |bytes| *bytes = other);
     let mut swapped = Node::start(node.config.clone(), disk, 1);
     check_equal(&mut whole, &mut swapped);
-    // The same number, but of a file that was there before: only the salt tells.
+    // A sidecar of an earlier file with the same number, which only the salt gives away.
     let mut disk = node.disk.clone();
     disk.damage(names[0], |bytes| {
         bytes[32] ^= 1;
@@ -115,7 +116,7 @@ fn a_sidecar_of_another_segment_or_of_a_past_one_is_not_believed() {
     check_equal(&mut whole, &mut past);
 }
 
-/// A segment that is shorter than its sidecar says is read, and what is missing is damage.
+/// A segment shorter than its sidecar says is read in full, and the missing part is corruption.
 #[test]
 fn a_sidecar_does_not_stand_for_a_segment_that_was_cut_short() {
     let node = filled();
@@ -149,7 +150,7 @@ fn a_segment_of_values_that_were_replaced_is_compacted_without_a_sidecar() {
     }
     let status = node.log.status();
     assert_eq!(status.sidecars_due, 0);
-    // What is read for sidecars is what the compactions have left.
+    // Only segments that survive compaction are read to build sidecars.
     assert!(status.surveyed_bytes < status.appended_bytes / 3, "{status:?}");
 }
 

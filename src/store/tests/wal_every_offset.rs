@@ -1,6 +1,7 @@
-//! Every byte of a small log is cut, flipped and swapped. What was acknowledged is recovered, or
-//! the damage is reported and answered as Unknown; a batch is never half there; what is written
-//! after that survives the next start.
+//! Exhaustive corruption tests: a small log is truncated, flipped and swapped at every byte.
+//!
+//! Every acknowledged write must be recovered, or be reported as corrupt and return `Unknown`. A
+//! batch is never partly applied, and later writes survive the next restart.
 
 use std::collections::BTreeMap;
 
@@ -21,7 +22,7 @@ fn key(name: &'static str) -> Key {
 /// The batch: three keys of at least two partitions.
 const BATCH: [&str; 3] = ["b1", "b2", "b3"];
 
-/// A log that holds a bit of everything, all of it acknowledged, and what it says.
+/// A small log with records of every kind, all acknowledged, and its expected state.
 fn small_log() -> (MemoryDisk, State) {
     let mut node = Node::start(config(2, SEGMENT_BYTES), MemoryDisk::default(), 0);
     let mut state = State::new();
@@ -53,14 +54,15 @@ fn small_log() -> (MemoryDisk, State) {
     (node.disk, state)
 }
 
-/// Whether a value of the batch that is known is old while another is new.
+/// Whether the batch is partly applied: one readable value is old while another is new.
 fn is_torn(node: &mut Node) -> bool {
     let values: Vec<_> = BATCH.iter().filter_map(|name| node.value(&key(name)).ok()).collect();
     let is = |value: &str| values.iter().any(|known| known.as_deref() == Some(value.as_bytes()));
     is("old") && is("new")
 }
 
-/// Recovers a damaged log and checks it. Returns whether damage was reported.
+/// Recovers a corrupted log and checks it. Returns whether corruption was reported, and whether any
+/// of it was unidentified.
 fn check(disk: MemoryDisk, expected: &State, what: &str) -> (bool, bool) {
     let mut node = Node::start(config(2, SEGMENT_BYTES), disk, 1);
     assert_eq!(node.fatal, None, "{what}");
@@ -97,7 +99,7 @@ fn check(disk: MemoryDisk, expected: &State, what: &str) -> (bool, bool) {
     (!damage.is_none(), damage.unnamed)
 }
 
-/// Every offset of every file; of the zeros that nothing was written to, some.
+/// Every offset of every file, but only a sample of the unwritten zeros.
 fn offsets(disk: &MemoryDisk) -> Vec<(FileName, usize)> {
     let mut offsets = Vec::new();
     for name in disk.file_names() {
@@ -152,7 +154,7 @@ fn wal_every_offset_cut() {
     }
 }
 
-/// A log whose first segments a compaction has rewritten, and what it says.
+/// A log whose first segments were compacted, and its expected state.
 fn compacted_log() -> (MemoryDisk, BTreeMap<Key, Option<Vec<u8>>>) {
     let mut node = Node::start(config(2, SEGMENT_BYTES), MemoryDisk::default(), 0);
     let mut state = BTreeMap::new();
@@ -192,8 +194,8 @@ fn wal_every_offset_flipped_after_compaction() {
     assert!(unknown > 500, "{unknown} damaged records were live");
 }
 
-/// A loss of power in the middle of a write leaves any part of the last group, and nothing of it
-/// was acknowledged: it is there as a whole, or not at all, and nothing is called damaged.
+/// A power loss during a write can leave any part of the last group, none of it acknowledged. The
+/// group must be recovered whole or not at all, with no corruption reported.
 #[test]
 fn wal_every_offset_torn() {
     let (disk, state) = small_log();

@@ -1,4 +1,4 @@
-//! What INFO, STATUS and RING show in JSON: this node, its cluster, the ring.
+//! The JSON replies to INFO, STATUS, BUCKETS and RING.
 
 use std::collections::BTreeMap;
 
@@ -10,7 +10,7 @@ use crate::causality::NodeId;
 use crate::cluster::{Health, Layout, Phase};
 use crate::wire::Facts;
 
-/// What a member without partitions should know about itself.
+/// The STATUS note for a member that owns no partitions.
 const OWNS_NOTHING: &str = "this member owns no partitions because it joined after the cluster \
                             was bootstrapped; it coordinates requests for any key, but stores no \
                             data until partitions can move";
@@ -47,7 +47,7 @@ pub(super) fn put_info(out: &mut BytesMut, facts: &Facts<'_>) {
     );
 }
 
-/// The figures whose names begin with `of`, without it; INFO over RESP has the same.
+/// The gauges with the prefix `of`, which is stripped. INFO over RESP shows the same gauges.
 fn gauges(facts: &Facts<'_>, of: &str) -> Value {
     let named = facts.gauges.figures().filter_map(|(name, figure)| {
         Some((name.strip_prefix(of)?.to_owned(), Value::from(figure)))
@@ -55,7 +55,7 @@ fn gauges(facts: &Facts<'_>, of: &str) -> Value {
     Value::Object(named.collect())
 }
 
-/// What an operator should know of the store of this node.
+/// Notes for the operator about this node's storage.
 fn storage_notes(facts: &Facts<'_>) -> Vec<String> {
     let figures: BTreeMap<&str, u64> = facts.gauges.figures().collect();
     let figure = |name: &str| figures.get(name).copied().unwrap_or(0);
@@ -77,7 +77,7 @@ fn storage_notes(facts: &Facts<'_>) -> Vec<String> {
     notes
 }
 
-/// What this node keeps for others, and how fast they take it.
+/// Hinted handoff statistics: stored hints and the delivery rate.
 fn hints(facts: &Facts<'_>) -> Value {
     let held = facts.gauges.hints();
     json!({
@@ -88,7 +88,7 @@ fn hints(facts: &Facts<'_>) -> Value {
     })
 }
 
-/// The same in words, as long as there is any.
+/// A note for the operator, if any hints are stored.
 fn hint_note(facts: &Facts<'_>) -> Option<String> {
     let held = facts.gauges.hints();
     let pace = match held.per_s {
@@ -190,7 +190,7 @@ fn members(facts: &Facts<'_>) -> Vec<Value> {
     std::iter::once(myself).chain(others).collect()
 }
 
-/// RING: who owns what, neighbouring partitions of one row merged.
+/// RING: partition ownership, merging adjacent partitions that have the same replica set.
 pub(super) fn put_ring(out: &mut BytesMut, facts: &Facts<'_>) {
     let Some(layout) = facts.view.layout.as_deref() else {
         return put(out, &json!({ "ok": true, "epoch": 0, "partitions": 0, "arcs": [] }));

@@ -1,9 +1,9 @@
-//! The fields of a JSON request: which exist, each at most once, and what type each has.
+//! Typed access to the fields of a JSON request. Each field may appear at most once.
 //!
-//! Unknown fields are ignored: clients send fields of their own, and an answer that lacks what a
-//! newer field asks for is how they learn that this node does not know it. Known fields of later
-//! versions are refused by name instead, because ignoring one (`ttl`) would do something else than
-//! was asked for.
+//! Unknown fields are ignored, because clients send fields of their own. A client detects that a
+//! node does not know a newer field from the answer, which lacks what the field asked for. Fields
+//! reserved for later versions are refused by name instead, because ignoring one (`if_match`) would
+//! change what the request does.
 
 use std::borrow::Cow;
 use std::collections::BTreeSet;
@@ -97,7 +97,7 @@ const FIELDS: [(Field, &str); 34] = [
     (Field::Merge, "merge"),
 ];
 
-/// The fields of one object, not yet looked into.
+/// The fields of one object, as unparsed JSON.
 #[derive(Debug)]
 pub(super) struct Fields<'a>([Option<&'a RawValue>; FIELDS.len()]);
 
@@ -124,23 +124,23 @@ impl<'a> Fields<'a> {
         self.typed(field, "a number from 0 to 255")
     }
 
-    /// A number of things.
+    /// A count that fits in a `u32`.
     pub(super) fn count(&self, field: Field) -> Result<Option<u32>, Fault> {
         self.typed(field, "a number from 0 to 4294967295")
     }
 
-    /// A list whose elements are not yet looked into; `None`: missing or not a list.
+    /// A list with unparsed elements; `None` if it is missing or not a list.
     pub(super) fn list(&self, field: Field) -> Option<Vec<&'a RawValue>> {
         self.raw(field).and_then(|raw| serde_json::from_str(raw).ok())
     }
 
-    /// The level of this request, if it names one.
+    /// The request's consistency level, if given.
     pub(super) fn level(&self) -> Result<Option<Level>, Fault> {
         let Some(name) = self.text(Field::Level)? else { return Ok(None) };
         check::level(&name).map(Some)
     }
 
-    /// Milliseconds that the request may take, if it says.
+    /// The request's timeout in milliseconds, if given.
     pub(super) fn timeout_ms(&self) -> Result<Option<u32>, Fault> {
         let Some(ms) = self.count(Field::TimeoutMs)? else { return Ok(None) };
         if ms == 0 || ms > TIMEOUT_MS_MAX {
@@ -149,13 +149,13 @@ impl<'a> Fields<'a> {
         Ok(Some(ms))
     }
 
-    /// When a new value ends, if the request says: `ttl`, seconds with at most three decimals.
+    /// The expiry from the `ttl` field: seconds, with at most three decimals.
     pub(super) fn expiry(&self) -> Result<Expiry, Fault> {
         let Some(raw) = self.raw(Field::Ttl) else { return Ok(Expiry::Never) };
         Expiry::after_seconds(raw).ok_or_else(|| bad(format!("ttl must be {TTL_WORDS}")))
     }
 
-    /// What must be true of the end that a value has: the options of EXPIRE in Redis.
+    /// The condition on a value's current expiry: the options of EXPIRE in Redis.
     pub(super) fn only_if(&self) -> Result<OnlyIf, Fault> {
         let text = self.text(Field::OnlyIf)?.unwrap_or_default();
         check::only_if(text.split_ascii_whitespace().map(str::as_bytes))
@@ -170,13 +170,13 @@ impl<'a> Fields<'a> {
         Ok(Some(id))
     }
 
-    /// The context token, if there is one. The empty one says "I have seen nothing".
+    /// The context token, if given. An empty token means that the client has seen nothing.
     pub(super) fn context(&self) -> Result<Option<Bytes>, Fault> {
         let Some(text) = self.text(Field::Context)? else { return Ok(None) };
         check::context(text.as_bytes()).map(Some)
     }
 
-    /// What the client has seen, if it carries a session.
+    /// The session token, if the client uses a session.
     pub(super) fn session(&self) -> Result<Option<Box<SessionToken>>, Fault> {
         let Some(text) = self.text(Field::Session)? else { return Ok(None) };
         check::session(text.as_bytes()).map(Box::new).map(Some)
@@ -192,7 +192,7 @@ impl<'a> Fields<'a> {
         }
     }
 
-    /// Where a scan goes on: a number, or its digits as a string, as replies carry it.
+    /// The scan cursor: a number, or a string of digits as replies return it.
     pub(super) fn cursor(&self) -> Result<u64, Fault> {
         let Some(raw) = self.raw(Field::Cursor) else { return Ok(0) };
         raw.trim_matches('"').parse().map_err(|_not_a_number| check::bad_cursor())
@@ -244,7 +244,7 @@ impl<'de> Deserialize<'de> for Text<'de> {
     }
 }
 
-/// What [`Fields`] says about a field that is there twice; the parser looks for it.
+/// The error that [`Fields`] gives for a duplicate field; the parser matches on this text.
 pub(super) const TWICE: &str = "a field appears twice";
 
 impl<'de> Deserialize<'de> for Fields<'de> {

@@ -1,5 +1,7 @@
-//! Replies to JSON. Where a reply says `"encoding":"base64"`, every key and value in it is base64:
-//! because the request asked for it, or because one of them is not UTF-8.
+//! The encoding of newline-JSON replies.
+//!
+//! In a reply with `"encoding":"base64"`, every key and value is base64, either because the request
+//! asked for it or because one of them is not UTF-8.
 
 use base64::Engine;
 use base64::engine::general_purpose::{STANDARD, URL_SAFE_NO_PAD};
@@ -27,15 +29,15 @@ pub(in crate::wire) struct Answer {
     body: Body,
     base64: bool,
     debug: bool,
-    /// What the client has seen, where it carries a session.
+    /// The session token, if the client uses a session.
     pub(in crate::wire) session: Option<Box<SessionToken>>,
 }
 
-/// What the answer is about.
+/// The kind of answer to encode.
 #[derive(Debug)]
 pub(super) enum Body {
     Refusal(Fault),
-    /// `previous`: what it replaced is shown.
+    /// `previous`: return the replaced value.
     Set {
         previous: bool,
     },
@@ -62,7 +64,7 @@ pub(super) enum Body {
     Conflicts,
     Outcome,
     Ttl,
-    /// `previous`: the value is shown.
+    /// A change of expiry; `previous`: return the value.
     End {
         previous: bool,
     },
@@ -81,7 +83,7 @@ impl Answer {
         Self { body, base64, debug, session: None }
     }
 
-    /// The same answer to a client that carries a session.
+    /// Attaches the client's session token to the answer.
     #[must_use]
     pub(super) fn in_session(self, session: Option<Box<SessionToken>>) -> Self {
         Self { session, ..self }
@@ -115,7 +117,7 @@ pub(in crate::wire) fn encode(
     out.extend_from_slice(b"\n");
 }
 
-/// Appends the refusal of whatever a client may have asked.
+/// Appends an error line that does not belong to a particular call.
 pub(in crate::wire) fn put_refusal(fault: &Fault, out: &mut BytesMut) {
     Writer { out, base64: false, debug_ignored: false, in_session: None }.fault(fault);
     out.extend_from_slice(b"\n");
@@ -125,7 +127,7 @@ struct Writer<'a> {
     out: &'a mut BytesMut,
     base64: bool,
     debug_ignored: bool,
-    /// The token of the session, as it goes on.
+    /// The updated session token, encoded.
     in_session: Option<String>,
 }
 
@@ -508,7 +510,7 @@ impl Writer<'_> {
         self.close();
     }
 
-    /// What a write replaced, where it was asked for.
+    /// Writes the replaced value, if the client asked for it.
     fn previous(&mut self, asked: bool, value: Option<&Bytes>) {
         if !asked {
             return;
@@ -573,7 +575,7 @@ impl Writer<'_> {
         self.raw("}");
     }
 
-    /// A string for the same reason as a token.
+    /// Writes the cursor as a string, because many JSON readers lose precision on large numbers.
     fn cursor(&mut self, next: u64) {
         self.raw(r#","cursor":""#);
         put_decimal(self.out, next);
@@ -611,7 +613,7 @@ impl Writer<'_> {
         self.raw("}");
     }
 
-    /// What the client carries to its next request.
+    /// Writes the session token for the client's next request.
     fn session(&mut self) {
         if let Some(token) = self.in_session.take() {
             self.raw(r#","session":""#);

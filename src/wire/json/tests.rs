@@ -1,4 +1,4 @@
-//! Every row and every error text of the newline-JSON protocol (docs/protocols.md).
+//! Tests of every command and error message of the newline-JSON protocol (docs/protocols.md).
 
 use crate::api::{BucketChange, Concurrent, Fault, Level, Merge, Op, RequestId, WriteContext};
 use crate::hash::{BucketId, Key};
@@ -376,7 +376,7 @@ fn a_plain_write_supersedes_what_the_connection_was_shown() {
         panic!("it is a put")
     };
     assert!(matches!(context, WriteContext::Shown(_)));
-    // Used up by the write; a refused line uses nothing up.
+    // A write consumes the remembered context; a refused request does not.
     world.say("{\"cmd\":\"GET\",\"key\":\"k\"}\n");
     world.say("{\"cmd\":\"SET\",\"key\":\"k\",\"value\":\"w\",\"r\":\"x\"}\n");
     world.say("{\"cmd\":\"SET\",\"key\":\"k\",\"value\":\"w\"}\n");
@@ -391,8 +391,8 @@ fn a_plain_write_supersedes_what_the_connection_was_shown() {
     assert_eq!(context, WriteContext::Known);
 }
 
-/// A SET with a token, a DELETE or a bulk left the memory of an earlier GET in place, and the
-/// next plain SET became a sibling of the value that this connection had just written itself.
+/// Regression: a SET with a token, a DELETE or a bulk write left an earlier GET's context in place,
+/// so the next plain SET became a sibling of the value that the same connection had just written.
 #[test]
 fn any_write_uses_up_what_was_shown() {
     for write in [

@@ -1,4 +1,4 @@
-//! JSON text as text: strings, blanks between tokens, nesting.
+//! Helpers on raw JSON text: string decoding, whitespace removal and nesting depth.
 
 use bytes::{BufMut, Bytes, BytesMut};
 
@@ -34,8 +34,8 @@ fn compact(line: &Bytes, raw: &str) -> Bytes {
 
 /// Whether well-formed JSON text is nested deeper than `depth_max`.
 pub(super) fn is_deeper(text: &str, depth_max: usize) -> bool {
-    // Most requests have too few brackets for that, and to count those is much faster than to tell
-    // which of them stand in strings.
+    // Most requests have too few brackets to be that deep, and counting them is much faster than
+    // finding out which are inside strings.
     let brackets = text.bytes().filter(|byte| matches!(byte, b'{' | b'[')).count();
     brackets > depth_max && depth(text) > depth_max
 }

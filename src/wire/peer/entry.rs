@@ -1,7 +1,8 @@
-//! What is said before a greeting where nodes share a secret: challenges and proofs.
+//! Peer authentication frames: the challenges and proofs that precede the handshake if nodes share
+//! a secret.
 //!
-//! Until the other side is proven nothing else is parsed, and nothing longer than a refusal is
-//! kept. Like the greeting, these frames have one layout in every version.
+//! Until the peer is authenticated, no other frame is parsed and nothing longer than a refusal is
+//! buffered. Like the handshake, these frames have the same layout in every version.
 //!
 //! | bytes | challenge |
 //! | --- | --- |
@@ -23,12 +24,12 @@ use super::{
 use crate::causality::NodeId;
 use crate::cluster::{Claim, ClusterId, Nonce, Proof, Refusal, Said};
 
-/// One frame of those that may come before a greeting.
+/// A frame of the authentication phase, before the handshake.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Entry {
-    /// A step of the proof.
+    /// A challenge or a proof.
     Said(Said),
-    /// The other side does not go on.
+    /// The peer refused the connection.
     Refused(Refusal),
 }
 
@@ -55,7 +56,8 @@ pub fn encode_entry(said: &Said, out: &mut BytesMut) {
 /// Takes one frame out of `buffer`; `None` when more bytes are needed.
 ///
 /// # Errors
-/// [`FrameError`], also for every frame that may come only after the other side is proven: the
+///
+/// [`FrameError`], including for any frame that is allowed only after authentication. The
 /// connection must be closed.
 pub fn decode_entry(buffer: &mut BytesMut) -> Result<Option<Entry>, FrameError> {
     let Some((header, payload)) = take_body(buffer, GREETING_BYTES_MAX)? else { return Ok(None) };
@@ -141,7 +143,7 @@ mod tests {
         let expected = FrameError::TooLong { bytes: u64::from(long) };
         assert_eq!(decode_entry(&mut bytes.clone()), Err(expected.clone()));
         assert_eq!(decode_greeting(&mut bytes), Err(expected));
-        // Nor are these frames taken once links speak.
+        // Authentication frames are also rejected on an established link.
         let mut bytes = encoded(all()[0]);
         assert_eq!(decode(&mut bytes), Err(FrameError::SecretAsked));
     }

@@ -1,8 +1,8 @@
-//! The first frame in each direction, and the refusal that may come in its place.
+//! The handshake frames: the greeting that each side sends first, or a refusal instead.
 //!
-//! Their first bytes mean the same in every version: a greeting begins with the oldest and the
-//! newest version that its sender speaks (one byte each), a refusal with the length of its code
-//! (one byte), the code, and then its text.
+//! Their first bytes mean the same in every version. A greeting starts with the oldest and newest
+//! protocol version of its sender (one byte each). A refusal has the length of its code (one byte),
+//! the code, and then its text.
 
 use bytes::{BufMut, BytesMut};
 use serde::{Deserialize, Serialize};
@@ -18,30 +18,30 @@ pub const PROTOCOL_MAX: u8 = 2;
 /// Longest text of a refusal, in bytes.
 pub(super) const REFUSAL_BYTES_MAX: usize = 4 * 1024;
 
-/// Who speaks, in which versions, and what the link is for.
+/// The handshake message: the sender's identity, its protocol versions and the link's purpose.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Greeting {
     /// The oldest version that the sender speaks.
     pub protocol_min: u8,
     /// The newest version that the sender speaks.
     pub protocol_max: u8,
-    /// What the link carries.
+    /// The kind of link.
     pub link: Link,
     /// The sender.
     pub hello: Hello,
 }
 
-/// What a link carries. Each pair of nodes keeps one control link and a few data links.
+/// The kind of a peer link. Each pair of nodes keeps one control link and a few data links.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Link {
-    /// Messages of the control planes: small, and never behind data.
+    /// Control plane messages, which are small and never queue behind data.
     Control,
     /// Messages of the shards; data links are numbered from 0.
     Data(u8),
 }
 
 impl Greeting {
-    /// The greeting of this build.
+    /// A handshake message with this build's protocol versions.
     pub fn new(link: Link, hello: Hello) -> Self {
         Self { protocol_min: PROTOCOL_MIN, protocol_max: PROTOCOL_MAX, link, hello }
     }
@@ -65,7 +65,7 @@ pub(super) fn put(greeting: &Greeting, out: &mut BytesMut) {
     put_postcard(&(greeting.link, &greeting.hello), out);
 }
 
-/// The versions are looked at first: the rest of a stranger's greeting need not parse here.
+/// Checks the versions first, because the rest of another version's greeting may not parse.
 pub(super) fn parse(payload: &[u8], malformed: FrameError) -> Result<Greeting, FrameError> {
     let Some((&[protocol_min, protocol_max], rest)) = payload.split_first_chunk::<2>() else {
         return Err(malformed);

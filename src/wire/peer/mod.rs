@@ -1,26 +1,26 @@
-//! Frames between nodes: length, checksum, a fixed header, a payload.
+//! The peer protocol's framing: length, checksum, a fixed header and a payload.
 //!
-//! All numbers little-endian:
+//! All numbers are little-endian:
 //!
 //! | bytes | meaning |
 //! | --- | --- |
-//! | 4 | length of everything behind the checksum |
-//! | 4 | CRC32C of everything behind it |
+//! | 4 | length of everything after the checksum |
+//! | 4 | CRC32C of everything after it |
 //! | 1 | kind of frame |
-//! | 1 | version of the protocol that the payload is written in |
+//! | 1 | protocol version of the payload |
 //! | 2 | flags, 0 |
-//! | 8 | call id: a question and its answer carry the same; 0 where nothing is answered |
+//! | 8 | call id, shared by a request and its response; 0 if there is no response |
 //! | 4 | reserved for the layout epoch, 0 |
-//! | 4 | milliseconds within which an answer is of use; 0 where that has no meaning |
+//! | 4 | remaining timeout in milliseconds; 0 if it does not apply |
 //! | n | payload |
 //!
-//! The value path ([`shard::Message`]s that carry keys and values) is laid out by hand, and its
-//! payloads come out as slices of the received bytes; everything else is postcard. The first frame
-//! in each direction is a greeting with the range of versions that a node speaks; greeting and
-//! refusal have the same layout in every version, so that nodes without a common version can still
-//! tell each other.
+//! The value path ([`shard::Message`]s that carry keys and values) has a hand-written encoding, and
+//! its payloads decode as zero-copy slices of the received bytes. Everything else uses postcard.
+//! The first frame in each direction is a handshake with the node's range of protocol versions.
+//! Handshakes and refusals have the same layout in every version, so nodes without a common version
+//! can still report that to each other.
 //!
-//! A frame that does not parse is an error, never a panic: the shell closes the link and counts.
+//! A malformed frame is an error, never a panic: the shell closes the link and counts it.
 
 mod downgrade;
 mod entry;
@@ -43,12 +43,12 @@ use reader::Reader;
 
 /// Bytes before the payload.
 const HEADER_BYTES: usize = 28;
-/// Bytes before the part that length and checksum speak of.
+/// The size of the length and checksum fields, which they do not cover themselves.
 const PREFIX_BYTES: usize = 8;
-/// The memory of a longer frame is not used for the next ones.
+/// The receive buffer is not reused after a frame longer than this.
 const LONG_BYTES: usize = 1024 * 1024;
 
-/// Longest frame before a link is up: a refusal. A greeting is shorter.
+/// The longest frame during the handshake, which is a refusal; a greeting is shorter.
 const GREETING_BYTES_MAX: usize = HEADER_BYTES + 1 + 255 + greeting::REFUSAL_BYTES_MAX;
 
 /// One frame.
@@ -58,21 +58,21 @@ pub enum Frame {
     Hello(Greeting),
     /// The first frame of the node that was dialled.
     HelloAck(Greeting),
-    /// Instead of a greeting, or at the end of a link: why this node closes it.
+    /// The reason for closing the link, sent instead of a greeting or as the last frame.
     Refusal(Refusal),
-    /// Between control planes.
+    /// A message between control planes.
     Cluster(cluster::Message),
-    /// Between shards.
+    /// A message between shards.
     Shard(shard::Message),
 }
 
-/// Why bytes are not a frame. The link is closed; nothing of the frame was used.
+/// A frame decoding error. The link must be closed; no part of the frame was used.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 pub enum FrameError {
-    /// The frame is longer than [`FRAME_BYTES_MAX`], or than any that may come here.
+    /// The frame is longer than [`FRAME_BYTES_MAX`], or than the limit during the handshake.
     #[error("a frame of {bytes} bytes exceeds the limit for this stage of the connection")]
     TooLong {
-        /// Its length.
+        /// The frame's length.
         bytes: u64,
     },
     /// The length cannot hold a header.
@@ -81,7 +81,7 @@ pub enum FrameError {
         /// The length announced.
         bytes: u64,
     },
-    /// The bytes changed on their way.
+    /// The checksum does not match: the frame was corrupted in transit.
     #[error("frame checksum mismatch")]
     Checksum,
     /// A kind that this version does not have.
@@ -107,10 +107,10 @@ pub enum FrameError {
         /// The newest.
         max: u8,
     },
-    /// A challenge or a proof where none may come.
+    /// An unexpected authentication challenge or proof.
     #[error("unexpected request for cluster secret authentication")]
     SecretAsked,
-    /// The payload is not what its kind says.
+    /// The payload does not parse as its frame kind.
     #[error("malformed payload in a frame of kind {kind}")]
     Malformed {
         /// The kind.
@@ -118,7 +118,7 @@ pub enum FrameError {
     },
 }
 
-/// The fixed part of a frame behind its checksum.
+/// The fixed header after a frame's checksum.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 struct Header {
     kind: u8,
@@ -129,7 +129,7 @@ struct Header {
     left_ms: u32,
 }
 
-/// Kinds of frames. Numbers are never used again for something else.
+/// Frame kinds. A number is never reused for another kind.
 mod kind {
     pub(super) const HELLO: u8 = 1;
     pub(super) const HELLO_ACK: u8 = 2;
@@ -178,16 +178,18 @@ pub fn encode(frame: &Frame, out: &mut BytesMut) -> Result<(), FrameError> {
 /// Takes one frame out of `buffer`; `None` when more bytes are needed.
 ///
 /// # Errors
-/// [`FrameError`]: the link must be closed, the stream cannot be followed any more.
+///
+/// [`FrameError`]: framing is lost, and the link must be closed.
 pub fn decode(buffer: &mut BytesMut) -> Result<Option<Frame>, FrameError> {
     let Some((header, payload)) = take_body(buffer, FRAME_BYTES_MAX)? else { return Ok(None) };
     parse(header, payload).map(Some)
 }
 
-/// As [`decode`], before a greeting is over: nothing longer than a greeting or a refusal is kept.
+/// Like [`decode`], but for the handshake: buffers nothing longer than a greeting or a refusal.
 ///
 /// # Errors
-/// As [`decode`], and for frames that are too long to come now.
+///
+/// As [`decode`], and for frames that are too long for the handshake.
 pub fn decode_greeting(buffer: &mut BytesMut) -> Result<Option<Frame>, FrameError> {
     let Some((header, payload)) = take_body(buffer, GREETING_BYTES_MAX)? else { return Ok(None) };
     parse(header, payload).map(Some)
@@ -214,7 +216,8 @@ fn take_body(
     buffer.advance(PREFIX_BYTES);
     let mut body = buffer.split_to(length).freeze();
     if length > LONG_BYTES.max(buffer.len()) {
-        // What is left, be it nothing, would keep the memory of this frame as long as the link.
+        // Copy the remainder, even if it is empty, or it pins this frame's memory for the life of
+        // the link.
         *buffer = BytesMut::from(&buffer[..]);
     }
     if crc32c::crc32c(&body) != checksum {
@@ -261,7 +264,7 @@ fn parse(header: Header, payload: Bytes) -> Result<Frame, FrameError> {
     frame.ok_or(malformed)
 }
 
-/// What two nodes say before they have agreed on a version.
+/// Parses the frames that precede version agreement.
 fn parse_handshake(header: Header, payload: &[u8]) -> Result<Frame, FrameError> {
     let malformed = FrameError::Malformed { kind: header.kind };
     match header.kind {
@@ -286,8 +289,8 @@ fn put_postcard(message: &impl serde::Serialize, out: &mut BytesMut) {
         .expect("a growing buffer takes any message");
 }
 
-/// A buffer that postcard appends to. Most of what it appends is single bytes: as an
-/// [`std::io::Write`] the buffer would take a call of several steps for each.
+/// A postcard output buffer. Postcard mostly appends single bytes, and going through
+/// [`std::io::Write`] would add a multi-step call for each.
 struct Growing<'a>(&'a mut BytesMut);
 
 impl postcard::ser_flavors::Flavor for Growing<'_> {
@@ -310,7 +313,7 @@ impl postcard::ser_flavors::Flavor for Growing<'_> {
     }
 }
 
-/// A value that fills its bytes exactly.
+/// Decodes a value, rejecting trailing bytes.
 fn take_postcard<'a, T: serde::Deserialize<'a>>(bytes: &'a [u8]) -> Option<T> {
     match postcard::take_from_bytes(bytes) {
         Ok((value, [])) => Some(value),

@@ -1,11 +1,12 @@
-//! Primitives of the hand layout: little-endian numbers, LEB128 lengths, slices of the frame.
+//! Primitives of the hand-written encoding: little-endian numbers, LEB128 lengths and zero-copy
+//! slices.
 
 use bytes::{BufMut, Bytes, BytesMut};
 
 pub(super) use crate::encoding::put_varint;
 use crate::encoding::varint;
 
-/// Reads a payload from its start. `None` everywhere: it ends too early or is not canonical.
+/// A cursor over a payload. Every method returns `None` if the input is truncated or not canonical.
 pub(super) struct Reader {
     whole: Bytes,
     at: usize,
@@ -53,7 +54,7 @@ impl Reader {
         Some(value)
     }
 
-    /// Bytes behind their length, as a slice of the frame.
+    /// Length-prefixed bytes, as a slice of the frame.
     pub(super) fn bytes(&mut self) -> Option<Bytes> {
         let length = usize::try_from(self.varint()?).ok()?;
         let end = self.at.checked_add(length)?;
@@ -63,7 +64,7 @@ impl Reader {
         Some(bytes)
     }
 
-    /// Elements behind their number. Memory grows with what is there, not with the number.
+    /// A count-prefixed list. Allocation follows the actual data, not the declared count.
     pub(super) fn list<T>(&mut self, item: impl Fn(&mut Self) -> Option<T>) -> Option<Vec<T>> {
         let count = usize::try_from(self.varint()?).ok()?;
         // No element is shorter than a byte.
@@ -74,7 +75,7 @@ impl Reader {
         Some(items)
     }
 
-    /// What is left, as a slice of the frame.
+    /// The remaining bytes, as a slice of the frame.
     pub(super) fn rest(&mut self) -> Bytes {
         let rest = self.whole.slice(self.at..);
         self.at = self.whole.len();
@@ -91,13 +92,13 @@ pub(super) fn put_length(out: &mut BytesMut, length: usize) {
     put_varint(out, u64::try_from(length).expect("a length fits 64 bits"));
 }
 
-/// Appends bytes behind their length.
+/// Appends length-prefixed bytes.
 pub(super) fn put_bytes(out: &mut BytesMut, bytes: &[u8]) {
     put_length(out, bytes.len());
     out.put_slice(bytes);
 }
 
-/// Appends elements behind their number.
+/// Appends a count-prefixed list.
 pub(super) fn put_list<T>(out: &mut BytesMut, items: &[T], put: impl Fn(&mut BytesMut, &T)) {
     put_length(out, items.len());
     for item in items {

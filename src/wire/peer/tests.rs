@@ -1,4 +1,4 @@
-//! Every message comes back, every version keeps its bytes, and no bytes do harm.
+//! Tests of the peer codec: messages round-trip, encodings are stable, and no input causes a panic.
 
 mod golden;
 
@@ -35,7 +35,7 @@ fn check(frame: &Frame) {
     assert!(bytes.is_empty());
 }
 
-/// Draws values of every type that travels.
+/// Generates random values of every type in the peer protocol.
 struct Draw(Xoshiro256PlusPlus);
 
 impl Draw {
@@ -260,7 +260,7 @@ impl Draw {
         }
     }
 
-    /// Half of the time all of them end at one time.
+    /// Half of the time, all items have the same expiry.
     fn batch_items(&mut self) -> Vec<Item> {
         let common = self.maybe(Self::expiry);
         self.list(|draw| {
@@ -480,7 +480,7 @@ fn frames_fed_byte_by_byte_come_out_as_frames_fed_at_once() {
     assert_eq!(found, frames);
 }
 
-/// Sets length and checksum anew, so that what was changed behind them is looked at.
+/// Recomputes the length and checksum, so that a mutated payload reaches the parser.
 fn resealed(mut bytes: BytesMut) -> BytesMut {
     seal(0, &mut bytes).unwrap();
     bytes
@@ -505,7 +505,7 @@ fn mutated_frames_are_errors_or_other_frames_and_never_a_panic() {
         match decode(&mut resealed(bytes)) {
             Ok(Some(frame)) => {
                 taken += 1;
-                // What was taken is a frame like any other.
+                // A frame that was accepted must round-trip like any other.
                 check(&frame);
             }
             Ok(None) => panic!("a sealed frame is complete"),

@@ -1,9 +1,9 @@
-//! CLUSTER: the map by which cluster-aware clients go to an owner of a key in one hop.
+//! The CLUSTER commands: the slot map that lets cluster-aware clients reach a replica in one hop.
 //!
-//! Rows of the layout become arcs of slots, neighbouring ones with one row merged. The first member
-//! of a row that can be reached stands as master, the others behind it as replicas: whoever is sent
-//! a request for one of its slots owns the key, and answers without a redirection. There are no
-//! redirections at all, because every node answers for every key.
+//! Each partition becomes a slot range (arc), and adjacent ranges with the same replica set are
+//! merged. The first reachable replica is reported as the master and the others as its replicas, so
+//! a client always sends a request to a node that stores the key. There are no redirections,
+//! because every node serves every key.
 //!
 //! Source: the Redis Cluster specification, and the replies of Redis 7.
 
@@ -21,17 +21,17 @@ use crate::cluster::{Layout, Owners, Phase};
 use crate::hash::{SLOTS, slot};
 use crate::wire::Facts;
 
-/// What a CLUSTER command asks for.
+/// A parsed CLUSTER command.
 pub(super) enum Asked {
-    /// Something that this node knows by itself.
+    /// An answer that this node can give locally.
     Known(Body),
     /// The number of keys of a slot.
     CountKeys(u16),
-    /// That many keys of a slot.
+    /// Up to this many keys of a slot.
     Keys(u16, usize),
 }
 
-/// What CLUSTER shows of the layout.
+/// The CLUSTER subcommands that show the layout.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Map {
     Slots,
@@ -41,12 +41,12 @@ pub(super) enum Map {
     MyId,
 }
 
-/// Slots with one row, from the first to the last.
+/// An inclusive range of slots with the same replica set.
 #[derive(Debug, PartialEq, Eq)]
 struct Arc {
     first: u16,
     last: u16,
-    /// Those that can be reached first, else in order of preference.
+    /// The replica set: reachable nodes first, otherwise in preference order.
     row: Owners,
 }
 
@@ -117,7 +117,7 @@ fn put_slots(writer: &mut Writer<'_>, facts: &Facts<'_>) {
     }
 }
 
-/// One entry for each different row, with all of its arcs.
+/// CLUSTER SHARDS: one entry per distinct replica set, with all of its slot ranges.
 fn put_shards(writer: &mut Writer<'_>, facts: &Facts<'_>) {
     let places = places(facts);
     let mut shards: BTreeMap<Owners, Vec<(u16, u16)>> = BTreeMap::new();
@@ -155,11 +155,11 @@ fn put_text(writer: &mut Writer<'_>, name: &str, text: &str) {
     writer.bulk(text.as_bytes());
 }
 
-/// A line for each member. All are masters: who replicates whom differs from slot to slot, which
-/// this form cannot say, so a slot stands with the first of its row.
+/// CLUSTER NODES: one line per member. All are masters, because this format cannot express
+/// replication that differs by slot. Each slot is listed under its first replica.
 fn nodes(facts: &Facts<'_>) -> String {
     let mut slots: BTreeMap<NodeId, String> = BTreeMap::new();
-    // Neighbours may differ behind the first and have one line here.
+    // Merge adjacent ranges that have the same first replica.
     let arcs = arcs(facts);
     for run in arcs.chunk_by(|left, right| left.row.first() == right.row.first()) {
         let (Some(first), Some(last)) = (run.first(), run.last()) else { continue };
@@ -189,8 +189,8 @@ fn nodes(facts: &Facts<'_>) -> String {
     text
 }
 
-/// `cluster_state` is `ok` while this node can serve a part of the slots: clients leave a node that
-/// says otherwise, and the others may reach more than it does.
+/// CLUSTER INFO. `cluster_state` is `ok` while this node can serve at least one slot. Clients
+/// abandon a node that says otherwise, and other nodes may reach more replicas.
 fn info(facts: &Facts<'_>) -> String {
     let layout = facts.view.layout.as_deref().filter(|_| facts.view.phase == Phase::Member);
     let rows = layout.map_or(&[][..], |layout| &layout.table);
@@ -221,7 +221,7 @@ fn arcs(facts: &Facts<'_>) -> Vec<Arc> {
     let mut first = 0;
     for row in &layout.table {
         let mut row = row.clone();
-        // The sort is stable: those that can be reached keep their order.
+        // The sort is stable, so reachable replicas keep their preference order.
         row.sort_by_key(|&node| !facts.view.reaches(node));
         let last = first + (each - 1);
         match arcs.last_mut() {
@@ -264,7 +264,7 @@ fn places(facts: &Facts<'_>) -> BTreeMap<NodeId, Place> {
     places
 }
 
-/// Host and port of HOST:PORT, an address of IPv6 without its brackets.
+/// Splits HOST:PORT, removing the brackets of an IPv6 address.
 fn parts(addr: &str) -> (&str, u16) {
     let (host, port) = addr.rsplit_once(':').unwrap_or((addr, ""));
     let bare = host.strip_prefix('[').and_then(|host| host.strip_suffix(']'));
@@ -281,8 +281,8 @@ mod tests {
 
     const MEMBERS: u8 = 5;
 
-    /// A node of a cluster of five, each client's port ending with its number; the other nodes of
-    /// `down` cannot be reached.
+    /// A node of a five-node cluster with consecutive client ports. The nodes in `down` are
+    /// unreachable.
     fn world(partitions: u16, down: &[u8]) -> World {
         let id = |number: u8| if number == 1 { ME } else { NodeId([number; 16]) };
         let client_addr = |number: u8| format!("127.0.0.1:{}", 6_378 + u16::from(number));
@@ -311,7 +311,7 @@ mod tests {
         world
     }
 
-    /// What CLUSTER SLOTS says: for each arc its first and last slot and the ports of its row.
+    /// Parses CLUSTER SLOTS: each range's first and last slot, and the ports of its replicas.
     fn slots(world: &mut World) -> Vec<(u16, u16, Vec<u16>)> {
         let answer = world.say("CLUSTER SLOTS\r\n");
         let mut lines = answer.split("\r\n").filter(|line| line.starts_with(['*', ':']));

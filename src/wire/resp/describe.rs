@@ -1,5 +1,4 @@
-//! What the commands say of themselves: COMMAND with its subcommands, and HELP. All of it is made
-//! of the table.
+//! Command introspection: COMMAND, its subcommands and HELP, all generated from the command table.
 
 use bytes::Bytes;
 
@@ -10,10 +9,10 @@ use super::node::put_pair;
 use super::plan::{Refusal, wrong_number};
 use super::writer::Writer;
 
-/// Longest part of a word that an error repeats, in bytes.
+/// Longest part of an argument that an error quotes, in bytes.
 const NAME_BYTES_MAX: usize = 128;
 
-/// The name of the subcommand that the second word asks for, if it has as many words as it takes.
+/// Looks up the subcommand in the second word, checks its arity and returns its name.
 pub(super) fn subcommand(
     command: &Command,
     arguments: Arguments<'_>,
@@ -28,7 +27,7 @@ pub(super) fn subcommand(
     }
 }
 
-/// The words of Redis, by which clients know that an older server does not have something.
+/// The error in the wording of Redis, by which clients detect that a server lacks a feature.
 pub(super) fn unknown_subcommand(command: &Command, arguments: Arguments<'_>) -> Refusal {
     let name = command.name.to_ascii_uppercase();
     Refusal::Text(format!(
@@ -109,7 +108,7 @@ pub(super) fn put_commands(writer: &mut Writer<'_>, commands: &[Option<&'static 
     }
 }
 
-/// An entry up to its subcommands.
+/// Writes a COMMAND entry, except for its subcommands.
 fn put_entry(writer: &mut Writer<'_>, command: &Command, name: &str, arity: i8) {
     let (first, last, step) = command.keys;
     writer.array(10);
@@ -120,7 +119,7 @@ fn put_entry(writer: &mut Writer<'_>, command: &Command, name: &str, arity: i8) 
     writer.signed(i64::from(last));
     writer.signed(i64::from(step));
     put_words(writer, command.group.categories());
-    // Tips and key specifications: the positions above say all there is.
+    // No tips or key specifications: the key positions above are sufficient.
     writer.set(0);
     writer.set(0);
 }
@@ -150,7 +149,8 @@ pub(super) fn put_manual(writer: &mut Writer<'_>, commands: &[&'static Command])
     }
 }
 
-/// What there is to say of a command or subcommand, in a map that takes `more` further pairs.
+/// Writes the documentation of a command or subcommand, as a map with room for `more` further
+/// pairs.
 fn put_page(writer: &mut Writer<'_>, command: &Command, summary: &str, usage: &str, more: usize) {
     let arguments = top_level(usage);
     writer.map(3 + usize::from(!arguments.is_empty()) + more);
@@ -176,7 +176,7 @@ fn put_page(writer: &mut Writer<'_>, command: &Command, summary: &str, usage: &s
     }
 }
 
-/// The parts of a usage that stand beside one another: words, and whole brackets.
+/// Splits a usage string into its top-level words and bracketed groups.
 fn top_level(usage: &str) -> Vec<&str> {
     let mut parts = Vec::new();
     let (mut start, mut depth) = (0, 0_usize);
@@ -196,7 +196,7 @@ fn top_level(usage: &str) -> Vec<&str> {
     parts
 }
 
-/// The reply to HELP behind a command that has subcommands.
+/// The reply to a command's HELP subcommand.
 pub(super) fn put_help(writer: &mut Writer<'_>, command: &Command) {
     writer.array(command.subcommands.len());
     for sub in command.subcommands {

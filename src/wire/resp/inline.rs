@@ -1,14 +1,14 @@
 //! Inline commands: a line of words, as a person types them.
 //!
-//! Words are parted by blanks. `"..."` knows \n \r \t \b \a \\ \" and \xHH, `'...'` only \'; a
-//! closing quote ends its word.
+//! Words are separated by whitespace. `"..."` supports \n \r \t \b \a \\ \" and \xHH, `'...'` only
+//! \'; a closing quote ends its word.
 
 use std::ops::Range;
 
 use bytes::{BufMut, BytesMut};
 
-/// The words of a line, one behind the other, and where each lies. `None`: a quote is not closed,
-/// or is closed in the middle of a word.
+/// Returns a line's words concatenated, and appends their ranges to `marks`. `None` if a quote is
+/// unclosed or closes in the middle of a word.
 pub(super) fn words(line: &[u8], marks: &mut Vec<Range<usize>>) -> Option<BytesMut> {
     let mut text = BytesMut::with_capacity(line.len());
     let mut rest = line.iter().copied().peekable();
@@ -64,7 +64,7 @@ fn escape(
         b'b' => 0x08,
         b'a' => 0x07,
         b'x' => {
-            // What follows an x that are not two digits stands for itself.
+            // An x that is not followed by two hex digits is taken literally.
             let Some(high) = rest.next_if(u8::is_ascii_hexdigit) else {
                 text.put_u8(b'x');
                 return Some(());

@@ -100,7 +100,7 @@ pub(super) fn client(
             }
             Body::Done
         }
-        // This connection is the only one that a connection is shown.
+        // CLIENT LIST shows only the calling connection.
         "info" | "list" => Body::ClientLine(Box::new(client.clone())),
         "no-evict" | "no-touch" if arguments.is(2, "on") || arguments.is(2, "off") => Body::Done,
         "no-evict" | "no-touch" => return Err(syntax_error()),
@@ -185,7 +185,7 @@ pub(super) fn put_client(writer: &mut Writer<'_>, client: &Client, facts: &Facts
     writer.verbatim(&line);
 }
 
-/// The reply to CONFIG GET: the settings of Redis that clients ask for, as they are true here.
+/// The reply to CONFIG GET: the Redis settings that clients query, with this node's equivalents.
 pub(super) fn put_settings(writer: &mut Writer<'_>, patterns: &[Bytes], facts: &Facts<'_>) {
     let appendfsync = match facts.config.durability {
         crate::config::Durability::Always => "always",
@@ -217,7 +217,7 @@ pub(super) fn put_settings(writer: &mut Writer<'_>, patterns: &[Bytes], facts: &
     }
 }
 
-/// Whether a pattern of CONFIG GET names a setting: the name in any case, or its beginning and `*`.
+/// Whether a CONFIG GET pattern matches a setting: its name in any case, or a prefix and `*`.
 fn matches(pattern: &[u8], name: &str) -> bool {
     match pattern.strip_suffix(b"*") {
         Some(head) => {
@@ -227,7 +227,7 @@ fn matches(pattern: &[u8], name: &str) -> bool {
     }
 }
 
-/// The reply to INFO: the sections that were asked for, all without any.
+/// The reply to INFO: the requested sections, or all if none is named.
 pub(super) fn put_info(writer: &mut Writer<'_>, sections: &[Bytes], facts: &Facts<'_>) {
     const SECTIONS: [(&str, Section); 9] = [
         ("Server", server_section),
@@ -280,7 +280,7 @@ fn clients_section(text: &mut String, facts: &Facts<'_>) {
     put_line(text, format_args!("maxclients:{}", facts.config.connections_max));
 }
 
-/// Clients wait while `loading` is 1; so does a node that belongs to no cluster yet.
+/// Clients wait while `loading` is 1, which it is until the node has joined a cluster.
 fn persistence_section(text: &mut String, facts: &Facts<'_>) {
     let loading = u8::from(facts.view.phase != Phase::Member);
     put_line(text, format_args!("loading:{loading}"));
@@ -307,7 +307,7 @@ fn replication_section(text: &mut String, _facts: &Facts<'_>) {
     put_line(text, format_args!("connected_slaves:0"));
 }
 
-/// Clients that know the cluster find it; to others every node is a server by itself.
+/// Lets cluster-aware clients discover the cluster; other clients treat each node as standalone.
 fn cluster_section(text: &mut String, _facts: &Facts<'_>) {
     put_line(text, format_args!("cluster_enabled:1"));
 }
@@ -324,5 +324,5 @@ fn peerage_section(text: &mut String, facts: &Facts<'_>) {
     put_line(text, format_args!("detours:{}", facts.detours));
 }
 
-/// Empty: the number of keys is known to the whole cluster only, and DBSIZE asks it.
+/// Empty: only the whole cluster knows the number of keys, and DBSIZE queries it.
 fn keyspace_section(_text: &mut String, _facts: &Facts<'_>) {}

@@ -1,4 +1,4 @@
-//! The types of RESP, written into a buffer.
+//! The encoder for RESP2 and RESP3 data types.
 
 use bytes::{BufMut, BytesMut};
 
@@ -57,7 +57,7 @@ impl Writer<'_> {
         self.out.put_slice(b"\r\n");
     }
 
-    /// What stands for no value.
+    /// The null reply.
     pub(super) fn null(&mut self) {
         self.out.put_slice(match self.version {
             Version::Two => b"$-1\r\n",

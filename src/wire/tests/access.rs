@@ -1,4 +1,4 @@
-//! Clients must show a token where a node asks for one, and are kept short until they have.
+//! Tests of client authentication, and of the size limits before it.
 
 use std::fmt::Write as _;
 use std::sync::Arc;
@@ -88,7 +88,7 @@ fn a_role_reaches_as_far_as_it_says() {
             ),
             ("DEL k", "-NOPERM"),
             ("MSET a 1", "-NOPERM"),
-            // It has a write refused that was not applied yet.
+            // KV.OUTCOME needs the write role, because it blocks a write that was not applied yet.
             ("KV.OUTCOME 00000000000000000000000000000001 k", "-NOPERM"),
             ("AUTH t-write", "+OK"),
             ("SET k v", "+OK"),
@@ -129,7 +129,7 @@ fn until_then_commands_are_short() {
     assert!(answer.contains("more than 16384 bytes"), "{answer}");
     assert_eq!(json.say(&"{".repeat(STRANGER_BYTES_MAX + 1)), "");
     assert_eq!(json.pending_bytes(), 0);
-    // With the token they may be long.
+    // After authentication, commands may be long.
     let mut known = world();
     let mut mset = String::from("AUTH t-write\r\n*21\r\n$4\r\nMSET\r\n");
     for number in 10..20 {

@@ -1,4 +1,4 @@
-//! Sessions: a client carries what it has seen, as a field of newline-JSON or with its connection.
+//! Tests of session tokens, carried in a newline-JSON field or by a RESP connection.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -32,7 +32,7 @@ fn token(answer: &str) -> String {
     answer[from..].split('"').next().unwrap().to_string()
 }
 
-/// What the last request was told of the session, by number of actors.
+/// The number of actors in the last request's session clock.
 fn carried(world: &mut World) -> Option<usize> {
     let request = world.node().requests.last().unwrap();
     request.session.as_ref().map(|session| session.seen.actors())
@@ -99,7 +99,7 @@ fn a_redis_client_has_its_session_with_its_connection() {
     assert!(matches!(other.node().requests.last().unwrap().op, Op::Get { .. }));
 }
 
-/// Whether the last write replaces just what its client was shown.
+/// Whether the last write replaces only the value that its client read.
 fn replaces_what_was_shown(world: &mut World) -> bool {
     let Op::Put { context, .. } = &world.node().requests.last().unwrap().op else { panic!() };
     matches!(context, WriteContext::Shown(_))

@@ -1,4 +1,4 @@
-//! The index beside a sorted map, and what it takes.
+//! Tests of the index against a sorted map, and of its memory use.
 
 use std::collections::BTreeMap;
 
@@ -8,7 +8,7 @@ fn entry(token: u64, mark: u64) -> Entry {
     Entry::new(Token(token), mark << 2, Location::pending(token ^ mark), true)
 }
 
-/// Numbers that are spread and the same in every run.
+/// Deterministic, well-spread numbers.
 fn spread(number: u64) -> u64 {
     number.wrapping_mul(0x9e37_79b9_7f4a_7c15).rotate_left(31).wrapping_mul(0xbf58_476d_1ce4_e5b9)
 }
@@ -49,7 +49,7 @@ fn behaves_like_a_sorted_map(apart: u64) {
             let old = expected.unwrap_or(Location::pending(u64::MAX));
             assert_eq!(index.remove(Token(token), old).map(|entry| entry.place), expected);
         } else {
-            // Sometimes it is still there, sometimes something else is.
+            // The position hint is sometimes right and sometimes points to another entry.
             let seen = spots.insert(key, last).unwrap_or(last);
             let put = Entry::new(Token(token), mark << 2, Location::pending(!step), true);
             let (old, spot) = index.put(put, seen, true);
@@ -59,7 +59,7 @@ fn behaves_like_a_sorted_map(apart: u64) {
             spots.insert(key, spot);
             last = spot;
         }
-        // Where it was seen before, it may be no more, or not alone.
+        // The hinted entry may have moved, or may now share its token with another.
         let keys = model.range((token, 0)..=(token, u64::MAX)).count();
         assert_eq!(index.find(Token(token)).len(), keys);
         index.prefetch([token, spread(step)].map(Token).into_iter());

@@ -1,4 +1,4 @@
-//! The bytes of the protocol between nodes, which stay as they are.
+//! Golden tests that freeze the bytes of the peer protocol.
 
 use super::*;
 
@@ -85,7 +85,7 @@ fn golden_frames() -> Vec<(&'static str, Frame)> {
     ]
 }
 
-/// What sessions add to them.
+/// The frames that carry session data.
 fn golden_sessions() -> Vec<(&'static str, Frame)> {
     let (call, partition, left_ms) = (CallId(0x0201), PartitionId(0x0403), 1_000);
     let key = Key::new(BucketId(0), Bytes::from_static(b"key"));

@@ -1,9 +1,9 @@
-//! Every command that Redis has, and what becomes of it here: served, in a later version, or never,
-//! with the reason and the way out. One table: COMMAND and its subcommands, HELP, refusals, the
-//! sniffer and the documentation are made of it or held to it.
+//! The command table: every Redis command and whether it is served, planned or never supported,
+//! with the reason and an alternative.
 //!
-//! Arities and key positions are those of Redis 7.4 (its COMMAND reply), so that cluster-aware
-//! clients find the keys of a command.
+//! COMMAND, HELP, error messages and protocol detection are generated from this one table, and
+//! tests check the documentation against it. Arities and key positions are those of Redis 7.4 (its
+//! COMMAND reply), so that cluster-aware clients find the keys of a command.
 
 mod subcommands;
 mod table;
@@ -14,63 +14,63 @@ pub use table::TABLE;
 /// One command.
 #[derive(Debug)]
 pub struct Command {
-    /// Its name in lower case.
+    /// The command name in lower case.
     pub name: &'static str,
-    /// What becomes of it.
+    /// Whether the command is supported.
     pub verdict: Verdict,
-    /// Number of words, its name included; below zero: at least that many. 0: not served.
+    /// The number of words including the name; negative = at least that many; 0 = not served.
     pub arity: i8,
-    /// Index of the first key, of the last (from the end where below zero), and the step between
-    /// them; zeros where it names no keys.
+    /// The index of the first key, the index of the last (from the end if negative), and the step
+    /// between keys; zeros if there are no keys.
     pub keys: (i8, i8, i8),
-    /// What it is for.
+    /// The command's category.
     pub group: Group,
-    /// What stands behind its name, optional parts in brackets.
+    /// The argument syntax, with optional parts in brackets.
     pub usage: &'static str,
-    /// What it does, in one line.
+    /// A one-line description.
     pub summary: &'static str,
-    /// What it can be asked for by its second word.
+    /// The command's subcommands.
     pub subcommands: &'static [Subcommand],
 }
 
-/// A second word that makes a command of its own.
+/// A subcommand, selected by a command's second word.
 #[derive(Debug)]
 pub struct Subcommand {
-    /// Its name in lower case, without that of the command.
+    /// The subcommand name in lower case, without the command name.
     pub name: &'static str,
-    /// Number of words, both names included; below zero: at least that many.
+    /// The number of words including both names; negative = at least that many.
     pub arity: i8,
-    /// What stands behind its name.
+    /// The argument syntax.
     pub usage: &'static str,
-    /// What it does, in one line.
+    /// A one-line description.
     pub summary: &'static str,
 }
 
-/// What becomes of a command.
+/// The support status of a command.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Verdict {
-    /// It works.
+    /// The command is supported.
     Served(Verb),
-    /// It will, in a later version or in another mode; the text says which, and the way out.
+    /// Planned for a later version or another mode; the text says which, and gives an alternative.
     Later(&'static str),
-    /// It will not; the text says why, and the way out.
+    /// Not planned; the text gives the reason and an alternative.
     Never(&'static str),
 }
 
-/// What a command is for. Its flags and categories follow from it.
+/// A command's category, which determines its flags and ACL categories.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Group {
-    /// It reads keys.
+    /// Reads keys.
     Read,
-    /// It writes keys, and may be refused for want of room.
+    /// Writes keys, and may be refused when the disk or memory is full.
     Write,
-    /// It removes keys, which needs no room.
+    /// Deletes keys, which is allowed even when the disk or memory is full.
     Removal,
-    /// It is about the connection.
+    /// Manages the connection.
     Connection,
-    /// It is about the node, its cluster, or the commands.
+    /// Reports on the node, its cluster or the commands.
     Node,
-    /// It is not served.
+    /// Not served.
     Refused,
 }
 
@@ -179,7 +179,7 @@ impl Group {
         }
     }
 
-    /// The categories of access, as Redis names them.
+    /// The ACL categories, as Redis names them.
     pub(super) fn categories(self) -> &'static [&'static str] {
         match self {
             Self::Read => &["@read"],
@@ -189,7 +189,7 @@ impl Group {
         }
     }
 
-    /// The heading under which people look for it, as Redis names it.
+    /// The documentation group, as Redis names it.
     pub(super) fn title(self) -> &'static str {
         match self {
             Self::Read | Self::Write => "string",

@@ -1,4 +1,4 @@
-//! Second words of commands. HELP and what COMMAND tells of them are made of these lists.
+//! The subcommand tables, from which HELP and COMMAND replies are generated.
 
 use super::Subcommand;
 

@@ -1,7 +1,7 @@
-//! The table itself: what is served, and for everything else the reason and the way out.
+//! The command table: the served commands, and a reason and alternative for every other one.
 //!
-//! To serve a command, replace its line: name, verb, arity, group, then the positions of its keys
-//! and what it says about itself. Everything that names commands reads this table.
+//! To serve a command, replace its line with its name, verb, arity and group, followed by its key
+//! positions and help text. All code that lists commands reads this table.
 
 use super::{Command, Group, Verb, later, never, served, subcommands};
 
