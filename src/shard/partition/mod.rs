@@ -284,6 +284,7 @@ impl Partition {
         }
         self.retries.strip(key.token, &mut merged.ctx);
         dots.extend(object.dots());
+        let names_dots = !dots.is_empty();
         dots.retain(|&dot| !self.clock.contains(dot));
         dots.sort_unstable();
         dots.dedup();
@@ -303,6 +304,8 @@ impl Partition {
         sometimes!("a damaged record was healed from the others", is_damaged);
         sometimes!("a replica that is being rebuilt took in an event", !self.is_ready());
         let removed = missing(&held, &merged);
+        // Clocks stay as they are, so they cannot tell the other replicas about this removal.
+        let is_silent_removal = names_dots && dots.is_empty() && !removed.is_empty();
         for &dot in &dots {
             self.clock.add(dot);
             if Some(dot.actor) == self.actor {
@@ -311,10 +314,12 @@ impl Partition {
                 self.minted = self.minted.max(dot.seq);
             }
         }
-        if drops_a_try(&held, &object, &dots) && self.is_ready() && self.actor.is_some() {
-            sometimes!("a try that was left behind met its deletion");
-            // Other replicas may have collected the marker and still hold the attempt. A new dot
-            // makes anti-entropy send them this change.
+        let drops_a_try = drops_a_try(&held, &object, &dots);
+        if (drops_a_try || is_silent_removal) && self.is_ready() && self.actor.is_some() {
+            sometimes!("a try that was left behind met its deletion", drops_a_try);
+            // Other replicas may still hold the sibling: they have collected the retry marker, or
+            // the sender lost data after it sent this and gave the sibling back to all of them. A
+            // new dot makes anti-entropy send them this change until they have it.
             dots.push(self.next_dot());
             dots.sort_unstable();
         }

@@ -79,6 +79,22 @@ fn a_plain_write_wins_against_a_sibling_that_a_wrong_clock_dated_in_the_future()
     assert_eq!(shown.iter().map(|entry| &entry.payload).collect::<Vec<_>>(), ["new", "future"]);
 }
 
+/// The message is older than a data loss of its sender, which has since spread the replaced value
+/// again. A replica with a full disk missed the removal, and all clocks were equal (seed 7001982).
+#[test]
+fn a_removal_by_a_known_write_gets_a_dot_for_anti_entropy() {
+    let dots = [1, 2].map(|tag| Dot { actor: Actor::new(NodeTag(tag), 1), seq: 1 });
+    let entry = |dot| Entry::register(dot, Hlc(1), Bytes::from_static(b"v"));
+    let both = Object { entries: dots.map(entry).into(), ctx: dots.into_iter().collect() };
+    let late = Object { entries: vec![entry(dots[1])], ..both.clone() };
+    let told = |object| ReplicaItem { key: Key::plain("k"), object, dots: Vec::new(), stamp: None };
+    let mut replica = ready(7);
+    let held = replica.absorb(Some(Object::default()), told(both), false).expect("news").object;
+    let record = replica.absorb(Some(held), told(late.clone()), false).expect("news");
+    assert_eq!((&record.removed[..], record.dots.len()), (&dots[..1], 1));
+    assert!(replica.absorb(Some(record.object), told(late), false).is_none());
+}
+
 fn ready(tag: u32) -> Partition {
     replica(Actor::new(NodeTag(tag), 1))
 }

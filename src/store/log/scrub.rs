@@ -160,10 +160,18 @@ impl Log {
         let Some(mut survey) = self.maintenance.survey.take() else { return Ok(()) };
         let Some(held) = self.segments.files.get(&survey.segment).copied() else {
             // A compaction removed the segment meanwhile, so remove any partial sidecar.
-            if !matches!(survey.step, Step::Read { .. }) {
-                self.maintenance.remove(FileName::Sidecar(survey.segment));
+            if matches!(survey.step, Step::Read { .. }) {
+                return Ok(());
             }
-            return Ok(());
+            let file = FileName::Sidecar(survey.segment);
+            self.maintenance.remove(file);
+            return match result {
+                Ok(_) | Err(DiskError::Full) => Ok(()),
+                // The sidecar is not needed any more, but the disk has failed all the same.
+                Err(error) => {
+                    Err(LogError::Io { doing: survey.step.doing(), file: file.to_string(), error })
+                }
+            };
         };
         let step = std::mem::replace(&mut survey.step, Step::Sync { bytes: 0 });
         match (step, result) {

@@ -82,7 +82,10 @@ impl History {
         facts.valueless.insert(request, self.unix_ms);
         for id in &facts.writes {
             let Some(write) = self.writes.get_mut(id) else { continue };
-            if self.named.get(id) == Some(&request) && !write.dots.is_empty() {
+            // A client may reuse an id for another write. One without an expiry cannot have expired.
+            let event = |dot: &Dot| self.events.get(&(facts.home?, *dot));
+            let expires = write.dots.iter().filter_map(event).any(|event| event.expiry_ms != 0);
+            if self.named.get(id) == Some(&request) && expires {
                 facts.deleted.extend(&write.dots);
                 write.dots.insert(dot);
                 facts.over.insert(dot);
@@ -250,6 +253,17 @@ mod tests {
             history.note_time(200);
             history.minted(again);
             assert_eq!(history.is_over(&key, dot), is_over, "{expiry_ms} {request:?}");
+        }
+    }
+
+    /// An expired batch was replayed under an id that its client had reused (seed 208130976).
+    #[test]
+    fn an_expired_attempt_is_credited_only_to_a_write_that_expires() {
+        for (write, dots) in [(WriteId(1), 1), (WriteId(2), 2)] {
+            let (mut history, key, _) = history();
+            history.named(&[write], RequestId(9));
+            history.end_at_once(&key, Dot { actor: Actor(2), seq: 1 }, RequestId(9));
+            assert_eq!(history.dots_of(write).count(), dots, "{write:?}");
         }
     }
 
