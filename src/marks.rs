@@ -110,6 +110,9 @@ pub const NAMES: &[&str] = &[
     "a batch was found in the log after a restart",
     "a batch was finished in place of its coordinator",
     "who was to finish a batch found it done",
+    // Pipelines.
+    "a pipelined command waited for an earlier one",
+    "a pipelined command was refused behind a write of unknown outcome",
     // Steps and turns.
     "a cold record came and its inputs went on",
     "a parked input died with its deadline",

@@ -176,6 +176,8 @@ bugs! {
     /// A write with a TTL supersedes only the value that its connection was shown, or what its
     /// coordinator holds: the overwritten value reappears when the new one expires. R1, E3.
     OverwrittenReturns = "overwritten-returns",
+    /// The pipelined commands of a connection all start at once, also where their keys overlap. R1.
+    PipelineUnordered = "pipeline-unordered",
 }
 
 impl Bug {

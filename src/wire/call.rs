@@ -23,6 +23,9 @@ pub struct Call {
     work: Work,
     answer: Answer,
     closes: bool,
+    /// Whether its client gave an empty pattern, which matches only the empty key. To a shard that
+    /// means all keys, so its pages are filtered here.
+    has_empty_pattern: bool,
     /// The keys that it asks for, if its client carries a session.
     asked: Option<Vec<Asked>>,
 }
@@ -102,16 +105,20 @@ pub(super) struct Walk {
 }
 
 impl Call {
+    fn new(work: Work, answer: Answer, asked: Option<Vec<Asked>>) -> Self {
+        Self { work, answer, closes: false, has_empty_pattern: false, asked }
+    }
+
     /// A call whose answer is known already.
     pub(super) fn immediate(answer: Answer) -> Self {
-        Self { work: Work::None, answer, closes: false, asked: None }
+        Self::new(Work::None, answer, None)
     }
 
     /// A call that needs one reply.
     pub(super) fn one(request: Request, answer: Answer) -> Self {
         let request = Box::new(request);
         let asked = witness::asked(std::slice::from_ref(&request));
-        Self { work: Work::One(One::Asks(request)), answer, closes: false, asked }
+        Self::new(Work::One(One::Asks(request)), answer, asked)
     }
 
     /// A call that needs a reply to each of `requests`.
@@ -120,12 +127,12 @@ impl Call {
         let (asked, replies) = (witness::asked(&requests), requests.iter().map(|_| None).collect());
         let requests = requests.into_iter();
         let many = Many { requests, sent: 0, replies, missing, bytes: 0 };
-        Self { work: Work::Many(Box::new(many)), answer, closes: false, asked }
+        Self::new(Work::Many(Box::new(many)), answer, asked)
     }
 
     /// A call that walks the ring.
     pub(super) fn walk(walk: Walk, answer: Answer) -> Self {
-        Self { work: Work::Walk(Box::new(walk)), answer, closes: false, asked: None }
+        Self::new(Work::Walk(Box::new(walk)), answer, None)
     }
 
     /// Gives its writes this id.
@@ -150,6 +157,29 @@ impl Call {
     pub(super) fn closing(mut self) -> Self {
         self.closes = true;
         self
+    }
+
+    /// The same scan, with the `pattern` that its client gave, if any.
+    #[must_use]
+    pub(super) fn matching(mut self, pattern: Option<&[u8]>) -> Self {
+        self.has_empty_pattern = pattern.is_some_and(<[u8]>::is_empty);
+        self
+    }
+
+    /// The requests that it has not handed out yet; of a walk, one that stands for all its pages.
+    pub(super) fn requests(&self) -> &[Request] {
+        match &self.work {
+            Work::None | Work::One(One::Waits | One::Has(_)) => &[],
+            Work::One(One::Asks(request)) => std::slice::from_ref(request),
+            Work::Many(many) => many.requests.as_slice(),
+            Work::Walk(walk) if walk.in_flight || walk.done => &[],
+            Work::Walk(walk) => std::slice::from_ref(&walk.template),
+        }
+    }
+
+    /// Whether [`Call::next_request`] has a request now.
+    pub(super) fn has_request(&self) -> bool {
+        !self.requests().is_empty()
     }
 
     /// The next request for a shard, and the slot under which its reply is to be handed in.
@@ -177,7 +207,20 @@ impl Call {
     /// # Panics
     /// When that request was not handed out or is answered already.
     pub fn on_reply(&mut self, slot: u32, given: impl Into<Box<Reply>>) -> usize {
-        let given = given.into();
+        let mut given = given.into();
+        let mut filtered_bytes = 0;
+        if self.has_empty_pattern {
+            let before = reply_bytes(&given);
+            if let Reply::Page(page) = &mut *given {
+                page.items.retain(|(key, _)| key.bytes.is_empty());
+            }
+            filtered_bytes = before - reply_bytes(&given);
+        }
+        filtered_bytes + self.keep(slot, given)
+    }
+
+    /// Keeps a reply. Returns how many of its bytes are dropped.
+    fn keep(&mut self, slot: u32, given: Box<Reply>) -> usize {
         match &mut self.work {
             Work::None => panic!("a call without requests gets no reply"),
             Work::One(one) => {

@@ -9,6 +9,8 @@
 //!                                     -> Connection::encode -> bytes
 //! ```
 //!
+//! A shell keeps the calls of a connection in a `Pipeline`, which orders those that share keys.
+//!
 //! Invariants: nothing is allocated from a length that was merely declared; no input makes a codec
 //! panic or loop; bytes fed one by one decode as bytes fed at once; what a client did wrong is an
 //! answer to it, and closes the connection only where the stream cannot be followed any more.
@@ -22,6 +24,7 @@ mod gauges;
 mod json;
 mod merge;
 pub mod peer;
+mod pipeline;
 mod resp;
 mod sniff;
 #[cfg(test)]
@@ -36,6 +39,7 @@ use bytes::BytesMut;
 pub use call::{Call, detach, reply_bytes};
 pub use facts::Facts;
 pub use gauges::Gauges;
+pub(crate) use pipeline::{Pipeline, RequestSlot};
 pub use resp::commands;
 
 use crate::api::{Access, Fault, Session, Tokens};
@@ -159,6 +163,15 @@ impl Connection {
                 out.extend_from_slice(text.as_bytes());
                 out.extend_from_slice(b"\r\n");
             }
+        }
+    }
+
+    /// A last call, which is answered with `fault` after all earlier ones.
+    pub(crate) fn refuse_rest(&mut self, fault: Fault) -> Call {
+        self.session.note_call();
+        match &self.codec {
+            Codec::Undecided { .. } | Codec::Json(_) => json::refuse(fault).closing(),
+            Codec::Resp(decoder) => decoder.refuse(fault).closing(),
         }
     }
 

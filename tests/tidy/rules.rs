@@ -200,7 +200,7 @@ const CRATES: &[(&str, &[&str])] = &[
     ),
     ("serde_json", &["wire", SHELLS]),
     ("sha2", &["hash", "causality", "cluster", "shard", "store", "wire", SHELLS]),
-    ("smallvec", &["turn", "causality", "cluster", "shard", "store"]),
+    ("smallvec", &["turn", "causality", "cluster", "shard", "store", "wire"]),
     ("socket2", &["server"]),
     ("tempfile", &[]),
     (

@@ -2,8 +2,9 @@
 //!
 //! Invariants: replies are sent in call order. At most [`CONNECTION_REQUESTS_MAX`] requests of a
 //! connection are in flight at the shard. Once [`CONNECTION_REPLY_BYTES_MAX`] reply bytes are
-//! unread by the client, the node stops reading from it. An idle client, or one that has sent part
-//! of a request, holds no buffer beyond those bytes.
+//! unread by the client, the node stops reading from it, unless the client has stopped reading
+//! altogether (see [`Reader`]). An idle client, or one that has sent part of a request, holds no
+//! buffer beyond those bytes.
 
 pub(super) mod admission;
 mod buffer;
@@ -23,12 +24,13 @@ use std::sync::Arc;
 use bytes::Buf as _;
 
 use crate::api::{Fault, Reply, Request, Tokens};
+use crate::cluster::View;
 use crate::limits::{
     CONNECTION_REPLY_BYTES_MAX, CONNECTION_REQUESTS_MAX, PRESSED_READ_BYTES,
     STRANGER_REPLY_BYTES_MAX,
 };
 use crate::time::Mono;
-use crate::wire::{self, Call, Facts};
+use crate::wire::{self, Facts, Pipeline, RequestSlot};
 use buffer::Buffer;
 use timeouts::Activity;
 
@@ -50,18 +52,12 @@ pub(crate) struct Client {
     codec: wire::Connection,
     incoming: Buffer,
     outgoing: Buffer,
-    calls: VecDeque<Waiting>,
-    /// The number of the oldest pending call.
-    first_call: u64,
-    /// How many calls at the front have no request to submit right now.
-    asked: usize,
+    pipeline: Pipeline,
     /// In-flight requests: the call and slot of each; `None` = already answered.
-    requests: VecDeque<Option<(u64, u32)>>,
+    requests: VecDeque<Option<RequestSlot>>,
     /// The number of the first of `requests`. Numbering continues across connections that reuse a
     /// slab slot, so a late reply for the previous connection matches nothing.
     first_request: u32,
-    /// The reply bytes held by pending calls.
-    held_bytes: usize,
     /// A decaying maximum of recent reply sizes. It limits the requests in flight, because all
     /// their replies may arrive at once.
     reply_bytes: usize,
@@ -71,6 +67,9 @@ pub(crate) struct Client {
     stall: Option<Stall>,
     /// The memory pressure state for replies.
     memory: Memory,
+    reader: Reader,
+    /// The total bytes received while the client was [stuck](Reader::Stuck).
+    read_ahead_bytes: u64,
     /// The total bytes received; `told_bytes` is the total sent.
     heard_bytes: u64,
     told_bytes: u64,
@@ -104,10 +103,21 @@ enum Memory {
     Gone,
 }
 
-#[derive(Debug)]
-struct Waiting {
-    call: Call,
-    held_bytes: usize,
+/// Whether the client reads its replies.
+///
+/// Many libraries write a whole pipeline before they read anything. Backpressure would deadlock
+/// such a client, so the node reads ahead for it while `client_bytes_max` allows. It keeps as many
+/// bytes of replies as of unparsed requests, which is at most twice the smaller of the two totals.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Reader {
+    /// It reads, if only slowly, so backpressure applies.
+    Reading,
+    /// It has read nothing since the last sweep.
+    Paused,
+    /// It has read nothing for a whole sweep interval: the node reads ahead.
+    Stuck,
+    /// Memory ran out meanwhile. Its input is discarded, so that it gets to read the error.
+    Overflowed,
 }
 
 /// The socket events that a connection waits for.
@@ -132,16 +142,15 @@ impl Client {
             codec: wire::Connection::new(value_bytes_max).with_tokens(tokens),
             incoming: Buffer::default(),
             outgoing: Buffer::default(),
-            calls: VecDeque::new(),
-            first_call: 0,
-            asked: 0,
+            pipeline: Pipeline::new(0),
             requests: VecDeque::new(),
             first_request,
-            held_bytes: 0,
             reply_bytes: CONNECTION_REPLY_BYTES_MAX / REQUESTS_FIRST,
             known_reply_bytes: 0,
             stall: None,
             memory: Memory::Plenty,
+            reader: Reader::Reading,
+            read_ahead_bytes: 0,
             heard_bytes: 0,
             told_bytes: 0,
             ended: false,
@@ -168,7 +177,48 @@ impl Client {
     /// Buffers bytes read from the socket.
     pub(crate) fn on_bytes(&mut self, bytes: &[u8]) {
         self.heard_bytes += bytes.len() as u64;
-        self.incoming.edit().extend_from_slice(bytes);
+        match self.reader {
+            Reader::Reading | Reader::Paused => self.incoming.edit().extend_from_slice(bytes),
+            Reader::Stuck => {
+                self.read_ahead_bytes += bytes.len() as u64;
+                let incoming = self.incoming.edit();
+                // While requests share the buffer, it would grow by one read and be copied each time.
+                if incoming.capacity() - incoming.len() < bytes.len() {
+                    incoming.reserve(bytes.len().max(incoming.len() / 2));
+                }
+                incoming.extend_from_slice(bytes);
+            }
+            Reader::Overflowed => self.read_ahead_bytes += bytes.len() as u64,
+        }
+    }
+
+    /// Notes a sweep. Returns whether the client has just been found stuck.
+    pub(crate) fn on_sweep(&mut self) -> bool {
+        let before = self.reader;
+        if !self.outgoing.is_empty() && self.codec.is_let_in() {
+            self.reader = match before {
+                Reader::Reading => Reader::Paused,
+                Reader::Paused => Reader::Stuck,
+                Reader::Stuck | Reader::Overflowed => before,
+            };
+        }
+        before == Reader::Paused && self.reader == Reader::Stuck
+    }
+
+    /// Frees the requests that were read ahead, and queues a last error in their place. Returns
+    /// whether there were any.
+    pub(crate) fn drop_backlog(&mut self, view: &View) -> bool {
+        if self.reader != Reader::Stuck || self.closing || self.incoming.is_empty() {
+            return false;
+        }
+        (self.reader, self.closing, self.incoming) = (Reader::Overflowed, true, Buffer::default());
+        let what = String::from(
+            "the pipeline outgrew client_bytes_max while its replies were not read; this command \
+             and all later ones were not run, and the connection is closed",
+        );
+        let fault = Fault::Overloaded { what, retry_after_ms: PRESSED_RETRY_MS };
+        self.pipeline.push(self.codec.refuse_rest(fault), 0, view);
+        true
     }
 
     /// Handles the end of input. Requests already received are still answered.
@@ -214,7 +264,7 @@ impl Client {
     /// Returns whether it was queued.
     pub(crate) fn dismiss(&mut self, text: &str) -> bool {
         self.closing = true;
-        let is_free = self.calls.is_empty() && self.outgoing.is_empty();
+        let is_free = self.pipeline.is_empty() && self.outgoing.is_empty();
         if is_free {
             self.codec.put_farewell(text, self.outgoing.edit());
         }
@@ -223,22 +273,23 @@ impl Client {
 
     /// A snapshot of the connection's progress, for timeout checks.
     pub(crate) fn activity(&self) -> Activity {
-        let waits = u64::try_from(self.calls.len()).expect("calls that wait are bounded");
         Activity {
             is_let_in: self.codec.is_let_in(),
-            calls: self.first_call + waits,
+            calls: self.pipeline.next_number(),
             is_partial: self.stall.is_none()
                 && !self.closing
                 && (!self.incoming.is_empty() || self.codec.is_inside()),
             heard_bytes: self.heard_bytes,
             is_unread: !self.outgoing.is_empty(),
-            told_bytes: self.told_bytes,
+            // A client that is still writing its pipeline makes progress too.
+            told_bytes: self.told_bytes + self.read_ahead_bytes,
         }
     }
 
     /// How many more bytes must arrive before the connection has any work to do.
     pub(crate) fn awaited_bytes(&self) -> usize {
         match self.stall {
+            _ if matches!(self.reader, Reader::Stuck | Reader::Overflowed) => 1,
             // No amount of input helps until the client reads its replies.
             Some(Stall::Unread) => usize::MAX,
             Some(Stall::Requests | Stall::Inbox | Stall::Memory) | None => {
@@ -250,36 +301,29 @@ impl Client {
     /// The memory held in bytes: partial requests, unread replies and expected replies.
     pub(crate) fn kept_bytes(&self) -> usize {
         let expected = self.requests.len() * self.known_reply_bytes;
-        self.incoming.kept_bytes() + self.outgoing.kept_bytes() + self.held_bytes + expected
+        let buffered = self.incoming.kept_bytes() + self.outgoing.kept_bytes();
+        buffered + self.pipeline.held_bytes() + expected
     }
 
     /// Handles the reply to a request. A reply to an unknown request belongs to the slab slot's
     /// previous connection, and is dropped.
     pub(crate) fn on_reply(&mut self, number: u32, reply: impl Into<Box<Reply>>) {
         let index = usize::try_from(number.wrapping_sub(self.first_request)).unwrap_or(usize::MAX);
-        let Some((call, slot)) = self.requests.get_mut(index).and_then(Option::take) else {
+        let Some(request) = self.requests.get_mut(index).and_then(Option::take) else {
             return;
         };
         while self.requests.front() == Some(&None) {
             self.requests.pop_front();
             self.first_request = self.first_request.wrapping_add(1);
         }
-        let index = usize::try_from(call - self.first_call).expect("calls that wait are bounded");
-        let waiting = self.calls.get_mut(index).expect("a call waits for all of its replies");
         let mut reply = reply.into();
         if self.outgoing.len() >= ENCODED_BYTES {
             wire::detach(&mut reply);
         }
         let bytes = wire::reply_bytes(&reply);
-        let held_bytes = bytes - waiting.call.on_reply(slot, reply);
-        waiting.held_bytes += held_bytes;
-        self.held_bytes += held_bytes;
+        self.pipeline.on_reply(request, reply);
         self.reply_bytes = bytes.max(self.reply_bytes - self.reply_bytes / 8);
         self.known_reply_bytes = bytes.max(self.known_reply_bytes - self.known_reply_bytes / 8);
-        // A scan requests its next page once the previous one arrives.
-        if !waiting.call.is_ready() {
-            self.asked = self.asked.min(index);
-        }
     }
 
     /// Makes as much progress as possible: encodes finished calls, decodes new ones, and passes
@@ -303,10 +347,7 @@ impl Client {
             let came_bytes = self.incoming.len();
             let Some(call) = self.codec.decode(now, self.incoming.edit()) else { break };
             self.closing = call.closes();
-            // A call that needs no shard may echo its input, which it holds until it is encoded.
-            let held_bytes = if call.is_ready() { came_bytes - self.incoming.len() } else { 0 };
-            self.held_bytes += held_bytes;
-            self.calls.push_back(Waiting { call, held_bytes });
+            self.pipeline.push(call, came_bytes - self.incoming.len(), facts.view);
         }
         self.incoming.trim();
     }
@@ -324,7 +365,7 @@ impl Client {
             }
             // The stall hit either a call's next request (this arm) or the decoding of the next
             // call.
-            Some(Stall::Unread) if self.asked < self.calls.len() => !self.is_unread(),
+            Some(Stall::Unread) if self.pipeline.has_request() => !self.is_unread(),
             Some(Stall::Unread) => self.bound().is_none(),
             Some(Stall::Inbox) => true,
         }
@@ -333,9 +374,14 @@ impl Client {
     /// The socket events to wait for now.
     pub(crate) fn interest(&self) -> Interest {
         let open = !self.ended && !self.closing;
-        let idle = self.calls.is_empty() && self.outgoing.is_empty();
+        let idle = self.pipeline.is_empty() && self.outgoing.is_empty();
+        let reads_ahead = match self.reader {
+            Reader::Reading | Reader::Paused => false,
+            Reader::Stuck => open && !self.has_output_room(),
+            Reader::Overflowed => !self.ended,
+        };
         Interest {
-            read: open && self.stall.is_none(),
+            read: open && self.stall.is_none() || reads_ahead,
             write: !self.outgoing.is_empty(),
             done: !open && idle && (self.closing || self.stall.is_none()),
         }
@@ -351,6 +397,9 @@ impl Client {
                 Ok(0) => return Err(io::ErrorKind::WriteZero.into()),
                 Ok(written) => {
                     self.told_bytes += written as u64;
+                    if self.reader != Reader::Overflowed {
+                        self.reader = Reader::Reading;
+                    }
                     self.outgoing.edit().advance(written);
                 }
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => break,
@@ -364,9 +413,9 @@ impl Client {
 
     /// The limit that prevents decoding another call, if any.
     fn bound(&self) -> Option<Stall> {
-        if self.calls.len() >= CONNECTION_REQUESTS_MAX {
+        if self.pipeline.len() >= CONNECTION_REQUESTS_MAX {
             Some(Stall::Requests)
-        } else if self.outgoing.len() + self.held_bytes >= self.unread_bytes_max() {
+        } else if self.output_bytes() + self.pipeline.held_bytes() >= self.unread_bytes_max() {
             Some(Stall::Unread)
         } else {
             None
@@ -375,8 +424,17 @@ impl Client {
 
     /// Whether the oldest call is finished and the output buffer has room.
     fn can_encode(&self) -> bool {
-        let has_room = self.outgoing.len() < self.unread_bytes_max().min(ENCODED_BYTES);
-        has_room && self.calls.front().is_some_and(|front| front.call.is_ready())
+        self.has_output_room() && self.pipeline.has_answer()
+    }
+
+    fn has_output_room(&self) -> bool {
+        self.output_bytes() < self.unread_bytes_max().min(ENCODED_BYTES)
+    }
+
+    /// The unsent reply bytes that count against the limits of the connection.
+    fn output_bytes(&self) -> usize {
+        let allowance = if self.reader == Reader::Stuck { self.incoming.len() } else { 0 };
+        self.outgoing.len().saturating_sub(allowance)
     }
 
     /// The unread reply bytes at which the node stops reading from the client.
@@ -386,14 +444,11 @@ impl Client {
 
     fn encode(&mut self, facts: &Facts<'_>) {
         while self.can_encode() {
-            if self.outgoing.is_empty() && self.calls.len() > 1 {
+            if self.outgoing.is_empty() && self.pipeline.len() > 1 {
                 self.outgoing.edit().reserve(PIPELINE_BYTES);
             }
-            let waiting = self.calls.pop_front().expect("the front is there");
-            self.first_call += 1;
-            self.asked = self.asked.saturating_sub(1);
-            self.held_bytes -= waiting.held_bytes;
-            self.codec.encode(waiting.call, facts, self.outgoing.edit());
+            let call = self.pipeline.pop_ready().expect("the oldest call is ready");
+            self.codec.encode(call, facts, self.outgoing.edit());
         }
     }
 
@@ -410,20 +465,20 @@ impl Client {
     fn is_unread(&self) -> bool {
         // The bytes held by the oldest call must not block it, since only its completion frees
         // them.
-        let held = if self.asked == 0 { 0 } else { self.held_bytes };
-        self.outgoing.len() + held >= CONNECTION_REPLY_BYTES_MAX
+        let held = if self.pipeline.oldest_has_request() { 0 } else { self.pipeline.held_bytes() };
+        self.output_bytes() + held >= CONNECTION_REPLY_BYTES_MAX
     }
 
     /// Whether waiting for memory could deadlock, because the connection itself holds memory until
     /// its oldest call finishes. That call's remaining requests are refused instead.
     fn is_in_its_own_way(&self) -> bool {
-        self.asked == 0 && (self.held_bytes > 0 || self.incoming.kept_bytes() > PRESSED_READ_BYTES)
+        self.pipeline.oldest_has_request()
+            && (self.pipeline.held_bytes() > 0 || self.incoming.kept_bytes() > PRESSED_READ_BYTES)
     }
 
-    /// Submits the calls' requests in order, so that a pipelined read follows the write before it.
-    /// Returns the limit that stopped it early, if any.
+    /// Submits the requests that the pipeline allows. Returns the limit that stopped it, if any.
     fn ask(&mut self, submit: &mut impl FnMut(u32, Box<Request>) -> bool) -> Option<Stall> {
-        while self.asked < self.calls.len() {
+        while self.pipeline.has_request() {
             if self.asks_enough() {
                 return Some(Stall::Requests);
             }
@@ -440,18 +495,13 @@ impl Client {
             if is_held_back {
                 return Some(Stall::Memory);
             }
-            let call = &mut self.calls[self.asked].call;
-            let Some((slot, request)) = call.next_request() else {
-                self.asked += 1;
-                continue;
-            };
+            let (slot, request) = self.pipeline.next_request()?;
             if gives_up {
-                call.on_reply(slot, out_of_memory());
+                self.pipeline.on_reply(slot, Box::new(out_of_memory()));
                 continue;
             }
             let number = self.next_request();
-            let index = u64::try_from(self.asked).expect("calls that wait are bounded");
-            self.requests.push_back(Some((self.first_call + index, slot)));
+            self.requests.push_back(Some(slot));
             if !submit(number, request) {
                 return Some(Stall::Inbox);
             }

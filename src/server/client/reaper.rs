@@ -43,7 +43,7 @@ pub(in crate::server) async fn sweep(shell: Rc<Shell>) {
             if !shell.is_pressed() {
                 resume(&shell, slot, &socket);
             } else if is_a_burden(&socket, now) {
-                idling.push(socket);
+                idling.push((slot, socket));
             }
         }
         relieve(&shell, idling, timeouts);
@@ -51,6 +51,9 @@ pub(in crate::server) async fn sweep(shell: Rc<Shell>) {
 }
 
 fn look(shell: &Shell, now: Mono, slot: u32, socket: &ClientSocket, timeouts: Timeouts) {
+    if socket.client.borrow_mut().on_sweep() {
+        settle(shell, slot, socket);
+    }
     let activity = socket.client.borrow().activity();
     let Some(overdue) = socket.watch.borrow_mut().look(now, activity, timeouts) else {
         return socket.gather();
@@ -76,9 +79,14 @@ fn look(shell: &Shell, now: Mono, slot: u32, socket: &ClientSocket, timeouts: Ti
 /// Resumes a client that was paused by memory pressure.
 fn resume(shell: &Shell, slot: u32, socket: &ClientSocket) {
     if socket.is_held_back.take() {
-        shell.settle(shell.shared.clock.now(), slot, socket);
-        socket.bell.notify_one();
+        settle(shell, slot, socket);
     }
+}
+
+/// Lets a connection go on after its limits have changed.
+fn settle(shell: &Shell, slot: u32, socket: &ClientSocket) {
+    shell.settle(shell.shared.clock.now(), slot, socket);
+    socket.bell.notify_one();
 }
 
 /// Whether a client is stalled while holding significant memory. Closing one that holds almost none
@@ -87,18 +95,26 @@ fn is_a_burden(socket: &ClientSocket, now: Mono) -> bool {
     socket.kept.get() > PRESSED_READ_BYTES && socket.watch.borrow().is_idling(now)
 }
 
-/// Closes connections that are still stalled, largest first, until the memory pressure ends.
-fn relieve(shell: &Shell, mut idling: Vec<Rc<ClientSocket>>, timeouts: Timeouts) {
-    idling.sort_by_key(|socket| Reverse(socket.kept.get()));
+/// Closes connections that are still stalled, largest first, until the memory pressure ends. One
+/// that the node has read ahead for first loses only that backlog, and is told so.
+fn relieve(shell: &Shell, mut idling: Vec<(u32, Rc<ClientSocket>)>, timeouts: Timeouts) {
+    idling.sort_by_key(|(_, socket)| Reverse(socket.kept.get()));
     let now = shell.shared.clock.mono();
-    for socket in idling {
+    for (slot, socket) in idling {
         if !shell.is_pressed() {
             break;
         }
         // A timeout ignored here is detected again by the next sweep.
         let activity = socket.client.borrow().activity();
         socket.watch.borrow_mut().look(now, activity, timeouts);
-        if is_a_burden(&socket, now) {
+        // The sweep may have paused, and another connection may have the slot by now.
+        let is_open = shell.socket(slot).is_some_and(|open| Rc::ptr_eq(&open, &socket));
+        if !is_open || !is_a_burden(&socket, now) {
+            continue;
+        }
+        if socket.client.borrow_mut().drop_backlog(&shell.view.borrow()) {
+            settle(shell, slot, &socket);
+        } else {
             shell.shared.stats.metrics.connections_pressed_out.increment();
             shell.forget_kept(&socket);
             end(&socket);

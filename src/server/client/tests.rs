@@ -290,7 +290,7 @@ fn a_call_that_waits_for_memory_does_not_keep_any() {
     desk.client.on_out_of_memory(1, 60_000);
     desk.advance();
     assert!(desk.hear(999).starts_with("-OVERLOADED"));
-    assert_eq!((desk.asked.len(), desk.client.held_bytes), (2, 0));
+    assert_eq!((desk.asked.len(), desk.client.pipeline.held_bytes()), (2, 0));
     assert!(!desk.client.can_resume());
     // Nor do requests that were not looked at yet.
     let more = 10_000;
@@ -368,14 +368,14 @@ fn answers_that_need_no_shard_count_like_the_others() {
         desk.say(&echo);
     }
     assert!(!desk.client.interest().read);
-    assert!(desk.client.held_bytes < 2 * CONNECTION_REPLY_BYTES_MAX);
+    assert!(desk.client.pipeline.held_bytes() < 2 * CONNECTION_REPLY_BYTES_MAX);
     let mut heard = 0;
     while desk.client.interest().write {
         heard += desk.hear(usize::MAX).len();
         desk.advance();
     }
     assert_eq!(heard, 50 * "$200000\r\n\r\n".len() + 50 * 200_000);
-    assert_eq!(desk.client.held_bytes, 0);
+    assert_eq!(desk.client.pipeline.held_bytes(), 0);
 }
 
 #[test]
@@ -391,7 +391,7 @@ fn keys_that_are_only_counted_are_not_kept() {
         desk.advance();
     }
     assert_eq!(desk.asked.len(), 21);
-    assert_eq!(desk.client.held_bytes, 0);
+    assert_eq!(desk.client.pipeline.held_bytes(), 0);
 }
 
 #[test]
@@ -407,7 +407,7 @@ fn a_call_of_several_pages_does_not_wait_for_what_those_behind_it_keep() {
     desk.advance();
     let heard = desk.hear(usize::MAX);
     assert!(heard.contains("overloaded"), "{heard} {:?}", desk.asked.len());
-    assert_eq!(desk.client.held_bytes, 0);
+    assert_eq!(desk.client.pipeline.held_bytes(), 0);
 }
 
 /// Five hundred idle connections that had each written a large value kept 500 MB, and were counted
@@ -434,4 +434,64 @@ fn a_large_answer_counts_until_its_memory_is_given_back() {
     assert!(desk.hear(usize::MAX).ends_with("x\r\n"));
     assert_eq!(desk.client.kept_bytes(), 0);
     assert!(!desk.client.outgoing.edit().try_reclaim(1));
+}
+
+/// Makes the connection find that its client has stopped reading.
+fn sweep_twice(desk: &mut Desk) {
+    assert!(!desk.client.on_sweep());
+    assert!(desk.client.on_sweep());
+    desk.advance();
+}
+
+#[test]
+fn a_client_that_only_writes_is_read_from_and_one_that_reads_slowly_is_not() {
+    let mut desk = Desk::new(0);
+    desk.say("GET a\r\n");
+    desk.client.on_reply(0, value(2 * CONNECTION_REPLY_BYTES_MAX));
+    desk.advance();
+    for _ in 0..5 {
+        assert!(!desk.client.on_sweep());
+        desk.hear(1);
+        assert!(!desk.client.interest().read);
+    }
+    sweep_twice(&mut desk);
+    let pings = 500_000;
+    for _ in 0..pings / 10_000 {
+        assert!(desk.client.interest().read);
+        desk.say(&"PING\r\n".repeat(10_000));
+    }
+    let mut pongs = 0;
+    while desk.client.interest().write {
+        pongs += desk.hear(usize::MAX).matches("+PONG").count();
+        desk.advance();
+    }
+    assert_eq!(pongs, pings);
+}
+
+#[test]
+fn a_backlog_that_outgrows_memory_is_answered_with_one_error() {
+    let mut desk = Desk::new(0);
+    desk.say("GET a\r\n");
+    desk.client.on_reply(0, value(2 * CONNECTION_REPLY_BYTES_MAX));
+    desk.advance();
+    assert!(!desk.client.drop_backlog(&desk.view), "nothing was read ahead");
+    sweep_twice(&mut desk);
+    desk.say("DEL a\r\n");
+    assert!(desk.client.drop_backlog(&desk.view));
+    assert!(desk.client.interest().read, "it may have more to write before it reads");
+    desk.say("DEL b\r\n");
+    desk.hear(usize::MAX);
+    desk.advance();
+    assert!(desk.hear(usize::MAX).starts_with("-OVERLOADED"));
+    assert_eq!((desk.asked.len(), desk.client.interest().done), (1, true));
+}
+
+#[test]
+fn writes_that_wait_for_their_key_count_against_the_bound_of_a_connection() {
+    let mut desk = Desk::new(0);
+    let set = format!("*3\r\n$3\r\nSET\r\n$1\r\nk\r\n$200000\r\n{}\r\n", "v".repeat(200_000));
+    desk.say(&set.repeat(50));
+    assert_eq!(desk.asked.len(), 1);
+    assert!(!desk.client.interest().read);
+    assert!(desk.client.pipeline.held_bytes() < 2 * CONNECTION_REPLY_BYTES_MAX);
 }

@@ -29,7 +29,7 @@ use crate::store::{
 use crate::time::{Mono, Now};
 use crate::turn::{HeldBack, Turn, Worker};
 use crate::wire::peer::{self, Frame, Greeting, Link};
-use crate::wire::{Call, Connection, Facts, Gauges};
+use crate::wire::{Connection, Facts, Gauges, Pipeline, RequestSlot};
 
 /// Buffer size for a handshake message; a dialler builds several per second.
 const GREETING_BYTES: usize = 512;
@@ -137,7 +137,7 @@ struct Lane {
 struct Guest {
     connection: Connection,
     buffer: BytesMut,
-    calls: VecDeque<(u64, Call)>,
+    pipeline: Pipeline,
 }
 
 impl Shards {
@@ -346,14 +346,15 @@ impl Process {
     ) {
         let value_bytes_max = self.birth.config.value_bytes_max;
         let Some(running) = &mut self.running else { return };
+        let Some(view) = &running.view else { return };
         let guest = running.guests.entry(client).or_insert_with(|| Guest {
             connection: Connection::new(value_bytes_max),
             buffer: BytesMut::new(),
-            calls: VecDeque::new(),
+            pipeline: Pipeline::new(running.next_call),
         });
         guest.buffer.extend_from_slice(bytes);
         while let Some(call) = guest.connection.decode(now.mono, &mut guest.buffer) {
-            guest.calls.push_back((running.next_call, call));
+            guest.pipeline.push(call, 0, view);
             running.next_call += 1;
         }
         running.ask(client, out);
@@ -612,12 +613,10 @@ impl Running {
     fn ask(&mut self, client: usize, out: &mut Vec<Effect>) {
         let Some(guest) = self.guests.get_mut(&client) else { return };
         let shard = client % self.lanes.len();
-        for (number, call) in &mut guest.calls {
-            while let Some((slot, request)) = call.next_request() {
-                let ticket = ticket(client, *number, slot);
-                self.lanes[shard].inbox.push_back(Input::Client { ticket, request });
-                out.push(Effect::Turn(u16::try_from(shard).expect("at most 64 shards")));
-            }
+        while let Some((RequestSlot { call, slot }, request)) = guest.pipeline.next_request() {
+            let ticket = ticket(client, call, slot);
+            self.lanes[shard].inbox.push_back(Input::Client { ticket, request });
+            out.push(Effect::Turn(u16::try_from(shard).expect("at most 64 shards")));
         }
     }
 
@@ -629,11 +628,9 @@ impl Running {
         birth: &Birth,
         out: &mut Vec<Effect>,
     ) {
-        let (client, number, slot) = unticket(ticket);
+        let (client, call, slot) = unticket(ticket);
         let Some(guest) = self.guests.get_mut(&client) else { return };
-        let call = guest.calls.iter_mut().find(|(other, _)| *other == number);
-        let Some((_, call)) = call else { return };
-        call.on_reply(slot, reply);
+        guest.pipeline.on_reply(RequestSlot { call, slot }, reply);
         self.ask(client, out);
         self.flush(now, client, birth, out);
     }
@@ -643,8 +640,7 @@ impl Running {
         let Some(view) = &self.view else { return };
         let Some(guest) = self.guests.get_mut(&client) else { return };
         self.frame.clear();
-        while guest.calls.front().is_some_and(|(_, call)| call.is_ready()) {
-            let (_, call) = guest.calls.pop_front().expect("there is a first call");
+        while let Some(call) = guest.pipeline.pop_ready() {
             let facts = Facts {
                 now,
                 view,

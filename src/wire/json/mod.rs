@@ -80,7 +80,8 @@ pub(super) fn not_json(buffer: &mut BytesMut, line_bytes: usize) -> Call {
     refuse(request::invalid_json())
 }
 
-fn refuse(fault: Fault) -> Call {
+/// A call that is answered with `fault`.
+pub(super) fn refuse(fault: Fault) -> Call {
     Call::immediate(call::Answer::Json(Box::new(Answer::refusal(fault))))
 }
 

@@ -361,7 +361,7 @@ impl<'a> Parser<'a> {
 
     fn count(&self) -> Result<Call, Fault> {
         let scan = self.scan_of(1, false)?;
-        if scan.prefix.is_empty() && scan.pattern.is_empty() {
+        if scan.prefix.is_empty() && self.pattern()?.is_none() {
             let request = self.request(Op::Count { bucket: scan.bucket })?;
             return Ok(Call::one(request, self.answer(Body::Count)?));
         }
@@ -371,13 +371,19 @@ impl<'a> Parser<'a> {
     fn walk(&self, wanted: Option<usize>, body: Body) -> Result<Call, Fault> {
         let scan = self.scan_of(1, false)?;
         let template = self.request(Op::Count { bucket: scan.bucket })?;
-        Ok(Call::walk(Walk::new(template, scan, wanted), self.answer(body)?))
+        let call = Call::walk(Walk::new(template, scan, wanted), self.answer(body)?);
+        Ok(call.matching(self.pattern()?.as_deref()))
     }
 
     fn scan(&self) -> Result<Call, Fault> {
         let values = self.fields.flag(Field::Values)?;
         let request = self.request(Op::Scan(self.scan_of(self.page_limit()?, values)?))?;
-        Ok(Call::one(request, self.answer(Body::Page { values })?))
+        let call = Call::one(request, self.answer(Body::Page { values })?);
+        Ok(call.matching(self.pattern()?.as_deref()))
+    }
+
+    fn pattern(&self) -> Result<Option<Bytes>, Fault> {
+        self.fields.raw(Field::Pattern).map(|raw| self.bytes_of(raw)).transpose()
     }
 
     fn scan_of(&self, limit: u32, values: bool) -> Result<Scan, Fault> {

@@ -29,6 +29,8 @@ pub(in crate::wire) struct Answer {
 pub(super) enum Body {
     /// The whole error line.
     Error(String),
+    /// This error line if the key exists, else null.
+    ErrorIfPresent(String),
     Refusal(Box<Fault>),
     /// `+OK`, unless a shard says otherwise.
     Done,
@@ -152,6 +154,7 @@ fn immediate(writer: &mut Writer<'_>, body: Body, facts: &Facts<'_>) {
             }
         }
         Body::Deleted
+        | Body::ErrorIfPresent(_)
         | Body::Existing
         | Body::Value { .. }
         | Body::Values { .. }
@@ -193,6 +196,8 @@ fn one(writer: &mut Writer<'_>, body: Body, reply: &Reply, session: &mut Session
         (Body::Kind, Reply::Read(read)) => {
             writer.simple(if read.siblings.is_empty() { "none" } else { "string" });
         }
+        (Body::ErrorIfPresent(_), Reply::Read(read)) if read.siblings.is_empty() => writer.null(),
+        (Body::ErrorIfPresent(text), Reply::Read(_)) => writer.error(&text),
         (Body::Size, Reply::Count(count)) => writer.number(*count),
         (Body::Page, Reply::Page(page)) => {
             put_page(writer, page.next, page.items.iter().map(|(key, _)| key));

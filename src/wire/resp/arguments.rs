@@ -40,6 +40,11 @@ impl<'a> Arguments<'a> {
         check::key(self.bucket, self.bytes(index))
     }
 
+    /// The arguments from `index` on as keys.
+    pub(super) fn keys_from(self, index: usize) -> Result<Vec<Key>, Fault> {
+        (index..self.len()).map(|index| self.key(index)).collect()
+    }
+
     /// The arguments from `index` on, shared.
     pub(super) fn bytes_from(self, index: usize) -> impl ExactSizeIterator<Item = Bytes> + 'a {
         (index..self.len().max(index)).map(move |index| self.bytes(index))
@@ -50,8 +55,17 @@ impl<'a> Arguments<'a> {
         self.at(index).eq_ignore_ascii_case(word.as_bytes())
     }
 
-    /// An argument as a number.
-    pub(super) fn number<T: std::str::FromStr>(self, index: usize) -> Option<T> {
+    /// An argument as an integer, spelled as Redis demands: no plus sign, no leading zeros, no `-0`.
+    pub(super) fn number<T: TryFrom<i64>>(self, index: usize) -> Option<T> {
+        let text = self.at(index);
+        if !matches!(text, [b'0'] | [b'1'..=b'9', ..] | [b'-', b'1'..=b'9', ..]) {
+            return None;
+        }
+        std::str::from_utf8(text).ok()?.parse::<i64>().ok()?.try_into().ok()
+    }
+
+    /// An argument as a cursor, in which Redis accepts a plus sign and leading zeros.
+    pub(super) fn cursor(self, index: usize) -> Option<u64> {
         std::str::from_utf8(self.at(index)).ok()?.parse().ok()
     }
 

@@ -178,6 +178,11 @@ impl Decoder {
         call
     }
 
+    /// A call that is answered with `fault`.
+    pub(in crate::wire) fn refuse(&self, fault: Fault) -> Call {
+        self.planner.refuse(fault)
+    }
+
     fn broken(&mut self, text: &str) -> Call {
         self.expects = Expects::Nothing;
         protocol_error(self.version(), text)

@@ -125,33 +125,68 @@ pub(super) fn of_expire(verb: Verb, arguments: Arguments<'_>) -> Result<(Expiry,
     Ok((end, only_if))
 }
 
-/// The end that the options of a GETEX ask for; `None` = there are no options.
-pub(super) fn of_getex(arguments: Arguments<'_>) -> Result<Option<(Expiry, OnlyIf)>, Refusal> {
-    match arguments.len() {
-        2 => Ok(None),
-        3 if arguments.is(2, "persist") => Ok(Some((Expiry::Never, ENDS))),
-        4 => {
-            let unit = Unit::of_option(arguments, 2).ok_or_else(syntax_error)?;
-            Ok(Some((unit.expiry(arguments, 3, "getex")?, OnlyIf::default())))
-        }
-        _ => Err(syntax_error()),
-    }
+/// The expiry option of a `SET` or `GETEX`.
+///
+/// As in Redis, one option may be repeated and the last number counts, two different ones are a
+/// syntax error, and the number is looked at only after all options.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) enum ExpiryOption {
+    #[default]
+    None,
+    /// `KEEPTTL` or `PERSIST`.
+    Flag,
+    /// A unit, and the index of its number.
+    Time(Unit, usize),
 }
 
-/// Takes an option of SET that begins at `index`, if it is one about expiry: what it says, and how
-/// many arguments it takes.
-pub(super) fn of_set(
-    arguments: Arguments<'_>,
-    index: usize,
-) -> Result<Option<(Expiry, usize)>, Refusal> {
-    if arguments.is(index, "keepttl") {
-        return Ok(Some((Expiry::Kept, 1)));
+impl ExpiryOption {
+    /// Takes the option at `index` if it is a unit or the command's `flag`, and returns how many
+    /// arguments it has.
+    pub(super) fn take(
+        &mut self,
+        arguments: Arguments<'_>,
+        index: usize,
+        flag: &str,
+    ) -> Result<Option<usize>, Refusal> {
+        let (option, words) = match Unit::of_option(arguments, index) {
+            Some(unit) => (Self::Time(unit, index + 1), 2),
+            None if arguments.is(index, flag) => (Self::Flag, 1),
+            None => return Ok(None),
+        };
+        let fits = match (*self, option) {
+            (Self::None, _) | (Self::Flag, Self::Flag) => true,
+            (Self::Time(earlier, _), Self::Time(unit, _)) => earlier == unit,
+            (Self::Flag | Self::Time(..), _) => false,
+        };
+        if !fits || index + words > arguments.len() {
+            return Err(syntax_error());
+        }
+        *self = option;
+        Ok(Some(words))
     }
-    let Some(unit) = Unit::of_option(arguments, index) else { return Ok(None) };
-    if index + 1 >= arguments.len() {
-        return Err(syntax_error());
+
+    /// The expiry of the value that a `SET` writes.
+    pub(super) fn of_set(self, arguments: Arguments<'_>) -> Result<Expiry, Refusal> {
+        match self {
+            Self::None => Ok(Expiry::Never),
+            Self::Flag => Ok(Expiry::Kept),
+            Self::Time(unit, index) => unit.expiry(arguments, index, "set"),
+        }
     }
-    Ok(Some((unit.expiry(arguments, index + 1, "set")?, 2)))
+
+    /// The expiry that a `GETEX` sets, and on which condition; `None` = it only reads.
+    pub(super) fn of_getex(
+        self,
+        arguments: Arguments<'_>,
+    ) -> Result<Option<(Expiry, OnlyIf)>, Refusal> {
+        Ok(match self {
+            Self::None => None,
+            Self::Flag => Some((Expiry::Never, ENDS)),
+            Self::Time(unit, index) => {
+                Some((unit.expiry(arguments, index, "getex")?, OnlyIf::default()))
+            }
+        })
+    }
 }
 
 fn invalid(command: &str) -> Refusal {

@@ -13,6 +13,7 @@ mod inline;
 mod node;
 mod own;
 mod plan;
+mod transaction;
 mod writer;
 
 pub(super) use answer::{Answer, encode};

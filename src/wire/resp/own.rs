@@ -135,7 +135,7 @@ pub(super) fn verify(
 ) -> Result<(Request, Body), Refusal> {
     let keys = arguments.len() > 1 && arguments.is(arguments.len() - 1, "keys");
     let length = arguments.len() - usize::from(keys);
-    let cursor = if length == 1 { 0 } else { arguments.number(1).ok_or_else(bad_cursor)? };
+    let cursor = if length == 1 { 0 } else { arguments.cursor(1).ok_or_else(bad_cursor)? };
     let limit = match length {
         1 | 2 => VERIFIED_MAX,
         4 if arguments.is(2, "count") => arguments.number(3).ok_or_else(not_an_integer)?,
@@ -156,7 +156,7 @@ pub(super) fn conflicts(
     let cursor = if arguments.len() == 1 {
         Token(0)
     } else {
-        check::place(arguments.number(1).ok_or_else(bad_cursor)?)?
+        check::place(arguments.cursor(1).ok_or_else(bad_cursor)?)?
     };
     let limit = match arguments.len() {
         1 | 2 => most,

@@ -1,11 +1,14 @@
 //! One command to one call.
 
+use std::collections::BTreeSet;
+
 use bytes::Bytes;
 
 use super::answer::{Answer, Body};
 use super::arguments::Arguments;
 use super::commands::{self, Command, Group, Verb, Verdict};
-use super::expiry::{self, Moment};
+use super::expiry::{self, ExpiryOption, Moment};
+use super::transaction::RefusedTransaction;
 use super::{Version, cluster, describe, node, own};
 use crate::api::{
     Access, Attempt, BatchKind, Expiry, Fault, Item, Op, Request, RequestId, Role, Scan, Session,
@@ -29,6 +32,7 @@ pub(super) struct Planner {
     client: Client,
     /// The last command. Clients repeat themselves, and the table is long.
     last: Option<&'static Command>,
+    transaction: RefusedTransaction,
 }
 
 /// What a connection said about itself.
@@ -57,7 +61,8 @@ impl From<Fault> for Refusal {
 
 impl Planner {
     pub(super) fn new(value_bytes_max: usize) -> Self {
-        Self { value_bytes_max, client: Client::default(), last: None }
+        let transaction = RefusedTransaction::default();
+        Self { value_bytes_max, client: Client::default(), last: None, transaction }
     }
 
     pub(super) fn version(&self) -> Version {
@@ -95,6 +100,9 @@ impl Planner {
     ) -> Result<Call, Refusal> {
         let found = self.find(arguments.at(0));
         guard(found, &session.access)?;
+        if let Some(body) = self.transaction.intercept(found) {
+            return Ok(self.immediate(body));
+        }
         let Some(command) = found else {
             let name = arguments.shown(0, SHOWN_BYTES_MAX);
             return Err(Refusal::Text(format!(
@@ -119,11 +127,8 @@ impl Planner {
             | Verb::Pttl
             | Verb::Expiretime
             | Verb::Pexpiretime => self.about_expiry(verb, arguments, session, now),
-            Verb::Del => {
-                let delete = |key| Op::Delete { key, context: WriteContext::Known };
-                self.each(arguments, session, Body::Deleted, delete)
-            }
-            Verb::Exists => self.each(arguments, session, Body::Existing, |key| Op::Get { key }),
+            Verb::Del => self.del(arguments, session),
+            Verb::Exists => self.exists(arguments, session),
             Verb::Mget => self.mget(arguments, session),
             Verb::Mset => self.mset(command, arguments, session),
             Verb::Strlen => self.read(arguments, session, Body::Length),
@@ -179,13 +184,31 @@ impl Planner {
         Ok(self.showing(Op::Delete { key, context }, session))
     }
 
+    fn getex(&self, arguments: Arguments<'_>, session: &mut Session) -> Result<Call, Refusal> {
+        let mut option = ExpiryOption::default();
+        let mut index = 2;
+        while index < arguments.len() {
+            index += option.take(arguments, index, "persist")?.ok_or_else(syntax_error)?;
+        }
+        match option.of_getex(arguments) {
+            Ok(None) => self.get(arguments, session),
+            Ok(Some((expiry, only_if))) => {
+                let key = arguments.key(1)?;
+                Ok(self.showing(Op::Expire { key, expiry, only_if }, session))
+            }
+            // Redis looks at the number only after it has found the key.
+            Err(Refusal::Text(text)) => self.read(arguments, session, Body::ErrorIfPresent(text)),
+            Err(refusal @ Refusal::Fault(_)) => Err(refusal),
+        }
+    }
+
     fn set(
         &self,
         arguments: Arguments<'_>,
         session: &mut Session,
         now: Mono,
     ) -> Result<Call, Refusal> {
-        let (mut expiry, mut previous) = (Expiry::Never, false);
+        let (mut option, mut previous) = (ExpiryOption::default(), false);
         let mut index = 3;
         while index < arguments.len() {
             if arguments.is(index, "get") {
@@ -193,14 +216,10 @@ impl Planner {
                 index += 1;
                 continue;
             }
-            let Some((said, words)) = expiry::of_set(arguments, index)? else {
-                return Err(refuse_set_option(arguments, index));
-            };
-            if std::mem::replace(&mut expiry, said) != Expiry::Never {
-                return Err(syntax_error());
-            }
-            index += words;
+            let words = option.take(arguments, index, "keepttl")?;
+            index += words.ok_or_else(|| refuse_set_option(arguments, index))?;
         }
+        let expiry = option.of_set(arguments)?;
         if previous {
             let key = arguments.key(1)?;
             let value = check::value(arguments.bytes(2), self.value_bytes_max)?;
@@ -241,13 +260,7 @@ impl Planner {
             return self.put(arguments, 3, expiry, session, now);
         }
         if verb == Verb::Getex {
-            return match expiry::of_getex(arguments)? {
-                None => self.get(arguments, session),
-                Some((expiry, only_if)) => {
-                    let key = arguments.key(1)?;
-                    Ok(self.showing(Op::Expire { key, expiry, only_if }, session))
-                }
-            };
+            return self.getex(arguments, session);
         }
         let (expiry, only_if) = expiry::of_expire(verb, arguments)?;
         let op = Op::Expire { key: arguments.key(1)?, expiry, only_if };
@@ -262,29 +275,29 @@ impl Planner {
         self.one(request, Body::Previous)
     }
 
-    /// One request for each key.
-    fn each(
-        &self,
-        arguments: Arguments<'_>,
-        session: &mut Session,
-        body: Body,
-        op: impl Fn(Key) -> Op,
-    ) -> Result<Call, Refusal> {
-        let mut requests = Vec::with_capacity(arguments.len());
-        for bytes in arguments.bytes_from(1) {
-            requests.push(plain(op(check::key(arguments.bucket, bytes)?), session));
+    fn del(&self, arguments: Arguments<'_>, session: &mut Session) -> Result<Call, Refusal> {
+        let mut keys = arguments.keys_from(1)?;
+        if keys.len() > 1 {
+            // The deletes run concurrently, so a key that is named twice could be counted twice.
+            let mut named = BTreeSet::new();
+            keys.retain(|key| named.insert(key.clone()));
         }
+        let delete = |key| plain(Op::Delete { key, context: WriteContext::Known }, session);
+        let requests: Vec<Request> = keys.into_iter().map(delete).collect();
         for request in &requests {
             check::note_written(session, &request.op);
         }
-        Ok(Call::many(requests, self.answer(body)))
+        Ok(Call::many(requests, self.answer(Body::Deleted)))
+    }
+
+    fn exists(&self, arguments: Arguments<'_>, session: &Session) -> Result<Call, Refusal> {
+        let keys = arguments.keys_from(1)?;
+        let requests = keys.into_iter().map(|key| plain(Op::Get { key }, session)).collect();
+        Ok(Call::many(requests, self.answer(Body::Existing)))
     }
 
     fn mget(&self, arguments: Arguments<'_>, session: &Session) -> Result<Call, Refusal> {
-        let mut keys = Vec::with_capacity(arguments.len());
-        for bytes in arguments.bytes_from(1) {
-            keys.push(check::key(arguments.bucket, bytes)?);
-        }
+        let keys = arguments.keys_from(1)?;
         let get = |key: &Key| plain(Op::Get { key: key.clone() }, session);
         let requests = keys.iter().map(get).collect();
         Ok(Call::many(requests, self.answer(Body::Values { keys })))
@@ -321,7 +334,7 @@ impl Planner {
     }
 
     fn scan(&self, arguments: Arguments<'_>, session: &Session) -> Result<Call, Refusal> {
-        let cursor = check::place(arguments.number(1).ok_or_else(bad_cursor)?)?;
+        let cursor = check::place(arguments.cursor(1).ok_or_else(bad_cursor)?)?;
         let mut scan = Scan {
             bucket: arguments.bucket,
             cursor,
@@ -330,13 +343,14 @@ impl Planner {
             pattern: Bytes::new(),
             values: false,
         };
-        let mut only_strings = true;
+        let (mut only_strings, mut pattern) = (true, None);
         for index in (2..arguments.len()).step_by(2) {
             if index + 1 == arguments.len() {
                 return Err(syntax_error());
             }
             if arguments.is(index, "match") {
                 scan.pattern = check::filter(arguments.bytes(index + 1))?;
+                pattern = Some(arguments.at(index + 1));
             } else if arguments.is(index, "count") {
                 let count: i64 = arguments.number(index + 1).ok_or_else(not_an_integer)?;
                 if count < 1 {
@@ -345,7 +359,7 @@ impl Planner {
                 let most = u32::try_from(PAGE_KEYS_MAX).expect("a page is bounded");
                 scan.limit = u32::try_from(count).unwrap_or(most).min(most);
             } else if arguments.is(index, "type") {
-                only_strings &= arguments.is(index + 1, "string");
+                only_strings = arguments.is(index + 1, "string");
             } else {
                 return Err(syntax_error());
             }
@@ -354,7 +368,7 @@ impl Planner {
             // Every value is a string, so a scan for another type is done before it begins.
             return Ok(self.immediate(Body::EmptyPage));
         }
-        Ok(self.one(request(Op::Scan(scan), session), Body::Page))
+        Ok(self.one(request(Op::Scan(scan), session), Body::Page).matching(pattern))
     }
 
     fn keys(&self, arguments: Arguments<'_>, session: &Session) -> Result<Call, Refusal> {
@@ -369,7 +383,7 @@ impl Planner {
         };
         let template = request(Op::Count { bucket: scan.bucket }, session);
         let walk = Walk::new(template, scan, Some(KEYS_LIMIT_DEFAULT));
-        Ok(Call::walk(walk, self.answer(Body::Keys)))
+        Ok(Call::walk(walk, self.answer(Body::Keys)).matching(Some(arguments.at(1))))
     }
 
     fn cluster(

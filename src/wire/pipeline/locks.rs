@@ -1,0 +1,180 @@
+//! Which calls of a connection conflict: first-in, first-out reader-writer locks on their keys.
+//!
+//! | call | waits for earlier |
+//! | --- | --- |
+//! | a read of named keys | writes of those keys |
+//! | a write of named keys | reads and writes of those keys; reads without keys |
+//! | a read without keys (scan, count, search) | writes |
+//! | a write without keys (bucket change) | calls of any kind, and all later calls wait for it |
+//!
+//! A call requests all its locks at once and in the order of the calls, so it only ever waits for
+//! older ones. Keys are told apart by their tokens; a collision only orders two calls needlessly.
+
+use std::collections::btree_map::Entry;
+use std::collections::{BTreeMap, VecDeque};
+
+use smallvec::SmallVec;
+
+use crate::api::{Expiry, Op, Request};
+use crate::hash::Token;
+
+/// How a lock is held.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Mode {
+    /// Shared with other reads.
+    Read,
+    /// Shared with other writes of this mode, which cannot overtake one another.
+    SharedWrite,
+    /// Shared with nobody.
+    Write,
+}
+
+/// What a call reads or writes.
+#[derive(Debug)]
+pub(super) struct Footprint {
+    mode: Mode,
+    /// Its keys, each once; none = it may touch any key.
+    tokens: SmallVec<[Token; 1]>,
+}
+
+/// What can be locked.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum Resource {
+    /// The set of all keys. Writes of named keys share it, and so do reads without keys.
+    AllKeys,
+    /// The right to read named keys, which only a write without keys takes away.
+    NamedReads,
+    Key(Token),
+}
+
+/// The locks that calls hold or wait for.
+#[derive(Debug, Default)]
+pub(super) struct LockTable {
+    locks: BTreeMap<Resource, Lock>,
+}
+
+/// A lock with at least one holder.
+#[derive(Debug)]
+struct Lock {
+    mode: Mode,
+    holders: usize,
+    /// Numbers of the calls that wait, the oldest first.
+    waiters: VecDeque<(u64, Mode)>,
+}
+
+impl Mode {
+    /// Whether two calls may hold one lock in these modes at the same time.
+    pub(super) fn is_compatible(self, other: Self) -> bool {
+        self == other && self != Self::Write
+    }
+}
+
+impl Footprint {
+    /// The footprint of a call with these requests, in a cluster of one node if `is_alone`.
+    pub(super) fn of(requests: &[Request], is_alone: bool) -> Self {
+        let mode = match requests {
+            [request] if is_alone && is_blind_put(request) => Mode::SharedWrite,
+            _ if requests.iter().any(|request| request.op.is_write()) => Mode::Write,
+            _ => Mode::Read,
+        };
+        let mut tokens = SmallVec::<[Token; 1]>::new();
+        for request in requests {
+            if let Op::Batch { items, .. } = &request.op {
+                tokens.extend(items.iter().map(|item| item.key.token));
+            } else if let Some(key) = request.op.key() {
+                tokens.push(key.token);
+            } else {
+                return Self { mode, tokens: SmallVec::new() };
+            }
+        }
+        if tokens.len() > 1 {
+            tokens.sort_unstable();
+            tokens.dedup();
+        }
+        Self { mode, tokens }
+    }
+
+    pub(super) fn mode(&self) -> Mode {
+        self.mode
+    }
+
+    /// The locks that it needs.
+    fn locks(&self) -> impl Iterator<Item = (Resource, Mode)> + '_ {
+        let wide: &[(Resource, Mode)] = match (self.tokens.is_empty(), self.mode) {
+            (false, Mode::Read) => &[(Resource::NamedReads, Mode::Read)],
+            (false, Mode::SharedWrite | Mode::Write) => &[(Resource::AllKeys, Mode::SharedWrite)],
+            (true, Mode::Read) => &[(Resource::AllKeys, Mode::Read)],
+            (true, Mode::SharedWrite | Mode::Write) => {
+                &[(Resource::AllKeys, Mode::Write), (Resource::NamedReads, Mode::Write)]
+            }
+        };
+        let keys = self.tokens.iter().map(|&token| (Resource::Key(token), self.mode));
+        wide.iter().copied().chain(keys)
+    }
+}
+
+/// Whether a request overwrites one key without looking at its value. On a single node such writes
+/// travel through one queue to one shard, which applies them as they arrive. So a pipeline of them
+/// needs no waiting and shares one fsync, also on a single key.
+fn is_blind_put(request: &Request) -> bool {
+    matches!(request.op, Op::Put { expiry, .. } if expiry != Expiry::Kept) && !request.previous
+}
+
+impl LockTable {
+    /// Requests the locks of call `number`. Returns how many of them it must wait for.
+    pub(super) fn acquire(&mut self, number: u64, footprint: &Footprint) -> usize {
+        let mut awaited = 0;
+        for (resource, mode) in footprint.locks() {
+            match self.locks.entry(resource) {
+                Entry::Vacant(free) => {
+                    free.insert(Lock { mode, holders: 1, waiters: VecDeque::new() });
+                }
+                Entry::Occupied(held) => {
+                    let lock = held.into_mut();
+                    if lock.waiters.is_empty() && lock.mode.is_compatible(mode) {
+                        lock.holders += 1;
+                    } else {
+                        lock.waiters.push_back((number, mode));
+                        awaited += 1;
+                    }
+                }
+            }
+        }
+        awaited
+    }
+
+    /// Releases the locks of a call that holds all of them. Returns the calls that they pass to,
+    /// each once for every lock that it gets.
+    pub(super) fn release(&mut self, footprint: &Footprint) -> Vec<u64> {
+        let mut granted = Vec::new();
+        for (resource, _) in footprint.locks() {
+            let Entry::Occupied(mut held) = self.locks.entry(resource) else {
+                unreachable!("a call releases the locks that it holds");
+            };
+            let lock = held.get_mut();
+            lock.holders -= 1;
+            while let Some(&(number, mode)) = lock.waiters.front()
+                && (lock.holders == 0 || lock.mode.is_compatible(mode))
+            {
+                lock.waiters.pop_front();
+                (lock.mode, lock.holders) = (mode, lock.holders + 1);
+                granted.push(number);
+            }
+            if lock.holders == 0 {
+                held.remove();
+            }
+        }
+        granted
+    }
+
+    /// The waiting calls that conflict with the holder of these locks.
+    pub(super) fn conflicting_waiters(&self, footprint: &Footprint) -> Vec<u64> {
+        let mut conflicting = Vec::new();
+        for (resource, held) in footprint.locks() {
+            let waiters = self.locks.get(&resource).into_iter().flat_map(|lock| &lock.waiters);
+            let waiters = waiters.filter(|(_, mode)| !held.is_compatible(*mode));
+            conflicting.extend(waiters.map(|(number, _)| *number));
+        }
+        conflicting
+    }
+}
