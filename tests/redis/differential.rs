@@ -1,0 +1,125 @@
+//! Random command sequences get the same replies from Peerage and from Redis.
+
+use std::fmt::Write as _;
+
+use rand::RngExt as _;
+
+use crate::commands::{Generator, agrees};
+use crate::common::{Node, Resp, Value, generator, rounds};
+use crate::reference::Reference;
+use crate::{Command, cluster, command, pipeline};
+
+/// The kinds of sequences.
+#[derive(Clone, Copy, Debug)]
+enum Kind {
+    /// One pipeline on one key.
+    OneKey,
+    /// One pipeline on up to five keys.
+    SeveralKeys,
+    /// Three connections to different nodes take turns, each waiting for its replies.
+    ThreeClients,
+}
+
+/// One client, connected to both servers.
+struct Client {
+    ours: Resp,
+    redis: Resp,
+}
+
+/// The transcript of a sequence.
+#[derive(Default)]
+struct Transcript {
+    text: String,
+    differs: bool,
+}
+
+#[test]
+fn one_node_with_three_shards_answers_as_redis_does() {
+    compare(1, 3);
+}
+
+#[test]
+fn three_nodes_answer_as_redis_does() {
+    compare(3, 1);
+}
+
+#[test]
+fn five_nodes_answer_as_redis_does() {
+    compare(5, 2);
+}
+
+fn compare(nodes: usize, shards: u16) {
+    let Some(reference) = Reference::start() else { return };
+    let nodes = cluster(nodes, shards);
+    let mut generator = Generator::new(generator());
+    let sequences = rounds(20, 300);
+    let mut differences = Vec::new();
+    for kind in [Kind::OneKey, Kind::SeveralKeys, Kind::ThreeClients] {
+        let before = differences.len();
+        for number in 0..sequences {
+            let transcript = run(kind, &mut generator, &nodes, &reference);
+            if transcript.differs {
+                differences.push(format!("{kind:?}, sequence {number}:\n{}", transcript.text));
+            }
+        }
+        let differing = differences.len() - before;
+        println!("{} nodes, {kind:?}: {differing} of {sequences} sequences differ", nodes.len());
+    }
+    let shown = differences[..differences.len().min(5)].join("\n");
+    assert!(differences.is_empty(), "{} sequences differ, first:\n{shown}", differences.len());
+}
+
+/// Runs one sequence, compares what it has left, and empties both servers.
+fn run(kind: Kind, generator: &mut Generator, nodes: &[Node], reference: &Reference) -> Transcript {
+    let (keys, clients, turns, lengths) = match kind {
+        Kind::OneKey => (1, 1, 1, 4..16),
+        Kind::SeveralKeys => (5, 1, 1, 8..32),
+        Kind::ThreeClients => (2, 3, 16, 1..3),
+    };
+    generator.begin(keys);
+    let first = generator.random.random_range(0..nodes.len());
+    let connect = |index: usize| Client {
+        ours: nodes[(first + index) % nodes.len()].resp(),
+        redis: reference.resp(),
+    };
+    let mut clients: Vec<Client> = (0..clients).map(connect).collect();
+    let mut transcript = Transcript::default();
+    for _ in 0..turns {
+        let index = generator.random.random_range(0..clients.len());
+        let length = generator.random.random_range(lengths.clone());
+        let commands: Vec<Command> = (0..length).flat_map(|_| generator.draw()).collect();
+        transcript.exchange(index, &mut clients[index], &commands);
+    }
+    for name in ["GET", "PEXPIRETIME", "DEL"] {
+        let each = generator.keys.iter().map(|key| command(&format!("{name} {key}")));
+        transcript.exchange(0, &mut clients[0], &each.collect::<Vec<_>>());
+    }
+    transcript
+}
+
+impl Transcript {
+    /// Sends one pipeline to both servers and compares the replies.
+    fn exchange(&mut self, index: usize, client: &mut Client, commands: &[Command]) {
+        let ours = pipeline(&mut client.ours, commands);
+        let redis = pipeline(&mut client.redis, commands);
+        for ((command, ours), redis) in commands.iter().zip(ours).zip(redis) {
+            let mut line = format!("  c{index}: {} -> {}", command.join(" "), show(&ours));
+            if !agrees(command, &ours, &redis) {
+                self.differs = true;
+                line = format!("{line}    BUT REDIS SAYS {}", show(&redis));
+            }
+            writeln!(self.text, "{line}").expect("a string takes any text");
+        }
+        self.text.push_str("  --\n");
+    }
+}
+
+fn show(value: &Value) -> String {
+    match value {
+        Value::Bulk(bytes) => format!("\"{}\"", bytes.escape_ascii()),
+        Value::Array(items) => {
+            format!("[{}]", items.iter().map(show).collect::<Vec<_>>().join(", "))
+        }
+        other => format!("{other:?}"),
+    }
+}

@@ -1,0 +1,45 @@
+//! Redis semantics on real processes: fixed cases, and a seeded differential test that sends the
+//! same commands to Peerage and to `redis-server`.
+//!
+//! `PEERAGE_FULL=1` runs 300 sequences of each kind on each cluster, and `PEERAGE_TEST_SEED` draws
+//! other ones. To cover a new command, add a line to `commands::TEMPLATES`.
+
+mod cases;
+mod commands;
+#[path = "../common/mod.rs"]
+mod common;
+mod differential;
+mod reference;
+
+use common::resp::encode;
+use common::{Node, Resp, Value, wait_for};
+
+/// A command as its words.
+type Command = Vec<String>;
+
+/// Splits a line into words; `""` is the empty word.
+fn command(line: &str) -> Command {
+    let word = |word: &str| String::from(if word == "\"\"" { "" } else { word });
+    line.split_whitespace().map(word).collect()
+}
+
+/// Sends all commands in one write, then reads their replies.
+fn pipeline(client: &mut Resp, commands: &[Command]) -> Vec<Value> {
+    let frame = |words: &Command| encode(&words.iter().map(String::as_bytes).collect::<Vec<_>>());
+    client.send(&commands.iter().flat_map(frame).collect::<Vec<u8>>());
+    commands.iter().map(|_| client.reply()).collect()
+}
+
+/// A cluster in which every node reaches all others and accepts writes.
+fn cluster(nodes: usize, shards: u16) -> Vec<Node> {
+    let nodes = Node::cluster(nodes, &["--shards", &shards.to_string(), "--partitions", "64"]);
+    for node in &nodes {
+        let mut client = node.resp();
+        client.say("KV.CONSISTENCY LEVEL all");
+        wait_for("all replicas to answer", || {
+            let is_counted = matches!(client.say("DBSIZE"), Value::Int(_));
+            (is_counted && client.say("DEL ready") == Value::Int(0)).then_some(())
+        });
+    }
+    nodes
+}
