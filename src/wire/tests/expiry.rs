@@ -64,12 +64,25 @@ fn times_that_cannot_be_are_refused_in_the_words_of_redis_and_nothing_is_asked()
         ("EXPIREAT k 9223372036854775807", &invalid("expireat")),
         ("EXPIRE k soon", integer),
         ("EXPIRE k 5 SOON", "-ERR Unsupported option SOON\r\n"),
-        ("GETEX k EX 0", &invalid("getex")),
+        ("SET k v EX +5", integer),
+        ("SET k v EX 05", integer),
+        ("SET k v EX x NOPE", syntax),
         ("GETEX k EX", syntax),
         ("GETEX k KEEPTTL", syntax),
     ] {
         assert_eq!(check(&[(line, expected)]).node().requests, [], "{line}");
     }
+}
+
+#[test]
+fn an_option_may_be_repeated_and_getex_checks_its_number_only_if_the_key_exists() {
+    check(&[
+        ("GETEX k EX 0", "$-1\r\n"),
+        ("SET k v EX x EX 7", "+OK\r\n"),
+        ("GETEX k EX 0", "-ERR invalid expire time in 'getex' command\r\n"),
+        ("TTL k", ":7\r\n"),
+        ("GETEX k PERSIST PERSIST", "$1\r\nv\r\n"),
+    ]);
 }
 
 #[test]
