@@ -7,6 +7,7 @@
 mod access;
 mod bucket;
 mod cause;
+mod conditional;
 mod expiry;
 mod fault;
 mod merge;
@@ -22,6 +23,7 @@ pub use bucket::{
     BUCKET_NAME_BYTES_MAX, Bucket, BucketChange, Buckets, Concurrent, Policy, is_bucket_name,
 };
 pub use cause::{Cause, Fate, Version};
+pub use conditional::{Command, Condition, Lag, Mode, Rejection, Replication};
 pub use expiry::{ENDS, EXPIRY_MS_MAX, Expiry, OnlyIf, TTL_WORDS};
 pub use fault::{Fault, Outcome};
 pub use merge::Merge;
@@ -168,6 +170,8 @@ pub enum Op {
     },
     /// Creates a bucket or changes its policy. Reply: [`Reply::Defined`].
     Define(Box<BucketChange>),
+    /// A command that the log of its partition orders. Its variant names the reply.
+    Conditional(Box<Command>),
 }
 
 /// One write in a batch.
@@ -441,6 +445,7 @@ impl Op {
             | Self::Expire { key, .. }
             | Self::Outcome { key, .. }
             | Self::Explain { key } => Some(key),
+            Self::Conditional(command) => command.key(),
             Self::Batch { .. }
             | Self::Scan(_)
             | Self::Count { .. }
@@ -460,6 +465,7 @@ impl Op {
             | Self::Outcome { key, .. }
             | Self::Explain { key } => Some(key.bucket),
             Self::Batch { items, .. } => items.first().map(|item| item.key.bucket),
+            Self::Conditional(command) => command.keys().next().map(|key| key.bucket),
             Self::Scan(scan) => Some(scan.bucket),
             Self::Count { bucket } | Self::Conflicts { bucket, .. } => Some(*bucket),
             Self::Verify { .. } | Self::Define(_) => None,
@@ -470,6 +476,9 @@ impl Op {
     pub fn bytes(&self) -> usize {
         if let Self::Batch { items, .. } = self {
             return items.iter().map(Item::bytes).sum();
+        }
+        if let Self::Conditional(command) = self {
+            return command.bytes();
         }
         let value = if let Self::Put { value, .. } = self { value.len() } else { 0 };
         value + self.key().map_or(0, |key| key.bytes.len())
@@ -483,6 +492,7 @@ impl Op {
             | Self::Expire { .. }
             | Self::Batch { .. }
             | Self::Define(_) => true,
+            Self::Conditional(command) => command.is_write(),
             Self::Get { .. }
             | Self::Scan(_)
             | Self::Count { .. }
@@ -511,6 +521,7 @@ impl Op {
             | Self::Verify { .. }
             | Self::Outcome { .. }
             | Self::Define(_)
+            | Self::Conditional(_)
             | Self::Conflicts { .. } => Expiry::Never,
         }
     }

@@ -259,6 +259,25 @@ pub const EXPIRED_LOOK_MS: u64 = 5_000;
 /// Most keys examined for expiry in one turn.
 pub const EXPIRED_RECORDS_MAX: usize = 256;
 
+/// Requests that share one slot of a partition's log.
+pub const LOG_SLOT_REQUESTS_MAX: usize = 1_024;
+/// Bytes of keys and values after which a slot takes no further request.
+pub const LOG_SLOT_BYTES: usize = 1024 * 1024;
+/// Requests that wait at the leader of one log. More are refused with `overloaded`.
+pub const LOG_QUEUE_REQUESTS_MAX: usize = 65_536;
+/// Bytes of those requests.
+pub const LOG_QUEUE_BYTES_MAX: usize = 64 * 1024 * 1024;
+/// Memory for the results that the logs of one shard keep for retries, in bytes.
+pub const LOG_RESULT_BYTES_MAX: usize = 48 * 1024 * 1024;
+/// How long a log keeps a result although other logs need the memory, in milliseconds.
+pub const LOG_RESULT_MS_MIN: u64 = 10_000;
+/// Time between two heartbeats of a primary, in milliseconds.
+pub const HEARTBEAT_MS: u64 = 100;
+/// Silence of the primary after which a secondary seeks an election, in milliseconds.
+pub const ELECTION_TIMEOUT_MS: u64 = 700;
+/// Time without an answer from a majority after which a primary steps down, in milliseconds.
+pub const PRIMARY_SILENCE_MS: u64 = 2_000;
+
 const _: () = {
     assert!(EXPIRED_KEPT_MS + EXPIRED_LOOK_MS < 60_000);
     assert!(VALUE_BYTES_MAX_DEFAULT <= VALUE_BYTES_CEILING);

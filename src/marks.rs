@@ -113,6 +113,16 @@ pub const NAMES: &[&str] = &[
     // Pipelines.
     "a pipelined command waited for an earlier one",
     "a pipelined command was refused behind a write of unknown outcome",
+    // The log of a partition.
+    "several requests shared a slot of a log",
+    "the leader of a log was outbid",
+    "a new leader of a log had to catch up",
+    "a new leader recovered a slot",
+    "a replica asked for slots that it had missed",
+    "a replica that had lost its log record got its vote back",
+    "a retry through the log returned the first result",
+    "the outcome of a write through the log was unknown",
+    "a secondary stood for election after a failure",
     // Steps and turns.
     "a cold record came and its inputs went on",
     "a parked input died with its deadline",

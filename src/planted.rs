@@ -178,6 +178,34 @@ bugs! {
     OverwrittenReturns = "overwritten-returns",
     /// The pipelined commands of a connection all start at once, also where their keys overlap. R1.
     PipelineUnordered = "pipeline-unordered",
+    /// A new leader of a log continues after what its clock has, although a slot may have reached
+    /// it only in part. L1, L2.
+    LogContinuedFromClock = "log-continued-from-clock",
+    /// A new leader of a log ignores the slot that the promises report. L1, L2.
+    LogSlotNotRecovered = "log-slot-not-recovered",
+    /// A new leader of a log serves requests before it has the earlier slots. L1.
+    LogLeadsWithoutCatchUp = "log-leads-without-catch-up",
+    /// The leader of a log applies a slot when it proposes it. L1, L2.
+    LogAppliedBeforeDecided = "log-applied-before-decided",
+    /// A replica accepts a slot although it lacks earlier ones, so that a majority may not hold
+    /// them. L3.
+    LogAcceptWithGap = "log-accept-with-gap",
+    /// A replica forgets its promise to the leader of a log when it restarts. L1, L2.
+    LogPromiseVolatile = "log-promise-volatile",
+    /// A replica that lost its disk goes on voting in the log. L1, L2.
+    LogVoteAfterLoss = "log-vote-after-loss",
+    /// A primary answers reads without asking whether it still is the primary. L1.
+    LogBallotNotConfirmed = "log-ballot-not-confirmed",
+    /// A conditional write is evaluated on its leader's copy alone, which may lack a plain write.
+    /// L1.
+    LogWithoutMajorityRead = "log-without-majority-read",
+    /// A conditional write is acknowledged before a majority has applied it, so that a plain delete
+    /// can miss it. L1.
+    LogReplyBeforeApplied = "log-reply-before-applied",
+    /// A failed condition reports a state that only a minority holds. L1.
+    LogReadNotWrittenBack = "log-read-not-written-back",
+    /// The log evaluates a retry again instead of returning the first result. L1.
+    LogResultForgotten = "log-result-forgotten",
 }
 
 impl Bug {

@@ -10,7 +10,7 @@ use std::collections::VecDeque;
 
 use smallvec::SmallVec;
 
-use crate::api::{BucketChange, Cause, Reply};
+use crate::api::{BucketChange, Cause, Replication, Reply};
 use crate::causality::{Dot, NodeId, PartitionClock};
 use crate::hash::{BucketId, Key, PartitionId, Token};
 use crate::marks::sometimes;
@@ -116,6 +116,12 @@ impl Worker {
     /// The hints that this shard stores for each other node.
     pub fn hints(&self) -> impl Iterator<Item = (NodeId, HintsHeld)> + '_ {
         self.shard.hints()
+    }
+
+    /// What this shard knows about the primary, if that has changed since the last call. See
+    /// [`Shard::replication`].
+    pub fn take_replication_news(&mut self) -> Option<Option<Replication>> {
+        self.shard.take_replication_news().then(|| self.shard.replication().cloned())
     }
 
     /// The total of this shard's hints, if it changed since the last call.

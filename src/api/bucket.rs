@@ -3,6 +3,7 @@
 
 use std::collections::BTreeMap;
 
+use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use super::{Fault, Level, Merge, Op, Request};
@@ -72,6 +73,10 @@ pub struct BucketChange {
     pub value_bytes_max: Option<u32>,
     /// See [`Bucket::rules`]: a key prefix and its new rule, or `None` to remove its rule.
     pub rule: Option<(String, Option<Merge>)>,
+    /// Whether every read and write of the bucket goes through the log of its partition. The layout
+    /// stores this apart from [`Policy`]. A change is never sent to another node.
+    #[serde(skip)]
+    pub linearizable: Option<bool>,
 }
 
 /// Whether a bucket may have this name.
@@ -196,6 +201,7 @@ impl Policy {
         let Some(max) = self.value_bytes_max else { return Ok(()) };
         let longest = match op {
             Op::Put { value, .. } => value.len(),
+            Op::Conditional(command) => command.values().map(Bytes::len).max().unwrap_or_default(),
             Op::Batch { items, .. } => {
                 items.iter().map(|item| item.value.len()).max().unwrap_or_default()
             }

@@ -3,7 +3,7 @@
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
-use super::{Denial, RequestId};
+use super::{Denial, Rejection, RequestId};
 use crate::limits;
 
 /// The outcome of a failed operation.
@@ -216,6 +216,9 @@ pub enum Fault {
     /// Authentication or authorization failed.
     #[error(transparent)]
     Denied(#[from] Denial),
+    /// A command of the log cannot be carried out as it is, or not at this node.
+    #[error(transparent)]
+    Rejected(#[from] Rejection),
 }
 
 /// The advice for a write whose outcome is unknown.
@@ -258,6 +261,7 @@ impl Fault {
             Self::ShuttingDown => "shutting_down",
             Self::OutcomeUnknown { .. } => "outcome_unknown",
             Self::Denied(denial) => denial.code(),
+            Self::Rejected(rejection) => rejection.code(),
         }
     }
 

@@ -141,6 +141,7 @@ impl Op {
             | Self::Verify { .. }
             | Self::Outcome { .. }
             | Self::Define(_)
+            | Self::Conditional(_)
             | Self::Conflicts { .. } => 0,
         }
     }

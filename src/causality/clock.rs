@@ -188,6 +188,11 @@ impl PartitionClock {
         self
     }
 
+    /// The newest actor of the partition's Paxos log that the clock knows.
+    pub(crate) fn newest_log_actor(&self) -> Option<Actor> {
+        self.0.iter().map(|(actor, _)| *actor).rfind(|actor| actor.is_log())
+    }
+
     fn reach(&self, actor: Actor) -> Option<&Reach> {
         let index = self.0.binary_search_by_key(&actor, |entry| entry.0).ok()?;
         self.0.get(index).map(|entry| &entry.1)

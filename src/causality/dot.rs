@@ -65,6 +65,16 @@ impl Actor {
     pub fn epoch(self) -> u32 {
         u32::try_from(self.0 & u64::from(u32::MAX)).expect("half of 64 bits is 32 bits")
     }
+
+    /// The actor under which the Paxos log of a partition writes. The tag 0 is reserved for it.
+    pub(crate) fn of_log(generation: u32) -> Self {
+        Self::new(NodeTag(0), generation)
+    }
+
+    /// Whether it is the actor of a Paxos log.
+    pub(crate) fn is_log(self) -> bool {
+        self.tag() == NodeTag(0) && self.epoch() > 0
+    }
 }
 
 impl VersionVector {

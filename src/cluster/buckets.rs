@@ -36,12 +36,12 @@ impl Cluster {
         self.wishes.0.retain(|(_, until)| now < *until);
         let Some(layout) = self.chain.newest().map(|link| Arc::clone(&link.layout)) else { return };
         let changes = self.wishes.0.iter().map(|(change, _)| change);
-        let Some(buckets) = layout.changed_buckets(changes) else {
+        let Some(next) = layout.with_bucket_changes(changes) else {
             // The remaining changes are invalid, and the clients' shards have already refused them.
             return self.wishes.0.clear();
         };
         if self.attempts.is_idle(now) && !self.amnesia.is_on_trial() {
-            self.propose_change(layout.with_buckets(buckets), out);
+            self.propose_change(next, out);
         }
     }
 }

@@ -75,10 +75,9 @@ impl Cluster {
             let roles: BTreeMap<NodeId, Role> =
                 members.iter().map(|&id| (id, self.role_of(id))).collect();
             let cluster = ClusterId(self.rng.random());
-            let (partitions, replicas) = (self.settings.partitions, self.settings.replicas);
-            let first = Layout::born(cluster, partitions, replicas, roles);
             let has_old = members.iter().any(|&id| self.version_of(id) == Version::Old);
-            Arc::new(first.at_level(if has_old { LEVEL_1 } else { self.options.bootstrap_level }))
+            let level = if has_old { LEVEL_1 } else { self.options.bootstrap_level };
+            Arc::new(self.first_layout(cluster, roles, level))
         });
         let proposal = Proposal::birth(self.next_ballot(), members, own);
         self.begin(proposal, fresh, out);

@@ -3,7 +3,13 @@
 //! A level-1 layout is encoded exactly as the first release encoded it, so its hash never changes.
 //! A level-2 layout is the same bytes followed by the [`Extension`].
 
+use std::collections::BTreeSet;
+
 use serde::{Deserialize, Serialize};
+
+use crate::api::Mode;
+use crate::causality::NodeId;
+use crate::hash::BucketId;
 
 /// The feature level of the first release: a fixed ring, and no [`Extension`].
 pub const LEVEL_1: u32 = 1;
@@ -17,4 +23,10 @@ pub const LEVEL_MAX: u32 = LEVEL_2;
 /// The encoding is positional: once a level is released, its fields and their order are frozen.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
-pub struct Extension {}
+pub struct Extension {
+    pub(crate) mode: Mode,
+    /// The node that was started with `--primary`. It gets a head start in the first election.
+    pub(crate) first_primary: Option<NodeId>,
+    /// The buckets whose reads and writes all go through the log.
+    pub(crate) linearizable: BTreeSet<BucketId>,
+}

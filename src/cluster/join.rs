@@ -106,6 +106,9 @@ impl Cluster {
 
     /// The reason why a node cannot join with this id and role, if any.
     fn objection(&self, layout: &Layout, id: NodeId, role: &Role) -> Option<Refusal> {
+        if let Some(refusal) = self.mode_objection(layout, id) {
+            return Some(refusal);
+        }
         let staged = self.newcomers.staged.iter().map(|(&id, newcomer)| (id, &newcomer.role));
         let mut others = layout
             .roles

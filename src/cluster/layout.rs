@@ -143,22 +143,15 @@ impl Layout {
         Self { voters: voters(self.cluster, &roles), roles, ..self.successor() }
     }
 
-    /// The buckets after applying these changes; `None` if nothing changes. Invalid changes are
+    /// The next layout, with these bucket changes; `None` if nothing changes. Invalid changes are
     /// skipped.
-    pub(super) fn changed_buckets<'a>(
+    pub(super) fn with_bucket_changes<'a>(
         &self,
         changes: impl Iterator<Item = &'a BucketChange>,
-    ) -> Option<Buckets> {
-        let mut buckets = self.buckets.clone();
-        let changed = changes
-            .filter(|change| matches!(buckets.change(change, self.replicas), Ok(true)))
-            .count();
-        (changed > 0).then_some(buckets)
-    }
-
-    /// The next layout, with these buckets.
-    pub(super) fn with_buckets(&self, buckets: Buckets) -> Self {
-        Self { buckets, ..self.successor() }
+    ) -> Option<Self> {
+        let mut next = self.clone();
+        let changed = changes.filter(|change| next.change_bucket(change) == Ok(true)).count();
+        (changed > 0).then(|| Self { epoch: self.epoch + 1, previous: self.hash(), ..next })
     }
 
     /// SHA-256 of the encoded layout. O(size).

@@ -75,6 +75,8 @@ pub const CODE_MEMORY_LOST: &str = "memory_lost";
 pub const CODE_REMOVED: &str = "removed";
 /// The node runs a version that is too old for the feature level of the cluster.
 pub const CODE_UPGRADE_NEEDED: &str = "upgrade_needed";
+/// The node was started in another mode than its cluster has.
+pub const CODE_MODE_DIFFERS: &str = "mode_differs";
 
 impl Refusal {
     pub(super) fn new(code: &str, text: impl Into<String>) -> Self {
@@ -338,4 +340,6 @@ pub enum Message {
     Holds(Remembered),
     /// Reports the position that the sender remembered for the receiver at the handshake.
     Remembers(Remembered),
+    /// How the sender was started. It precedes `BirthSeeds` and `JoinRequest`.
+    Intent(super::Intent),
 }

@@ -19,6 +19,7 @@ mod join;
 mod journal;
 mod layout;
 pub mod message;
+mod mode;
 mod options;
 mod paxos;
 mod placement;
@@ -47,14 +48,16 @@ pub use identity::{Settings, node_id};
 pub(crate) use journal::SLOT_LOG_FORMAT;
 pub use layout::{CAPACITY_DEFAULT, ClusterId, Layout, LayoutHash, Owners, Role};
 pub use message::{Hello, Message, Refusal};
+pub use mode::Intent;
 pub use options::Options;
 pub use placement::next as place;
 pub use secret::{Claim, Exchange, Next, Nonce, NotProven, Proof, SECRET_BYTES, Said, Secret};
 pub use view::{Health, Member, Phase, Recall, View};
 
-use crate::api::BucketChange;
+use crate::api::{BucketChange, Mode};
 use crate::causality::NodeId;
 use crate::hash::PartitionId;
+use crate::limits;
 use crate::marks::sometimes;
 use crate::seq::Seq;
 use crate::time::{Mono, Now};
@@ -222,6 +225,8 @@ pub struct Cluster {
     moved: addresses::Moved,
     /// Linked nodes that run the first release.
     old_peers: BTreeSet<NodeId>,
+    /// How linked nodes that are about to bootstrap or join were started.
+    intents: BTreeMap<NodeId, Intent>,
     newcomers: Newcomers,
     wishes: Wishes,
     facts: Facts,
@@ -289,6 +294,7 @@ impl Cluster {
             seeds: seeds::Seeds::new(now.mono),
             moved: recovered.moved,
             old_peers: BTreeSet::new(),
+            intents: BTreeMap::new(),
             newcomers: Newcomers::default(),
             wishes: Wishes::default(),
             facts: Facts::default(),
@@ -311,7 +317,11 @@ impl Cluster {
 
     /// The same control plane with other options. Call it before the first step.
     #[must_use]
-    pub fn with_options(self, options: Options) -> Self {
+    pub fn with_options(mut self, options: Options) -> Self {
+        if options.mode == Some(Mode::PrimarySecondary) {
+            // Every member holds the one partition.
+            (self.settings.partitions, self.settings.replicas) = (1, limits::REPLICAS_MAX);
+        }
         Self { options, ..self }
     }
 
@@ -339,6 +349,7 @@ impl Cluster {
         self.read_mail(out);
         out.digests.append(&mut self.digests);
         if self.changed {
+            self.check_mode();
             self.changed = false;
             self.close_old_links(out);
             self.remember_addresses(out);
@@ -392,9 +403,8 @@ impl Cluster {
         if self.chain.newest().is_none() && self.bootstraps_alone() && !bound {
             let cluster = ClusterId(self.rng.random());
             let roles = BTreeMap::from([(self.me, self.settings.role())]);
-            let Settings { partitions, replicas, .. } = self.settings;
-            let first = Layout::born(cluster, partitions, replicas, roles);
-            self.adopt(&Arc::new(first.at_level(self.options.bootstrap_level)), out);
+            let first = self.first_layout(cluster, roles, self.options.bootstrap_level);
+            self.adopt(&Arc::new(first), out);
         }
         self.judge_memory(out);
     }
@@ -408,6 +418,7 @@ impl Cluster {
             Input::LinkDown { node } => {
                 self.changed |= self.links.on_down(node);
                 self.unborn.on_down(node);
+                self.intents.remove(&node);
             }
             Input::Peer { from, message } => {
                 // Without a link, the message is stale and cannot be answered.
@@ -485,6 +496,7 @@ impl Cluster {
             }
             Message::BirthSeeds(told) => self.on_birth_seeds(from, told, out),
             Message::Belongs { cluster } => self.on_belongs(from, cluster),
+            Message::Intent(intent) => self.on_intent(from, intent),
             Message::JoinRequest => self.on_join_request(from, out),
             Message::JoinPending { text } => self.on_join_pending(&text),
             Message::Holds(extent) => self.on_holds(from, extent),

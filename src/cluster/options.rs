@@ -1,6 +1,7 @@
 //! Settings of the control plane beyond [`Settings`](super::Settings), all with defaults.
 
 use super::extension::LEVEL_MAX;
+use crate::api::Mode;
 
 /// How a node bootstraps or joins a cluster. See [`Cluster::with_options`](super::Cluster).
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -20,6 +21,14 @@ pub struct Options {
     /// How long after its start a node with seeds does not bootstrap, in milliseconds, so that the
     /// members of an existing cluster have time to dial it. Default: 0.
     pub bootstrap_delay_ms: u64,
+    /// The mode that the cluster must have. Default: that of the cluster which the node belongs to
+    /// or joins, and masterless for a new one.
+    pub mode: Option<Mode>,
+    /// Whether the node wants to win the first election of a new primary-secondary cluster.
+    pub prefers_primary: bool,
+    /// The names of the other nodes of a new cluster. If several nodes have such a list, the lists
+    /// must agree. Default: none.
+    pub peer_names: Vec<String>,
 }
 
 impl Default for Options {
@@ -30,6 +39,9 @@ impl Default for Options {
             replace: false,
             bootstrap_expect: None,
             bootstrap_delay_ms: 0,
+            mode: None,
+            prefers_primary: false,
+            peer_names: Vec::new(),
         }
     }
 }

@@ -144,7 +144,7 @@ impl Cluster {
         } else if self.now.mono < self.seeds.started.plus_ms(self.options.bootstrap_delay_ms) {
             Some(String::from("listening for members of an existing cluster before bootstrapping"))
         } else {
-            None
+            self.conflict_of_intents(members)
         }
     }
 

@@ -211,6 +211,7 @@ impl Cluster {
             self.journal.remember_asked(cluster, out);
         }
         self.unborn.next_ask = now.plus_ms(ASK_INTERVAL_MS);
+        self.tell_intent(member, out);
         self.tell(member, Message::JoinRequest, out);
         if self.unborn.text.is_empty() || self.unborn.text.starts_with("found cluster") {
             return format!("asked to join cluster {cluster}");
@@ -237,7 +238,14 @@ impl Cluster {
             .map(|(node, _)| node)
             .collect();
         for node in others {
+            self.tell_intent(node, out);
             self.tell(node, Message::BirthSeeds(told.clone()), out);
+        }
+        if self.acceptor.accepted.is_none()
+            && let Some(text) = self.conflict_of_intents(&nodes.keys().copied().collect())
+        {
+            self.unborn.closed = None;
+            return text;
         }
         match birth::judge(self.me, &nodes) {
             Verdict::Wait(text) => {

@@ -46,7 +46,24 @@ impl Shard {
         if let Err(fault) = settled {
             return self.fail(step, Origin::Client(ticket), fault);
         }
-        let done = match &request.op {
+        let done = if self.uses_log(&request) {
+            self.begin_through_log(step, ticket, request)
+        } else {
+            self.begin_plain(step, ticket, request)
+        };
+        if let Err(fault) = done {
+            self.fail(step, Origin::Client(ticket), fault);
+        }
+    }
+
+    /// Starts a request that does not go through the log of a partition.
+    pub(super) fn begin_plain<T: Table>(
+        &mut self,
+        step: &mut StepContext<'_, T>,
+        ticket: Ticket,
+        request: Box<Request>,
+    ) -> Result<(), Fault> {
+        match &request.op {
             Op::Put { .. } | Op::Delete { .. } | Op::Expire { .. } => {
                 self.begin_write(step, ticket, request)
             }
@@ -58,9 +75,7 @@ impl Shard {
             Op::Verify { .. } => self.begin_verify(step, ticket, &request),
             Op::Outcome { .. } => self.begin_outcome(step, ticket, *request),
             Op::Define(_) => self.begin_define(step, ticket, *request),
-        };
-        if let Err(fault) = done {
-            self.fail(step, Origin::Client(ticket), fault);
+            Op::Conditional(_) => unreachable!("a conditional write always uses the log"),
         }
     }
 

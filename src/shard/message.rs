@@ -2,8 +2,8 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::ShardId;
 use super::table::Stamp;
+use super::{Envelope, ShardId};
 use crate::api::{
     Attempt, BatchKind, Cause, Fault, Holding, Item, Reply, Request, RequestId, Scan,
 };
@@ -285,6 +285,8 @@ pub enum Message {
         /// The item that the replica is to merge.
         item: Box<ReplicaItem>,
     },
+    /// A message of the Paxos log of a partition. Sent from feature level 2 on.
+    Consensus(Box<Envelope>),
 }
 
 /// One key in a `Replicate` message.
@@ -417,6 +419,7 @@ impl Message {
             | Self::Hold { .. }
             | Self::Apply { .. }
             | Self::Release { .. }
+            | Self::Consensus(_)
             | Self::ForwardReply { .. }
             | Self::ReplicateAck { .. }
             | Self::ReadReply { .. }
@@ -448,6 +451,7 @@ impl Message {
             | Self::Hold { .. }
             | Self::Apply { .. }
             | Self::Release { .. }
+            | Self::Consensus(_)
             | Self::ForwardReply { .. }
             | Self::ReplicateAck { .. }
             | Self::ReadReply { .. }
@@ -479,6 +483,7 @@ impl Message {
             | Self::Hold { partition, .. }
             | Self::Apply { partition, .. }
             | Self::Release { partition, .. } => Route::Partition(*partition),
+            Self::Consensus(envelope) => envelope.route(),
             Self::ForwardReply { call, .. }
             | Self::ReplicateAck { call, .. }
             | Self::ReadReply { call, .. }

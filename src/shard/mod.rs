@@ -10,6 +10,7 @@
 mod admin;
 mod anti_entropy;
 mod batch;
+mod consensus;
 mod coordinator;
 mod dedup;
 mod dispatch;
@@ -33,6 +34,8 @@ use rand::{RngExt, SeedableRng};
 use serde::{Deserialize, Serialize};
 
 pub use batch::log::BATCH_LOG_BUCKET;
+pub(crate) use consensus::ACCEPTOR_BUCKET;
+pub use consensus::Envelope;
 pub use dedup::requests::REFUSED_BUCKET;
 pub use hints::{HINT_BUCKET, HintBytes, HintsHeld, hinted};
 pub use message::Message;
@@ -52,6 +55,7 @@ use anti_entropy::AntiEntropy;
 pub use anti_entropy::{Divergence, SyncConfig};
 use batch::Batches;
 use batch::locks::Address;
+use consensus::Consensus;
 use dedup::Dedup;
 use dedup::forwards::Forwards;
 use dedup::outcome::Inquiry;
@@ -243,6 +247,7 @@ pub struct Shard {
     latency: Latency,
     anti_entropy: AntiEntropy,
     hints: Hints,
+    consensus: Consensus,
     counters: Counters,
     /// Client requests for keys that this node does not replicate, since the count was last taken.
     detours: u64,
@@ -298,6 +303,7 @@ impl Shard {
             latency: Latency::default(),
             anti_entropy: AntiEntropy::new(sync, shards),
             hints: Hints::new(hint_bytes.0 / u64::from(shards)),
+            consensus: Consensus::default(),
             counters: Counters::default(),
             detours: 0,
         }
@@ -345,13 +351,14 @@ impl Shard {
             self.partitions.expiring.deadline(),
             self.anti_entropy.deadline(),
             self.hints.deadline(),
+            self.consensus.deadline(),
         ];
         due.into_iter().flatten().min()
     }
 
     /// Whether a background job has work for [`Shard::work`].
     pub fn has_work(&self) -> bool {
-        self.has_pages()
+        self.has_pages() || self.consensus.has_work()
     }
 
     /// Runs background jobs for at most `units` records.
@@ -359,6 +366,10 @@ impl Shard {
         let mut step = StepContext { now, table, out };
         self.work_on_pages(&mut step, units);
         self.run_loopback(&mut step);
+        self.run_logs(&mut step);
+        if self.partitions.take_news() {
+            self.anti_entropy.wake(now.mono);
+        }
     }
 
     /// The shard's counters since startup.
@@ -392,6 +403,7 @@ impl Shard {
         self.purge(step);
         self.sync_on_time(step);
         self.hand_off_on_time(step);
+        self.consensus_on_time(step);
     }
 
     fn on_peer<T: Table>(&mut self, step: &mut StepContext<'_, T>, from: NodeId, message: Message) {
@@ -440,6 +452,7 @@ impl Shard {
                 self.on_apply(step, from, call, batch, parts);
             }
             Message::Release { batch, .. } => self.on_release(from, batch),
+            Message::Consensus(envelope) => self.on_consensus(step, from, *envelope),
             Message::Page { .. } => self.on_page(step, from, message),
             Message::Count { call, partition, bucket } => {
                 self.on_count(step, from, call, partition, bucket);
@@ -471,6 +484,7 @@ impl Shard {
         self.purge_fetched(step, token);
         self.recall_fetched(step, token);
         self.hand_off_fetched(step, token);
+        self.consensus.on_fetched();
     }
 
     /// Handles this shard's messages to itself whose puts are durable, and reruns the inputs that

@@ -69,6 +69,7 @@ impl Shard {
             self.recall_hints(step);
         }
         self.hints.on_reach(step.now.mono);
+        self.consensus_on_view(step);
         for id in self.operations.ids() {
             self.on_reach(step, id);
         }

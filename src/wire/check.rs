@@ -198,6 +198,11 @@ pub(super) fn note_written(session: &mut Session, op: &Op) {
                 session.note_written(&item.key);
             }
         }
+        Op::Conditional(command) => {
+            for key in command.keys().filter(|_| command.is_write()) {
+                session.note_written(key);
+            }
+        }
         Op::Get { .. }
         | Op::Scan(_)
         | Op::Count { .. }

@@ -249,6 +249,7 @@ impl Node {
                 Reply::Outcome(Settled { known: Known::NotApplied, detail })
             }
             Op::Define(_) => Reply::Defined { epoch: 2 },
+            Op::Conditional(_) => Reply::Unchanged { existed: true, shown: None },
             Op::Conflicts { .. } => {
                 let items = self.entries.iter().filter(|(_, entries)| entries.len() > 1);
                 let items = items.map(|(key, entries)| (key.clone(), entries.clone())).collect();

@@ -40,7 +40,7 @@ impl Shard {
     /// The layout's epoch if it already contains the change; an error if the change is invalid.
     fn defined(&self, change: &BucketChange) -> Result<Option<u64>, Fault> {
         let layout = self.layout().ok_or_else(|| self.no_cluster())?;
-        let is_missing = layout.buckets.clone().change(change, layout.replicas)?;
+        let is_missing = layout.clone().change_bucket(change)?;
         Ok((!is_missing).then_some(layout.epoch))
     }
 }

@@ -13,6 +13,7 @@
 //! Source: Goncalves et al., "DottedDB: Anti-Entropy without Merkle Trees, Deletes without
 //! Tombstones", SRDS 2017, here with fixed partitions.
 
+mod catch_up;
 mod compared_range;
 mod digests;
 mod key_compare;
@@ -288,6 +289,7 @@ impl Shard {
     /// Schedules repair of newly found corruption, even if no client reads those keys.
     pub(super) fn note_found<T: Table>(&mut self, step: &mut StepContext<'_, T>) {
         for token in step.table.take_damaged() {
+            self.consensus_on_damage(token);
             self.anti_entropy.damaged.entry(token).or_default();
             self.anti_entropy.wake(step.now.mono);
         }

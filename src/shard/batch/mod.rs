@@ -610,6 +610,7 @@ pub(super) fn items(op: &Op) -> &[Item] {
         | Op::Verify { .. }
         | Op::Outcome { .. }
         | Op::Define(_)
+        | Op::Conditional(_)
         | Op::Conflicts { .. } => unreachable!("the caller matched a batch"),
     }
 }
@@ -658,6 +659,7 @@ fn nack(fault: &Fault) -> Nack {
         | Fault::BadLevel { .. }
         | Fault::BadCursor { .. }
         | Fault::NoBucket
+        | Fault::Rejected(_)
         | Fault::BadBucket { .. }
         | Fault::RequestIdReused { .. }
         | Fault::RequestIdRefused { .. }

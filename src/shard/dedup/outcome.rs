@@ -8,11 +8,11 @@
 
 use super::late_writes::LateWrite;
 use super::requests::Refusal;
-use crate::api::{Fault, Known, Op, Reply, Request, RequestId, Settled};
+use crate::api::{Fault, Known, Op, Request, RequestId, Settled};
 use crate::causality::NodeId;
 use crate::hash::{Key, PartitionId};
 use crate::marks::sometimes;
-use crate::shard::coordinator::KeyPlacement;
+use crate::shard::coordinator::{KeyPlacement, rest_ms};
 use crate::shard::dispatch::Operation;
 use crate::shard::dispatch::parked::Waiting;
 use crate::shard::message::{CallId, Message, Recollection};
@@ -33,8 +33,8 @@ pub(in crate::shard) struct OutcomeOp {
 /// The origin of an outcome query.
 #[derive(Debug)]
 enum Purpose {
-    /// A client's query. If `true`, the replicas fence the request id.
-    Tell(bool),
+    /// A client. If `denies` is set, replicas note that they will not apply the write.
+    Tell { denies: bool, id: RequestId, key: Key },
     /// A replica's check before it coordinates a late write that it does not know.
     Lead(LateWrite),
 }
@@ -77,8 +77,9 @@ impl Shard {
         let nodes = self.layout().map_or(0, |layout| layout.roles.len());
         let deny = replica_set.len() == nodes && replica_set.iter().all(|&node| self.reaches(node));
         let left_ms = request.left_ms;
+        let purpose = Purpose::Tell { denies: deny, id, key: key.clone() };
         let inquiry = Inquiry { call: CallId(0), partition, key, id, deny, left_ms };
-        self.inquire(step, Origin::Client(ticket), &replica_set, &inquiry, Purpose::Tell(deny));
+        self.inquire(step, Origin::Client(ticket), &replica_set, &inquiry, purpose);
         Ok(())
     }
 
@@ -258,8 +259,8 @@ impl OutcomeOp {
         }
         let denied = count(Answer::Said(Recollection::Denied));
         let unheard = count(Answer::Said(Recollection::Unheard));
-        let denies = match self.purpose {
-            Purpose::Tell(denies) => denies,
+        let (denies, id, key) = match self.purpose {
+            Purpose::Tell { denies, id, key } => (denies, id, key),
             Purpose::Lead(late) => {
                 late.settle(shard, step, self.origin, (applied > 0, unheard));
                 return None;
@@ -275,7 +276,8 @@ impl OutcomeOp {
             let detail = why_not(shard, &self.members, denies);
             Settled { known: Known::Unknown, detail }
         };
-        shard.answer(step, self.origin, Seq(0), Reply::Outcome(settled));
+        let left_ms = rest_ms(step.now.mono, self.deadline);
+        shard.ask_log_for_outcome(step, self.origin, (id, key, left_ms), Some(settled));
         None
     }
 }

@@ -118,6 +118,7 @@ impl Shard {
             | Op::Outcome { .. }
             | Op::Verify { .. }
             | Op::Define(_)
+            | Op::Conditional(_)
             | Op::Explain { .. } => unreachable!("the caller matched a scan"),
         };
         // An untagged cursor is a position chosen by the client, or by the shell on its behalf.

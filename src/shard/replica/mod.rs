@@ -350,6 +350,7 @@ impl Shard {
                 Message::Held { call, partition, refusal: Some(self.fault_of(why)) }
             }
             Message::Apply { .. }
+            | Message::Consensus(_)
             | Message::Release { .. }
             | Message::ClockSummary { .. }
             | Message::CompareKeys { .. }

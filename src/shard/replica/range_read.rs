@@ -18,7 +18,7 @@ use crate::limits::{PAGE_BYTES_MAX, PAGE_KEYS_MAX};
 use crate::shard::message::{CallId, Message, Nack, PageOf};
 use crate::shard::partition::Partition;
 use crate::shard::table::{IndexEntry, Lookup};
-use crate::shard::{HINT_BUCKET, REFUSED_BUCKET, Seq, Shard, StepContext, Table};
+use crate::shard::{ACCEPTOR_BUCKET, HINT_BUCKET, REFUSED_BUCKET, Seq, Shard, StepContext, Table};
 use crate::time::Mono;
 
 /// Index entries fetched at a time.
@@ -435,7 +435,7 @@ impl Filter {
     /// Tombstones match too, because their contexts are needed to merge pages.
     fn takes(&self, key: &Key, object: &Object) -> bool {
         if self.compares() {
-            return key.bucket != REFUSED_BUCKET && key.bucket != HINT_BUCKET;
+            return ![REFUSED_BUCKET, HINT_BUCKET, ACCEPTOR_BUCKET].contains(&key.bucket);
         }
         key.bucket == self.scan.bucket
             && key.bytes.starts_with(&self.scan.prefix)

@@ -157,6 +157,7 @@ impl Shard {
             | Op::Verify { .. }
             | Op::Outcome { .. }
             | Op::Define(_)
+            | Op::Conditional(_)
             | Op::Conflicts { .. } => {
                 Err(Fault::BadRequest { text: String::from("only writes are forwarded") })
             }
@@ -441,6 +442,7 @@ pub(super) fn parts(op: &Op) -> (&Key, Option<&Bytes>, &WriteContext) {
         | Op::Verify { .. }
         | Op::Outcome { .. }
         | Op::Define(_)
+        | Op::Conditional(_)
         | Op::Conflicts { .. } => unreachable!("only writes of one key come here"),
     }
 }
@@ -474,6 +476,7 @@ pub(super) fn may_succeed_elsewhere(fault: &Fault) -> bool {
         | Fault::BadLevel { .. }
         | Fault::BadCursor { .. }
         | Fault::NoBucket
+| Fault::Rejected(_)
         | Fault::BadBucket { .. }
         | Fault::RequestIdReused { .. }
         // Forwarding would only overload the next replica.

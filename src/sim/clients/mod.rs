@@ -222,6 +222,9 @@ impl World {
         let id = self.id_of_write(client);
         let named = id.map_or_else(String::new, |id| format!(",\"request_id\":\"{id}\""));
         let firm = level != Level::One;
+        // Otherwise it would go through the log, which the linearizability oracle covers.
+        let previous =
+            |id, context: &str| if firm && context.is_empty() { "" } else { asks_for_previous(id) };
         match request {
             Request::Get { key, siblings } => {
                 let fields = format!("\"siblings\":{siblings},\"level\":\"{word}\"");
@@ -234,7 +237,7 @@ impl World {
                     self.claim(client, &key, context, ttl_us == 0);
                 let id = self.begin_write(&key, Some(&value), claim);
                 let (name, value) = (quoted(&key.bytes), quoted(&value));
-                let (ttl, shows) = (ttl(ttl_us), asks_for_previous(id));
+                let (ttl, shows) = (ttl(ttl_us), previous(id, &field));
                 let fields =
                     format!("\"value\":{value},\"level\":\"{word}\"{field}{ttl}{shows}{named}");
                 let line = format!("{{\"cmd\":\"SET\",\"key\":{name},{fields}}}\n");
@@ -244,7 +247,7 @@ impl World {
                 let Claimed { field, claim, is_foreign } = self.claim(client, &key, context, false);
                 let id = self.begin_write(&key, None, claim);
                 let name = quoted(&key.bytes);
-                let shows = asks_for_previous(id);
+                let shows = previous(id, &field);
                 let fields = format!("\"level\":\"{word}\"{field}{shows}{named}");
                 let line = format!("{{\"cmd\":\"DELETE\",\"key\":{name},{fields}}}\n");
                 (Kind::Write { key, id, firm, is_foreign }, line)

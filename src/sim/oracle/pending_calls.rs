@@ -66,6 +66,7 @@ impl Questions {
             | Message::Held { .. }
             | Message::Apply { .. }
             | Message::Applied { .. }
+            | Message::Consensus(_)
             | Message::Release { .. } => return,
         };
         if self.0.len() >= QUESTIONS_MAX {
@@ -128,6 +129,7 @@ impl Questions {
             | Message::Held { .. }
             | Message::Apply { .. }
             | Message::Applied { .. }
+            | Message::Consensus(_)
             | Message::Release { .. } => Vec::new(),
         }
     }

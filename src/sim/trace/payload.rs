@@ -302,6 +302,7 @@ fn open(message: &Message) -> (Vec<Key>, Parcel) {
         | Message::CompareKeys { .. }
         | Message::Held { .. }
         | Message::Apply { .. }
+        | Message::Consensus(_)
         | Message::Release { .. } => {}
     }
     (keys, Parcel { name, call, answers, carries })
@@ -345,6 +346,7 @@ fn name_of(message: &Message) -> (&'static str, Option<CallId>, bool) {
         Message::Held { call, .. } => ("held", Some(*call), true),
         Message::Apply { call, .. } => ("apply", Some(*call), false),
         Message::Applied { call, .. } => ("applied", Some(*call), true),
+        Message::Consensus(envelope) => (envelope.name(), None, false),
         Message::Release { .. } => ("release", None, false),
         Message::CompareKeys { .. } => ("compare keys", None, false),
         Message::ClockSummary { wants_answer, .. } => ("clock", None, !wants_answer),
@@ -360,6 +362,7 @@ fn keys_of(op: &Op) -> Vec<Key> {
         | Op::Outcome { key, .. }
         | Op::Explain { key } => vec![key.clone()],
         Op::Batch { items, .. } => items.iter().map(|item| item.key.clone()).collect(),
+        Op::Conditional(command) => command.keys().cloned().collect(),
         Op::Scan(_)
         | Op::Count { .. }
         | Op::Verify { .. }

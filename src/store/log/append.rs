@@ -15,7 +15,7 @@ use crate::config::Durability;
 use crate::limits::{SYNC_BYTES_MAX, SYNC_INTERVAL_MS};
 use crate::marks::sometimes;
 use crate::planted::{Bug, planted};
-use crate::shard::{Seq, ShardId};
+use crate::shard::{ACCEPTOR_BUCKET, Seq, ShardId};
 use crate::store::disk::{DiskDone, DiskError, DiskOp, FileName};
 use crate::store::format::codec::{to_u64, to_usize};
 use crate::store::format::commit::{CommitDraft, Tally, commit_bytes};
@@ -121,6 +121,8 @@ struct Group {
     forgets: u64,
     next_lsn: u64,
     is_noop: bool,
+    /// Whether it holds a promise or a vote of the log of a partition.
+    has_votes: bool,
 }
 
 /// Log sequence numbers (LSNs): how far the log is written, announced and fsynced.
@@ -221,7 +223,9 @@ impl Log {
                 match self.config.durability {
                     // Control records are always fsynced: peers rely on a vote, so it must never be
                     // lost.
-                    Durability::Interval | Durability::Os if self.has_control(&group) => {
+                    Durability::Interval | Durability::Os
+                        if group.has_votes || self.has_control(&group) =>
+                    {
                         self.append.step = Step::Written(group);
                     }
                     Durability::Always if planted(Bug::AckBeforeSync) => {
@@ -407,6 +411,7 @@ impl Log {
         self.segments.active_tokens.extend(writes.map(|header| header.token));
         self.segments.live.add(number, offset, &layout.headers, tally.is_stamped);
         let (live, forgets) = layout.live_bytes();
+        let has_votes = layout.headers.iter().any(|header| header.bucket == ACCEPTOR_BUCKET);
         let proves = layout.after_sync.then_some(layout.first_lsn);
         let Finished { parts, end, next_lsn } = layout.finish(number);
         assert_eq!(end, offset + wanted, "a group takes the room that was looked for");
@@ -431,6 +436,7 @@ impl Log {
             end,
             next_lsn,
             is_noop,
+            has_votes,
         });
         DiskOp::Write { file: FileName::Segment(number), offset, parts }
     }

@@ -433,6 +433,7 @@ impl<'a> Parser<'a> {
             view,
             value_bytes_max: self.fields.count(Field::ValueBytesMax)?,
             rule: self.rule()?,
+            linearizable: None,
         })));
         request.left_ms = self.fields.timeout_ms()?.unwrap_or(CHANGE_TIMEOUT_MS);
         Ok(Call::one(request, self.answer(Body::Defined)?))

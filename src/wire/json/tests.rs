@@ -298,6 +298,7 @@ fn a_change_of_a_bucket_says_what_is_to_be_different() {
     assert_eq!(world.say(&format!("{line}\n")), "{\"ok\":true,\"epoch\":2}\n");
     let request = world.node().requests.last().unwrap().clone();
     let expected = BucketChange {
+        linearizable: None,
         name: "b".into(),
         level: Some(Level::All),
         r: Some(0),

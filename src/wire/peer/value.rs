@@ -128,6 +128,7 @@ pub(super) fn put(message: &Message, out: &mut BytesMut) -> bool {
         | Message::Held { .. }
         | Message::Apply { .. }
         | Message::Applied { .. }
+        | Message::Consensus(_)
         | Message::Release { .. } => return false,
     }
     true
@@ -256,6 +257,7 @@ fn put_request(out: &mut BytesMut, request: &Request) {
         | Op::Verify { .. }
         | Op::Outcome { .. }
         | Op::Define(_)
+        | Op::Conditional(_)
         | Op::Conflicts { .. }) => {
             out.put_u8(OP_OTHER);
             super::put_postcard(other, out);

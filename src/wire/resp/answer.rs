@@ -364,6 +364,7 @@ fn error_line(fault: &Fault) -> String {
         | Fault::Damaged { .. }
         | Fault::TooManySiblings { .. }
         | Fault::NoBucket
+        | Fault::Rejected(_)
         | Fault::BadBucket { .. }
         | Fault::TimedOut => format!("ERR {fault}"),
     }

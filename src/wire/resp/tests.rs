@@ -389,6 +389,7 @@ fn a_read_and_a_write_on_one_connection_belong_together() {
             | Op::Verify { .. }
             | Op::Outcome { .. }
             | Op::Define(_)
+            | Op::Conditional(_)
             | Op::Conflicts { .. } => None,
         });
         contexts.collect()

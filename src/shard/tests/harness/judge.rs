@@ -135,6 +135,7 @@ impl World {
                 | Op::Verify { .. }
                 | Op::Outcome { .. }
                 | Op::Define(_)
+                | Op::Conditional(_)
                 | Op::Conflicts { .. },
                 Reply::Fault(fault),
             ) => {

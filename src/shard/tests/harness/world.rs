@@ -300,6 +300,7 @@ impl World {
             | Op::Verify { .. }
             | Op::Outcome { .. }
             | Op::Define(_)
+            | Op::Conditional(_)
             | Op::Conflicts { .. } => {}
         }
         let open = Open { node, request: request.clone(), due, visible };

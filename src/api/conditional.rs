@@ -1,0 +1,251 @@
+//! Commands that are ordered by the Paxos log of their partition, and the mode of a cluster.
+//!
+//! A [`Command`] travels as [`Op::Conditional`](super::Op::Conditional) and is answered with the
+//! replies of plain operations: [`Reply::Written`](super::Reply::Written) if it took effect,
+//! [`Reply::Unchanged`](super::Reply::Unchanged) if its condition failed.
+
+use bytes::Bytes;
+use serde::{Deserialize, Serialize};
+use thiserror::Error;
+
+use super::{Expiry, Item, OnlyIf};
+use crate::causality::NodeId;
+use crate::hash::Key;
+
+/// How a cluster orders its writes. It is fixed when the cluster is created.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+#[non_exhaustive]
+pub enum Mode {
+    /// Any replica accepts plain writes. Only conditional writes use the log.
+    #[default]
+    Masterless,
+    /// One partition on every member, and an elected primary that orders all reads and writes.
+    PrimarySecondary,
+}
+
+/// A command that reads some keys of one partition and may write them, atomically.
+///
+/// With [`Request::previous`](super::Request::previous), `Set` and `Delete` return the old value in
+/// `Written::previous`, or in `Unchanged::shown` if the condition failed.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub enum Command {
+    /// `SET`, with `NX`, `XX` or `if_match`.
+    Set {
+        /// The key.
+        key: Key,
+        /// The new value.
+        value: Bytes,
+        /// Its expiry.
+        expiry: Expiry,
+        /// What must be true of the key.
+        condition: Condition,
+    },
+    /// `DEL`, `GETDEL` and compare-and-delete.
+    Delete {
+        /// The key.
+        key: Key,
+        /// What must be true of the key.
+        condition: Condition,
+    },
+    /// `INCRBY`. `Written::previous` holds the new value, in decimal. The expiry is kept.
+    Increment {
+        /// The key.
+        key: Key,
+        /// The amount, which may be negative.
+        by: i64,
+    },
+    /// `INCRBYFLOAT`. `Written::previous` holds the new value. The expiry is kept.
+    IncrementFloat {
+        /// The key.
+        key: Key,
+        /// The amount as the client wrote it.
+        by: Bytes,
+    },
+    /// `APPEND`. `Written::previous` holds the new length, in decimal. The expiry is kept.
+    Append {
+        /// The key.
+        key: Key,
+        /// The bytes to add.
+        suffix: Bytes,
+        /// The longest value that the node accepts. The bucket's limit applies too.
+        bytes_max: u64,
+    },
+    /// The same as [`Op::Expire`](super::Op::Expire).
+    Expire {
+        /// The key.
+        key: Key,
+        /// The new expiry.
+        expiry: Expiry,
+        /// What must be true of the current expiry.
+        only_if: OnlyIf,
+    },
+    /// A linearizable read. Answer: [`Reply::Read`](super::Reply::Read).
+    Get {
+        /// The key.
+        key: Key,
+    },
+    /// Reads several keys at one instant. Answer: [`Reply::Page`](super::Reply::Page), with one
+    /// item for each key, in the order given.
+    GetMany {
+        /// The keys, all in one partition.
+        keys: Vec<Key>,
+    },
+    /// Writes several keys at one instant. Answer:
+    /// [`Reply::BatchWritten`](super::Reply::BatchWritten).
+    SetMany {
+        /// The keys, all in one partition, with their values.
+        items: Vec<Item>,
+    },
+}
+
+/// What must be true of a key for a write to take effect. An expired value counts as absent.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub enum Condition {
+    /// Nothing.
+    Always,
+    /// The key has no value: `NX`, `if_absent`.
+    Absent,
+    /// The key has a value: `XX`.
+    Present,
+    /// The key still holds the version that this context token was returned for: `if_match`.
+    Version(Bytes),
+    /// The key holds exactly this value.
+    Value(Bytes),
+}
+
+/// Why a command of the log was refused. Nothing was applied.
+#[derive(Clone, Debug, PartialEq, Eq, Error, Serialize, Deserialize)]
+#[non_exhaustive]
+pub enum Rejection {
+    /// The stored value is not a 64-bit integer. The wording here and below is that of Redis.
+    #[error("value is not an integer or out of range")]
+    NotAnInteger,
+    /// The result does not fit 64 bits.
+    #[error("increment or decrement would overflow")]
+    Overflow,
+    /// The stored value or the amount is not a number.
+    #[error("value is not a valid float")]
+    NotAFloat,
+    /// The result is not finite.
+    #[error("increment would produce NaN or Infinity")]
+    NotFinite,
+    /// The keys of one command lie in several partitions.
+    #[error(
+        "the keys lie in different partitions, so they cannot be handled atomically; give them \
+         one {{tag}}; nothing was applied"
+    )]
+    SeveralPartitions,
+    /// A secondary that redirects was sent a write.
+    #[error("Not primary")]
+    NotPrimary {
+        /// The name of the primary.
+        primary: String,
+        /// Where clients reach it, HOST:PORT.
+        client_addr: String,
+    },
+}
+
+/// What a member of a primary-secondary cluster knows about the primary.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Replication {
+    /// The number of the newest election that this node knows of. It only grows.
+    pub term: u64,
+    /// The primary, which may be this node. `None` during an election or without a majority.
+    pub primary: Option<NodeId>,
+    /// The lag of each secondary as the primary last reported it. Empty without a primary.
+    pub secondaries: Vec<Lag>,
+}
+
+/// How far a secondary is behind the primary.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct Lag {
+    /// The secondary.
+    pub node: NodeId,
+    /// Committed writes that it has not applied. `None` if it has not answered in this term.
+    pub writes: Option<u64>,
+    /// Milliseconds since it last answered, or since the term began.
+    pub silent_ms: u64,
+}
+
+impl Mode {
+    /// The word that operators use.
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Masterless => "masterless",
+            Self::PrimarySecondary => "primary-secondary",
+        }
+    }
+
+    /// The mode of that name.
+    pub fn from_name(name: &str) -> Option<Self> {
+        [Self::Masterless, Self::PrimarySecondary].into_iter().find(|mode| mode.name() == name)
+    }
+}
+
+impl Command {
+    /// Its key, if it is a command of one key.
+    pub fn key(&self) -> Option<&Key> {
+        match self {
+            Self::Set { key, .. }
+            | Self::Delete { key, .. }
+            | Self::Increment { key, .. }
+            | Self::IncrementFloat { key, .. }
+            | Self::Append { key, .. }
+            | Self::Expire { key, .. }
+            | Self::Get { key } => Some(key),
+            Self::GetMany { .. } | Self::SetMany { .. } => None,
+        }
+    }
+
+    /// Every key that it reads or writes.
+    pub fn keys(&self) -> impl Iterator<Item = &Key> {
+        let keys = if let Self::GetMany { keys } = self { keys.as_slice() } else { &[] };
+        self.key().into_iter().chain(keys).chain(self.items().iter().map(|item| &item.key))
+    }
+
+    /// Every value that it carries.
+    pub fn values(&self) -> impl Iterator<Item = &Bytes> {
+        let single = match self {
+            Self::Set { value, .. } | Self::Append { suffix: value, .. } => Some(value),
+            Self::Delete { .. }
+            | Self::Increment { .. }
+            | Self::IncrementFloat { .. }
+            | Self::Expire { .. }
+            | Self::Get { .. }
+            | Self::GetMany { .. }
+            | Self::SetMany { .. } => None,
+        };
+        single.into_iter().chain(self.items().iter().map(|item| &item.value))
+    }
+
+    /// Bytes of its keys and values.
+    pub fn bytes(&self) -> usize {
+        self.keys().map(|key| key.bytes.len()).chain(self.values().map(Bytes::len)).sum()
+    }
+
+    /// Whether it may change something.
+    pub fn is_write(&self) -> bool {
+        !matches!(self, Self::Get { .. } | Self::GetMany { .. })
+    }
+
+    fn items(&self) -> &[Item] {
+        if let Self::SetMany { items } = self { items } else { &[] }
+    }
+}
+
+impl Rejection {
+    /// The stable code of this refusal.
+    pub fn code(&self) -> &'static str {
+        match self {
+            Self::NotAnInteger | Self::NotAFloat => "not_a_number",
+            Self::Overflow | Self::NotFinite => "overflow",
+            Self::SeveralPartitions => "several_partitions",
+            Self::NotPrimary { .. } => "not_primary",
+        }
+    }
+}

@@ -1,0 +1,126 @@
+//! The arithmetic of INCRBYFLOAT, in integers, so that it is the same on every machine.
+//!
+//! Redis on x86-64 parses both numbers with `strtold`, adds them as 80-bit floats, and prints the
+//! sum with 17 decimals and without trailing zeros. This file reproduces each of those roundings.
+
+use super::natural::Natural;
+use crate::api::Rejection;
+
+/// Bits of the significand.
+const PRECISION: i64 = 64;
+/// The exponent of the smallest subnormal number.
+const EXPONENT_MIN: i64 = -16_445;
+/// Finite numbers are below 2 to this power.
+const EXPONENT_END: i64 = 16_384;
+/// Redis rejects a longer number.
+const TEXT_BYTES_MAX: usize = 5 * 1024 - 1;
+const DECIMALS: u8 = 17;
+
+/// A finite number: `significand * 2^exponent`.
+#[derive(Clone, Copy, Debug, Default)]
+struct Float {
+    is_negative: bool,
+    significand: u128,
+    exponent: i64,
+}
+
+/// The sum of two numbers, as Redis stores and returns it.
+pub(super) fn add(left: &[u8], right: &[u8]) -> Result<String, Rejection> {
+    let (left, right) = parse(left)?.zip(parse(right)?).ok_or(Rejection::NotFinite)?;
+    let exponent = left.exponent.min(right.exponent);
+    let aligned = |it: Float| Natural::new(it.significand).times_two_to(it.exponent - exponent);
+    let (first, second) = (aligned(left), aligned(right));
+    let (is_negative, sum) = if left.is_negative == right.is_negative {
+        (left.is_negative, first.plus(&second))
+    } else if first.compare(&second).is_ge() {
+        (left.is_negative, first.minus(&second))
+    } else {
+        (right.is_negative, second.minus(&first))
+    };
+    let sum = round(&sum, &Natural::new(1), exponent).ok_or(Rejection::NotFinite)?;
+    Ok(print(Float { is_negative, ..sum }))
+}
+
+/// Parses a decimal or hexadecimal number. `None` = it is an infinity.
+fn parse(text: &[u8]) -> Result<Option<Float>, Rejection> {
+    let text = std::str::from_utf8(text).ok().filter(|text| text.len() <= TEXT_BYTES_MAX);
+    let text = text.ok_or(Rejection::NotAFloat)?.to_ascii_lowercase();
+    let (is_negative, text) = split_sign(&text);
+    if text == "inf" || text == "infinity" {
+        return Ok(None);
+    }
+    let number = parse_magnitude(text).ok_or(Rejection::NotAFloat)?;
+    Ok(Some(Float { is_negative, ..number }))
+}
+
+/// `None` = it is malformed, too large, or so small that it would round to zero.
+fn parse_magnitude(text: &str) -> Option<Float> {
+    let (radix, marker, text) = text.strip_prefix("0x").map_or((10, 'e', text), |it| (16, 'p', it));
+    let (digits, exponent) = text.split_once(marker).unwrap_or((text, "0"));
+    let (whole, fraction) = digits.split_once('.').unwrap_or((digits, ""));
+    let exponent = parse_exponent(exponent).filter(|_| whole.len() + fraction.len() > 0)?;
+    let mut number = Natural::default();
+    for digit in whole.chars().chain(fraction.chars()) {
+        number.multiply_add(radix, digit.to_digit(radix)?);
+    }
+    if number.is_zero() {
+        return Some(Float::default());
+    }
+    let (one, places) = (Natural::new(1), i64::try_from(fraction.len()).ok()?);
+    let rounded = if radix == 16 {
+        round(&number, &one, exponent - 4 * places)
+    } else {
+        // Beyond this no digits bring the number back into range.
+        let power = Some(exponent - places).filter(|power| power.abs() <= 11_000)?;
+        round(&number.times_ten_to(power), &one.times_ten_to(-power), 0)
+    };
+    rounded.filter(|number| number.significand > 0)
+}
+
+/// An exponent far out of range is cut to a million.
+fn parse_exponent(text: &str) -> Option<i64> {
+    let (is_negative, digits) = split_sign(text);
+    let next = |number: i64, digit: char| {
+        Some((number * 10 + i64::from(digit.to_digit(10)?)).min(1_000_000))
+    };
+    let number = digits.chars().try_fold(0, next).filter(|_| !digits.is_empty())?;
+    Some(if is_negative { -number } else { number })
+}
+
+fn split_sign(text: &str) -> (bool, &str) {
+    (text.starts_with('-'), text.strip_prefix(['-', '+']).unwrap_or(text))
+}
+
+/// The float nearest to `numerator / denominator * 2^scale`. `None` = it is too large.
+fn round(numerator: &Natural, denominator: &Natural, scale: i64) -> Option<Float> {
+    let scaled = |shift: i64| {
+        (numerator.clone().times_two_to(-shift), denominator.clone().times_two_to(shift))
+    };
+    // The binary logarithm of the quotient, rounded down, is this or one less.
+    let estimate = numerator.bits() - denominator.bits();
+    let (top, bottom) = scaled(estimate);
+    let logarithm = estimate - i64::from(top.compare(&bottom).is_lt()) + scale;
+    if numerator.is_zero() || logarithm < EXPONENT_MIN - 2 {
+        return Some(Float::default());
+    }
+    let exponent = (logarithm + 1 - PRECISION).max(EXPONENT_MIN);
+    let (top, bottom) = scaled(exponent - scale);
+    let significand = top.divide_rounding(&bottom);
+    let is_finite = Natural::new(significand).bits() + exponent <= EXPONENT_END;
+    is_finite.then_some(Float { is_negative: false, significand, exponent })
+}
+
+fn print(number: Float) -> String {
+    let scaled = Natural::new(number.significand).times_ten_to(i64::from(DECIMALS));
+    let scaled = if number.exponent >= 0 {
+        scaled.times_two_to(number.exponent)
+    } else {
+        Natural::new(scaled.divide_rounding(&Natural::new(1).times_two_to(-number.exponent)))
+    };
+    let sign = if number.is_negative && !scaled.is_zero() { "-" } else { "" };
+    let digits = format!("{:0>width$}", scaled.into_decimal(), width = usize::from(DECIMALS) + 1);
+    let (whole, fraction) = digits.split_at(digits.len() - usize::from(DECIMALS));
+    let fraction = fraction.trim_end_matches('0');
+    let point = if fraction.is_empty() { "" } else { "." };
+    format!("{sign}{whole}{point}{fraction}")
+}

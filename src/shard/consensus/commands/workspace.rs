@@ -1,0 +1,132 @@
+//! The keys that the commands of one slot read and write, in memory.
+//!
+//! Commands run one after the other and see each other's writes. Each write takes the next dot of
+//! the log and replaces every version that was read. Nothing here touches the store: the writes
+//! become the items of a slot, and count only once that slot is decided.
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+
+use crate::causality::{Dot, Entry, Object, VersionVector};
+use crate::hash::{Key, PartitionId};
+use crate::shard::message::ReplicaItem;
+use crate::time::Hlc;
+
+#[derive(Debug)]
+pub(in crate::shard::consensus) struct Workspace {
+    pub(super) partition: PartitionId,
+    /// The leader's wall clock, by which values expire.
+    pub(super) unix_ms: u64,
+    hlc: Hlc,
+    /// The last dot that was given out.
+    last: Dot,
+    /// What was read of each key, with its full context, and the writes since.
+    objects: BTreeMap<Key, Object>,
+    /// The dots of the writes of each key.
+    written: BTreeMap<Key, Vec<Dot>>,
+    /// Bytes of the values that commands wrote.
+    bytes: usize,
+    adds: bool,
+}
+
+impl Workspace {
+    /// A workspace whose first write comes after the dot `last`.
+    pub(in crate::shard::consensus) fn new(
+        partition: PartitionId,
+        (unix_ms, hlc): (u64, Hlc),
+        last: Dot,
+        objects: BTreeMap<Key, Object>,
+    ) -> Self {
+        let written = BTreeMap::new();
+        Self { partition, unix_ms, hlc, last, objects, written, bytes: 0, adds: false }
+    }
+
+    pub(in crate::shard::consensus) fn last(&self) -> Dot {
+        self.last
+    }
+
+    pub(in crate::shard::consensus) fn bytes(&self) -> usize {
+        self.bytes
+    }
+
+    /// Whether a command stored a value.
+    pub(in crate::shard::consensus) fn adds(&self) -> bool {
+        self.adds
+    }
+
+    pub(in crate::shard::consensus) fn insert(&mut self, key: Key, object: Object) {
+        self.objects.insert(key, object);
+    }
+
+    pub(super) fn object(&self, key: &Key) -> &Object {
+        self.objects.get(key).expect("the keys of a command are read before it runs")
+    }
+
+    /// The value of a key: the winner among the versions that have not expired.
+    pub(super) fn value(&self, key: &Key) -> Option<&Entry> {
+        self.object(key).live_winner(self.unix_ms)
+    }
+
+    /// Stores a value. An `expiry_ms` of 0 means none; one in the past deletes the key.
+    pub(super) fn set(&mut self, key: &Key, payload: Bytes, expiry_ms: u64) -> Dot {
+        let entry = Entry::register(Dot::default(), self.hlc, payload);
+        self.set_entry(key, Entry { expiry_ms, ..entry })
+    }
+
+    /// Stores an entry under the next dot.
+    pub(super) fn set_entry(&mut self, key: &Key, entry: Entry) -> Dot {
+        let entry = Some(entry).filter(|entry| !entry.is_over(self.unix_ms));
+        self.adds |= entry.is_some();
+        self.bytes += key.bytes.len() + entry.as_ref().map_or(0, |entry| entry.payload.len());
+        self.replace(key, entry)
+    }
+
+    pub(super) fn delete(&mut self, key: &Key) -> Dot {
+        self.replace(key, None)
+    }
+
+    /// Writes or deletes a key of the log's own, which a full disk takes too.
+    pub(in crate::shard::consensus) fn write_internal(&mut self, key: &Key, value: Option<Bytes>) {
+        let entry = value.map(|payload| Entry::register(Dot::default(), self.hlc, payload));
+        self.replace(key, entry);
+    }
+
+    /// Makes permanent what commands saw of a key that none of them wrote: versions that are not
+    /// on a majority yet are written back, and expired ones are deleted, so that a later leader
+    /// with another majority or a slower clock cannot see an older state.
+    pub(in crate::shard::consensus) fn settle(&mut self, key: &Key, is_on_majority: bool) {
+        let unix_ms = self.unix_ms;
+        let has_expired = self.object(key).entries.iter().any(|entry| entry.is_over(unix_ms));
+        if (has_expired || !is_on_majority) && !self.written.contains_key(key) {
+            self.next_dot(key).1.hide_expired(unix_ms);
+        }
+    }
+
+    /// One item for each key that was written.
+    pub(in crate::shard::consensus) fn into_items(mut self) -> Vec<ReplicaItem> {
+        let item = |(key, dots)| {
+            let object = self.objects.remove(&key).expect("what was written is in the workspace");
+            ReplicaItem { key, object, dots, stamp: None }
+        };
+        self.written.into_iter().map(item).collect()
+    }
+
+    fn replace(&mut self, key: &Key, entry: Option<Entry>) -> Dot {
+        let (dot, object) = self.next_dot(key);
+        if entry.is_none() {
+            object.delete_tries(|_| true, &VersionVector::new());
+        }
+        object.entries = entry.map(|entry| Entry { dot, ..entry }).into_iter().collect();
+        dot
+    }
+
+    /// Gives the next dot to a key.
+    fn next_dot(&mut self, key: &Key) -> (Dot, &mut Object) {
+        self.last.seq += 1;
+        self.written.entry(key.clone()).or_default().push(self.last);
+        let object = self.objects.get_mut(key).expect("a key is read before it is written");
+        object.ctx.raise_to(self.last);
+        (self.last, object)
+    }
+}

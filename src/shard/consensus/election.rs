@@ -1,0 +1,102 @@
+//! Failover in primary-secondary mode: when a secondary stands for election.
+//!
+//! A secondary that has not heard from the primary first polls the others (a pre-vote). They support
+//! it only if they miss the primary too and are not further ahead, so a node that returns from a
+//! partition or a restart does not disturb a working primary. Timing decides only who leads and
+//! when; safety rests on the ballots.
+
+use std::collections::BTreeSet;
+
+use rand::RngExt;
+
+use super::env::Env;
+use super::message::Body;
+use crate::causality::{Dot, NodeId};
+use crate::limits::ELECTION_TIMEOUT_MS;
+use crate::shard::Table;
+use crate::time::Mono;
+
+/// The timeout where the primary is known to be gone, in milliseconds.
+const GONE_TIMEOUT_MS: u64 = 100;
+/// How long the first election waits for the node that was started with `--primary`.
+const PREFERENCE_MS: u64 = 3_000;
+/// The random part of a timeout, and the shortest time between two polls, in milliseconds.
+const JITTER_MS: u64 = 200;
+
+#[derive(Debug)]
+pub(super) struct Election {
+    /// The leader or candidate that spoke last.
+    speaker: Option<NodeId>,
+    /// When that was, or when this replica started.
+    heard: Mono,
+    jitter_ms: u64,
+    next_poll: Mono,
+    supporters: BTreeSet<NodeId>,
+}
+
+impl Election {
+    pub(super) fn new<T: Table>(env: &mut Env<'_, '_, T>) -> Self {
+        let (now, jitter_ms) = (env.now(), env.shard.random.random_range(0..JITTER_MS));
+        Self { speaker: None, heard: now, jitter_ms, next_poll: now, supporters: BTreeSet::new() }
+    }
+
+    /// A leader or candidate with the highest ballot has spoken.
+    pub(super) fn hear(&mut self, from: NodeId, now: Mono) {
+        (self.speaker, self.heard) = (Some(from), now);
+        self.supporters.clear();
+    }
+
+    /// The other node that leads or campaigns, as far as this replica can tell.
+    pub(super) fn live_leader<T: Table>(&self, env: &Env<'_, '_, T>) -> Option<NodeId> {
+        let is_recent = env.now().ms_since(self.heard) < ELECTION_TIMEOUT_MS;
+        self.speaker.filter(|&node| is_recent && !is_gone(env, node))
+    }
+
+    pub(super) fn on_support(&mut self, from: NodeId) {
+        if !self.supporters.is_empty() {
+            self.supporters.insert(from);
+        }
+    }
+
+    /// Polls the others when the timeout has passed. Returns whether enough of them agree.
+    /// `is_first` says that the cluster has had no election yet.
+    pub(super) fn is_won<T: Table>(
+        &mut self,
+        env: &mut Env<'_, '_, T>,
+        position: Dot,
+        is_first: bool,
+    ) -> bool {
+        let preferred = env.shard.layout().and_then(|layout| layout.extension.first_primary);
+        let timeout_ms = match (self.speaker, preferred.filter(|_| is_first)) {
+            _ if env.quorums.is_single() => 0,
+            (None, Some(node)) if node == env.me => 0,
+            (None, Some(_)) => PREFERENCE_MS + self.jitter_ms,
+            (Some(node), _) if is_gone(env, node) => GONE_TIMEOUT_MS + self.jitter_ms,
+            (Some(_) | None, _) => ELECTION_TIMEOUT_MS + self.jitter_ms,
+        };
+        let (now, quorums) = (env.now(), env.quorums);
+        if now.ms_since(self.heard) < timeout_ms {
+            return false;
+        }
+        if quorums.count(|node| self.supporters.contains(&node)) >= quorums.promises() {
+            self.jitter_ms = env.shard.random.random_range(0..JITTER_MS);
+            self.hear(env.me, now);
+            return true;
+        }
+        if now >= self.next_poll {
+            self.next_poll = now.plus_ms(JITTER_MS);
+            self.supporters = BTreeSet::from([env.me]);
+            for &node in quorums.current.iter() {
+                if node != env.me && env.shard.reaches(node) {
+                    env.send(node, Body::Poll { position });
+                }
+            }
+        }
+        false
+    }
+}
+
+/// Whether a former leader certainly does not lead any more, or cannot be followed from here.
+fn is_gone<T: Table>(env: &Env<'_, '_, T>, node: NodeId) -> bool {
+    node == env.me || !env.shard.reaches(node) || !env.quorums.current.contains(&node)
+}

@@ -1,0 +1,221 @@
+//! How a replica becomes the leader: Paxos phase 1, and the recovery of the last slot.
+//!
+//! The candidate collects promises, takes the vote with the highest (ballot, index), catches up to
+//! the slot before it, and proposes that slot again. It never continues from its own clock: a slot
+//! may have reached it in parts, and a decided one may not have reached it at all.
+//!
+//! Where the end of the log cannot be recovered, because it is empty or most replicas have lost
+//! their records, the log continues under a new actor. So no dot ever names two writes.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use super::{Leader, POLL_MS, Resign, Stage};
+use crate::causality::{Actor, Dot, NodeId};
+use crate::marks::sometimes;
+use crate::planted::{Bug, planted};
+use crate::shard::Table;
+use crate::shard::consensus::acceptor::rank;
+use crate::shard::consensus::env::Env;
+use crate::shard::consensus::log::Replica;
+use crate::shard::consensus::message::{
+    Ballot, Body, Head, Phase, Slot, SlotId, Standing, Vote, Window,
+};
+
+#[derive(Debug, Default)]
+pub(super) struct Campaign {
+    /// Each promise: the vote, and whether the replica can be trusted to remember.
+    promises: BTreeMap<NodeId, (Option<Vote>, bool)>,
+    /// Requests for missing writes so far. They go to one replica after the other.
+    catch_ups: usize,
+}
+
+impl Leader {
+    pub(in crate::shard::consensus) fn on_promise(
+        &mut self,
+        from: NodeId,
+        ballot: Ballot,
+        promise: (Option<Vote>, bool),
+    ) {
+        if let Stage::Campaign(campaign) = &mut self.stage
+            && ballot == self.ballot
+        {
+            campaign.promises.insert(from, promise);
+        }
+    }
+
+    /// Starts phase 1 with a ballot above every one that this replica knows.
+    pub(super) fn begin_ballot<T: Table>(
+        &mut self,
+        env: &mut Env<'_, '_, T>,
+        replica: &mut Replica,
+        wants_joint: bool,
+    ) {
+        let quorums = &env.quorums;
+        let wanted = if wants_joint { quorums.joint_epoch() } else { quorums.lowest_epoch() };
+        let actor = env.shard.view.as_ref().and_then(|view| view.actor);
+        self.ballot = Ballot {
+            epoch: wanted.max(replica.highest.epoch),
+            round: replica.highest.round + 1,
+            node: env.me,
+            incarnation: actor.expect("a replica that may lead has an actor").epoch(),
+        };
+        replica.highest = self.ballot;
+        for (node, member) in std::mem::take(&mut self.members) {
+            if let Standing::Lost { ticket } = member.standing {
+                self.tickets.insert(node, ticket);
+            }
+        }
+        self.tickets.extend(replica.acceptor.ticket().map(|ticket| (env.me, ticket)));
+        self.stage = Stage::Campaign(Campaign::default());
+        (self.since, self.is_handed_over) = (env.now(), false);
+        self.next_broadcast = Some(env.now());
+        self.abandon_round();
+        self.replies.return_unconfirmed(env);
+    }
+
+    /// Takes a new ballot when the ring has changed, when a new replica set is ready for a joint
+    /// ballot, or when a replica needs its vote back.
+    pub(super) fn renew_ballot<T: Table>(
+        &mut self,
+        env: &mut Env<'_, '_, T>,
+        replica: &mut Replica,
+    ) -> Result<(), Resign> {
+        let is_outdated = self.ballot.epoch < env.quorums.lowest_epoch();
+        if is_outdated && !env.quorums.has_primary && !self.has_requests() {
+            return Err(Resign(None));
+        }
+        let is_ready = |node| self.member(node).standing != Standing::NotReady;
+        let wants_joint = self.ballot.epoch == env.quorums.lowest_epoch()
+            && env.quorums.is_target_majority(is_ready);
+        let has_new_ticket = self.members.iter().any(|(node, member)| {
+            matches!(member.standing, Standing::Lost { ticket }
+                if self.tickets.get(node) != Some(&ticket))
+        });
+        if is_outdated || wants_joint || has_new_ticket {
+            self.begin_ballot(env, replica, wants_joint);
+        }
+        Ok(())
+    }
+
+    pub(super) fn advance_campaign<T: Table>(
+        &mut self,
+        env: &mut Env<'_, '_, T>,
+        replica: &mut Replica,
+    ) {
+        let Stage::Campaign(campaign) = &mut self.stage else { return };
+        let is_due = self.next_broadcast.is_none_or(|due| due <= env.now());
+        if let Some(slot) = campaign.first_slot(env, replica, self.ballot, is_due) {
+            // With two replicas, whatever was acknowledged is applied here too. Asking for no more
+            // lets the log move on without a dead second replica.
+            let applied = env.owned().clock().base_of(slot.head.last.actor);
+            self.handover =
+                if env.quorums.current.len() == 2 { applied } else { slot.head.last.seq };
+            self.replies.keep_only(env, slot.head.id);
+            return self.propose(env, replica, (slot, Phase::Establishing));
+        }
+        if is_due {
+            self.next_broadcast = Some(env.now().plus_ms(POLL_MS));
+            let quorums = env.quorums;
+            for &node in quorums.current.iter() {
+                if !campaign.promises.contains_key(&node) && env.shard.reaches(node) {
+                    env.send(node, Body::Prepare { ballot: self.ballot });
+                }
+            }
+        }
+    }
+}
+
+impl Campaign {
+    /// The slot to propose first, once the promises are there and this replica has caught up.
+    fn first_slot<T: Table>(
+        &mut self,
+        env: &mut Env<'_, '_, T>,
+        replica: &mut Replica,
+        ballot: Ballot,
+        is_due: bool,
+    ) -> Option<Arc<Slot>> {
+        let quorums = env.quorums;
+        let trusted = quorums.count(|node| self.promises.get(&node).is_some_and(|it| it.1));
+        let has_all =
+            quorums.count(|node| self.promises.contains_key(&node)) == quorums.current.len();
+        let is_certain = trusted >= quorums.promises();
+        if !self.promises.contains_key(&env.me) || !is_certain && !has_all {
+            return None;
+        }
+        let votes = self.promises.values().filter_map(|(vote, _)| vote.as_ref());
+        let Some((_, slot)) = votes.max_by_key(|vote| rank(vote)).cloned() else {
+            return Some(restart(env, ballot, None));
+        };
+        let head = slot.head;
+        if let Some((_, own)) = replica.acceptor.vote()
+            && head.parent == Some(own.head.id)
+        {
+            replica.follower.learn(Arc::clone(own));
+            replica.follower.apply(env);
+        }
+        let applied = env.owned().clock().base_of(head.last.actor);
+        if planted(Bug::LogSlotNotRecovered)
+            || planted(Bug::LogContinuedFromClock) && applied > head.before.seq
+        {
+            let last = Dot { seq: applied, ..head.last };
+            let id = SlotId { ballot, index: head.id.index + 1 };
+            return Some(empty(Head { id, parent: None, before: last, last, ..head }));
+        }
+        let has_gap = !env.has_applied(head.before) && !planted(Bug::LogLeadsWithoutCatchUp);
+        if !is_certain || has_gap && quorums.is_single() && !replica.follower.is_applying() {
+            // The slot may have been acknowledged, and nobody can tell any more: keep its writes.
+            replica.follower.learn(slot);
+            replica.follower.apply(env);
+            return Some(restart(env, ballot, Some(head)));
+        }
+        if env.owned().clock().highest_of(head.last.actor) > head.last.seq {
+            // Either a later leader exists, and this ballot decides nothing, or votes were lost.
+            return Some(restart(env, ballot, Some(head)));
+        }
+        if has_gap {
+            sometimes!("a new leader of a log had to catch up");
+            if is_due || self.catch_ups == 0 {
+                self.ask_for_missing(env, head.id);
+            }
+            return None;
+        }
+        sometimes!("a new leader recovered a slot", !env.has_applied(head.last));
+        Some(slot)
+    }
+
+    /// Asks a replica that accepted the slot, and so holds all earlier ones.
+    fn ask_for_missing<T: Table>(&mut self, env: &mut Env<'_, '_, T>, id: SlotId) {
+        let holds = |vote: &Option<Vote>| vote.as_ref().is_some_and(|(_, slot)| slot.head.id == id);
+        let others = self.promises.iter().filter(|(node, _)| **node != env.me);
+        let mut sources: Vec<_> = others.map(|(node, (vote, _))| (!holds(vote), *node)).collect();
+        sources.sort_unstable();
+        if let Some(&(_, node)) = sources.get(self.catch_ups % sources.len().max(1)) {
+            let clock = env.owned().clock().clone();
+            env.send(node, Body::CatchUp { clock });
+        }
+        self.catch_ups += 1;
+    }
+}
+
+/// The first slot under a new actor, after the slot `last` if there was one.
+fn restart<T: Table>(env: &Env<'_, '_, T>, ballot: Ballot, last: Option<Head>) -> Arc<Slot> {
+    let known = env.position().actor.max(last.map_or(Actor(0), |head| head.last.actor));
+    let unix_ms = env.step.now.unix_ms;
+    // By the time too, because this replica may not have heard of the newest actor.
+    let seconds = u32::try_from(unix_ms / 1_000).unwrap_or(0);
+    let start = Dot { actor: Actor::of_log(seconds.max(known.epoch().saturating_add(1))), seq: 0 };
+    let newest_ms = last.map_or(0, |head| head.window.newest_ms);
+    let forgotten_ms = if known == Actor(0) { 0 } else { unix_ms.max(newest_ms) };
+    empty(Head {
+        id: SlotId { ballot, index: last.map_or(0, |head| head.id.index + 1) },
+        parent: None,
+        before: start,
+        last: start,
+        window: Window { oldest: 0, next: 0, forgotten_ms, newest_ms },
+    })
+}
+
+fn empty(head: Head) -> Arc<Slot> {
+    Arc::new(Slot { head, items: Vec::new(), adds: false })
+}

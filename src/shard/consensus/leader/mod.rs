@@ -1,0 +1,376 @@
+//! The leader of a partition's log: Multi-Paxos with one slot in flight.
+//!
+//! A leader wins a ballot (`campaign.rs`), then works in rounds (`round.rs`): it reads the keys of
+//! all waiting requests, evaluates them, and proposes their writes as one slot. Replies wait until
+//! they are safe (`replies.rs`). This file tracks the replicas and sends to them (`broadcast`).
+//!
+//! In masterless mode an idle leader has no timer and sends nothing. A primary sends heartbeats,
+//! and steps down when a majority stops answering them.
+
+mod campaign;
+mod replies;
+mod round;
+
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::Arc;
+
+pub(super) use replies::{Caller, Waiter};
+
+use super::env::Env;
+use super::log::Replica;
+use super::message::{Append, Ballot, Body, Done, Phase, Progress, Slot, Standing, Task};
+use crate::api::Lag;
+use crate::causality::NodeId;
+use crate::limits::{
+    HEARTBEAT_MS, LOG_QUEUE_BYTES_MAX, LOG_QUEUE_REQUESTS_MAX, PRIMARY_SILENCE_MS,
+};
+use crate::marks::sometimes;
+use crate::planted::{Bug, planted};
+use crate::shard::Table;
+use crate::shard::coordinator::overloaded;
+use crate::time::Mono;
+use campaign::Campaign;
+use replies::Replies;
+use round::Round;
+
+/// Time after which replicas that have not answered are asked again, in milliseconds.
+pub(super) const POLL_MS: u64 = 50;
+/// Time after which a slot or a read is sent again, in milliseconds, ...
+const RESEND_MS: u64 = 100;
+/// ... plus one millisecond for so many bytes.
+const RESEND_BYTES_PER_MS: usize = 16 * 1024;
+/// How long a commit notice waits for the next slot to carry it, in milliseconds.
+const NOTICE_MS: u64 = 2;
+/// Time after which a leader gives up a campaign, or a slot that nobody waits for.
+const GIVE_UP_MS: u64 = 5_000;
+
+#[derive(Debug)]
+pub(super) struct Leader {
+    ballot: Ballot,
+    /// When the ballot began.
+    since: Mono,
+    /// The tickets of replicas without a vote that were known by then.
+    tickets: BTreeMap<NodeId, u64>,
+    stage: Stage,
+    /// What the replicas have answered in this ballot.
+    members: BTreeMap<NodeId, Member>,
+    queue: VecDeque<Waiter>,
+    queued_bytes: usize,
+    last_request: Mono,
+    round: Option<Round>,
+    replies: Replies,
+    /// The number of the last broadcast.
+    serial: u64,
+    /// When the next broadcast is due.
+    next_broadcast: Option<Mono>,
+    next_heartbeat: Mono,
+    next_sweep: Mono,
+    /// How far a majority of a new replica set must apply the log before it is handed over.
+    handover: u64,
+    is_handed_over: bool,
+}
+
+#[derive(Debug)]
+enum Stage {
+    Campaign(Campaign),
+    /// Its newest slot, and how far that is.
+    Leading(Arc<Slot>, Phase),
+}
+
+/// What the leader knows of one replica.
+#[derive(Clone, Copy, Debug, Default)]
+struct Member {
+    standing: Standing,
+    /// The last broadcast that it answered, and the last one that it answered as a voter.
+    answered: u64,
+    confirmed: u64,
+    accepted: Option<u64>,
+    applied: u64,
+    is_full: bool,
+    heard: Option<Mono>,
+    /// When the current slot or read may be sent to it again.
+    resend: Mono,
+}
+
+/// The leader must step down. Its requests go to this node, if one is known.
+pub(super) struct Resign(pub(super) Option<NodeId>);
+
+impl Leader {
+    /// Begins a campaign.
+    pub(super) fn new<T: Table>(env: &mut Env<'_, '_, T>, replica: &mut Replica) -> Self {
+        let now = env.now();
+        let mut leader = Self {
+            ballot: Ballot::default(),
+            since: now,
+            tickets: BTreeMap::new(),
+            stage: Stage::Campaign(Campaign::default()),
+            members: BTreeMap::new(),
+            queue: VecDeque::new(),
+            queued_bytes: 0,
+            last_request: now,
+            round: None,
+            replies: Replies::default(),
+            serial: 0,
+            next_broadcast: None,
+            next_heartbeat: now,
+            next_sweep: now,
+            handover: 0,
+            is_handed_over: false,
+        };
+        leader.begin_ballot(env, replica, false);
+        leader
+    }
+
+    /// Queues a request.
+    pub(super) fn submit<T: Table>(&mut self, env: &mut Env<'_, '_, T>, waiter: Waiter) {
+        self.last_request = env.now();
+        let is_full =
+            self.queue.len() >= LOG_QUEUE_REQUESTS_MAX || self.queued_bytes > LOG_QUEUE_BYTES_MAX;
+        if is_full {
+            let fault = overloaded("too many requests wait for the log of a partition");
+            waiter.caller.answer(env, Done::Refused(fault));
+        } else if waiter.job.task == Task::Barrier || env.reaches_majority() {
+            self.queued_bytes += waiter.bytes();
+            self.queue.push_back(waiter);
+        } else {
+            waiter.caller.answer(env, Done::Elsewhere(None));
+        }
+    }
+
+    pub(super) fn on_progress<T: Table>(
+        &mut self,
+        env: &mut Env<'_, '_, T>,
+        from: NodeId,
+        progress: Progress,
+    ) {
+        if progress.ballot != self.ballot {
+            return;
+        }
+        let member = self.members.entry(from).or_default();
+        if progress.serial >= member.answered {
+            member.answered = progress.serial;
+            (member.standing, member.is_full) = (progress.standing, progress.is_full);
+        }
+        member.accepted = member.accepted.max(progress.accepted);
+        member.applied = member.applied.max(progress.applied);
+        if progress.standing == Standing::Voter {
+            member.confirmed = member.confirmed.max(progress.serial);
+            member.heard = Some(env.now());
+            if let (Some(round), Some(objects)) = (&mut self.round, progress.objects) {
+                round.on_objects(from, objects);
+            }
+        }
+        if let Some(clock) = progress.clock.filter(|_| from != env.me) {
+            env.shard.push_missing(env.step, (env.partition, from), &clock);
+        }
+    }
+
+    /// Does everything that can be done now.
+    pub(super) fn advance<T: Table>(
+        &mut self,
+        env: &mut Env<'_, '_, T>,
+        replica: &mut Replica,
+    ) -> Result<(), Resign> {
+        self.check_office(env, replica)?;
+        self.renew_ballot(env, replica)?;
+        if env.now() >= self.next_sweep {
+            self.next_sweep = env.now().plus_ms(POLL_MS);
+            self.sweep(env);
+        }
+        self.advance_campaign(env, replica);
+        self.decide(env, replica);
+        while self.advance_round(env, replica)? {}
+        self.release_replies(env);
+        self.note_handover(env);
+        self.broadcast(env);
+        Ok(())
+    }
+
+    /// When it has something to do even if nothing happens.
+    pub(super) fn deadline(&self, has_primary: bool) -> Option<Mono> {
+        let sweep = (has_primary || !self.is_idle()).then_some(self.next_sweep);
+        let is_leading = matches!(self.stage, Stage::Leading(..));
+        let heartbeat = (has_primary && is_leading).then_some(self.next_heartbeat);
+        [sweep, heartbeat, self.next_broadcast].into_iter().flatten().min()
+    }
+
+    /// Whether a quorum has accepted a slot of its ballot.
+    pub(super) fn is_established(&self) -> bool {
+        matches!(self.stage, Stage::Leading(_, Phase::Proposed | Phase::Decided))
+    }
+
+    fn has_requests(&self) -> bool {
+        !self.queue.is_empty() || self.round.is_some() || !self.replies.is_empty()
+    }
+
+    fn is_idle(&self) -> bool {
+        matches!(self.stage, Stage::Leading(_, Phase::Decided)) && !self.has_requests()
+    }
+
+    fn member(&self, node: NodeId) -> Member {
+        self.members.get(&node).copied().unwrap_or_default()
+    }
+
+    /// Whether the replicas for which `holds` is true are a quorum of this ballot.
+    fn has_quorum<T: Table>(&self, env: &Env<'_, '_, T>, holds: impl Fn(Member) -> bool) -> bool {
+        env.quorums.is_quorum(self.ballot, |node| holds(self.member(node)))
+    }
+
+    /// Steps down if it was outbid, may not lead any more, or gets nowhere.
+    fn check_office<T: Table>(
+        &self,
+        env: &Env<'_, '_, T>,
+        replica: &mut Replica,
+    ) -> Result<(), Resign> {
+        if replica.highest > self.ballot {
+            sometimes!("the leader of a log was outbid");
+            return Err(Resign(Some(replica.highest.node)));
+        }
+        let now = env.now();
+        let is_recent =
+            |member: Member| now.ms_since(member.heard.unwrap_or(self.since)) < PRIMARY_SILENCE_MS;
+        let is_stuck = match self.stage {
+            // This also bounds the age of a promise, which its replica may have lost since.
+            Stage::Campaign(_) => now.ms_since(self.since) >= GIVE_UP_MS,
+            // Its own replica is silent if its disk is stuck.
+            Stage::Leading(..) if env.quorums.has_primary => {
+                !self.has_quorum(env, is_recent) || !is_recent(self.member(env.me))
+            }
+            Stage::Leading(..) => {
+                !self.is_idle()
+                    && !self.has_requests()
+                    && now.ms_since(self.last_request) >= GIVE_UP_MS
+            }
+        };
+        if is_stuck {
+            replica.stand_back(now);
+        }
+        if replica.may_lead(env) { Ok(()) } else { Err(Resign(None)) }
+    }
+
+    /// Proposes a slot.
+    fn propose<T: Table>(
+        &mut self,
+        env: &mut Env<'_, '_, T>,
+        replica: &mut Replica,
+        (slot, phase): (Arc<Slot>, Phase),
+    ) {
+        if planted(Bug::LogAppliedBeforeDecided) {
+            replica.follower.learn(Arc::clone(&slot));
+            replica.follower.apply(env);
+        }
+        self.stage = Stage::Leading(slot, phase);
+        self.send_to_all(env.now());
+    }
+
+    /// Makes the next broadcast, which is due at once, carry the slot or read to every replica.
+    fn send_to_all(&mut self, now: Mono) {
+        self.members.values_mut().for_each(|member| member.resend = now);
+        self.broadcast_by(now);
+    }
+
+    fn broadcast_by(&mut self, at: Mono) {
+        self.next_broadcast = Some(self.next_broadcast.map_or(at, |next| next.min(at)));
+    }
+
+    /// Commits the newest slot once a quorum has accepted it.
+    fn decide<T: Table>(&mut self, env: &mut Env<'_, '_, T>, replica: &mut Replica) {
+        let Stage::Leading(slot, Phase::Establishing | Phase::Proposed) = &self.stage else {
+            return;
+        };
+        let slot = Arc::clone(slot);
+        if !self.has_quorum(env, |member| member.accepted >= Some(slot.head.id.index)) {
+            return;
+        }
+        replica.follower.learn(Arc::clone(&slot));
+        replica.follower.apply(env);
+        self.replies.on_decided(slot.head.id);
+        let is_awaited = !env.quorums.has_primary || self.replies.awaits_copies();
+        self.broadcast_by(env.now().plus_ms(if is_awaited { 0 } else { NOTICE_MS }));
+        self.stage = Stage::Leading(slot, Phase::Decided);
+    }
+
+    fn note_handover<T: Table>(&mut self, env: &Env<'_, '_, T>) {
+        let holds_log = |node| {
+            let member = self.member(node);
+            member.accepted.is_some() && member.applied >= self.handover
+        };
+        if !self.is_handed_over
+            && self.ballot.epoch == env.quorums.joint_epoch()
+            && env.quorums.is_target_majority(holds_log)
+        {
+            self.is_handed_over = true;
+            self.broadcast_by(env.now());
+        }
+    }
+
+    /// Sends the state of the log to every replica, if that is due.
+    fn broadcast<T: Table>(&mut self, env: &mut Env<'_, '_, T>) {
+        let Stage::Leading(slot, phase) = &self.stage else { return };
+        let (slot, phase, now) = (Arc::clone(slot), *phase, env.now());
+        let is_heartbeat = env.quorums.has_primary && now >= self.next_heartbeat;
+        if self.next_broadcast.take_if(|due| *due <= now).is_some() || is_heartbeat {
+            if is_heartbeat {
+                self.next_heartbeat = now.plus_ms(HEARTBEAT_MS);
+            }
+            self.serial += 1;
+            self.next_broadcast = None;
+            let append = Append {
+                ballot: self.ballot,
+                serial: self.serial,
+                head: slot.head,
+                phase,
+                slot: None,
+                insists: !self.has_quorum(env, |member| !member.is_full),
+                readmitted: self.tickets.values().copied().collect(),
+                is_handed_over: self.is_handed_over,
+                read: None,
+                lags: is_heartbeat.then(|| self.lags(env, slot.head.before.seq)),
+            };
+            let quorums = env.quorums;
+            for node in quorums.members() {
+                if env.shard.reaches(node) {
+                    let append = self.append_for(env, node, &slot, append.clone());
+                    env.send(node, Body::Append(append));
+                }
+            }
+        }
+        if !self.is_idle() {
+            self.broadcast_by(now.plus_ms(POLL_MS));
+        }
+    }
+
+    /// Adds the slot or the read that a replica has not answered, unless it was just sent.
+    fn append_for<T: Table>(
+        &mut self,
+        env: &Env<'_, '_, T>,
+        node: NodeId,
+        slot: &Arc<Slot>,
+        mut append: Append,
+    ) -> Append {
+        let member = self.members.entry(node).or_default();
+        if env.now() < member.resend {
+            return append;
+        }
+        let mut bytes = 0;
+        if append.phase != Phase::Decided && member.accepted < Some(slot.head.id.index) {
+            bytes = slot.bytes();
+            append.slot = Some(Arc::clone(slot));
+        }
+        if node != env.me {
+            append.read = self.round.as_ref().and_then(|round| round.read_for(node));
+        }
+        member.resend = env.now().plus_ms(RESEND_MS + (bytes / RESEND_BYTES_PER_MS) as u64);
+        append
+    }
+
+    /// The lag of each secondary behind the dot number `upto`.
+    fn lags<T: Table>(&self, env: &Env<'_, '_, T>, upto: u64) -> Vec<Lag> {
+        let lag = |node| {
+            let member = self.member(node);
+            let writes = (member.answered > 0).then(|| upto.saturating_sub(member.applied));
+            Lag { node, writes, silent_ms: env.now().ms_since(member.heard.unwrap_or(self.since)) }
+        };
+        env.quorums.members().filter(|&node| node != env.me).map(lag).collect()
+    }
+}

@@ -1,0 +1,220 @@
+//! Requests that wait at the leader, and replies that wait until they are safe to send.
+//!
+//! The replies of a round are safe when its slot is decided. A round that writes nothing needs a
+//! quorum to confirm the ballot after its requests arrived, or a deposed leader would answer from
+//! old data. In masterless mode a reply also waits until a majority has applied the log, so that
+//! plain reads and deletes see what it reports.
+
+use super::Leader;
+use crate::api::{Command, Fault, Reply};
+use crate::causality::{Dot, NodeId};
+use crate::planted::{Bug, planted};
+use crate::shard::consensus::env::Env;
+use crate::shard::consensus::message::{Body, Done, Job, SlotId};
+use crate::shard::coordinator::byte;
+use crate::shard::message::CallId;
+use crate::shard::{Seq, Table};
+use crate::time::Mono;
+
+/// The coordinator that waits for a request.
+#[derive(Clone, Copy, Debug)]
+pub(in crate::shard::consensus) struct Caller {
+    pub(in crate::shard::consensus) node: NodeId,
+    pub(in crate::shard::consensus) call: CallId,
+    pub(in crate::shard::consensus) deadline: Mono,
+}
+
+/// A request that has not been evaluated.
+#[derive(Debug)]
+pub(in crate::shard::consensus) struct Waiter {
+    pub(in crate::shard::consensus) caller: Caller,
+    pub(in crate::shard::consensus) job: Job,
+}
+
+/// The reply to a request that was evaluated.
+#[derive(Debug)]
+pub(super) struct Held {
+    pub(super) caller: Caller,
+    pub(super) reply: Box<Reply>,
+    /// See [`Job::copies`].
+    pub(super) copies: u8,
+    pub(super) has_session: bool,
+}
+
+/// The replies of one round.
+#[derive(Debug)]
+pub(super) struct Batch {
+    pub(super) held: Vec<Held>,
+    /// The slot of the round, if it wrote anything.
+    pub(super) slot: Option<SlotId>,
+    /// Otherwise the first broadcast that can confirm the ballot.
+    pub(super) serial: u64,
+    pub(super) is_safe: bool,
+    /// The last dot that the replies depend on.
+    pub(super) upto: Dot,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Replies(Vec<Batch>);
+
+type Answers = Vec<(Caller, Done)>;
+
+impl Caller {
+    pub(in crate::shard::consensus) fn answer<T: Table>(
+        self,
+        env: &mut Env<'_, '_, T>,
+        result: Done,
+    ) {
+        env.send(self.node, Body::Done { call: self.call, result });
+    }
+}
+
+impl Waiter {
+    pub(super) fn bytes(&self) -> usize {
+        self.job.task.command().map_or(0, Command::bytes)
+    }
+}
+
+impl Replies {
+    pub(super) fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    pub(super) fn push(&mut self, batch: Batch) {
+        self.0.push(batch);
+    }
+
+    pub(super) fn on_decided(&mut self, id: SlotId) {
+        for batch in &mut self.0 {
+            batch.is_safe |= batch.slot == Some(id);
+        }
+    }
+
+    /// Whether a reply waits for replicas to apply the log.
+    pub(super) fn awaits_copies(&self) -> bool {
+        self.0.iter().flat_map(|batch| &batch.held).any(|held| held.copies > 0)
+    }
+
+    /// A new ballot cannot confirm what was read in the old one: those requests start again.
+    pub(super) fn return_unconfirmed<T: Table>(&mut self, env: &mut Env<'_, '_, T>) {
+        let answers = self.abandon(Some(env.me), |batch| !batch.is_safe && batch.slot.is_none());
+        answer_all(env, answers);
+    }
+
+    /// A new ballot has recovered this slot. The fate of another undecided one is not known.
+    pub(super) fn keep_only<T: Table>(&mut self, env: &mut Env<'_, '_, T>, id: SlotId) {
+        let answers = self.abandon(Some(env.me), |batch| !batch.is_safe && batch.slot != Some(id));
+        answer_all(env, answers);
+    }
+
+    /// Takes out some rounds, and returns what their callers are told.
+    fn abandon(&mut self, next: Option<NodeId>, goes: impl Fn(&Batch) -> bool) -> Answers {
+        let mut answers = Vec::new();
+        for batch in self.0.extract_if(.., |batch| goes(batch)) {
+            let result = batch.slot.map_or(Done::Elsewhere(next), |_| Done::Unknown);
+            answers.extend(batch.held.iter().map(|held| (held.caller, result.clone())));
+        }
+        answers
+    }
+}
+
+impl Leader {
+    /// Steps down, and tells every caller what is known.
+    pub(in crate::shard::consensus) fn resign<T: Table>(
+        self,
+        env: &mut Env<'_, '_, T>,
+        next: Option<NodeId>,
+    ) {
+        answer_all(env, self.into_answers(next));
+    }
+
+    /// What its callers are told when it steps down.
+    pub(in crate::shard::consensus) fn into_answers(mut self, next: Option<NodeId>) -> Answers {
+        self.abandon_round();
+        let mut answers = self.replies.abandon(next, |_| true);
+        answers.extend(self.queue.iter().map(|waiter| (waiter.caller, Done::Elsewhere(next))));
+        answers
+    }
+
+    /// Sends the replies that have become safe.
+    pub(super) fn release_replies<T: Table>(&mut self, env: &mut Env<'_, '_, T>) {
+        let mut batches = std::mem::take(&mut self.replies.0);
+        for batch in &mut batches {
+            batch.is_safe |= batch.slot.is_none()
+                && (self.has_quorum(env, |member| member.confirmed >= batch.serial)
+                    || planted(Bug::LogBallotNotConfirmed));
+            if !batch.is_safe {
+                continue;
+            }
+            let has_applied = |node| self.member(node).applied >= batch.upto.seq;
+            let is_spread = env.quorums.is_quorum(self.ballot, has_applied);
+            let copies = if is_spread { env.quorums.count(has_applied) } else { 0 };
+            let replicas = env.quorums.current.len();
+            let is_due = |held: &mut Held| {
+                usize::from(held.copies).min(replicas) <= copies
+                    || planted(Bug::LogReplyBeforeApplied)
+            };
+            for held in batch.held.extract_if(.., is_due) {
+                held.send(env, copies);
+            }
+        }
+        batches.retain(|batch| !batch.held.is_empty());
+        self.replies.0 = batches;
+    }
+
+    /// Answers the requests whose time is up.
+    pub(super) fn sweep<T: Table>(&mut self, env: &mut Env<'_, '_, T>) {
+        let now = env.now();
+        if self.round.as_ref().is_some_and(|round| round.has_late_request(now)) {
+            self.abandon_round();
+        }
+        let mut queued_bytes = 0;
+        self.queue.retain(|waiter| {
+            let is_late = waiter.caller.deadline <= now;
+            if is_late {
+                waiter.caller.answer(env, Done::Refused(too_slow(env)));
+            } else {
+                queued_bytes += waiter.bytes();
+            }
+            !is_late
+        });
+        self.queued_bytes = queued_bytes;
+        for batch in &mut self.replies.0 {
+            for held in batch.held.extract_if(.., |held| held.caller.deadline <= now) {
+                let result =
+                    batch.slot.map_or_else(|| Done::Refused(too_slow(env)), |_| Done::Unknown);
+                held.caller.answer(env, result);
+            }
+        }
+        self.replies.0.retain(|batch| !batch.held.is_empty());
+    }
+}
+
+impl Held {
+    fn send<T: Table>(self, env: &mut Env<'_, '_, T>, copies: usize) {
+        let Self { caller, mut reply, has_session, .. } = self;
+        let mut depends_on = Seq(0);
+        if let Reply::Written(written) = &mut *reply {
+            written.acks_home = byte(copies.max(env.quorums.majority()));
+        }
+        if has_session && let Reply::Read(read) = &mut *reply {
+            read.unsettled = env.owned().clock().clone();
+            depends_on = env.owned().newest();
+        }
+        let body = Body::Done { call: caller.call, result: Done::Reply(reply) };
+        env.send_after(depends_on, caller.node, body);
+    }
+}
+
+/// The refusal of a request that the leader could not handle in time.
+pub(super) fn too_slow<T: Table>(env: &Env<'_, '_, T>) -> Fault {
+    let name = env.shard.name(env.me);
+    let detail = format!("{name} did not hear from a majority in time; nothing was applied; retry");
+    Fault::Unavailable { needed: byte(env.quorums.majority()), answered: 1, detail }
+}
+
+fn answer_all<T: Table>(env: &mut Env<'_, '_, T>, answers: Answers) {
+    for (caller, result) in answers {
+        caller.answer(env, result);
+    }
+}

@@ -1,0 +1,326 @@
+//! The log of one partition at one replica: it hands each message to the acceptor, the follower or
+//! the leader, and decides when this replica tries to lead.
+//!
+//! In masterless mode the replica that is sent a request leads, unless it knows of another leader
+//! that can be reached. In primary-secondary mode only an election makes a leader.
+
+use std::collections::VecDeque;
+
+use super::acceptor::Acceptor;
+use super::election::Election;
+use super::env::Env;
+use super::follower::Follower;
+use super::leader::{Caller, Leader, POLL_MS, Resign, Waiter};
+use super::message::{Append, Ballot, Body, Done, Phase, Standing, Task};
+use super::results::ResultCache;
+use crate::api::{Lag, Replication};
+use crate::causality::{Dot, NodeId};
+use crate::limits::LOG_QUEUE_REQUESTS_MAX;
+use crate::marks::sometimes;
+use crate::shard::Table;
+use crate::time::Mono;
+
+/// How long a replica that could not lead leaves that to the others, in milliseconds.
+const STAND_BACK_MS: u64 = 1_000;
+/// Time between two requests for a ballot, by a replica that needs one, in milliseconds.
+pub(super) const NUDGE_MS: u32 = 1_000;
+/// Time between two checks whether such a replica is ready, in milliseconds.
+const READY_CHECK_MS: u64 = 250;
+
+#[derive(Debug, Default)]
+pub(super) struct Log {
+    /// Messages with their senders and times of arrival.
+    inbox: VecDeque<(NodeId, Mono, Body)>,
+    /// `None` until the acceptor record is read.
+    replica: Option<Replica>,
+    leader: Option<Leader>,
+    /// Whether a message ever came. Otherwise it need not stay in memory.
+    pub(super) is_used: bool,
+    /// The partition was seen being rebuilt, so the acceptor record cannot be trusted.
+    pub(super) has_lost_data: bool,
+    /// The stored acceptor record may be corrupt.
+    pub(super) is_damaged: bool,
+    /// Its entry among the timers.
+    pub(super) wake: Option<Mono>,
+}
+
+/// The state that every replica has, whether it leads or not.
+#[derive(Debug)]
+pub(super) struct Replica {
+    pub(super) acceptor: Acceptor,
+    pub(super) follower: Follower,
+    pub(super) results: ResultCache,
+    /// The highest ballot that it has heard of.
+    pub(super) highest: Ballot,
+    election: Election,
+    /// It does not try to lead before this time.
+    resting_until: Mono,
+    next_nudge: Mono,
+    /// The epoch of the last joint ballot in which the log was handed over.
+    handed_over: u64,
+    /// The lags in the last heartbeat.
+    lags: Vec<Lag>,
+}
+
+impl Log {
+    /// Queues a message for the next [`Log::advance`]. If too many wait, it is dropped.
+    pub(super) fn receive(&mut self, from: NodeId, now: Mono, body: Body) {
+        self.is_used = true;
+        if self.inbox.len() < LOG_QUEUE_REQUESTS_MAX {
+            self.inbox.push_back((from, now, body));
+        }
+    }
+
+    /// Handles the messages that came, and does what is due. Returns when to call it again.
+    pub(super) fn advance<T: Table>(&mut self, env: &mut Env<'_, '_, T>) -> Option<Mono> {
+        if self.replica.is_none() {
+            self.replica = Acceptor::load(env).map(|acceptor| Replica::new(env, acceptor));
+        }
+        let replica = self.replica.as_mut()?;
+        if std::mem::take(&mut self.has_lost_data) || env.owned().is_rebuilding() {
+            replica.acceptor.lose(env);
+        }
+        if std::mem::take(&mut self.is_damaged) {
+            replica.acceptor.store(env);
+        }
+        while let Some((from, at, body)) = self.inbox.pop_front() {
+            replica.on_message(env, &mut self.leader, (from, at), body);
+        }
+        replica.follower.advance(env, &mut replica.acceptor);
+        let has_primary = env.quorums.has_primary;
+        if has_primary && self.leader.is_none() {
+            self.leader = replica.act_as_secondary(env);
+        }
+        if let Some(mut leader) = self.leader.take() {
+            match leader.advance(env, replica) {
+                Ok(()) => self.leader = Some(leader),
+                Err(Resign(next)) => leader.resign(env, next),
+            }
+        }
+        if self.leader.is_none() && !has_primary {
+            replica.results = ResultCache::default();
+        }
+        let leading = self.leader.as_ref().and_then(|leader| leader.deadline(has_primary));
+        let watching = (has_primary && self.leader.is_none()).then(|| env.now().plus_ms(POLL_MS));
+        [leading, watching, replica.nudge(env)].into_iter().flatten().min()
+    }
+
+    /// Bytes of the results that it keeps in memory.
+    pub(super) fn result_bytes(&self) -> usize {
+        self.replica.as_ref().map_or(0, |replica| replica.results.bytes())
+    }
+
+    /// Whether this replica has its vote, and knows that the log was handed over in this epoch.
+    pub(super) fn is_handed_over(&self, epoch: u64) -> bool {
+        self.replica
+            .as_ref()
+            .is_some_and(|it| it.handed_over == epoch && it.acceptor.ticket().is_none())
+    }
+
+    /// What this node says about the primary.
+    pub(super) fn replication<T: Table>(&self, env: &Env<'_, '_, T>) -> Replication {
+        let Some(replica) = &self.replica else { return Replication::default() };
+        let primary = match &self.leader {
+            Some(leader) => leader.is_established().then_some(env.me),
+            None => replica.election.live_leader(env).filter(|&node| {
+                let is_its =
+                    |it: &Append| it.ballot.node == node && it.phase != Phase::Establishing;
+                replica.follower.latest().is_some_and(is_its)
+            }),
+        };
+        let secondaries = if primary.is_some() { replica.lags.clone() } else { Vec::new() };
+        Replication { term: replica.highest.round, primary, secondaries }
+    }
+
+    /// This node is no replica any more: its callers must ask elsewhere.
+    pub(super) fn close(self) -> Vec<(Caller, Done)> {
+        let submitted = self.inbox.into_iter().filter_map(|(node, deadline, body)| {
+            let Body::Submit { call, .. } = body else { return None };
+            Some((Caller { node, call, deadline }, Done::Elsewhere(None)))
+        });
+        self.leader
+            .into_iter()
+            .flat_map(|leader| leader.into_answers(None))
+            .chain(submitted)
+            .collect()
+    }
+}
+
+impl Replica {
+    fn new<T: Table>(env: &mut Env<'_, '_, T>, acceptor: Acceptor) -> Self {
+        Self {
+            highest: acceptor.promised(),
+            acceptor,
+            follower: Follower::default(),
+            results: ResultCache::default(),
+            election: Election::new(env),
+            resting_until: Mono(0),
+            next_nudge: Mono(0),
+            handed_over: 0,
+            lags: Vec::new(),
+        }
+    }
+
+    pub(super) fn may_lead<T: Table>(&self, env: &Env<'_, '_, T>) -> bool {
+        let quorums = &env.quorums;
+        let newest = quorums.target.map_or(quorums.lowest_epoch(), |_| quorums.joint_epoch());
+        quorums.current.contains(&env.me)
+            && env.owned().is_ready()
+            && env.shard.view.as_ref().is_some_and(|view| view.actor.is_some())
+            && self.highest.epoch <= newest
+            && env.now() >= self.resting_until
+    }
+
+    /// Leaves the lead to other replicas for a while.
+    pub(super) fn stand_back(&mut self, now: Mono) {
+        self.resting_until = now.plus_ms(STAND_BACK_MS);
+    }
+
+    fn on_message<T: Table>(
+        &mut self,
+        env: &mut Env<'_, '_, T>,
+        leader: &mut Option<Leader>,
+        (from, at): (NodeId, Mono),
+        body: Body,
+    ) {
+        match body {
+            Body::Submit { call, left_ms, avoid, job } => {
+                let caller = Caller { node: from, call, deadline: at.plus_ms(left_ms.into()) };
+                self.on_submit(env, leader, Waiter { caller, job }, &avoid);
+            }
+            Body::Poll { position } => {
+                let is_ahead = self.may_lead(env) && env.position() > position;
+                let is_led = leader.is_some() || self.election.live_leader(env).is_some();
+                if !is_ahead && !is_led && env.owned().is_ready() {
+                    env.send(from, Body::Support);
+                }
+            }
+            Body::Support => self.election.on_support(from),
+            Body::Prepare { ballot } => self.on_prepare(env, from, ballot),
+            Body::Promise { ballot, vote, is_trusted } => {
+                if let Some(leader) = leader {
+                    leader.on_promise(from, ballot, (vote, is_trusted));
+                }
+            }
+            Body::Append(append) => self.on_append(env, from, append),
+            Body::Progress(progress) => {
+                if let Some(leader) = leader {
+                    leader.on_progress(env, from, progress);
+                }
+            }
+            Body::Outbid { by } => self.highest = self.highest.max(by),
+            Body::CatchUp { clock } => {
+                if from == self.highest.node {
+                    self.election.hear(from, env.now());
+                }
+                env.shard.push_missing(env.step, (env.partition, from), &clock);
+            }
+            Body::Done { .. } => unreachable!("the coordinator takes these"),
+        }
+    }
+
+    fn on_submit<T: Table>(
+        &mut self,
+        env: &mut Env<'_, '_, T>,
+        leader: &mut Option<Leader>,
+        waiter: Waiter,
+        avoid: &[NodeId],
+    ) {
+        if leader.is_none() && !env.quorums.has_primary {
+            let last = self.highest.node;
+            let is_usable = env.quorums.current.contains(&last) && env.shard.reaches(last);
+            if last != env.me && is_usable && !avoid.contains(&last) {
+                return waiter.caller.answer(env, Done::Elsewhere(Some(last)));
+            }
+            if self.may_lead(env) && (waiter.job.task == Task::Barrier || env.reaches_majority()) {
+                *leader = Some(Leader::new(env, self));
+            }
+        }
+        if let Some(leader) = leader {
+            return leader.submit(env, waiter);
+        }
+        let primary = self.election.live_leader(env).filter(|_| env.quorums.has_primary);
+        waiter.caller.answer(env, Done::Elsewhere(primary));
+    }
+
+    /// Whether a ballot may be followed. If not, its leader is told.
+    fn follows<T: Table>(
+        &mut self,
+        env: &mut Env<'_, '_, T>,
+        from: NodeId,
+        ballot: Ballot,
+    ) -> bool {
+        let promised = self.acceptor.promised();
+        if ballot < promised {
+            env.send(from, Body::Outbid { by: promised });
+            return false;
+        }
+        self.highest = self.highest.max(ballot);
+        self.election.hear(from, env.now());
+        true
+    }
+
+    fn on_prepare<T: Table>(&mut self, env: &mut Env<'_, '_, T>, from: NodeId, ballot: Ballot) {
+        let standing = self.acceptor.standing(env);
+        if standing != Standing::NotReady && self.follows(env, from, ballot) {
+            self.acceptor.promise(env, ballot);
+            let (vote, is_trusted) = (self.acceptor.vote().cloned(), standing == Standing::Voter);
+            env.send_durably(from, Body::Promise { ballot, vote, is_trusted });
+        }
+    }
+
+    fn on_append<T: Table>(&mut self, env: &mut Env<'_, '_, T>, from: NodeId, mut append: Append) {
+        if !self.follows(env, from, append.ballot) {
+            return;
+        }
+        if append.is_handed_over {
+            self.handed_over = self.handed_over.max(append.ballot.epoch);
+        }
+        if let Some(lags) = append.lags.take() {
+            self.lags = lags;
+        }
+        env.shard.consensus.client.note_leader(env.partition, from);
+        self.follower.on_append(env, &mut self.acceptor, from, append);
+    }
+
+    /// Keeps the results in memory, so that a failover need not read them, and watches the primary.
+    fn act_as_secondary<T: Table>(&mut self, env: &mut Env<'_, '_, T>) -> Option<Leader> {
+        let decided = self.follower.latest().filter(|latest| latest.phase == Phase::Decided);
+        if let Some(head) = decided.map(|latest| latest.head).or(self.follower.learned())
+            && env.owned().is_ready()
+            && env.has_applied(head.last)
+        {
+            self.results.load(env, &head);
+        }
+        let (position, is_first) = (self.position(env), self.highest == Ballot::default());
+        (self.may_lead(env) && self.election.is_won(env, position, is_first)).then(|| {
+            sometimes!("a secondary stood for election after a failure", !is_first);
+            Leader::new(env, self)
+        })
+    }
+
+    /// How far this replica gets without help: what it has applied, and the slot that it accepted.
+    fn position<T: Table>(&self, env: &Env<'_, '_, T>) -> Dot {
+        let head = self.acceptor.vote().map(|(_, slot)| slot.head);
+        let accepted = head.filter(|head| env.has_applied(head.before)).map(|head| head.last);
+        env.position().max(accepted.unwrap_or_default())
+    }
+
+    /// Makes an idle log run a ballot, if this replica lacks its vote or a ring change waits for
+    /// the handover. A primary does both by itself. Returns when to check again.
+    fn nudge<T: Table>(&mut self, env: &mut Env<'_, '_, T>) -> Option<Mono> {
+        let quorums = env.quorums;
+        let awaits_handover = quorums.target.is_some() && self.handed_over != quorums.joint_epoch();
+        if quorums.has_primary || self.acceptor.ticket().is_none() && !awaits_handover {
+            return None;
+        }
+        let now = env.now();
+        let is_possible = env.owned().is_ready()
+            && quorums.count(|node| env.shard.reaches(node)) >= quorums.promises();
+        if is_possible && now >= self.next_nudge {
+            self.next_nudge = now.plus_ms(NUDGE_MS.into());
+            env.shard.nudge_log(env.step, env.partition);
+        }
+        Some(self.next_nudge.max(now.plus_ms(READY_CHECK_MS)))
+    }
+}

@@ -1,0 +1,268 @@
+//! The values of the log protocol, and the messages that carry them.
+
+use std::sync::Arc;
+
+use serde::{Deserialize, Serialize};
+
+use crate::api::{Command, Fault, Lag, Reply, RequestId};
+use crate::causality::{Dot, NodeId, Object, PartitionClock};
+use crate::hash::{Key, PartitionId};
+use crate::shard::message::{CallId, ReplicaItem, Route};
+
+/// A Paxos ballot. Ballots are ordered field by field.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub(super) struct Ballot {
+    /// The quorums that it uses (see `quorums.rs`). A leader with an outdated ring cannot outbid
+    /// one with a newer ring.
+    pub(super) epoch: u64,
+    /// The term.
+    pub(super) round: u64,
+    pub(super) node: NodeId,
+    /// The actor epoch of the node's process, so that a restart never reuses a ballot.
+    pub(super) incarnation: u32,
+}
+
+/// The identity of a proposed value. It stays the same when a later leader proposes it again.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct SlotId {
+    /// The ballot in which it was first proposed.
+    pub(super) ballot: Ballot,
+    /// Its position in the log.
+    pub(super) index: u64,
+}
+
+/// The description of a slot, without its writes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Head {
+    pub(super) id: SlotId,
+    /// The slot before it, which was decided before this one was proposed.
+    pub(super) parent: Option<SlotId>,
+    /// The last dot of the earlier slots; its number is 0 if they have none.
+    pub(super) before: Dot,
+    /// The last dot of this slot; equal to `before` if the slot is empty.
+    pub(super) last: Dot,
+    pub(super) window: Window,
+}
+
+/// The result records that exist once a slot is applied (see `results.rs`).
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Window {
+    /// The number of the oldest record.
+    pub(super) oldest: u64,
+    /// The number that the next record gets.
+    pub(super) next: u64,
+    /// Results of request ids made up to this Unix time, in milliseconds, may have been dropped.
+    pub(super) forgotten_ms: u64,
+    /// The time of the newest request id that was ever recorded.
+    pub(super) newest_ms: u64,
+}
+
+/// One entry of the log: a batch of writes with consecutive dots.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Slot {
+    pub(super) head: Head,
+    /// One item for each key that it writes.
+    pub(super) items: Vec<ReplicaItem>,
+    /// Whether it stores new values, which a full disk refuses.
+    pub(super) adds: bool,
+}
+
+/// An accepted slot, and the ballot in which it was accepted.
+pub(super) type Vote = (Ballot, Arc<Slot>);
+
+/// Keys to read, each with the dots of the values that the leader holds already.
+pub(super) type ReadSet = Arc<Vec<(Key, Vec<Dot>)>>;
+
+/// A message of the log of one partition. Only this module looks inside.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Envelope {
+    pub(super) partition: PartitionId,
+    pub(super) body: Body,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) enum Body {
+    /// Coordinator to replica: a request for the leader.
+    Submit { call: CallId, left_ms: u32, avoid: Vec<NodeId>, job: Job },
+    /// The answer to a `Submit`.
+    Done { call: CallId, result: Done },
+    /// A pre-vote: would the receiver support an election? `position` is how far the sender is.
+    Poll { position: Dot },
+    /// It would.
+    Support,
+    /// Paxos phase 1a.
+    Prepare { ballot: Ballot },
+    /// Paxos phase 1b. The promise of a replica that lost its record is not `is_trusted`.
+    Promise { ballot: Ballot, vote: Option<Vote>, is_trusted: bool },
+    /// Paxos phase 2a; also the commit notice, the heartbeat and the majority read.
+    Append(Append),
+    /// The answer to an `Append`.
+    Progress(Progress),
+    /// The answer to a `Prepare` or an `Append` whose ballot is too low.
+    Outbid { by: Ballot },
+    /// A new leader asks for the decided writes that it lacks.
+    CatchUp { clock: PartitionClock },
+}
+
+/// A request as the leader sees it.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Job {
+    pub(super) task: Task,
+    /// The id under which its result is remembered.
+    pub(super) id: Option<RequestId>,
+    /// Whether an earlier attempt may have been applied.
+    pub(super) is_retry: bool,
+    /// Whether the reply shows the old value.
+    pub(super) previous: bool,
+    /// Whether the client carries a session, which needs to know what the reply depends on.
+    pub(super) has_session: bool,
+    /// Replicas that must have applied the log before the reply. 0 = a majority accepted it.
+    pub(super) copies: u8,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) enum Task {
+    Run(Command),
+    /// Looks up the result of a request id, and bars the id if it has none.
+    Outcome {
+        key: Key,
+        id: RequestId,
+    },
+    /// Does nothing, but waits as any other request does.
+    Barrier,
+}
+
+/// What became of one attempt at a request.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) enum Done {
+    /// The final result, which holds for every attempt.
+    Reply(Box<Reply>),
+    /// This attempt was not applied.
+    Refused(Fault),
+    /// This attempt was not applied, and another node should be asked: this one, if known.
+    Elsewhere(Option<NodeId>),
+    /// This attempt was proposed, and may yet be decided.
+    Unknown,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Append {
+    pub(super) ballot: Ballot,
+    /// Counts the leader's broadcasts. An answer confirms the ballot as of this broadcast.
+    pub(super) serial: u64,
+    /// The newest slot.
+    pub(super) head: Head,
+    pub(super) phase: Phase,
+    /// Its writes, if the receiver is to accept it.
+    pub(super) slot: Option<Arc<Slot>>,
+    /// Whether to accept on a full disk, because no quorum has room.
+    pub(super) insists: bool,
+    /// The tickets of replicas without a vote that were known before this ballot began.
+    pub(super) readmitted: Vec<u64>,
+    /// Whether a majority of the new replica set of a ring change holds the log.
+    pub(super) is_handed_over: bool,
+    /// A majority read, with the serial at which it began.
+    pub(super) read: Option<(u64, ReadSet)>,
+    /// Set in heartbeats.
+    pub(super) lags: Option<Vec<Lag>>,
+}
+
+/// How far the leader is with its newest slot.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) enum Phase {
+    /// It is the first slot of the ballot, and not decided yet.
+    Establishing,
+    /// It is a later slot, and not decided yet.
+    Proposed,
+    Decided,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Progress {
+    pub(super) ballot: Ballot,
+    pub(super) serial: u64,
+    pub(super) standing: Standing,
+    /// The index of the newest slot accepted in this ballot.
+    pub(super) accepted: Option<u64>,
+    /// Every dot of the log up to this number is applied and durable.
+    pub(super) applied: u64,
+    pub(super) is_full: bool,
+    /// Set if the replica lacks decided writes, so that the leader sends them.
+    pub(super) clock: Option<PartitionClock>,
+    /// The answer to a read: one object for each key, without the values that the leader holds.
+    pub(super) objects: Option<(u64, Vec<Object>)>,
+}
+
+/// Whether a replica's answers count.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) enum Standing {
+    Voter,
+    /// It lost its acceptor record. A ballot that begins after this ticket was seen readmits it.
+    Lost {
+        ticket: u64,
+    },
+    /// It is starting or being rebuilt.
+    #[default]
+    NotReady,
+}
+
+impl Envelope {
+    /// The kind of message, for traces.
+    pub(crate) fn name(&self) -> &'static str {
+        match self.body {
+            Body::Submit { .. } => "log request",
+            Body::Done { .. } => "log reply",
+            Body::Poll { .. } => "pre-vote",
+            Body::Support => "support",
+            Body::Prepare { .. } => "log prepare",
+            Body::Promise { .. } => "log promise",
+            Body::Append(_) => "log append",
+            Body::Progress(_) => "log progress",
+            Body::Outbid { .. } => "outbid",
+            Body::CatchUp { .. } => "log catch-up",
+        }
+    }
+
+    /// The shard that it is for.
+    pub(in crate::shard) fn route(&self) -> Route {
+        if let Body::Done { call, .. } = &self.body {
+            Route::Shard(call.shard())
+        } else {
+            Route::Partition(self.partition)
+        }
+    }
+}
+
+impl Append {
+    /// The last dot that is known to be decided.
+    pub(super) fn decided(&self) -> Dot {
+        if self.phase == Phase::Decided { self.head.last } else { self.head.before }
+    }
+}
+
+impl Slot {
+    /// Bytes of its keys and values.
+    pub(super) fn bytes(&self) -> usize {
+        self.items.iter().map(|item| item.key.bytes.len() + payload_bytes(&item.object)).sum()
+    }
+}
+
+impl Task {
+    pub(super) fn command(&self) -> Option<&Command> {
+        if let Self::Run(command) = self { Some(command) } else { None }
+    }
+
+    /// The keys that are read before it is evaluated.
+    pub(super) fn keys(&self) -> impl Iterator<Item = &Key> {
+        self.command().into_iter().flat_map(Command::keys)
+    }
+
+    pub(super) fn is_write(&self) -> bool {
+        self.command().is_some_and(Command::is_write)
+    }
+}
+
+/// Bytes of the values of an object.
+pub(super) fn payload_bytes(object: &Object) -> usize {
+    object.entries.iter().map(|entry| entry.payload.len()).sum()
+}
