@@ -28,6 +28,7 @@ mod faults;
 #[cfg(test)]
 mod healing;
 pub mod oracle;
+mod pipelines;
 pub mod report;
 mod run;
 mod scenario;

@@ -1,18 +1,22 @@
-//! Measures the number of siblings and the context size of a key that all clients write.
+//! Clients that write with contexts: how many siblings they make, and that none is dropped.
 //! `PEERAGE_FULL=1` uses the sizes of docs/testing.md.
+
+use std::collections::BTreeSet;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 
-use super::application::{Answer, Application, Draws, Driver, End, Next, Question};
+use super::application::{Answer, Application, Draws, Driver, End, Next, Question, try_once};
 use super::run::live;
 use super::scenario::options::Options;
-use super::scenario::{Operation, Request, Scenario};
+use super::scenario::{Context, Operation, Request, Scenario};
 use super::world::World;
+use super::world::network::NetworkFaults;
 use crate::api::Level;
 use crate::causality::decode_context;
 use crate::hash::Key;
 use crate::is_full;
+use crate::limits::LOSERS_MAX;
 
 const COUNTER: &str = "counter";
 const WRITERS: usize = 10;
@@ -90,4 +94,87 @@ fn a_key_that_everybody_writes_has_few_siblings_and_a_short_context() {
     let seen = decode_context(world.partition(&key), &token).unwrap();
     println!("once quiet its context has {} entries", seen.len());
     assert!(seen.len() <= 3, "{seen:?}");
+}
+
+const EDITORS: usize = 8;
+const DOCUMENTS: u64 = 20;
+
+/// Clients that read and write keys of the default bucket. A write carries the context of its
+/// client's last successful read of the key, which grows stale during a network partition.
+#[derive(Default)]
+struct Editors {
+    written: u64,
+    /// The key and value of each client's write in flight.
+    writing: [Option<(String, String)>; EDITORS],
+    acknowledged: Vec<(String, String)>,
+    /// The values that a client has read, and may therefore have replaced.
+    read: BTreeSet<String>,
+    /// The key of each client's read in flight, and the keys for which it has a context.
+    reading: [String; EDITORS],
+    has_context: BTreeSet<(usize, String)>,
+    most_siblings: usize,
+}
+
+impl Application for Editors {
+    fn clients(&self) -> usize {
+        EDITORS
+    }
+
+    fn next(&mut self, client: usize, draws: &mut Draws<'_>) -> Next {
+        let key = format!("document {}", draws.below(DOCUMENTS));
+        if draws.below(3) == 0 {
+            self.reading[client].clone_from(&key);
+            return Next::Ask(Question::get(key));
+        }
+        self.written += 1;
+        let value = self.written.to_string();
+        self.writing[client] = Some((key.clone(), value.clone()));
+        let has_context = self.has_context.contains(&(client, key.clone()));
+        let context = if has_context { Context::LastRead } else { Context::Empty };
+        Next::Ask(Question::set(key, value).with_context(context).at(Level::Sloppy))
+    }
+
+    fn answered(&mut self, client: usize, answer: Answer) {
+        let write = self.writing[client].take();
+        match answer {
+            Answer::Values(values) => {
+                self.most_siblings = self.most_siblings.max(values.len());
+                self.read.extend(values);
+                self.has_context.insert((client, self.reading[client].clone()));
+            }
+            Answer::Done => self.acknowledged.extend(write),
+            Answer::Refused(_) | Answer::Unknown => {}
+        }
+    }
+
+    fn judge(&self, end: &End) -> Result<(), String> {
+        let is_lost = |(key, value): &&(String, String)| {
+            !self.read.contains(value) && !end.values(key).contains(value)
+        };
+        let (lost, all) =
+            (self.acknowledged.iter().filter(is_lost).count(), self.acknowledged.len());
+        let most = self.most_siblings;
+        println!("{lost} of {all} acknowledged writes lost; up to {most} siblings");
+        match lost {
+            0 if most > LOSERS_MAX + 1 => Ok(()),
+            0 => Err(format!("{most} siblings do not reach the cap on losing values")),
+            _ => Err(format!("{lost} of {all} acknowledged writes are gone, and nobody read them")),
+        }
+    }
+}
+
+#[test]
+fn eight_clients_with_contexts_lose_no_acknowledged_write_in_network_partitions() {
+    for seed in 1..if is_full() { 21 } else { 2 } {
+        let options = Options {
+            nodes: 5,
+            duration_us: 12_000_000,
+            partition_every_us: 3_000_000,
+            network: NetworkFaults { delay_max_us: 20_000, ..NetworkFaults::default() },
+            ..Options::calm(seed)
+        };
+        let trial = try_once(options, Editors::default());
+        assert_eq!((&trial.verdict, &trial.outcome.violations[..]), (&Ok(()), &[][..]));
+        assert!(trial.outcome.tally.partitions > 0, "seed {seed}");
+    }
 }

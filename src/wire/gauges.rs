@@ -52,6 +52,8 @@ pub struct Gauges {
     figures: [AtomicU64; NAMES.len()],
     /// Hinted handoff totals of all shards: hints, bytes, delivered, delivered per second.
     hints: [AtomicU64; 4],
+    /// Losing values that writes led by this node have dropped since startup.
+    conflicts_dropped: AtomicU64,
 }
 
 impl Gauges {
@@ -84,6 +86,16 @@ impl Gauges {
         let [hints, bytes, delivered, per_s] =
             self.hints.each_ref().map(|gauge| gauge.load(Ordering::Relaxed));
         HintsHeld { hints, bytes, delivered, per_s }
+    }
+
+    /// Counts losing values that a shard has dropped.
+    pub(crate) fn add_conflicts_dropped(&self, count: u64) {
+        self.conflicts_dropped.fetch_add(count, Ordering::Relaxed);
+    }
+
+    /// Losing values that writes led by this node have dropped since startup.
+    pub(crate) fn conflicts_dropped(&self) -> u64 {
+        self.conflicts_dropped.load(Ordering::Relaxed)
     }
 
     /// Each gauge's name and value.

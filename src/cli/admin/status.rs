@@ -304,7 +304,7 @@ impl Conflicts {
         let columns = &["key", "shown", "value", "version", "written_ms"];
         let mut printer = Printer::new(self.client.format(), columns, io::stdout().lock());
         let (mut cursor, mut left) = (self.cursor, self.limit);
-        let next = loop {
+        let (next, dropped) = loop {
             let call = Call::read("CONFLICTS").text("cursor", &cursor.to_string());
             let answer = client.call(&call.number("limit", left.min(1_000)))?;
             let found = objects(answer.list("conflicts"))?;
@@ -316,7 +316,7 @@ impl Conflicts {
             }
             match answer.number("cursor").filter(|next| *next != 0) {
                 Some(next) if left > 0 => cursor = next,
-                next => break next,
+                next => break (next, answer.number("dropped")),
             }
         };
         let rows = printer.end().map_err(Failure::output)?;
@@ -324,6 +324,10 @@ impl Conflicts {
             eprintln!("peerage: there may be more; continue with --cursor {next}");
         } else if rows == 0 {
             eprintln!("peerage: no key has more than one value");
+        }
+        if let Some(dropped) = dropped {
+            let dropped = counted(dropped, "losing value");
+            eprintln!("peerage: this node has dropped {dropped} since it started");
         }
         Ok(())
     }

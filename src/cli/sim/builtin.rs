@@ -33,6 +33,8 @@ const SCENARIOS: &[(&str, &str)] = scenarios![
     "minority_write_then_heal",
     "older_backup",
     "one_way_link",
+    "overwritten_value_stays_gone",
+    "pipelines_in_order",
     "power_loss_of_all",
     "quorum_refused_then_heal",
     "retries_through_every_node",

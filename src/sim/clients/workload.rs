@@ -22,6 +22,7 @@ pub(in crate::sim) const VALUE_BYTES_MAX: usize = 9_000;
 impl World {
     /// Starts all clients that generate random operations.
     pub(in crate::sim) fn begin_work(&mut self) {
+        self.start_pipelines();
         for client in 0..self.clients.len() {
             if self.clients[client].draws {
                 self.think(client);
@@ -46,7 +47,10 @@ impl World {
 
     /// A client begins its next operation.
     pub(in crate::sim) fn on_client(&mut self, client: usize) {
-        if !self.clients[client].draws || !self.clients[client].is_idle() {
+        if self.poll_pipeline(client)
+            || !self.clients[client].draws
+            || !self.clients[client].is_idle()
+        {
             return;
         }
         if self.is_driven(client) {

@@ -92,7 +92,8 @@ impl Builder<'_> {
             .collect();
         clients.sort_unstable();
         clients.dedup();
-        let asking = scenario.clients.len() + scenario.options.clients;
+        let piping = usize::from(scenario.options.pipelines) * crate::sim::pipelines::CONNECTIONS;
+        let asking = scenario.clients.len() + scenario.options.clients + piping;
         for client in clients {
             self.lanes.insert(trace::Lane::Client(client), lanes.len());
             let named = scenario.clients.get(client).cloned();

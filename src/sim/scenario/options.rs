@@ -124,6 +124,8 @@ pub struct Options {
     pub large: u16,
     /// Number of nodes that join after bootstrap; they own no partitions.
     pub newcomers: usize,
+    /// Number of clients that send RESP pipelines and check them against a sequential model.
+    pub pipelines: u8,
 }
 
 impl Options {
@@ -183,6 +185,7 @@ impl Options {
             looks: 0,
             large: 10,
             newcomers: 0,
+            pipelines: 0,
         }
     }
 

@@ -28,6 +28,7 @@ use super::oracle::ledger::Ledger;
 use super::oracle::liveness::Retries;
 use super::oracle::write_observer::{PutId, Undurable};
 use super::oracle::{Hinted, History, Layouts, Promises, WriteId};
+use super::pipelines::{self, PipelineClient};
 use super::scenario::{Action, Operation, Scenario, Step as ScenarioStep};
 use super::trace::payload;
 use super::trace::payload::Said;
@@ -68,6 +69,8 @@ pub struct World {
     pub(super) network: Network,
     pub(super) places: BTreeMap<NodeId, Place>,
     pub(super) clients: Vec<Client>,
+    /// The clients that send RESP pipelines; their connections are among `clients`.
+    pub(super) pipelines: Vec<PipelineClient>,
     pub(super) history: History,
     pub(super) trace: Trace,
     pub(super) chance: SimRng,
@@ -219,10 +222,11 @@ impl World {
         let machines: Vec<Machine> =
             (0..options.nodes).map(|place| Machine::new(place, options)).collect();
         let places = (0..).zip(&machines).map(|(place, m)| (m.node, place)).collect();
-        // Scripted clients first, then random clients, then checker clients.
+        // Scripted clients first, then random clients, pipeline connections and checker clients.
         let named = scenario.clients.len();
         let drawing = named + options.clients;
-        let clients = (0..drawing + JUDGES)
+        let piping = usize::from(options.pipelines) * pipelines::CONNECTIONS;
+        let clients = (0..drawing + piping + JUDGES)
             .map(|index| Client::new((named..drawing).contains(&index)))
             .collect();
         let mut network = Network::default();
@@ -237,6 +241,7 @@ impl World {
             network,
             places,
             clients,
+            pipelines: Vec::new(),
             history,
             trace: Trace::new(keep_trace),
             chance,
@@ -539,6 +544,7 @@ impl World {
                     self.schedule(delay, Happening::Turn { place, life, shard });
                 }
             }
+            Effect::Answer(client, bytes) if self.take_pipeline_replies(client, &bytes) => {}
             Effect::Answer(client, bytes) => {
                 let delay = self.wire_us(client);
                 let session = self.clients[client].session;

@@ -99,6 +99,17 @@ fn hint_note(facts: &Facts<'_>) -> Option<String> {
     (count > 0).then(|| format!("hints stored for other members: {count} ({bytes} bytes), {pace}"))
 }
 
+/// A note for the operator, if any losing value was dropped.
+fn dropped_note(facts: &Facts<'_>) -> Option<String> {
+    let count = facts.gauges.conflicts_dropped();
+    (count > 0).then(|| {
+        format!(
+            "concurrent values dropped by this node since startup: {count}; writes with a context, \
+             and buckets with the view siblings, drop none"
+        )
+    })
+}
+
 /// STATUS: the cluster as this node sees it.
 pub(super) fn put_status(out: &mut BytesMut, facts: &Facts<'_>) {
     let view = facts.view;
@@ -111,6 +122,7 @@ pub(super) fn put_status(out: &mut BytesMut, facts: &Facts<'_>) {
     let owned = layout.map(|layout| layout.owned_by(view.me));
     let mut notes = storage_notes(facts);
     notes.extend(hint_note(facts));
+    notes.extend(dropped_note(facts));
     if owned == Some(0) {
         notes.insert(0, OWNS_NOTHING.to_owned());
     }
@@ -131,6 +143,7 @@ pub(super) fn put_status(out: &mut BytesMut, facts: &Facts<'_>) {
             "storage": gauges(facts, "storage_"),
             "divergence": gauges(facts, "sync_"),
             "hints": hints(facts),
+            "conflicts_dropped": facts.gauges.conflicts_dropped(),
             "members": members(facts),
             "notes": notes,
         }),

@@ -220,7 +220,7 @@ impl Writer<'_> {
             (Body::Page { values }, Reply::Page(page)) => self.page(&page, values),
             (Body::Explain, Reply::Explained(explained)) => self.explained(&explained),
             (Body::Verified, Reply::Verified(verified)) => self.verified(&verified),
-            (Body::Conflicts, Reply::Conflicts(conflicts)) => self.conflicts(&conflicts),
+            (Body::Conflicts, Reply::Conflicts(conflicts)) => self.conflicts(&conflicts, facts),
             (Body::Outcome, Reply::Outcome(settled)) => self.settled(&settled),
             (Body::Defined, Reply::Defined { epoch }) => {
                 self.raw(r#"{"ok":true"#);
@@ -483,7 +483,7 @@ impl Writer<'_> {
         self.close();
     }
 
-    fn conflicts(&mut self, conflicts: &Conflicts) {
+    fn conflicts(&mut self, conflicts: &Conflicts, facts: &Facts<'_>) {
         let all_text = conflicts.items.iter().all(|(key, siblings)| {
             is_text(&key.bytes) && siblings.iter().all(|entry| is_text(&entry.payload))
         });
@@ -507,6 +507,10 @@ impl Writer<'_> {
         }
         self.raw("]");
         self.cursor(conflicts.next.cursor());
+        let dropped = facts.gauges.conflicts_dropped();
+        if dropped > 0 {
+            self.number("dropped", dropped);
+        }
         self.close();
     }
 

@@ -14,6 +14,7 @@ mod expiry;
 mod forged;
 mod lying_disk;
 mod previous;
+mod races;
 mod retries;
 mod scans;
 mod sessions;

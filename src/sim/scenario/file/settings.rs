@@ -88,6 +88,7 @@ pub(super) const SETTINGS: &[Setting] = &[
     setting("disk", "names_reorder", ANY, |o| Slot::Flag(&mut o.disk.names_reorder)),
     setting("disk", "capacity", ANY, |o| Slot::Long(&mut o.disk.capacity)),
     setting("random", "clients", (0, 1_000), |o| Slot::Size(&mut o.clients)),
+    setting("random", "pipelines", (0, 100), |o| Slot::Byte(&mut o.pipelines)),
     setting("random", "ops_per_s", (1, 1_000_000), |o| Slot::Long(&mut o.ops_per_s)),
     setting("random", "roams", (0, 10), |o| Slot::Byte(&mut o.roams)),
     setting("random", "keys", (1, 1_000_000), |o| Slot::Size(&mut o.keys)),

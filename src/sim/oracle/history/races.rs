@@ -1,0 +1,25 @@
+//! Races that the documentation allows between writes that a client sent one after the other.
+
+use super::{History, Minted};
+use crate::causality::Dot;
+use crate::hash::Key;
+
+impl History {
+    /// Whether a key has two concurrent versions of which the later one may be hidden or may
+    /// return: both are attempts of one write, or the later one has the lower timestamp.
+    pub(in crate::sim) fn has_race(&self, key: &Key) -> bool {
+        let Some(facts) = self.keys.get(key) else { return false };
+        let event = |dot: &Dot| Some((*dot, self.events.get(&(facts.home?, *dot))?));
+        let versions: Vec<(Dot, &Minted)> = facts.entries.keys().filter_map(event).collect();
+        let rank = |dot: Dot| (facts.entries[&dot].hlc, dot);
+        versions.iter().any(|&(first, earlier)| {
+            versions.iter().any(|&(second, later)| {
+                first != second
+                    && earlier.at_us <= later.at_us
+                    && !later.past.contains(&first)
+                    && !earlier.past.contains(&second)
+                    && (earlier.value == later.value || rank(second) < rank(first))
+            })
+        })
+    }
+}

@@ -1,0 +1,187 @@
+//! The sequential model of a Redis server: a map, changed by one command after the other.
+
+use std::collections::BTreeMap;
+
+use rand::RngExt as _;
+use rand::rngs::Xoshiro256PlusPlus;
+
+/// A TTL that outlasts every run, in seconds.
+const LONG_TTL_S: &str = "1000000";
+/// The longest TTL of [`Command::SetBriefly`], in milliseconds.
+pub(super) const BRIEF_TTL_MS: u64 = 40;
+/// What stands for any positive reply to `TTL`.
+pub(super) const SOME_TTL: &str = "some time";
+
+/// A command with its keys and values.
+#[derive(Clone, Debug)]
+pub(super) enum Command {
+    Get(String),
+    Mget(Vec<String>),
+    Exists(Vec<String>),
+    Ttl(String),
+    /// Lists the keys with this prefix; then come all keys that it may find.
+    Keys(String, Vec<String>),
+    Set(String, String, SetOption),
+    /// A `SET` whose value expires before the next pipeline. It ends its own pipeline.
+    SetBriefly(String, String),
+    Mset(Vec<(String, String)>),
+    Del(Vec<String>),
+    Getdel(String),
+    Expire(String),
+    Persist(String),
+}
+
+/// The option of a `SET`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum SetOption {
+    None,
+    Ex,
+    KeepTtl,
+    Get,
+}
+
+/// The value of each key, and whether it has a TTL.
+#[derive(Debug, Default)]
+pub(super) struct Model {
+    values: BTreeMap<String, (String, bool)>,
+}
+
+impl Command {
+    /// A random command on `keys`, which begin with `prefix`. `written` numbers the values.
+    pub(super) fn draw(
+        random: &mut Xoshiro256PlusPlus,
+        (prefix, keys): (&str, &[String]),
+        written: &mut u64,
+    ) -> Self {
+        let (kind, count) = (random.random_range(0..25_u8), random.random_range(1..=3));
+        let mut key = || keys[random.random_range(0..keys.len())].clone();
+        let mut value = || {
+            *written += 1;
+            format!("v{written}")
+        };
+        match kind {
+            0..5 => Self::Get(key()),
+            5 => Self::Mget((0..count).map(|_| key()).collect()),
+            6 => Self::Exists((0..count).map(|_| key()).collect()),
+            7 => Self::Ttl(key()),
+            8 => Self::Keys(prefix.to_owned(), keys.to_vec()),
+            9..13 => Self::Set(key(), value(), SetOption::None),
+            13 => Self::Set(key(), value(), SetOption::Ex),
+            14 => Self::Set(key(), value(), SetOption::KeepTtl),
+            15 => Self::Set(key(), value(), SetOption::Get),
+            16..18 => Self::SetBriefly(key(), value()),
+            18..20 => Self::Mset((0..count).map(|_| (key(), value())).collect()),
+            20..22 => Self::Del((0..count).map(|_| key()).collect()),
+            22 => Self::Getdel(key()),
+            23 => Self::Expire(key()),
+            _ => Self::Persist(key()),
+        }
+    }
+
+    /// The command as an inline RESP line, without its line end.
+    pub(super) fn line(&self) -> String {
+        match self {
+            Self::Get(key) => format!("GET {key}"),
+            Self::Mget(keys) => format!("MGET {}", keys.join(" ")),
+            Self::Exists(keys) => format!("EXISTS {}", keys.join(" ")),
+            Self::Ttl(key) => format!("TTL {key}"),
+            Self::Keys(prefix, _) => format!("KEYS {prefix}*"),
+            Self::Set(key, value, option) => match option {
+                SetOption::None => format!("SET {key} {value}"),
+                SetOption::Ex => format!("SET {key} {value} EX {LONG_TTL_S}"),
+                SetOption::KeepTtl => format!("SET {key} {value} KEEPTTL"),
+                SetOption::Get => format!("SET {key} {value} GET"),
+            },
+            Self::SetBriefly(key, value) => format!("SET {key} {value} PX {BRIEF_TTL_MS}"),
+            Self::Mset(items) => {
+                let items: Vec<String> = items.iter().map(|(k, v)| format!("{k} {v}")).collect();
+                format!("MSET {}", items.join(" "))
+            }
+            Self::Del(keys) => format!("DEL {}", keys.join(" ")),
+            Self::Getdel(key) => format!("GETDEL {key}"),
+            Self::Expire(key) => format!("EXPIRE {key} {LONG_TTL_S}"),
+            Self::Persist(key) => format!("PERSIST {key}"),
+        }
+    }
+
+    /// The keys that it reads or writes.
+    pub(super) fn keys(&self) -> Vec<&String> {
+        match self {
+            Self::Get(key)
+            | Self::Ttl(key)
+            | Self::Set(key, ..)
+            | Self::SetBriefly(key, _)
+            | Self::Getdel(key)
+            | Self::Expire(key)
+            | Self::Persist(key) => vec![key],
+            Self::Mget(keys) | Self::Exists(keys) | Self::Keys(_, keys) | Self::Del(keys) => {
+                keys.iter().collect()
+            }
+            Self::Mset(items) => items.iter().map(|(key, _)| key).collect(),
+        }
+    }
+}
+
+impl Model {
+    /// Runs a command and returns its reply, in the notation of `replies`.
+    pub(super) fn run(&mut self, command: &Command) -> String {
+        let ok = String::from("OK");
+        match command {
+            Command::Get(key) => self.value(key),
+            Command::Mget(keys) => list(keys.iter().map(|key| self.value(key))),
+            Command::Exists(keys) => {
+                keys.iter().filter(|key| self.values.contains_key(*key)).count().to_string()
+            }
+            Command::Ttl(key) => String::from(match self.values.get(key) {
+                None => "-2",
+                Some((_, false)) => "-1",
+                Some((_, true)) => SOME_TTL,
+            }),
+            Command::Keys(..) => list(self.values.keys().cloned()),
+            Command::Set(key, value, option) => {
+                let (previous, had_ttl) = (self.value(key), self.has_ttl(key));
+                let has_ttl = *option == SetOption::Ex || *option == SetOption::KeepTtl && had_ttl;
+                self.values.insert(key.clone(), (value.clone(), has_ttl));
+                if *option == SetOption::Get { previous } else { ok }
+            }
+            Command::SetBriefly(key, _) => {
+                self.values.remove(key);
+                ok
+            }
+            Command::Mset(items) => {
+                let items = items.iter().map(|(key, value)| (key.clone(), (value.clone(), false)));
+                self.values.extend(items);
+                ok
+            }
+            Command::Del(keys) => {
+                keys.iter().filter_map(|key| self.values.remove(key)).count().to_string()
+            }
+            Command::Getdel(key) => self.values.remove(key).map_or_else(nil, |(value, _)| value),
+            Command::Expire(key) => u8::from(self.set_ttl(key, true).is_some()).to_string(),
+            Command::Persist(key) => u8::from(self.set_ttl(key, false) == Some(true)).to_string(),
+        }
+    }
+
+    fn value(&self, key: &str) -> String {
+        self.values.get(key).map_or_else(nil, |(value, _)| value.clone())
+    }
+
+    fn has_ttl(&self, key: &str) -> bool {
+        self.values.get(key).is_some_and(|(_, has_ttl)| *has_ttl)
+    }
+
+    /// Returns whether the key had a TTL; `None` = it does not exist.
+    fn set_ttl(&mut self, key: &str, has_ttl: bool) -> Option<bool> {
+        self.values.get_mut(key).map(|(_, had_ttl)| std::mem::replace(had_ttl, has_ttl))
+    }
+}
+
+/// How a null reply is written.
+pub(super) fn nil() -> String {
+    String::from("nil")
+}
+
+/// How an array is written.
+pub(super) fn list(items: impl IntoIterator<Item = String>) -> String {
+    format!("[{}]", items.into_iter().collect::<Vec<_>>().join(" "))
+}
