@@ -71,6 +71,10 @@ pub const INBOX_INPUTS_MAX: usize = 8_192;
 pub const INBOX_BYTES_MAX: usize = 64 * 1024 * 1024;
 /// Bytes put by one shard that are not yet durable; above it client writes are refused.
 pub const UNDURABLE_BYTES_MAX: usize = 16 * 1024 * 1024;
+/// Messages from other nodes that wait at a shard for the layout of their sender.
+pub const FENCED_MESSAGES_MAX: usize = 4_096;
+/// How long such a message waits, in milliseconds. A layout usually arrives within a few.
+pub const FENCED_WAIT_MS: u64 = 1_000;
 /// Inputs of one shard that wait for a disk read or for a key locked by a batch.
 pub const PARKED_INPUTS_MAX: usize = 1_024;
 /// Requests of one connection that may be in flight.

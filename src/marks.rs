@@ -178,6 +178,14 @@ pub const NAMES: &[&str] = &[
     "a suspected node began a new incarnation",
     "a node was declared down",
     "a frame was refused by its checksum",
+    // Ring changes.
+    "a message waited for the layout of its sender",
+    "a write in flight went on with other replicas",
+    "a read in flight started again with other replicas",
+    "a new owner received a partition",
+    "a request id moved with its partition",
+    "an old owner had writes that a new owner lacked",
+    "an old owner deleted a partition",
 ];
 
 /// A bit for each mark.

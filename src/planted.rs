@@ -206,6 +206,15 @@ bugs! {
     LogReadNotWrittenBack = "log-read-not-written-back",
     /// The log evaluates a retry again instead of returning the first result. L1.
     LogResultForgotten = "log-result-forgotten",
+    /// A shard handles messages from a later ring epoch, so a coordinator that missed a ring change
+    /// still completes quorums of the old replicas. Q2.
+    NoFence = "no-fence",
+    /// A new owner serves reads without having copied its partition. Q2.
+    UnsyncedReplicaRead = "unsynced-replica-read",
+    /// A new owner copies from one old owner fewer than meet every majority. Q2.
+    OneSourceTooFew = "one-source-too-few",
+    /// An old owner deletes a partition when the change begins, while it still serves reads. Q1.
+    DroppedTooEarly = "dropped-too-early",
 }
 
 impl Bug {

@@ -12,6 +12,7 @@ use smallvec::SmallVec;
 
 use crate::api::{BucketChange, Cause, Replication, Reply};
 use crate::causality::{Dot, NodeId, PartitionClock};
+use crate::cluster::ring::ShardReport;
 use crate::hash::{BucketId, Key, PartitionId, Token};
 use crate::marks::sometimes;
 use crate::planted::{Bug, planted};
@@ -39,6 +40,7 @@ pub struct Worker {
     messages: HeldBack<(NodeId, Message)>,
     digests: HeldBack<(PartitionId, u64)>,
     rebuilt: HeldBack<u32>,
+    reports: HeldBack<ShardReport>,
     /// Disk completions for the next turn. They are stepped first, because they unblock the most
     /// work.
     completed: VecDeque<Input>,
@@ -90,6 +92,7 @@ impl Worker {
             messages: HeldBack::default(),
             digests: HeldBack::default(),
             rebuilt: HeldBack::default(),
+            reports: HeldBack::default(),
             completed: VecDeque::new(),
             output: Output::default(),
             observer: None,
@@ -127,6 +130,14 @@ impl Worker {
     /// The total of this shard's hints, if it changed since the last call.
     pub fn take_hint_news(&mut self) -> Option<HintsHeld> {
         self.shard.take_hint_news()
+    }
+
+    /// The shard's newest durable report for the control plane, if there is one since the last
+    /// call. Call it after every turn.
+    pub(crate) fn take_report(&mut self) -> Option<ShardReport> {
+        let new = self.shard.take_report();
+        let released = self.reports.due(self.durable).last();
+        new.and_then(|(seq, report)| self.reports.hold(seq, self.durable, report)).or(released)
     }
 
     /// The number of client requests since the last call for keys of which this node is not a

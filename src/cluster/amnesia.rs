@@ -64,6 +64,8 @@ pub(super) struct Amnesia {
     until: Option<Mono>,
     /// A member reports that this node runs elsewhere, so draw no conclusion before `until`.
     is_disputed: bool,
+    /// A member has a newer layout: nothing is concluded before it is here, or before `until`.
+    is_catching_up: bool,
     answered: BTreeSet<NodeId>,
     /// The furthest position that any peer remembered for this node.
     heard: Remembered,
@@ -101,6 +103,7 @@ impl Amnesia {
             held: found,
             until: Some(now.plus_ms(TRIAL_MS)),
             is_disputed: false,
+            is_catching_up: false,
             answered: BTreeSet::new(),
             heard: Remembered::default(),
             noted: others.clone(),
@@ -235,6 +238,27 @@ impl Cluster {
 
     /// Decides from the peers' reports whether the disk was rolled back. Requires a layout.
     pub(super) fn judge_memory(&mut self, out: &mut Output) {
+        // A disk from a backup may have missed ring changes. The verdict waits for the current
+        // layout, so that a rebuild covers the partitions that this node owns today.
+        let own = self.chain.durable(&self.journal).map_or(0, |link| link.layout.epoch);
+        let is_behind = self
+            .links
+            .iter()
+            .any(|(node, peer)| self.is_member(node) && peer.hello.layout_epoch > own);
+        self.amnesia.is_catching_up = is_behind && self.amnesia.is_on_trial();
+        if !self.amnesia.is_catching_up {
+            self.judge_now(out);
+        }
+    }
+
+    /// Gives the verdict that waited for a layout to become durable.
+    pub(super) fn judge_after_catching_up(&mut self, out: &mut Output) {
+        if self.amnesia.is_catching_up {
+            self.judge_memory(out);
+        }
+    }
+
+    fn judge_now(&mut self, out: &mut Output) {
         let Some(link) = self.chain.newest().filter(|_| !self.amnesia.is_disputed) else { return };
         let has_forgotten = self.amnesia.has_forgotten(self.generation);
         let is_behind = self.amnesia.heard.generation > self.generation;
@@ -324,6 +348,9 @@ impl Cluster {
         if is_over && std::mem::take(&mut self.amnesia.is_disputed) {
             // The member that reported a clone has since connected to this node, or is gone.
             self.judge_memory(out);
+        }
+        if is_over && std::mem::take(&mut self.amnesia.is_catching_up) {
+            self.judge_now(out);
         }
         if is_over && self.amnesia.is_on_trial() {
             sometimes!("a start waited in vain for members that might know more of it");

@@ -290,19 +290,20 @@ impl Cluster {
 
     /// Announces and adopts a layout that this node's ballot has just decided. Gossip spreads it to
     /// any node that misses the announcement.
-    fn on_chosen(&mut self, layout: &Arc<Layout>, out: &mut Output) {
+    pub(super) fn on_chosen(&mut self, layout: &Arc<Layout>, out: &mut Output) {
         let linked: Vec<NodeId> = self
             .links
             .iter()
             .map(|(node, _)| node)
-            .filter(|node| layout.roles.contains_key(node))
+            .filter(|node| layout.roles.contains_key(node) || self.is_member(*node))
             .collect();
         for node in linked {
             let chain = vec![Arc::clone(layout)];
             self.tell(node, Message::LayoutPush { asked_from: None, chain }, out);
         }
         // The node that completes a bootstrap need not be one of its members.
-        if layout.roles.contains_key(&self.me) && layout.epoch == self.chain.epoch() + 1 {
+        let concerns_me = layout.roles.contains_key(&self.me) || layout.epoch > 1;
+        if concerns_me && layout.epoch == self.chain.epoch() + 1 {
             self.adopt(layout, out);
         }
         if layout.epoch == 1 {

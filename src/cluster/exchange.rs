@@ -57,6 +57,9 @@ impl Cluster {
         for fact in [addresses, Fact::Layout { epoch, hash }] {
             self.facts.say(self.me, self.generation, fact);
         }
+        if let Some(report) = self.ring.report.as_ref().filter(|_| self.is_at_level_2()) {
+            self.facts.say(self.me, self.generation, Fact::Ring(report.clone()));
+        }
     }
 
     /// Publishes this node's partition clock digests.
@@ -132,10 +135,7 @@ impl Cluster {
     /// Acts on new facts from a member.
     fn on_learned(&mut self, node: NodeId, learned: Learned) {
         if let Some(link) = self.chain.durable(&self.journal) {
-            let is_held = |partition: PartitionId| {
-                let row = link.layout.table.get(usize::from(partition.0));
-                row.is_some_and(|row| row.contains(&self.me))
-            };
+            let is_held = |partition: PartitionId| link.layout.holds(self.me, partition);
             let digests = learned.digests.into_iter().filter(|&(partition, _)| is_held(partition));
             let digests: Digests = digests.collect();
             if !digests.is_empty() {

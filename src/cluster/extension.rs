@@ -7,6 +7,7 @@ use std::collections::BTreeSet;
 
 use serde::{Deserialize, Serialize};
 
+use super::ring::RingState;
 use crate::api::Mode;
 use crate::causality::NodeId;
 use crate::hash::BucketId;
@@ -24,6 +25,8 @@ pub const LEVEL_MAX: u32 = LEVEL_2;
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct Extension {
+    /// The running ring change and those that are queued.
+    pub(crate) ring: RingState,
     pub(crate) mode: Mode,
     /// The node that was started with `--primary`. It gets a head start in the first election.
     pub(crate) first_primary: Option<NodeId>,

@@ -56,6 +56,7 @@ enum Topic {
     Left,
     Suspects(NodeId),
     Digest(PartitionId),
+    Ring,
 }
 
 /// The new information in a gossip message from one node.
@@ -85,6 +86,11 @@ impl Facts {
         let newest = self.newest(node, Topic::Incarnation);
         let incarnation = if let Some(Fact::Incarnation(number)) = newest { *number } else { 0 };
         Life { generation: self.age(node).0, incarnation }
+    }
+
+    /// What a node last reported of its replicas, since its latest start.
+    pub(super) fn report(&self, node: NodeId) -> Option<&super::ring::Report> {
+        if let Fact::Ring(report) = self.newest(node, Topic::Ring)? { Some(report) } else { None }
     }
 
     /// Whether a node has said that it stops, and has not started since.
@@ -139,7 +145,7 @@ impl Facts {
         for (version, fact) in facts {
             let topic = Topic::of(&fact);
             if said.facts.get(&topic).is_none_or(|(known, _)| *known < version) {
-                learned.others |= !matches!(topic, Topic::Digest(_));
+                learned.others |= !matches!(topic, Topic::Digest(_) | Topic::Ring);
                 match fact {
                     Fact::Suspects { node, generation, incarnation } => {
                         learned.accused.push((node, Life { generation, incarnation }));
@@ -148,6 +154,7 @@ impl Facts {
                     Fact::Addresses { .. }
                     | Fact::Layout { .. }
                     | Fact::Incarnation(_)
+                    | Fact::Ring(_)
                     | Fact::Left => {}
                 }
                 said.facts.insert(topic, (version, fact));
@@ -274,6 +281,7 @@ impl Topic {
             Fact::Layout { .. } => Self::Layout,
             Fact::Incarnation(_) => Self::Incarnation,
             Fact::Left => Self::Left,
+            Fact::Ring(_) => Self::Ring,
             Fact::Suspects { node, .. } => Self::Suspects(*node),
             Fact::Digest { partition, .. } => Self::Digest(*partition),
         }
@@ -301,6 +309,7 @@ fn bytes_of(fact: &Fact) -> usize {
         Fact::Suspects { .. } => 32,
         Fact::Incarnation(_) | Fact::Left => 8,
         Fact::Digest { .. } => 18,
+        Fact::Ring(report) => report.bytes(),
     }
 }
 
@@ -312,6 +321,7 @@ fn is_sound(fact: &Fact) -> bool {
         }
         Fact::Layout { .. } | Fact::Incarnation(_) | Fact::Left | Fact::Suspects { .. } => true,
         Fact::Digest { partition, .. } => partition.0 < PARTITIONS_MAX,
+        Fact::Ring(report) => report.is_sound(),
     }
 }
 

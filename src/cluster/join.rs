@@ -7,6 +7,7 @@
 use std::collections::BTreeMap;
 
 use super::message::{CODE_CLUSTER_FULL, CODE_NAME_TAKEN};
+use super::ring::JoinOptions;
 use super::{Cluster, Layout, Message, Output, Refusal, Role};
 use crate::causality::NodeId;
 use crate::limits;
@@ -28,6 +29,7 @@ pub(super) struct Newcomers {
 #[derive(Debug)]
 struct Newcomer {
     role: Role,
+    options: JoinOptions,
     since: Mono,
     heard: Mono,
 }
@@ -53,20 +55,21 @@ impl Newcomers {
 }
 
 impl Cluster {
-    pub(super) fn on_join_request(&mut self, from: NodeId, out: &mut Output) {
+    pub(super) fn on_join_request(&mut self, from: NodeId, options: JoinOptions, out: &mut Output) {
         let Some(link) = self.chain.newest() else { return };
         let Some(role) = self.links.peer(from).map(|peer| peer.hello.role()) else { return };
         if link.layout.roles.contains_key(&from) {
             self.tell_standing(from, out);
             return;
         }
-        if let Some(refusal) = self.objection(&link.layout, from, &role) {
-            Self::tell_at_once(from, Message::JoinRefused { refusal }, out);
+        if let Some(answer) = self.hindrance(&link.layout, from, &role, options) {
+            self.newcomers.staged.remove(&from);
+            Self::tell_at_once(from, answer, out);
             return;
         }
         let now = self.now.mono;
         let since = self.newcomers.staged.get(&from).map_or(now, |newcomer| newcomer.since);
-        self.newcomers.staged.insert(from, Newcomer { role, since, heard: now });
+        self.newcomers.staged.insert(from, Newcomer { role, options, since, heard: now });
         let text = self.join_text();
         Self::tell_at_once(from, Message::JoinPending { text }, out);
     }
@@ -83,9 +86,16 @@ impl Cluster {
             return;
         }
         let layout = &self.chain.newest().expect("only members stage newcomers").layout;
-        let newcomers =
-            self.newcomers.staged.iter().map(|(&id, newcomer)| (id, newcomer.role.clone()));
-        let next = layout.with_newcomers(newcomers.collect());
+        let mut next = layout.successor();
+        for (&id, Newcomer { role, options, .. }) in &self.newcomers.staged {
+            // Judged against `next`, because two replacements together may be one too many.
+            if self.hindrance(&next, id, role, *options).is_none() {
+                next.admit((id, role.clone()), *options, self.now.unix_ms);
+            }
+        }
+        if next.roles.len() == layout.roles.len() {
+            return self.newcomers.staged.clear();
+        }
         self.propose_change(next, out);
     }
 
@@ -94,18 +104,42 @@ impl Cluster {
         let Some(link) = self.chain.newest() else { return };
         let layout = std::sync::Arc::clone(&link.layout);
         self.newcomers.staged.retain(|id, _| !layout.roles.contains_key(id));
-        let staged: Vec<(NodeId, Role)> =
-            self.newcomers.staged.iter().map(|(&id, each)| (id, each.role.clone())).collect();
-        for (id, role) in staged {
-            if let Some(refusal) = self.objection(&layout, id, &role) {
-                self.newcomers.staged.remove(&id);
-                Self::tell_at_once(id, Message::JoinRefused { refusal }, out);
-            }
+        let hindered = self.newcomers.staged.iter().filter_map(|(&id, each)| {
+            Some((id, self.hindrance(&layout, id, &each.role, each.options)?))
+        });
+        for (id, answer) in hindered.collect::<Vec<_>>() {
+            self.newcomers.staged.remove(&id);
+            Self::tell_at_once(id, answer, out);
+        }
+    }
+
+    /// The answer to a node that cannot be admitted, for now or for good.
+    fn hindrance(
+        &self,
+        layout: &Layout,
+        id: NodeId,
+        role: &Role,
+        options: JoinOptions,
+    ) -> Option<Message> {
+        let verdict = match self.objection(layout, id, role, options) {
+            Some(refusal) => Err(refusal),
+            None if options.replace => self.judge_replacement(layout, &role.name),
+            None => Ok(None),
+        };
+        match verdict {
+            Ok(wait) => wait.map(|text| Message::JoinPending { text }),
+            Err(refusal) => Some(Message::JoinRefused { refusal }),
         }
     }
 
     /// The reason why a node cannot join with this id and role, if any.
-    fn objection(&self, layout: &Layout, id: NodeId, role: &Role) -> Option<Refusal> {
+    fn objection(
+        &self,
+        layout: &Layout,
+        id: NodeId,
+        role: &Role,
+        options: JoinOptions,
+    ) -> Option<Refusal> {
         if let Some(refusal) = self.mode_objection(layout, id) {
             return Some(refusal);
         }
@@ -114,6 +148,7 @@ impl Cluster {
             .roles
             .iter()
             .map(|(&id, role)| (id, role))
+            .filter(|(_, member)| !options.replace || member.name != role.name)
             .chain(staged)
             .filter(|other| other.0 != id);
         let same =
@@ -121,8 +156,9 @@ impl Cluster {
         if let Some((_, member)) = same {
             let text = if member.name == role.name {
                 format!(
-                    "{} at {} is already a member of cluster {}; start this node with a different \
-                     --node-id",
+                    "{} at {} is already a member of cluster {}; if this node is that member \
+                     and has lost its data, start it with --replace, otherwise with an empty \
+                     data directory and a different --node-id",
                     member.name, member.cluster_addr, layout.cluster
                 )
             } else {

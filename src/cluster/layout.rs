@@ -143,6 +143,14 @@ impl Layout {
         Self { voters: voters(self.cluster, &roles), roles, ..self.successor() }
     }
 
+    /// Chooses the voters among the members that are not given up for dead.
+    pub(super) fn elect_voters(&mut self) {
+        let mut eligible = self.roles.clone();
+        eligible.retain(|&node, _| !self.is_given_up(node));
+        let eligible = if eligible.is_empty() { &self.roles } else { &eligible };
+        self.voters = voters(self.cluster, eligible);
+    }
+
     /// The next layout, with these bucket changes; `None` if nothing changes. Invalid changes are
     /// skipped.
     pub(super) fn with_bucket_changes<'a>(
@@ -187,8 +195,7 @@ impl Layout {
         let zones: BTreeSet<&str> =
             row.iter().filter_map(|node| Some(self.roles.get(node)?.zone.as_str())).collect();
         let others = self.roles.iter().filter(|(node, role)| {
-            let is_member = row.contains(node);
-            role.capacity > 0 && !is_member
+            role.capacity > 0 && !self.holds(**node, partition) && !self.is_leaving(**node)
         });
         // Rendezvous hashing spreads the hints for one replica set over all other nodes.
         let rank = |node: &NodeId| -> [u8; 32] {
@@ -273,6 +280,7 @@ impl<'de> Visitor<'de> for LayoutVisitor {
         let mut layout = Layout::try_from(form).map_err(A::Error::custom)?;
         if layout.has_level_2() {
             layout.extension = parts.next_element()?.ok_or_else(cut_short)?;
+            layout.extension.ring.check(&layout).map_err(A::Error::custom)?;
         }
         Ok(layout)
     }

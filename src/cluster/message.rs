@@ -135,6 +135,8 @@ pub enum Fact {
         /// The clock's digest.
         clock: u64,
     },
+    /// Its progress in ring changes and rebuilds. From feature level 2 on.
+    Ring(super::ring::Report),
 }
 
 /// The gossip version up to which one node's facts are known.
@@ -342,4 +344,6 @@ pub enum Message {
     Remembers(Remembered),
     /// How the sender was started. It precedes `BirthSeeds` and `JoinRequest`.
     Intent(super::Intent),
+    /// A [`Message::JoinRequest`] with other options than the defaults.
+    JoinAs(super::ring::JoinOptions),
 }

@@ -24,6 +24,7 @@ mod options;
 mod paxos;
 mod placement;
 mod probe;
+pub mod ring;
 mod secret;
 mod seeds;
 mod spread;
@@ -229,6 +230,7 @@ pub struct Cluster {
     intents: BTreeMap<NodeId, Intent>,
     newcomers: Newcomers,
     wishes: Wishes,
+    ring: ring::Driver,
     facts: Facts,
     /// Digests to pass to the shards.
     digests: Vec<(NodeId, Digests)>,
@@ -297,6 +299,7 @@ impl Cluster {
             intents: BTreeMap::new(),
             newcomers: Newcomers::default(),
             wishes: Wishes::default(),
+            ring: ring::Driver::default(),
             facts: Facts::default(),
             digests: Vec::new(),
             prober: Prober::new(now.mono),
@@ -343,6 +346,7 @@ impl Cluster {
         self.unborn_on_time(out);
         self.newcomers_on_time(out);
         self.wishes_on_time(out);
+        self.ring_on_time(out);
         self.amnesia_on_time(out);
         self.gossip_on_time(out);
         self.watch_on_time(out);
@@ -372,6 +376,7 @@ impl Cluster {
             self.attempts.deadline(),
             self.newcomers.deadline(self.next_proposal()),
             self.wishes.deadline(self.next_proposal()),
+            self.ring_deadline(),
             self.amnesia_deadline(),
             self.prober.deadline(),
             self.suspicions.deadline(self.member_count()),
@@ -428,6 +433,7 @@ impl Cluster {
             }
             Input::Durable { upto } => {
                 self.journal.on_durable(upto);
+                self.judge_after_catching_up(out);
                 self.changed = true;
             }
             Input::Digests(digests) => self.say_digests(digests),
@@ -497,7 +503,8 @@ impl Cluster {
             Message::BirthSeeds(told) => self.on_birth_seeds(from, told, out),
             Message::Belongs { cluster } => self.on_belongs(from, cluster),
             Message::Intent(intent) => self.on_intent(from, intent),
-            Message::JoinRequest => self.on_join_request(from, out),
+            Message::JoinRequest => self.on_join_request(from, ring::JoinOptions::default(), out),
+            Message::JoinAs(options) => self.on_join_request(from, options, out),
             Message::JoinPending { text } => self.on_join_pending(&text),
             Message::Holds(extent) => self.on_holds(from, extent),
             Message::Remembers(told) => self.on_remembers(from, told, out),

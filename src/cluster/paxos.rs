@@ -119,6 +119,12 @@ impl Proposal {
         Self::new(current.epoch + 1, ballot, voters, needed, Some(own))
     }
 
+    /// The ballot of a forced change, which every one of the surviving `voters` must accept.
+    pub(super) fn unanimous(ballot: Ballot, voters: BTreeSet<NodeId>, own: Arc<Layout>) -> Self {
+        let needed = voters.len();
+        Self::new(own.epoch, ballot, voters, needed, Some(own))
+    }
+
     /// A ballot with which `me` recovers the acceptor state that it lost.
     ///
     /// Why it may vote afterwards: suppose that it voted for v in ballot b and forgot. Every

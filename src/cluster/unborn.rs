@@ -212,7 +212,10 @@ impl Cluster {
         }
         self.unborn.next_ask = now.plus_ms(ASK_INTERVAL_MS);
         self.tell_intent(member, out);
-        self.tell(member, Message::JoinRequest, out);
+        match self.join_request(member) {
+            Ok(request) => self.tell(member, request, out),
+            Err(refusal) => self.refuse(refusal),
+        }
         if self.unborn.text.is_empty() || self.unborn.text.starts_with("found cluster") {
             return format!("asked to join cluster {cluster}");
         }

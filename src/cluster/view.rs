@@ -126,6 +126,10 @@ impl View {
             return format!("member: {text}");
         }
         let owned = layout.owned_by(self.me);
+        if owned == 0 && layout.has_level_2() {
+            let why = layout.why_without_partitions(self.me);
+            return format!("member without partitions: coordinates every key; {why}");
+        }
         if owned == 0 {
             return String::from(
                 "member without partitions: coordinates requests for any key, and will own data \

@@ -2,6 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
+pub use super::ring::RingMessage;
 use super::table::Stamp;
 use super::{Envelope, ShardId};
 use crate::api::{
@@ -287,6 +288,8 @@ pub enum Message {
     },
     /// A message of the Paxos log of a partition. Sent from feature level 2 on.
     Consensus(Box<Envelope>),
+    /// A message for ring changes, or any other one with its ring epoch.
+    Ring(RingMessage),
 }
 
 /// One key in a `Replicate` message.
@@ -429,6 +432,7 @@ impl Message {
             | Self::VerifyReply { .. }
             | Self::OutcomeReply { .. }
             | Self::Held { .. }
+            | Self::Ring(_)
             | Self::Applied { .. } => None,
         }
     }
@@ -461,6 +465,7 @@ impl Message {
             | Self::ExplainReply { .. }
             | Self::VerifyReply { .. }
             | Self::Held { .. }
+            | Self::Ring(_)
             | Self::Applied { .. } => {}
         }
     }
@@ -494,6 +499,7 @@ impl Message {
             | Self::OutcomeReply { call, .. }
             | Self::Held { call, .. }
             | Self::Applied { call, .. } => Route::Shard(call.shard()),
+            Self::Ring(message) => message.route(),
         }
     }
 }

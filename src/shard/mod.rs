@@ -21,6 +21,7 @@ mod partition;
 mod read;
 mod replica;
 mod replica_set;
+mod ring;
 mod table;
 #[cfg(test)]
 mod tests;
@@ -131,11 +132,11 @@ impl Input {
                 let is_read = matches!(request.op, Op::Get { .. });
                 request.op.key().map(|key| (key.token, is_read))
             }
-            Self::Peer { message: Message::Replicate { items, .. }, .. } => {
+            Self::Peer { message, .. } => {
+                let Message::Replicate { items, .. } = message.unfenced().1 else { return None };
                 items.first().map(|item| (item.key.token, false))
             }
-            Self::Peer { .. }
-            | Self::Tick
+            Self::Tick
             | Self::Fetched { .. }
             | Self::Durable { .. }
             | Self::View(_)
@@ -247,6 +248,7 @@ pub struct Shard {
     latency: Latency,
     anti_entropy: AntiEntropy,
     hints: Hints,
+    ring: ring::Ring,
     consensus: Consensus,
     counters: Counters,
     /// Client requests for keys that this node does not replicate, since the count was last taken.
@@ -281,6 +283,7 @@ impl Shard {
         assert!(shards <= SHARDS_MAX, "a node has at most {SHARDS_MAX} shards");
         let [lasting, passed_on] =
             [REQUESTS_REMEMBERED, PASSED_ON_REMEMBERED].map(|all| all / usize::from(shards));
+        let ring = ring::Ring::new(&mut recovered);
         let requests = RequestTable::new(lasting, passed_on, &mut recovered);
         let mut random = Xoshiro256PlusPlus::seed_from_u64(seed);
         let mut partitions = Partitions::new(shard.0, shards);
@@ -304,6 +307,7 @@ impl Shard {
             anti_entropy: AntiEntropy::new(sync, shards),
             hints: Hints::new(hint_bytes.0 / u64::from(shards)),
             consensus: Consensus::default(),
+            ring,
             counters: Counters::default(),
             detours: 0,
         }
@@ -351,6 +355,7 @@ impl Shard {
             self.partitions.expiring.deadline(),
             self.anti_entropy.deadline(),
             self.hints.deadline(),
+            self.ring.deadline(),
             self.consensus.deadline(),
         ];
         due.into_iter().flatten().min()
@@ -403,10 +408,12 @@ impl Shard {
         self.purge(step);
         self.sync_on_time(step);
         self.hand_off_on_time(step);
+        self.ring_on_time(step);
         self.consensus_on_time(step);
     }
 
     fn on_peer<T: Table>(&mut self, step: &mut StepContext<'_, T>, from: NodeId, message: Message) {
+        let Some(message) = self.pass_fence(step, from, message) else { return };
         if let Message::Forward { call, .. } = &message
             && !self.dedup.forwards.is_news(from, *call)
         {
@@ -468,6 +475,7 @@ impl Shard {
             Message::ClockSummary { partition, clock, wants_answer } => {
                 self.on_clock_summary(step, from, partition, clock.as_ref(), wants_answer);
             }
+            Message::Ring(message) => self.on_ring_message(step, from, message),
             Message::CompareKeys { partition } => self.on_compare_keys(step, from, partition),
             Message::Hint { call, partition, left_ms, target, item } => {
                 self.on_hint(step, from, Offer { call, partition, left_ms, target, item });
@@ -484,6 +492,7 @@ impl Shard {
         self.purge_fetched(step, token);
         self.recall_fetched(step, token);
         self.hand_off_fetched(step, token);
+        self.leftover_fetched(step, token);
         self.consensus.on_fetched();
     }
 
@@ -519,7 +528,7 @@ impl Shard {
             self.loopback.push(depends_on, message);
         } else {
             sometimes!("a message crossed to another shard of its node", Some(to) == self.me());
-            step.out.messages.push((depends_on, to, message));
+            step.out.messages.push((depends_on, to, message.fenced(self.ring_epoch())));
         }
     }
 
@@ -585,6 +594,17 @@ impl Shard {
     /// The replica set of a partition; `None` if there is no layout or no such partition.
     fn replica_set(&self, id: PartitionId) -> Option<ReplicaSet> {
         Some(ReplicaSet::new(self.layout()?.table.get(usize::from(id.0))?))
+    }
+
+    /// Every node that stores a partition: its replica set, and during a change the other one too.
+    fn holders(&self, id: PartitionId) -> smallvec::SmallVec<[NodeId; 4]> {
+        self.layout().map(|layout| layout.holders(id)).unwrap_or_default()
+    }
+
+    /// Whether this node is in the replica set that serves reads and coordinates writes.
+    fn serves(&self, id: PartitionId) -> bool {
+        let row = self.layout().and_then(|layout| layout.table.get(usize::from(id.0)));
+        row.zip(self.me()).is_some_and(|(row, me)| row.contains(&me))
     }
 
     /// A node's display name.

@@ -22,6 +22,11 @@ impl ReplicaSet {
         let node = |index: usize| nodes.get(index).copied().unwrap_or_default();
         Self { nodes: std::array::from_fn(node), len: nodes.len() }
     }
+
+    /// Whether both have the same nodes, in whatever order.
+    pub(super) fn is_same(&self, other: &Self) -> bool {
+        self.len == other.len && self.iter().all(|node| other.contains(node))
+    }
 }
 
 impl Deref for ReplicaSet {

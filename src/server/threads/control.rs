@@ -75,6 +75,8 @@ pub(crate) enum ControlMail {
     Rebuilt(ShardId, u32),
     /// A client's bucket change, with its timeout in milliseconds.
     Change(BucketChange, u32),
+    /// A shard reports its progress in ring changes and rebuilds.
+    Report(crate::cluster::ring::ShardReport),
 }
 
 /// The node's sockets, bound but not listening yet.
@@ -190,6 +192,7 @@ async fn read_mail(control: Rc<Control>) {
                 ControlMail::Rebuilt(shard, since) => {
                     control.step(Input::Rebuilt { shard: shard.0, since });
                 }
+                ControlMail::Report(report) => control.update(|it| it.on_shard_report(report)),
                 ControlMail::Change(change, left_ms) => {
                     control.step(Input::Change { change, left_ms });
                 }

@@ -194,6 +194,9 @@ impl Shell {
         if let Some(now) = worker.take_hint_news() {
             shared.stats.gauges.change_hints(mem::replace(hints, now), now);
         }
+        if let Some(report) = worker.take_report() {
+            shared.control.post(ControlMail::Report(report), 0);
+        }
         self.deliver(now, turn);
         self.fetch(worker, &mut turn.reads);
         self.resume(now);

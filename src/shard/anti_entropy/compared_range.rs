@@ -9,6 +9,7 @@
 use std::collections::BTreeSet;
 use std::mem;
 
+use crate::api::Cause;
 use crate::causality::VersionVector;
 use crate::hash::{Key, Token};
 use crate::planted::{Bug, planted};
@@ -24,6 +25,8 @@ pub(in crate::shard) struct Comparison {
     is_done: bool,
     /// Keys written since the current range was listed.
     touched: BTreeSet<Key>,
+    /// Keys that the comparison itself is about to write, straight from a listing.
+    copied: BTreeSet<Key>,
 }
 
 impl Comparison {
@@ -39,8 +42,9 @@ impl Comparison {
     }
 
     /// Records a write to a key.
-    pub(in crate::shard) fn touch(&mut self, key: &Key) {
-        if !self.is_merged(key.token) {
+    pub(in crate::shard) fn touch(&mut self, key: &Key, cause: Cause) {
+        let is_own = cause == Cause::Comparison && self.copied.remove(key);
+        if !is_own && !self.is_merged(key.token) {
             self.touched.insert(key.clone());
         }
     }
@@ -48,6 +52,12 @@ impl Comparison {
     /// Called before the next range is listed.
     pub(super) fn begin_range(&mut self) {
         self.touched.clear();
+        self.copied.clear();
+    }
+
+    /// The comparison is about to write this key with everything that the others know of it.
+    pub(super) fn expect_copy(&mut self, key: &Key) {
+        self.copied.insert(key.clone());
     }
 
     /// Marks everything below `from` as merged. Returns the keys in that range that were written

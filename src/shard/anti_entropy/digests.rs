@@ -63,8 +63,7 @@ impl Shard {
         digests: &[(PartitionId, u64)],
     ) {
         for &(partition, digest) in digests {
-            let is_member =
-                self.replica_set(partition).is_some_and(|replica_set| replica_set.contains(&node));
+            let is_member = self.holders(partition).contains(&node);
             if is_member && self.partitions.owned(partition).is_some() {
                 self.anti_entropy.pairs.entry((partition, node)).or_default().said = Some(digest);
                 self.weigh(now, (partition, node), true);

@@ -16,6 +16,8 @@ use std::mem;
 
 use bytes::Bytes;
 
+use super::MESSAGE_BYTES;
+use super::push::listed_bytes;
 use crate::api::{Cause, Scan};
 use crate::causality::{Dot, NodeId, Object, PartitionClock, VersionVector, merge};
 use crate::hash::{BucketId, Key, PartitionId, Token};
@@ -34,9 +36,11 @@ const WINDOW: usize = 32;
 /// Inactivity timeout in milliseconds. A listing may have to be read from a slow disk.
 const PATIENCE_MS: u32 = 5 * WRITE_TIMEOUT_MS;
 /// Request indexes per slot: one for each replica, including this one.
-const MEMBERS: usize = 8;
+const MEMBERS: usize = 16;
 /// Number of slots that fit in the request index. Slot 0 is for listings.
 const SLOTS: usize = 65_536 / MEMBERS;
+/// The index of the replica that lists values in a bulk copy.
+const SOURCE: usize = 1;
 
 /// A key comparison that is waiting for responses.
 #[derive(Debug)]
@@ -64,6 +68,19 @@ pub(in crate::shard) struct KeyCompareOp {
     /// Keys being merged, by slot.
     merging: BTreeMap<usize, Merging>,
     slot: usize,
+    /// The slot of the listing requests of the current range.
+    listing: usize,
+    /// Whether this is the copy of a partition that was lost, or that a ring change asks for.
+    is_transfer: bool,
+    /// Whether the first of the other replicas lists its values too, because most keys are missing
+    /// here. They are then written without a read of their own.
+    is_bulk: bool,
+    /// The keys that the other replicas list at most in a range.
+    limit: u16,
+    /// The keys that are being written straight from a listing, and their slot.
+    copying: Option<(usize, Vec<Key>)>,
+    /// When the rate limit allows the next range.
+    resume: Option<Mono>,
     /// The join of the other replicas' clocks when the first range was listed.
     known: PartitionClock,
     /// The dots of the keys found on this replica.
@@ -78,6 +95,8 @@ struct List {
     items: BTreeMap<Key, Object>,
     /// The first token after the listing; `None` at the end of the partition.
     next: Option<Token>,
+    /// Whether the objects have their values and full contexts.
+    is_complete: bool,
 }
 
 /// A differing key that is being merged.
@@ -100,7 +119,11 @@ impl Shard {
     ) {
         let (Some(me), Some(layout)) = (self.me(), self.layout()) else { return };
         let from = only.map_or(partition.tokens(layout.partitions).0, |(token, _)| token);
-        let is_of_all = layout.row(partition).len() == others.len() + 1;
+        let is_heard = |node: &NodeId| *node == me || others.contains(node);
+        let is_of_all = only.is_some() || layout.row(partition).iter().all(is_heard);
+        let is_transfer = only.is_none() && self.needs_transfer(partition);
+        let is_lost = self.partitions.owned(partition).is_some_and(Partition::is_rebuilding);
+        let is_bulk = is_transfer && is_lost && layout.has_level_2();
         let comparing = KeyCompareOp {
             id: self.operations.open(),
             partition,
@@ -115,6 +138,12 @@ impl Shard {
             left: only.into_iter().flat_map(|(_, keys)| keys).cloned().collect(),
             merging: BTreeMap::new(),
             slot: 0,
+            listing: 0,
+            is_transfer,
+            is_bulk,
+            limit: self.anti_entropy.config.range_keys,
+            copying: None,
+            resume: None,
             known: PartitionClock::new(),
             held: PartitionClock::new(),
             deadline: step.now.mono,
@@ -137,7 +166,7 @@ impl Shard {
 impl KeyCompareOp {
     /// The time of the next timer event.
     pub(in crate::shard) fn wake(&self) -> Mono {
-        self.deadline
+        self.resume.unwrap_or(self.deadline)
     }
 
     /// Records a replica's listing of the current range.
@@ -149,7 +178,10 @@ impl KeyCompareOp {
         (items, known, next): (Vec<(Key, Object)>, PartitionClock, Option<Token>),
         refusal: Option<Nack>,
     ) -> Option<Box<Self>> {
-        if self.members.get(request_index) != Some(&from) || self.lists[request_index].is_some() {
+        let (slot, request_index) = (request_index / MEMBERS, request_index % MEMBERS);
+        let is_awaited =
+            slot == self.listing && matches!(self.lists.get(request_index), Some(None));
+        if self.members.get(request_index) != Some(&from) || !is_awaited {
             return Some(self);
         }
         if let Some(why) = refusal {
@@ -161,8 +193,10 @@ impl KeyCompareOp {
         }
         self.progress(step);
         if request_index > 0 && !self.has_begun && self.only.is_none() {
-            let owned = shard.partitions.owned_mut(self.partition)?;
-            let comparison = owned.comparison.as_mut().expect("it began with the first list");
+            let owned = shard.partitions.owned_mut(self.partition);
+            let Some(comparison) = owned.and_then(|owned| owned.comparison.as_mut()) else {
+                return self.give_up(shard);
+            };
             comparison.learn(&known.bases());
             self.known.join(&known);
             // A replica with an empty clock has no record that could be corrupt.
@@ -170,12 +204,20 @@ impl KeyCompareOp {
                 self.rebuilding.insert(request_index);
             }
         }
-        self.lists[request_index] = Some(List { items: items.into_iter().collect(), next });
+        if request_index > 0 {
+            let bytes = items.iter().map(|(key, object)| listed_bytes(key, object)).sum::<usize>();
+            shard.anti_entropy.pace.spend(step.now.mono, MESSAGE_BYTES + bytes);
+        }
+        // A replica that is rebuilding names no clock, and cannot vouch for its contexts.
+        let is_complete = self.is_bulk && request_index == SOURCE && !known.is_empty();
+        self.lists[request_index] =
+            Some(List { items: items.into_iter().collect(), next, is_complete });
         if self.lists.iter().any(Option::is_none) {
             return Some(self);
         }
         self.has_begun = true;
         self.find_differences(shard);
+        self.copy_listed(shard, step);
         self.advance(shard, step)
     }
 
@@ -204,6 +246,10 @@ impl KeyCompareOp {
                 return self.give_up(shard);
             }
         };
+        shard
+            .anti_entropy
+            .pace
+            .spend(step.now.mono, MESSAGE_BYTES + listed_bytes(&merging.key, &object));
         merging.merged = merge(&merging.merged, &object);
         self.progress(step);
         self.store(shard, step, slot);
@@ -218,7 +264,11 @@ impl KeyCompareOp {
         request_index: usize,
         refusal: Option<Nack>,
     ) -> Option<Box<Self>> {
-        if self.merging.remove(&(request_index / MEMBERS)).is_none() {
+        let slot = request_index / MEMBERS;
+        if let Some((_, keys)) = self.copying.take_if(|(copying, _)| *copying == slot) {
+            // One damaged record refuses the whole message, so they go one by one.
+            self.left.extend(keys.into_iter().filter(|_| refusal == Some(Nack::Rebuilding)));
+        } else if self.merging.remove(&slot).is_none() {
             return Some(self);
         }
         match refusal {
@@ -230,9 +280,77 @@ impl KeyCompareOp {
         self.advance(shard, step)
     }
 
-    /// Aborts after the inactivity timeout.
-    pub(in crate::shard) fn on_timer(self: Box<Self>, shard: &mut Shard) -> Option<Box<Self>> {
-        self.give_up(shard)
+    /// Goes on when the rate limit allows it, or gives up because nobody answers.
+    pub(in crate::shard) fn on_timer<T: Table>(
+        self: Box<Self>,
+        shard: &mut Shard,
+        step: &mut StepContext<'_, T>,
+    ) -> Option<Box<Self>> {
+        if self.resume.is_some() {
+            Some(Box::new(self.list(shard, step)))
+        } else {
+            self.give_up(shard)
+        }
+    }
+
+    /// Gives up because the ring has changed: the other replicas may no longer be the right ones.
+    pub(in crate::shard) fn abandon(self: Box<Self>, shard: &mut Shard) {
+        self.give_up(shard);
+    }
+
+    fn next_slot(&mut self) -> usize {
+        self.slot = self.slot % (SLOTS - 1) + 1;
+        self.slot
+    }
+
+    /// Writes, as one put, the differing keys that are absent here and of which the replica that
+    /// listed its values knows as much as any other. The rest are read one by one.
+    fn copy_listed<T: Table>(&mut self, shard: &mut Shard, step: &mut StepContext<'_, T>) {
+        let Some(owned) = shard.partitions.owned_mut(self.partition) else { return };
+        let mut clock = self.known.bases();
+        clock.join(&owned.clock().bases());
+        let ([Some(mine), Some(source), others @ ..], Some(comparison)) =
+            (self.lists.as_mut_slice(), &mut owned.comparison)
+        else {
+            return;
+        };
+        if !source.is_complete {
+            return;
+        }
+        let (listed, nothing) = (source.items.len(), Object::default());
+        let mut items = Vec::new();
+        self.left.retain(|key| {
+            let is_best = |object: &&Object| {
+                let mut theirs = others.iter().flatten().map(|list| list.items.get(key));
+                !theirs.any(|it| knows_more(it.unwrap_or(&nothing), object, &self.known, &clock))
+            };
+            if mine.items.contains_key(key) || source.items.get(key).filter(is_best).is_none() {
+                return true;
+            }
+            let object = source.items.remove(key).unwrap_or_default();
+            comparison.expect_copy(key);
+            items.push(ReplicaItem { key: key.clone(), object, dots: Vec::new(), stamp: None });
+            false
+        });
+        // Large values make short ranges, and what the others list beyond a range is wasted.
+        let range_keys = shard.anti_entropy.config.range_keys;
+        self.is_bulk = 4 * items.len() >= listed;
+        let fitting = u16::try_from(listed + listed / 8 + 1).unwrap_or(range_keys).min(range_keys);
+        self.limit = if self.is_bulk { fitting } else { range_keys };
+        if items.is_empty() {
+            return;
+        }
+        let slot = self.next_slot();
+        self.copying = Some((slot, items.iter().map(|item| item.key.clone()).collect()));
+        let message = Message::Replicate {
+            call: shard.operations.call(self.id, slot * MEMBERS),
+            partition: self.partition,
+            left_ms: PATIENCE_MS,
+            items,
+            repair: false,
+            cause: Cause::Comparison,
+        };
+        shard.send_home(step, Seq(0), message);
     }
 
     /// Aborts if a participant became unreachable.
@@ -256,7 +374,12 @@ impl KeyCompareOp {
 
     /// Requests every participant's listing from the start of the current range.
     fn list<T: Table>(mut self, shard: &mut Shard, step: &mut StepContext<'_, T>) -> Self {
+        self.resume = shard.anti_entropy.pace.wait(step.now.mono).filter(|_| self.only.is_none());
+        if self.resume.is_some() {
+            return self;
+        }
         self.progress(step);
+        self.listing = self.next_slot();
         self.lists = self.members.iter().map(|_| None).collect();
         // Track local writes from now on: this replica lists its keys before the others do.
         if self.only.is_none()
@@ -272,16 +395,18 @@ impl KeyCompareOp {
                 None if hears_all && request_index > 0 => PageOf::Remains,
                 None => PageOf::Replica,
             };
+            let values = self.is_bulk && request_index == SOURCE;
+            let limit = if values { shard.anti_entropy.config.range_keys } else { self.limit };
             let message = Message::Page {
-                call: shard.operations.call(self.id, request_index),
+                call: shard.operations.call(self.id, self.listing * MEMBERS + request_index),
                 partition: self.partition,
                 scan: Scan {
                     bucket: BucketId(0),
                     cursor: self.from,
-                    limit: shard.anti_entropy.config.range_keys.into(),
+                    limit: limit.into(),
                     prefix: Bytes::new(),
                     pattern: Bytes::new(),
-                    values: false,
+                    values,
                 },
                 of,
                 left_ms: PATIENCE_MS,
@@ -336,7 +461,7 @@ impl KeyCompareOp {
             {
                 self.ask(shard, step, key);
             }
-            if !self.merging.is_empty() {
+            if !self.merging.is_empty() || self.copying.is_some() {
                 return Some(self);
             }
             if let Some(token) = self.only {
@@ -350,8 +475,10 @@ impl KeyCompareOp {
                 return None;
             }
             let end = self.end();
-            let owned = shard.partitions.owned_mut(self.partition)?;
-            let comparison = owned.comparison.as_mut().expect("it began with the first list");
+            let owned = shard.partitions.owned_mut(self.partition);
+            let Some(comparison) = owned.and_then(|owned| owned.comparison.as_mut()) else {
+                return self.give_up(shard);
+            };
             self.left.extend(comparison.end_range(end));
             if !self.left.is_empty() {
                 sometimes!("a key was put while it was compared");
@@ -367,7 +494,7 @@ impl KeyCompareOp {
 
     /// Requests a key's object from every other participant.
     fn ask<T: Table>(&mut self, shard: &mut Shard, step: &mut StepContext<'_, T>, key: Key) {
-        self.slot = self.slot % (SLOTS - 1) + 1;
+        self.next_slot();
         for (member, &node) in self.members.iter().enumerate().skip(1) {
             let message = Message::Read {
                 call: shard.operations.call(self.id, self.slot * MEMBERS + member),
@@ -414,6 +541,10 @@ impl KeyCompareOp {
             shard.compare(step, (self.partition, other), true);
         }
         shard.report_rebuilt(step);
+        if self.is_transfer {
+            shard.on_keys_copied(step, self.partition, &self.members[1..]);
+        }
+        shard.start_comparisons(step);
     }
 }
 

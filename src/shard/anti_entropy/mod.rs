@@ -21,7 +21,7 @@ mod push;
 mod rate_limit;
 
 use std::cell::LazyCell;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::ops::Bound;
 
 use super::message::{Message, ReplicaItem};
@@ -53,6 +53,9 @@ const AGAIN_MS: u64 = 2_000;
 const EXCHANGES_MAX: usize = 64;
 /// Maximum concurrent key comparisons. Each keeps a listing of 1,000 keys per replica in memory.
 const COMPARISONS_MAX: usize = 2;
+/// The same while whole partitions are copied. Each comparison mostly waits for a round trip or an
+/// fsync, and holds one page of values.
+const TRANSFERS_MAX: usize = 8;
 
 /// After showing one peer that it is behind, a replica waits this many milliseconds before showing
 /// another. Otherwise both would push the same data.
@@ -93,6 +96,10 @@ pub(super) struct AntiEntropy {
     told: BTreeMap<PartitionId, (NodeId, Mono)>,
     /// Partitions whose keys are being compared.
     comparing: BTreeSet<PartitionId>,
+    /// Partitions to copy as soon as a comparison ends. Every round lists them anew.
+    transfers: VecDeque<PartitionId>,
+    /// Comparisons that peers asked for while there was no room.
+    requested: BTreeMap<PartitionId, NodeId>,
     /// Tokens of corrupt records to repair from the other replicas, with the keys seen at each
     /// token. A record may be too corrupt to reveal its own key.
     damaged: BTreeMap<Token, BTreeSet<Key>>,
@@ -161,6 +168,8 @@ impl AntiEntropy {
             own: BTreeMap::new(),
             told: BTreeMap::new(),
             comparing: BTreeSet::new(),
+            transfers: VecDeque::new(),
+            requested: BTreeMap::new(),
             damaged: BTreeMap::new(),
             refused: BTreeSet::new(),
             divergence: Divergence::default(),
@@ -185,6 +194,14 @@ impl AntiEntropy {
     /// When the next round is due, if one is needed.
     pub(super) fn deadline(&self) -> Option<Mono> {
         self.is_awake.then_some(self.next_round)
+    }
+
+    /// Forgets how the other replicas of a partition stand, because its holders have changed.
+    pub(super) fn forget(&mut self, partition: PartitionId) {
+        let all = (partition, NodeId([0; 16]))..=(partition, NodeId([u8::MAX; 16]));
+        self.pairs.extract_if(all, |_, _| true).for_each(drop);
+        self.own.remove(&partition);
+        self.requested.remove(&partition);
     }
 
     /// Resets all equality results when this node starts serving its replicas. Peers that asked
@@ -230,20 +247,37 @@ impl Shard {
         for (_, pair) in due.into_iter().take(EXCHANGES_MAX) {
             self.compare(step, pair, true);
         }
-        self.rebuild(step);
         self.repair_damaged(step);
+        self.rebuild(step);
     }
 
-    /// Rebuilds partitions that lost unknown data, by comparing keys with enough other replicas to
-    /// intersect every majority that may have acknowledged a write.
+    /// Lists the partitions that must be copied from other replicas, and starts with the first.
     fn rebuild<T: Table>(&mut self, step: &mut StepContext<'_, T>) {
-        let lost = self.partitions.iter().filter(|owned| owned.is_rebuilding());
-        for partition in lost.map(Partition::id).collect::<Vec<_>>() {
-            let (others, replica_set) = self.others_of(partition);
-            if others.len() >= replica_set - replica_set / 2 {
-                self.anti_entropy.is_awake |= !self.anti_entropy.refused.contains(&partition);
-                self.compare_keys(step, partition, None, &others);
+        let ids = self.partitions.iter().map(Partition::id);
+        let wanted = ids.filter(|&id| self.needs_transfer(id) && self.sources(id).is_some());
+        let wanted: VecDeque<PartitionId> = wanted.collect();
+        // A source that was rebuilding tells only its own replica set when it is done.
+        let is_worth_a_round = |id| !self.anti_entropy.refused.contains(id) || !self.serves(*id);
+        self.anti_entropy.is_awake |= wanted.iter().any(is_worth_a_round);
+        self.anti_entropy.transfers = wanted;
+        self.start_comparisons(step);
+    }
+
+    /// Starts as many of the waiting comparisons as there is room for.
+    fn start_comparisons<T: Table>(&mut self, step: &mut StepContext<'_, T>) {
+        while self.anti_entropy.comparing.len() < TRANSFERS_MAX
+            && let Some(partition) = self.anti_entropy.transfers.pop_front()
+        {
+            if self.needs_transfer(partition)
+                && let Some(sources) = self.sources(partition)
+            {
+                self.compare_keys(step, partition, None, &sources);
             }
+        }
+        while self.anti_entropy.comparing.len() < COMPARISONS_MAX
+            && let Some((partition, node)) = self.anti_entropy.requested.pop_first()
+        {
+            self.on_compare_keys(step, node, partition);
         }
     }
 
@@ -275,7 +309,7 @@ impl Shard {
         let partition = token.partition(partitions);
         let (others, replica_set) = self.others_of(partition);
         let is_whole = self.partitions.owned(partition).is_some_and(Partition::is_ready);
-        if replica_set == 1 {
+        if replica_set == 1 || self.partitions.owned(partition).is_none() {
             return;
         }
         let is_possible = is_whole && others.len() + 1 == replica_set;
@@ -301,13 +335,14 @@ impl Shard {
         self.anti_entropy.wake(now);
     }
 
-    /// The other reachable replicas of a partition, and the size of its replica set.
+    /// The other holders of a partition that can be reached, and the number of all its holders.
+    /// Members that are given up for dead are not counted: nothing may wait for them.
     fn others_of(&self, partition: PartitionId) -> (Vec<NodeId>, usize) {
-        let Some(replica_set) = self.replica_set(partition) else {
-            return (Vec::new(), usize::MAX);
-        };
+        let Some(layout) = self.layout() else { return (Vec::new(), usize::MAX) };
+        let mut holders = layout.holders(partition);
+        holders.retain(|node| self.reaches(*node) || !layout.is_given_up(*node));
         let is_other = |node: &NodeId| Some(*node) != self.me() && self.reaches(*node);
-        (replica_set.iter().copied().filter(is_other).collect(), replica_set.len())
+        (holders.iter().copied().filter(is_other).collect(), holders.len())
     }
 
     /// Forwards writes whose dots were already known here but that still removed values. Their
@@ -344,9 +379,13 @@ impl Shard {
         from: NodeId,
         partition: PartitionId,
     ) {
-        let is_member =
-            self.replica_set(partition).is_some_and(|replica_set| replica_set.contains(&from));
-        if is_member && self.partitions.owned(partition).is_some_and(Partition::is_ready) {
+        let is_member = self.holders(partition).contains(&from);
+        if !is_member || !self.partitions.owned(partition).is_some_and(Partition::is_ready) {
+            return;
+        }
+        if self.anti_entropy.comparing.len() >= COMPARISONS_MAX {
+            self.anti_entropy.requested.insert(partition, from);
+        } else if !self.needs_transfer(partition) {
             self.compare_keys(step, partition, None, &[from]);
         }
     }
@@ -360,7 +399,8 @@ impl Shard {
         only: Option<(Token, &BTreeSet<Key>)>,
         others: &[NodeId],
     ) -> bool {
-        let is_busy = self.anti_entropy.comparing.len() >= COMPARISONS_MAX;
+        let most = if only.is_some() { COMPARISONS_MAX } else { TRANSFERS_MAX };
+        let is_busy = self.anti_entropy.comparing.len() >= most;
         let Some(me) = self.me().filter(|_| !is_busy) else { return false };
         let tried = &mut self.anti_entropy.pairs.entry((partition, me)).or_default().compared;
         let is_late = tried.is_none_or(|tried| tried.plus_ms(AGAIN_MS) <= step.now.mono);
@@ -376,7 +416,7 @@ impl Shard {
     fn different(&mut self, now: Mono) -> Vec<Pair> {
         let (mut different, me) = (Vec::new(), self.me());
         for owned in self.partitions.iter().filter(|owned| owned.is_ready()) {
-            let Some(replica_set) = self.replica_set(owned.id()) else { continue };
+            let replica_set = self.holders(owned.id());
             // Computed lazily: a single-node cluster never needs the count.
             let events = LazyCell::new(|| owned.clock().events());
             for (member, &node) in replica_set.iter().enumerate().filter(|it| Some(*it.1) != me) {
@@ -398,11 +438,7 @@ impl Shard {
         let mut found = Divergence::default();
         for owned in self.partitions.iter().filter(|owned| owned.is_ready()) {
             let events = LazyCell::new(|| owned.clock().events());
-            let replica_set = self.replica_set(owned.id());
-            let pairs = replica_set
-                .iter()
-                .flat_map(|replica_set| replica_set.iter())
-                .map(|&node| (owned.id(), node));
+            let pairs = self.holders(owned.id()).into_iter().map(|node| (owned.id(), node));
             let late =
                 pairs.filter_map(|pair| self.anti_entropy.pairs.get(&pair)).filter(|standing| {
                     standing.due.is_some_and(|due| due <= now) && standing.equal != Some(*events)
@@ -440,9 +476,7 @@ impl Shard {
     /// Records that this replica and a peer have the same events.
     fn on_equal(&mut self, now: Now, pair: Pair) {
         let (partition, node) = pair;
-        let member = self
-            .replica_set(partition)
-            .and_then(|replica_set| replica_set.iter().position(|&it| it == node));
+        let member = self.holders(partition).iter().position(|&it| it == node);
         let Some((owned, member)) = self.partitions.owned_mut(partition).zip(member) else {
             return;
         };
@@ -475,10 +509,7 @@ impl Shard {
         theirs: Option<&PartitionClock>,
         wants_answer: bool,
     ) {
-        let replica_set = self.replica_set(partition);
-        let Some(member) =
-            replica_set.and_then(|replica_set| replica_set.iter().position(|&node| node == from))
-        else {
+        let Some(member) = self.holders(partition).iter().position(|&node| node == from) else {
             return;
         };
         let settled = self.partitions.round.saturating_sub(SETTLED_ROUNDS);

@@ -9,7 +9,8 @@ use std::mem;
 
 use super::Pair;
 use crate::api::Cause;
-use crate::causality::{Dot, NodeId};
+use crate::causality::{Dot, NodeId, Object};
+use crate::hash::Key;
 use crate::limits::WRITE_TIMEOUT_MS;
 use crate::planted::{Bug, planted};
 use crate::shard::dispatch::Operation;
@@ -314,10 +315,13 @@ impl PushOp {
     }
 }
 
-/// The approximate wire size of an item.
+/// The approximate size of an item on the wire.
 pub(in crate::shard) fn bytes_of(item: &ReplicaItem) -> usize {
-    let entries = item.object.entries.iter();
-    let values: usize = entries.map(|entry| ENTRY_BYTES + entry.payload.len()).sum();
-    let dots = item.object.ctx.len() + item.dots.len();
-    ITEM_BYTES + item.key.bytes.len() + values + DOT_BYTES * dots
+    listed_bytes(&item.key, &item.object) + DOT_BYTES * item.dots.len()
+}
+
+/// The approximate size of a key and its object on the wire.
+pub(super) fn listed_bytes(key: &Key, object: &Object) -> usize {
+    let values: usize = object.entries.iter().map(|entry| ENTRY_BYTES + entry.payload.len()).sum();
+    ITEM_BYTES + key.bytes.len() + values + DOT_BYTES * object.ctx.len()
 }

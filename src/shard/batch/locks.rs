@@ -297,7 +297,8 @@ impl Shard {
                         }
                         checked => checked?,
                     }
-                    let owned = self.partitions.owned(*partition);
+                    let owned =
+                        self.partitions.owned(*partition).filter(|_| self.serves(*partition));
                     let owned = owned.ok_or_else(|| self.fault_of(Nack::NotOwner))?;
                     if let Some(why) = owned.why_not_minting() {
                         return Err(self.unavailable_here(why));
@@ -378,6 +379,21 @@ fn is_reuse(fault: &Fault) -> bool {
 }
 
 impl BatchLocks {
+    /// Whether a batch holds keys of a partition, or is waiting for some.
+    pub(in crate::shard) fn has_keys_of(&self, partition: PartitionId) -> bool {
+        self.changes().any(|change| change.partition() == partition)
+    }
+
+    /// Whether such a batch is led here, and so will mint dots.
+    pub(in crate::shard) fn is_writing(&self, partition: PartitionId) -> bool {
+        self.changes().any(|change| matches!(change, Change::Put(id, _) if *id == partition))
+    }
+
+    fn changes(&self) -> impl Iterator<Item = &Change> {
+        let parts = self.parts.values();
+        parts.flat_map(|part| part.left.iter().chain(part.taken.iter().map(|(change, _)| change)))
+    }
+
     /// Number of batches in which this shard takes part.
     pub(in crate::shard) fn len(&self) -> usize {
         self.parts.len()

@@ -74,6 +74,8 @@ struct Part {
     /// The sub-batch for these keys, with the whole batch's consistency level and request id.
     request: Request,
     progress: Progress,
+    /// The ring epoch by which its keys were grouped.
+    epoch: u32,
 }
 
 /// The state of one sub-request.
@@ -189,7 +191,7 @@ impl Shard {
             let session = session.clone();
             let request =
                 Request { level, r, w, left_ms, request_id, attempt, session, ..Request::new(op) };
-            Part { place, request, progress: Progress::Asked }
+            Part { place, request, progress: Progress::Asked, epoch: self.ring_epoch() }
         };
         Ok(groups.into_values().map(part).collect())
     }
@@ -342,12 +344,27 @@ impl LoggedBatchOp {
         self
     }
 
+    /// Splits a part whose keys a ring change may have put on different replica sets.
+    fn regroup(&mut self, shard: &Shard, now: Mono, index: usize) {
+        let Part { request, epoch, .. } = &self.parts[index];
+        let Op::Batch { kind, .. } = request.op else { unreachable!("a part is a batch") };
+        if *epoch != shard.ring_epoch()
+            && let Ok(mut parts) = shard.parts_of(request, kind)
+            && let Some(last) = parts.pop()
+        {
+            self.parts[index] = last;
+            let due = |part| Part { progress: Progress::Again(now), ..part };
+            self.parts.extend(parts.into_iter().map(due));
+        }
+    }
+
     fn write_part<T: Table>(
         &mut self,
         shard: &mut Shard,
         step: &mut StepContext<'_, T>,
         index: usize,
     ) {
+        self.regroup(shard, step.now.mono, index);
         let part = &mut self.parts[index];
         part.progress = Progress::Asked;
         let (place, mut request) = (part.place, part.request.clone());

@@ -19,6 +19,7 @@ pub(super) mod logged;
 use super::coordinator::{KeyPlacement, left_ms, needed, overloaded, words};
 use super::dispatch::operations::OperationId;
 use super::message::{CallId, HoldWork, Message, Nack, ReplicaItem};
+use super::ring::Quorum;
 use super::write::{Ack, may_succeed_elsewhere};
 use super::{Origin, ReplicaSet, Seq, Shard, StepContext, Table};
 use crate::api::{BatchKind, Fault, Item, Op, Reply, Request, RequestId};
@@ -77,6 +78,9 @@ struct Writing {
     count: u32,
     /// The distinct replica sets of the keys, each with its write quorum.
     replica_sets: Vec<(ReplicaSet, usize)>,
+    quorum: Quorum,
+    /// What the other replicas merge. It is kept for those that a ring change may add.
+    items: Vec<(PartitionId, ReplicaItem)>,
     /// The resulting dots, if a session needs them.
     events: Option<Vec<(PartitionId, Dot)>>,
     /// The request to forward if a local shard refuses, and the nodes that could take it.
@@ -120,7 +124,7 @@ impl Shard {
                 self.check_reach(replica_set, *needed)?;
             }
             let elsewhere = (!others.is_empty()).then(|| (place, request.clone(), others));
-            return self.lead_batch(step, origin, request, replica_sets, elsewhere);
+            return self.lead_batch(step, origin, request, elsewhere);
         }
         if others.is_empty() {
             let fault = self.check_reach(&place.replica_set, 1).err();
@@ -144,7 +148,7 @@ impl Shard {
         for (replica_set, needed) in &replica_sets {
             self.check_reach(replica_set, *needed)?;
         }
-        self.lead_batch(step, origin, request, replica_sets, None)
+        self.lead_batch(step, origin, request, None)
     }
 
     /// Atomically merges this node's share of a batch that another replica coordinated.
@@ -191,7 +195,30 @@ impl Shard {
         }
         let (partition, nodes) = common
             .ok_or_else(|| Fault::BadRequest { text: String::from("the batch has no keys") })?;
+        if let Some(layout) = self.layout().filter(|layout| layout.stage().is_some()) {
+            let ids = items(&request.op).iter().map(|it| it.key.token.partition(layout.partitions));
+            replica_sets = self.write_sets(ids, Quorum::of_write(request));
+        }
         Ok((KeyPlacement { partition, replica_set: ReplicaSet::new(&nodes) }, replica_sets))
+    }
+
+    /// The different replica sets that a write of these partitions needs a quorum of, each with the
+    /// size of that quorum.
+    fn write_sets(
+        &self,
+        partitions: impl Iterator<Item = PartitionId>,
+        quorum: Quorum,
+    ) -> Vec<(ReplicaSet, usize)> {
+        let Some(layout) = self.layout() else { return Vec::new() };
+        let mut sets: Vec<(ReplicaSet, usize)> = Vec::new();
+        for set in
+            partitions.flat_map(|id| [layout.row(id)].into_iter().chain(layout.joint_row(id)))
+        {
+            if sets.iter().all(|(other, _)| other[..] != *set) {
+                sets.push((ReplicaSet::new(set), quorum.size(set.len())));
+            }
+        }
+        sets
     }
 
     fn lead_batch<T: Table>(
@@ -199,11 +226,11 @@ impl Shard {
         step: &mut StepContext<'_, T>,
         origin: Origin,
         request: Request,
-        replica_sets: Vec<(ReplicaSet, usize)>,
         elsewhere: Option<(KeyPlacement, Request, Vec<NodeId>)>,
     ) -> Result<(), Fault> {
         // A request without an id cannot be retried.
         let Request { request_id: given, attempt, .. } = request;
+        let quorum = Quorum::of_write(&request);
         let request_id = given.unwrap_or_else(|| self.new_request_id(step.now));
         let Op::Batch { items, kind } = request.op else {
             unreachable!("the caller matched a batch")
@@ -226,7 +253,9 @@ impl Shard {
             Box::new((place, request, nodes))
         });
         let (origin, events) = (Some(origin), request.session.map(|_| Vec::new()));
-        let writing = Writing { origin, request_id, count, replica_sets, events, elsewhere };
+        let (replica_sets, items) = (Vec::new(), Vec::new());
+        let writing =
+            Writing { origin, request_id, count, replica_sets, quorum, items, events, elsewhere };
         self.hold(step, Goal::Write(Box::new(writing)), bytes, request.left_ms, parts);
         Ok(())
     }
@@ -362,7 +391,7 @@ impl BatchOp {
                 shard.send(step, Seq(0), *node, done);
                 None
             }
-            Goal::Write(_) => self.spread(shard, step, &items),
+            Goal::Write(_) => self.spread(shard, step, items),
         }
     }
 
@@ -411,6 +440,21 @@ impl BatchOp {
                 None
             }
         }
+    }
+
+    /// Sends a batch that is waiting for acknowledgements again, to the current replica sets.
+    pub(super) fn on_ring_change<T: Table>(
+        mut self: Box<Self>,
+        shard: &mut Shard,
+        step: &mut StepContext<'_, T>,
+    ) {
+        let (Goal::Write(writing), Stage::Spreading { .. }) = (&mut self.goal, &self.stage) else {
+            return shard.wait(self.id, Some(Operation::Batch(self)));
+        };
+        let (id, items) = (shard.operations.open(), std::mem::take(&mut writing.items));
+        self.id = id;
+        let operation = self.spread(shard, step, items);
+        shard.wait(id, operation.map(Operation::Batch));
     }
 
     /// Stops waiting for replicas that became unreachable.
@@ -485,12 +529,13 @@ impl BatchOp {
         mut self: Box<Self>,
         shard: &mut Shard,
         step: &mut StepContext<'_, T>,
-        items: &[(PartitionId, ReplicaItem)],
+        items: Vec<(PartitionId, ReplicaItem)>,
     ) -> Option<Box<Self>> {
         let Goal::Write(writing) = &mut self.goal else { unreachable!("a merge is not sent on") };
         if let Some(events) = &mut writing.events {
-            *events = events_of(items);
+            *events = events_of(&items);
         }
+        writing.replica_sets = shard.write_sets(items.iter().map(|(id, _)| *id), writing.quorum);
         let me = shard.me();
         let mut members: Vec<NodeId> = writing
             .replica_sets
@@ -503,15 +548,14 @@ impl BatchOp {
         // Replicate even if the client has already been told that the outcome is unknown.
         let left_ms = left_ms(step.now.mono, self.deadline).max(1);
         for (index, &node) in members.iter().enumerate() {
-            let owns = |id: PartitionId| {
-                shard.replica_set(id).is_some_and(|replica_set| replica_set.contains(&node))
-            };
+            let owns = |id: PartitionId| shard.layout().is_some_and(|it| it.holds(node, id));
             let items: Vec<_> = items.iter().filter(|(id, _)| owns(*id)).cloned().collect();
             let call = shard.operations.call(self.id, MEMBER_QUESTIONS + index);
             let partition = items.first().expect("a member owns a key of the batch").0;
             let message = Message::ReplicateBatch { call, partition, left_ms, items };
             shard.send(step, Seq(0), node, message);
         }
+        writing.items = items;
         let members = members.into_iter().map(|node| (node, Ack::Waiting)).collect();
         self.stage = Stage::Spreading { members };
         self.advance(shard, step)
@@ -534,7 +578,10 @@ impl BatchOp {
                 .filter(|(node, ack)| *ack == wanted && replica_set.contains(node))
                 .count()
         };
-        let durable = |replica_set: &ReplicaSet| 1 + count(replica_set, Ack::Durable);
+        let durable = |replica_set: &ReplicaSet| {
+            let is_member = shard.me().is_some_and(|me| replica_set.contains(&me));
+            usize::from(is_member) + count(replica_set, Ack::Durable)
+        };
         if writing.replica_sets.iter().all(|(replica_set, needed)| durable(replica_set) >= *needed)
         {
             let (count, events) = (writing.count, writing.events.take().unwrap_or_default());

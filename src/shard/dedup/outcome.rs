@@ -75,7 +75,10 @@ impl Shard {
         let Op::Outcome { id, key } = request.op else { unreachable!("the caller matched it") };
         let KeyPlacement { partition, replica_set } = self.place(&key)?;
         let nodes = self.layout().map_or(0, |layout| layout.roles.len());
-        let deny = replica_set.len() == nodes && replica_set.iter().all(|&node| self.reaches(node));
+        let is_settled = self.layout().is_some_and(|layout| layout.stage().is_none());
+        let deny = is_settled
+            && replica_set.len() == nodes
+            && replica_set.iter().all(|&node| self.reaches(node));
         let left_ms = request.left_ms;
         let purpose = Purpose::Tell { denies: deny, id, key: key.clone() };
         let inquiry = Inquiry { call: CallId(0), partition, key, id, deny, left_ms };
@@ -235,6 +238,19 @@ impl OutcomeOp {
             }
         }
         self.advance(shard, step)
+    }
+
+    /// After a ring change, nodes that were not asked may come to lead the write.
+    pub(in crate::shard) fn on_ring_change(&mut self, shard: &Shard) {
+        match &mut self.purpose {
+            Purpose::Tell { denies, .. } => *denies = false,
+            Purpose::Lead(late) => {
+                let now = shard.replica_set(late.inquiry().partition);
+                if now.is_none_or(|now| !now.is_same(late.replica_set())) {
+                    self.members.clear();
+                }
+            }
+        }
     }
 
     /// Stops waiting for replicas that became unreachable.

@@ -195,6 +195,34 @@ impl RequestTable {
         self.forgotten_ms = self.forgotten_ms.max(latest);
     }
 
+    /// The ring changed at this time. A request from before may be known only to an old owner.
+    pub(in crate::shard) fn may_lack_until(&mut self, unix_ms: u64) {
+        self.forgotten_ms = self.forgotten_ms.max(unix_ms.saturating_add(CLOCK_MS));
+    }
+
+    /// The remembered requests and the keys of the refusals, sorted by token. O(n log n).
+    pub(in crate::shard) fn in_ring_order(&self) -> (Vec<(Token, RequestId, u64)>, Vec<Key>) {
+        let request = |&(name, print): &Known| {
+            let token = u64::from_be_bytes(*name.last_chunk().expect("a name has 24 bytes"));
+            (Token(token), id_of(name), print)
+        };
+        let mut requests: Vec<_> = self.known.keys().map(request).collect();
+        let mut refusals: Vec<Key> = self.refused.values().map(|it| it.0.clone()).collect();
+        requests.sort_unstable();
+        refusals.sort_by_key(|key| key.token);
+        (requests, refusals)
+    }
+
+    /// The result of a remembered request.
+    pub(in crate::shard) fn stamp(&self, token: Token, id: RequestId, print: u64) -> Option<Stamp> {
+        Some(self.known.get(&(name(id, token), print))?.stamp(id, print))
+    }
+
+    /// Whether this refusal is remembered.
+    pub(in crate::shard) fn has_refusal(&self, refusal: &Refusal) -> bool {
+        refusal.name().is_some_and(|name| self.refused.contains_key(&name))
+    }
+
     /// Looks up a write to the key at `token`.
     pub(in crate::shard) fn tried(&self, token: Token, named: Named) -> Tried {
         let own = name(named.id, token);
@@ -312,11 +340,21 @@ impl Refusal {
         self.0.token
     }
 
-    /// The record that stores the fence.
+    /// The refusal that another replica stores under this key.
+    pub(in crate::shard) fn of_key(key: Key) -> Option<Self> {
+        Some(Self(key)).filter(|it| it.0.bucket == REFUSED_BUCKET && it.name().is_some())
+    }
+
+    /// The record that stores the refusal.
     pub(in crate::shard) fn record(&self, partition: PartitionId) -> Record {
-        // An object without siblings is stored only if it has a context. No node uses this actor.
+        self.with(partition, Self::presence())
+    }
+
+    /// The object of a key that says something just by existing. An object without siblings is
+    /// kept as long as it has a context, and no node has this actor.
+    pub(in crate::shard) fn presence() -> Object {
         let ctx = [Dot { actor: Actor(0), seq: 1 }].into_iter().collect();
-        self.with(partition, Object { entries: Vec::new(), ctx })
+        Object { entries: Vec::new(), ctx }
     }
 
     /// The record that deletes the fence.

@@ -88,6 +88,11 @@ impl RetryMarkers {
         }
     }
 
+    /// The holders of the partition have changed, so every marker needs a new roll call.
+    pub(in crate::shard) fn restart_roll_call(&mut self) {
+        self.call = None;
+    }
+
     /// Whether the roll call is waiting for the clock of the replica at index `member`.
     pub(in crate::shard) fn awaits(&self, member: usize) -> bool {
         self.call.as_ref().is_some_and(|call| call.silent & bit(member) != 0)

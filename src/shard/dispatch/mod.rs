@@ -193,7 +193,9 @@ impl Shard {
             }
             Operation::Outcome(operation) => operation.on_timer(self, step).map(inquiring),
             Operation::Push(operation) => operation.on_timer(self, step).map(Operation::Push),
-            Operation::KeyCompare(operation) => operation.on_timer(self).map(Operation::KeyCompare),
+            Operation::KeyCompare(operation) => {
+                operation.on_timer(self, step).map(Operation::KeyCompare)
+            }
             Operation::Handoff(operation) => operation.on_timer(self, step).map(Operation::Handoff),
         };
         self.wait(id, operation);

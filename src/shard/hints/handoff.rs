@@ -138,14 +138,14 @@ impl Shard {
     ) {
         let Some(layout) = self.layout() else { return };
         let partition = sent.name.token.partition(layout.partitions);
-        let replica_set = layout.row(partition);
+        let replica_set = layout.holders(partition);
         let member = replica_set.iter().position(|&node| node == sent.node);
         let everybody = (1_u16 << replica_set.len()) - 1;
         let Some(entry) = self.hints.targets.get_mut(&target) else { return };
         let kept = entry.hints.get_mut(&sent.name).filter(|kept| kept.seq == sent.seq);
         let (Some(kept), Some(member)) = (kept, member) else { return };
         kept.told |= 1 << member;
-        if u16::from(kept.told) != everybody && !planted(Bug::HintDeletedWhenSent) {
+        if kept.told != everybody && !planted(Bug::HintDeletedWhenSent) {
             return;
         }
         entry.delivered += 1;
@@ -295,7 +295,7 @@ impl Handoff {
         let lacks = |&(member, node): &(usize, NodeId)| {
             kept.told & 1 << member == 0 && shard.reaches(node) && !self.closed.contains(&node)
         };
-        let replica_set = layout.row(partition).iter().copied().enumerate();
+        let replica_set = layout.holders(partition).into_iter().enumerate();
         let members: Vec<NodeId> = replica_set.filter(lacks).map(|(_, node)| node).collect();
         if members.is_empty() {
             return;

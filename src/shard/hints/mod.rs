@@ -129,7 +129,7 @@ struct Kept {
     /// The put that stored the hint. It changes when another write is merged in.
     seq: Seq,
     /// Bitmap of the replicas that have acknowledged the hint; bit 0 is the first replica.
-    told: u8,
+    told: u16,
 }
 
 /// Statistics on the hints stored for another node.
@@ -318,6 +318,17 @@ impl Hints {
         self.look_at(at);
     }
 
+    /// Whether no hint is held, and none can still be found in the log.
+    pub(super) fn is_empty(&self) -> bool {
+        self.bytes == 0 && self.recall.as_ref().is_some_and(Recall::is_done)
+    }
+
+    /// The ring has changed, so every hint goes to the current holders of its partition.
+    pub(super) fn restart_handoffs(&mut self) {
+        let hints = self.targets.values_mut().flat_map(|target| target.hints.values_mut());
+        hints.for_each(|kept| kept.told = 0);
+    }
+
     /// Retries all targets now, because reachability may have changed.
     pub(super) fn on_reach(&mut self, now: Mono) {
         for target in self.targets.values_mut() {
@@ -417,11 +428,14 @@ impl Shard {
     fn may_keep<T: Table>(&self, step: &StepContext<'_, T>, offer: &Offer) -> Result<(), Nack> {
         let layout = self.layout().ok_or(Nack::NotOwner)?;
         let partition = offer.item.key.token.partition(layout.partitions);
-        let replica_set = self.replica_set(partition).ok_or(Nack::NotOwner)?;
+        let replica_set = layout.holders(partition);
         let is_in_row = |node: Option<NodeId>| node.is_some_and(|node| replica_set.contains(&node));
         // A replica of the key stores writes as its own data, never as hints.
         if partition != offer.partition || !is_in_row(Some(offer.target)) || is_in_row(self.me()) {
             return Err(Nack::NotOwner);
+        }
+        if self.me().is_some_and(|me| layout.is_leaving(me)) {
+            return Err(Nack::Stopping);
         }
         if step.table.is_full() {
             return Err(Nack::DiskFull);

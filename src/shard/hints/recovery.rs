@@ -22,6 +22,12 @@ pub(super) struct Recall {
     cold: BTreeSet<Token>,
 }
 
+impl Recall {
+    pub(super) fn is_done(&self) -> bool {
+        self.partitions.is_empty() && self.cold.is_empty()
+    }
+}
+
 impl Shard {
     /// Starts or continues the scan for stored hints, once the layout is known.
     pub(in crate::shard) fn recall_hints<T: Table>(&mut self, step: &mut StepContext<'_, T>) {

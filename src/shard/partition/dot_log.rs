@@ -21,7 +21,7 @@ use crate::shard::dedup::requests::Named;
 use crate::shard::table::{Record, Stamp};
 
 /// A bitmap over a replica set; bit 0 is the first replica.
-pub(in crate::shard) type Members = u8;
+pub(in crate::shard) type Members = u16;
 
 /// Anti-entropy rounds (half a second each) for which a coordinator-generated request id is still
 /// sent with its write.
@@ -88,6 +88,21 @@ impl DotLog {
         let others = (0..).zip(replica_set).filter(|(_, node)| **node != me);
         let others = others.fold(0, |members, (member, _)| members | bit(member));
         Self { events: VecDeque::new(), others, max, unnamed: 0 }
+    }
+
+    /// The partition has other holders now, and nothing is known of what they have.
+    pub(in crate::shard) fn renumber(&mut self, holders: &[NodeId], me: NodeId) {
+        self.others = Self::new(holders, me, self.max).others;
+        self.unnamed = self.others;
+        self.events.iter_mut().for_each(|event| event.known_by = 0);
+        if self.others == 0 {
+            self.events.clear();
+        }
+    }
+
+    /// The requests behind the logged events.
+    pub(in crate::shard) fn stamps(&self) -> impl Iterator<Item = (Token, Stamp)> {
+        self.events.iter().filter_map(|event| Some((event.key.token, *event.stamp.as_deref()?)))
     }
 
     /// Records that this replica has events that are not in the log.
@@ -162,7 +177,7 @@ impl DotLog {
 
 /// The bit for the replica at index `member`.
 pub(in crate::shard) fn bit(member: usize) -> Members {
-    const { assert!(REPLICAS_MAX as u32 <= Members::BITS) };
+    const { assert!(2 * REPLICAS_MAX as u32 <= Members::BITS) };
     1 << member
 }
 

@@ -66,6 +66,8 @@ pub(super) struct Partition {
     residue: BTreeMap<Actor, BTreeSet<(u64, Token)>>,
     /// While rebuilding: the tokens written since the data loss.
     renewed: BTreeSet<Token>,
+    /// The ring epoch in which this shard took the partition over.
+    pub(super) since: u32,
 }
 
 impl Partition {
@@ -85,6 +87,7 @@ impl Partition {
             comparison: None,
             residue: BTreeMap::new(),
             renewed: BTreeSet::new(),
+            since: 0,
         }
     }
 
@@ -387,6 +390,16 @@ impl Partition {
             !waiting.is_empty()
         });
         settled
+    }
+
+    /// The actor that mints here, and the number of its last dot.
+    pub(super) fn last_minted(&self) -> (Option<Actor>, u64) {
+        (self.actor, self.minted)
+    }
+
+    /// Goes on after the last dot that this process minted when it owned the partition before.
+    pub(super) fn resume_minting(&mut self, last: (Option<Actor>, u64)) {
+        (self.actor, self.minted) = last;
     }
 
     /// Mints under `actor` from now on.

@@ -96,6 +96,12 @@ impl Partitions {
         assert!(before.is_none(), "a partition is taken over once");
     }
 
+    /// Gives up a partition.
+    pub(in crate::shard) fn disown(&mut self, id: PartitionId) -> Option<Partition> {
+        let slot = self.slot(id);
+        self.slots.get_mut(slot)?.take()
+    }
+
     /// Mints under `actor` from now on, in every partition.
     pub(in crate::shard) fn open(&mut self, actor: Option<Actor>) {
         self.slots.iter_mut().flatten().for_each(|partition| partition.open(actor));
@@ -129,7 +135,7 @@ impl Partitions {
             owned.note_residue(&record.key, &record.object);
             owned.note_put(record.key.token);
             if let Some(comparison) = &mut owned.comparison {
-                comparison.touch(&record.key);
+                comparison.touch(&record.key, record.cause);
             }
             record.stamp = record.stamp.filter(|stamp| !Named::of_stamp(stamp).is_passed_on());
         }
@@ -147,6 +153,15 @@ impl Partitions {
     pub(in crate::shard) fn store_hint<T: Table>(table: &mut T, record: Record) -> Seq {
         assert!(record.dots.is_empty() && record.removed.is_empty(), "a hint is no event");
         table.put(Batch { records: [Box::new(record)].into(), group: None })
+    }
+
+    /// Puts a record that is no event and that no other replica is sent, owned or not.
+    pub(in crate::shard) fn store_local<T: Table>(&mut self, table: &mut T, record: Record) {
+        let id = record.partition;
+        let seq = Self::store_hint(table, record);
+        if let Some(partition) = self.owned_mut(id) {
+            partition.on_put(seq);
+        }
     }
 
     /// Schedules a purge for the records whose contexts may have become redundant.

@@ -160,6 +160,19 @@ impl CountOp {
         self.advance(shard, step)
     }
 
+    /// Counts again from the start, because the replica sets may have changed.
+    pub(in crate::shard) fn on_ring_change<T: Table>(
+        mut self: Box<Self>,
+        shard: &mut Shard,
+        step: &mut StepContext<'_, T>,
+    ) {
+        let id = shard.operations.open();
+        (self.id, self.next, self.sum) = (id, 0, 0);
+        self.open.clear();
+        let operation = self.advance(shard, step);
+        shard.wait(id, operation.map(Operation::Count));
+    }
+
     /// Stops waiting for replicas that became unreachable.
     pub(in crate::shard) fn on_reach<T: Table>(
         mut self: Box<Self>,

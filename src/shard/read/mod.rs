@@ -10,6 +10,7 @@
 
 pub(super) mod count;
 mod errors;
+mod joint;
 mod repair;
 pub(super) mod scan;
 mod session;
@@ -23,6 +24,7 @@ use super::dedup::late_writes::LATE_MS;
 use super::dispatch::operations::OperationId;
 use super::message::{Message, Nack, ReadAnswer, Witness};
 use super::replica::{Local, digest};
+use super::ring::Quorum;
 use super::write::pre_read::Learning;
 use super::{Late, Origin, Seq, Shard, StepContext, Table};
 use crate::api::{Fault, Level, Read, Reply, Request};
@@ -46,6 +48,7 @@ pub(super) struct ReadOp {
     origin: Origin,
     key: Key,
     place: KeyPlacement,
+    quorum: Quorum,
     needed: usize,
     /// Whether the client wants the context token.
     context: bool,
@@ -64,6 +67,8 @@ pub(super) struct ReadOp {
     depends_on: Seq,
     /// The merged object that must become durable on more replicas first.
     repairing: Option<Object>,
+    /// The result of a strict read, until it is durable in the second replica set of a change.
+    confirming: Option<Box<joint::Confirming>>,
     /// For a read before a write, that write; `None` for a client read.
     learning: Option<Learning>,
     /// The events of this partition that the reader's session has seen, if it has one.
@@ -151,6 +156,8 @@ impl Shard {
         // Fast path: one answer is enough and this replica can give it.
         if needed == 1
             && self.partitions.owned(place.partition).is_some()
+            && self.serves(place.partition)
+            && (durable_on == 0 || !self.is_joint(place.partition))
             && let Local::Answer(ReadAnswer::Object(object), depends_on) =
                 self.read_here(step, place.partition, key, u32::MAX, wants_context)
         {
@@ -173,6 +180,7 @@ impl Shard {
             origin,
             key: key.clone(),
             place,
+            quorum: Quorum::of_read(request),
             needed,
             context: request.context,
             durable_on,
@@ -183,22 +191,28 @@ impl Shard {
             asked: Vec::with_capacity(needed),
             depends_on: Seq(0),
             repairing: None,
+            confirming: None,
             learning,
             session,
             unsettled: PartitionClock::new(),
             behind_ms: 0,
         };
-        let id = operation.id;
-        let operation = operation.advance(self, step).map(|mut operation| {
-            operation.next_ask = operation.next_ask.min(operation.hedge_at(self, now));
-            Operation::Read(Box::new(operation))
-        });
-        self.wait(id, operation);
+        operation.start(self, step);
         Ok(())
     }
 }
 
 impl ReadOp {
+    /// Asks the first replicas, and waits for them.
+    fn start<T: Table>(self, shard: &mut Shard, step: &mut StepContext<'_, T>) {
+        let id = self.id;
+        let operation = self.advance(shard, step).map(|mut operation| {
+            operation.next_ask = operation.next_ask.min(operation.hedge_at(shard, step.now.mono));
+            Operation::Read(Box::new(operation))
+        });
+        shard.wait(id, operation);
+    }
+
     /// The time of the next timer event.
     pub(super) fn wake(&self) -> Mono {
         self.deadline.min(self.next_ask)
@@ -248,6 +262,10 @@ impl ReadOp {
         from: NodeId,
         refusal: Option<Nack>,
     ) -> Option<Box<Self>> {
+        if let Some(confirming) = &mut self.confirming {
+            confirming.on_ack(request_index, from, refusal);
+            return self.advance(shard, step).map(Box::new);
+        }
         let asked = self.asked.get_mut(request_index).filter(|asked| asked.node == from);
         let Some(asked) = asked.filter(|asked| matches!(asked.answer, Answer::Repairing)) else {
             return Some(self);
@@ -316,6 +334,9 @@ impl ReadOp {
         shard: &mut Shard,
         step: &mut StepContext<'_, T>,
     ) -> Option<Self> {
+        if let Some(confirming) = self.confirming.take() {
+            return self.advance_confirming(shard, step, confirming);
+        }
         if let Some(merged) = self.repairing.take() {
             return self.advance_repair(shard, step, merged);
         }
@@ -411,8 +432,7 @@ impl ReadOp {
         {
             let object = take_object(&mut self.asked[first].answer);
             self.repair_unknown(shard, step, &object);
-            self.show(shard, step, object);
-            return None;
+            return self.conclude(shard, step, object);
         }
         // With only digests, fetch one object. Otherwise fetch all, since their contexts are
         // needed.

@@ -54,8 +54,7 @@ impl ReadOp {
         let durable = self.count(|answer| matches!(answer, Answer::Object(_) | Answer::Repaired));
         let repairing = self.count(|answer| matches!(answer, Answer::Repairing));
         if durable >= self.durable_on {
-            self.show(shard, step, merged);
-            return None;
+            return self.conclude(shard, step, merged);
         }
         if durable + repairing < self.durable_on {
             self.fail(shard, step);

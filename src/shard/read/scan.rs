@@ -222,6 +222,20 @@ impl ScanOp {
         self.advance(shard, step)
     }
 
+    /// Asks again for what is not in the page yet, because the replica sets may have changed.
+    pub(in crate::shard) fn on_ring_change<T: Table>(
+        mut self: Box<Self>,
+        shard: &mut Shard,
+        step: &mut StepContext<'_, T>,
+    ) {
+        let id = shard.operations.open();
+        self.id = id;
+        self.next = self.arcs.front().map_or(self.next, |arc| u32::from(arc.partition.0));
+        self.arcs.clear();
+        let operation = self.advance(shard, step);
+        shard.wait(id, operation.map(Operation::Scan));
+    }
+
     /// Stops waiting for replicas that became unreachable.
     pub(in crate::shard) fn on_reach<T: Table>(
         mut self: Box<Self>,

@@ -363,6 +363,7 @@ impl Shard {
             | Message::VerifyReply { .. }
             | Message::OutcomeReply { .. }
             | Message::Held { .. }
+            | Message::Ring(_)
             | Message::Applied { .. } => return,
         };
         self.send(step, Seq(0), from, answer);

@@ -53,6 +53,8 @@ struct Page {
     from: NodeId,
     call: CallId,
     partition: PartitionId,
+    /// The ring epoch in which the partition was taken over.
+    since: u32,
     filter: Filter,
     deadline: Mono,
     limit: usize,
@@ -146,6 +148,7 @@ impl Shard {
             from,
             call,
             partition,
+            since: owned.since,
             deadline: step.now.mono.plus_ms(u64::from(left_ms)),
             limit,
             cursor: scan.cursor.max(first),
@@ -193,6 +196,10 @@ impl Shard {
     ) {
         for id in self.pages.cold.remove(&token).unwrap_or_default() {
             let Some(mut page) = self.pages.jobs.remove(&id) else { continue };
+            if !self.is_still_owned(&page) {
+                self.answer_page(step, page.from, page.call, Err(Nack::NotOwner));
+                continue;
+            }
             let was_waiting = page.is_waiting();
             for slot in &mut page.ahead {
                 if slot.0.token == token && matches!(slot.1, Slot::Cold) {
@@ -219,6 +226,9 @@ impl Shard {
         if page.deadline <= step.now.mono {
             return;
         }
+        if !self.is_still_owned(&page) {
+            return self.answer_page(step, page.from, page.call, Err(Nack::NotOwner));
+        }
         let slice = self.slice(step, &mut page, id, left);
         self.pages.jobs.insert(id, page);
         match slice {
@@ -227,6 +237,10 @@ impl Shard {
             Slice::Full(next) => self.end_page(step, id, Ok(next)),
             Slice::Damaged => self.end_page(step, id, Err(Nack::Rebuilding)),
         }
+    }
+
+    fn is_still_owned(&self, page: &Page) -> bool {
+        self.partitions.owned(page.partition).is_some_and(|owned| owned.since == page.since)
     }
 
     fn slice<T: Table>(
@@ -451,7 +465,8 @@ impl Filter {
     /// Prepares an object for sending. It is filled, except in a comparison, whose receiver has the
     /// clock.
     fn cut(&self, owned: &Partition, token: Token, stored: Object) -> Object {
-        let mut object = if self.compares() { stored } else { owned.filled(token, stored) };
+        let is_listed = self.compares() && !self.scan.values;
+        let mut object = if is_listed { stored } else { owned.filled(token, stored) };
         if self.of == PageOf::Remains && owned.is_cut(token) {
             object.ctx = VersionVector::new();
         }

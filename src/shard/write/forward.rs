@@ -152,6 +152,17 @@ impl ForwardOp {
         self.ask_next(shard, step)
     }
 
+    /// Adds the replicas that a ring change has brought to those that may be asked to lead.
+    pub(in crate::shard) fn on_ring_change(&mut self, shard: &Shard) {
+        let Some(now) = shard.replica_set(self.place.partition) else { return };
+        let is_asked = |node: &NodeId| self.asked.iter().any(|asked| asked.node == *node);
+        let is_new = |node: &&NodeId| !self.place.replica_set.contains(node) && !is_asked(node);
+        let new: Vec<NodeId> = now.iter().filter(is_new).copied().collect();
+        self.left.retain(|node| now.contains(node));
+        self.left.splice(..0, new);
+        self.place.replica_set = now;
+    }
+
     /// Fails over or gives up if the current leader became unreachable.
     pub(in crate::shard) fn on_reach<T: Table>(
         self: Box<Self>,

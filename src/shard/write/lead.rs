@@ -29,6 +29,7 @@ use crate::shard::dedup::late_writes::{dated, may_be_done, named};
 use crate::shard::dedup::requests::Named;
 use crate::shard::message::Nack;
 use crate::shard::partition::{Partition, Seen, Write};
+use crate::shard::ring::Quorum;
 use crate::shard::{Lookup, Origin, Seq, Shard, Stamp, StepContext, Table};
 
 /// A write that this replica may coordinate.
@@ -105,6 +106,7 @@ impl Shard {
     ) -> Result<Option<Admitted>, Fault> {
         let needed = needed("w", request.w, request, &place.replica_set)?;
         let owned = self.partitions.owned(place.partition);
+        let owned = owned.filter(|_| self.serves(place.partition));
         let owned = owned.ok_or_else(|| self.fault_of(Nack::NotOwner))?;
         if let Some(why) = owned.why_not_minting() {
             let is_new = owned.is_ready();
@@ -118,7 +120,7 @@ impl Shard {
         check_room(step.table, done.is_none() && !removes(&request.op, step.now.unix_ms))?;
         if matches!(origin, Origin::Peer { .. }) {
             // The forwarding node could reach enough replicas; this node may not.
-            self.check_write_reach(&place, needed, request.level)?;
+            self.check_write_reach(&place, Quorum::of_write(request))?;
         }
         if self.queues.parked.blocks(key.token) {
             return Ok(None);
@@ -238,8 +240,9 @@ impl Shard {
             keeps_value: false,
             keeps_losers,
         };
-        let Request { level, left_ms, previous, context, .. } = *request;
-        (Goal { origin, place, request_id, needed, level, left_ms, previous, context }, write)
+        let Request { left_ms, previous, context, .. } = *request;
+        let quorum = Quorum::of_write(request);
+        (Goal { origin, place, request_id, needed, quorum, left_ms, previous, context }, write)
     }
 
     /// Applies the write and replies once its quorum has acknowledged it.

@@ -12,14 +12,14 @@ pub(super) mod pre_read;
 pub(super) mod set_expiry;
 pub(super) mod sloppy_quorum;
 
-use std::iter;
-
 use bytes::Bytes;
 
-use super::coordinator::{KeyPlacement, byte, needed, unavailable};
+use super::coordinator::{KeyPlacement, byte, left_ms, needed, unavailable};
+use super::dispatch::operations::OperationId;
 use super::dispatch::parked::Waiting;
-use super::message::{CallId, Message, Nack};
+use super::message::{CallId, Message, Nack, ReplicaItem};
 use super::partition::{Made, Minted, Write};
+use super::ring::Quorum;
 use super::{Late, Origin, Seq, Shard, StepContext, Table, Ticket};
 use crate::api::{
     Cause, Concurrent, Fault, Level, Merge, Op, Reply, Request, RequestId, WriteContext, Written,
@@ -36,9 +36,13 @@ use sloppy_quorum::Fallbacks;
 /// A write at its leader, waiting for acknowledgements.
 #[derive(Debug)]
 pub(super) struct WriteOp {
+    id: OperationId,
     origin: Origin,
     request_id: RequestId,
-    needed: usize,
+    partition: PartitionId,
+    quorum: Quorum,
+    /// What the replicas merge. It is kept for those that a ring change may add.
+    item: Box<ReplicaItem>,
     deadline: Mono,
     depends_on: Seq,
     written: Written,
@@ -65,7 +69,7 @@ pub(super) struct Goal {
     pub(super) place: KeyPlacement,
     request_id: RequestId,
     needed: usize,
-    level: Level,
+    quorum: Quorum,
     pub(super) left_ms: u32,
     /// Whether the reply includes the replaced value.
     pub(super) previous: bool,
@@ -98,9 +102,9 @@ impl Shard {
         if let WriteContext::Token(token) = context {
             decode(place.partition, token)?;
         }
-        self.check_write_reach(&place, needed, request.level)?;
+        self.check_write_reach(&place, Quorum::of_write(&request))?;
         let mut refusal = None;
-        if self.partitions.owned(place.partition).is_some() {
+        if self.partitions.owned(place.partition).is_some() && self.serves(place.partition) {
             let token = key.token;
             match self.lead(step, origin, place, &mut request, Asked::Nothing) {
                 Ok(Led::Done | Led::Asking) => return Ok(()),
@@ -228,7 +232,7 @@ impl Shard {
         minted: Minted,
         held_since: Seq,
     ) {
-        let Goal { origin, place, request_id, needed, level, left_ms, previous, context } = goal;
+        let Goal { origin, place, request_id, needed, quorum, left_ms, previous, context } = goal;
         if previous && minted.is_repeated && minted.previous.is_none() {
             let detail = String::from(
                 "an earlier attempt was applied, and the value that it replaced is no longer known",
@@ -246,12 +250,13 @@ impl Shard {
             siblings: u32::try_from(minted.siblings).unwrap_or(u32::MAX),
             previous: minted.previous.filter(|_| previous),
         };
-        let me = self.me();
-        let others = place.replica_set.iter().copied().filter(|&node| Some(node) != me);
+        let partition = place.partition;
+        let is_joint = self.is_joint(partition);
+        let has_others = is_joint || place.replica_set.len() > 1;
         let (depends_on, item) = match minted.made {
             Made::Change(record) => {
                 let owned = self.partitions.owned(place.partition).expect("it minted this");
-                let item = others.clone().next().map(|_| owned.item(&record));
+                let item = has_others.then(|| owned.item(&record));
                 (self.partitions.store(step.table, [record].into(), None), item)
             }
             Made::Nothing(item, Some(noted)) if !step.table.is_full() => {
@@ -260,50 +265,118 @@ impl Shard {
             // On a full disk, leave the retry marker to the other replicas.
             Made::Nothing(item, _) => (held_since, Some(*item)),
         };
-        let id = self.operations.open();
-        let may_fall_back =
-            needed > 1 && level == Level::Sloppy && self.has_fallbacks(&place.replica_set);
-        let (count, kept) =
-            (others.clone().count(), item.as_ref().filter(|_| may_fall_back).cloned());
-        // The last replica gets the item itself instead of a clone.
-        let copies = item.into_iter().flat_map(|item| iter::repeat_n(item, count));
-        for ((request_index, node), item) in others.clone().enumerate().zip(copies) {
-            let message = Message::Replicate {
-                call: self.operations.call(id, request_index),
-                partition: place.partition,
-                left_ms,
-                items: vec![item],
-                repair: false,
-                cause: Cause::Write,
-            };
-            // Sent only once the write is durable here, so every acknowledgement implies ours.
-            self.send(step, depends_on, node, message);
-        }
         let deadline = step.now.mono.plus_ms(u64::from(left_ms));
-        if needed == 1 {
-            let reply = (depends_on, Reply::Written(written));
-            return self.answer_by(step, origin, reply, (deadline, Late::Unknown(request_id)));
+        let id = self.operations.open();
+        let mut members = Vec::new();
+        if has_others {
+            let me = self.me();
+            let others = self.holders(partition).into_iter().filter(|&node| Some(node) != me);
+            members.extend(others.map(|node| (node, Ack::Waiting)));
         }
-        let members: Vec<_> = others.map(|node| (node, Ack::Waiting)).collect();
-        let fallbacks = kept.map(|item| Fallbacks::new(id, place, item, count, step.now.mono));
+        let item = match item {
+            Some(item) if needed > 1 || is_joint => Box::new(item),
+            item => {
+                if let Some(item) = item {
+                    self.replicate(step, (id, partition), &members, &item, (depends_on, left_ms));
+                }
+                let reply = (depends_on, Reply::Written(written));
+                return self.answer_by(step, origin, reply, (deadline, Late::Unknown(request_id)));
+            }
+        };
         let operation = WriteOp {
+            id,
             origin,
             request_id,
-            needed,
+            partition,
+            quorum,
+            item,
             deadline,
             depends_on,
             written,
             members,
-            fallbacks,
+            fallbacks: None,
         };
-        // Do not wait for unreachable replicas if a fallback node can take their place.
-        let operation =
-            if may_fall_back { operation.on_reach(self, step) } else { Some(operation) };
-        self.wait(id, operation.map(Operation::Write));
+        operation.start(self, step);
+    }
+
+    /// Sends a write to the members that do not have it. The messages leave only once the write is
+    /// durable here, so every acknowledgement implies ours.
+    fn replicate<T: Table>(
+        &mut self,
+        step: &mut StepContext<'_, T>,
+        (id, partition): (OperationId, PartitionId),
+        members: &[(NodeId, Ack)],
+        item: &ReplicaItem,
+        (depends_on, left_ms): (Seq, u32),
+    ) {
+        for (request_index, &(node, ack)) in members.iter().enumerate() {
+            if ack == Ack::Waiting {
+                let call = self.operations.call(id, request_index);
+                let (items, repair, cause) = (vec![item.clone()], false, Cause::Write);
+                let message = Message::Replicate { call, partition, left_ms, items, repair, cause };
+                self.send(step, depends_on, node, message);
+            }
+        }
     }
 }
 
 impl WriteOp {
+    /// Sends the write to the other holders of its partition, and waits for them.
+    fn start<T: Table>(mut self, shard: &mut Shard, step: &mut StepContext<'_, T>) {
+        let (id, now) = (self.id, step.now.mono);
+        let sending = (self.depends_on, left_ms(now, self.deadline));
+        shard.replicate(step, (id, self.partition), &self.members, &self.item, sending);
+        let may_fall_back = self.quorum.level == Level::Sloppy
+            && shard.layout().is_some_and(|layout| layout.roles.len() > self.members.len() + 1);
+        self.fallbacks = may_fall_back.then(|| {
+            Fallbacks::new(id, self.partition, (*self.item).clone(), self.members.len(), now)
+        });
+        // Do not wait for unreachable replicas if a fallback node can take their place.
+        let operation =
+            if may_fall_back { self.on_reach(shard, step) } else { self.advance(shard, step) };
+        shard.wait(id, operation.map(Operation::Write));
+    }
+
+    /// Starts again if the partition has other holders now. Acknowledgements stay valid.
+    pub(super) fn on_ring_change<T: Table>(
+        mut self,
+        shard: &mut Shard,
+        step: &mut StepContext<'_, T>,
+    ) {
+        let mut others = shard.holders(self.partition);
+        others.retain(|node| Some(*node) != shard.me());
+        let is_asked = |node: &NodeId| self.members.iter().any(|(asked, _)| asked == node);
+        if others.len() == self.members.len() && others.iter().all(is_asked) {
+            return shard.wait(self.id, Some(Operation::Write(self)));
+        }
+        sometimes!("a write in flight went on with other replicas");
+        let is_durable = |node| self.members.contains(&(node, Ack::Durable));
+        let ack = |node| (node, if is_durable(node) { Ack::Durable } else { Ack::Waiting });
+        self.members = others.into_iter().map(ack).collect();
+        self.id = shard.operations.open();
+        self.start(shard, step);
+    }
+
+    /// How many more nodes the write needs, if this one and the members in these states count.
+    fn missing(&self, shard: &Shard, counted: &[Ack]) -> usize {
+        let layout = shard.layout().expect("a shard that led a write has a layout");
+        let counts = |node: NodeId| match self.members.iter().find(|(other, _)| *other == node) {
+            Some((_, ack)) => counted.contains(ack),
+            None => shard.me() == Some(node),
+        };
+        self.quorum.missing(layout, self.partition, counts)
+    }
+
+    /// The replicas that have the write; during a ring change, in the set that has fewer.
+    fn at_home(&self, shard: &Shard) -> usize {
+        let layout = shard.layout().expect("a shard that led a write has a layout");
+        let has = |node: &&NodeId| {
+            shard.me() == Some(**node) || self.members.contains(&(**node, Ack::Durable))
+        };
+        let sets = [layout.row(self.partition)].into_iter().chain(layout.joint_row(self.partition));
+        sets.map(|set| set.iter().filter(has).count()).min().unwrap_or(0)
+    }
+
     /// The time of the next timer event.
     pub(super) fn wake(&self) -> Mono {
         self.fallbacks.as_ref().map_or(self.deadline, |nodes| nodes.wake().min(self.deadline))
@@ -376,12 +449,12 @@ impl WriteOp {
         shard: &mut Shard,
         step: &mut StepContext<'_, T>,
     ) -> Option<Self> {
-        let count = |wanted: Ack| self.members.iter().filter(|(_, ack)| *ack == wanted).count();
-        let home = 1 + count(Ack::Durable);
         let kept = self.fallbacks.as_ref().map_or(0, |fallbacks| fallbacks.durable());
-        let durable = home + kept;
-        let counted = if planted(Bug::QuorumOneShort) { durable + 1 } else { durable };
-        if counted >= self.needed {
+        let missing = self.missing(shard, &[Ack::Durable]).saturating_sub(kept);
+        let has_answer = self.members.iter().any(|(_, ack)| *ack != Ack::Waiting);
+        if missing == 0 || missing == 1 && has_answer && planted(Bug::QuorumOneShort) {
+            let home = self.at_home(shard);
+            let durable = home + kept;
             let is_all_home = planted(Bug::SloppyCountedAsHome);
             sometimes!("a write was acknowledged by fewer members than a majority", kept > 0);
             let (home, kept) = if is_all_home { (durable, 0) } else { (home, kept) };
@@ -391,13 +464,13 @@ impl WriteOp {
             shard.answer_by(step, self.origin, reply, late);
             return None;
         }
-        let mut waiting = count(Ack::Waiting);
+        let mut waiting = 0;
         if let Some(fallbacks) = &mut self.fallbacks {
-            let wanted = (self.needed - durable, self.depends_on, self.deadline);
+            let wanted = (missing, self.depends_on, self.deadline);
             fallbacks.ask(shard, step, &self.members, wanted);
             waiting += fallbacks.waiting();
         }
-        if durable + waiting < self.needed {
+        if kept + waiting < self.missing(shard, &[Ack::Durable, Ack::Waiting]) {
             sometimes!("a write was unknown when too few members were left");
             return self.give_up(shard, step);
         }
@@ -406,6 +479,7 @@ impl WriteOp {
 
     fn give_up<T: Table>(self, shard: &mut Shard, step: &mut StepContext<'_, T>) -> Option<Self> {
         let durable = self.members.iter().filter(|(_, ack)| *ack == Ack::Durable).count();
+        let needed = 1 + self.missing(shard, &[]);
         let members = self.members.iter();
         let mut troubles: Vec<String> =
             members.filter_map(|&(node, ack)| ack.trouble(&shard.name(node))).collect();
@@ -415,11 +489,11 @@ impl WriteOp {
         let detail = format!(
             "the coordinator wrote it, but too few other replicas acknowledged it ({durable} of \
              {} required): {}",
-            self.needed - 1,
+            needed - 1,
             troubles.join(", ")
         );
         let fault = if planted(Bug::RefusedButApplied) {
-            unavailable(self.needed, durable, &troubles)
+            unavailable(needed, durable, &troubles)
         } else {
             Fault::OutcomeUnknown { request_id: self.request_id, detail }
         };

@@ -162,6 +162,9 @@ impl Shard {
         asked: Asked,
     ) {
         let token = request.op.key().expect("it is about a key").token;
+        // The ring may have changed while the write waited.
+        let replica_set = self.replica_set(place.partition).unwrap_or(place.replica_set);
+        let place = KeyPlacement { replica_set, ..place };
         let holds_key = !is_best_effort(&request) || asked == Asked::Whether;
         let led = if request.left_ms == 0 {
             // The client has timed out and may have retried at another replica.

@@ -10,11 +10,13 @@ use super::Ack;
 use crate::api::{Fault, Level};
 use crate::causality::NodeId;
 use crate::cluster::Layout;
+use crate::hash::PartitionId;
 use crate::limits::MEMBER_PATIENCE_MS;
 use crate::marks::sometimes;
 use crate::shard::coordinator::{KeyPlacement, left_ms, words};
 use crate::shard::dispatch::operations::OperationId;
 use crate::shard::message::{Message, Nack, ReplicaItem};
+use crate::shard::ring::Quorum;
 use crate::shard::{ReplicaSet, Seq, Shard, StepContext, Table};
 use crate::time::Mono;
 
@@ -22,7 +24,7 @@ use crate::time::Mono;
 #[derive(Debug)]
 pub(in crate::shard) struct Fallbacks {
     id: OperationId,
-    place: KeyPlacement,
+    partition: PartitionId,
     item: ReplicaItem,
     /// Number of other replicas; request indexes for fallbacks start here.
     members: usize,
@@ -40,21 +42,34 @@ impl Shard {
     pub(in crate::shard) fn check_write_reach(
         &self,
         place: &KeyPlacement,
-        needed: usize,
-        level: Level,
+        quorum: Quorum,
     ) -> Result<(), Fault> {
-        let refusal = match self.check_reach(&place.replica_set, needed) {
-            Err(fault) if level == Level::Sloppy => fault,
+        let joint = self.layout().and_then(|layout| layout.joint_row(place.partition));
+        self.check_set_reach(place.partition, &place.replica_set, quorum)?;
+        joint.map_or(Ok(()), |it| {
+            self.check_set_reach(place.partition, &ReplicaSet::new(it), quorum)
+        })
+    }
+
+    fn check_set_reach(
+        &self,
+        partition: PartitionId,
+        replica_set: &ReplicaSet,
+        quorum: Quorum,
+    ) -> Result<(), Fault> {
+        let needed = quorum.size(replica_set.len());
+        let refusal = match self.check_reach(replica_set, needed) {
+            Err(fault) if quorum.level == Level::Sloppy => fault,
             result => return result,
         };
-        let members = place.replica_set.iter().filter(|&&node| self.reaches(node)).count();
+        let members = replica_set.iter().filter(|&&node| self.reaches(node)).count();
         let fallbacks =
-            self.fallbacks(place).into_iter().filter(|&node| self.reaches(node)).count();
+            self.fallbacks(partition).into_iter().filter(|&node| self.reaches(node)).count();
         if members > 0 && members + fallbacks >= needed { Ok(()) } else { Err(refusal) }
     }
 
-    fn fallbacks(&self, place: &KeyPlacement) -> Vec<NodeId> {
-        self.layout().map(|layout| layout.fallbacks(place.partition)).unwrap_or_default()
+    fn fallbacks(&self, partition: PartitionId) -> Vec<NodeId> {
+        self.layout().map(|layout| layout.fallbacks(partition)).unwrap_or_default()
     }
 
     /// Whether the cluster has nodes outside this replica set.
@@ -67,13 +82,13 @@ impl Fallbacks {
     /// The state for a write that was just sent to `members` other replicas.
     pub(in crate::shard) fn new(
         id: OperationId,
-        place: KeyPlacement,
+        partition: PartitionId,
         item: ReplicaItem,
         members: usize,
         now: Mono,
     ) -> Box<Self> {
         let (asked, next_look) = (Vec::new(), now.plus_ms(MEMBER_PATIENCE_MS));
-        Box::new(Self { id, place, item, members, asked, late: 0, next_look })
+        Box::new(Self { id, partition, item, members, asked, late: 0, next_look })
     }
 
     /// When to next check for overdue requests.
@@ -139,7 +154,7 @@ impl Fallbacks {
             return;
         }
         let was_asked = |node: &NodeId| self.asked.iter().any(|(other, ..)| other == node);
-        let left = shard.fallbacks(&self.place).into_iter();
+        let left = shard.fallbacks(self.partition).into_iter();
         let left: Vec<NodeId> = left
             .filter(|node| shard.reaches(*node) && !was_asked(node))
             .take(missing - likely)
@@ -150,7 +165,7 @@ impl Fallbacks {
             let request_index = self.members + self.asked.len();
             let message = Message::Hint {
                 call: shard.operations.call(self.id, request_index),
-                partition: self.place.partition,
+                partition: self.partition,
                 left_ms: left_ms(step.now.mono, deadline),
                 target,
                 item: Box::new(self.item.clone()),

@@ -8,7 +8,7 @@ use crate::api::Reply;
 use crate::causality::{Dot, NodeId, Object};
 use crate::hash::{Key, PartitionId};
 use crate::shard::Message;
-use crate::shard::message::{CallId, ReadAnswer, ReplicaItem};
+use crate::shard::message::{CallId, ReadAnswer, ReplicaItem, RingMessage};
 
 /// Maximum number of tracked requests; beyond it, unanswered ones are evicted.
 const QUESTIONS_MAX: usize = 4_096;
@@ -29,7 +29,7 @@ enum Question {
 impl Questions {
     /// Records an incoming message if it is a request.
     pub(in crate::sim) fn note(&mut self, from: NodeId, message: &Message) {
-        let (call, question) = match message {
+        let (call, question) = match message.unfenced().1 {
             Message::Read { call, partition, key, full_up_to, .. } => {
                 (call, Question::Read(*partition, key.clone(), *full_up_to > 0))
             }
@@ -67,6 +67,7 @@ impl Questions {
             | Message::Apply { .. }
             | Message::Applied { .. }
             | Message::Consensus(_)
+            | Message::Ring(_)
             | Message::Release { .. } => return,
         };
         if self.0.len() >= QUESTIONS_MAX {
@@ -108,7 +109,9 @@ impl Questions {
                 }
                 (Some(_) | None, _) => Vec::new(),
             },
-            Message::ClockSummary { partition, clock: Some(clock), .. } => {
+            Message::Ring(RingMessage::Fenced { message, .. }) => self.statements(to, *message),
+            Message::Ring(RingMessage::Clock { partition, clock })
+            | Message::ClockSummary { partition, clock: Some(clock), .. } => {
                 vec![Statement::Clock(partition, clock)]
             }
             Message::ClockSummary { clock: None, .. }
@@ -130,6 +133,7 @@ impl Questions {
             | Message::Apply { .. }
             | Message::Applied { .. }
             | Message::Consensus(_)
+            | Message::Ring(_)
             | Message::Release { .. } => Vec::new(),
         }
     }

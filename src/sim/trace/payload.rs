@@ -250,6 +250,7 @@ pub(in crate::sim) fn fault(fault: &Fault) -> Said {
 
 /// The keys that a message names, and a summary of its contents.
 fn open(message: &Message) -> (Vec<Key>, Parcel) {
+    let (_, message) = message.unfenced();
     let (name, call, answers) = name_of(message);
     let mut keys = Vec::new();
     let mut carries = Vec::new();
@@ -303,6 +304,7 @@ fn open(message: &Message) -> (Vec<Key>, Parcel) {
         | Message::Held { .. }
         | Message::Apply { .. }
         | Message::Consensus(_)
+        | Message::Ring(_)
         | Message::Release { .. } => {}
     }
     (keys, Parcel { name, call, answers, carries })
@@ -348,6 +350,7 @@ fn name_of(message: &Message) -> (&'static str, Option<CallId>, bool) {
         Message::Applied { call, .. } => ("applied", Some(*call), true),
         Message::Consensus(envelope) => (envelope.name(), None, false),
         Message::Release { .. } => ("release", None, false),
+        Message::Ring(_) => ("ring change", None, false),
         Message::CompareKeys { .. } => ("compare keys", None, false),
         Message::ClockSummary { wants_answer, .. } => ("clock", None, !wants_answer),
     }

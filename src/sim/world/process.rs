@@ -259,6 +259,10 @@ impl Process {
             let input = cluster::Input::Digests(std::mem::take(&mut turn.digests));
             running.control(now, input, &mut self.log, out);
         }
+        if let Some(report) = running.lanes[usize::from(shard)].worker.take_report() {
+            running.cluster.on_shard_report(report);
+            running.control(now, cluster::Input::Tick, &mut self.log, out);
+        }
         for since in turn.rebuilt.drain(..) {
             let input = cluster::Input::Rebuilt { shard, since };
             running.control(now, input, &mut self.log, out);

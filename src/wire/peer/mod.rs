@@ -45,6 +45,8 @@ use reader::Reader;
 const HEADER_BYTES: usize = 28;
 /// The size of the length and checksum fields, which they do not cover themselves.
 const PREFIX_BYTES: usize = 8;
+/// Where in a frame the ring epoch of its sender is.
+const EPOCH_OFFSET: usize = 20;
 /// The receive buffer is not reused after a frame longer than this.
 const LONG_BYTES: usize = 1024 * 1024;
 
@@ -166,10 +168,12 @@ pub fn encode(frame: &Frame, out: &mut BytesMut) -> Result<(), FrameError> {
             put_postcard(message, out);
         }
         Frame::Shard(message) => {
+            let (epoch, message) = message.unfenced();
             if !value::put(message, out) {
                 put_header(plain_header(kind::SHARD), out);
                 put_postcard(message, out);
             }
+            out[start + EPOCH_OFFSET..][..4].copy_from_slice(&epoch.to_le_bytes());
         }
     }
     seal(start, out)
@@ -246,19 +250,21 @@ fn parse(header: Header, payload: Bytes) -> Result<Frame, FrameError> {
     if !(PROTOCOL_MIN..=PROTOCOL_MAX).contains(&header.version) {
         return Err(FrameError::UnknownVersion { version: header.version });
     }
-    if header.flags != 0 || header.epoch != 0 {
+    let may_have_epoch = header.version > PROTOCOL_MIN && header.kind != kind::CLUSTER;
+    if header.flags != 0 || header.epoch != 0 && !may_have_epoch {
         return Err(malformed);
     }
+    let fenced = |message: shard::Message| Frame::Shard(message.fenced(header.epoch));
     let frame = match header.kind {
         kind::CLUSTER => take_postcard(&payload).map(Frame::Cluster),
-        kind::SHARD => take_postcard(&payload).map(Frame::Shard),
+        kind::SHARD => take_postcard(&payload).map(fenced),
         kind::FORWARD
         | kind::FORWARD_REPLY
         | kind::REPLICATE
         | kind::REPLICATE_ACK
         | kind::REPLICATE_BATCH
         | kind::READ
-        | kind::READ_REPLY => value::take(header, &mut Reader::new(payload)).map(Frame::Shard),
+        | kind::READ_REPLY => value::take(header, &mut Reader::new(payload)).map(fenced),
         unknown => return Err(FrameError::UnknownKind { kind: unknown }),
     };
     frame.ok_or(malformed)

@@ -129,6 +129,7 @@ pub(super) fn put(message: &Message, out: &mut BytesMut) -> bool {
         | Message::Apply { .. }
         | Message::Applied { .. }
         | Message::Consensus(_)
+        | Message::Ring(_)
         | Message::Release { .. } => return false,
     }
     true

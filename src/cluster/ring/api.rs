@@ -1,0 +1,154 @@
+//! What operators ask of the ring, and what they are told about it.
+
+use serde::{Deserialize, Serialize};
+
+/// The cluster is at feature level 1, which has no ring changes.
+pub const CODE_NOT_UPGRADED: &str = "not_upgraded";
+/// A member runs a version without feature level 2, or cannot be asked for its version.
+pub const CODE_OLD_MEMBER: &str = "old_member";
+/// Another change is running or queued.
+pub const CODE_CHANGE_RUNNING: &str = "change_running";
+/// No member has that name.
+pub const CODE_UNKNOWN_MEMBER: &str = "unknown_member";
+/// The change would remove the last copy of some data, or too many copies to rebuild it safely.
+pub const CODE_LAST_COPY: &str = "last_copy";
+/// The command is for dead members, and the member answers.
+pub const CODE_MEMBER_ALIVE: &str = "member_alive";
+/// The command needs the member, and it does not answer.
+pub const CODE_MEMBER_DOWN: &str = "member_down";
+/// Too few voters can be reached to decide anything.
+pub const CODE_NO_MAJORITY: &str = "no_majority";
+/// The replication factor is out of range, or too small for the policy of a bucket.
+pub const CODE_BAD_REPLICAS: &str = "bad_replicas";
+/// There is no change to cancel, or it is too far along.
+pub const CODE_CANNOT_CANCEL: &str = "cannot_cancel";
+/// This node belongs to no cluster yet.
+pub const CODE_NO_CLUSTER: &str = "no_cluster";
+/// The voters did not decide in time. Unlike after the other codes, the command may still apply.
+pub const CODE_UNDECIDED: &str = "undecided";
+
+/// An operator's command. Members are given by name. A replacement is not a command: the new
+/// node asks for it when it joins ([`Options::replace`](crate::cluster::Options)).
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+#[non_exhaustive]
+pub enum Command {
+    /// Raises the feature level to the newest.
+    Upgrade {
+        /// Members whose version is not checked, because they are gone for good.
+        without: Vec<String>,
+    },
+    /// Gives a member that owns nothing its share of the data.
+    Add(String),
+    /// Moves the data of a member, living or dead, to the others and then removes it.
+    Remove(String),
+    /// Changes the replication factor.
+    SetReplicas(u8),
+    /// Abandons the running change while data is still being copied, and all queued ones.
+    Cancel,
+    /// Removes dead members at once, even without a majority of the voters or of the replicas.
+    ForceRemove(Vec<String>),
+}
+
+/// What a command does.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct Plan {
+    /// One sentence for people.
+    pub summary: String,
+    /// Whether the cluster is already as the command asks, so that nothing changes.
+    pub is_noop: bool,
+    /// Partitions of the ring.
+    pub partitions: u16,
+    /// Partition replicas that are copied to a new owner.
+    pub moves: u32,
+    /// Every member, before and after.
+    pub members: Vec<MemberPlan>,
+    /// Copies of each key afterwards.
+    pub copies: u8,
+    /// The fewest zones that the copies of a key span afterwards.
+    pub zones: u8,
+    /// Partitions that lose every copy.
+    pub partitions_lost: u16,
+    /// Other partitions that lose so many copies that acknowledged quorum writes may be gone.
+    pub partitions_at_risk: u16,
+    /// What may be lost, and anything else to read before confirming.
+    pub warnings: Vec<String>,
+}
+
+/// What a command does to one member.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct MemberPlan {
+    /// Its name.
+    pub name: String,
+    /// Its zone.
+    pub zone: String,
+    /// Partitions that it owns now.
+    pub before: u16,
+    /// Partitions that it owns afterwards.
+    pub after: u16,
+    /// Partitions that it receives.
+    pub receives: u16,
+}
+
+/// The ring as one member sees it.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct Status {
+    /// The feature level of the cluster.
+    pub feature_level: u32,
+    /// The replication factor that was asked for.
+    pub replicas: u8,
+    /// The fewest complete copies that any key has on members that can be reached.
+    pub copies: u8,
+    /// The fewest zones that those copies span.
+    pub zones: u8,
+    /// Members that own partitions.
+    pub owners: u16,
+    /// The running change.
+    pub change: Option<ChangeStatus>,
+    /// Changes that have not begun, such as "n4 joins".
+    pub queued: Vec<String>,
+    /// What holds up the running or queued changes, with the way out; empty while they progress.
+    pub waits_for: Vec<String>,
+    /// Every member.
+    pub members: Vec<MemberStatus>,
+    /// Whether no change is running or queued, and every member that can be reached has reported
+    /// that it rebuilds nothing.
+    pub is_settled: bool,
+}
+
+/// The progress of a change.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct ChangeStatus {
+    /// What it does, such as "n4 joins, n2 leaves".
+    pub what: String,
+    /// "copying" while new owners receive data, then "handing over".
+    pub phase: String,
+    /// Partition replicas that are done in this phase.
+    pub done: u32,
+    /// Partition replicas that this phase covers.
+    pub total: u32,
+}
+
+/// One member's part in the ring.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct MemberStatus {
+    /// Its name.
+    pub name: String,
+    /// Its zone.
+    pub zone: String,
+    /// "owner", "standby" (waits for `cluster add`), "queued", "joining" or "leaving".
+    pub state: String,
+    /// Whether it votes on layouts.
+    pub is_voter: bool,
+    /// Partitions for which it serves reads.
+    pub partitions: u16,
+    /// Replicas that it is rebuilding or receiving, by its last report.
+    pub rebuilding: u16,
+    /// Partitions that it no longer owns and has not deleted yet, by its last report.
+    pub leftover: u16,
+}

@@ -1,0 +1,348 @@
+//! Judges an operator's command: either the next layout with its plan, or a refusal that says why
+//! and what to do instead. Nothing here changes any state.
+
+use std::collections::BTreeSet;
+
+use super::state::{Departure, Stage, meets_every_majority};
+use super::{
+    CODE_BAD_REPLICAS, CODE_CANNOT_CANCEL, CODE_CHANGE_RUNNING, CODE_LAST_COPY, CODE_MEMBER_ALIVE,
+    CODE_MEMBER_DOWN, CODE_NO_CLUSTER, CODE_NO_MAJORITY, CODE_NOT_UPGRADED, CODE_OLD_MEMBER,
+    CODE_UNKNOWN_MEMBER, Command, MemberPlan, Plan,
+};
+use crate::causality::NodeId;
+use crate::cluster::versions::Version;
+use crate::cluster::{Cluster, Layout, Refusal};
+use crate::limits::REPLICAS_MAX;
+
+/// A command that may be proposed.
+#[derive(Debug)]
+pub(super) struct Prepared {
+    pub(super) layout: Layout,
+    pub(super) plan: Plan,
+    /// For a forced removal without a majority: the surviving voters, all of whom must agree.
+    pub(super) forced_voters: Option<BTreeSet<NodeId>>,
+}
+
+impl Cluster {
+    /// What a command would do now, or why it would be refused. O(partitions * owners).
+    pub fn plan(&self, command: &Command) -> Result<Plan, Refusal> {
+        self.prepare(command).map(|prepared| prepared.plan)
+    }
+
+    pub(super) fn prepare(&self, command: &Command) -> Result<Prepared, Refusal> {
+        let Some(link) = self.chain.newest().filter(|_| !self.is_starting()) else {
+            let text = format!(
+                "{} is starting, or belongs to no cluster yet; wait a moment, or ask another node",
+                self.name()
+            );
+            return Err(Refusal::new(CODE_NO_CLUSTER, text));
+        };
+        let now = &*link.layout;
+        if !now.has_level_2() && !matches!(command, Command::Upgrade { .. }) {
+            return Err(not_upgraded());
+        }
+        let mut next = now.successor();
+        let mut plan = match command {
+            Command::Upgrade { without } => self.upgrade(&mut next, without),
+            Command::Add(name) => self.add(&mut next, name),
+            Command::Remove(name) => self.remove(&mut next, name),
+            Command::SetReplicas(replicas) => set_replicas(&mut next, *replicas),
+            Command::Cancel => self.cancel(&mut next),
+            Command::ForceRemove(names) => self.force_remove(&mut next, names),
+        }?;
+        let mut forced_voters = None;
+        match self.check_majority(now) {
+            Err(_) if matches!(command, Command::ForceRemove(_)) => {
+                forced_voters = Some(self.surviving_voters(now, &next)?);
+            }
+            Err(refusal) if !plan.is_noop => return Err(refusal),
+            Ok(()) | Err(_) => {}
+        }
+        self.describe(now, &next, &mut plan);
+        Ok(Prepared { layout: next, plan, forced_voters })
+    }
+
+    fn upgrade(&self, next: &mut Layout, without: &[String]) -> Result<Plan, Refusal> {
+        let excepted = without.iter().map(|name| member(next, name));
+        let excepted = excepted.collect::<Result<BTreeSet<_>, _>>()?;
+        if next.has_level_2() {
+            return Ok(noop(format!("the cluster is at feature level {}", next.feature_level)));
+        }
+        for (&node, role) in &next.roles {
+            let name = &role.name;
+            let text = match self.version_of(node) {
+                Version::Old => format!(
+                    "{name} runs the previous release; restart it with this one, then run the \
+                     command again"
+                ),
+                Version::Unknown if !excepted.contains(&node) => format!(
+                    "{name} cannot be reached, so its version is unknown; start it, or run \
+                     `peerage cluster upgrade --without {name}` if it is gone for good"
+                ),
+                Version::Current | Version::Unknown => continue,
+            };
+            return Err(Refusal::new(CODE_OLD_MEMBER, text));
+        }
+        next.upgrade();
+        let mut plan = summary(format!("raise the feature level to {}", next.feature_level));
+        plan.warnings.push("the previous release cannot run on this cluster afterwards".into());
+        for role in next.roles.values().filter(|role| role.capacity == 0) {
+            let name = &role.name;
+            plan.warnings.push(format!("{name} owns nothing until `peerage cluster add {name}`"));
+        }
+        Ok(plan)
+    }
+
+    fn add(&self, next: &mut Layout, name: &str) -> Result<Plan, Refusal> {
+        let node = member(next, name)?;
+        if next.extension.ring.joining.contains(&node) {
+            return Ok(noop(format!("{name} is joining already")));
+        }
+        if next.roles[&node].capacity > 0 && !next.is_leaving(node) {
+            return Ok(noop(format!("{name} has its share already")));
+        }
+        check_idle(next)?;
+        if !self.is_up(node) {
+            let text = format!("{name} cannot be reached; start it, then run the command again");
+            return Err(Refusal::new(CODE_MEMBER_DOWN, text));
+        }
+        next.extension.ring.joining.insert(node);
+        Ok(summary(format!("give {name} its share of the data")))
+    }
+
+    /// A dead member may be removed during another change if that change is held up by it.
+    fn remove(&self, next: &mut Layout, name: &str) -> Result<Plan, Refusal> {
+        let node = member(next, name)?;
+        let is_dead = !self.is_up(node);
+        if next.is_given_up(node) || next.is_leaving(node) && !is_dead {
+            return Ok(noop(format!("{name} is being removed already")));
+        }
+        let is_involved = |id| next.joint_row(id).is_some() && next.holds(node, id);
+        let holds_up = next.stage().is_none()
+            || next.is_leaving(node)
+            || next.partition_ids().any(is_involved);
+        if !(is_dead && holds_up) {
+            check_idle(next)?;
+        }
+        let stays = |other: NodeId| other != node && !next.is_leaving(other);
+        let owns = |other: NodeId| {
+            next.roles[&other].capacity > 0 || next.extension.ring.joining.contains(&other)
+        };
+        if !next.roles.keys().any(|&other| stays(other) && owns(other)) && !is_dead {
+            let text = format!(
+                "{name} holds the last copy of the data; let another node join first, with \
+                 `peerage serve --seed` or `peerage cluster add`"
+            );
+            return Err(Refusal::new(CODE_LAST_COPY, text));
+        }
+        let mut plan = summary(format!("move the data of {name} to the others, then remove it"));
+        if is_dead {
+            check_copies(next, node)?;
+            plan.summary = format!("rebuild the data of {name} from the others, then remove it");
+            plan.warnings.push(format!(
+                "{name} cannot be reached and counts as dead: writes that only it acknowledged, \
+                 at level one, are lost"
+            ));
+        }
+        next.queue_departure(node, Departure { is_dead, successor: None }, self.now.unix_ms);
+        Ok(plan)
+    }
+
+    fn cancel(&self, next: &mut Layout) -> Result<Plan, Refusal> {
+        let ring = &next.extension.ring;
+        let has_any = !ring.joining.is_empty() || !ring.leaving.is_empty();
+        let text = if next.stage() == Some(Stage::Moved) {
+            "the new owners already serve reads; let the change finish (`peerage cluster wait`), \
+             then undo it with another command"
+        } else if !has_any && ring.replicas.is_none() {
+            "no change that can be cancelled is running or queued"
+        } else {
+            let mut plan = summary(format!("cancel: {}", next.intents(|_| true).join(", ")));
+            for node in &ring.joining {
+                let name = &next.roles[node].name;
+                let text = format!("{name} owns nothing until `peerage cluster add {name}`");
+                plan.warnings.push(text);
+            }
+            next.cancel(self.now.unix_ms);
+            return Ok(plan);
+        };
+        Err(Refusal::new(CODE_CANNOT_CANCEL, text))
+    }
+
+    fn force_remove(&self, next: &mut Layout, names: &[String]) -> Result<Plan, Refusal> {
+        let lost = names.iter().map(|name| member(next, name));
+        let lost = lost.collect::<Result<BTreeSet<_>, _>>()?;
+        if lost.is_empty() {
+            return Err(Refusal::new(CODE_UNKNOWN_MEMBER, "name the members that are gone"));
+        }
+        if let Some(node) = lost.iter().find(|&&node| self.is_up(node)) {
+            let name = &next.roles[node].name;
+            let text = format!("{name} is alive; remove it with `peerage cluster remove {name}`");
+            return Err(Refusal::new(CODE_MEMBER_ALIVE, text));
+        }
+        let names = next.names(&lost);
+        let mut plan = summary(format!("remove {names} at once, then restore the replica sets"));
+        for set in &next.table {
+            let left = set.iter().filter(|node| !lost.contains(node)).count();
+            plan.partitions_lost += u16::from(left == 0);
+            plan.partitions_at_risk +=
+                u16::from((1..meets_every_majority(set.len())).contains(&left));
+        }
+        let (all, gone, weak) = (next.partitions, plan.partitions_lost, plan.partitions_at_risk);
+        if gone > 0 {
+            plan.warnings.push(format!("{gone} of {all} partitions lose every copy, and all keys"));
+        }
+        if weak > 0 {
+            plan.warnings.push(format!(
+                "{weak} of {all} partitions lose a majority: acknowledged writes and deletes that \
+                 had not reached a surviving replica are lost"
+            ));
+        }
+        plan.warnings.push(format!(
+            "writes that only {names} acknowledged are lost; never start {names} again with the \
+             old data directory"
+        ));
+        next.force_out(&lost, self.now.unix_ms);
+        Ok(plan)
+    }
+
+    /// Refuses what too few voters could decide.
+    pub(super) fn check_majority(&self, layout: &Layout) -> Result<(), Refusal> {
+        let down: Vec<NodeId> = layout.voters.iter().copied().filter(|&n| !self.is_up(n)).collect();
+        let (voters, needed) = (layout.voters.len(), layout.voters.len() / 2 + 1);
+        if voters - down.len() >= needed {
+            return Ok(());
+        }
+        let names: Vec<&str> = down.iter().map(|node| layout.roles[node].name.as_str()).collect();
+        let mut text = format!(
+            "{needed} of the {voters} voters must agree, and {} cannot be reached; bring them back",
+            names.join(", ")
+        );
+        if layout.has_level_2() {
+            let command = format!("peerage cluster force-remove {}", names.join(" "));
+            text = format!("{text}, or run `{command}` if they are gone for good");
+        }
+        Err(Refusal::new(CODE_NO_MAJORITY, text))
+    }
+
+    /// The voters that a forced removal keeps. One that is silent may know of a later layout.
+    fn surviving_voters(&self, now: &Layout, next: &Layout) -> Result<BTreeSet<NodeId>, Refusal> {
+        let voters = now.voters.iter().copied().filter(|node| next.roles.contains_key(node));
+        let voters: BTreeSet<NodeId> = voters.collect();
+        let silent = now.names(voters.iter().filter(|&&node| !self.is_up(node)));
+        if silent.is_empty() {
+            return Ok(voters);
+        }
+        let text = format!(
+            "without a majority every remaining voter must agree, and {silent} cannot be reached; \
+             bring them back, or name them too"
+        );
+        Err(Refusal::new(CODE_MEMBER_DOWN, text))
+    }
+
+    /// Fills in what moves where once everything that `next` has queued is done.
+    fn describe(&self, now: &Layout, next: &Layout, plan: &mut Plan) {
+        let after = next.final_table();
+        let count = |count: usize| u16::try_from(count).unwrap_or(u16::MAX);
+        for (node, role) in &now.roles {
+            let sets = || next.table.iter().zip(&after).filter(|(_, set)| set.contains(node));
+            plan.members.push(MemberPlan {
+                name: role.name.clone(),
+                zone: role.zone.clone(),
+                before: count(now.owned_by(*node)),
+                after: count(sets().count()),
+                receives: count(sets().filter(|(before, _)| !before.contains(node)).count()),
+            });
+        }
+        plan.members.sort_by(|one, other| one.name.cmp(&other.name));
+        plan.partitions = now.partitions;
+        plan.moves = plan.members.iter().map(|member| u32::from(member.receives)).sum();
+        (plan.copies, plan.zones) = now.fewest_copies(after.iter().map(|set| set.to_vec()));
+        let wanted = next.extension.ring.replicas.unwrap_or(next.replicas);
+        if plan.copies < wanted {
+            plan.warnings.push(format!(
+                "the replication factor is {wanted}, but there are only owners for {} of those \
+                 copies",
+                plan.copies
+            ));
+        }
+        let absent = next.names(&self.absent_owners(next));
+        if next.is_changing() && next.stage().is_none() && !absent.is_empty() {
+            plan.warnings.push(format!("no data moves until {absent} is back or removed"));
+        }
+    }
+}
+
+fn set_replicas(next: &mut Layout, replicas: u8) -> Result<Plan, Refusal> {
+    if !(1..=REPLICAS_MAX).contains(&replicas) {
+        let text = format!("the replication factor must be from 1 to {REPLICAS_MAX}");
+        return Err(Refusal::new(CODE_BAD_REPLICAS, text));
+    }
+    if next.extension.ring.replicas.unwrap_or(next.replicas) == replicas {
+        return Ok(noop(format!("the replication factor is {replicas} already")));
+    }
+    check_idle(next)?;
+    for (name, bucket) in next.buckets.by_name() {
+        if let Some(needed) = bucket.policy.r.max(bucket.policy.w).filter(|&it| it > replicas) {
+            let text = format!(
+                "bucket {name} asks for {needed} replicas; lower its r and w with `peerage \
+                 bucket set` first"
+            );
+            return Err(Refusal::new(CODE_BAD_REPLICAS, text));
+        }
+    }
+    next.extension.ring.replicas = Some(replicas);
+    Ok(summary(format!("change the replication factor from {} to {replicas}", next.replicas)))
+}
+
+/// Refuses to give up a dead member that some partition cannot be rebuilt without.
+pub(super) fn check_copies(layout: &Layout, node: NodeId) -> Result<(), Refusal> {
+    let endangered = layout.endangered(&BTreeSet::from([node]));
+    if endangered == 0 {
+        return Ok(());
+    }
+    let name = &layout.roles[&node].name;
+    let text = format!(
+        "without {name}, {endangered} partitions have no copy left, or too few to be sure of every \
+         acknowledged write; bring it back, or accept the loss with `peerage cluster force-remove \
+         {name}`"
+    );
+    Err(Refusal::new(CODE_LAST_COPY, text))
+}
+
+fn check_idle(layout: &Layout) -> Result<(), Refusal> {
+    if !layout.is_changing() {
+        return Ok(());
+    }
+    let text = format!(
+        "another change is under way ({}); wait for it with `peerage cluster wait`, or abandon it \
+         with `peerage cluster cancel`",
+        layout.intents(|_| true).join(", ")
+    );
+    Err(Refusal::new(CODE_CHANGE_RUNNING, text))
+}
+
+pub(super) fn member(layout: &Layout, name: &str) -> Result<NodeId, Refusal> {
+    let found = layout.roles.iter().find(|(_, role)| role.name == name);
+    found.map(|(&node, _)| node).ok_or_else(|| {
+        let members = layout.names(layout.roles.keys());
+        let text = format!("no member is named {name}; the members are {members}");
+        Refusal::new(CODE_UNKNOWN_MEMBER, text)
+    })
+}
+
+pub(super) fn not_upgraded() -> Refusal {
+    Refusal::new(
+        CODE_NOT_UPGRADED,
+        "this cluster still has the format of the previous release, whose ring is fixed; run this \
+         release on every node, then `peerage cluster upgrade`",
+    )
+}
+
+fn summary(summary: String) -> Plan {
+    Plan { summary, ..Plan::default() }
+}
+
+fn noop(summary: String) -> Plan {
+    Plan { summary, is_noop: true, ..Plan::default() }
+}

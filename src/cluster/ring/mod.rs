@@ -1,0 +1,29 @@
+//! Ring changes: members join, leave and are replaced, and the replication factor changes.
+//!
+//! A change is three links of the layout chain. The first adds a target table (*joint*), the second
+//! makes it the table that reads use (*moved*), and the third drops the old one (*settled*). Only
+//! one change runs at a time, and all of its state is in the newest layout, so any member can
+//! propose the next link after any crash. `docs/ring-changes.md` describes the protocol.
+
+mod api;
+mod commands;
+mod driver;
+mod replace;
+mod report;
+mod state;
+mod status;
+#[cfg(test)]
+mod tests;
+mod transitions;
+
+pub use api::{
+    CODE_BAD_REPLICAS, CODE_CANNOT_CANCEL, CODE_CHANGE_RUNNING, CODE_LAST_COPY, CODE_MEMBER_ALIVE,
+    CODE_MEMBER_DOWN, CODE_NO_CLUSTER, CODE_NO_MAJORITY, CODE_NOT_UPGRADED, CODE_OLD_MEMBER,
+    CODE_UNDECIDED, CODE_UNKNOWN_MEMBER, ChangeStatus, Command, MemberPlan, MemberStatus, Plan,
+    Status,
+};
+pub(super) use driver::Driver;
+pub use replace::JoinOptions;
+pub use report::Report;
+pub(crate) use report::ShardReport;
+pub(crate) use state::{RingState, Stage, meets_every_majority};

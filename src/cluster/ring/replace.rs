@@ -1,0 +1,89 @@
+//! What a newcomer asks for beyond membership: a share of the data, or a dead member's place.
+
+use serde::{Deserialize, Serialize};
+
+use super::commands::{check_copies, member, not_upgraded};
+use super::state::Departure;
+use super::{CODE_MEMBER_ALIVE, CODE_UNKNOWN_MEMBER};
+use crate::causality::NodeId;
+use crate::cluster::versions::Version;
+use crate::cluster::{Cluster, Health, Layout, Message, Refusal, Role};
+
+/// How a node wants to join. See [`Options`](crate::cluster::Options).
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct JoinOptions {
+    auto_join: bool,
+    pub(in crate::cluster) replace: bool,
+}
+
+impl Default for JoinOptions {
+    fn default() -> Self {
+        Self { auto_join: true, replace: false }
+    }
+}
+
+impl Cluster {
+    /// The request to join that this node sends to `member`.
+    pub(in crate::cluster) fn join_request(&self, member: NodeId) -> Result<Message, Refusal> {
+        let (auto_join, replace) = (self.options.auto_join, self.options.replace);
+        let options = JoinOptions { auto_join, replace };
+        match self.version_of(member) {
+            Version::Old if replace => Err(not_upgraded()),
+            Version::Current if options != JoinOptions::default() => Ok(Message::JoinAs(options)),
+            Version::Current | Version::Old | Version::Unknown => Ok(Message::JoinRequest),
+        }
+    }
+
+    /// Whether a newcomer may replace the member of its name. `Some` says what it waits for.
+    pub(in crate::cluster) fn judge_replacement(
+        &self,
+        layout: &Layout,
+        name: &str,
+    ) -> Result<Option<String>, Refusal> {
+        if !layout.has_level_2() {
+            return Err(not_upgraded());
+        }
+        let old = member(layout, name).map_err(|Refusal { text, .. }| {
+            let text = format!("{text}. Give --node-id the dead member's name, or omit --replace");
+            Refusal::new(CODE_UNKNOWN_MEMBER, text)
+        })?;
+        if self.is_up(old) {
+            let text = format!(
+                "{name} is alive, so it cannot be replaced; stop it first, or start this node \
+                 with another --node-id and without --replace"
+            );
+            return Err(Refusal::new(CODE_MEMBER_ALIVE, text));
+        }
+        if self.is_starting() || !matches!(self.health(old), Health::Down | Health::Left) {
+            return Ok(Some(format!("waits until the members agree that the old {name} is down")));
+        }
+        check_copies(layout, old)?;
+        Ok(self.check_majority(layout).err().map(|refusal| refusal.text))
+    }
+}
+
+impl Layout {
+    /// Adds a member that owns nothing yet, and queues what it asks for. A member that it replaces
+    /// gets another name for the rest of its stay.
+    pub(in crate::cluster) fn admit(
+        &mut self,
+        (node, mut role): (NodeId, Role),
+        options: JoinOptions,
+        unix_ms: u64,
+    ) {
+        let old = member(self, &role.name).ok().filter(|_| options.replace);
+        if self.has_level_2() {
+            role.capacity = 0;
+            if options.auto_join || options.replace {
+                self.extension.ring.joining.insert(node);
+            }
+        }
+        self.roles.insert(node, role);
+        if let Some((old, role)) = old.and_then(|old| Some((old, self.roles.get_mut(&old)?))) {
+            role.name = format!("{}-replaced-{:08x}", role.name, old.tag().0);
+            self.queue_departure(old, Departure { is_dead: true, successor: Some(node) }, unix_ms);
+        }
+        self.elect_voters();
+    }
+}

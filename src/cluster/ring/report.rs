@@ -1,0 +1,82 @@
+//! What each member reports of its part in a ring change, and of the replicas that it rebuilds.
+//!
+//! Shards report to their control plane once the puts behind a report are durable. The control
+//! plane adds the reports of all its shards up and spreads the sum by gossip.
+
+use serde::{Deserialize, Serialize};
+
+use crate::hash::PartitionId;
+use crate::limits::PARTITIONS_MAX;
+
+/// A member's progress, as gossip carries it.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct Report {
+    /// The ring epoch that every shard of the member has reached.
+    pub(super) epoch: u32,
+    /// Partitions that it has yet to receive or hand over in that epoch.
+    pub(super) pending: u16,
+    /// Whether it is leaving and still holds hints.
+    pub(super) holds_hints: bool,
+    /// Partitions that it no longer owns and has not deleted yet.
+    pub(super) leftover: u16,
+    /// A bit for each partition that it is rebuilding; empty if there is none.
+    rebuilding: Vec<u8>,
+}
+
+/// One shard's progress. The fields are those of [`Report`].
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct ShardReport {
+    pub(crate) shard: u16,
+    pub(crate) epoch: u32,
+    pub(crate) pending: u16,
+    pub(crate) holds_hints: bool,
+    pub(crate) leftover: u16,
+    pub(crate) rebuilding: Vec<PartitionId>,
+}
+
+impl Report {
+    /// The sum over all shards of a node; `None` while they are at different ring epochs.
+    pub(super) fn sum<'a>(shards: impl Iterator<Item = &'a ShardReport>) -> Option<Self> {
+        let mut sum: Option<Self> = None;
+        for shard in shards {
+            let sum = sum.get_or_insert_with(|| Self { epoch: shard.epoch, ..Self::default() });
+            if sum.epoch != shard.epoch {
+                return None;
+            }
+            sum.pending += shard.pending;
+            sum.holds_hints |= shard.holds_hints;
+            sum.leftover += shard.leftover;
+            for id in &shard.rebuilding {
+                let byte = usize::from(id.0 / 8);
+                sum.rebuilding.resize(sum.rebuilding.len().max(byte + 1), 0);
+                sum.rebuilding[byte] |= 1 << (id.0 % 8);
+            }
+        }
+        sum
+    }
+
+    /// Whether the member has done all that its ring epoch asks of it.
+    pub(super) fn is_ready(&self) -> bool {
+        self.pending == 0 && !self.holds_hints
+    }
+
+    pub(super) fn is_rebuilding(&self, id: PartitionId) -> bool {
+        self.rebuilding.get(usize::from(id.0 / 8)).is_some_and(|byte| byte & 1 << (id.0 % 8) != 0)
+    }
+
+    pub(super) fn rebuilding(&self) -> u16 {
+        let count: u32 = self.rebuilding.iter().map(|byte| byte.count_ones()).sum();
+        u16::try_from(count).unwrap_or(u16::MAX)
+    }
+
+    /// Its encoded size, about.
+    pub(in crate::cluster) fn bytes(&self) -> usize {
+        16 + self.rebuilding.len()
+    }
+
+    /// Whether a report from another node can be true.
+    pub(in crate::cluster) fn is_sound(&self) -> bool {
+        self.rebuilding.len() <= usize::from(PARTITIONS_MAX / 8)
+    }
+}

@@ -1,0 +1,216 @@
+//! The ring's part of a layout: the running change, and the changes that are queued.
+//!
+//! Invariant: [`Layout::table`] is the table that reads use in every stage. The other table of a
+//! change is the target while the change is joint, and the old table once it has moved.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use serde::{Deserialize, Serialize};
+use smallvec::SmallVec;
+
+use crate::causality::NodeId;
+use crate::cluster::{Layout, Owners};
+use crate::hash::PartitionId;
+use crate::limits::REPLICAS_MAX;
+
+/// The state of ring changes.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct RingState {
+    /// The number of links so far that changed a table. Shards fence their messages with it.
+    pub(super) epoch: u32,
+    /// When the last of those links was proposed, in milliseconds since the Unix epoch.
+    pub(super) changed_unix_ms: u64,
+    pub(super) change: Option<Change>,
+    /// Members that are to take a share of the data. They stay here until their change settles.
+    pub(super) joining: BTreeSet<NodeId>,
+    /// Members that are to be removed. They stay here until their change settles.
+    pub(super) leaving: BTreeMap<NodeId, Departure>,
+    /// The replication factor that is to be set.
+    pub(super) replicas: Option<u8>,
+    /// Whether a forced removal left replica sets short.
+    pub(super) is_short: bool,
+}
+
+/// How a member leaves.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Departure {
+    /// A dead member has no vote, and no change waits for it.
+    pub(super) is_dead: bool,
+    /// The member that takes over its partitions.
+    pub(super) successor: Option<NodeId>,
+}
+
+/// The running change.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Change {
+    pub(super) stage: Stage,
+    pub(super) other: OtherTable,
+    /// The joining and leaving members that this change covers; the rest are queued.
+    pub(super) joins: BTreeSet<NodeId>,
+    pub(super) leaves: BTreeSet<NodeId>,
+    /// The replication factor of the target table.
+    pub(super) replicas: u8,
+}
+
+/// How far the running change is. Writes need a quorum of both tables in either stage.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum Stage {
+    /// Reads use the old owners, and the new owners copy their data.
+    Joint,
+    /// Reads use the new owners, and the old owners hand over what only they have.
+    Moved,
+}
+
+/// The table of a change that reads do not use. It is encoded with node numbers, not node ids.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(into = "TableForm", try_from = "TableForm")]
+pub(super) struct OtherTable(pub(super) Vec<Owners>);
+
+#[derive(Serialize, Deserialize)]
+struct TableForm {
+    nodes: Vec<NodeId>,
+    sets: Vec<Vec<u16>>,
+}
+
+/// How many of `replicas` replicas include a member of every majority.
+pub(crate) fn meets_every_majority(replicas: usize) -> usize {
+    replicas - replicas / 2
+}
+
+impl Layout {
+    /// Rises with every link that changes a table; 0 if the ring has never changed.
+    #[inline]
+    pub fn ring_epoch(&self) -> u32 {
+        self.extension.ring.epoch
+    }
+
+    /// The second replica set of a partition whose owners are changing. A write needs a quorum of
+    /// this set as well as of [`Layout::row`]; reads do not use it.
+    #[inline]
+    pub fn joint_row(&self, partition: PartitionId) -> Option<&[NodeId]> {
+        let other = self.extension.ring.change.as_ref()?.other.0.get(usize::from(partition.0))?;
+        let row = self.row(partition);
+        let is_same = other.len() == row.len() && other.iter().all(|node| row.contains(node));
+        (!is_same).then_some(other)
+    }
+
+    /// Every node that stores a partition: [`Layout::row`], then the rest of the joint set.
+    pub(crate) fn holders(&self, partition: PartitionId) -> SmallVec<[NodeId; 4]> {
+        let Some(row) = self.table.get(usize::from(partition.0)) else { return SmallVec::new() };
+        let joint = self.joint_row(partition).unwrap_or_default();
+        row.iter().chain(joint.iter().filter(|node| !row.contains(node))).copied().collect()
+    }
+
+    /// Whether a node is among the [holders](Layout::holders) of a partition.
+    pub(crate) fn holds(&self, node: NodeId, partition: PartitionId) -> bool {
+        self.table.get(usize::from(partition.0)).is_some_and(|row| {
+            row.contains(&node) || self.joint_row(partition).is_some_and(|it| it.contains(&node))
+        })
+    }
+
+    /// The stage of the running change.
+    pub(crate) fn stage(&self) -> Option<Stage> {
+        self.extension.ring.change.as_ref().map(|change| change.stage)
+    }
+
+    /// When a table last changed, in milliseconds since the Unix epoch; 0 if never.
+    pub(crate) fn ring_changed_unix_ms(&self) -> u64 {
+        self.extension.ring.changed_unix_ms
+    }
+
+    /// Whether a node must copy a partition from its old owners before the change can move.
+    ///
+    /// New owners must. So must the remaining owners of a set that shrinks so much that a majority
+    /// of them could miss a majority of the old set.
+    pub(crate) fn must_receive(&self, node: NodeId, partition: PartitionId) -> bool {
+        let target = self.joint_row(partition).filter(|_| self.stage() == Some(Stage::Joint));
+        target.is_some_and(|target| {
+            let old = self.row(partition);
+            let may_miss = target.len() / 2 + 1 < meets_every_majority(old.len());
+            target.contains(&node) && (may_miss || !old.contains(&node))
+        })
+    }
+
+    /// Whether a node must hand a partition over to its new owners before the change can settle.
+    pub(crate) fn must_hand_over(&self, node: NodeId, partition: PartitionId) -> bool {
+        self.stage() == Some(Stage::Moved)
+            && self.holds(node, partition)
+            && !self.row(partition).contains(&node)
+    }
+
+    /// Whether a member is being removed, or is queued for that.
+    pub(crate) fn is_leaving(&self, node: NodeId) -> bool {
+        self.extension.ring.leaving.contains_key(&node)
+    }
+
+    /// Whether a member is being removed because it is dead.
+    pub(crate) fn is_given_up(&self, node: NodeId) -> bool {
+        self.extension.ring.leaving.get(&node).is_some_and(|departure| departure.is_dead)
+    }
+
+    /// Whether a change is running or queued.
+    pub(crate) fn is_changing(&self) -> bool {
+        let RingState { change, joining, leaving, replicas, is_short, .. } = &self.extension.ring;
+        change.is_some()
+            || !joining.is_empty()
+            || !leaving.is_empty()
+            || replicas.is_some()
+            || *is_short
+    }
+
+    /// Every partition of the ring.
+    pub(crate) fn partition_ids(&self) -> impl Iterator<Item = PartitionId> + use<> {
+        (0..self.partitions).map(PartitionId)
+    }
+}
+
+impl RingState {
+    /// Checks a decoded state against the rest of its layout.
+    pub(in crate::cluster) fn check(&self, layout: &Layout) -> Result<(), &'static str> {
+        let is_member = |node: &NodeId| layout.roles.contains_key(node);
+        let is_factor = |replicas: u8| (1..=REPLICAS_MAX).contains(&replicas);
+        let successors = self.leaving.values().filter_map(|it| it.successor.as_ref());
+        if !self.joining.iter().chain(self.leaving.keys()).chain(successors).all(is_member) {
+            return Err("a ring change names a node that is no member");
+        }
+        let Some(change) = &self.change else {
+            return if self.replicas.is_none_or(is_factor) { Ok(()) } else { Err(BAD_FACTOR) };
+        };
+        if !is_factor(change.replicas) || !self.replicas.is_none_or(is_factor) {
+            return Err(BAD_FACTOR);
+        }
+        let is_set = |set: &Owners| {
+            (1..=usize::from(REPLICAS_MAX)).contains(&set.len())
+                && set.iter().enumerate().all(|(at, it)| is_member(it) && !set[..at].contains(it))
+        };
+        let is_sound = change.other.0.len() == layout.table.len()
+            && change.other.0.iter().all(is_set)
+            && change.joins.iter().chain(&change.leaves).all(is_member);
+        if is_sound { Ok(()) } else { Err("the second table of a ring change is unsound") }
+    }
+}
+
+const BAD_FACTOR: &str = "a ring change has a replication factor that cannot be";
+
+impl From<OtherTable> for TableForm {
+    fn from(table: OtherTable) -> Self {
+        let nodes: BTreeSet<NodeId> = table.0.iter().flatten().copied().collect();
+        let nodes: Vec<NodeId> = nodes.into_iter().collect();
+        let number = |node: &NodeId| {
+            let number = nodes.binary_search(node).expect("every node of the table is listed");
+            u16::try_from(number).expect("a layout has at most 1,000 members")
+        };
+        let sets = table.0.iter().map(|set| set.iter().map(number).collect()).collect();
+        Self { nodes, sets }
+    }
+}
+
+impl TryFrom<TableForm> for OtherTable {
+    type Error = &'static str;
+
+    fn try_from(form: TableForm) -> Result<Self, Self::Error> {
+        let node = |&number: &u16| form.nodes.get(usize::from(number)).copied();
+        let sets = form.sets.iter().map(|set| set.iter().map(node).collect::<Option<Owners>>());
+        sets.collect::<Option<_>>().map(Self).ok_or("a replica set names nobody")
+    }
+}

@@ -1,0 +1,233 @@
+//! The steps of a ring change, as edits of the next layout, and the conditions for taking them.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::mem;
+
+use super::Report;
+use super::state::{Change, Departure, OtherTable, Stage, meets_every_majority};
+use crate::causality::NodeId;
+use crate::cluster::{CAPACITY_DEFAULT, Layout, Owners, placement};
+
+impl Layout {
+    /// Turns on feature level 2. Members that own nothing wait for `cluster add`.
+    pub(super) fn upgrade(&mut self) {
+        self.feature_level = crate::cluster::LEVEL_2;
+        let owners: BTreeSet<NodeId> = self.table.iter().flatten().copied().collect();
+        for (_, role) in self.roles.iter_mut().filter(|(node, _)| !owners.contains(node)) {
+            role.capacity = 0;
+        }
+    }
+
+    /// Queues the removal of a member. A joint change that needs data on a dead member could never
+    /// move, so it is abandoned, and begins again without that member.
+    pub(super) fn queue_departure(&mut self, node: NodeId, departure: Departure, unix_ms: u64) {
+        let is_needed = self.partition_ids().any(|id| self.must_receive(node, id));
+        if departure.is_dead && is_needed {
+            self.extension.ring.change = None;
+            self.next_ring_epoch(unix_ms);
+        }
+        let ring = &mut self.extension.ring;
+        ring.joining.remove(&node);
+        let successor = ring.leaving.get(&node).and_then(|before| before.successor);
+        let successor = departure.successor.or(successor);
+        ring.leaving.insert(node, Departure { successor, ..departure });
+        self.elect_voters();
+    }
+
+    /// The change that covers everything that is queued, except joins of members that are not
+    /// `is_up`. `None` if there is nothing to do, or nobody would be left to own the data.
+    pub(super) fn next_change(&self, is_up: impl Fn(NodeId) -> bool) -> Option<Change> {
+        let ring = &self.extension.ring;
+        let joins: BTreeSet<NodeId> = ring.joining.iter().copied().filter(|&n| is_up(n)).collect();
+        let is_late = |node: NodeId| ring.joining.contains(&node) && !joins.contains(&node);
+        let leaving = ring.leaving.iter().filter(|(_, it)| !it.successor.is_some_and(is_late));
+        let leaves: BTreeSet<NodeId> = leaving.map(|(&node, _)| node).collect();
+        if joins.is_empty() && leaves.is_empty() && ring.replicas.is_none() && !ring.is_short {
+            return None;
+        }
+        let replicas = ring.replicas.unwrap_or(self.replicas);
+        let target = self.target(&joins, &leaves, replicas);
+        let change =
+            Change { stage: Stage::Joint, other: OtherTable(target), joins, leaves, replicas };
+        change.other.0.iter().all(|set| !set.is_empty()).then_some(change)
+    }
+
+    /// The table after these joins and removals. A successor takes exactly the partitions of the
+    /// member that it replaces, so a replacement alone moves nothing else.
+    fn target(
+        &self,
+        joins: &BTreeSet<NodeId>,
+        leaves: &BTreeSet<NodeId>,
+        replicas: u8,
+    ) -> Vec<Owners> {
+        let ring = &self.extension.ring;
+        let heir_of = |node: &NodeId| {
+            let heir = ring.leaving.get(node)?.successor.filter(|heir| joins.contains(heir))?;
+            let (old, new) = (&self.roles[node], &self.roles[&heir]);
+            (old.capacity > 0 && old.zone == new.zone).then_some((*node, heir))
+        };
+        let heirs: BTreeMap<NodeId, NodeId> = leaves.iter().filter_map(heir_of).collect();
+        let inherit = |set: &Owners| set.iter().map(|it| *heirs.get(it).unwrap_or(it)).collect();
+        let table: Vec<Owners> = self.table.iter().map(inherit).collect();
+        let is_covered = |node: &NodeId| heirs.contains_key(node) || self.roles[node].capacity == 0;
+        let is_only_replacement = leaves.iter().all(is_covered) && joins.len() == heirs.len();
+        if is_only_replacement && replicas == self.replicas && !ring.is_short {
+            return table;
+        }
+        let mut roles = self.roles.clone();
+        for (node, role) in &mut roles {
+            if joins.contains(node) {
+                role.capacity = CAPACITY_DEFAULT;
+            } else if self.is_leaving(*node) {
+                role.capacity = 0;
+            }
+        }
+        placement::next(&table, &roles, self.partitions, replicas)
+    }
+
+    /// The first link of a change.
+    pub(super) fn begin(&mut self, change: Change, unix_ms: u64) {
+        self.extension.ring.change = Some(change);
+        self.next_ring_epoch(unix_ms);
+    }
+
+    /// The second or third link of the running change.
+    pub(super) fn advance(&mut self, unix_ms: u64) {
+        let ring = &mut self.extension.ring;
+        let Some(mut change) = ring.change.take() else { return };
+        match change.stage {
+            Stage::Joint => {
+                mem::swap(&mut self.table, &mut change.other.0);
+                self.replicas = change.replicas;
+                ring.replicas = ring.replicas.filter(|&wanted| wanted != change.replicas);
+                ring.is_short = false;
+                ring.change = Some(Change { stage: Stage::Moved, ..change });
+            }
+            Stage::Moved => {
+                self.make_owners(&change.joins);
+                self.expel(&change.leaves);
+            }
+        }
+        self.next_ring_epoch(unix_ms);
+    }
+
+    /// Abandons the joint change and everything that is queued.
+    pub(super) fn cancel(&mut self, unix_ms: u64) {
+        let ring = &mut self.extension.ring;
+        ring.joining.clear();
+        ring.leaving.clear();
+        ring.replicas = None;
+        if ring.change.take().is_some() {
+            self.next_ring_epoch(unix_ms);
+        }
+        self.elect_voters();
+    }
+
+    /// Takes `lost` out of the layout at once, and queues a change that fills the replica sets up
+    /// again. A partition without any surviving holder goes to a survivor, empty.
+    pub(super) fn force_out(&mut self, lost: &BTreeSet<NodeId>, unix_ms: u64) {
+        let change = self.extension.ring.change.take();
+        if let Some(moved) = change.as_ref().filter(|change| change.stage == Stage::Moved) {
+            self.make_owners(&moved.joins);
+        }
+        let mut survivors: Vec<NodeId> =
+            self.roles.keys().copied().filter(|node| !lost.contains(node)).collect();
+        let is_owner = |node: &NodeId| self.roles[node].capacity > 0 && !self.is_leaving(*node);
+        if survivors.iter().any(is_owner) {
+            survivors.retain(is_owner);
+        }
+        for (index, set) in self.table.iter_mut().enumerate() {
+            set.retain(|node| !lost.contains(node));
+            if set.is_empty() {
+                let other = change.iter().flat_map(|change| &change.other.0[index]);
+                let holder = other.copied().find(|node| !lost.contains(node));
+                set.push(holder.unwrap_or(survivors[index % survivors.len()]));
+            }
+        }
+        let owners = self.table.iter().flatten().copied().collect();
+        self.make_owners(&owners);
+        self.expel(lost);
+        if self.roles.iter().all(|(&node, role)| role.capacity == 0 || self.is_leaving(node)) {
+            self.extension.ring.leaving.clear();
+            self.elect_voters();
+        }
+        self.extension.ring.is_short = true;
+        self.next_ring_epoch(unix_ms);
+    }
+
+    fn make_owners(&mut self, nodes: &BTreeSet<NodeId>) {
+        self.extension.ring.joining.retain(|node| !nodes.contains(node));
+        for (_, role) in self.roles.iter_mut().filter(|(node, _)| nodes.contains(node)) {
+            if role.capacity == 0 {
+                role.capacity = CAPACITY_DEFAULT;
+            }
+        }
+    }
+
+    fn expel(&mut self, nodes: &BTreeSet<NodeId>) {
+        self.roles.retain(|node, _| !nodes.contains(node));
+        let ring = &mut self.extension.ring;
+        ring.joining.retain(|node| !nodes.contains(node));
+        ring.leaving.retain(|node, _| !nodes.contains(node));
+        for departure in ring.leaving.values_mut() {
+            departure.successor = departure.successor.filter(|node| !nodes.contains(node));
+        }
+        self.elect_voters();
+    }
+
+    fn next_ring_epoch(&mut self, unix_ms: u64) {
+        let ring = &mut self.extension.ring;
+        ring.epoch += 1;
+        ring.changed_unix_ms = ring.changed_unix_ms.max(unix_ms);
+    }
+
+    /// The members that the running change waits for before its next link.
+    ///
+    /// A joint change waits until every member has received its partitions. A moved change waits
+    /// until the living old owners have handed over, and until enough of each old replica set know
+    /// of the move that no coordinator can still get a read quorum from it unnoticed.
+    pub(super) fn awaited<'a>(
+        &self,
+        report_of: impl Fn(NodeId) -> Option<&'a Report>,
+    ) -> BTreeSet<NodeId> {
+        let Some(change) = &self.extension.ring.change else { return BTreeSet::new() };
+        let current = |node| report_of(node).filter(|report| report.epoch == self.ring_epoch());
+        let mut working = BTreeSet::new();
+        let mut unaware = BTreeSet::new();
+        for id in self.partition_ids() {
+            let Some(other) = self.joint_row(id) else { continue };
+            let has_work =
+                |node: &NodeId| self.must_receive(*node, id) || self.must_hand_over(*node, id);
+            working.extend(other.iter().copied().filter(has_work));
+            let aware = other.iter().filter(|&&node| current(node).is_some()).count();
+            if change.stage == Stage::Moved && aware < meets_every_majority(other.len()) {
+                unaware.extend(other.iter().copied().filter(|&node| current(node).is_none()));
+            }
+        }
+        if change.stage == Stage::Moved {
+            working.extend(&change.leaves);
+        }
+        working.retain(|&node| !self.is_given_up(node));
+        working.retain(|&node| current(node).is_none_or(|report| !report.is_ready()));
+        &working | &unaware
+    }
+
+    /// The partitions that would have too few replicas left to copy from if these members, and
+    /// those that are given up already, never answered again.
+    pub(super) fn endangered(&self, dead: &BTreeSet<NodeId>) -> usize {
+        let is_living = |node: &&NodeId| !dead.contains(node) && !self.is_given_up(**node);
+        let is_weak =
+            |set: &[NodeId]| set.iter().filter(is_living).count() < meets_every_majority(set.len());
+        let old_set = |id| self.joint_row(id).filter(|_| self.stage() == Some(Stage::Moved));
+        let ids = self.partition_ids();
+        ids.filter(|&id| is_weak(self.row(id)) || old_set(id).is_some_and(is_weak)).count()
+    }
+
+    /// The table once the running change, and then everything that is queued, is done.
+    pub(super) fn final_table(&self) -> Vec<Owners> {
+        let mut layout = self.clone();
+        layout.advance(0);
+        layout.advance(0);
+        layout.next_change(|_| true).map_or(layout.table, |change| change.other.0)
+    }
+}

@@ -1,0 +1,140 @@
+//! An old owner hands over what only it has, after a change has moved and before it settles.
+//!
+//! Quorum writes are with the new owners by then. This is about the rest: writes at level `one`,
+//! and attempts whose outcome is unknown. The old owner coordinates no write any more, so it notes
+//! its clock once and waits until a majority of the new owners know as much. Anti-entropy sends
+//! them what they lack.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::{Coverage, RETRY_MS, RingMessage};
+use crate::causality::{NodeId, PartitionClock};
+use crate::hash::PartitionId;
+use crate::marks::sometimes;
+use crate::shard::message::Message;
+use crate::shard::partition::Partition;
+use crate::shard::{Seq, Shard, StepContext, Table};
+use crate::time::Mono;
+
+/// Partitions whose owners are asked for their clocks in one round.
+pub(super) const ASKED_MAX: usize = 256;
+
+/// The handovers of one shard in the current ring epoch.
+#[derive(Debug, Default)]
+pub(super) struct Handovers {
+    open: BTreeMap<PartitionId, Coverage>,
+    done: BTreeSet<PartitionId>,
+}
+
+impl Handovers {
+    pub(super) fn is_done(&self, partition: PartitionId) -> bool {
+        self.done.contains(&partition)
+    }
+}
+
+impl Coverage {
+    pub(super) fn of(goal: PartitionClock) -> Self {
+        Self { goal, covered_by: BTreeSet::new(), ask_at: Mono(0) }
+    }
+
+    /// Takes in an owner's clock, and returns whether it covers the goal.
+    pub(super) fn on_clock(&mut self, node: NodeId, clock: &PartitionClock) -> bool {
+        let covers = clock.lacks(&self.goal) == 0;
+        if covers {
+            self.covered_by.insert(node);
+        }
+        covers
+    }
+
+    /// The owners to ask now.
+    pub(super) fn take_due(&mut self, owners: &[NodeId], now: Mono) -> Vec<NodeId> {
+        if now < self.ask_at {
+            return Vec::new();
+        }
+        self.ask_at = now.plus_ms(RETRY_MS);
+        owners.iter().copied().filter(|node| !self.covered_by.contains(node)).collect()
+    }
+}
+
+impl Shard {
+    pub(super) fn handovers_on_time<T: Table>(&mut self, step: &mut StepContext<'_, T>) {
+        let Some(view) = self.view.clone() else { return };
+        let Some(layout) = view.layout.as_deref() else { return };
+        let is_open = |id: &PartitionId| {
+            layout.must_hand_over(view.me, *id) && !self.ring.handovers.is_done(*id)
+        };
+        let ready = self.partitions.iter().filter(|owned| owned.is_ready());
+        let open: Vec<PartitionId> = ready.map(Partition::id).filter(is_open).collect();
+        let mut asked = 0;
+        for id in open {
+            // A batch that was admitted before the move may still mint here.
+            let has_begun = self.ring.handovers.open.contains_key(&id);
+            if !has_begun && self.batches.locks.is_writing(id) {
+                continue;
+            }
+            let Some(owned) = self.partitions.owned(id) else { continue };
+            let coverage = self.ring.handovers.open.entry(id);
+            let coverage = coverage.or_insert_with(|| Coverage::of(owned.clock().clone()));
+            let owners = layout.row(id);
+            let living = owners.iter().filter(|&&node| !layout.is_given_up(node)).count();
+            if coverage.covered_by.len() >= living.min(owners.len() / 2 + 1) {
+                self.ring.handovers.open.remove(&id);
+                self.ring.handovers.done.insert(id);
+            } else if asked < ASKED_MAX {
+                let nodes = coverage.take_due(owners, step.now.mono);
+                asked += usize::from(!nodes.is_empty());
+                self.ask_for_clocks(step, id, nodes);
+            }
+        }
+    }
+
+    pub(super) fn ask_for_clocks<T: Table>(
+        &mut self,
+        step: &mut StepContext<'_, T>,
+        partition: PartitionId,
+        nodes: Vec<NodeId>,
+    ) {
+        for node in nodes {
+            if self.reaches(node) {
+                self.send(step, Seq(0), node, Message::Ring(RingMessage::AskClock { partition }));
+            }
+        }
+    }
+
+    pub(super) fn on_ask_clock<T: Table>(
+        &mut self,
+        step: &mut StepContext<'_, T>,
+        from: NodeId,
+        partition: PartitionId,
+    ) {
+        if let Some(owned) = self.partitions.owned(partition).filter(|owned| owned.is_ready()) {
+            let (clock, depends_on) = (owned.clock().clone(), owned.newest());
+            self.send(
+                step,
+                depends_on,
+                from,
+                Message::Ring(RingMessage::Clock { partition, clock }),
+            );
+        }
+    }
+
+    pub(super) fn on_clock<T: Table>(
+        &mut self,
+        step: &mut StepContext<'_, T>,
+        from: NodeId,
+        partition: PartitionId,
+        clock: &PartitionClock,
+    ) {
+        if !self.replica_set(partition).is_some_and(|owners| owners.contains(&from)) {
+            return;
+        }
+        self.ring.touch();
+        self.ring.purges.on_clock(partition, from, clock);
+        if let Some(coverage) = self.ring.handovers.open.get_mut(&partition)
+            && !coverage.on_clock(from, clock)
+        {
+            sometimes!("an old owner had writes that a new owner lacked");
+            self.on_clock_summary(step, from, partition, Some(clock), false);
+        }
+    }
+}
