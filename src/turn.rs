@@ -140,6 +140,11 @@ impl Worker {
         new.and_then(|(seq, report)| self.reports.hold(seq, self.durable, report)).or(released)
     }
 
+    /// The shard, for the simulator's oracles.
+    pub(crate) fn shard(&self) -> &Shard {
+        &self.shard
+    }
+
     /// The number of client requests since the last call for keys of which this node is not a
     /// replica.
     pub fn take_detours(&mut self) -> u64 {

@@ -41,7 +41,7 @@ mod world;
 
 pub use faults::{
     Area, Astray, CATALOGUE, ClientFault, Death, DiskFault, Dying, Fault, Kind, LinkFault, Names,
-    NodeFault, Part, Rotting, Shape,
+    NodeFault, Part, RingStep, Rotting, Shape,
 };
 pub use run::{Outcome, run};
 pub use scenario::file::Complaint;

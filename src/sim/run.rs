@@ -108,6 +108,7 @@ pub(super) fn live(world: &mut World) {
     if world.wait(World::is_founded) {
         world.work();
         world.end_work();
+        world.finish_ring_changes();
         world.demand_liveness();
         world.mend();
         world.judge();
@@ -168,7 +169,7 @@ impl World {
         self.wait_long(SETTLING_US, holds)
     }
 
-    fn wait_long(&mut self, longest_us: u64, holds: impl Fn(&Self) -> bool) -> bool {
+    pub(super) fn wait_long(&mut self, longest_us: u64, holds: impl Fn(&Self) -> bool) -> bool {
         let end_us = self.now_us + longest_us;
         while self.now_us < end_us {
             if holds(self) {
@@ -252,6 +253,7 @@ impl World {
             self.complain("H1 hints arrive", text);
         }
         self.await_equality();
+        self.await_purges();
         self.excuse_what_is_being_rebuilt();
         // Read twice: the first round triggers read repair, and the second must find what the first
         // returned. First wait for retry markers to be collected, because that rewrites records.

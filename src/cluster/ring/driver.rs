@@ -61,6 +61,11 @@ impl Cluster {
         mem::take(&mut self.ring.outcomes)
     }
 
+    /// Whether a command has no outcome yet.
+    pub(crate) fn has_commands(&self) -> bool {
+        !self.ring.commands.is_empty()
+    }
+
     /// Takes in a shard's report, which must be durable. A step must follow.
     pub(crate) fn on_shard_report(&mut self, report: ShardReport) {
         self.ring.shards.insert(report.shard, report);

@@ -19,7 +19,7 @@ pub(super) use quorum::Quorum;
 use super::dispatch::Operation;
 use super::partition::Partition;
 use super::{Recovered, Seq, Shard, StepContext, Table};
-use crate::causality::NodeId;
+use crate::causality::{NodeId, PartitionClock};
 use crate::cluster::ring::ShardReport;
 use crate::cluster::{Layout, Recall};
 use crate::hash::PartitionId;
@@ -82,8 +82,13 @@ impl Shard {
     }
 
     /// The ring epoch of the current view.
-    pub(super) fn ring_epoch(&self) -> u32 {
+    pub(crate) fn ring_epoch(&self) -> u32 {
         self.layout().map_or(0, Layout::ring_epoch)
+    }
+
+    /// The clock of a replica that answers reads, for the simulator's oracles.
+    pub(crate) fn ready_clock(&self, id: PartitionId) -> Option<&PartitionClock> {
+        self.partitions.owned(id).filter(|owned| owned.is_ready()).map(Partition::clock)
     }
 
     /// Called when a view brings a new ring epoch, before any message of that epoch is handled.
@@ -198,7 +203,7 @@ impl Shard {
 /// The owners of a partition that were found to know all that this replica knew.
 #[derive(Debug)]
 struct Coverage {
-    goal: crate::causality::PartitionClock,
+    goal: PartitionClock,
     covered_by: BTreeSet<NodeId>,
     /// When the other owners are asked for their clocks.
     ask_at: Mono,

@@ -494,6 +494,7 @@ impl World {
         if fate == Fate::Acknowledged || self.clients[client].tries.is_none() {
             for &id in ids {
                 self.history.told(id, fate, self.now_us, firm);
+                self.audit_reads_of(id);
             }
         }
     }

@@ -157,7 +157,10 @@ impl World {
         let mut found = Vec::new();
         for Replica { name, state, versions } in replicas {
             let Some(&place) = names.get(name) else {
-                found.push(format!("there is no node {name}"));
+                // A replaced member gets another name, and a removed one has none.
+                if !self.ring.has_losses && !self.ring.has_changed() {
+                    found.push(format!("there is no node {name}"));
+                }
                 continue;
             };
             let told: BTreeSet<&str> =

@@ -198,6 +198,42 @@ pub const CATALOGUE: &[Kind] = &[
         fields: &[NODE, ("of", Shape::Node)],
     },
     Kind {
+        name: "join",
+        area: Area::Operator,
+        does: "a node starts with a seed and takes its share; a removed one comes back as a new node",
+        fields: &[NODE],
+    },
+    Kind {
+        name: "remove",
+        area: Area::Operator,
+        does: "another member is asked to remove a node, living or dead",
+        fields: &[NODE],
+    },
+    Kind {
+        name: "replace",
+        area: Area::Operator,
+        does: "a node loses its disk and its identity, and an empty one of its name replaces it",
+        fields: &[NODE],
+    },
+    Kind {
+        name: "set_replicas",
+        area: Area::Operator,
+        does: "a node is asked to change the replication factor",
+        fields: &[NODE, ("replicas", Shape::Number)],
+    },
+    Kind {
+        name: "cancel",
+        area: Area::Operator,
+        does: "a node is asked to cancel the running ring change",
+        fields: &[NODE],
+    },
+    Kind {
+        name: "force_remove",
+        area: Area::Operator,
+        does: "another member is asked to force a dead node out; not drawn in random runs",
+        fields: &[NODE],
+    },
+    Kind {
         name: "rot",
         area: Area::Disk,
         does: "flips a bit on disk (anywhere, in a record, in a key's newest record or its header, \
@@ -429,6 +465,7 @@ impl NodeFault {
             Self::Backup => ("backup", Vec::new()),
             Self::Restore => ("restore", Vec::new()),
             Self::Clone(of) => ("clone", vec![Part::Node(of)]),
+            Self::Ring(step) => step.parts(),
         }
     }
 
@@ -445,7 +482,7 @@ impl NodeFault {
             ("backup", []) => Self::Backup,
             ("restore", []) => Self::Restore,
             ("clone", [Part::Node(of)]) => Self::Clone(*of),
-            (_, _) => return None,
+            (_, _) => Self::Ring(super::RingStep::of_parts(name, parts)?),
         })
     }
 }

@@ -297,7 +297,7 @@ impl World {
         file: FileName,
         bytes: &std::ops::Range<u64>,
     ) -> bool {
-        let replicas = usize::from(self.scenario.options.replicas).min(self.machines.len());
+        let replicas = self.fewest_copies(None);
         let places = self.machines.len();
         self.budget.takes(&self.ledger, place, places, replicas, (file, bytes))
     }

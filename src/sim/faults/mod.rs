@@ -9,6 +9,7 @@ mod client;
 mod disk;
 mod network;
 mod process;
+mod ring;
 #[cfg(test)]
 mod tests;
 
@@ -18,6 +19,8 @@ pub(super) use disk::Trouble;
 pub use disk::{Astray, Death, DiskFault, Dying, Names, Rotting};
 pub use network::LinkFault;
 pub use process::NodeFault;
+pub use ring::RingStep;
+pub(super) use ring::RingWatch;
 
 use rand::RngExt as _;
 use rand::seq::SliceRandom as _;
@@ -93,7 +96,7 @@ impl World {
     pub(super) fn draw_faults(&mut self, span_us: u64) -> Vec<Step> {
         let options = self.scenario.options.clone();
         let mut steps = Vec::new();
-        let families: [(&str, u64, Draw); 16] = [
+        let families: [(&str, u64, Draw); 17] = [
             ("crash", options.crash_every_us, Self::draw_crash),
             ("power", options.power_every_us, Self::draw_power_loss),
             ("partition", options.partition_every_us, Self::draw_partition),
@@ -109,6 +112,7 @@ impl World {
             ("astray", options.astray_every_us, Self::draw_astray),
             ("disk full", options.disk_full_every_us, Self::draw_disk_full),
             ("slow disk", options.slow_disk_every_us, Self::draw_slow_disk),
+            ("ring", options.ring_every_us, Self::draw_ring_change),
             ("client", options.client_every_us, Self::draw_client_fault),
         ];
         for (name, every_us, draw) in families.into_iter().filter(|family| family.1 > 0) {

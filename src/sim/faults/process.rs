@@ -2,7 +2,7 @@
 
 use rand::RngExt as _;
 
-use super::{DiskFault, Fault};
+use super::{DiskFault, Fault, RingStep};
 use crate::api::BucketChange;
 use crate::cluster;
 use crate::cluster::message::Extent;
@@ -40,6 +40,8 @@ pub enum NodeFault {
     /// Runs the faulted node, at its own address, from a copy of this node's data directory. It
     /// lasts until the next fault or recovery.
     Clone(Place),
+    /// A ring change.
+    Ring(RingStep),
 }
 
 impl World {
@@ -85,6 +87,7 @@ impl World {
                 }
             }
             NodeFault::Clone(of) => self.clone_directory(place, of),
+            NodeFault::Ring(step) => self.on_ring_step(place, step),
         }
     }
 
@@ -134,7 +137,7 @@ impl World {
 
     /// Closes all links to a host that is about to change identity. A peer that noticed the close
     /// later would attribute it to the link to the new identity.
-    fn cut_loose(&mut self, place: Place) {
+    pub(super) fn cut_loose(&mut self, place: Place) {
         for other in 0..self.machines.len() {
             if self.machines[other].links.contains_key(&place) {
                 self.unlink(other, place);
@@ -161,7 +164,7 @@ impl World {
     /// Whether a node's disk may be replaced by one with the extent `holds`. Every other member
     /// must durably know that the node held more, or the rollback would be undetectable.
     fn may_replace_disk(&mut self, place: Place, holds: Extent) -> bool {
-        let replicas = usize::from(self.scenario.options.replicas).min(self.machines.len());
+        let replicas = self.fewest_copies(None);
         let node = self.machines[place].node;
         let others = (0..).zip(&self.machines).filter(|(other, _)| *other != place);
         let knows = |machine: &Machine| {

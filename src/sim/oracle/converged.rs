@@ -50,7 +50,8 @@ impl World {
         // A replica that lost its clock does not know what its siblings superseded. With a
         // replication factor of up to three it hears from all others before it counts again. With
         // more, those that it did not hear from find out only when the key is read.
-        if self.scenario.options.replicas > 3 && !self.budget.damaged.is_empty() {
+        let most = self.ring.factors.iter().fold(self.scenario.options.replicas, |a, b| a.max(*b));
+        if most > 3 && !self.budget.damaged.is_empty() {
             return;
         }
         let differences = self.differences_until(self.now_us + HEALING_US);

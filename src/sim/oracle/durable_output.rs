@@ -124,7 +124,9 @@ impl World {
         majority: bool,
         acks: Option<Acks>,
     ) {
-        let row = usize::from(self.scenario.options.replicas).min(self.machines.len());
+        // The write may have been counted in any ring epoch so far.
+        let rows = self.ring.by_epoch.values().map(|layout| layout.row(self.partition(key)).len());
+        let row = rows.min().unwrap_or(1);
         let needed = if majority { row / 2 + 1 } else { 1 };
         let acks = acks.unwrap_or(Acks { home: needed, fallback: 0 });
         if acks.home == 0 || acks.home + acks.fallback < needed {

@@ -12,6 +12,7 @@ pub(super) mod ledger;
 pub(super) mod liveness;
 mod paxos;
 pub(super) mod pending_calls;
+mod quorums;
 mod recovery;
 pub(super) mod write_observer;
 

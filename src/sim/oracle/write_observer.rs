@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 
 use super::{Mint, WriteId};
+use crate::api::Cause;
 use crate::causality::{Actor, Dot, PartitionClock};
 use crate::hash::{Key, PartitionId};
 use crate::limits::{LOSER_AGE_MS_MAX, LOSER_BYTES_MAX, LOSERS_MAX};
@@ -62,7 +63,13 @@ impl World {
         for record in &batch.records {
             self.note(place, "put", &record.key.bytes);
             let minted = record.dots.iter().find(|dot| Some(dot.actor) == actor);
-            let minted = minted.copied().filter(|_| record.dots.len() == 1);
+            // A node that gets a partition back is also sent the events that it minted there.
+            let is_back = |dot: &Dot| {
+                record.cause != Cause::Led
+                    && self.ring.has_changed()
+                    && self.ledger.has_held(place, (record.partition, *dot))
+            };
+            let minted = minted.copied().filter(|dot| record.dots.len() == 1 && !is_back(dot));
             self.trace.explain(|| payload::put(record, minted));
             kept.extend(self.trace.cause());
             if let Some(dot) = minted {
@@ -126,6 +133,12 @@ impl World {
     fn check_dropped(&mut self, place: Place, record: &Record) {
         if self.budget.damaged.contains(&place) || self.machines[place].disk.misreads > 0 {
             return;
+        }
+        // A partition that comes back is copied afresh, from replicas with clocks of their own.
+        let process = self.machines[place].process.as_ref();
+        let is_ready = process.is_some_and(|it| it.ready_replica(record.partition).is_some());
+        if self.ring.has_changed() && !is_ready {
+            return self.ledger.forget_dropped(place);
         }
         let is_back = |dot: &Dot| self.ledger.has_dropped(place, (record.partition, *dot));
         let back = record.object.dots().find(is_back);
@@ -241,7 +254,6 @@ fn is_at_the_cap(record: &Record) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::api::Cause;
     use crate::causality::{Dots, Object};
     use crate::sim::scenario::Scenario;
     use crate::sim::scenario::options::Options;

@@ -125,6 +125,7 @@ fn node_fault_in_words(fault: NodeFault) -> String {
         NodeFault::Wipe => String::from("its directory is wiped"),
         NodeFault::Backup => String::from("its directory is backed up"),
         NodeFault::Restore => String::from("its directory is restored from the backup"),
+        NodeFault::Ring(step) => step.in_words(),
         NodeFault::Clone(of) => format!("runs from a copy of the directory of n{}", of + 1),
     }
 }

@@ -122,8 +122,10 @@ pub struct Options {
     pub looks: u16,
     /// Random values, per thousand, that are large (up to 9 KiB).
     pub large: u16,
-    /// Number of nodes that join after bootstrap; they own no partitions.
+    /// Number of nodes that join after bootstrap, and take their share of the data.
     pub newcomers: usize,
+    /// Mean time between ring changes: removals, replacements, joins, other replication factors.
+    pub ring_every_us: u64,
     /// Number of clients that send RESP pipelines and check them against a sequential model.
     pub pipelines: u8,
 }
@@ -185,6 +187,7 @@ impl Options {
             looks: 0,
             large: 10,
             newcomers: 0,
+            ring_every_us: 0,
             pipelines: 0,
         }
     }
@@ -219,6 +222,7 @@ impl Options {
             disk_full_every_us: 0,
             slow_disk_every_us: 0,
             client_every_us: 0,
+            ring_every_us: 0,
             ..self
         }
     }
@@ -292,7 +296,17 @@ impl Options {
         } else {
             0
         };
-        options.in_theme(rng.random_range(0..16))
+        options.in_theme(rng.random_range(0..16)).with_ring_changes()
+    }
+
+    /// The ring changes in seeds from 10^12 on. Some of those clusters also grow from few founders.
+    fn with_ring_changes(self) -> Self {
+        if self.seed < 1_000_000_000_000 {
+            return self;
+        }
+        let mut rng = Xoshiro256PlusPlus::seed_from_u64(!self.seed);
+        let newcomers = [0, 0, 0, 1, 2, 4][rng.random_range(0..6)];
+        Self { ring_every_us: rng.random_range(2_000_000..=8_000_000), newcomers, ..self }
     }
 
     /// Some seeds use a theme that targets a situation which the general mix rarely reaches.

@@ -27,6 +27,10 @@ pub(in crate::sim) struct Machine {
     pub(in crate::sim) process: Option<Process>,
     /// Incarnation number of the current or last process.
     pub(in crate::sim) life: u64,
+    /// The first incarnation that had the present identity.
+    pub(in crate::sim) first_life: u64,
+    /// Whether the node asks to replace the member of its name.
+    pub(in crate::sim) replaces: bool,
     pub(in crate::sim) disk: SimDisk,
     /// Disk operations of the log that have not completed yet.
     pub(in crate::sim) in_flight: Vec<(IoId, DiskOp)>,
@@ -87,6 +91,8 @@ impl Machine {
         Self {
             process: None,
             life: 0,
+            first_life: 0,
+            replaces: false,
             disk,
             in_flight: Vec::new(),
             trouble: Trouble::default(),
@@ -146,6 +152,6 @@ impl Machine {
             range_keys: options.range_keys,
             bytes_per_s: config.sync_bytes_per_s,
         };
-        Birth { settings, log, shards: self.shards, seed, sync, config }
+        Birth { settings, log, shards: self.shards, seed, sync, config, replaces: self.replaces }
     }
 }

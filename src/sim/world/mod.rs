@@ -22,8 +22,8 @@ use rand::RngExt as _;
 use super::application::Driver;
 use super::clients::Client;
 use super::clients::workload;
-use super::faults::Fault;
 use super::faults::budget::Budget;
+use super::faults::{Fault, RingWatch};
 use super::oracle::ledger::Ledger;
 use super::oracle::liveness::Retries;
 use super::oracle::write_observer::{PutId, Undurable};
@@ -110,6 +110,8 @@ pub struct World {
     pub(super) ledger: Ledger,
     /// The limits on injected corruption.
     pub(super) budget: Budget,
+    /// The ring changes so far.
+    pub(super) ring: RingWatch,
 }
 
 /// Counters of a run.
@@ -261,6 +263,7 @@ impl World {
             violations_noted: 0,
             ledger: Ledger::default(),
             budget: Budget::default(),
+            ring: RingWatch::default(),
             born_us: 0,
             wanted: None,
             recorded: Vec::new(),
@@ -283,6 +286,9 @@ impl World {
     /// Schedules the newcomers to start while the workload runs.
     pub(super) fn start_newcomers(&mut self) {
         for place in self.founders()..self.machines.len() {
+            if self.joins_by_step(place) {
+                continue;
+            }
             let mut chance = self.chance.at(Family::Process, place, 0, 0);
             let delay = chance.random_range(0..=self.scenario.options.duration_us / 2);
             self.schedule(delay, Happening::Fault(Fault::Start(place)));
@@ -405,6 +411,10 @@ impl World {
                     self.with(place, Process::on_wake);
                 }
             }
+            // What a host sent as another node belongs to no link of the present one.
+            Happening::Frame { from, lives: (from_life, _), .. }
+            | Happening::Greeting { from, from_life, .. }
+                if from_life < self.machines[from].first_life => {}
             Happening::Frame { place, from, lives, bytes } => {
                 self.on_frame(place, from, lives, bytes);
             }
@@ -497,6 +507,7 @@ impl World {
             }
         }
         self.effects = effects;
+        self.watch_ring(place);
         self.plan_wake(place);
     }
 
@@ -581,6 +592,9 @@ impl World {
             Effect::Ended(why) => {
                 self.trace.note(self.now_us, Some(place), "ended", why.as_bytes(), || why.clone());
                 self.check_end(place, &why);
+                if self.on_removal(place, &why) {
+                    return;
+                }
                 self.machines[place].ended = Some(why);
                 self.tally.ended += 1;
                 self.stop(place);
@@ -641,7 +655,8 @@ impl World {
 
     /// Starts a process on a host that has none.
     pub(super) fn start(&mut self, place: Place) {
-        if self.machines[place].process.is_some() || self.machines[place].is_kept_down {
+        let machine = &self.machines[place];
+        if machine.process.is_some() || machine.is_kept_down || self.ring.is_removed(place) {
             return;
         }
         let life = self.machines[place].life + 1;

@@ -13,10 +13,11 @@ use super::log_driver::LogSeat;
 use super::network::Place;
 use crate::causality::{NodeId, PartitionClock};
 use crate::cluster::message::{Ballot, CODE_STARTING, Extent};
+use crate::cluster::ring::Command;
 use crate::cluster::{self, Cluster, Hello, Recall, Settings, View};
 use crate::config::Config;
 use crate::hash::PartitionId;
-use crate::limits::TURN_INPUTS_MAX;
+use crate::limits::{CHANGE_TIMEOUT_MS, TURN_INPUTS_MAX};
 use crate::shard::message::Route;
 use crate::shard::{
     Batch, HintBytes, Input, Message, Seq, Shard, ShardConfig, ShardId, SyncConfig, Ticket,
@@ -43,6 +44,7 @@ pub(in crate::sim) struct Birth {
     pub(in crate::sim) seed: u64,
     pub(in crate::sim) sync: SyncConfig,
     pub(in crate::sim) config: Config,
+    pub(in crate::sim) replaces: bool,
 }
 
 /// An action that a process requests from the world, or a report to the oracles.
@@ -316,6 +318,37 @@ impl Process {
         }
     }
 
+    /// Passes an operator's command to the control plane.
+    pub(in crate::sim) fn on_command(&mut self, now: Now, command: Command, out: &mut Vec<Effect>) {
+        if let Some(running) = &mut self.running {
+            running.cluster.take_outcomes();
+            running.cluster.submit(0, command, CHANGE_TIMEOUT_MS);
+            self.on_control(now, cluster::Input::Tick, out);
+        }
+    }
+
+    /// Whether a command has no outcome yet.
+    pub(in crate::sim) fn has_commands(&self) -> bool {
+        self.running.as_ref().is_some_and(|running| running.cluster.has_commands())
+    }
+
+    pub(in crate::sim) fn ring_status(&self) -> Option<cluster::ring::Status> {
+        self.running.as_ref()?.cluster.ring_status()
+    }
+
+    /// The sum of the ring epochs of all shards.
+    pub(in crate::sim) fn ring_epochs(&self) -> u64 {
+        let lanes = self.running.iter().flat_map(|running| &running.lanes);
+        lanes.map(|lane| u64::from(lane.worker.shard().ring_epoch())).sum()
+    }
+
+    /// The ring epoch and the clock of a replica that would answer a read.
+    pub(in crate::sim) fn ready_replica(&self, id: PartitionId) -> Option<(u32, &PartitionClock)> {
+        let lanes = &self.running.as_ref()?.lanes;
+        let shard = lanes[usize::from(id.0) % lanes.len()].worker.shard();
+        Some((shard.ring_epoch(), shard.ready_clock(id)?))
+    }
+
     /// Handles bytes from a peer. Returns `false` if they are no valid frame, which closes the
     /// link.
     pub(in crate::sim) fn on_frame(
@@ -446,7 +479,8 @@ impl Process {
         let is_whole = found.damage.is_none();
         let settings = Settings { shards: birth.shards, ..birth.settings.clone() };
         let cluster = match Cluster::new(settings, &found.control, found.lsn, now) {
-            Ok(cluster) => cluster,
+            Ok(cluster) => cluster
+                .with_options(cluster::Options { replace: birth.replaces, ..Default::default() }),
             Err(refusal) => return out.push(Effect::Ended(refusal.to_string())),
         };
         if is_whole {

@@ -11,6 +11,7 @@ mod causal_past;
 mod deletions;
 mod dots;
 mod expiry;
+mod firm;
 mod forged;
 mod lying_disk;
 mod previous;

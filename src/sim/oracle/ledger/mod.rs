@@ -322,6 +322,11 @@ impl Ledger {
         self.replaced.entry(place).or_default().extend(before);
     }
 
+    /// Records that a node was removed, so that its disk no longer counts as a copy of anything.
+    pub(in crate::sim) fn retire(&mut self, place: Place) {
+        self.replace(place, NodeId::default(), &SimDisk::default());
+    }
+
     /// Whether a node has stored an event on a disk that was replaced since.
     pub(in crate::sim) fn had_stored(&self, place: Place, event: Event) -> bool {
         self.replaced.get(&place).is_some_and(|events| events.contains(&event))

@@ -113,6 +113,7 @@ pub(super) const SETTINGS: &[Setting] = &[
     setting("random", "settings_every", EVERY, |o| Slot::Time(&mut o.settings_every_us)),
     setting("random", "operator_every", EVERY, |o| Slot::Time(&mut o.operator_every_us)),
     setting("random", "layout_every", EVERY, |o| Slot::Time(&mut o.layout_every_us)),
+    setting("random", "ring_every", EVERY, |o| Slot::Time(&mut o.ring_every_us)),
     setting("random", "birth_trouble", EVERY, |o| Slot::Time(&mut o.birth_trouble_us)),
     setting("random", "rot_every", EVERY, |o| Slot::Time(&mut o.rot_every_us)),
     setting("random", "disk_error_every", EVERY, |o| Slot::Time(&mut o.disk_error_every_us)),
