@@ -66,12 +66,13 @@ fn born_in_a_ring(order: &[usize], gap: Duration) -> Duration {
 }
 
 #[test]
-fn a_third_node_that_nobody_waited_for_joins_without_partitions_and_serves_every_key() {
+fn a_third_node_that_does_not_auto_join_is_a_member_without_partitions_and_serves_every_key() {
     let mut nodes = Node::several(3);
     let ports: Vec<u16> = nodes.iter().map(|node| node.cluster_port).collect();
     nodes[0].seed(ports[1]);
     nodes[1].seed(ports[0]);
     nodes[2].seed(ports[0]);
+    nodes[2].options(&["--auto-join", "false"]);
     nodes[0].start();
     nodes[1].start();
     nodes[0].wait_ready();

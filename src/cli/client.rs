@@ -222,6 +222,20 @@ impl Client {
         })
     }
 
+    /// Sends a read. The inner error says that no node answered, which may change; the outer one
+    /// that a node refused it for good.
+    pub(crate) fn call_or_silence(
+        &mut self,
+        call: &Call,
+    ) -> Result<Result<Answer, Failure>, Failure> {
+        match self.runtime.block_on(self.library.call(call)) {
+            Err(error) if matches!(&error, Error::Refused(refused) if refused.is_final) => {
+                Err(failure(&error, call.kind()))
+            }
+            answer => Ok(answer.map_err(|error| failure(&error, call.kind()))),
+        }
+    }
+
     /// Saves the session token for the next command.
     fn keep_session(&self) -> Result<(), Failure> {
         let (Some(file), Some(session)) = (&self.session_file, self.library.session()) else {

@@ -85,6 +85,8 @@ enum Command {
     Status(admin::status::Status),
     /// Show the ring: partitions and their replica sets
     Ring(admin::status::Ring),
+    /// Add, remove and upgrade nodes, change the replication factor, and wait for changes
+    Cluster(admin::cluster::ClusterCommand),
     /// Show a key's replicas and the versions that each one holds
     Explain(admin::status::Explain),
     /// Check that replicas have converged, and show which ones lag
@@ -152,6 +154,7 @@ impl Command {
             Self::Export(command) => command.run(),
             Self::Status(command) => command.run(),
             Self::Ring(command) => command.run(),
+            Self::Cluster(command) => command.run(),
             Self::Explain(command) => command.run(),
             Self::Verify(command) => command.run(),
             Self::Outcome(command) => command.run(),

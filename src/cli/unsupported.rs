@@ -6,9 +6,8 @@ use std::ffi::OsString;
 use super::failure::Failure;
 
 /// Planned commands.
-const COMMANDS: [(&str, &str); 11] = [
+const COMMANDS: [(&str, &str); 10] = [
     ("top", "will show the cluster live; use `peerage status` until then"),
-    ("cluster", "will plan and commit changes of the layout; nodes join by --seed until then"),
     ("check", "will test a live cluster for what it claims"),
     ("fault", "will inject faults; `peerage dev` has kill, partition and heal at its prompt"),
     ("audit", "will show and verify the audit log"),

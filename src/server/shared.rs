@@ -137,7 +137,9 @@ impl Shared {
     /// Stops the node because of a fatal error, and reports it to the node's owner. The first
     /// failure is kept.
     pub(crate) fn fail(&self, failure: Failure) {
-        tracing::error!(node = %self.name, "{}", failure.text);
+        if failure.exit_code != 0 {
+            tracing::error!(node = %self.name, "{}", failure.text);
+        }
         // Stop first, so that any observer of the failure finds the node already stopped.
         self.advance(Stage::Ended);
         self.failure.send_if_modified(|kept| {

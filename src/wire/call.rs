@@ -9,7 +9,7 @@ use std::vec;
 use bytes::Bytes;
 
 use super::witness::{self, Asked};
-use super::{json, resp};
+use super::{ControlCall, json, resp};
 use crate::api::{Attempt, Fault, Op, Page, Read, Reply, Request, RequestId, Scan};
 use crate::causality::Entry;
 use crate::hash::{Key, Token};
@@ -241,6 +241,17 @@ impl Call {
             Work::Many(many) => many.missing == 0,
             Work::Walk(walk) => walk.done,
         }
+    }
+
+    /// Whether it has a request for the control plane that is not answered yet.
+    pub(crate) fn awaits_control(&self) -> bool {
+        let Answer::Json(answer) = &self.answer else { return false };
+        answer.control().is_some_and(|call| !call.is_answered())
+    }
+
+    /// Its request for the control plane, if it has one.
+    pub(crate) fn control_mut(&mut self) -> Option<&mut ControlCall> {
+        if let Answer::Json(answer) = &mut self.answer { answer.control_mut() } else { None }
     }
 
     /// Whether the connection is closed after the answer.

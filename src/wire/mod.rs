@@ -39,6 +39,7 @@ use bytes::BytesMut;
 pub use call::{Call, detach, reply_bytes};
 pub use facts::Facts;
 pub use gauges::Gauges;
+pub(crate) use json::{ControlAnswer, ControlCall, ControlRequest};
 pub(crate) use pipeline::{Pipeline, RequestSlot};
 pub use resp::commands;
 

@@ -3,4 +3,8 @@
 #[path = "../common/mod.rs"]
 mod common;
 mod compatibility;
+mod load;
+mod operator;
+mod ring;
 mod seeds;
+mod tools;

@@ -6,6 +6,7 @@ use std::io::{self, Write};
 use clap::Args;
 use serde_json::value::RawValue;
 
+use super::cluster::progress::RingState;
 use crate::cli::client::{Client, ClientFlags};
 use crate::cli::data::argument;
 use crate::cli::failure::Failure;
@@ -20,8 +21,8 @@ Examples:
   peerage status
   peerage status --addr 127.0.0.1:6381 -o json   that node's raw reply
 
-Shows the cluster as one node sees it; query another node to compare. A member without partitions
-joined after bootstrap: it coordinates requests for any key but stores no data.")]
+Shows the cluster as one node sees it; query another node to compare. It counts the copies that
+are complete and can be reached, and shows the progress of a ring change.")]
 pub(crate) struct Status {
     #[command(flatten)]
     client: ClientFlags,
@@ -102,21 +103,36 @@ pub(crate) fn show_status(
     }
     let words = |name: &str| answer.text(name).unwrap_or_default();
     let number = |name: &str| answer.number(name).unwrap_or_default();
+    let ring = RingState::of(answer)?;
     if format == Format::Table {
         let head = match words("phase").as_str() {
             "member" => format!(
-                "{} is a member of cluster {}\nlayout {}: {}, replication factor {}",
+                "{} is a member of cluster {}\nlayout {}: {}, {}",
                 words("node"),
                 words("cluster"),
                 number("epoch"),
                 counted(number("partitions"), "partition"),
-                number("replicas")
+                match ring.feature_level {
+                    Some(_) => ring.copies(),
+                    None => format!("replication factor {}", number("replicas")),
+                }
             ),
             phase => format!("{} is {phase}: {}", words("node"), words("detail")),
         };
         writeln!(out, "{head}\n").map_err(Failure::output)?;
     }
-    let columns = &["name", "state", "partitions", "client_addr", "cluster_addr", "id", "me"];
+    let columns = &[
+        "name",
+        "state",
+        "partitions",
+        "client_addr",
+        "cluster_addr",
+        "id",
+        "me",
+        "zone",
+        "ring",
+        "rebuilding",
+    ];
     let mut printer = Printer::new(format, columns, &mut *out);
     let mut members = objects(answer.list("members"))?;
     members.sort_by_cached_key(|member| member.text("name"));
@@ -137,11 +153,23 @@ pub(crate) fn show_status(
             words("cluster_addr"),
             words("id"),
             Cell::Bool(member.claim("me")),
+            member.text("zone").map_or(Cell::Nothing, Cell::Text),
+            member.text("ring").map_or(Cell::Nothing, Cell::Text),
+            member.number("rebuilding").map_or(Cell::Nothing, Cell::Number),
         ];
         printer.row(&row).map_err(Failure::output)?;
     }
     printer.end().map_err(Failure::output)?;
     if format == Format::Table {
+        let mut lines = ring.activity();
+        if ring.feature_level == Some(1) {
+            let advice = "the ring is fixed until every node runs this version and `peerage cluster \
+                          upgrade` is run";
+            lines.push(format!("feature level 1: {advice}"));
+        }
+        if !lines.is_empty() {
+            writeln!(out, "\n{}", lines.join("\n")).map_err(Failure::output)?;
+        }
         if let Some(text) = divergence(answer) {
             writeln!(out, "\n{text}").map_err(Failure::output)?;
         }
@@ -389,9 +417,12 @@ mod tests {
     }
 
     const STATUS: &str = r#"{"ok":true,"node":"n1","id":"a1","phase":"member","detail":null,
-        "cluster":"c0ffee","epoch":1,"partitions":1024,"replicas":3,"members":[
+        "cluster":"c0ffee","epoch":1,"partitions":1024,"replicas":3,"feature_level":2,"copies":1,
+        "zones":1,"owners":1,"queued":["n3 joins"],"waits_for":["n2 cannot be reached"],
+        "change":{"what":"n2 joins","phase":"copying","done":5,"total":1024},"members":[
         {"name":"n1","id":"a1","client_addr":"127.0.0.1:1","cluster_addr":"127.0.0.1:2",
-         "reachable":true,"since_ms":5,"partitions":1024,"me":true},
+         "reachable":true,"since_ms":5,"partitions":1024,"me":true,"zone":"a","ring":"owner",
+         "rebuilding":0},
         {"name":"n2","id":"b2","client_addr":"127.0.0.1:3","cluster_addr":"127.0.0.1:4",
          "reachable":false,"since_ms":5,"partitions":0,"me":false},
         {"name":"n3","id":"c3","client_addr":"127.0.0.1:5","cluster_addr":"127.0.0.1:6",
@@ -407,11 +438,16 @@ mod tests {
         assert_eq!(
             lines,
             "n1 is a member of cluster c0ffee\n\
-             layout 1: 1024 partitions, replication factor 3\n\n\
-             NAME  STATE        PARTITIONS  CLIENT_ADDR  CLUSTER_ADDR  ID  ME\n\
-             n1    reachable    1024        127.0.0.1:1  127.0.0.1:2   a1  yes\n\
+             layout 1: 1024 partitions, only 1 copy of each key, in at least 1 zone (replication \
+             factor 3)\n\n\
+             NAME  STATE        PARTITIONS  CLIENT_ADDR  CLUSTER_ADDR  ID  ME   ZONE  RING   \
+             REBUILDING\n\
+             n1    reachable    1024        127.0.0.1:1  127.0.0.1:2   a1  yes  a     owner  0\n\
              n2    unreachable  0           127.0.0.1:3  127.0.0.1:4   b2  no\n\
              n3    down         0           127.0.0.1:5  127.0.0.1:6   c3  no\n\n\
+             change: n2 joins; copying, 5 of 1024 partition replicas done\n\
+             queued: n3 joins\n\
+             waiting: n2 cannot be reached\n\n\
              other replicas are missing 900 writes from this node in 2 partitions: sending 90 per \
              second, about 10 s left\n\n\
              note: mind this\n"

@@ -13,7 +13,7 @@ use crate::cli::scratch::{Directory, ports};
 use crate::cli::serve::{standing, start_failure};
 use crate::client;
 use crate::config::Config;
-use crate::server::{LinkControl, Node, NodeOptions};
+use crate::server::{Extras, LinkControl, Node, NodeOptions};
 
 /// Log segment size: small, because several nodes share a laptop's disk.
 const SEGMENT_BYTES: u64 = 8 * 1024 * 1024;
@@ -31,12 +31,23 @@ pub(crate) struct Cluster {
     /// Description of the current network partition, if any.
     cut: Option<String>,
     directory: Directory,
+    /// The client port of the first node; 0 = every node takes free ports.
+    first_port: u16,
 }
 
 /// A node's settings, and the node itself while it runs.
 struct Slot {
     config: Config,
     node: Option<Node>,
+    /// Whether it takes the place of a dead member when it starts with an empty directory.
+    replaces: bool,
+    is_removed: bool,
+}
+
+impl Slot {
+    fn new(config: Config) -> Self {
+        Self { config, node: None, replaces: false, is_removed: false }
+    }
 }
 
 impl Cluster {
@@ -62,10 +73,16 @@ impl Cluster {
                     allow_fault_injection: true,
                     ..Config::default()
                 };
-                Slot { config, node: None }
+                Slot::new(config)
             })
             .collect();
-        Ok(Self { slots, links: LinkControl::default(), cut: None, directory })
+        Ok(Self {
+            slots,
+            links: LinkControl::default(),
+            cut: None,
+            directory,
+            first_port: dev.port,
+        })
     }
 
     /// Starts every node.
@@ -82,11 +99,76 @@ impl Cluster {
         }
         // A failed node holds its directory lock until it is dropped.
         slot.node = None;
-        let node =
-            Node::start(slot.config.clone(), NodeOptions { links, ..NodeOptions::default() })
-                .map_err(|error| with_number(number, &start_failure(&error)))?;
-        slot.node = Some(node);
+        let mut extras = Extras::default();
+        (extras.cluster.replace, extras.cluster.bootstrap_delay_ms) = (slot.replaces, 0);
+        let options = NodeOptions { links, ..NodeOptions::default() };
+        let node = Node::start_with(slot.config.clone(), options, &extras)
+            .map_err(|error| with_number(number, &start_failure(&error)))?;
+        (slot.node, slot.is_removed) = (Some(node), false);
         Ok(())
+    }
+
+    /// Starts a new node whose seeds are the running ones, and returns its number.
+    pub(super) fn add_node(&mut self) -> Result<usize, Failure> {
+        let number = self.slots.len() + 1;
+        let (port, cluster_port) = ports(self.first_port, number)?[number - 1];
+        self.slots.push(Slot::new(Config {
+            data_dir: self.directory.path().join(name(number)),
+            node_id: Some(name(number)),
+            port,
+            cluster_port: Some(cluster_port),
+            seeds: self.seeds(),
+            ..self.slots[0].config.clone()
+        }));
+        let started = self.client(None).and_then(|_| self.restart(number));
+        started.inspect_err(|_| drop(self.slots.pop())).map(|()| number)
+    }
+
+    /// Deletes the directory of a dead node and starts a replacement.
+    pub(super) fn replace_node(&mut self, number: usize) -> Result<(), Failure> {
+        let slot = self.slot(number)?;
+        if slot.node.is_some() || slot.is_removed {
+            let text = format!("n{number} is no dead member; only a killed node can be replaced");
+            return Err(Failure::Failed(text));
+        }
+        // The cluster cannot replace a member that it could not remove, and then the data must stay.
+        let removal = client::Call::read("CLUSTER_REMOVE").text("node", &name(number));
+        self.client(None)?.call(&removal.json("dry_run", "true"))?;
+        self.wipe(number)?.replaces = true;
+        self.restart(number)
+    }
+
+    /// Stops a node that has been removed and deletes its directory. A restart joins it anew.
+    pub(super) fn forget_node(&mut self, number: usize) -> Result<(), Failure> {
+        let slot = self.wipe(number)?;
+        (slot.replaces, slot.is_removed) = (false, true);
+        Ok(())
+    }
+
+    /// Whether the node runs and knows that it owns partitions.
+    pub(super) fn owns_data(&self, number: usize) -> bool {
+        let view = self.slots[number - 1].node.as_ref().map(Node::view);
+        view.is_some_and(|view| view.layout.as_ref().is_some_and(|it| it.owned_by(view.me) > 0))
+    }
+
+    pub(super) fn client_addr(&self, number: usize) -> String {
+        let config = &self.slots[number - 1].config;
+        format!("{}:{}", config.host, config.port)
+    }
+
+    fn wipe(&mut self, number: usize) -> Result<&mut Slot, Failure> {
+        self.slot(number)?.node = None;
+        let seeds = self.seeds();
+        let slot = self.slot(number)?;
+        slot.config.seeds = seeds;
+        let path = &slot.config.data_dir;
+        std::fs::remove_dir_all(path)
+            .map_err(|error| Failure::Failed(format!("{}: {error}", path.display())))?;
+        Ok(slot)
+    }
+
+    fn seeds(&self) -> Vec<String> {
+        self.running().map(|node| node.cluster_addr().to_string()).collect()
     }
 
     /// Stops node `number` as if its process had crashed.
@@ -202,7 +284,8 @@ impl Cluster {
         let mut text = String::new();
         for slot in &self.slots {
             let name = slot.config.node_id.as_deref().unwrap_or_default();
-            let state = slot.node.as_ref().map_or_else(|| String::from("killed"), node_status);
+            let stopped = if slot.is_removed { "removed" } else { "killed" };
+            let state = slot.node.as_ref().map_or_else(|| String::from(stopped), node_status);
             writeln!(text, "{name}  {}:{}  {state}", slot.config.host, slot.config.port)
                 .expect("a string takes any text");
         }
@@ -242,7 +325,7 @@ impl Drop for Cluster {
     }
 }
 
-fn name(number: usize) -> String {
+pub(super) fn name(number: usize) -> String {
     format!("n{number}")
 }
 

@@ -2,6 +2,7 @@
 
 mod cluster;
 mod prompt;
+mod ring;
 
 use std::io::{self, IsTerminal};
 use std::path::PathBuf;

@@ -10,6 +10,7 @@ use rustyline::DefaultEditor;
 use rustyline::error::ReadlineError;
 
 use super::cluster::Cluster;
+use super::ring;
 use crate::cli::admin::status;
 use crate::cli::failure::Failure;
 use crate::cli::output::text;
@@ -27,6 +28,9 @@ const HELP: &str = "\
   status                show each node's view of the cluster
   kill N                stop node N abruptly, like kill -9
   restart N             restart node N with its existing data
+  join                  start one more node, which takes its share of the data
+  remove N              move the data of node N, living or dead, to the others and remove it
+  replace N             wipe the dead node N and rebuild it from the others
   partition 1,2 | 3,4   partition the network; unlisted nodes form another group
   heal                  remove the network partition
   wait [SECONDS]        wait until every running node answers, or for a time
@@ -50,6 +54,9 @@ enum Command {
     Status,
     Kill(usize),
     Restart(usize),
+    Join,
+    Remove(usize),
+    Replace(usize),
     Partition(Vec<Vec<usize>>),
     Heal,
     Wait(Option<Duration>),
@@ -136,6 +143,9 @@ fn perform(cluster: &mut Cluster, command: Command) -> Result<String, Failure> {
             cluster.wait_until_ready(&serve::runtime()?, Some(number))?;
             Ok(format!("n{number} is running again\n"))
         }
+        Command::Join => ring::join(cluster),
+        Command::Remove(number) => ring::remove(cluster, number),
+        Command::Replace(number) => ring::replace(cluster, number),
         Command::Partition(groups) => {
             cluster.partition(&groups)?;
             Ok(String::from("the network is partitioned\n"))
@@ -151,10 +161,7 @@ fn perform(cluster: &mut Cluster, command: Command) -> Result<String, Failure> {
             Ok(String::from("every running node answers\n"))
         }
         Command::Wait(Some(time)) => {
-            serve::runtime()?.block_on(async {
-                // Sleep for the given time.
-                let _ = tokio::time::timeout(time, std::future::pending::<()>()).await;
-            });
+            serve::pause(&serve::runtime()?, time);
             Ok(String::new())
         }
         Command::Data { node, verb } => access(cluster, node, verb),
@@ -214,6 +221,9 @@ fn parse(line: &str) -> Result<Command, String> {
             | Command::Status
             | Command::Kill(_)
             | Command::Restart(_)
+            | Command::Join
+            | Command::Remove(_)
+            | Command::Replace(_)
             | Command::Partition(_)
             | Command::Heal
             | Command::Wait(_)
@@ -239,6 +249,9 @@ fn parse(line: &str) -> Result<Command, String> {
         ("wait", seconds) => wait_time(seconds),
         ("kill", number) => node_number(number).map(Command::Kill),
         ("restart", number) => node_number(number).map(Command::Restart),
+        ("join", "") => Ok(Command::Join),
+        ("remove", number) => node_number(number).map(Command::Remove),
+        ("replace", number) => node_number(number).map(Command::Replace),
         ("partition", groups) => partition(groups),
         ("get", _) => data(Verb::Get(some_words()?)),
         ("del", _) => data(Verb::Del(some_words()?)),

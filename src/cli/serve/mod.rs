@@ -6,13 +6,16 @@ pub(super) mod settings;
 
 use std::io::Write;
 use std::sync::Arc;
+use std::time::Duration;
 
 use clap::Args;
 use tokio::runtime;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::sync::watch;
+use tokio::time::timeout;
 
 use super::failure::Failure;
+use crate::cluster::message::CODE_REMOVED;
 use crate::cluster::{Phase, View};
 use crate::config::{Config, Durability};
 use crate::server::{self, Extras, Node, NodeOptions, StartError};
@@ -80,6 +83,11 @@ pub(crate) fn runtime() -> Result<runtime::Runtime, Failure> {
         .map_err(|error| Failure::Failed(format!("cannot create the event loop: {error}")))
 }
 
+/// Blocks the main thread for a while.
+pub(crate) fn pause(runtime: &runtime::Runtime, time: Duration) {
+    let _ = runtime.block_on(async { timeout(time, std::future::pending::<()>()).await });
+}
+
 impl StopSignals {
     /// Installs the handlers, so that these signals no longer terminate the process.
     pub(crate) fn new() -> Result<Self, Failure> {
@@ -137,7 +145,8 @@ async fn watch_node(
             said = now;
         }
         if let Some(failure) = node.failed() {
-            return Err(ended_by_itself(&failure));
+            // A node that was removed from its cluster has done what it was asked to.
+            return if failure.exit_code == 0 { Ok(()) } else { Err(ended_by_itself(&failure)) };
         }
         tokio::select! {
             () = signals.next() => return Ok(()),
@@ -195,13 +204,13 @@ fn start_line(node: &Node, config: &Config) -> String {
 pub(crate) fn standing(view: &Arc<View>) -> String {
     match (&view.phase, &view.layout) {
         (Phase::Unborn(waits), _) => format!("waiting: {waits}"),
+        (Phase::Refused(why), _) if why.starts_with(CODE_REMOVED) => why.clone(),
         (Phase::Refused(why), _) => format!("refused: {why}"),
         (Phase::Member, None) => String::from("member, waiting for the layout"),
         (Phase::Member, Some(layout)) => {
             let owned = layout.table.iter().filter(|row| row.contains(&view.me)).count();
             let note = if owned == 0 {
-                "; it joined after bootstrap and owns no partitions, but coordinates requests for \
-                 any key"
+                "; it owns no partitions, but coordinates requests for any key"
             } else {
                 ""
             };

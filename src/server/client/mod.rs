@@ -30,7 +30,7 @@ use crate::limits::{
     STRANGER_REPLY_BYTES_MAX,
 };
 use crate::time::Mono;
-use crate::wire::{self, Facts, Pipeline, RequestSlot};
+use crate::wire::{self, ControlCall, Facts, Pipeline, RequestSlot};
 use buffer::Buffer;
 use timeouts::Activity;
 
@@ -326,6 +326,11 @@ impl Client {
         self.known_reply_bytes = bytes.max(self.known_reply_bytes - self.known_reply_bytes / 8);
     }
 
+    /// The request for the control plane that the next reply waits for, if any.
+    pub(crate) fn control_call(&mut self) -> Option<&mut ControlCall> {
+        self.pipeline.oldest_control()
+    }
+
     /// Makes as much progress as possible: encodes finished calls, decodes new ones, and passes
     /// their requests to `submit`, which returns whether it has room for more.
     pub(crate) fn advance(
@@ -424,7 +429,7 @@ impl Client {
 
     /// Whether the oldest call is finished and the output buffer has room.
     fn can_encode(&self) -> bool {
-        self.has_output_room() && self.pipeline.has_answer()
+        self.has_output_room() && self.pipeline.has_answer() && !self.pipeline.awaits_control()
     }
 
     fn has_output_room(&self) -> bool {

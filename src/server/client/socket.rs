@@ -13,7 +13,7 @@ use std::task::Poll;
 use tokio::io::{AsyncRead, ReadBuf};
 use tokio::net::TcpStream;
 use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
-use tokio::sync::Notify;
+use tokio::sync::{Notify, oneshot};
 
 use super::admission::Permit;
 use super::timeouts::Watch;
@@ -24,11 +24,12 @@ use crate::limits::PRESSED_READ_BYTES;
 use crate::server::os::rcv_lowat::Unheard;
 use crate::server::panic;
 use crate::server::shared::Stage;
+use crate::server::threads::control::ControlMail;
 use crate::server::threads::shard::Shell;
 use crate::shard::Ticket;
 use crate::time::Now;
 use crate::turn::Worker;
-use crate::wire::{self, Facts};
+use crate::wire::{self, ControlAnswer, ControlCall, Facts};
 
 /// Bytes that one read of a socket takes at most.
 pub(in crate::server) const READ_BYTES: usize = 64 * 1024;
@@ -58,6 +59,8 @@ pub(in crate::server) struct ClientSocket {
     pub(in crate::server) broken: Cell<bool>,
     /// The connection is already queued in `stalled` or `touched`.
     listed: Cell<bool>,
+    /// The answer that the control plane owes, until the connection's task takes it to wait for it.
+    control_answer: Cell<Option<oneshot::Receiver<ControlAnswer>>>,
     pub(in crate::server) bell: Notify,
 }
 
@@ -93,6 +96,7 @@ impl Shell {
             unheard: Unheard::default(),
             broken: Cell::new(false),
             listed: Cell::new(false),
+            control_answer: Cell::new(None),
             bell: Notify::new(),
         });
         self.slots.borrow_mut().put(slot, Rc::clone(&socket));
@@ -213,6 +217,14 @@ impl Shell {
     /// Advances a connection as far as possible, and flushes its output to the socket.
     pub(in crate::server) fn settle(&self, now: Now, slot: u32, socket: &ClientSocket) {
         self.settle_rounds(now, slot, socket);
+        if let Some(request) =
+            socket.client.borrow_mut().control_call().and_then(ControlCall::take_request)
+        {
+            let (sender, receiver) = oneshot::channel();
+            self.shared.control.post(ControlMail::Operator(request, sender), 0);
+            socket.control_answer.set(Some(receiver));
+            socket.bell.notify_one();
+        }
         self.count_kept(socket);
     }
 
@@ -305,7 +317,9 @@ impl Shell {
 
 /// Serves one client until it is gone.
 async fn serve(shell: Rc<Shell>, slot: u32, socket: Rc<ClientSocket>, mut reader: OwnedReadHalf) {
+    let mut control_answer = None;
     loop {
+        control_answer = socket.control_answer.take().or(control_answer);
         let interest = socket.interest.get();
         if interest.done || socket.broken.get() {
             break;
@@ -316,6 +330,13 @@ async fn serve(shell: Rc<Shell>, slot: u32, socket: Rc<ClientSocket>, mut reader
         tokio::select! {
             biased;
             () = socket.bell.notified() => continue,
+            Some(answer) = async { Some(control_answer.as_mut()?.await) } => {
+                control_answer = None;
+                // The control thread drops a request only when the node ends.
+                let Ok(answer) = answer else { break };
+                let mut client = socket.client.borrow_mut();
+                client.control_call().expect("the call waits for this answer").on_answer(answer);
+            }
             read = shell.read(&mut reader, &socket), if interest.read => {
                 if read.is_none() {
                     break;

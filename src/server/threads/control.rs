@@ -21,9 +21,11 @@ use tokio::sync::Notify;
 use tokio::task::{JoinHandle, LocalSet};
 use tokio::time::{Duration, interval, sleep};
 
+use super::operator::{AnswerSender, PendingCommands};
 use super::shard::Mail;
 use crate::api::BucketChange;
 use crate::causality::NodeId;
+use crate::cluster::message::CODE_REMOVED;
 use crate::cluster::{Claim, Cluster, Hello, Input, Message, Output, Phase, Severity};
 use crate::hash::PartitionId;
 use crate::limits::{KEEPALIVE_MS, STRANGERS_MAX};
@@ -38,6 +40,7 @@ use crate::server::shared::{Shared, Stage};
 use crate::server::{Failure, StartError};
 use crate::shard::{Seq, ShardId};
 use crate::turn::HeldBack;
+use crate::wire::ControlRequest;
 use crate::wire::peer::{self, Frame};
 
 /// The listen backlog.
@@ -57,6 +60,8 @@ const KEEPALIVE: TcpKeepalive = TcpKeepalive::new()
 
 /// The poll interval while waiting for the last messages to be sent, in milliseconds.
 const FLUSH_PAUSE_MS: u64 = 5;
+/// Time that a removed node stays, so that its last messages and replies are sent.
+const REMOVED_GRACE: Duration = Duration::from_secs(1);
 
 /// A message from another thread to the control thread.
 #[derive(Debug)]
@@ -75,6 +80,8 @@ pub(crate) enum ControlMail {
     Rebuilt(ShardId, u32),
     /// A client's bucket change, with its timeout in milliseconds.
     Change(BucketChange, u32),
+    /// A client asks for the state of the ring, or for a change of it.
+    Operator(ControlRequest, AnswerSender),
     /// A shard reports its progress in ring changes and rebuilds.
     Report(crate::cluster::ring::ShardReport),
 }
@@ -91,6 +98,7 @@ pub(in crate::server) struct Control {
     pub(in crate::server) shared: Arc<Shared>,
     cluster: RefCell<Cluster>,
     output: RefCell<Output>,
+    commands: RefCell<PendingCommands>,
     held: RefCell<HeldBack<(NodeId, Message)>>,
     durable: Cell<Seq>,
     dials: RefCell<BTreeMap<String, JoinHandle<()>>>,
@@ -122,6 +130,7 @@ pub(crate) fn run(shared: &Arc<Shared>, plane: Plane) -> io::Result<()> {
         shared: Arc::clone(shared),
         cluster: RefCell::new(cluster),
         output: RefCell::default(),
+        commands: RefCell::default(),
         held: RefCell::default(),
         durable: Cell::new(Seq(0)),
         dials: RefCell::default(),
@@ -193,6 +202,9 @@ async fn read_mail(control: Rc<Control>) {
                     control.step(Input::Rebuilt { shard: shard.0, since });
                 }
                 ControlMail::Report(report) => control.update(|it| it.on_shard_report(report)),
+                ControlMail::Operator(request, sender) => control.update(|cluster| {
+                    control.commands.borrow_mut().on_request(cluster, request, sender);
+                }),
                 ControlMail::Change(change, left_ms) => {
                     control.step(Input::Change { change, left_ms });
                 }
@@ -365,7 +377,7 @@ impl Control {
         }
         if let Some(view) = output.view.take() {
             if let Phase::Refused(text) = &view.phase {
-                self.shared.fail(Failure { text: text.clone(), exit_code: 1 });
+                self.end(text);
             }
             for mailbox in &self.shared.shards {
                 mailbox.post(Mail::View(Arc::clone(&view)), 0);
@@ -378,7 +390,27 @@ impl Control {
             }
         }
         drop(output);
+        self.commands.borrow_mut().answer_decided(&mut self.cluster.borrow_mut());
         self.stepped.notify_one();
+    }
+
+    /// Ends a node that cannot go on. A member that has just been removed ends with exit code 0, a
+    /// moment later: it may be the only one to know of that layout yet.
+    fn end(&self, text: &str) {
+        let before = self.shared.view.borrow().phase.clone();
+        let is_removed = text.split(':').next() == Some(CODE_REMOVED);
+        let text = text.to_owned();
+        match before {
+            Phase::Refused(_) => {}
+            Phase::Member if is_removed => {
+                let shared = Arc::clone(&self.shared);
+                panic::spawn(&self.shared, "leaving the cluster", async move {
+                    sleep(REMOVED_GRACE).await;
+                    shared.fail(Failure { text, exit_code: 0 });
+                });
+            }
+            Phase::Member | Phase::Unborn(_) => self.shared.fail(Failure { text, exit_code: 1 }),
+        }
     }
 
     /// Tells the control plane something that is no input, and lets it draw the conclusions.

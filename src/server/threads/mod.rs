@@ -5,5 +5,6 @@ pub(super) mod inline_fsync;
 pub(super) mod log;
 pub(super) mod log_driver;
 pub(super) mod mailbox;
+mod operator;
 pub(super) mod readers;
 pub(super) mod shard;

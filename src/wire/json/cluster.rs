@@ -5,15 +5,12 @@ use std::collections::BTreeMap;
 use bytes::BytesMut;
 use serde_json::{Map, Value, json};
 
+use super::control;
 use crate::api::Bucket;
 use crate::causality::NodeId;
+use crate::cluster::ring::Status;
 use crate::cluster::{Health, Layout, Phase};
 use crate::wire::Facts;
-
-/// The STATUS note for a member that owns no partitions.
-const OWNS_NOTHING: &str = "this member owns no partitions because it joined after the cluster \
-                            was bootstrapped; it coordinates requests for any key, but stores no \
-                            data until partitions can move";
 
 /// INFO: this node in one flat object.
 pub(super) fn put_info(out: &mut BytesMut, facts: &Facts<'_>) {
@@ -111,7 +108,7 @@ fn dropped_note(facts: &Facts<'_>) -> Option<String> {
 }
 
 /// STATUS: the cluster as this node sees it.
-pub(super) fn put_status(out: &mut BytesMut, facts: &Facts<'_>) {
+pub(super) fn put_status(out: &mut BytesMut, facts: &Facts<'_>, ring: Option<&Status>) {
     let view = facts.view;
     let (phase, detail) = match &view.phase {
         Phase::Unborn(detail) => ("unborn", Some(detail.as_str())),
@@ -124,30 +121,31 @@ pub(super) fn put_status(out: &mut BytesMut, facts: &Facts<'_>) {
     notes.extend(hint_note(facts));
     notes.extend(dropped_note(facts));
     if owned == Some(0) {
-        notes.insert(0, OWNS_NOTHING.to_owned());
+        notes.insert(0, control::owns_nothing(&view.name, ring));
     }
-    put(
-        out,
-        &json!({
-            "ok": true,
-            "node": view.name,
-            "id": view.me.to_string(),
-            "phase": phase,
-            "detail": detail,
-            "cluster": layout.map(|layout| layout.cluster.to_string()),
-            "epoch": layout.map_or(0, |layout| layout.epoch),
-            "partitions": layout.map(|layout| layout.partitions),
-            "replicas": layout.map(|layout| layout.replicas),
-            "mints": view.actor.map(|actor| actor.to_string()),
-            "memory": gauges(facts, "memory_"),
-            "storage": gauges(facts, "storage_"),
-            "divergence": gauges(facts, "sync_"),
-            "hints": hints(facts),
-            "conflicts_dropped": facts.gauges.conflicts_dropped(),
-            "members": members(facts),
-            "notes": notes,
-        }),
-    );
+    let mut status = json!({
+        "ok": true,
+        "node": view.name,
+        "id": view.me.to_string(),
+        "phase": phase,
+        "detail": detail,
+        "cluster": layout.map(|layout| layout.cluster.to_string()),
+        "epoch": layout.map_or(0, |layout| layout.epoch),
+        "partitions": layout.map(|layout| layout.partitions),
+        "replicas": layout.map(|layout| layout.replicas),
+        "mints": view.actor.map(|actor| actor.to_string()),
+        "memory": gauges(facts, "memory_"),
+        "storage": gauges(facts, "storage_"),
+        "divergence": gauges(facts, "sync_"),
+        "hints": hints(facts),
+        "conflicts_dropped": facts.gauges.conflicts_dropped(),
+        "members": members(facts),
+        "notes": notes,
+    });
+    if let Some(ring) = ring {
+        control::add_ring(&mut status, ring);
+    }
+    put(out, &status);
 }
 
 /// BUCKETS: every bucket with its policy.
@@ -252,6 +250,6 @@ fn name_of(layout: &Layout, node: NodeId) -> &str {
     layout.roles.get(&node).map_or("?", |role| role.name.as_str())
 }
 
-fn put(out: &mut BytesMut, object: &Value) {
+pub(super) fn put(out: &mut BytesMut, object: &Value) {
     out.extend_from_slice(object.to_string().as_bytes());
 }

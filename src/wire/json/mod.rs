@@ -4,6 +4,7 @@
 //! its tokens. What is wrong with a line is answered; the connection stays open.
 
 mod cluster;
+mod control;
 mod fields;
 mod reply;
 mod request;
@@ -11,6 +12,7 @@ mod text;
 
 use bytes::{Buf, BytesMut};
 
+pub(crate) use control::{ControlAnswer, ControlCall, ControlRequest};
 pub(super) use reply::{Answer, encode, put_refusal};
 
 use super::call::{self, Call};

@@ -10,6 +10,7 @@ use std::sync::atomic::Ordering;
 use bytes::{Bytes, BytesMut};
 
 use super::cluster;
+use super::control::ControlCall;
 use super::text::put_string;
 use crate::api::{
     Conflicts, Explained, Fault, Holding, Level, Outcome, Page, Read, Reply, Role, Session,
@@ -72,7 +73,8 @@ pub(super) enum Body {
     Granted(Role),
     Ping,
     Info,
-    Status,
+    /// STATUS, or a command for the control plane.
+    Control(Box<ControlCall>),
     Ring,
     Buckets,
     Defined,
@@ -87,6 +89,14 @@ impl Answer {
     #[must_use]
     pub(super) fn in_session(self, session: Option<Box<SessionToken>>) -> Self {
         Self { session, ..self }
+    }
+
+    pub(in crate::wire) fn control(&self) -> Option<&ControlCall> {
+        if let Body::Control(call) = &self.body { Some(call) } else { None }
+    }
+
+    pub(in crate::wire) fn control_mut(&mut self) -> Option<&mut ControlCall> {
+        if let Body::Control(call) = &mut self.body { Some(call) } else { None }
     }
 
     pub(super) fn refusal(fault: Fault) -> Self {
@@ -147,7 +157,7 @@ impl Writer<'_> {
                 self.raw("\"}");
             }
             Body::Info => cluster::put_info(self.out, facts),
-            Body::Status => cluster::put_status(self.out, facts),
+            Body::Control(call) => call.put(self.out, facts),
             Body::Ring => cluster::put_ring(self.out, facts),
             Body::Buckets => cluster::put_buckets(self.out, facts),
             Body::Set { .. }

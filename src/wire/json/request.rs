@@ -4,6 +4,7 @@ use std::borrow::Cow;
 
 use bytes::Bytes;
 
+use super::control::{self, ControlCall};
 use super::fields::{self, Field, Fields, bad};
 use super::reply::{Answer, Body};
 use super::text;
@@ -121,7 +122,7 @@ impl<'a> Parser<'a> {
         }
         let needed = if READS.contains(&command.as_str()) {
             Role::Read
-        } else if CHANGES.contains(&command.as_str()) {
+        } else if CHANGES.iter().chain(&control::COMMANDS).any(|name| *name == command) {
             Role::Admin
         } else {
             Role::Write
@@ -159,11 +160,15 @@ impl<'a> Parser<'a> {
             "CONSISTENCY" => self.consistency(),
             "PING" => Ok(self.immediate(Body::Ping)),
             "INFO" => Ok(self.immediate(Body::Info)),
-            "STATUS" => Ok(self.immediate(Body::Status)),
+            "STATUS" => Ok(self.immediate(Body::Control(Box::new(ControlCall::status())))),
             "RING" => Ok(self.immediate(Body::Ring)),
             "BUCKETS" => Ok(self.immediate(Body::Buckets)),
             "BUCKET_CREATE" => self.define(true),
             "BUCKET_SET" => self.define(false),
+            name if control::COMMANDS.contains(&name) => {
+                let call = ControlCall::parse(name, self.line, self.fields.timeout_ms()?)?;
+                Ok(self.immediate(Body::Control(Box::new(call))))
+            }
             _ => {
                 let shown: String = name.chars().take(NAME_SHOWN_MAX).collect();
                 Err(bad(format!("Unknown command: {shown}")))

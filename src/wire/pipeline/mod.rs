@@ -15,6 +15,7 @@ mod tests;
 
 use std::collections::VecDeque;
 
+use super::ControlCall;
 use super::call::{Call, reply_bytes};
 use crate::api::{Fault, Outcome, Reply, Request};
 use crate::cluster::View;
@@ -149,6 +150,16 @@ impl Pipeline {
     /// Whether [`Pipeline::pop_ready`] has a call.
     pub(crate) fn has_answer(&self) -> bool {
         self.calls.front().is_some_and(|entry| entry.call.is_ready())
+    }
+
+    /// Whether the oldest call still needs an answer of the control plane.
+    pub(crate) fn awaits_control(&self) -> bool {
+        self.calls.front().is_some_and(|entry| entry.call.awaits_control())
+    }
+
+    /// The oldest call's request for the control plane, if it has one.
+    pub(crate) fn oldest_control(&mut self) -> Option<&mut ControlCall> {
+        self.calls.front_mut()?.call.control_mut()
     }
 
     /// Whether [`Pipeline::next_request`] has a request.

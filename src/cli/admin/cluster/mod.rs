@@ -1,0 +1,170 @@
+//! `cluster`: commands that change who owns the data, and one that waits until they are done.
+
+mod plan;
+pub(in crate::cli) mod progress;
+mod wait;
+
+use std::io::{self, BufRead, Write};
+
+use clap::{Args, Subcommand};
+
+use crate::cli::client::ClientFlags;
+use crate::cli::failure::Failure;
+use crate::cli::output::Format;
+use crate::client::Call;
+use crate::limits;
+
+/// Arguments of `cluster`.
+#[derive(Args, Debug)]
+#[command(after_long_help = "\
+A node joins by starting with --seed, and a dead one is replaced by `peerage serve --replace`. The
+commands here do the rest. Each change prints its plan and asks before it does anything; it then
+runs in the background while the cluster serves. Where tokens are needed, changes need an admin's.
+
+Examples:
+  peerage cluster wait --nodes 3          until three nodes own their share
+  peerage cluster remove n2 --dry-run     only print what would move
+  peerage cluster remove n2 --yes && peerage cluster wait
+  peerage cluster set-replicas 5
+  peerage cluster upgrade                 once every node runs this version")]
+pub(crate) struct ClusterCommand {
+    #[command(subcommand)]
+    what: What,
+}
+
+#[derive(Subcommand, Debug)]
+enum What {
+    /// Switch a cluster of an earlier version to the current formats; there is no way back
+    Upgrade {
+        /// A member that is gone for good, whose version is not checked; may be repeated
+        #[arg(long, value_name = "NAME", value_delimiter = ',')]
+        without: Vec<String>,
+        #[command(flatten)]
+        flags: ChangeFlags,
+    },
+    /// Give a member that owns nothing its share of the data
+    Add {
+        /// The member, as `peerage status` names it
+        name: String,
+        #[command(flatten)]
+        flags: ChangeFlags,
+    },
+    /// Move the data of a living or dead member to the others, then remove it
+    Remove {
+        /// The member, as `peerage status` names it
+        name: String,
+        #[command(flatten)]
+        flags: ChangeFlags,
+    },
+    /// Change the replication factor
+    SetReplicas {
+        /// Copies of each key, 1 to 7
+        #[arg(value_name = "N")]
+        #[arg(value_parser = clap::value_parser!(u8).range(1..=i64::from(limits::REPLICAS_MAX)))]
+        replicas: u8,
+        #[command(flatten)]
+        flags: ChangeFlags,
+    },
+    /// Abandon the change that is still copying data, and all queued ones
+    Cancel {
+        #[command(flatten)]
+        flags: ChangeFlags,
+    },
+    /// Remove dead members when no majority is left; acknowledged writes may be lost
+    ForceRemove {
+        /// The members that are gone for good
+        #[arg(value_name = "NAME", required = true)]
+        names: Vec<String>,
+        #[command(flatten)]
+        flags: ChangeFlags,
+    },
+    /// Show progress until no change is running or queued and no replica is rebuilding
+    Wait(wait::Wait),
+}
+
+#[derive(Args, Debug)]
+struct ChangeFlags {
+    /// Print the plan and change nothing
+    #[arg(long)]
+    dry_run: bool,
+    /// Do not ask for confirmation
+    #[arg(long, short)]
+    yes: bool,
+    #[command(flatten)]
+    client: ClientFlags,
+}
+
+impl ClusterCommand {
+    pub(crate) fn run(&self) -> Result<(), Failure> {
+        let list = |names: &[String]| serde_json::Value::from(names).to_string();
+        match &self.what {
+            What::Upgrade { without, flags } => {
+                flags.run("CLUSTER_UPGRADE", |call| call.json("without", &list(without)))
+            }
+            What::Add { name, flags } => flags.run("CLUSTER_ADD", |call| call.text("node", name)),
+            What::Remove { name, flags } => {
+                flags.run("CLUSTER_REMOVE", |call| call.text("node", name))
+            }
+            What::SetReplicas { replicas, flags } => flags
+                .run("CLUSTER_SET_REPLICAS", |call| call.number("replicas", u64::from(*replicas))),
+            What::Cancel { flags } => flags.run("CLUSTER_CANCEL", |call| call),
+            What::ForceRemove { names, flags } => {
+                flags.run("CLUSTER_FORCE_REMOVE", |call| call.json("nodes", &list(names)))
+            }
+            What::Wait(wait) => wait.run(),
+        }
+    }
+}
+
+impl ChangeFlags {
+    /// Shows the plan of a command and, once that is confirmed, carries it out.
+    fn run(&self, command: &str, with_arguments: impl Fn(Call) -> Call) -> Result<(), Failure> {
+        let mut client = self.client.outside_buckets().patient_client(limits::CHANGE_TIMEOUT_MS)?;
+        let dry_run = with_arguments(Call::read(command)).json("dry_run", "true");
+        let mut answer = client.call(&dry_run).map_err(nothing_changed)?;
+        let plan = plan::Plan::of(&answer)?;
+        let is_for_people = self.client.format() == Format::Table;
+        let will_apply = !self.dry_run && !plan.changes_nothing;
+        if is_for_people {
+            plan.show(&mut io::stdout().lock()).map_err(Failure::output)?;
+        } else if will_apply && !self.yes {
+            plan.show(&mut io::stderr().lock()).map_err(Failure::output)?;
+        }
+        if will_apply {
+            if !self.yes {
+                confirm()?;
+            }
+            answer = client.call(&with_arguments(Call::write(command)))?;
+        }
+        let last_line = if !is_for_people {
+            answer.to_json()
+        } else if !answer.claim("applied") {
+            String::from("Nothing was changed.")
+        } else if plan.moves > 0 {
+            String::from("Accepted. `peerage cluster wait` shows the progress.")
+        } else {
+            String::from("Accepted.")
+        };
+        writeln!(io::stdout().lock(), "{last_line}").map_err(Failure::output)
+    }
+}
+
+#[expect(clippy::needless_pass_by_value, reason = "it takes the place of the failure")]
+fn nothing_changed(failure: Failure) -> Failure {
+    Failure::Failed(format!("{failure} Nothing was changed."))
+}
+
+fn confirm() -> Result<(), Failure> {
+    eprint!("Go ahead? [y/N] ");
+    let mut line = String::new();
+    // Input that cannot be read confirms nothing.
+    if io::stdin().lock().read_line(&mut line).unwrap_or(0) == 0 {
+        eprintln!();
+        let text = "no confirmation could be read, and nothing was changed; add --yes";
+        return Err(Failure::Usage(String::from(text)));
+    }
+    match line.trim().to_ascii_lowercase().as_str() {
+        "y" | "yes" => Ok(()),
+        _ => Err(Failure::Failed(String::from("not confirmed; nothing was changed"))),
+    }
+}

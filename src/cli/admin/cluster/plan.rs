@@ -1,0 +1,69 @@
+//! The plan of a ring change, as an operator reads it before confirming.
+
+use std::io::{self, Write};
+
+use indicatif::HumanBytes;
+use serde::Deserialize;
+
+use super::progress::counted_copies;
+use crate::cli::failure::Failure;
+use crate::cli::output::text::counted;
+use crate::cli::output::{Cell, Format, Printer};
+use crate::client::Answer;
+
+/// The `plan` of a reply.
+#[derive(Debug, Deserialize)]
+pub(super) struct Plan {
+    summary: String,
+    pub(super) changes_nothing: bool,
+    pub(super) moves: u64,
+    /// `None` if the node that was asked owns no data to estimate from.
+    bytes: Option<u64>,
+    copies: u64,
+    zones: u64,
+    members: Vec<Member>,
+    warnings: Vec<String>,
+}
+
+#[derive(Debug, Deserialize)]
+struct Member {
+    name: String,
+    zone: String,
+    before: u64,
+    after: u64,
+    receives: u64,
+}
+
+impl Plan {
+    pub(super) fn of(answer: &Answer) -> Result<Self, Failure> {
+        let text = answer.raw("plan").map_or("null", |raw| raw.get());
+        serde_json::from_str(text).map_err(|error| Failure::unreadable(error.to_string()))
+    }
+
+    pub(super) fn show(&self, out: &mut impl Write) -> io::Result<()> {
+        if self.changes_nothing {
+            return writeln!(out, "Nothing to do: {}.", self.summary);
+        }
+        writeln!(out, "Plan: {}.\n", self.summary)?;
+        let columns = &["name", "zone", "partitions", "afterwards", "receives"];
+        let mut printer = Printer::new(Format::Table, columns, &mut *out);
+        for member in &self.members {
+            printer.row(&[
+                Cell::Text(member.name.clone()),
+                Cell::Text(member.zone.clone()),
+                Cell::Number(member.before),
+                Cell::Number(member.after),
+                Cell::Number(member.receives),
+            ])?;
+        }
+        printer.end()?;
+        let bytes = match self.bytes {
+            Some(bytes) => format!("about {}", HumanBytes(bytes)),
+            None => String::from("ask a node that owns data for the bytes"),
+        };
+        writeln!(out, "\nmoves: {} ({bytes})", counted(self.moves, "partition replica"))?;
+        let (copies, zones) = (counted_copies(self.copies), counted(self.zones, "zone"));
+        writeln!(out, "afterwards: {copies} of each key, in at least {zones}")?;
+        self.warnings.iter().try_for_each(|warning| writeln!(out, "warning: {warning}"))
+    }
+}

@@ -1,0 +1,126 @@
+//! The state of the ring in a STATUS reply, put into words for `status`, `cluster wait` and `dev`.
+
+use serde::Deserialize;
+
+use crate::cli::failure::Failure;
+use crate::cli::output::text::counted;
+use crate::client::Answer;
+
+/// The fields of a STATUS reply that describe the ring.
+#[derive(Debug, Default, Deserialize)]
+#[serde(default)]
+pub(crate) struct RingState {
+    /// What the node waits for, while it is no member.
+    detail: Option<String>,
+    /// `None` if the node is no member, or runs the first release.
+    pub(crate) feature_level: Option<u32>,
+    replicas: Option<u64>,
+    copies: u64,
+    zones: u64,
+    owners: u64,
+    settled: bool,
+    change: Option<Change>,
+    queued: Vec<String>,
+    waits_for: Vec<String>,
+    pub(crate) members: Vec<Member>,
+}
+
+#[derive(Debug, Deserialize)]
+struct Change {
+    what: String,
+    phase: String,
+    done: u64,
+    total: u64,
+}
+
+#[derive(Debug, Default, Deserialize)]
+#[serde(default)]
+pub(crate) struct Member {
+    pub(crate) name: String,
+    pub(crate) client_addr: String,
+    reachable: bool,
+    partitions: u64,
+    ring: String,
+    rebuilding: u64,
+}
+
+impl RingState {
+    pub(crate) fn of(status: &Answer) -> Result<Self, Failure> {
+        serde_json::from_str(&status.to_json()).map_err(|why| Failure::unreadable(why.to_string()))
+    }
+
+    /// The copies that really exist.
+    pub(crate) fn copies(&self) -> String {
+        let wanted = self.replicas.unwrap_or_default();
+        let (copies, zones) = (counted_copies(self.copies), counted(self.zones, "zone"));
+        if self.copies == 0 {
+            format!(
+                "some keys have no complete copy that is reachable (replication factor {wanted})"
+            )
+        } else if self.copies >= wanted {
+            format!("{copies} of each key, in at least {zones}")
+        } else if self.owners < wanted && self.copies == self.owners {
+            format!("only {copies} of each key, in at least {zones} (replication factor {wanted})")
+        } else {
+            format!("only {copies} of some keys, in at least {zones} (replication factor {wanted})")
+        }
+    }
+
+    /// One line for each change, each obstacle and each member that is rebuilding.
+    pub(crate) fn activity(&self) -> Vec<String> {
+        let change = self.change.iter().map(|Change { what, phase, done, total }| {
+            format!("change: {what}; {phase}, {done} of {total} partition replicas done")
+        });
+        let queued = self.queued.iter().map(|what| format!("queued: {what}"));
+        let blocked = self.waits_for.iter().map(|what| format!("waiting: {what}"));
+        // What a change copies is counted in its own line.
+        let rebuilding =
+            self.members.iter().filter(|it| it.rebuilding > 0 && self.change.is_none());
+        let rebuilding = rebuilding.map(|member| {
+            format!("rebuilding: {} on {}", counted(member.rebuilding, "replica"), member.name)
+        });
+        change.chain(queued).chain(blocked).chain(rebuilding).collect()
+    }
+
+    /// Whether a change cannot go on without an operator.
+    pub(crate) fn is_blocked(&self) -> bool {
+        !self.waits_for.is_empty()
+    }
+
+    /// Members that own partitions and can be reached.
+    pub(crate) fn living_owners(&self) -> u64 {
+        self.members.iter().filter(|it| it.reachable && it.partitions > 0).count() as u64
+    }
+
+    /// What is left to wait for until the ring is settled with at least this many living owners.
+    pub(crate) fn pending(&self, owners: u64) -> Vec<String> {
+        if self.feature_level.is_none() {
+            return vec![format!("waiting: {}", self.detail.as_deref().unwrap_or("starting"))];
+        }
+        let mut lines = self.activity();
+        let living = self.living_owners();
+        if lines.is_empty() && living < owners {
+            lines.push(format!("waiting: {living} of {owners} nodes are up and own data"));
+            lines.extend(self.members.iter().filter_map(|member| self.why_no_owner(member)));
+        } else if lines.is_empty() && !self.settled {
+            lines.push(String::from("waiting: not every member has confirmed the newest layout"));
+        }
+        lines
+    }
+
+    fn why_no_owner(&self, member: &Member) -> Option<String> {
+        let name = &member.name;
+        if !member.reachable {
+            return Some(format!("waiting: {name} cannot be reached"));
+        }
+        let first =
+            if self.feature_level == Some(1) { "`peerage cluster upgrade` and " } else { "" };
+        let advice = format!("waiting: {name} needs {first}`peerage cluster add {name}`");
+        (member.ring == "standby").then_some(advice)
+    }
+}
+
+/// "1 copy", "2 copies" and so on.
+pub(super) fn counted_copies(count: u64) -> String {
+    if count == 1 { String::from("1 copy") } else { format!("{count} copies") }
+}

@@ -1,0 +1,101 @@
+//! `cluster wait`: polls STATUS until the ring is settled, and prints what changes meanwhile.
+
+use std::io::{self, Write};
+use std::time::Duration;
+
+use clap::Args;
+use tokio::time::Instant;
+
+use super::progress::RingState;
+use crate::cli::client::ClientFlags;
+use crate::cli::failure::Failure;
+use crate::cli::output::Format;
+use crate::cli::output::text::counted;
+use crate::cli::serve;
+use crate::client::{Answer, Call};
+
+/// Time between two polls.
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
+/// Shortest time between two reports of progress.
+const REPORT_INTERVAL: Duration = Duration::from_secs(1);
+/// Time for which no node may answer, as while it starts, before the command gives up.
+const SILENCE_MAX: Duration = Duration::from_secs(15);
+
+/// Arguments of `cluster wait`.
+#[derive(Args, Debug)]
+pub(crate) struct Wait {
+    /// Also wait until at least this many nodes are up and own data
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..))]
+    nodes: Option<u64>,
+    /// Give up with exit code 1 after this many seconds; the change goes on [default: never]
+    #[arg(long, value_name = "SECONDS")]
+    timeout: Option<u64>,
+    #[command(flatten)]
+    client: ClientFlags,
+}
+
+impl Wait {
+    pub(super) fn run(&self) -> Result<(), Failure> {
+        let runtime = serve::runtime()?;
+        let mut flags = self.client.outside_buckets();
+        let mut client = flags.client()?;
+        let started = Instant::now();
+        let (mut heard, mut next_report, mut reported) = (started, started, Vec::new());
+        loop {
+            let pending = match client.call_or_silence(&Call::read("STATUS"))? {
+                Ok(answer) => {
+                    heard = Instant::now();
+                    let ring = ring_of(&answer)?;
+                    let pending = ring.pending(self.nodes.unwrap_or(0));
+                    if pending.is_empty() {
+                        return self.finish(&answer, &ring);
+                    }
+                    // The node that is asked may be the one that leaves.
+                    let known = flags.addr.len();
+                    for member in ring.members {
+                        if !flags.addr.contains(&member.client_addr) {
+                            flags.addr.push(member.client_addr);
+                        }
+                    }
+                    if flags.addr.len() > known {
+                        client = flags.client()?;
+                    }
+                    pending
+                }
+                Err(failure) if heard.elapsed() >= SILENCE_MAX => return Err(failure),
+                Err(_) => vec![format!("waiting: no answer from {}", flags.addr.join(", "))],
+            };
+            if let Some(seconds) = self.timeout.filter(|&it| started.elapsed().as_secs() >= it) {
+                let pending = pending.join("\n  ");
+                return Err(Failure::Failed(format!(
+                    "not settled after {seconds} s:\n  {pending}"
+                )));
+            }
+            if pending != reported && Instant::now() >= next_report {
+                eprintln!("{}", pending.join("\n"));
+                (next_report, reported) = (Instant::now() + REPORT_INTERVAL, pending);
+            }
+            serve::pause(&runtime, POLL_INTERVAL);
+        }
+    }
+
+    fn finish(&self, status: &Answer, ring: &RingState) -> Result<(), Failure> {
+        let line = if self.client.output.is_some_and(|format| format != Format::Table) {
+            status.to_json()
+        } else {
+            let owners = counted(ring.living_owners(), "node");
+            format!("settled: data on {owners}, {}", ring.copies())
+        };
+        writeln!(io::stdout().lock(), "{line}").map_err(Failure::output)
+    }
+}
+
+fn ring_of(status: &Answer) -> Result<RingState, Failure> {
+    let ring = RingState::of(status)?;
+    if ring.feature_level.is_none() && status.text("phase").as_deref() == Some("member") {
+        let name = status.text("node").unwrap_or_default();
+        let text = format!("{name} runs an older version; ask another node with --addr");
+        return Err(Failure::Failed(text));
+    }
+    Ok(ring)
+}

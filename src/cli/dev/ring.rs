@@ -1,0 +1,61 @@
+//! Ring changes at the prompt of `dev`: each starts a change and waits until it is done.
+
+use std::time::Duration;
+
+use tokio::time::Instant;
+
+use super::cluster::{Cluster, name};
+use crate::cli::admin::cluster::progress::RingState;
+use crate::cli::failure::Failure;
+use crate::cli::output::text::counted;
+use crate::cli::serve;
+use crate::client::Call;
+
+/// Longest wait for a change. It goes on after that.
+const DONE_WITHIN: Duration = Duration::from_mins(1);
+/// Time between two looks at a change.
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
+
+/// Starts one more node, which takes its share.
+pub(super) fn join(cluster: &mut Cluster) -> Result<String, Failure> {
+    let number = cluster.add_node()?;
+    let ring = wait(cluster, |cluster, _| cluster.owns_data(number))?;
+    Ok(format!("{} has joined, clients {}; {ring}\n", name(number), cluster.client_addr(number)))
+}
+
+/// Removes a living or dead node from the cluster, and deletes its directory.
+pub(super) fn remove(cluster: &mut Cluster, number: usize) -> Result<String, Failure> {
+    let name = name(number);
+    cluster.client(None)?.call(&Call::write("CLUSTER_REMOVE").text("node", &name))?;
+    let ring = wait(cluster, |_, ring| ring.members.iter().all(|member| member.name != name))?;
+    cluster.forget_node(number)?;
+    Ok(format!("{name} is removed; {ring}\n"))
+}
+
+/// Deletes the directory of a dead node, and starts an empty node in its place.
+pub(super) fn replace(cluster: &mut Cluster, number: usize) -> Result<String, Failure> {
+    cluster.replace_node(number)?;
+    let ring = wait(cluster, |cluster, _| cluster.owns_data(number))?;
+    Ok(format!("{} is replaced; {ring}\n", name(number)))
+}
+
+/// Waits until the ring is settled and `is_done` holds, and describes the ring.
+fn wait(
+    cluster: &mut Cluster,
+    is_done: impl Fn(&mut Cluster, &RingState) -> bool,
+) -> Result<String, Failure> {
+    let (runtime, started) = (serve::runtime()?, Instant::now());
+    loop {
+        let ring = RingState::of(&cluster.client(None)?.call(&Call::read("STATUS"))?)?;
+        let pending = ring.pending(0);
+        if pending.is_empty() && is_done(cluster, &ring) {
+            let owners = counted(ring.living_owners(), "node");
+            return Ok(format!("data on {owners}, {}", ring.copies()));
+        }
+        if ring.is_blocked() || started.elapsed() >= DONE_WITHIN {
+            let lines = [pending.join("\n"), cluster.status()].join("\n");
+            return Err(Failure::Failed(format!("not done yet:\n{}", lines.trim())));
+        }
+        serve::pause(&runtime, POLL_INTERVAL);
+    }
+}

@@ -1,0 +1,49 @@
+//! Carries operators' requests from a client connection to the control plane, and the answers back.
+
+use std::collections::BTreeMap;
+
+use tokio::sync::oneshot;
+
+use crate::cluster::Cluster;
+use crate::wire::{ControlAnswer, ControlRequest};
+
+/// Where the answer to a request goes. A client that has gone away does not receive it.
+pub(crate) type AnswerSender = oneshot::Sender<ControlAnswer>;
+
+/// The commands that wait for a decision; at most one for each client connection.
+#[derive(Debug, Default)]
+pub(super) struct PendingCommands {
+    waiting: BTreeMap<u64, AnswerSender>,
+    next_id: u64,
+}
+
+impl PendingCommands {
+    /// Answers a request at once, or submits it. The control plane must be stepped afterwards.
+    pub(super) fn on_request(
+        &mut self,
+        cluster: &mut Cluster,
+        request: ControlRequest,
+        sender: AnswerSender,
+    ) {
+        let answer = match request {
+            ControlRequest::Status => ControlAnswer::Status(cluster.ring_status()),
+            ControlRequest::Plan(command) => ControlAnswer::Plan(cluster.plan(&command)),
+            ControlRequest::Apply(command, left_ms) => {
+                self.next_id += 1;
+                self.waiting.insert(self.next_id, sender);
+                cluster.submit(self.next_id, command, left_ms);
+                return;
+            }
+        };
+        let _ = sender.send(answer);
+    }
+
+    /// Answers the commands that the last step decided or refused.
+    pub(super) fn answer_decided(&mut self, cluster: &mut Cluster) {
+        for (id, outcome) in cluster.take_outcomes() {
+            if let Some(sender) = self.waiting.remove(&id) {
+                let _ = sender.send(ControlAnswer::Plan(outcome));
+            }
+        }
+    }
+}
