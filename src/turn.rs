@@ -151,6 +151,11 @@ impl Worker {
         self.shard.take_detours()
     }
 
+    /// The losing values that writes led by this shard have dropped since it started.
+    pub(crate) fn conflicts_dropped(&self) -> u64 {
+        self.shard.counters().conflicts_dropped
+    }
+
     /// The newest put that the log has confirmed as durable.
     pub fn durable(&self) -> Seq {
         self.durable

@@ -3,7 +3,7 @@
 use serde_json::json;
 
 use crate::common::resp::encode;
-use crate::common::{Node, Resp, Value, wait_for};
+use crate::common::{Node, Resp, Value, cli, said, wait_for};
 use crate::{cluster, command, pipeline};
 
 /// Sends commands that are separated by `|` in one write, and returns their replies as text.
@@ -121,6 +121,27 @@ fn a_value_that_the_coordinator_missed_does_not_return_at_expiry() {
         (replies(&mut restarted, "SET k v3 PX 500") == "OK").then_some(())
     });
     assert_eq!(after_expiry(&mut client, "v3"), "nil");
+}
+
+#[test]
+fn the_newest_losing_value_is_kept_whatever_its_size_and_drops_are_reported() {
+    let nodes = cluster(1, 2);
+    let mut clients = [(); 3].map(|()| nodes[0].resp());
+    clients[0].say("SET k old");
+    for client in &mut clients {
+        client.say("GET k");
+    }
+    let mut write =
+        |index: usize, byte: u8| clients[index].call(&[b"SET", b"k", &vec![byte; 70_000]]);
+    write(0, b'a');
+    write(1, b'b');
+    let siblings = || nodes[0].json().call(&json!({"cmd": "GET", "key": "k"}))["siblings"].clone();
+    assert_eq!((siblings(), &nodes[0].status()["conflicts_dropped"]), (json!(2), &json!(0)));
+    write(2, b'c');
+    assert_eq!((siblings(), &nodes[0].status()["conflicts_dropped"]), (json!(2), &json!(1)));
+    let shown = |name: &str| said(&cli(&[name, "--addr", &nodes[0].addr(), "-o", "table"]));
+    assert!(shown("status").contains("dropped by this node since startup: 1"));
+    assert!(shown("conflicts").contains("has dropped 1 losing value"));
 }
 
 #[test]

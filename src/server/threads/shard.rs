@@ -183,7 +183,11 @@ impl Shell {
         shared.stats.metrics.turns.increment();
         shared.stats.metrics.inputs.add(taken.len() as u64);
         let now = shared.clock.now();
+        let dropped = worker.conflicts_dropped();
         step(worker, now, taken, turn);
+        if worker.conflicts_dropped() > dropped {
+            shared.stats.gauges.add_conflicts_dropped(worker.conflicts_dropped() - dropped);
+        }
         shared.stats.metrics.detours.add(worker.take_detours());
         shared.memory.set_store(self.id, worker.memory_bytes());
         shared.memory.set_clients(self.id, self.kept.get());

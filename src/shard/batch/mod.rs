@@ -15,6 +15,7 @@ pub(super) mod locks;
 pub(super) mod log;
 pub(super) mod log_recovery;
 pub(super) mod logged;
+mod pre_read;
 
 use super::coordinator::{KeyPlacement, left_ms, needed, overloaded, words};
 use super::dispatch::operations::OperationId;
@@ -30,6 +31,7 @@ use crate::marks::sometimes;
 use crate::shard::dispatch::Operation;
 use crate::time::Mono;
 use locks::HOLD_QUESTIONS;
+use pre_read::PreReads;
 
 /// The state that a shard keeps across batches.
 #[derive(Debug, Default)]
@@ -90,6 +92,8 @@ struct Writing {
 /// The phase of a batch.
 #[derive(Debug)]
 enum Stage {
+    /// Catching up on the keys that get a TTL. Nothing is locked yet.
+    Reading(PreReads),
     /// Locking: the shards up to `last` hold their locks or have been asked to.
     Holding { last: usize },
     /// Writing: `left` shards have not yet reported their part durable.
@@ -173,7 +177,7 @@ impl Shard {
             return self.send(step, Seq(0), from, Message::ReplicateAck { call, refusal });
         }
         let parts = self.parts(items, |(partition, _)| *partition, HoldWork::Merge);
-        self.hold(step, goal, bytes, left_ms, parts);
+        self.hold(step, (goal, None), bytes, left_ms, parts);
     }
 
     /// Returns the nodes that replicate every key of a batch (possibly none), placed at the first
@@ -231,6 +235,7 @@ impl Shard {
         // A request without an id cannot be retried.
         let Request { request_id: given, attempt, .. } = request;
         let quorum = Quorum::of_write(&request);
+        let reads = PreReads::of(self, &request, step.now.mono);
         let request_id = given.unwrap_or_else(|| self.new_request_id(step.now));
         let Op::Batch { items, kind } = request.op else {
             unreachable!("the caller matched a batch")
@@ -256,7 +261,7 @@ impl Shard {
         let (replica_sets, items) = (Vec::new(), Vec::new());
         let writing =
             Writing { origin, request_id, count, replica_sets, quorum, items, events, elsewhere };
-        self.hold(step, Goal::Write(Box::new(writing)), bytes, request.left_ms, parts);
+        self.hold(step, (Goal::Write(Box::new(writing)), reads), bytes, request.left_ms, parts);
         Ok(())
     }
 
@@ -311,16 +316,16 @@ impl Shard {
     fn hold<T: Table>(
         &mut self,
         step: &mut StepContext<'_, T>,
-        goal: Goal,
+        (goal, reads): (Goal, Option<PreReads>),
         bytes: usize,
         left_ms: u32,
         parts: Vec<Part>,
     ) {
         let id = self.operations.open();
         let deadline = step.now.mono.plus_ms(u64::from(left_ms));
-        let stage = Stage::Holding { last: 0 };
+        let stage = reads.map_or(Stage::Holding { last: 0 }, Stage::Reading);
         let mut operation = BatchOp { id, goal, bytes, deadline, parts, stage };
-        operation.ask(self, step, 0);
+        operation.start(self, step);
         self.wait(id, Some(Operation::Batch(Box::new(operation))));
     }
 }
@@ -404,6 +409,14 @@ impl BatchOp {
         from: NodeId,
         refusal: Option<Nack>,
     ) -> Option<Box<Self>> {
+        if let Stage::Reading(reads) = &mut self.stage {
+            reads.on_ack();
+            // At the deadline the timer refuses the batch.
+            if step.now.mono < self.deadline {
+                self.start(shard, step);
+            }
+            return Some(self);
+        }
         let Stage::Spreading { members } = &mut self.stage else { return Some(self) };
         let index = request_index.wrapping_sub(MEMBER_QUESTIONS);
         let member = members.get_mut(index).filter(|member| member.0 == from);
@@ -423,6 +436,10 @@ impl BatchOp {
         step: &mut StepContext<'_, T>,
     ) -> Option<Box<Self>> {
         match self.stage {
+            Stage::Reading(_) => {
+                self.refuse_finally(shard, step, Fault::TimedOut);
+                None
+            }
             Stage::Holding { last } => {
                 sometimes!("a batch was let go at its deadline");
                 self.release(shard, step, last + 1);
@@ -470,6 +487,18 @@ impl BatchOp {
             }
         }
         self.advance(shard, step)
+    }
+
+    /// Continues the pre-reads, if any, and starts locking when they are over.
+    fn start<T: Table>(&mut self, shard: &mut Shard, step: &mut StepContext<'_, T>) {
+        let call = shard.operations.call(self.id, 0);
+        if let Stage::Reading(reads) = &mut self.stage
+            && !reads.advance(shard, step, call)
+        {
+            return;
+        }
+        self.stage = Stage::Holding { last: 0 };
+        self.ask(shard, step, 0);
     }
 
     /// Asks a shard to lock its keys.

@@ -3,7 +3,7 @@
 use bytes::Bytes;
 
 use super::harness::world::{Faults, World, get, put};
-use crate::api::{Expiry, Level, Op, Reply, Request, WriteContext, Written};
+use crate::api::{BatchKind, Expiry, Item, Level, Op, Reply, Request, WriteContext, Written};
 use crate::causality::Entry;
 use crate::hash::Key;
 
@@ -69,6 +69,22 @@ fn a_write_with_a_ttl_supersedes_what_its_coordinator_had_missed() {
         written(
             world.call(0, Request { level, ..expiring(&key, "new", WriteContext::Known, HOUR) }),
         );
+        assert_eq!(values(&mut world, &key), ["new"], "{level:?}");
+    }
+}
+
+#[test]
+fn a_batch_with_a_ttl_supersedes_what_its_coordinator_had_missed() {
+    let key = Key::plain("k");
+    for level in Level::ALL {
+        let mut world = with_a_stale_replica(&key);
+        // More keys than are read at a time.
+        let others =
+            (0..300).map(|number| Item::new(Key::plain(number.to_string()), format!("v{number}")));
+        let items = [Item::new(key.clone(), "new")].into_iter().chain(others);
+        let items = items.map(|item| Item { expiry: HOUR, ..item }).collect();
+        let batch = Request { level, ..Request::new(Op::Batch { items, kind: BatchKind::Any }) };
+        assert!(matches!(world.call(0, batch), Reply::BatchWritten { count: 301, .. }));
         assert_eq!(values(&mut world, &key), ["new"], "{level:?}");
     }
 }

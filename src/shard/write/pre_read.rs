@@ -12,7 +12,7 @@
 //! as available as any other. It makes no other request wait, so a hot key keeps its group commit.
 
 use super::{Led, parts};
-use crate::api::{Expiry, Fault, Level, Op, Request, RequestId, WriteContext};
+use crate::api::{Cause, Expiry, Fault, Level, Op, Request, RequestId, WriteContext};
 use crate::causality::{Object, merge};
 use crate::hash::{Key, PartitionId, Token};
 use crate::limits::PRE_READ_PATIENCE_MS;
@@ -21,7 +21,7 @@ use crate::planted::{Bug, planted};
 use crate::shard::coordinator::{KeyPlacement, needed, rest_ms};
 use crate::shard::dedup::late_writes::LATE_MS;
 use crate::shard::dispatch::parked::{Queue, Waiting};
-use crate::shard::message::ReplicaItem;
+use crate::shard::message::{Message, ReplicaItem};
 use crate::shard::{Origin, Seq, Shard, StepContext, Table};
 use crate::time::Mono;
 
@@ -118,6 +118,18 @@ impl Shard {
             self.go_on_behind(origin, token);
         }
         asked.map(|()| Led::Asking)
+    }
+
+    /// Reads a key for the batch at `origin`, and merges the result into this node's replica.
+    pub(in crate::shard) fn catch_up_for_batch<T: Table>(
+        &mut self,
+        step: &mut StepContext<'_, T>,
+        origin: Origin,
+        get: &Request,
+    ) -> Result<(), Fault> {
+        let place = self.place(get.op.key().expect("it is about a key"))?;
+        let learning = Learning { request: Box::new(get.clone()), spare_ms: 0 };
+        self.read(step, origin, place, get, Some(learning))
     }
 
     /// How long a best-effort pre-read waits for a majority. A write that cannot be acknowledged
@@ -248,6 +260,9 @@ impl Learning {
         deadline: Mono,
         found: Object,
     ) {
+        if self.is_for_batch() {
+            return self.tell_batch(shard, step, waiting, Some(found));
+        }
         let request = self.resume(step.now.mono, deadline);
         shard.lead_again(step, waiting, request, Asked::What(found));
     }
@@ -261,6 +276,9 @@ impl Learning {
         deadline: Mono,
         fault: Fault,
     ) {
+        if self.is_for_batch() {
+            return self.tell_batch(shard, step, (origin, place), None);
+        }
         let token = self.token();
         let request = self.resume(step.now.mono, deadline);
         if !is_best_effort(&request) {
@@ -283,6 +301,9 @@ impl Learning {
         (origin, place): (Origin, KeyPlacement),
         deadline: Mono,
     ) {
+        if self.is_for_batch() {
+            return self.tell_batch(shard, step, (origin, place), None);
+        }
         let token = self.token();
         let request = self.resume(step.now.mono, deadline);
         let holds_key = !is_best_effort(&request);
@@ -290,6 +311,35 @@ impl Learning {
         if holds_key {
             shard.go_on_behind(origin, token);
         }
+    }
+
+    fn is_for_batch(&self) -> bool {
+        matches!(self.request.op, Op::Get { .. })
+    }
+
+    /// Acknowledges the read to its batch, once this node's replica has merged what was `found`.
+    fn tell_batch<T: Table>(
+        self,
+        shard: &mut Shard,
+        step: &mut StepContext<'_, T>,
+        (origin, place): (Origin, KeyPlacement),
+        found: Option<Object>,
+    ) {
+        let (Origin::Peer { call, .. }, Op::Get { key }) = (origin, self.request.op) else {
+            unreachable!("a batch reads on behalf of its own operation");
+        };
+        let message = match found {
+            None => Message::ReplicateAck { call, refusal: None },
+            Some(object) => Message::Replicate {
+                call,
+                partition: place.partition,
+                left_ms: self.request.left_ms,
+                items: vec![ReplicaItem { key, object, dots: Vec::new(), stamp: None }],
+                repair: false,
+                cause: Cause::ReadRepair,
+            },
+        };
+        shard.send_home(step, Seq(0), message);
     }
 
     /// The write with the time that it has left, after a read with this `deadline`.

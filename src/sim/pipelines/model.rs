@@ -1,4 +1,6 @@
 //! The sequential model of a Redis server: a map, changed by one command after the other.
+//!
+//! It has no commands that go through the Paxos log, whose dots the causal oracle does not know.
 
 use std::collections::BTreeMap;
 
@@ -26,7 +28,6 @@ pub(super) enum Command {
     SetBriefly(String, String),
     Mset(Vec<(String, String)>),
     Del(Vec<String>),
-    Getdel(String),
     Expire(String),
     Persist(String),
 }
@@ -37,7 +38,6 @@ pub(super) enum SetOption {
     None,
     Ex,
     KeepTtl,
-    Get,
 }
 
 /// The value of each key, and whether it has a TTL.
@@ -68,11 +68,9 @@ impl Command {
             9..13 => Self::Set(key(), value(), SetOption::None),
             13 => Self::Set(key(), value(), SetOption::Ex),
             14 => Self::Set(key(), value(), SetOption::KeepTtl),
-            15 => Self::Set(key(), value(), SetOption::Get),
-            16..18 => Self::SetBriefly(key(), value()),
+            15..18 => Self::SetBriefly(key(), value()),
             18..20 => Self::Mset((0..count).map(|_| (key(), value())).collect()),
-            20..22 => Self::Del((0..count).map(|_| key()).collect()),
-            22 => Self::Getdel(key()),
+            20..23 => Self::Del((0..count).map(|_| key()).collect()),
             23 => Self::Expire(key()),
             _ => Self::Persist(key()),
         }
@@ -90,7 +88,6 @@ impl Command {
                 SetOption::None => format!("SET {key} {value}"),
                 SetOption::Ex => format!("SET {key} {value} EX {LONG_TTL_S}"),
                 SetOption::KeepTtl => format!("SET {key} {value} KEEPTTL"),
-                SetOption::Get => format!("SET {key} {value} GET"),
             },
             Self::SetBriefly(key, value) => format!("SET {key} {value} PX {BRIEF_TTL_MS}"),
             Self::Mset(items) => {
@@ -98,7 +95,6 @@ impl Command {
                 format!("MSET {}", items.join(" "))
             }
             Self::Del(keys) => format!("DEL {}", keys.join(" ")),
-            Self::Getdel(key) => format!("GETDEL {key}"),
             Self::Expire(key) => format!("EXPIRE {key} {LONG_TTL_S}"),
             Self::Persist(key) => format!("PERSIST {key}"),
         }
@@ -111,7 +107,6 @@ impl Command {
             | Self::Ttl(key)
             | Self::Set(key, ..)
             | Self::SetBriefly(key, _)
-            | Self::Getdel(key)
             | Self::Expire(key)
             | Self::Persist(key) => vec![key],
             Self::Mget(keys) | Self::Exists(keys) | Self::Keys(_, keys) | Self::Del(keys) => {
@@ -139,10 +134,10 @@ impl Model {
             }),
             Command::Keys(..) => list(self.values.keys().cloned()),
             Command::Set(key, value, option) => {
-                let (previous, had_ttl) = (self.value(key), self.has_ttl(key));
+                let had_ttl = self.has_ttl(key);
                 let has_ttl = *option == SetOption::Ex || *option == SetOption::KeepTtl && had_ttl;
                 self.values.insert(key.clone(), (value.clone(), has_ttl));
-                if *option == SetOption::Get { previous } else { ok }
+                ok
             }
             Command::SetBriefly(key, _) => {
                 self.values.remove(key);
@@ -156,7 +151,6 @@ impl Model {
             Command::Del(keys) => {
                 keys.iter().filter_map(|key| self.values.remove(key)).count().to_string()
             }
-            Command::Getdel(key) => self.values.remove(key).map_or_else(nil, |(value, _)| value),
             Command::Expire(key) => u8::from(self.set_ttl(key, true).is_some()).to_string(),
             Command::Persist(key) => u8::from(self.set_ttl(key, false) == Some(true)).to_string(),
         }

@@ -1,0 +1,80 @@
+//! Read before write for the items of a batch that have a TTL.
+//!
+//! Like a single write with a TTL (`write/pre_read.rs`), such an item must supersede the values that
+//! its leader has missed, or they would reappear when it expires. So before the leader locks any
+//! key, it reads those keys from a majority and merges the results into its own replicas. The reads
+//! are best effort, and each ends with one `ReplicateAck` to the batch.
+
+use crate::api::{BatchKind, Expiry, Item, Level, Op, Request, RequestId};
+use crate::hash::Key;
+use crate::limits::PRE_READ_PATIENCE_MS;
+use crate::planted::{Bug, planted};
+use crate::shard::coordinator::{needed, rest_ms};
+use crate::shard::message::CallId;
+use crate::shard::{Origin, Shard, StepContext, Table};
+use crate::time::Mono;
+
+/// Reads in flight at a time; far fewer than may wait for the disk at a shard.
+const WINDOW: usize = 128;
+
+/// The pre-reads of one batch.
+#[derive(Debug)]
+pub(super) struct PreReads {
+    /// The keys whose read has not started.
+    left: Vec<Key>,
+    in_flight: usize,
+    /// When the batch goes ahead without the remaining reads.
+    until: Mono,
+    /// The id of the batch, if it may be a retry.
+    request_id: Option<RequestId>,
+}
+
+impl PreReads {
+    /// The reads that a batch needs; `None` = it needs none.
+    pub(super) fn of(shard: &Shard, request: &Request, now: Mono) -> Option<Self> {
+        let Op::Batch { items, kind } = &request.op else { return None };
+        // A replayed batch supersedes nothing.
+        if matches!(kind, BatchKind::Finish(_)) || planted(Bug::OverwrittenReturns) {
+            return None;
+        }
+        let expires = |item: &&Item| item.expiry != Expiry::Never && !shard.keeps_losers(&item.key);
+        let left: Vec<Key> = items.iter().filter(expires).map(|item| item.key.clone()).collect();
+        let replica_set = shard.place(left.first()?).ok()?.replica_set;
+        let majority = Level::Quorum.required(replica_set.len());
+        // A batch that cannot be acknowledged without a majority gains nothing by giving up early.
+        let patience_ms = if needed("w", request.w, request, &replica_set).ok()? >= majority {
+            request.left_ms
+        } else {
+            request.left_ms.div_ceil(2).min(PRE_READ_PATIENCE_MS)
+        };
+        let until = now.plus_ms(u64::from(patience_ms));
+        (majority > 1).then_some(Self { left, in_flight: 0, until, request_id: request.request_id })
+    }
+
+    /// One read has ended, whatever it found.
+    pub(super) fn on_ack(&mut self) {
+        self.in_flight -= 1;
+    }
+
+    /// Starts more reads, which report to `call`. Returns whether all are over.
+    pub(super) fn advance<T: Table>(
+        &mut self,
+        shard: &mut Shard,
+        step: &mut StepContext<'_, T>,
+        call: CallId,
+    ) -> bool {
+        let node = shard.me().expect("a shard that leads a batch knows its node");
+        let left_ms = rest_ms(step.now.mono, self.until);
+        while left_ms > 0
+            && self.in_flight < WINDOW
+            && let Some(key) = self.left.pop()
+        {
+            let get = Request::new(Op::Get { key });
+            let get = Request { level: Level::Quorum, left_ms, request_id: self.request_id, ..get };
+            // Without a reachable majority there is nothing to wait for.
+            let started = shard.catch_up_for_batch(step, Origin::Peer { node, call }, &get);
+            self.in_flight += usize::from(started.is_ok());
+        }
+        self.in_flight == 0
+    }
+}
