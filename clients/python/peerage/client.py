@@ -16,7 +16,6 @@ from typing import (
     Any,
     Callable,
     Dict,
-    Generic,
     Iterable,
     Iterator,
     List,
@@ -29,6 +28,7 @@ from typing import (
     Union,
 )
 
+from .conditional import ConditionalWrites
 from .connection import Address, Deadline
 from .errors import PeerageError
 from .results import Conflict, Siblings, T, Version, Written
@@ -71,7 +71,7 @@ class _Session:
         self.lock = threading.Lock()
 
 
-class BaseClient(Generic[T]):
+class BaseClient(ConditionalWrites[T]):
     """A client of one cluster, of which it knows at least one node.
 
     ``KVClient("127.0.0.1", 6379)`` asks that node; ``KVClient(addresses=["a:6379", "b:6379"])``

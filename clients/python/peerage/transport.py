@@ -9,7 +9,8 @@ The rules, for which the rest of the package is written:
 4. A write without a reply, or with one that it is not known what became of it, is tried at the
    next address under the same request id: nodes carry it out once. Without an id it is *never*
    tried again. In the end it raises :class:`OutcomeUnknownError`: what a later try is refused does
-   not say what became of the first.
+   not say what became of the first, unless the refusal is the remembered result of the write.
+5. A write that a secondary redirects is sent to the primary, whose address joins the list.
 
 Tries are bounded by a number of rounds through the addresses and by the time of the call. The node
 that answered last is asked first.
@@ -36,6 +37,10 @@ TRAVEL_MAX = 0.25
 TRAVEL_SHARE = 0.25
 #: Longest time that a node takes for a request, in ms; docs/operations.md, `TIMEOUT_MS_MAX`.
 TIMEOUT_MS_MAX = 60_000
+#: Redirects that one attempt follows; more would mean that an election is in progress.
+REDIRECTS_MAX = 3
+#: Refusals that nodes remember under the request id, so that they settle every earlier attempt.
+RESULTS = frozenset({"condition_failed", "not_a_number", "overflow"})
 
 
 @dataclass(frozen=True)
@@ -121,6 +126,8 @@ class Transport:
             try:
                 return self._try_once(request, patience, deadline)
             except PeerageError as error:
+                if error.code in RESULTS:
+                    raise
                 failures.append(error)
                 is_open = isinstance(error, OutcomeUnknownError) and request.may_repeat
                 if is_open:
@@ -131,6 +138,30 @@ class Transport:
         raise _most_telling(failures, self.addresses)
 
     def _try_once(self, request: Request, patience: Patience, deadline: Deadline) -> Reply:
+        reply = self._exchange(request, patience, deadline)
+        for _ in range(REDIRECTS_MAX):
+            if not self._follow_redirect(reply):
+                break
+            reply = self._exchange(request, patience, deadline)
+        if reply.fields["ok"] or reply.found_nothing:
+            return reply
+        raise reply.error()
+
+    def _follow_redirect(self, reply: Reply) -> bool:
+        """Makes the primary the current node, if ``reply`` names one."""
+        if reply.fields.get("code") != "not_primary":
+            return False
+        try:
+            primary = Address.parse(str(reply.fields.get("primary_addr")))
+        except ValueError:
+            return False
+        if primary not in self.addresses:
+            self.addresses += (primary,)
+        self._drop()
+        self._current = self.addresses.index(primary)
+        return True
+
+    def _exchange(self, request: Request, patience: Patience, deadline: Deadline) -> Reply:
         try:
             connection = self._connected(patience, deadline)
             most = patience.timeout if request.takes_long else patience.per_node
@@ -149,9 +180,7 @@ class Transport:
             # taken for the reply to another request.
             self._drop()
             raise
-        if reply.fields["ok"] or reply.found_nothing:
-            return reply
-        raise reply.error()
+        return reply
 
     def _connected(self, patience: Patience, deadline: Deadline) -> Connection:
         if self._connection is not None and not self._connection.is_usable():

@@ -29,7 +29,9 @@ READS = frozenset(
 )
 
 #: Writes that get an id, under which nodes carry them out once.
-NAMED = frozenset({"SET", "DELETE", "BULK_SET", "EXPIRE", "PERSIST"})
+NAMED = frozenset(
+    {"SET", "DELETE", "BULK_SET", "EXPIRE", "PERSIST", "INCR", "INCRBYFLOAT", "APPEND"}
+)
 
 #: What takes part in a session: it reads and writes keys by their names.
 IN_SESSION = NAMED | {"GET", "TTL", "MGET"}
