@@ -35,8 +35,8 @@ use rand::{RngExt, SeedableRng};
 use serde::{Deserialize, Serialize};
 
 pub use batch::log::BATCH_LOG_BUCKET;
-pub(crate) use consensus::ACCEPTOR_BUCKET;
 pub use consensus::Envelope;
+pub(crate) use consensus::{ACCEPTOR_BUCKET, RESULT_BUCKET, accepted_after};
 pub use dedup::requests::REFUSED_BUCKET;
 pub use hints::{HINT_BUCKET, HintBytes, HintsHeld, hinted};
 pub use message::Message;

@@ -28,6 +28,7 @@ mod faults;
 #[cfg(test)]
 mod healing;
 pub mod oracle;
+mod ordered;
 mod pipelines;
 pub mod report;
 mod run;
@@ -43,6 +44,7 @@ pub use faults::{
     Area, Astray, CATALOGUE, ClientFault, Death, DiskFault, Dying, Fault, Kind, LinkFault, Names,
     NodeFault, Part, RingStep, Rotting, Shape,
 };
+pub use ordered::{Conditional, LogOptions, Verb};
 pub use run::{Outcome, run};
 pub use scenario::file::Complaint;
 pub use scenario::options::Options;

@@ -106,6 +106,7 @@ pub(super) fn live(world: &mut World) {
     marks::take();
     world.disturb_birth();
     if world.wait(World::is_founded) {
+        world.create_ordered_buckets();
         world.work();
         world.end_work();
         world.finish_ring_changes();
@@ -117,6 +118,7 @@ pub(super) fn live(world: &mut World) {
         world.complain("V1 a cluster is born", text);
     }
     world.check_batches();
+    world.check_linearizability();
     world.note_violations();
 }
 
@@ -127,7 +129,7 @@ fn come_to(mut world: World) -> Outcome {
     Outcome {
         violations: world.history.violations().to_vec(),
         tally: world.tally,
-        acknowledged: world.history.acknowledged(),
+        acknowledged: world.history.acknowledged() + world.ordered.acknowledged,
         contended: world.history.contended(),
         marks: marks::take(),
         born_us: world.born_us,
@@ -304,7 +306,8 @@ impl World {
             Expectation::Values(key, _) => Some(key),
             Expectation::Converged(_) => None,
         });
-        let keys: BTreeSet<&Key> = self.history.keys().chain(expected).collect();
+        let keys: BTreeSet<&Key> =
+            self.history.keys().chain(&self.ordered.keys).chain(expected).collect();
         keys.into_iter().filter(|key| !self.verdicts.contains_key(*key)).cloned().collect()
     }
 

@@ -402,6 +402,7 @@ impl Search<'_> {
                 Request::Get { .. }
                 | Request::Scan { .. }
                 | Request::Count
+                | Request::Conditional(_)
                 | Request::Explain { .. } => {}
             }
             for operation in plain {

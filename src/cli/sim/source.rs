@@ -7,9 +7,10 @@ use std::path::{Path, PathBuf};
 use clap::Args;
 
 use super::builtin;
+use crate::api::Mode;
 use crate::cli::failure::Failure;
 use crate::planted::{self, Bug};
-use crate::sim::{self, Outcome, Scenario};
+use crate::sim::{self, Options, Outcome, Scenario};
 
 /// Flags that select the scenario.
 #[derive(Args, Debug)]
@@ -19,6 +20,12 @@ pub(super) struct SourceFlags {
     /// Plant this bug to test that the simulator detects it; see `sim list-faults --planted`
     #[arg(long, value_name = "NAME")]
     planted: Option<String>,
+    /// Run every random scenario in this mode [default: as drawn from the seed]
+    #[arg(long, value_name = "MODE", value_parser = mode, conflicts_with = "file")]
+    mode: Option<Mode>,
+    /// Run every random scenario in masterless mode, with conditional writes
+    #[arg(long, conflicts_with_all = ["file", "mode"])]
+    conditional: bool,
 }
 
 /// The loaded scenario selection.
@@ -28,6 +35,8 @@ pub(super) struct Source {
     words: String,
     scenario: Option<Scenario>,
     planted: Option<Bug>,
+    /// The mode that random scenarios must have, and whether they must have conditional writes.
+    forced: Option<(Mode, bool)>,
 }
 
 /// The outcome of a completed run, or its panic message.
@@ -45,7 +54,14 @@ impl SourceFlags {
         if let Some(bug) = planted {
             words = format!("{words} --planted {}", bug.name());
         }
-        Ok(Source { words, scenario, planted })
+        if let Some(mode) = self.mode {
+            words = format!("{words} --mode {}", mode.name());
+        }
+        if self.conditional {
+            words = format!("{words} --conditional");
+        }
+        let mode = self.mode.or(self.conditional.then_some(Mode::Masterless));
+        Ok(Source { words, scenario, planted, forced: mode.map(|mode| (mode, self.conditional)) })
     }
 
     /// Whether a file was given.
@@ -64,7 +80,14 @@ impl Source {
                 scenario.options.seed = seed;
                 scenario
             }
-            (None, seed) => Scenario::random(seed.unwrap_or(1)),
+            (None, seed) => {
+                let mut scenario = Scenario::random(seed.unwrap_or(1));
+                if let Some((mode, is_conditional)) = self.forced {
+                    scenario.options =
+                        Options::swarm_in(scenario.options.seed, mode, is_conditional);
+                }
+                scenario
+            }
         };
         if self.planted.is_some() {
             scenario.options.planted = self.planted;
@@ -112,6 +135,10 @@ pub(super) fn load(path: &Path) -> Result<Scenario, Failure> {
         available(bug)?;
     }
     Ok(scenario)
+}
+
+fn mode(name: &str) -> Result<Mode, &'static str> {
+    Mode::from_name(name).ok_or("the modes are masterless and primary-secondary")
 }
 
 fn planted_bug(name: &str) -> Result<Bug, Failure> {

@@ -9,6 +9,7 @@ use super::{
     CODE_MEMBER_DOWN, CODE_NO_CLUSTER, CODE_NO_MAJORITY, CODE_NOT_UPGRADED, CODE_OLD_MEMBER,
     CODE_UNKNOWN_MEMBER, Command, MemberPlan, Plan,
 };
+use crate::api::Mode;
 use crate::causality::NodeId;
 use crate::cluster::versions::Version;
 use crate::cluster::{Cluster, Layout, Refusal};
@@ -274,6 +275,10 @@ impl Cluster {
 }
 
 fn set_replicas(next: &mut Layout, replicas: u8) -> Result<Plan, Refusal> {
+    if next.mode() == Mode::PrimarySecondary {
+        let text = "in primary-secondary mode every member holds all data; add or remove a member";
+        return Err(Refusal::new(CODE_BAD_REPLICAS, text));
+    }
     if !(1..=REPLICAS_MAX).contains(&replicas) {
         let text = format!("the replication factor must be from 1 to {REPLICAS_MAX}");
         return Err(Refusal::new(CODE_BAD_REPLICAS, text));

@@ -131,6 +131,15 @@ impl Layout {
         })
     }
 
+    /// Whether a change waits until this node knows that the Paxos log of a partition was handed
+    /// over. New owners report that with their copy; this covers a set that only shrinks.
+    pub(crate) fn must_confirm_log(&self, node: NodeId, partition: PartitionId) -> bool {
+        let target = self.joint_row(partition).filter(|_| self.stage() == Some(Stage::Joint));
+        target.is_some_and(|target| {
+            target.contains(&node) && target.iter().all(|it| self.row(partition).contains(it))
+        })
+    }
+
     /// Whether a node must hand a partition over to its new owners before the change can settle.
     pub(crate) fn must_hand_over(&self, node: NodeId, partition: PartitionId) -> bool {
         self.stage() == Some(Stage::Moved)

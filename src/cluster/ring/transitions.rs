@@ -196,8 +196,11 @@ impl Layout {
         let mut unaware = BTreeSet::new();
         for id in self.partition_ids() {
             let Some(other) = self.joint_row(id) else { continue };
-            let has_work =
-                |node: &NodeId| self.must_receive(*node, id) || self.must_hand_over(*node, id);
+            let has_work = |node: &NodeId| {
+                self.must_receive(*node, id)
+                    || self.must_hand_over(*node, id)
+                    || self.must_confirm_log(*node, id)
+            };
             working.extend(other.iter().copied().filter(has_work));
             let aware = other.iter().filter(|&&node| current(node).is_some()).count();
             if change.stage == Stage::Moved && aware < meets_every_majority(other.len()) {

@@ -129,6 +129,12 @@ impl Acceptor {
     }
 }
 
+/// The last dot before the slot that an acceptor record holds. For observers.
+pub(crate) fn accepted_after(record: &Record) -> Option<Dot> {
+    let acceptor: Acceptor = postcard::from_bytes(&record.object.entries.first()?.payload).ok()?;
+    Some(acceptor.vote?.1.head.before)
+}
+
 /// The order in which a new leader prefers votes.
 pub(super) fn rank((ballot, slot): &Vote) -> (Ballot, u64) {
     (*ballot, slot.head.id.index)

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-use crate::api::{Command, Fault, Lag, Reply, RequestId};
+use crate::api::{Command, Fault, Lag, Read, Reply, RequestId};
 use crate::causality::{Dot, NodeId, Object, PartitionClock};
 use crate::hash::{Key, PartitionId};
 use crate::shard::message::{CallId, ReplicaItem, Route};
@@ -259,6 +259,17 @@ impl Task {
 
     pub(super) fn is_write(&self) -> bool {
         self.command().is_some_and(Command::is_write)
+    }
+}
+
+/// What a reply says of each key that was read, in order.
+pub(super) fn reads(reply: &mut Reply) -> Vec<&mut Read> {
+    if let Reply::Read(read) = reply {
+        vec![read]
+    } else if let Reply::Page(page) = reply {
+        page.items.iter_mut().filter_map(|(_, read)| read.as_mut()).collect()
+    } else {
+        Vec::new()
     }
 }
 

@@ -32,8 +32,9 @@ mod results;
 use std::collections::{BTreeMap, BTreeSet};
 use std::mem;
 
-pub(crate) use acceptor::ACCEPTOR_BUCKET;
+pub(crate) use acceptor::{ACCEPTOR_BUCKET, accepted_after};
 pub use message::Envelope;
+pub(crate) use results::RESULT_BUCKET;
 
 use super::{Message, Seq, Shard, StepContext, Table};
 use crate::api::Replication;
@@ -170,6 +171,15 @@ impl Shard {
         if partition.tokens(layout.partitions).0 == token && self.log_quorums(partition).is_some() {
             self.consensus.wake(partition).is_damaged = true;
         }
+    }
+
+    /// Whether a ring change must wait, because the new replica set does not hold the log yet.
+    pub(super) fn awaits_log_handover(&self, partition: PartitionId) -> bool {
+        let joint = self.log_quorums(partition).filter(|quorums| quorums.target.is_some());
+        joint.is_some_and(|quorums| {
+            let log = self.consensus.logs.get(&partition);
+            !log.is_some_and(|log| log.is_handed_over(quorums.joint_epoch()))
+        })
     }
 
     /// Runs the logs that have something to do, until none has.

@@ -13,6 +13,7 @@ use super::message::Ballot;
 use crate::api::Mode;
 use crate::causality::NodeId;
 use crate::cluster::Layout;
+use crate::cluster::ring::Stage;
 use crate::hash::PartitionId;
 use crate::shard::ReplicaSet;
 
@@ -33,9 +34,12 @@ impl Quorums {
         (partition.0 < layout.partitions).then(|| Self {
             partitions: layout.partitions,
             has_primary: layout.mode() == Mode::PrimarySecondary,
-            ring_epoch: 0,
+            ring_epoch: layout.ring_epoch().into(),
             current: ReplicaSet::new(layout.row(partition)),
-            target: None,
+            target: layout
+                .joint_row(partition)
+                .filter(|_| layout.stage() == Some(Stage::Joint))
+                .map(ReplicaSet::new),
         })
     }
 

@@ -124,7 +124,7 @@ impl Shard {
     /// Whether something on this shard keeps it from reporting that it has received or handed over
     /// a partition. Whoever makes this false again calls [`Ring::touch`].
     fn blocks_ring_change(&self, partition: PartitionId) -> bool {
-        self.batches.locks.is_writing(partition)
+        self.batches.locks.is_writing(partition) || self.awaits_log_handover(partition)
     }
 
     pub(super) fn on_ring_message<T: Table>(
@@ -176,7 +176,7 @@ impl Shard {
             } else if layout.must_hand_over(me, id) {
                 self.ring.handovers.is_done(id)
             } else {
-                return false;
+                return layout.must_confirm_log(me, id) && self.awaits_log_handover(id);
             };
             !is_done || self.blocks_ring_change(id)
         };

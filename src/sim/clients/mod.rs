@@ -116,6 +116,8 @@ pub(super) enum Kind {
     Verdict {
         key: Key,
     },
+    /// An operation on keys that a log orders, with its first key.
+    Ordered(Key),
 }
 
 /// The union of the fields of all replies.
@@ -207,6 +209,10 @@ impl World {
             return self.rest(client);
         }
         let Operation { request, level, expect, .. } = operation;
+        if self.is_ordered_request(&request) {
+            let expect = expect.map(|expect| (expect, promise));
+            return self.begin_ordered(client, (request, level), expect);
+        }
         let named = self.id_of_write(client).map(|id| (id, request.mark()));
         let (kind, line) = self.question(client, request, level);
         let line = self.in_session(client, &kind, line);
@@ -281,6 +287,7 @@ impl World {
                 (kind, line)
             }
             Request::Scan { limit } => Kind::look(Look::walk(limit, level, self.now_us)),
+            Request::Conditional(_) => unreachable!("its keys are ordered"),
             Request::Count => Kind::look(Look::Count { level, exactly: None }),
             Request::Explain { key } => Kind::look(Look::Explain { key, at_rest: false }),
         }
@@ -314,6 +321,9 @@ impl World {
     pub(super) fn ask_verdict(&mut self, client: usize, key: Key) {
         let place = self.chance.judge.random_range(0..self.machines.len());
         if self.connect(client, Some(place)) {
+            if self.is_ordered(&key) {
+                return self.ask_ordered_verdict(client, key);
+            }
             let name = quoted(&key.bytes);
             let line =
                 format!("{{\"cmd\":\"GET\",\"key\":{name},\"siblings\":true,\"level\":\"all\"}}\n");
@@ -420,6 +430,9 @@ impl World {
             let text = format!("client {client} got a reply without a request");
             return self.complain("V1 one answer to each question", text);
         };
+        if matches!(pending.kind, Kind::Ordered(_)) {
+            return self.on_ordered_answer(client, bytes, pending.expect);
+        }
         let answer: Answer = match serde_json::from_slice(bytes) {
             Ok(answer) => answer,
             Err(error) => {
@@ -476,6 +489,7 @@ impl World {
             }
             Kind::Late(late) => self.on_late(&late, fate),
             Kind::Verdict { key } => self.on_verdict(&key, &answer),
+            Kind::Ordered(_) => unreachable!("it was handled above"),
         }
         if !self.on_try(client, fate) {
             self.rest(client);
@@ -499,7 +513,7 @@ impl World {
         }
     }
 
-    fn count(&mut self, fate: Fate) {
+    pub(super) fn count(&mut self, fate: Fate) {
         match fate {
             Fate::Acknowledged => self.tally.ok += 1,
             Fate::Open => self.tally.unknown += 1,
@@ -688,6 +702,7 @@ impl Kind {
             | Self::Outcome { late: Late { key, .. }, .. }
             | Self::Late(Late { key, .. })
             | Self::Verdict { key }
+            | Self::Ordered(key)
             | Self::Look(Look::Explain { key, .. })
             | Self::Bulk { first: key, .. } => key.clone(),
             Self::Look(Look::Walk { .. } | Look::Count { .. }) => Key::plain(""),
@@ -703,6 +718,7 @@ impl Kind {
             | Self::Look(_)
             | Self::Outcome { .. }
             | Self::Late(_)
+            | Self::Ordered(_)
             | Self::Verdict { .. } => &[],
         }
     }

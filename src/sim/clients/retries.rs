@@ -79,6 +79,9 @@ impl World {
 
     /// Handles the end of an attempt. Returns `true` if the client has sent another one.
     pub(in crate::sim) fn on_try(&mut self, client: usize, fate: Fate) -> bool {
+        if self.is_running_ordered(client) {
+            return self.continue_ordered(client, fate);
+        }
         let Some(mut tries) = self.clients[client].tries.take() else { return false };
         tries.fates.push(fate);
         let mut goes_on = false;

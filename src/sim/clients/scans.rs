@@ -9,6 +9,7 @@ use super::{Answer, Client, Kind, quoted};
 use crate::api::Level;
 use crate::hash::Key;
 use crate::sim::oracle::Walk;
+use crate::sim::ordered::bucket_of;
 use crate::sim::scenario::Answered;
 use crate::sim::world::World;
 use crate::sim::world::network::Place;
@@ -196,9 +197,10 @@ impl World {
     pub(in crate::sim) fn look_at_rest(&mut self) {
         let is_rebuilding = self.machines.iter().any(|machine| machine.is_rebuilding);
         // A value could expire between two of the checks and make them disagree.
-        if is_rebuilding || self.history.has_ends() {
+        if is_rebuilding || self.history.has_ends() || self.has_primary() {
             return;
         }
+        self.verdicts.retain(|key, _| bucket_of(key).is_none());
         let there = self.verdicts.iter().filter(|(_, values)| !values.is_empty());
         let keys: BTreeSet<Key> = there.map(|(key, _)| key.clone()).collect();
         let level = Level::All;

@@ -60,6 +60,7 @@ impl World {
             | Kind::Look(_)
             | Kind::Outcome { .. }
             | Kind::Late(_)
+            | Kind::Ordered(_)
             | Kind::Verdict { .. } => {}
         }
         self.clients[client].carried = carried;

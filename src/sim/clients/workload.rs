@@ -55,6 +55,9 @@ impl World {
         }
         if self.is_driven(client) {
             self.drive(client);
+        } else if let Some((request, level)) = self.draw_ordered() {
+            let via = self.draw_via(client);
+            self.on_operation(Operation { client, via, request, level, expect: None });
         } else {
             let via = self.draw_via(client);
             let mut level = self.draw_level();
@@ -145,7 +148,7 @@ impl World {
     }
 
     /// The value of the write whose number is `ahead` past the last one.
-    fn draw_value(&mut self, ahead: u64) -> Bytes {
+    pub(in crate::sim) fn draw_value(&mut self, ahead: u64) -> Bytes {
         let mut value = format!("w{}", self.writes + ahead);
         let large = self.scenario.options.large;
         if large > 0 && self.chance.client.random_range(0..1_000) < large {
@@ -156,7 +159,7 @@ impl World {
     }
 
     /// The TTL of the next value; 0 means no expiry.
-    fn draw_ttl(&mut self) -> u64 {
+    pub(in crate::sim) fn draw_ttl(&mut self) -> u64 {
         let (ends, longest_us) = (self.scenario.options.ends, self.scenario.options.ttl_us);
         if ends == 0 || self.chance.client.random_range(0..100_u8) >= ends {
             return 0;

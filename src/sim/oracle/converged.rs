@@ -90,7 +90,7 @@ impl World {
             (0..self.machines.len()).map(|place| self.ledger.siblings(place)).collect();
         self.note_time();
         let mut found = Vec::new();
-        for key in self.history.keys() {
+        for key in self.history.keys().chain(&self.ordered.stored_keys) {
             let row = layout.row(self.partition(key)).iter();
             // Skip replicas that are being rebuilt: they accept writes but serve no reads.
             let places: Vec<Place> = row
@@ -100,7 +100,9 @@ impl World {
             // Each replica removes expired values at its own time.
             let held = |place: &Place| {
                 let mut held = disks[*place].get(key).cloned().unwrap_or_default();
-                held.retain(|dot, _| !self.history.is_over(key, *dot));
+                held.retain(|dot, _| {
+                    !self.history.is_over(key, *dot) && !self.ordered.expires(key, *dot)
+                });
                 if !were_read {
                     let partition = self.partition(key);
                     held.retain(|dot, _| !self.history.is_forged_away(partition, key, *dot));

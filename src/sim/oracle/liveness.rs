@@ -11,6 +11,7 @@ use crate::sim::clients::{Answer, Client, Kind, PATIENCE_US};
 use crate::sim::scenario::{Answered, Context, Operation, Request};
 use crate::sim::world::World;
 use crate::sim::world::network::Place;
+use crate::sim::{Conditional, Verb};
 
 /// Time allowed for failure detection and reconnection.
 const DETECTION_US: u64 = 3_000_000;
@@ -80,7 +81,10 @@ impl World {
                     self.begin(Operation { client, via, request, level, expect }, PROMISE);
                 }
             }
-            if questions.is_empty() && self.clients[judges.clone()].iter().all(Client::is_idle) {
+            if questions.is_empty()
+                && self.retries.requests.is_empty()
+                && self.clients[judges.clone()].iter().all(Client::is_idle)
+            {
                 return;
             }
             self.run_until(self.now_us + LOOK_US);
@@ -95,10 +99,34 @@ impl World {
         let reads = self.history.keys().cloned();
         let reads = reads.map(|key| Request::Get { key, siblings: true });
         let writes = (0..PROBES).map(|number| self.probe(Key::plain(format!("probe{number}"))));
+        let writes = writes.chain(self.ordered_probes());
         let is_held = |request: &Request| {
             request.keys().into_iter().all(|key| self.holds_majority(core, key))
         };
         reads.chain(writes).filter(is_held).collect()
+    }
+
+    /// A write through the log of each ordered key's partition.
+    fn ordered_probes(&self) -> impl Iterator<Item = Request> {
+        let probe = |key: &Key| {
+            let tag = [&b"log:{"[..], &key.bytes, b"}"].concat();
+            Request::Conditional(Conditional::new(Verb::GetDelete, Key::plain(tag)))
+        };
+        self.ordered.keys.iter().filter(|key| !key.bytes.contains(&b'{')).map(probe)
+    }
+
+    /// Whether a checker client asks again after a log did not answer in time. An election or a
+    /// catch-up may be under way, but it must end before the deadline.
+    pub(in crate::sim) fn is_retried_by_judge(
+        &mut self,
+        promise: &str,
+        request: &Request,
+        code: &str,
+    ) -> bool {
+        let is_retried =
+            promise == PROMISE && LATE.contains(&code) && self.now_us < self.retries.until_us;
+        self.retries.requests.extend(is_retried.then(|| request.clone()));
+        is_retried
     }
 
     fn probe(&self, key: Key) -> Request {
@@ -128,6 +156,7 @@ impl World {
             | Kind::Look(_)
             | Kind::Outcome { .. }
             | Kind::Late(_)
+            | Kind::Ordered(_)
             | Kind::Verdict { .. } => return false,
         };
         self.retries.requests.push(request);

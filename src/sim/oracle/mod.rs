@@ -9,6 +9,7 @@ mod hints;
 mod history;
 mod layouts;
 pub(super) mod ledger;
+pub(super) mod linearizability;
 pub(super) mod liveness;
 mod paxos;
 pub(super) mod pending_calls;

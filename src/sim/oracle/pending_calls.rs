@@ -104,7 +104,10 @@ impl Questions {
                 (Some(_) | None, _) => Vec::new(),
             },
             Message::ForwardReply { call, reply } => match (self.0.remove(&(to, call)), *reply) {
-                (Some(Question::Forward(partition)), Reply::Written(written)) => {
+                // A write that was passed on to the log need not be on the sender's disk.
+                (Some(Question::Forward(partition)), Reply::Written(written))
+                    if !written.dot.actor.is_log() =>
+                {
                     vec![Statement::Durable(vec![(partition, written.dot)])]
                 }
                 (Some(_) | None, _) => Vec::new(),

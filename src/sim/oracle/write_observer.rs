@@ -62,6 +62,7 @@ impl World {
         let mut kept = Vec::new();
         for record in &batch.records {
             self.note(place, "put", &record.key.bytes);
+            let is_ordered = self.observe_ordered((place, life, shard, seq), record);
             let minted = record.dots.iter().find(|dot| Some(dot.actor) == actor);
             // A node that gets a partition back is also sent the events that it minted there.
             let is_back = |dot: &Dot| {
@@ -69,7 +70,8 @@ impl World {
                     && self.ring.has_changed()
                     && self.ledger.has_held(place, (record.partition, *dot))
             };
-            let minted = minted.copied().filter(|dot| record.dots.len() == 1 && !is_back(dot));
+            let is_own = |dot: &Dot| record.dots.len() == 1 && !is_back(dot) && !is_ordered;
+            let minted = minted.copied().filter(is_own);
             self.trace.explain(|| payload::put(record, minted));
             kept.extend(self.trace.cause());
             if let Some(dot) = minted {
@@ -103,7 +105,9 @@ impl World {
             if record.object.ctx.has_notes() {
                 self.noted_us = Some(self.now_us);
             }
-            self.history.put(&record.key, &record.object);
+            if !is_ordered {
+                self.history.put(&record.key, &record.object);
+            }
             let is_over = |dot: &&Dot| self.history.is_over(&record.key, **dot);
             let over = record.removed.iter().filter(is_over);
             dropped.extend(over.map(|&dot| (record.partition, dot)));
@@ -165,6 +169,7 @@ impl World {
             self.undurable.range(first..=(place, life, shard, upto)).map(|(put, _)| *put).collect();
         let mut kept = Vec::new();
         for put in done {
+            self.check_vote(put);
             let Some(mut put) = self.undurable.remove(&put) else { continue };
             kept.append(&mut put.kept);
             self.ledger.dropped(place, put.dropped);

@@ -11,6 +11,7 @@ use std::fmt;
 
 use bytes::Bytes;
 
+use super::Conditional;
 use super::faults::Fault;
 use super::world::network::Place;
 use crate::api::Level;
@@ -124,6 +125,8 @@ pub enum Request {
         /// The key to explain.
         key: Key,
     },
+    /// A request that needs the Paxos log.
+    Conditional(Conditional),
 }
 
 /// The conditions of [`Request::Expire`], named as in Redis; empty means unconditional.
@@ -241,6 +244,7 @@ impl Request {
             | Self::Delete { key, .. }
             | Self::Expire { key, .. }
             | Self::Explain { key } => vec![key],
+            Self::Conditional(request) => request.keys.iter().collect(),
             Self::Bulk { items, .. } => items.iter().map(|(key, _)| key).collect(),
             Self::Scan { .. } | Self::Count => Vec::new(),
         }
@@ -254,7 +258,9 @@ impl Request {
             print.add(&key.bytes);
         }
         match self {
-            Self::Set { value, .. } => print.add(value),
+            Self::Set { value, .. } | Self::Conditional(Conditional { value, .. }) => {
+                print.add(value)
+            }
             Self::Bulk { items, .. } => items.iter().for_each(|(_, value)| print.add(value)),
             Self::Get { .. }
             | Self::Delete { .. }
@@ -269,7 +275,9 @@ impl Request {
     /// Number of writes in the request; each gets its own id in the history.
     pub(super) fn writes(&self) -> u64 {
         match self {
-            Self::Set { .. } | Self::Delete { .. } | Self::Expire { .. } => 1,
+            Self::Set { .. } | Self::Delete { .. } | Self::Expire { .. } | Self::Conditional(_) => {
+                1
+            }
             Self::Bulk { items, .. } => items.len() as u64,
             Self::Get { .. } | Self::Scan { .. } | Self::Count | Self::Explain { .. } => 0,
         }

@@ -10,6 +10,7 @@ use crate::cluster::GOSSIP_MS_DEFAULT;
 use crate::limits::{DOTS_NAMED_MAX, HINT_BYTES_DEFAULT};
 use crate::planted::Bug;
 use crate::shard::SyncConfig;
+use crate::sim::LogOptions;
 use crate::sim::world::disk::DiskFaults;
 use crate::sim::world::network::NetworkFaults;
 
@@ -128,6 +129,8 @@ pub struct Options {
     pub ring_every_us: u64,
     /// Number of clients that send RESP pipelines and check them against a sequential model.
     pub pipelines: u8,
+    /// The mode of the cluster, and the share of conditional writes.
+    pub log: LogOptions,
 }
 
 impl Options {
@@ -189,6 +192,7 @@ impl Options {
             newcomers: 0,
             ring_every_us: 0,
             pipelines: 0,
+            log: LogOptions::default(),
         }
     }
 

@@ -9,9 +9,10 @@ use super::disk::SimDisk;
 use super::links::Link;
 use super::network::Place;
 use super::process::{Birth, Process, Shards};
+use crate::api::Mode;
 use crate::causality::NodeId;
-use crate::cluster::Settings;
 use crate::cluster::message::Extent;
+use crate::cluster::{self, Settings};
 use crate::config::{Config, Durability};
 use crate::shard::SyncConfig;
 use crate::sim::faults::Trouble;
@@ -152,6 +153,13 @@ impl Machine {
             range_keys: options.range_keys,
             bytes_per_s: config.sync_bytes_per_s,
         };
-        Birth { settings, log, shards: self.shards, seed, sync, config, replaces: self.replaces }
+        let has_primary = options.log.mode == Mode::PrimarySecondary;
+        let options = cluster::Options {
+            replace: self.replaces,
+            mode: has_primary.then_some(Mode::PrimarySecondary),
+            prefers_primary: has_primary && settings.name == "n1",
+            ..cluster::Options::default()
+        };
+        Birth { settings, log, shards: self.shards, seed, sync, config, options }
     }
 }

@@ -28,6 +28,7 @@ use super::oracle::ledger::Ledger;
 use super::oracle::liveness::Retries;
 use super::oracle::write_observer::{PutId, Undurable};
 use super::oracle::{Hinted, History, Layouts, Promises, WriteId};
+use super::ordered::Ordered;
 use super::pipelines::{self, PipelineClient};
 use super::scenario::{Action, Operation, Scenario, Step as ScenarioStep};
 use super::trace::payload;
@@ -72,6 +73,8 @@ pub struct World {
     /// The clients that send RESP pipelines; their connections are among `clients`.
     pub(super) pipelines: Vec<PipelineClient>,
     pub(super) history: History,
+    /// What is known of the keys that a log orders.
+    pub(super) ordered: Ordered,
     pub(super) trace: Trace,
     pub(super) chance: SimRng,
     pub(super) tally: Tally,
@@ -218,7 +221,8 @@ pub(super) enum Happening {
 
 impl World {
     /// A new simulation, in which every founding node starts within the first 100 ms.
-    pub fn new(scenario: Scenario, keep_trace: bool) -> Self {
+    pub fn new(mut scenario: Scenario, keep_trace: bool) -> Self {
+        scenario.options.fit_to_mode();
         let options = &scenario.options;
         let chance = SimRng::new(options.seed);
         let machines: Vec<Machine> =
@@ -244,6 +248,7 @@ impl World {
             places,
             clients,
             pipelines: Vec::new(),
+            ordered: Ordered::default(),
             history,
             trace: Trace::new(keep_trace),
             chance,

@@ -44,7 +44,7 @@ pub(in crate::sim) struct Birth {
     pub(in crate::sim) seed: u64,
     pub(in crate::sim) sync: SyncConfig,
     pub(in crate::sim) config: Config,
-    pub(in crate::sim) replaces: bool,
+    pub(in crate::sim) options: cluster::Options,
 }
 
 /// An action that a process requests from the world, or a report to the oracles.
@@ -479,8 +479,7 @@ impl Process {
         let is_whole = found.damage.is_none();
         let settings = Settings { shards: birth.shards, ..birth.settings.clone() };
         let cluster = match Cluster::new(settings, &found.control, found.lsn, now) {
-            Ok(cluster) => cluster
-                .with_options(cluster::Options { replace: birth.replaces, ..Default::default() }),
+            Ok(cluster) => cluster.with_options(birth.options.clone()),
             Err(refusal) => return out.push(Effect::Ended(refusal.to_string())),
         };
         if is_whole {

@@ -248,7 +248,11 @@ impl Submission {
     ) {
         let quorums = self.quorums(shard);
         match leader {
-            Some(node) if Some(node) != shard.me() && self.redirects(shard, &quorums) => {
+            Some(node)
+                if Some(node) != shard.me()
+                    && shard.reaches(node)
+                    && self.redirects(shard, &quorums) =>
+            {
                 let fault = not_primary(shard, node);
                 return self.on_refusal(shard, step, fault);
             }

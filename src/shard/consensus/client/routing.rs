@@ -16,7 +16,7 @@ use crate::api::{
 use crate::causality::{PartitionClock, decode_context};
 use crate::hash::{BucketId, Key, PartitionId};
 use crate::shard::consensus::log::NUDGE_MS;
-use crate::shard::consensus::message::{Job, Task};
+use crate::shard::consensus::message::{Job, Task, reads};
 use crate::shard::coordinator::{KeyPlacement, byte, needed, rest_ms};
 use crate::shard::{Origin, Seq, Shard, StepContext, Table, Ticket};
 use crate::time::Mono;
@@ -238,10 +238,10 @@ impl Then {
     ) {
         match self {
             Self::Answer { origin, seen } => {
-                if let Reply::Read(read) = &mut reply {
-                    read.unsettled.join(&seen.unwrap_or_default());
-                    let key = job.task.keys().next().filter(|_| read.siblings.len() > 1);
-                    read.merge = key.and_then(|key| shard.rule(key));
+                let seen = seen.unwrap_or_default();
+                for (read, key) in reads(&mut reply).into_iter().zip(job.task.keys()) {
+                    read.unsettled.join(&seen);
+                    read.merge = if read.siblings.len() > 1 { shard.rule(key) } else { None };
                 }
                 shard.answer(step, origin, Seq(0), reply);
             }

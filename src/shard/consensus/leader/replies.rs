@@ -10,7 +10,7 @@ use crate::api::{Command, Fault, Reply};
 use crate::causality::{Dot, NodeId};
 use crate::planted::{Bug, planted};
 use crate::shard::consensus::env::Env;
-use crate::shard::consensus::message::{Body, Done, Job, SlotId};
+use crate::shard::consensus::message::{Body, Done, Job, SlotId, reads};
 use crate::shard::coordinator::byte;
 use crate::shard::message::CallId;
 use crate::shard::{Seq, Table};
@@ -197,9 +197,11 @@ impl Held {
         if let Reply::Written(written) = &mut *reply {
             written.acks_home = byte(copies.max(env.quorums.majority()));
         }
-        if has_session && let Reply::Read(read) = &mut *reply {
-            read.unsettled = env.owned().clock().clone();
-            depends_on = env.owned().newest();
+        if has_session {
+            for read in reads(&mut reply) {
+                read.unsettled = env.owned().clock().clone();
+                depends_on = env.owned().newest();
+            }
         }
         let body = Body::Done { call: caller.call, result: Done::Reply(reply) };
         env.send_after(depends_on, caller.node, body);

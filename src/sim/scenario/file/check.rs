@@ -5,8 +5,10 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 
 use super::fields::Desk;
+use crate::api::Mode;
 use crate::hash::Key;
-use crate::sim::scenario::{Action, Answered, Expectation, Request, Step};
+use crate::sim::ordered::bucket_of;
+use crate::sim::scenario::{Action, Answered, Expectation, Operation, Request, Step};
 
 /// A write step of the file.
 struct Write {
@@ -27,7 +29,7 @@ pub(super) fn answer_fits(
         Some(Request::Get { siblings: false, .. }) if values.len() > 1 => {
             desk.say(at, "a plain read returns one value; use `siblings = true`");
         }
-        Some(Request::Get { .. }) | None => {}
+        Some(Request::Get { .. } | Request::Conditional(_)) | None => {}
         Some(
             Request::Set { .. }
             | Request::Delete { .. }
@@ -40,6 +42,33 @@ pub(super) fn answer_fits(
             desk.say(at, format!("`{word}` returns no values; expect ok, refused or unknown"));
         }
     }
+}
+
+/// Checks the steps on keys that a log orders. Returns whether there are any, and the other steps:
+/// only those need values of their own.
+pub(super) fn split_ordered(
+    desk: &Desk<'_>,
+    mode: Mode,
+    steps: &[(usize, Step)],
+) -> (bool, Vec<(usize, Step)>) {
+    let is_ordered = |key: &Key| mode == Mode::PrimarySecondary || bucket_of(key).is_some();
+    let is_plain = |(at, step): &&(usize, Step)| {
+        let Action::Ask(Operation { request, .. }) = &step.action else { return true };
+        let keys = request.keys();
+        let has_ordered = keys.iter().any(|key| is_ordered(key));
+        let is_mixed = mode != Mode::PrimarySecondary
+            && keys.iter().any(|key| bucket_of(key) != bucket_of(keys[0]));
+        if is_mixed || !has_ordered && matches!(request, Request::Conditional(_)) {
+            desk.say(*at, "the keys of this step must all begin with `log:`, or all with `lin:`");
+        }
+        if has_ordered && matches!(request, Request::Expire { only_if, .. } if !only_if.is_empty())
+        {
+            desk.say(*at, "`only_if` is not supported on a key that a log orders");
+        }
+        !has_ordered
+    };
+    let plain: Vec<_> = steps.iter().filter(is_plain).cloned().collect();
+    (plain.len() < steps.len(), plain)
 }
 
 /// Reports contradictory steps and expectations. `is_told` means that there are no random clients,
@@ -86,6 +115,7 @@ fn writes<'s>(
             | Request::Expire { .. }
             | Request::Scan { .. }
             | Request::Count
+            | Request::Conditional(_)
             | Request::Explain { .. } => Vec::new(),
         };
         for item in items {

@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 use super::fields::{Desk, Fields, Value};
 use super::literals;
 use super::literals::TIME_US_MAX;
+use crate::api::Mode;
 use crate::limits;
 use crate::sim::Options;
 
@@ -30,6 +31,7 @@ enum Slot<'a> {
     Jump(&'a mut i64),
     Probability(&'a mut u32),
     Flag(&'a mut bool),
+    Mode(&'a mut Mode),
 }
 
 /// The tables of settings, in the order in which they are written.
@@ -58,6 +60,7 @@ pub(super) const SETTINGS: &[Setting] = &[
     setting("cluster", "partitions", (1, limits::PARTITIONS_MAX as u64), |o| {
         Slot::Short(&mut o.partitions)
     }),
+    setting("cluster", "mode", ANY, |o| Slot::Mode(&mut o.log.mode)),
     setting("cluster", "shards", (1, 3), |o| Slot::Short(&mut o.shards)),
     setting("cluster", "gossip", (10_000, 2_000_000), |o| Slot::Time(&mut o.gossip_us)),
     setting("cluster", "segment_bytes", (16 * 1024, 1 << 30), |o| Slot::Long(&mut o.segment_bytes)),
@@ -96,6 +99,7 @@ pub(super) const SETTINGS: &[Setting] = &[
     setting("random", "skewed", ANY, |o| Slot::Flag(&mut o.skewed)),
     setting("random", "moves_on", ANY, |o| Slot::Flag(&mut o.moves_on)),
     setting("random", "bulks", (0, 100), |o| Slot::Byte(&mut o.bulks)),
+    setting("random", "conditional", (0, 100), |o| Slot::Byte(&mut o.log.conditional)),
     setting("random", "hasty", (0, 10), |o| Slot::Byte(&mut o.hasty)),
     setting("random", "ends", (0, 100), |o| Slot::Byte(&mut o.ends)),
     setting("random", "ttl", (1_000, TIME_US_MAX), |o| Slot::Time(&mut o.ttl_us)),
@@ -236,6 +240,11 @@ impl Setting {
                 }
             }
             Slot::Probability(slot) => *slot = desk.chance(value).unwrap_or_default(),
+            Slot::Mode(slot) => {
+                let names = [Mode::Masterless, Mode::PrimarySecondary].map(Mode::name);
+                *slot =
+                    desk.word(value, "mode", &names).and_then(Mode::from_name).unwrap_or_default();
+            }
             Slot::Flag(slot) => *slot = desk.flag(value).unwrap_or_default(),
         }
     }
@@ -262,6 +271,7 @@ impl Slot<'_> {
             }
             Self::Jump(ms) => literals::quoted(&literals::jump_text(**ms)),
             Self::Probability(per_million) => literals::chance_text(**per_million),
+            Self::Mode(mode) => literals::quoted(mode.name()),
             Self::Flag(flag) => flag.to_string(),
         }
     }

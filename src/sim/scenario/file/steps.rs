@@ -16,7 +16,7 @@ use crate::planted::Bug;
 use crate::sim::scenario::{
     Action, Answered, Context, Expectation, ONLY_IF, Operation, Request, Scenario, Step,
 };
-use crate::sim::{CATALOGUE, Fault, Kind, Options, Part, Place, Shape};
+use crate::sim::{CATALOGUE, Conditional, Fault, Kind, Options, Part, Place, Shape, Verb};
 
 /// The kinds of client request.
 const QUESTIONS: [&str; 8] = ["get", "set", "delete", "expire", "bulk", "scan", "count", "explain"];
@@ -31,7 +31,12 @@ const CHECKS: [&str; 2] = ["converged", "siblings"];
 
 /// The valid values of a step's `do`.
 pub(super) fn words() -> Vec<&'static str> {
-    CATALOGUE.iter().map(|kind| kind.name).chain(QUESTIONS).collect()
+    CATALOGUE
+        .iter()
+        .map(|kind| kind.name)
+        .chain(QUESTIONS)
+        .chain(Verb::ALL.map(|(word, _)| word))
+        .collect()
 }
 
 /// The context in which steps are parsed.
@@ -63,7 +68,8 @@ pub(super) fn scenario<'t>(table: &'t DeTable<'t>, desk: &Desk<'t>) -> Scenario 
     let expects: Vec<(usize, Expectation)> =
         tables(desk, top.take("expect")).filter_map(|value| expectation(desk, value)).collect();
     top.end(desk);
-    check::contradictions(desk, options.clients == 0, &steps, &expects);
+    let (ordered, plain) = check::split_ordered(desk, options.log.mode, &steps);
+    check::contradictions(desk, options.clients == 0 && !ordered, &plain, &expects);
     let mut steps: Vec<Step> = steps.into_iter().map(|(_, step)| step).collect();
     steps.sort_by_key(|step| step.at_us);
     let expects = expects.into_iter().map(|(_, expectation)| expectation).collect();
@@ -174,7 +180,7 @@ impl Reader {
         let word = fields.need(desk, "do").and_then(|value| desk.word(value, "step", &words()))?;
         fields.what = format!("`{word}`");
         let action = match word {
-            word if QUESTIONS.contains(&word) => {
+            word if QUESTIONS.contains(&word) || verb(word).is_some() => {
                 self.operation(desk, word, &mut fields).map(Action::Ask)
             }
             _ => self.fault(desk, word, &mut fields).map(Action::Fault),
@@ -280,6 +286,7 @@ impl Reader {
                 Some(Request::Scan { limit: limit.unwrap_or(PAGE_KEYS) })
             }
             "count" => Some(Request::Count),
+            _ if verb(word).is_some() => conditional(desk, word, fields).map(Request::Conditional),
             "explain" => key(desk, fields.need(desk, "key")).map(|key| Request::Explain { key }),
             _ => {
                 let isolated = fields.take("isolated").and_then(|value| desk.flag(value));
@@ -353,6 +360,30 @@ impl Reader {
         }
         Some(list.iter().filter_map(|group| self.nodes(desk, group)).collect())
     }
+}
+
+fn verb(word: &str) -> Option<Verb> {
+    Verb::ALL.into_iter().find(|(known, _)| *known == word).map(|(_, verb)| verb)
+}
+
+fn conditional<'t>(desk: &Desk<'t>, word: &str, fields: &mut Fields<'t>) -> Option<Conditional> {
+    let verb = verb(word)?;
+    let keys: Option<Vec<Key>> = if verb == Verb::GetMany {
+        let list = fields.need(desk, "keys").and_then(|value| desk.list(value));
+        list.and_then(|list| list.iter().map(|value| key(desk, Some(value))).collect())
+    } else {
+        key(desk, fields.need(desk, "key")).map(|key| vec![key])
+    };
+    let (mut value, mut ttl_us) = (Some(Bytes::new()), 0);
+    if verb.has_value() {
+        value = fields.need(desk, "value").and_then(|value| bytes(desk, value));
+        value = sized(desk, value, fields.take("size"));
+        ttl_us = ttl(desk, fields.take("ttl"));
+    }
+    if keys.as_ref().is_some_and(Vec::is_empty) {
+        desk.say(fields.at, "`keys` must name at least one key");
+    }
+    Some(Conditional { verb, keys: keys.filter(|keys| !keys.is_empty())?, value: value?, ttl_us })
 }
 
 fn context<'t>(desk: &Desk<'t>, value: Option<&'t Value<'t>>) -> Context {

@@ -128,6 +128,7 @@ fn with_values_of_their_own(steps: Vec<Step>) -> Vec<Step> {
             | Request::Expire { .. }
             | Request::Scan { .. }
             | Request::Count
+            | Request::Conditional(_)
             | Request::Explain { .. } => true,
             Request::Set { key, value, .. } => seen.insert((key.clone(), value.clone())),
             Request::Bulk { items, .. } => items.iter().all(|item| seen.insert(item.clone())),

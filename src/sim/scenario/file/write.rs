@@ -12,7 +12,7 @@ use crate::hash::Key;
 use crate::sim::scenario::{
     Action, Answered, Context, Expectation, Operation, Request, Scenario, Step,
 };
-use crate::sim::{Fault, Kind, Part, Place};
+use crate::sim::{Conditional, Fault, Kind, Part, Place, Verb};
 
 /// A value with at least this many trailing periods is written with `size` instead.
 const DOTS_MIN: usize = 40;
@@ -127,6 +127,7 @@ fn operation_fields(
             ("scan", field.into_iter().collect())
         }
         Request::Count => ("count", Vec::new()),
+        Request::Conditional(request) => (request.verb.word(), conditional_fields(request)),
         Request::Explain { key } => ("explain", vec![named(key)]),
     };
     fields.extend(rest);
@@ -143,6 +144,19 @@ fn operation_fields(
         ("expect", text)
     }));
     (word, fields)
+}
+
+fn conditional_fields(request: &Conditional) -> Vec<(&'static str, String)> {
+    if request.verb == Verb::GetMany {
+        return vec![("keys", list(request.keys.iter().map(|key| bytes(&key.bytes))))];
+    }
+    let mut fields: Vec<_> = request.keys.iter().map(named).collect();
+    if request.verb.has_value() {
+        let (value, size) = sized(&request.value);
+        fields.push(("value", value));
+        fields.extend(size.map(|size| ("size", size)).into_iter().chain(ttl_field(request.ttl_us)));
+    }
+    fields
 }
 
 /// Splits a heavily padded value into its unpadded text and its full size.

@@ -1,0 +1,406 @@
+//! A linearizability checker: is there one order of all operations that respects real time and
+//! explains every result?
+//!
+//! It knows only what clients sent and were told. An operation with an unknown outcome may take
+//! effect at any time after it began, or never. Keys that share a batch are checked together.
+//! Source: the search of Wing and Gong, 1993, with the memo of Lowe, "Testing for Linearizability",
+//! 2017.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use bytes::Bytes;
+
+use crate::hash::Key;
+
+/// States that one search may visit. A history that needs more counts as a violation.
+const STATES_MAX: usize = 2_000_000;
+
+/// One operation of a client, with all its attempts.
+#[derive(Clone, Debug)]
+pub(in crate::sim) struct Call {
+    pub(in crate::sim) began_us: u64,
+    /// When its result came, and the result for each of its steps. `None` = unknown.
+    pub(in crate::sim) ended: Option<(u64, Vec<Observed>)>,
+    /// What it does to each key, atomically.
+    pub(in crate::sim) steps: Vec<(Key, Action)>,
+}
+
+/// What an operation does to one key. An expiry is the earliest time at which the value may expire.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(in crate::sim) enum Action {
+    Read,
+    /// Stores the value, or deletes the key, if the guard holds.
+    Write {
+        value: Option<Bytes>,
+        expiry: Option<u64>,
+        guard: Guard,
+    },
+    Increment,
+    /// Changes the expiry of an existing value. `only_if` says whether it must have one already.
+    Expire {
+        expiry: Option<u64>,
+        only_if: Option<bool>,
+    },
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(in crate::sim) enum Guard {
+    Always,
+    /// The key holds this value, or none.
+    Holds(Option<Bytes>),
+}
+
+/// What a result says. Each part is `None` where it says nothing.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(in crate::sim) struct Observed {
+    /// Whether it wrote.
+    pub(in crate::sim) wrote: Option<bool>,
+    /// Whether there was a value before.
+    pub(in crate::sim) existed: Option<bool>,
+    /// The value before; after an increment, the new value.
+    pub(in crate::sim) value: Option<Bytes>,
+    /// Whether the value before had an expiry.
+    pub(in crate::sim) had_expiry: Option<bool>,
+}
+
+/// A value with its expiry, or nothing.
+type Cell = Option<(Bytes, Option<u64>)>;
+
+/// A point of the search.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+struct State {
+    /// Every completed call before this one has its place in the order.
+    next: usize,
+    /// The later ones that have.
+    placed: BTreeSet<usize>,
+    cells: BTreeMap<Key, Cell>,
+}
+
+/// The calls on one group of keys.
+struct Search<'a> {
+    /// In the order of their beginning.
+    completed: Vec<&'a Call>,
+    /// Calls with an unknown outcome. Those that do the same are interchangeable, so they form one
+    /// class and are used in the order of their beginning.
+    unknown: Vec<(Vec<(Key, Action)>, Vec<u64>)>,
+    clocks_agree: bool,
+}
+
+/// The keys whose calls have no valid order, each with a description. If `clocks_agree` is false,
+/// any operation may take a value with an expiry for expired, and the next one may see it again.
+pub(in crate::sim) fn check(calls: &[Call], clocks_agree: bool) -> Vec<(Key, String)> {
+    let mut groups: Vec<(BTreeSet<&Key>, Vec<&Call>)> = Vec::new();
+    for call in calls {
+        let mut keys: BTreeSet<&Key> = call.steps.iter().map(|(key, _)| key).collect();
+        let mut members = Vec::new();
+        let joined: Vec<_> =
+            groups.extract_if(.., |(other, _)| !other.is_disjoint(&keys)).collect();
+        for (other, mut calls) in joined {
+            keys.extend(other);
+            calls.append(&mut members);
+            members = calls;
+        }
+        members.push(call);
+        groups.push((keys, members));
+    }
+    let failure = |(keys, calls): (BTreeSet<&Key>, Vec<&Call>)| {
+        let text = Search::new(&calls, clocks_agree).run().err()?;
+        Some(((*keys.first()?).clone(), text))
+    };
+    groups.into_iter().filter_map(failure).collect()
+}
+
+impl<'a> Search<'a> {
+    fn new(calls: &[&'a Call], clocks_agree: bool) -> Self {
+        let (mut completed, mut open): (Vec<&Call>, Vec<&Call>) =
+            calls.iter().partition(|call| call.ended.is_some());
+        completed.sort_by_key(|call| call.began_us);
+        open.sort_by_key(|call| call.began_us);
+        let results = completed.iter().flat_map(|call| &call.ended).flat_map(|(_, all)| all);
+        let guards = calls.iter().flat_map(|call| &call.steps).filter_map(|(_, action)| {
+            let Action::Write { guard: Guard::Holds(value), .. } = action else { return None };
+            value.as_ref()
+        });
+        let seen: BTreeSet<&Bytes> =
+            results.filter_map(|result| result.value.as_ref()).chain(guards).collect();
+        let mut classes: BTreeMap<_, Vec<u64>> = BTreeMap::new();
+        for call in open {
+            let steps = call.steps.iter().map(|(key, it)| (key.clone(), generalise(it, &seen)));
+            classes.entry(steps.collect::<Vec<_>>()).or_default().push(call.began_us);
+        }
+        Self { completed, unknown: classes.into_iter().collect(), clocks_agree }
+    }
+
+    /// Explores the states in the order of the number of unknown calls that they have used.
+    fn run(&self) -> Result<(), String> {
+        let start = State { next: 0, placed: BTreeSet::new(), cells: BTreeMap::new() };
+        let mut stack = vec![(start, vec![0_usize; self.unknown.len()])];
+        let mut visited: BTreeMap<State, Vec<Vec<usize>>> = BTreeMap::new();
+        let (mut later, mut furthest, mut count) = (Vec::new(), 0, 0);
+        while let Some((state, used)) = stack.pop() {
+            if state.next == self.completed.len() {
+                return Ok(());
+            }
+            // A state that was reached with fewer unknown calls can do all that this one can.
+            let before = visited.entry(state.clone()).or_default();
+            if before.iter().all(|other| other.iter().zip(&used).any(|(other, own)| other > own)) {
+                before.push(used.clone());
+                (furthest, count) = (furthest.max(state.next), count + 1);
+                if count > STATES_MAX {
+                    return Err(format!("the search gave up near {}", self.describe(furthest)));
+                }
+                let horizon_us = self.horizon_us(&state);
+                stack.extend(self.place_completed(&state, horizon_us).map(|it| (it, used.clone())));
+                later.extend(self.place_unknown(&state, &used, horizon_us));
+            }
+            if stack.is_empty() {
+                // Those that got furthest come first.
+                later.sort_by_key(|(state, _): &(State, _)| state.next);
+                let cut = later.last().map_or(0, |(last, _)| last.next);
+                stack = later.split_off(later.partition_point(|(state, _)| state.next < cut));
+            }
+        }
+        Err(format!("no order explains {}", self.describe(furthest)))
+    }
+
+    /// The calls that have no place yet.
+    fn unplaced(&self, state: &State) -> impl Iterator<Item = (usize, &'a Call)> {
+        let calls = self.completed.iter().copied().enumerate().skip(state.next);
+        calls.filter(|(index, _)| !state.placed.contains(index))
+    }
+
+    /// The earliest end of a call without a place. What began later cannot come next.
+    fn horizon_us(&self, state: &State) -> u64 {
+        let mut horizon_us = u64::MAX;
+        for (_, call) in self.unplaced(state) {
+            if call.began_us > horizon_us {
+                break;
+            }
+            horizon_us = call.ended.as_ref().map_or(horizon_us, |(at, _)| horizon_us.min(*at));
+        }
+        horizon_us
+    }
+
+    fn place_completed(&self, state: &State, horizon_us: u64) -> impl Iterator<Item = State> {
+        let mut next = Vec::new();
+        for (index, call) in self.unplaced(state).take_while(|it| it.1.began_us <= horizon_us) {
+            let (ended_us, results) = call.ended.as_ref().expect("it is completed");
+            for cells in self.outcomes(&state.cells, &call.steps, *ended_us, Some(results)) {
+                let is_passive = cells == state.cells
+                    && call.steps.iter().zip(results).all(|((_, action), result)| {
+                        *action == Action::Read || result.wrote == Some(false)
+                    });
+                let mut placed = State { next: state.next, placed: state.placed.clone(), cells };
+                placed.placed.insert(index);
+                while placed.placed.remove(&placed.next) {
+                    placed.next += 1;
+                }
+                if is_passive {
+                    // It changes nothing, so there is no reason to place it later.
+                    return vec![placed].into_iter().rev();
+                }
+                next.push(placed);
+            }
+        }
+        next.into_iter().rev()
+    }
+
+    fn place_unknown(
+        &self,
+        state: &State,
+        used: &[usize],
+        horizon_us: u64,
+    ) -> Vec<(State, Vec<usize>)> {
+        let mut next = Vec::new();
+        for (class, (steps, beginnings)) in self.unknown.iter().enumerate() {
+            if beginnings.get(used[class]).is_some_and(|&began_us| began_us <= horizon_us) {
+                for cells in self.outcomes(&state.cells, steps, horizon_us, None) {
+                    let mut used = used.to_vec();
+                    used[class] += 1;
+                    next.push((State { cells, ..state.clone() }, used));
+                }
+            }
+        }
+        next
+    }
+
+    /// The states after a call that fit its results. It may have seen each key expired or not.
+    fn outcomes(
+        &self,
+        cells: &BTreeMap<Key, Cell>,
+        steps: &[(Key, Action)],
+        ended_us: u64,
+        results: Option<&[Observed]>,
+    ) -> Vec<BTreeMap<Key, Cell>> {
+        let mut outcomes = vec![cells.clone()];
+        for (index, (key, action)) in steps.iter().enumerate() {
+            let cell = cells.get(key).cloned().flatten();
+            let is_due = |at_us: u64| at_us <= ended_us || !self.clocks_agree;
+            let may_expire = cell.as_ref().is_some_and(|(_, expiry)| expiry.is_some_and(is_due));
+            let mut afterwards = BTreeSet::new();
+            for seen in [cell.clone()].into_iter().chain(may_expire.then_some(None)) {
+                let (written, observed) = apply(&seen, action);
+                // A node hides an expired value from a reader by its own clock, after the read.
+                let is_permanent = self.clocks_agree && *action != Action::Read;
+                let unchanged = if is_permanent { seen } else { cell.clone() };
+                if results.is_none_or(|results| results[index].fits(&observed)) {
+                    afterwards.insert(written.unwrap_or(unchanged));
+                }
+            }
+            let with = |cells: &BTreeMap<Key, Cell>, cell: &Cell| {
+                let mut cells = cells.clone();
+                cells.insert(key.clone(), cell.clone());
+                cells.retain(|_, cell| cell.is_some());
+                cells
+            };
+            let all = outcomes.iter().flat_map(|it| afterwards.iter().map(|cell| with(it, cell)));
+            outcomes = all.collect();
+        }
+        outcomes
+    }
+
+    /// The call at which the search got stuck, and those just before it.
+    fn describe(&self, index: usize) -> String {
+        let line = |call: &&Call| {
+            let steps =
+                call.steps.iter().map(|(key, it)| format!("{} {it:?}", key.bytes.escape_ascii()));
+            let (ended_us, results) = call.ended.as_ref().expect("it is completed");
+            let steps = steps.collect::<Vec<_>>().join(", ");
+            let text = format!("[{}..{ended_us} us] {steps} -> {results:?}", call.began_us);
+            text.replace("........", "")
+        };
+        let before: Vec<_> =
+            self.completed[index.saturating_sub(3)..index].iter().map(line).collect();
+        format!("{}, after {}", line(&self.completed[index]), before.join("; "))
+    }
+}
+
+impl Observed {
+    /// Whether everything that this result says is true of the model's result.
+    fn fits(&self, model: &Self) -> bool {
+        self.wrote.is_none_or(|it| Some(it) == model.wrote)
+            && self.existed.is_none_or(|it| Some(it) == model.existed)
+            && self.value.as_ref().is_none_or(|it| Some(it) == model.value.as_ref())
+            && self.had_expiry.is_none_or(|it| Some(it) == model.had_expiry)
+    }
+}
+
+/// The specification: what an action writes to a cell, if anything, and what it returns.
+fn apply(cell: &Cell, action: &Action) -> (Option<Cell>, Observed) {
+    let mut value = cell.as_ref().map(|(value, _)| value.clone());
+    let old_expiry = cell.as_ref().and_then(|(_, expiry)| *expiry);
+    let written = match action {
+        Action::Read => None,
+        Action::Write { value: new, expiry, guard } => {
+            let holds = !matches!(guard, Guard::Holds(wanted) if *wanted != value);
+            holds.then(|| new.clone().map(|new| (new, *expiry)))
+        }
+        Action::Increment => value.as_ref().map_or(Some(0), number).map(|old| {
+            value = Some(Bytes::from((old + 1).to_string()));
+            value.clone().map(|sum| (sum, old_expiry))
+        }),
+        Action::Expire { expiry, only_if } => {
+            let holds = only_if.is_none_or(|has_one| has_one == old_expiry.is_some());
+            value.clone().filter(|_| holds).map(|value| Some((value, *expiry)))
+        }
+    };
+    let (wrote, existed) = (Some(written.is_some()), Some(cell.is_some()));
+    (written, Observed { wrote, existed, value, had_expiry: Some(old_expiry.is_some()) })
+}
+
+fn number(value: &Bytes) -> Option<i64> {
+    std::str::from_utf8(value).ok()?.parse().ok()
+}
+
+/// Leaves out what tells one call with an unknown outcome from another, unless somebody saw it.
+fn generalise(action: &Action, seen: &BTreeSet<&Bytes>) -> Action {
+    let mut action = action.clone();
+    if let Action::Write { value: Some(value), .. } = &mut action
+        && !seen.contains(value)
+        && number(value).is_none()
+    {
+        *value = Bytes::from_static(b"a value that nobody saw");
+    }
+    if let Action::Write { expiry: Some(at_us), .. } | Action::Expire { expiry: Some(at_us), .. } =
+        &mut action
+    {
+        *at_us = 0;
+    }
+    action
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn call(span: (u64, Option<u64>), steps: &[(&'static str, Action, Observed)]) -> Call {
+        Call {
+            began_us: span.0,
+            ended: span.1.map(|at| (at, steps.iter().map(|step| step.2.clone()).collect())),
+            steps: steps
+                .iter()
+                .map(|(key, action, _)| (Key::plain(*key), action.clone()))
+                .collect(),
+        }
+    }
+
+    fn set(key: &'static str, value: &'static str) -> (&'static str, Action, Observed) {
+        let action =
+            Action::Write { value: Some(value.into()), expiry: None, guard: Guard::Always };
+        (key, action, Observed::default())
+    }
+
+    fn read(key: &'static str, value: Option<&'static str>) -> (&'static str, Action, Observed) {
+        let (existed, value) = (Some(value.is_some()), value.map(Bytes::from));
+        (key, Action::Read, Observed { existed, value, ..Observed::default() })
+    }
+
+    fn increment(to: &'static str) -> (&'static str, Action, Observed) {
+        ("n", Action::Increment, Observed { value: Some(to.into()), ..Observed::default() })
+    }
+
+    fn holds(calls: &[Call]) -> bool {
+        check(calls, true).is_empty()
+    }
+
+    #[test]
+    fn a_read_may_not_go_back_even_while_the_write_is_in_flight() {
+        let write = call((0, Some(100)), &[set("k", "a")]);
+        let (new, old) = ([read("k", Some("a"))], [read("k", None)]);
+        assert!(holds(&[write.clone(), call((1, Some(2)), &old), call((3, Some(4)), &new)]));
+        assert!(!holds(&[write.clone(), call((1, Some(2)), &new), call((3, Some(4)), &old)]));
+        assert!(!holds(&[write, call((101, Some(102)), &old)]));
+    }
+
+    #[test]
+    fn an_unknown_increment_counts_at_most_once_and_not_before_it_began() {
+        let unknown = call((10, None), &[increment("")]);
+        let then = |at, to| holds(&[unknown.clone(), call((at, Some(at + 1)), &[increment(to)])]);
+        assert!(then(20, "1") && then(20, "2"));
+        assert!(!then(20, "3") && !then(0, "2"));
+        let twice = call((0, Some(9)), &[increment("1")]);
+        assert!(!holds(&[twice.clone(), twice]));
+    }
+
+    #[test]
+    fn a_lock_has_one_holder_until_it_may_have_expired() {
+        let lock = |value: &'static str, at| {
+            let (value, guard) = (Some(value.into()), Guard::Holds(None));
+            let won = Observed { wrote: Some(true), ..Observed::default() };
+            call(
+                (at, Some(at + 1)),
+                &[("k", Action::Write { value, expiry: Some(at + 50), guard }, won)],
+            )
+        };
+        assert!(!holds(&[lock("a", 0), lock("b", 10)]));
+        assert!(holds(&[lock("a", 0), lock("b", 60)]));
+    }
+
+    #[test]
+    fn half_a_batch_is_never_seen() {
+        let batch = call((0, None), &[set("x", "1"), set("y", "1")]);
+        let sees =
+            |y| holds(&[batch.clone(), call((5, Some(6)), &[read("x", Some("1")), read("y", y)])]);
+        assert!(sees(Some("1")) && !sees(None));
+    }
+}
