@@ -41,8 +41,8 @@ bugs! {
     /// Objects are filled with each actor's highest event in the clock, ignoring gaps, so a write
     /// still in flight counts as seen and is dropped on arrival. D1.
     FillBeyondBase = "fill-beyond-base",
-    /// Of siblings only the one with the latest timestamp is kept, as in stores that decide by the
-    /// wall clock. D1 and Q1.
+    /// Only the sibling with the latest timestamp is kept, as in last-writer-wins stores that rely
+    /// on the wall clock. D1 and Q1.
     LastWriterWins = "last-writer-wins",
     /// A write replaces all siblings at its coordinator, ignoring the client's context, so a
     /// concurrent write is lost. D2.

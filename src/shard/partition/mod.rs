@@ -131,8 +131,8 @@ impl Partition {
     /// Why the replica cannot mint dots; `None` if it can.
     pub(super) fn why_not_minting(&self) -> Option<&'static str> {
         match (self.state, self.actor) {
-            (State::Rebuilding, _) => Some("is being rebuilt after damage"),
-            (State::Ready, None) => Some("has just started, and its new epoch is not settled yet"),
+            (State::Rebuilding, _) => Some("is being rebuilt after data loss"),
+            (State::Ready, None) => Some("has just started and cannot accept writes yet"),
             (State::Ready, Some(_)) => None,
         }
     }

@@ -247,7 +247,7 @@ impl Log {
         for region in &survey.damaged {
             let (offset, length) = (region.start, region.end - region.start);
             let region = DamagedRegion { file: FileName::Segment(number), offset, length, reason };
-            self.events.push(Event::Notice(format!("damage: {region}")));
+            self.events.push(Event::Notice(format!("corruption: {region}")));
         }
         self.status.damaged_regions += to_u64(survey.damaged.len());
         if let Some(held) = self.segments.files.get_mut(&number) {

@@ -178,7 +178,7 @@ fn rot_is_found_without_a_read_and_its_key_answers_unknown() {
     wait_for_scrubs(&mut node, 3);
     let status = node.log.status();
     assert_eq!(status.damaged_regions, 1, "it is reported once");
-    assert!(node.notices.iter().any(|line| line.contains("damage")), "{:?}", node.notices);
+    assert!(node.notices.iter().any(|line| line.contains("corruption")), "{:?}", node.notices);
     assert_eq!(node.glance(&key(0)), Lookup::Unknown, "nothing was read for it");
     assert_eq!(node.value(&key(4)), Ok(Some(b"value 4".to_vec())));
     assert_eq!(node.scan().len(), before);

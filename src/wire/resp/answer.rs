@@ -306,7 +306,7 @@ fn keys(writer: &mut Writer<'_>, body: &Body, walked: Walked) {
     } else if walked.next != Token(0) {
         // An array without a mark for its end would pass for all keys.
         return writer.error(&format!(
-            "ERR KEYS found more than {KEYS_LIMIT_DEFAULT} keys; SCAN walks through any number"
+            "ERR KEYS found more than {KEYS_LIMIT_DEFAULT} keys; use SCAN instead"
         ));
     }
     writer.array(items.len());

@@ -141,7 +141,7 @@ impl Decoder {
                         return Some(Call::close_silently());
                     }
                     let Some(text) = super::inline::words(&line, &mut self.marks) else {
-                        return Some(self.broken("a quote is not closed"));
+                        return Some(self.broken("unbalanced quotes in request"));
                     };
                     if !self.marks.is_empty() {
                         return Some(self.finish(&text.freeze(), session, now));
@@ -235,7 +235,7 @@ impl Decoder {
     }
 
     fn on_array(&mut self, buffer: &mut BytesMut) -> Step {
-        const BAD: Step = Step::Broken("the multibulk length is no number from 0 to 20001");
+        const BAD: Step = Step::Broken("the multibulk length is not a number from 0 to 20001");
         let (count, end) = match number_line(buffer, 1) {
             Line::Starved => return Step::Starved,
             Line::Bad => return BAD,
@@ -257,7 +257,7 @@ impl Decoder {
     }
 
     fn on_length(&mut self, missing: usize, buffer: &mut BytesMut) -> Step {
-        const BAD: Step = Step::Broken("the bulk length is no number from 0 to 536870912");
+        const BAD: Step = Step::Broken("the bulk length is not a number from 0 to 536870912");
         match buffer.get(self.position) {
             None => return Step::Starved,
             Some(b'$') => {}
@@ -310,7 +310,7 @@ impl Decoder {
             return Step::Starved;
         };
         if line_end != b"\r\n" {
-            return Step::Broken("an argument does not end where its length says");
+            return Step::Broken("an argument does not match its declared length");
         }
         self.marks.push(self.position..end);
         self.position = end + LINE_END_BYTES;

@@ -430,7 +430,7 @@ impl Planner {
             Verb::Select if arguments.number(1) == Some(0_i64) => Body::Done,
             Verb::Select if arguments.number::<i64>(1).is_none() => return Err(not_an_integer()),
             Verb::Select => {
-                let why = "there is one database, 0; KV.BUCKET chooses another set of keys";
+                let why = "there is only database 0; use KV.BUCKET to select another namespace";
                 return Err(not_supported("SELECT of another database", why).into());
             }
             Verb::Reset => {
@@ -598,7 +598,7 @@ pub(super) fn syntax_error() -> Refusal {
 }
 
 pub(super) fn bad_cursor() -> Refusal {
-    let text = "ERR invalid cursor: it is the number that the page before it returned, or 0";
+    let text = "ERR invalid cursor: use 0 or the cursor returned by the previous page";
     Refusal::Text(text.to_string())
 }
 

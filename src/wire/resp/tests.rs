@@ -280,10 +280,7 @@ fn words_that_do_not_fit_are_errors_and_the_connection_stays() {
         ("MSET a", "-ERR wrong number of arguments for 'mset' command\r\n"),
         ("MSET a 1 b", "-ERR wrong number of arguments for 'mset' command\r\n"),
         ("DEL", "-ERR wrong number of arguments for 'del' command\r\n"),
-        (
-            "SCAN x",
-            "-ERR invalid cursor: it is the number that the page before it returned, or 0\r\n",
-        ),
+        ("SCAN x", "-ERR invalid cursor: use 0 or the cursor returned by the previous page\r\n"),
         ("SCAN 0 COUNT", "-ERR syntax error\r\n"),
         ("SCAN 0 COUNT 0", "-ERR syntax error\r\n"),
         ("SCAN 0 COUNT -1", "-ERR syntax error\r\n"),
@@ -432,7 +429,7 @@ fn keys_tells_when_there_are_more_than_it_shows() {
         assert_eq!(world.say(&command(&all)), "+OK\r\n");
     }
     let answer = world.say(&command(&["KEYS", "*"]));
-    let start = format!("-ERR KEYS found more than {KEYS_LIMIT_DEFAULT} keys; SCAN");
+    let start = format!("-ERR KEYS found more than {KEYS_LIMIT_DEFAULT} keys; use SCAN");
     assert!(answer.starts_with(&start), "{answer}");
 }
 
@@ -443,7 +440,7 @@ fn inline_commands_are_for_people() {
     assert_eq!(world.say("\r\n\n  \r\nget k\n"), "$3\r\na b\r\n");
     assert_eq!(world.say("*0\r\n*-1\r\nPING\r\n"), "+PONG\r\n");
     let answer = world.say("set k \"a\r\n");
-    assert_eq!(answer, "-ERR Protocol error: a quote is not closed\r\n");
+    assert_eq!(answer, "-ERR Protocol error: unbalanced quotes in request\r\n");
     assert!(world.is_closed());
 }
 
@@ -452,15 +449,15 @@ fn what_is_no_protocol_is_told_so_and_closed() {
     let long = "x".repeat(INLINE_BYTES_MAX);
     let many = format!("*{}\r\n", RESP_ARRAY_MAX + 1);
     for (bytes, text) in [
-        ("*x\r\n", "the multibulk length is no number from 0 to 20001"),
-        (&many, "the multibulk length is no number from 0 to 20001"),
-        ("*1\rx", "the multibulk length is no number from 0 to 20001"),
+        ("*x\r\n", "the multibulk length is not a number from 0 to 20001"),
+        (&many, "the multibulk length is not a number from 0 to 20001"),
+        ("*1\rx", "the multibulk length is not a number from 0 to 20001"),
         ("*1\r\n:1\r\n", "an argument must begin with $"),
-        ("*1\r\n$x\r\n", "the bulk length is no number from 0 to 536870912"),
-        ("*1\r\n$-1\r\n", "the bulk length is no number from 0 to 536870912"),
-        ("*1\r\n$536870913\r\n", "the bulk length is no number from 0 to 536870912"),
-        ("*1\r\n$1\r\nab\r\n", "an argument does not end where its length says"),
-        (&format!("*{}", "1".repeat(100)), "the multibulk length is no number from 0 to 20001"),
+        ("*1\r\n$x\r\n", "the bulk length is not a number from 0 to 536870912"),
+        ("*1\r\n$-1\r\n", "the bulk length is not a number from 0 to 536870912"),
+        ("*1\r\n$536870913\r\n", "the bulk length is not a number from 0 to 536870912"),
+        ("*1\r\n$1\r\nab\r\n", "an argument does not match its declared length"),
+        (&format!("*{}", "1".repeat(100)), "the multibulk length is not a number from 0 to 20001"),
         (&long, "the inline command is too long"),
         ("\x16\x03\x01", "this port does not speak TLS"),
     ] {

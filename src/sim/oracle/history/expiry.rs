@@ -123,7 +123,10 @@ impl History {
         if let Some((value, dots)) = over
             && !self.excuses(partition, key, &dots)
         {
-            let text = format!("{} was shown at {unix_ms} ms and was over", value.escape_ascii());
+            let text = format!(
+                "{} was returned at {unix_ms} ms, after it had expired",
+                value.escape_ascii()
+            );
             self.violate(E1, key, text);
         }
     }
