@@ -8,6 +8,7 @@ mod layout;
 mod life;
 mod paxos;
 mod placement;
+mod ring;
 mod seeds;
 mod watch;
 mod world;

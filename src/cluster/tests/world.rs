@@ -13,7 +13,7 @@ use rand::{RngExt, SeedableRng};
 use super::super::journal::Journal;
 use super::super::{
     Cluster, ClusterId, ControlRecord, GOSSIP_MS_DEFAULT, Hello, Input, Layout, LayoutHash, Member,
-    Message, Output, Phase, Recall, Refusal, Settings, View,
+    Message, Options, Output, Phase, Recall, Refusal, Settings, View,
 };
 use crate::api::BucketChange;
 use crate::causality::{Actor, NodeId};
@@ -47,6 +47,7 @@ pub(super) struct World {
 
 pub(super) struct Node {
     pub(super) settings: Settings,
+    pub(super) options: Options,
     id: NodeId,
     cluster: Option<Cluster>,
     /// How far the node's wall clock is behind, in milliseconds.
@@ -430,8 +431,8 @@ impl World {
         let settings = Settings { seed: entropy, ..state.settings.clone() };
         state.life += 1;
         state.durable = Seq(0);
-        state.cluster =
-            Some(Cluster::new(settings, &state.disk, state.records, now).expect("a sound disk"));
+        let cluster = Cluster::new(settings, &state.disk, state.records, now);
+        state.cluster = Some(cluster.expect("a sound disk").with_options(state.options.clone()));
         self.step(node, Input::Tick);
         let epoch = self.layout(node).map_or(0, |layout| layout.epoch);
         assert!(epoch >= self.nodes[node].synced_layout, "a restart forgot a layout");
@@ -660,6 +661,7 @@ impl Node {
         Self {
             id: settings.node(),
             settings,
+            options: Options::default(),
             cluster: None,
             behind_ms: 0,
             frozen_us: 0,

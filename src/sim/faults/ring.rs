@@ -15,7 +15,7 @@ use super::{Fault, NodeFault, Part};
 use crate::causality::NodeId;
 use crate::cluster::Layout;
 use crate::cluster::message::CODE_REMOVED;
-use crate::cluster::ring::Command;
+use crate::cluster::ring::{CODE_UNKNOWN_MEMBER, Command};
 use crate::limits::REPLICAS_MAX;
 use crate::sim::scenario::{Action, Step};
 use crate::sim::world::disk::SimDisk;
@@ -287,6 +287,8 @@ impl World {
     /// Handles the end of a process. Returns whether its node was removed, and so stays down.
     pub(in crate::sim) fn on_removal(&mut self, place: Place, why: &str) -> bool {
         self.watch_ring(place);
+        // The member that it was to replace is gone, so the operator drops the flag, as advised.
+        self.machines[place].replaces &= !why.starts_with(CODE_UNKNOWN_MEMBER);
         let is_removed = why.starts_with(CODE_REMOVED) && self.machines[place].own.is_none();
         if is_removed {
             self.retire(place);

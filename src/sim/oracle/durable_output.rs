@@ -125,11 +125,14 @@ impl World {
         acks: Option<Acks>,
     ) {
         // The write may have been counted in any ring epoch so far.
-        let rows = self.ring.by_epoch.values().map(|layout| layout.row(self.partition(key)).len());
-        let row = rows.min().unwrap_or(1);
+        let (partition, layouts) = (self.partition(key), self.ring.by_epoch.values());
+        let sets = layouts.flat_map(|it| [Some(it.row(partition)), it.joint_row(partition)]);
+        let row = sets.flatten().map(<[_]>::len).min().unwrap_or(1);
         let needed = if majority { row / 2 + 1 } else { 1 };
         let acks = acks.unwrap_or(Acks { home: needed, fallback: 0 });
-        if acks.home == 0 || acks.home + acks.fallback < needed {
+        // During a ring change `home` is of the set with fewer, which need not include the leader.
+        let lacks_leader = acks.home == 0 && !self.ring.has_changed();
+        if lacks_leader || acks.home + acks.fallback < needed {
             let text =
                 format!("write {} reports {acks:?}, but the required count is {needed}", id.0);
             self.history.violate("O1 acknowledged is durable", key, text);

@@ -1,0 +1,248 @@
+//! Ring changes in the control plane alone: the order of their links, commands and refusals. The
+//! tests stand in for the shards by reporting when they like.
+
+use super::life::born;
+use super::world::{World, settings};
+use crate::cluster::ring::{self, Command, Plan, ShardReport, Stage, Status};
+use crate::cluster::{Phase, Refusal};
+
+fn name(name: &str) -> String {
+    name.to_owned()
+}
+
+fn plan(world: &mut World, node: usize, command: &Command) -> Result<Plan, Refusal> {
+    let mut result = None;
+    world.update(node, |cluster| result = Some(cluster.plan(command)));
+    result.unwrap()
+}
+
+fn run(world: &mut World, node: usize, command: Command) -> Result<Plan, Refusal> {
+    world.update(node, |cluster| cluster.submit(7, command, 5_000));
+    world.run_ms(2_000);
+    let mut outcomes = Vec::new();
+    world.update(node, |cluster| outcomes = cluster.take_outcomes());
+    assert_eq!(outcomes.len(), 1, "{}", world.describe());
+    outcomes.remove(0).1
+}
+
+/// The code with which a command is refused. Checks that nothing changed.
+fn refused(world: &mut World, node: usize, command: Command) -> String {
+    let before = world.layout(node).cloned();
+    let refusal = run(world, node, command).unwrap_err();
+    assert_eq!(world.layout(node).cloned(), before);
+    refusal.code
+}
+
+fn status(world: &mut World, node: usize) -> Status {
+    let mut status = None;
+    world.update(node, |cluster| status = cluster.ring_status());
+    status.unwrap()
+}
+
+fn stage(world: &World) -> Option<Stage> {
+    world.layout(0).unwrap().stage()
+}
+
+/// These nodes report that they have done their part in their current ring epoch.
+fn report(world: &mut World, nodes: impl IntoIterator<Item = usize>) {
+    for node in nodes {
+        if let Some(layout) = world.layout(node).filter(|_| world.is_up(node)) {
+            let report = ShardReport { epoch: layout.ring_epoch(), ..ShardReport::default() };
+            world.update(node, |cluster| cluster.on_shard_report(report));
+        }
+    }
+    world.run_ms(3_000);
+}
+
+fn settle(world: &mut World) {
+    for _ in 0..6 {
+        report(world, 0..world.nodes.len());
+    }
+    assert!(status(world, 0).is_settled, "{:?}", status(world, 0));
+}
+
+fn join(world: &mut World, number: usize, auto_join: bool) -> usize {
+    let node = world.add(settings(number, &[0]));
+    world.nodes[node].options.auto_join = auto_join;
+    world.start(node);
+    world.run_ms(6_000);
+    node
+}
+
+fn refusal_of(world: &World, node: usize) -> &str {
+    let Phase::Refused(text) = &world.view(node).phase else { panic!("{}", world.describe()) };
+    text
+}
+
+#[test]
+fn a_join_moves_only_when_the_newcomer_has_its_data_and_later_joins_queue() {
+    let mut world = born(3);
+    let first = join(&mut world, 3, true);
+    report(&mut world, 0..3);
+    assert_eq!((stage(&world), world.owned(first)), (Some(Stage::Joint), 0));
+    let second = join(&mut world, 4, true);
+    let seen = status(&mut world, 1);
+    assert_eq!(seen.queued, ["n4 joins"]);
+    assert_eq!(seen.change.map(|it| (it.what, it.done)), Some((name("n3 joins"), 0)));
+    report(&mut world, [first]);
+    assert_eq!(stage(&world), Some(Stage::Moved));
+    report(&mut world, [first, second, 0, 1]);
+    assert_eq!(stage(&world), Some(Stage::Moved), "n2 has not handed over");
+    settle(&mut world);
+    assert!(world.owned(first) > 0 && world.owned(second) > 0);
+}
+
+#[test]
+fn a_change_survives_the_restart_of_every_node_in_either_stage() {
+    let mut world = born(4);
+    run(&mut world, 0, Command::Remove(name("n3"))).unwrap();
+    for expected in [Stage::Joint, Stage::Moved] {
+        (0..4).for_each(|node| world.kill(node));
+        (0..4).for_each(|node| world.start(node));
+        world.run_ms(4_000);
+        assert_eq!(stage(&world), Some(expected));
+        report(&mut world, 0..4);
+    }
+    let layout = world.layout(0).unwrap();
+    assert_eq!((layout.roles.len(), layout.voters.len(), layout.stage()), (3, 3, None));
+    assert!(refusal_of(&world, 3).starts_with("removed"));
+}
+
+#[test]
+fn a_node_without_auto_join_waits_for_add_and_again_after_cancel() {
+    let mut world = born(3);
+    let node = join(&mut world, 3, false);
+    settle(&mut world);
+    assert_eq!(world.owned(node), 0);
+    let planned = plan(&mut world, 0, &Command::Add(name("n3"))).unwrap();
+    assert!(status(&mut world, 0).is_settled, "a dry run changes nothing");
+    assert_eq!(run(&mut world, 0, Command::Add(name("n3"))).as_ref(), Ok(&planned));
+    run(&mut world, 1, Command::Cancel).unwrap();
+    settle(&mut world);
+    assert_eq!(world.owned(node), 0);
+    run(&mut world, 2, Command::Add(name("n3"))).unwrap();
+    settle(&mut world);
+    assert_eq!(world.owned(node), usize::from(planned.members[3].after));
+}
+
+#[test]
+fn bad_commands_are_refused_and_change_nothing() {
+    let mut world = born(4);
+    assert_eq!(refused(&mut world, 0, Command::Remove(name("n9"))), ring::CODE_UNKNOWN_MEMBER);
+    assert_eq!(refused(&mut world, 0, Command::SetReplicas(8)), ring::CODE_BAD_REPLICAS);
+    assert_eq!(refused(&mut world, 0, Command::Cancel), ring::CODE_CANNOT_CANCEL);
+    let force = Command::ForceRemove(vec![name("n1")]);
+    assert_eq!(refused(&mut world, 0, force), ring::CODE_MEMBER_ALIVE);
+    run(&mut world, 0, Command::Remove(name("n3"))).unwrap();
+    world.run_ms(2_000);
+    for second in [Command::Remove(name("n2")), Command::SetReplicas(2)] {
+        assert_eq!(refused(&mut world, 1, second), ring::CODE_CHANGE_RUNNING);
+    }
+    report(&mut world, 0..4);
+    assert_eq!(refused(&mut world, 0, Command::Cancel), ring::CODE_CANNOT_CANCEL);
+    assert_eq!(refused(&mut born(1), 0, Command::Remove(name("n0"))), ring::CODE_LAST_COPY);
+}
+
+#[test]
+fn of_two_commands_at_the_same_instant_one_is_refused() {
+    let mut world = born(5);
+    for node in [0, 1] {
+        let command = Command::Remove(format!("n{}", node + 3));
+        world.update(node, |cluster| cluster.submit(1, command, 10_000));
+    }
+    world.run_ms(5_000);
+    let mut codes = Vec::new();
+    for node in [0, 1] {
+        world.update(node, |cluster| codes.push(cluster.take_outcomes().remove(0).1.err()));
+    }
+    let codes: Vec<String> = codes.into_iter().flatten().map(|refusal| refusal.code).collect();
+    assert_eq!(codes, [ring::CODE_CHANGE_RUNNING]);
+}
+
+#[test]
+fn the_only_copy_is_not_given_up_without_force() {
+    let mut world = born(3);
+    run(&mut world, 0, Command::SetReplicas(1)).unwrap();
+    settle(&mut world);
+    let owned = world.owned(2);
+    world.kill(2);
+    world.run_ms(1_000);
+    assert_eq!(refused(&mut world, 0, Command::Remove(name("n2"))), ring::CODE_LAST_COPY);
+    let plan = run(&mut world, 0, Command::ForceRemove(vec![name("n2")])).unwrap();
+    assert_eq!(usize::from(plan.partitions_lost), owned);
+    settle(&mut world);
+    assert_eq!(world.owned(0) + world.owned(1), 16);
+}
+
+#[test]
+fn a_change_that_waits_for_a_dead_node_says_so_and_goes_on_once_it_is_removed() {
+    let mut world = born(4);
+    let newcomer = join(&mut world, 4, true);
+    world.kill(newcomer);
+    report(&mut world, 0..4);
+    let waits_for = status(&mut world, 0).waits_for;
+    assert!(waits_for.len() == 1 && waits_for[0].contains("cluster remove n4"), "{waits_for:?}");
+    run(&mut world, 0, Command::Remove(name("n4"))).unwrap();
+    assert!(!world.layout(0).unwrap().voters.contains(&world.id(newcomer)));
+    settle(&mut world);
+    assert_eq!(world.layout(0).unwrap().roles.len(), 4);
+}
+
+#[test]
+fn a_lost_majority_needs_force_and_all_of_its_names() {
+    let mut world = born(3);
+    world.kill(1);
+    world.kill(2);
+    world.run_ms(1_000);
+    let one = Command::ForceRemove(vec![name("n1")]);
+    assert_eq!(refused(&mut world, 0, one), ring::CODE_MEMBER_DOWN);
+    assert_eq!(refused(&mut world, 0, Command::Remove(name("n1"))), ring::CODE_NO_MAJORITY);
+    let plan = run(&mut world, 0, Command::ForceRemove(vec![name("n1"), name("n2")])).unwrap();
+    assert_eq!((plan.partitions_lost, plan.partitions_at_risk, plan.copies), (0, 16, 1));
+    settle(&mut world);
+    assert_eq!(world.layout(0).unwrap().voters, [world.id(0)]);
+}
+
+#[test]
+fn only_a_dead_member_is_replaced() {
+    let mut world = born(4);
+    let replacement = |world: &mut World, number: usize, name: &str| {
+        let node = world.add(settings(number, &[0]));
+        world.nodes[node].settings.name = name.to_owned();
+        world.nodes[node].options.replace = true;
+        world.start(node);
+        world.run_ms(20_000);
+        node
+    };
+    for (number, name, code) in [(4, "n3", "member_alive"), (5, "n9", "unknown_member")] {
+        let node = replacement(&mut world, number, name);
+        assert!(refusal_of(&world, node).starts_with(code), "{}", world.describe());
+    }
+    let owned = world.owned(3);
+    world.kill(3);
+    let node = replacement(&mut world, 6, "n3");
+    settle(&mut world);
+    assert_eq!((world.owned(node), world.layout(0).unwrap().roles.len()), (owned, 4));
+}
+
+#[test]
+fn an_old_cluster_changes_only_after_its_upgrade() {
+    let mut world = World::standing(1, 3);
+    (0..3).for_each(|node| world.start(node));
+    world.run_ms(3_000);
+    let newcomer = join(&mut world, 3, true);
+    assert_eq!(refused(&mut world, 0, Command::Add(name("n3"))), ring::CODE_NOT_UPGRADED);
+    world.kill(2);
+    world.run_ms(1_000);
+    let upgrade = |without: &[&str]| Command::Upgrade {
+        without: without.iter().copied().map(name).collect(),
+    };
+    assert_eq!(refused(&mut world, 0, upgrade(&[])), ring::CODE_OLD_MEMBER);
+    run(&mut world, 0, upgrade(&["n2"])).unwrap();
+    world.start(2);
+    settle(&mut world);
+    assert_eq!(world.owned(newcomer), 0);
+    run(&mut world, 0, Command::Add(name("n3"))).unwrap();
+    settle(&mut world);
+    assert!(world.owned(newcomer) > 0);
+}
