@@ -12,6 +12,7 @@ mod expiry;
 mod fault;
 mod merge;
 mod request_id;
+pub(crate) mod search;
 mod session;
 mod verify;
 
@@ -28,6 +29,7 @@ pub use expiry::{ENDS, EXPIRY_MS_MAX, Expiry, OnlyIf, TTL_WORDS};
 pub use fault::{Fault, Outcome};
 pub use merge::Merge;
 pub use request_id::{Attempt, RequestId, SEVERAL_KEYS, may_have_more_keys, print_of_part};
+pub use search::{Search, Searched};
 pub use session::{IN_SESSION, Session};
 pub use verify::{Compared, Standing, VERIFIED_MAX, Verified};
 
@@ -172,6 +174,8 @@ pub enum Op {
     Define(Box<BucketChange>),
     /// A command that the log of its partition orders. Its variant names the reply.
     Conditional(Box<Command>),
+    /// Searches a bucket, or manages its index. Reply: [`Reply::Searched`].
+    Search(Box<Search>),
 }
 
 /// One write in a batch.
@@ -274,6 +278,8 @@ pub enum Reply {
         /// The layout epoch.
         epoch: u64,
     },
+    /// Reply to [`Op::Search`].
+    Searched(Box<Searched>),
 }
 
 /// The result of reading a key. An absent key has no siblings.
@@ -410,6 +416,8 @@ impl Request {
     pub fn new(op: Op) -> Self {
         let left_ms = if op.is_write() {
             crate::limits::WRITE_TIMEOUT_MS
+        } else if matches!(op, Op::Search(_)) {
+            crate::limits::SEARCH_TIMEOUT_MS
         } else {
             crate::limits::READ_TIMEOUT_MS
         };
@@ -450,6 +458,7 @@ impl Op {
             | Self::Scan(_)
             | Self::Count { .. }
             | Self::Verify { .. }
+            | Self::Search(_)
             | Self::Define(_)
             | Self::Conflicts { .. } => None,
         }
@@ -467,6 +476,7 @@ impl Op {
             Self::Batch { items, .. } => items.first().map(|item| item.key.bucket),
             Self::Conditional(command) => command.keys().next().map(|key| key.bucket),
             Self::Scan(scan) => Some(scan.bucket),
+            Self::Search(search) => search.bucket(),
             Self::Count { bucket } | Self::Conflicts { bucket, .. } => Some(*bucket),
             Self::Verify { .. } | Self::Define(_) => None,
         }
@@ -498,6 +508,7 @@ impl Op {
             | Self::Count { .. }
             | Self::Explain { .. }
             | Self::Verify { .. }
+            | Self::Search(_)
             | Self::Outcome { .. }
             | Self::Conflicts { .. } => false,
         }
@@ -519,6 +530,7 @@ impl Op {
             | Self::Count { .. }
             | Self::Explain { .. }
             | Self::Verify { .. }
+            | Self::Search(_)
             | Self::Outcome { .. }
             | Self::Define(_)
             | Self::Conditional(_)

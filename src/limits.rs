@@ -282,6 +282,39 @@ pub const ELECTION_TIMEOUT_MS: u64 = 700;
 /// Time without an answer from a majority after which a primary steps down, in milliseconds.
 pub const PRIMARY_SILENCE_MS: u64 = 2_000;
 
+/// Most buckets with a search index.
+pub const SEARCH_BUCKETS_MAX: usize = 64;
+/// Default timeout of a search, in milliseconds. It is below what clients wait for a reply.
+pub const SEARCH_TIMEOUT_MS: u32 = 3_000;
+/// Hits that a search returns by default.
+pub const SEARCH_HITS_DEFAULT: usize = 10;
+/// Most hits or terms in one reply.
+pub const SEARCH_HITS_MAX: usize = 1_000;
+/// Longest query, in bytes.
+pub const QUERY_BYTES_MAX: usize = 4 * 1024;
+/// Deepest nesting of brackets in a query.
+pub const QUERY_DEPTH_MAX: usize = 32;
+/// Bytes at the start of a value that are indexed.
+pub const INDEXED_BYTES_MAX: usize = 1024 * 1024;
+/// Bytes at the start of a value that are embedded: more than the model's 256 tokens.
+pub const EMBEDDED_BYTES_MAX: usize = 2 * 1024;
+/// Bytes at the start of a word that are indexed.
+pub const WORD_BYTES_MAX: usize = 128;
+/// Bytes of changes that wait for a node's index, capped at an eighth of its store memory.
+pub const INDEX_QUEUE_BYTES_MAX: usize = 64 * 1024 * 1024;
+/// Requests that wait for a node's index.
+pub const INDEX_REQUESTS_MAX: usize = 1_024;
+/// Bytes of changes that are indexed before waiting requests are answered.
+pub const INDEX_SLICE_BYTES: usize = 128 * 1024;
+/// Partitions that a node's index walks at once.
+pub const INDEX_WALKS_MAX: usize = 8;
+/// Longest time from indexing a change to committing it, in milliseconds.
+pub const INDEX_COMMIT_MS: u64 = 1_000;
+/// Changes after which the index commits early; tantivy keeps each delete in memory until then.
+pub const INDEX_COMMIT_CHANGES: usize = 5_000;
+/// Memory of tantivy's writer, in bytes.
+pub const INDEX_WRITER_BYTES: usize = 16 * 1024 * 1024;
+
 const _: () = {
     assert!(EXPIRED_KEPT_MS + EXPIRED_LOOK_MS < 60_000);
     assert!(VALUE_BYTES_MAX_DEFAULT <= VALUE_BYTES_CEILING);

@@ -123,6 +123,15 @@ pub const NAMES: &[&str] = &[
     "a retry through the log returned the first result",
     "the outcome of a write through the log was unknown",
     "a secondary stood for election after a failure",
+    // Search.
+    "a search was answered",
+    "a search dropped a candidate that was deleted",
+    "a search gave up on a silent node",
+    "a partial search left a partition out",
+    "a replica lacked writes that a search had to see",
+    "a search index caught up by walking a partition",
+    "a search index failed and was rebuilt",
+    "the queue of a search index overflowed",
     // Steps and turns.
     "a cold record came and its inputs went on",
     "a parked input died with its deadline",

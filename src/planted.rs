@@ -215,6 +215,17 @@ bugs! {
     OneSourceTooFew = "one-source-too-few",
     /// An old owner deletes a partition when the change begins, while it still serves reads. Q1.
     DroppedTooEarly = "dropped-too-early",
+    /// A search checks its hits on one replica, whatever its level: it shows a value that a
+    /// majority knows to be deleted or replaced. Q1, T2, S1.
+    HitCheckedOnOneReplica = "hit-checked-on-one-replica",
+    /// An index answers a fresh search without committing what it has been fed. Q1, S1.
+    FreshSearchUncommitted = "fresh-search-uncommitted",
+    /// A replica searches a partition although it lacks writes that the search must see. Q1, S1.
+    SearchIgnoresClocks = "search-ignores-clocks",
+    /// A search adds the late answer of a node whose partitions it has given to another. F1.
+    SearchCountsTwice = "search-counts-twice",
+    /// A full index queue drops changes without having their partition walked again. F2.
+    IndexOverflowForgotten = "index-overflow-forgotten",
 }
 
 impl Bug {

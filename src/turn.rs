@@ -10,6 +10,7 @@ use std::collections::VecDeque;
 
 use smallvec::SmallVec;
 
+use crate::api::search::Definition;
 use crate::api::{BucketChange, Cause, Replication, Reply};
 use crate::causality::{Dot, NodeId, PartitionClock};
 use crate::cluster::ring::ShardReport;
@@ -17,6 +18,7 @@ use crate::hash::{BucketId, Key, PartitionId, Token};
 use crate::marks::sometimes;
 use crate::planted::{Bug, planted};
 use crate::prefetch::{self, AT_ONCE, FORESEEN_MIN};
+use crate::search::Job;
 use crate::shard::{
     Batch, Divergence, HintsHeld, IndexEntry, Input, Late, Lookup, Message, Output, Seq, Shard,
     Table, Ticket,
@@ -154,6 +156,21 @@ impl Worker {
     /// The losing values that writes led by this shard have dropped since it started.
     pub(crate) fn conflicts_dropped(&self) -> u64 {
         self.shard.counters().conflicts_dropped
+    }
+
+    /// Takes what the search index must be given before this turn's messages and replies leave.
+    pub(crate) fn take_index_jobs(&mut self) -> Vec<Job> {
+        self.shard.take_index_jobs(self.durable)
+    }
+
+    /// Takes the bucket changes with search settings, for the control plane, with their timeouts.
+    pub(crate) fn take_index_changes(&mut self) -> Vec<(Definition, u32)> {
+        self.shard.take_index_changes()
+    }
+
+    /// Counts memory that the search index takes against the budget of this store.
+    pub(crate) fn set_index_memory(&mut self, bytes: usize) {
+        self.store.reserve_memory(bytes);
     }
 
     /// The newest put that the log has confirmed as durable.

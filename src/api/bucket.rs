@@ -214,6 +214,7 @@ impl Policy {
             | Op::Verify { .. }
             | Op::Outcome { .. }
             | Op::Conflicts { .. }
+            | Op::Search(_)
             | Op::Define(_) => 0,
         };
         let (bytes, max) = (u64::try_from(longest).unwrap_or(u64::MAX), u64::from(max));

@@ -137,6 +137,7 @@ impl Op {
             | Self::Batch { .. }
             | Self::Scan(_)
             | Self::Count { .. }
+            | Self::Search(_)
             | Self::Explain { .. }
             | Self::Verify { .. }
             | Self::Outcome { .. }

@@ -56,6 +56,11 @@ pub struct SessionPart {
 }
 
 impl SessionToken {
+    /// What the session has seen of each partition, as far as some replica may lack it.
+    pub(crate) fn seen(&self) -> &BTreeMap<PartitionId, PartitionClock> {
+        &self.seen
+    }
+
     /// Whether the session is not yet bound to a cluster.
     pub fn is_new(&self) -> bool {
         self.ring.partitions == 0

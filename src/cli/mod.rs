@@ -13,6 +13,7 @@ mod dev;
 mod failure;
 mod output;
 mod scratch;
+mod search;
 mod serve;
 mod sim;
 mod unsupported;
@@ -77,6 +78,8 @@ enum Command {
     Bulk(data::bulk::Bulk),
     /// List keys
     Scan(data::scan::Scan),
+    /// Find values by their words or their meaning
+    Search(search::Search),
     /// Import keys and values from JSON lines
     Import(data::import::Import),
     /// Export keys and values as JSON lines
@@ -99,6 +102,10 @@ enum Command {
     Bucket(admin::bucket::BucketCommand),
     /// Set and list the rules that merge siblings, by key prefix
     Policy(admin::policy::PolicyCommand),
+    /// Show, wait for or rebuild the search index of a node
+    Index(search::index::IndexCommand),
+    /// Install the model for search by meaning
+    Model(search::model::ModelCommand),
     /// Generate a cluster secret
     Secret(admin::secret::SecretCommand),
     /// Create and list client authentication tokens
@@ -150,6 +157,9 @@ impl Command {
             Self::Mget(command) => command.run(),
             Self::Bulk(command) => command.run(),
             Self::Scan(command) => command.run(),
+            Self::Search(command) => command.run(),
+            Self::Index(command) => command.run(),
+            Self::Model(command) => command.run(),
             Self::Import(command) => command.run(),
             Self::Export(command) => command.run(),
             Self::Status(command) => command.run(),

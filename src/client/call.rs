@@ -6,6 +6,7 @@ use std::fmt::Write as _;
 use std::time::Duration;
 
 use super::json;
+use crate::api::search::SEARCH_COMMANDS;
 use crate::api::{IN_SESSION, Level, RequestId};
 
 /// A request: a command name and its fields.
@@ -127,7 +128,7 @@ impl Call {
     }
 
     fn new(command: &str, kind: Kind) -> Self {
-        let in_session = IN_SESSION.contains(&command);
+        let in_session = IN_SESSION.contains(&command) || SEARCH_COMMANDS.contains(&command);
         Self {
             text: format!("{{\"cmd\":\"{command}\""),
             kind,

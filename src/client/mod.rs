@@ -43,6 +43,7 @@ mod id;
 pub(crate) mod json;
 mod request;
 mod scan;
+mod search;
 #[cfg(test)]
 mod tests;
 
@@ -55,6 +56,7 @@ pub use error::{Error, Reason, Refused, Unknown};
 pub use id::new_request_id;
 pub use request::{Context, Deleted, Request, Siblings, Written};
 pub use scan::{Page, Record, Scan};
+pub use search::{Hit, Hits};
 
 use crate::causality::SessionToken;
 use crate::limits;

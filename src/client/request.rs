@@ -122,8 +122,16 @@ impl Client {
 }
 
 impl<'a, T> Request<'a, T> {
-    fn new(client: &'a mut Client, call: Call, read: fn(&Answer) -> Result<T, String>) -> Self {
+    pub(super) fn new(
+        client: &'a mut Client,
+        call: Call,
+        read: fn(&Answer) -> Result<T, String>,
+    ) -> Self {
         Self { client, call, read }
+    }
+
+    pub(super) fn with(self, option: impl FnOnce(Call) -> Call) -> Self {
+        Self { call: option(self.call), ..self }
     }
 
     /// Sets the consistency level. The default is the bucket's level, initially [`Level::Sloppy`].

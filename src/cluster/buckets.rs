@@ -4,13 +4,15 @@
 
 use std::sync::Arc;
 
-use super::{Cluster, Output};
-use crate::api::BucketChange;
+use super::{Cluster, Layout, Output};
+use crate::api::search::{Definition, IndexChange};
+use crate::api::{BucketChange, Fault};
+use crate::hash::BucketId;
 use crate::time::Mono;
 
 /// Pending bucket changes, each with its client's deadline.
 #[derive(Debug, Default)]
-pub(super) struct Wishes(Vec<(BucketChange, Mono)>);
+pub(super) struct Wishes(Vec<(Definition, Mono)>);
 
 impl Wishes {
     /// The next timer. `next_attempt` is when this node may propose, or `None` if it must wait for
@@ -21,10 +23,35 @@ impl Wishes {
     }
 }
 
+impl Layout {
+    /// Applies a bucket change to this layout, and returns whether it changed anything. A refused
+    /// one changes nothing.
+    pub(crate) fn define(
+        &mut self,
+        Definition { bucket, index }: &Definition,
+    ) -> Result<bool, Fault> {
+        if *index != IndexChange::default() && !self.has_level_2() {
+            let text =
+                "search needs feature level 2; run `peerage cluster upgrade` first".to_owned();
+            return Err(Fault::BadBucket { text });
+        }
+        let mut indexes = self.extension.indexes.clone();
+        let has_new_index = indexes.change(BucketId::named(&bucket.name), *index)?;
+        let has_new_policy = self.change_bucket(bucket)?;
+        self.extension.indexes = indexes;
+        Ok(has_new_index || has_new_policy)
+    }
+}
+
 impl Cluster {
     /// Queues a client's bucket change with its timeout.
     pub(super) fn on_change(&mut self, change: BucketChange, left_ms: u32) {
-        self.wishes.0.push((change, self.now.mono.plus_ms(u64::from(left_ms))));
+        self.define(change.into(), self.now.mono.plus_ms(u64::from(left_ms)));
+    }
+
+    /// Queues a bucket change that may have search settings. The next step proposes it.
+    pub(crate) fn define(&mut self, definition: Definition, until: Mono) {
+        self.wishes.0.push((definition, until));
     }
 
     /// Proposes the changes that are not in the layout yet.

@@ -9,6 +9,7 @@ use serde::{Deserialize, Serialize};
 
 use super::ring::RingState;
 use crate::api::Mode;
+use crate::api::search::Indexes;
 use crate::causality::NodeId;
 use crate::hash::BucketId;
 
@@ -32,4 +33,6 @@ pub struct Extension {
     pub(crate) first_primary: Option<NodeId>,
     /// The buckets whose reads and writes all go through the log.
     pub(crate) linearizable: BTreeSet<BucketId>,
+    /// The search settings of the buckets.
+    pub(crate) indexes: Indexes,
 }

@@ -16,7 +16,8 @@ use smallvec::SmallVec;
 use super::extension::{Extension, LEVEL_1, LEVEL_2, LEVEL_MAX};
 use super::identity::node_id;
 use super::placement;
-use crate::api::{BucketChange, Buckets};
+use crate::api::Buckets;
+use crate::api::search::Definition;
 use crate::causality::{NodeId, NodeTag, Ring};
 use crate::encoding::Hex;
 use crate::hash::{CURSOR_MARKS, PartitionId};
@@ -155,10 +156,10 @@ impl Layout {
     /// skipped.
     pub(super) fn with_bucket_changes<'a>(
         &self,
-        changes: impl Iterator<Item = &'a BucketChange>,
+        changes: impl Iterator<Item = &'a Definition>,
     ) -> Option<Self> {
         let mut next = self.clone();
-        let changed = changes.filter(|change| next.change_bucket(change) == Ok(true)).count();
+        let changed = changes.filter(|change| next.define(change) == Ok(true)).count();
         (changed > 0).then(|| Self { epoch: self.epoch + 1, previous: self.hash(), ..next })
     }
 

@@ -1,5 +1,7 @@
 //! Settings of a node beyond [`Config`](crate::config::Config), whose fields are frozen.
 
+use std::path::PathBuf;
+
 use crate::cluster;
 
 /// How long an empty node with seeds listens for members of an existing cluster before it
@@ -15,6 +17,8 @@ pub(crate) struct Extras {
     pub(crate) advertise_port: Option<u16>,
     /// The same for other nodes.
     pub(crate) advertise_cluster_port: Option<u16>,
+    /// The folder of the embedding model; `None` = where `peerage model fetch` puts it.
+    pub(crate) model_dir: Option<PathBuf>,
 }
 
 impl Default for Extras {
@@ -26,6 +30,7 @@ impl Default for Extras {
             },
             advertise_port: None,
             advertise_cluster_port: None,
+            model_dir: None,
         }
     }
 }

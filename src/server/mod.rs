@@ -15,6 +15,7 @@ mod node;
 mod os;
 mod panic;
 mod peer;
+mod search;
 mod shared;
 #[cfg(test)]
 mod tests;
@@ -26,3 +27,4 @@ pub(crate) use extras::Extras;
 pub use metrics::{Counter, Metrics};
 pub use node::{Failure, Node, NodeOptions, StartError};
 pub use peer::link_control::LinkControl;
+pub(crate) use search::default_model_dir;

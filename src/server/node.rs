@@ -31,6 +31,7 @@ use super::panic;
 use super::peer::link_control::LinkControl;
 use super::peer::links::Peers;
 use super::peer::seeds;
+use super::search::{self, IndexQueue};
 use super::shared::{Security, Shared, Stage, Stats};
 use super::threads;
 use super::threads::control;
@@ -194,6 +195,7 @@ impl Node {
         };
         node.start_log(log)?;
         node.start_shards(recovered)?;
+        node.start_index(extras)?;
         node.start_control(cluster, addresses.sockets)?;
         super::memory::give_back();
         Ok(node)
@@ -261,6 +263,7 @@ impl Node {
             }
             // Fails only if the node failed meanwhile, which has been reported.
             let _ = self.shared.log.finish().recv_timeout(SYNC_PATIENCE);
+            self.shared.index.keep_at_stop();
         }
         drop(self);
     }
@@ -315,6 +318,12 @@ impl Node {
             })?;
         }
         Ok(())
+    }
+
+    fn start_index(&mut self, extras: &Extras) -> Result<(), StartError> {
+        let folder = self.shared.config.data_dir.join("index");
+        let model_dir = extras.model_dir.clone().unwrap_or_else(search::default_model_dir);
+        self.spawn("index", move |shared| search::run(shared, &folder, model_dir))
     }
 
     fn start_control(&mut self, cluster: Cluster, sockets: Sockets) -> Result<(), StartError> {
@@ -616,6 +625,7 @@ fn share(
         shards: (0..shards).map(|_| Mailbox::default()).collect(),
         loads: (0..shards).map(|_| AtomicUsize::new(0)).collect(),
         log: LogQueue::default(),
+        index: IndexQueue::new(memory.budget),
         memory,
         control: Mailbox::default(),
         readers: Readers::default(),

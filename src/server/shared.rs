@@ -13,6 +13,7 @@ use super::memory::Memory;
 use super::metrics::Metrics;
 use super::os::clock::Clock;
 use super::peer::links::Peers;
+use super::search::IndexQueue;
 use super::threads::control::ControlMail;
 use super::threads::log::LogQueue;
 use super::threads::mailbox::Mailbox;
@@ -69,6 +70,7 @@ pub(crate) struct Shared {
     pub(crate) memory: Memory,
     pub(crate) control: Mailbox<ControlMail>,
     pub(crate) readers: Readers,
+    pub(crate) index: IndexQueue,
     pub(crate) peers: Peers,
 }
 
@@ -131,6 +133,7 @@ impl Shared {
         if stage == Stage::Ended {
             self.log.wake();
             self.readers.wake();
+            self.index.wake();
         }
     }
 

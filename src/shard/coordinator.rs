@@ -75,6 +75,7 @@ impl Shard {
             Op::Verify { .. } => self.begin_verify(step, ticket, &request),
             Op::Outcome { .. } => self.begin_outcome(step, ticket, *request),
             Op::Define(_) => self.begin_define(step, ticket, *request),
+            Op::Search(_) => self.begin_search(step, ticket, *request),
             Op::Conditional(_) => unreachable!("a conditional write always uses the log"),
         }
     }

@@ -2,6 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
+use super::SearchMessage;
 pub use super::ring::RingMessage;
 use super::table::Stamp;
 use super::{Envelope, ShardId};
@@ -290,6 +291,8 @@ pub enum Message {
     Consensus(Box<Envelope>),
     /// A message for ring changes, or any other one with its ring epoch.
     Ring(RingMessage),
+    /// A request to a search index, or its response. Sent only at feature level 2.
+    Search(Box<SearchMessage>),
 }
 
 /// One key in a `Replicate` message.
@@ -419,6 +422,7 @@ impl Message {
             | Self::Verify { .. }
             | Self::ClockSummary { .. }
             | Self::CompareKeys { .. }
+            | Self::Search(_)
             | Self::Hold { .. }
             | Self::Apply { .. }
             | Self::Release { .. }
@@ -452,6 +456,7 @@ impl Message {
             | Self::Verify { .. }
             | Self::ClockSummary { .. }
             | Self::CompareKeys { .. }
+            | Self::Search(_)
             | Self::Hold { .. }
             | Self::Apply { .. }
             | Self::Release { .. }
@@ -499,6 +504,7 @@ impl Message {
             | Self::OutcomeReply { call, .. }
             | Self::Held { call, .. }
             | Self::Applied { call, .. } => Route::Shard(call.shard()),
+            Self::Search(message) => message.route(),
             Self::Ring(message) => message.route(),
         }
     }

@@ -22,6 +22,7 @@ mod read;
 mod replica;
 mod replica_set;
 mod ring;
+mod search;
 mod table;
 #[cfg(test)]
 mod tests;
@@ -40,6 +41,7 @@ pub(crate) use consensus::{ACCEPTOR_BUCKET, RESULT_BUCKET, accepted_after};
 pub use dedup::requests::REFUSED_BUCKET;
 pub use hints::{HINT_BUCKET, HintBytes, HintsHeld, hinted};
 pub use message::Message;
+pub use search::SearchMessage;
 pub use table::{Batch, Group, IndexEntry, Lookup, Record, Records, Stamp, Table};
 
 pub use crate::seq::Seq;
@@ -335,7 +337,10 @@ impl Shard {
             Input::Peer { from, message } => self.on_peer(&mut step, from, message),
             Input::Fetched { token } => self.on_fetched(&mut step, token),
             Input::Durable { upto } => self.loopback.on_durable(upto),
-            Input::View(view) => self.on_view(&mut step, view),
+            Input::View(view) => {
+                self.on_view(&mut step, view);
+                self.update_index_feed(&step);
+            }
             Input::Digests { node, digests } => self.on_digests(now, node, &digests),
         }
         self.run_loopback(&mut step);
@@ -355,6 +360,7 @@ impl Shard {
             self.partitions.expiring.deadline(),
             self.anti_entropy.deadline(),
             self.hints.deadline(),
+            self.partitions.feed.deadline(),
             self.ring.deadline(),
             self.consensus.deadline(),
         ];
@@ -408,6 +414,7 @@ impl Shard {
         self.purge(step);
         self.sync_on_time(step);
         self.hand_off_on_time(step);
+        self.recheck_index_feed(step);
         self.ring_on_time(step);
         self.consensus_on_time(step);
     }
@@ -476,6 +483,7 @@ impl Shard {
                 self.on_clock_summary(step, from, partition, clock.as_ref(), wants_answer);
             }
             Message::Ring(message) => self.on_ring_message(step, from, message),
+            Message::Search(message) => self.on_search_message(step, from, *message),
             Message::CompareKeys { partition } => self.on_compare_keys(step, from, partition),
             Message::Hint { call, partition, left_ms, target, item } => {
                 self.on_hint(step, from, Offer { call, partition, left_ms, target, item });

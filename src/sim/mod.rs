@@ -33,6 +33,7 @@ mod pipelines;
 pub mod report;
 mod run;
 mod scenario;
+pub(crate) mod search;
 mod shrink;
 #[cfg(test)]
 mod siblings;

@@ -283,6 +283,7 @@ impl World {
         self.check_converged();
         self.check_expected_values();
         self.look_at_rest();
+        self.search_at_rest();
     }
 
     /// Compares the final values with the scenario's expectations.

@@ -303,6 +303,7 @@ impl Replies {
 fn hide_expired(reply: &mut Reply, unix_ms: u64) {
     let is_live = |entry: &Entry| !entry.is_over(unix_ms);
     match reply {
+        Reply::Searched(searched) => searched.hide_expired(unix_ms),
         Reply::Read(read) => {
             sometimes!("a value was over when it was shown", !read.siblings.iter().all(is_live));
             read.siblings.retain(is_live);
@@ -389,6 +390,7 @@ impl Walk {
             | Reply::BatchWritten { .. }
             | Reply::Count(_)
             | Reply::Explained(_)
+            | Reply::Searched(_)
             | Reply::Verified(_)
             | Reply::Defined { .. }
             | Reply::Outcome(_)
@@ -441,6 +443,9 @@ pub fn detach(reply: &mut Reply) {
 /// Bytes of memory that a reply keeps for its keys and values, roughly.
 pub fn reply_bytes(reply: &Reply) -> usize {
     match reply {
+        Reply::Searched(searched) => {
+            searched.hits().iter().map(|hit| hit.key.bytes.len() + hit.value.len()).sum()
+        }
         Reply::Read(read) => read_bytes(read),
         Reply::Page(page) => page
             .items

@@ -209,6 +209,7 @@ pub(super) fn note_written(session: &mut Session, op: &Op) {
         | Op::Explain { .. }
         | Op::Verify { .. }
         | Op::Outcome { .. }
+        | Op::Search(_)
         | Op::Define(_)
         | Op::Conflicts { .. } => {}
     }

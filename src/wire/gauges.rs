@@ -5,6 +5,7 @@
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
+use super::search::IndexGauges;
 use crate::shard::HintsHeld;
 
 /// The gauge names, in storage order.
@@ -54,6 +55,8 @@ pub struct Gauges {
     hints: [AtomicU64; 4],
     /// Losing values that writes led by this node have dropped since startup.
     conflicts_dropped: AtomicU64,
+    /// The state of the search index.
+    pub(crate) index: IndexGauges,
 }
 
 impl Gauges {

@@ -26,6 +26,7 @@ mod merge;
 pub mod peer;
 mod pipeline;
 mod resp;
+mod search;
 mod sniff;
 #[cfg(test)]
 mod testing;
@@ -42,6 +43,7 @@ pub use gauges::Gauges;
 pub(crate) use json::{ControlAnswer, ControlCall, ControlRequest};
 pub(crate) use pipeline::{Pipeline, RequestSlot};
 pub use resp::commands;
+pub(crate) use search::IndexStatus;
 
 use crate::api::{Access, Fault, Session, Tokens};
 use crate::limits::{INLINE_BYTES_MAX, STRANGER_BYTES_MAX};

@@ -7,6 +7,7 @@ use std::sync::atomic::AtomicU64;
 use bytes::{Bytes, BytesMut};
 
 use super::{Call, Connection, Facts, Gauges};
+use crate::api::search::Goal;
 use crate::api::{
     Cause, Compared, Conflicts, Expiry, Explained, Fault, Holding, Item, Known, OnlyIf, Op, Page,
     Read, Replica, Reply, Request, Settled, Standing, Verified, Written,
@@ -248,6 +249,10 @@ impl Node {
                 let detail = "because".to_string();
                 Reply::Outcome(Settled { known: Known::NotApplied, detail })
             }
+            Op::Search(search) if matches!(search.goal, Goal::Define(_)) => {
+                Reply::Defined { epoch: 2 }
+            }
+            Op::Search(_) => Reply::Fault(Fault::TimedOut),
             Op::Define(_) => Reply::Defined { epoch: 2 },
             Op::Conditional(_) => Reply::Unchanged { existed: true, shown: None },
             Op::Conflicts { .. } => {

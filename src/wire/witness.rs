@@ -52,6 +52,7 @@ fn note_one(session: &mut SessionToken, (place, sent): &Asked, reply: &Reply, ri
         | Reply::Explained(_)
         | Reply::Conflicts(_)
         | Reply::Outcome(_)
+        | Reply::Searched(_)
         | Reply::Verified(_)
         | Reply::Defined { .. }
         | Reply::Fault(_) => {}

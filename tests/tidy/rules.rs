@@ -52,9 +52,10 @@ const LAYERS: &[(&str, &[&str])] = &[
             "api",
             "seq",
             "cluster",
+            "search",
         ],
     ),
-    ("search", &["limits", "hash", "time", "causality", "api"]),
+    ("search", &["limits", "planted", SOMETIMES, "hash", "time", "causality", "api"]),
     (
         "store",
         &[
@@ -66,7 +67,6 @@ const LAYERS: &[(&str, &[&str])] = &[
             "causality",
             "api",
             "shard",
-            "search",
             "cluster",
             "config::Durability",
             SOMETIMES,
@@ -84,6 +84,7 @@ const LAYERS: &[(&str, &[&str])] = &[
             "causality",
             "api",
             "cluster",
+            "search",
             "shard",
             "store",
         ],
@@ -103,13 +104,14 @@ const LAYERS: &[(&str, &[&str])] = &[
             "config",
         ],
     ),
-    ("server", &[ANY_BELOW_SHELL, "turn", "store", "shard", "cluster", "wire", "config"]),
+    ("server", &[ANY_BELOW_SHELL, "search", "turn", "store", "shard", "cluster", "wire", "config"]),
     (
         "sim",
         &[
             ANY_BELOW_SHELL,
             "planted",
             "marks",
+            "search",
             "turn",
             "store",
             "shard",
@@ -149,6 +151,7 @@ const CRATES: &[(&str, &[&str])] = &[
     (
         "bytes",
         &[
+            "search",
             "encoding",
             "hash",
             "causality",
@@ -165,9 +168,9 @@ const CRATES: &[(&str, &[&str])] = &[
     ("candle-nn", &["server"]),
     ("candle-transformers", &["server"]),
     ("rustls", &["server", "cli"]),
-    ("tantivy", &["server"]),
+    ("tantivy", &["search", "server"]),
     ("tokenizers", &["server"]),
-    ("unicode-normalization", &["server"]),
+    ("unicode-normalization", &["search"]),
     ("ureq", &["cli"]),
     ("clap", &["cli", "config"]),
     ("clap_complete", &["cli"]),
@@ -186,6 +189,7 @@ const CRATES: &[(&str, &[&str])] = &[
     (
         "serde",
         &[
+            "search",
             "hash",
             "time",
             "causality",
@@ -304,7 +308,10 @@ pub(crate) fn one_build(file: &File) -> Vec<String> {
         let condition = rest.split([')', ',']).next().unwrap_or_default().trim();
         let planted = ["feature = \"planted-bugs\"", "not(feature = \"planted-bugs\""];
         let system = condition.trim_start_matches("not(").starts_with("target_os = ");
+        let semantic = ["feature = \"semantic\"", "not(feature = \"semantic\""];
+        let switches = ["src/server/search/mod.rs", "src/cli/search/mod.rs"];
         let allowed = condition == "test"
+            || switches.contains(&file.path.as_str()) && semantic.contains(&condition)
             || file.path == "src/planted.rs" && planted.contains(&condition)
             || file.path.starts_with("src/server/") && system;
         if !allowed {

@@ -19,6 +19,7 @@ from .errors import (
     UnreachableError,
 )
 from .results import NOTHING_SEEN, Conflict, Siblings, Version, Written
+from .search import Hit, Hits
 
 __version__ = "0.1.0"
 
@@ -26,6 +27,8 @@ __all__ = [
     "NOTHING_SEEN",
     "BaseClient",
     "Conflict",
+    "Hit",
+    "Hits",
     "KVBytesClient",
     "KVClient",
     "OutcomeUnknownError",

@@ -32,6 +32,7 @@ from .conditional import ConditionalWrites
 from .connection import Address, Deadline
 from .errors import PeerageError
 from .results import Conflict, Siblings, T, Version, Written
+from .search import SearchMethods
 from .transport import Patience, Transport, turn
 from .wire import (
     IN_SESSION,
@@ -71,7 +72,7 @@ class _Session:
         self.lock = threading.Lock()
 
 
-class BaseClient(ConditionalWrites[T]):
+class BaseClient(ConditionalWrites[T], SearchMethods[T]):
     """A client of one cluster, of which it knows at least one node.
 
     ``KVClient("127.0.0.1", 6379)`` asks that node; ``KVClient(addresses=["a:6379", "b:6379"])``

@@ -23,8 +23,14 @@ Data = Union[str, bytes, bytearray, memoryview, int, float, List[Any], Dict[str,
 #: How long a value lasts.
 Seconds = Union[int, float, timedelta]
 
+#: Commands that read the search index.
+SEARCHES = frozenset(
+    {"SEARCH", "SEARCH_PHRASE", "SEARCH_PREFIX", "SEARCH_SEMANTIC", "FIND_SIMILAR"}
+    | {"TERM_FREQUENCY", "TERMS", "EMBEDDING"}
+)
+
 #: What changes nothing, and may be asked again of any node at any time.
-READS = frozenset(
+READS = SEARCHES | frozenset(
     {"GET", "TTL", "MGET", "SCAN", "COUNT", "CONFLICTS", "EXPLAIN", "PING", "INFO", "STATUS"}
 )
 
@@ -34,7 +40,7 @@ NAMED = frozenset(
 )
 
 #: What takes part in a session: it reads and writes keys by their names.
-IN_SESSION = NAMED | {"GET", "TTL", "MGET"}
+IN_SESSION = NAMED | SEARCHES | {"GET", "TTL", "MGET"}
 
 #: Fields that let only some keys through.
 FILTERS = frozenset({"prefix", "pattern"})
@@ -112,6 +118,8 @@ class Request:
     @property
     def takes_long(self) -> bool:
         """Whether it walks through all keys, and may need all the time that there is."""
+        if self.command in SEARCHES:
+            return True
         return self.command == "COUNT" and not self.fields.keys().isdisjoint(FILTERS)
 
     def again(self) -> Request:

@@ -5,6 +5,7 @@ use std::io;
 use clap::{Args, Subcommand, ValueEnum};
 
 use crate::api::Concurrent;
+use crate::api::search::{Embedder, IndexKind, Language};
 use crate::cli::client::{ClientFlags, Level};
 use crate::cli::failure::Failure;
 use crate::cli::output::{Cell, Format, Printer};
@@ -23,6 +24,7 @@ Examples:
   peerage set anna 'milk' --bucket carts
   peerage bucket set carts --level strict        change its consistency level
   peerage bucket set carts --value-bytes-max 0   use the nodes' value size limit again
+  peerage bucket set notes --search text --language english
   peerage bucket list
 
 Both create and set are idempotent.")]
@@ -71,6 +73,17 @@ struct PolicyFlags {
     /// Maximum value size; 0 uses the nodes' limit
     #[arg(long, value_name = "BYTES")]
     value_bytes_max: Option<u32>,
+    /// The search index: by words, or by words and meaning [default: off]
+    #[arg(long, value_name = "KIND", value_parser = IndexKind::ALL.map(IndexKind::name))]
+    search: Option<String>,
+    /// The language by which search stems words, such as english [default: none]
+    #[arg(long, hide_possible_values = true)]
+    #[arg(value_parser = Language::all().map(Language::name).collect::<Vec<_>>())]
+    language: Option<String>,
+    /// How values are embedded for search by meaning; word is faster and less accurate [default:
+    /// sentence]
+    #[arg(long, value_parser = Embedder::ALL.map(Embedder::name))]
+    embedder: Option<String>,
 }
 
 /// Values of `--view`.
@@ -120,6 +133,10 @@ impl PolicyFlags {
         ];
         let call = self.level.iter().fold(call, |call, level| call.level(level.on_the_wire()));
         let call = view.iter().fold(call, |call, view| call.text("view", view.name()));
+        let words =
+            [("search", &self.search), ("language", &self.language), ("embedder", &self.embedder)];
+        let words = words.into_iter().filter_map(|(name, word)| Some((name, word.as_ref()?)));
+        let call = words.fold(call, |call, (name, word)| call.text(name, word));
         numbers.iter().fold(call, |call, (name, number)| match number {
             Some(number) => call.number(name, *number),
             None => call,
@@ -130,7 +147,8 @@ impl PolicyFlags {
 fn list(flags: &ClientFlags) -> Result<(), Failure> {
     let answer = flags.outside_buckets().client()?.call(&Call::read("BUCKETS"))?;
     let format = flags.format();
-    let columns = &["name", "level", "r", "w", "view", "value_bytes_max"];
+    let columns =
+        &["name", "level", "r", "w", "view", "value_bytes_max", "search", "language", "embedder"];
     let mut printer = Printer::new(format, columns, io::stdout().lock());
     let buckets = answer.objects("buckets");
     let buckets =
@@ -147,6 +165,9 @@ fn list(flags: &ClientFlags) -> Result<(), Failure> {
             number("w"),
             text("view"),
             number("value_bytes_max"),
+            text("search"),
+            text("language"),
+            text("embedder"),
         ];
         printer.row(&row).map_err(Failure::output)?;
     }

@@ -13,6 +13,8 @@ use crate::cli::scratch::{Directory, ports};
 use crate::cli::serve::{standing, start_failure};
 use crate::client;
 use crate::config::Config;
+use crate::hash::DEFAULT_BUCKET;
+use crate::limits::TIMEOUT_MS_MAX;
 use crate::server::{Extras, LinkControl, Node, NodeOptions};
 
 /// Log segment size: small, because several nodes share a laptop's disk.
@@ -31,6 +33,8 @@ pub(crate) struct Cluster {
     /// Description of the current network partition, if any.
     cut: Option<String>,
     directory: Directory,
+    /// Whether no node had a data directory before this run.
+    is_new: bool,
     /// The client port of the first node; 0 = every node takes free ports.
     first_port: u16,
 }
@@ -77,6 +81,7 @@ impl Cluster {
             })
             .collect();
         Ok(Self {
+            is_new: !directory.path().join(name(1)).exists(),
             slots,
             links: LinkControl::default(),
             cut: None,
@@ -88,6 +93,18 @@ impl Cluster {
     /// Starts every node.
     pub(crate) fn start(&mut self) -> Result<(), Failure> {
         (1..=self.slots.len()).try_for_each(|number| self.restart(number))
+    }
+
+    /// Gives the default bucket of a new cluster a text index, and waits until it can be searched
+    /// through every node. A cluster that existed before keeps its settings.
+    pub(crate) fn enable_search_if_new(&self) -> Result<(), Failure> {
+        let enable = client::Call::write("BUCKET_SET").text("bucket", DEFAULT_BUCKET);
+        let enable = enable.text("search", "text").text("language", "english");
+        for node in self.running().filter(|_| self.is_new) {
+            // Only the first call changes anything; the others return once their node knows.
+            Client::new(&[node.client_addr().to_string()], Some(TIMEOUT_MS_MAX))?.call(&enable)?;
+        }
+        Ok(())
     }
 
     /// Starts the stopped node `number` (counted from 1).

@@ -57,6 +57,7 @@ impl Dev {
         let mut cluster = Cluster::new(self)?;
         cluster.start()?;
         cluster.wait_until_ready(&runtime, None)?;
+        cluster.enable_search_if_new()?;
         prompt::print(&cluster.greeting())?;
         let cluster = Arc::new(Mutex::new(cluster));
         let (ended, mut end) = tokio::sync::oneshot::channel();

@@ -14,7 +14,7 @@ use super::ring;
 use crate::cli::admin::status;
 use crate::cli::failure::Failure;
 use crate::cli::output::text;
-use crate::cli::serve;
+use crate::cli::{search, serve};
 use crate::client::Call;
 
 const PROMPT: &str = "dev> ";
@@ -23,6 +23,7 @@ const HELP: &str = "\
   get KEY..             read keys
   set KEY VALUE         write a key; VALUE goes to the end of the line
   del KEY..             delete keys
+  search QUERY          find values by their words
   explain KEY..         what each replica holds, and why
   @N COMMAND            run a command through node N (default: the first that answers)
   status                show each node's view of the cluster
@@ -69,6 +70,7 @@ enum Verb {
     Get(Vec<String>),
     Set(String, String),
     Del(Vec<String>),
+    Search(String),
     Explain(Vec<String>),
 }
 
@@ -199,6 +201,11 @@ fn access(cluster: &mut Cluster, node: Option<usize>, verb: Verb) -> Result<Stri
                 lines.push_str(if there { "deleted\n" } else { "(did not exist)\n" });
             }
         }
+        Verb::Search(query) => {
+            let answer =
+                client.call(&Call::read("SEARCH").text("query", &query).json("fresh", "true"))?;
+            lines = search::listing(&answer.hits().map_err(Failure::unreadable)?);
+        }
         Verb::Explain(keys) => {
             for key in keys {
                 lines.push_str(&status::explained(&mut client, key.as_bytes())?);
@@ -227,7 +234,9 @@ fn parse(line: &str) -> Result<Command, String> {
             | Command::Partition(_)
             | Command::Heal
             | Command::Wait(_)
-            | Command::Quit => Err(String::from("@N must be followed by get, set, del or explain")),
+            | Command::Quit => {
+                Err(String::from("@N must be followed by get, set, del, search or explain"))
+            }
         };
     }
     let (name, rest) = line.split_once(char::is_whitespace).unwrap_or((line, ""));
@@ -255,6 +264,7 @@ fn parse(line: &str) -> Result<Command, String> {
         ("partition", groups) => partition(groups),
         ("get", _) => data(Verb::Get(some_words()?)),
         ("del", _) => data(Verb::Del(some_words()?)),
+        ("search", query) => data(Verb::Search(query.into())),
         ("explain", _) => data(Verb::Explain(some_words()?)),
         ("set", rest) => match rest.split_once(char::is_whitespace) {
             Some((key, value)) => data(Verb::Set(key.into(), value.trim_start().into())),

@@ -9,6 +9,7 @@ use clap::{Args, ValueEnum};
 use super::client_limits::ClientSettings;
 use super::cluster_settings::{ClusterSettings, Requested};
 use crate::cli::failure::Failure;
+use crate::cli::search::model::SearchSettings;
 use crate::config::{Config, Durability};
 use crate::limits;
 use crate::server::Extras;
@@ -98,6 +99,8 @@ pub(crate) struct Settings {
     #[command(flatten)]
     cluster: ClusterSettings,
     #[command(flatten)]
+    search: SearchSettings,
+    #[command(flatten)]
     clients: ClientSettings,
 }
 
@@ -134,6 +137,7 @@ impl Settings {
         };
         let config = self.over(base);
         self.cluster.apply(&mut extras)?;
+        self.search.apply(&mut extras);
         let requested = Requested {
             replicas: self.replicas.or(requested.replicas),
             partitions: self.partitions.or(requested.partitions),
@@ -202,10 +206,12 @@ fn parse_file(path: &Path, text: &str) -> Result<Loaded, Failure> {
     };
     let mut extras = Extras::default();
     toml::from_str::<ClusterSettings>(text).map_err(bad)?.apply(&mut extras)?;
+    toml::from_str::<SearchSettings>(text).map_err(bad)?.apply(&mut extras);
     // `Config` refuses keys that it does not know. Only errors from the text have line numbers.
     let mut table: toml::Table = toml::from_str(text).map_err(bad)?;
     let count = table.len();
     table.retain(|key, _| !ClusterSettings::KEYS.contains(&key));
+    table.remove(SearchSettings::KEY);
     let config = if table.len() == count { toml::from_str(text) } else { table.try_into() };
     Ok(Loaded {
         config: config.map_err(bad)?,

@@ -5,6 +5,7 @@
 //! | `LOCK` | locked while a process uses the directory; its text names the process |
 //! | `identity` | the node's key pair and name |
 //! | `log/` | the log engine's files |
+//! | `index/` | the search index, which is derived from the log |
 
 pub(super) mod files;
 pub(super) mod identity;

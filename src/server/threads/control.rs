@@ -24,6 +24,7 @@ use tokio::time::{Duration, interval, sleep};
 use super::operator::{AnswerSender, PendingCommands};
 use super::shard::Mail;
 use crate::api::BucketChange;
+use crate::api::search::Definition;
 use crate::causality::NodeId;
 use crate::cluster::message::CODE_REMOVED;
 use crate::cluster::{Claim, Cluster, Hello, Input, Message, Output, Phase, Severity};
@@ -80,6 +81,8 @@ pub(crate) enum ControlMail {
     Rebuilt(ShardId, u32),
     /// A client's bucket change, with its timeout in milliseconds.
     Change(BucketChange, u32),
+    /// The same with search settings.
+    IndexChange(Definition, u32),
     /// A client asks for the state of the ring, or for a change of it.
     Operator(ControlRequest, AnswerSender),
     /// A shard reports its progress in ring changes and rebuilds.
@@ -205,6 +208,10 @@ async fn read_mail(control: Rc<Control>) {
                 ControlMail::Operator(request, sender) => control.update(|cluster| {
                     control.commands.borrow_mut().on_request(cluster, request, sender);
                 }),
+                ControlMail::IndexChange(definition, left_ms) => {
+                    let until = control.shared.clock.mono().plus_ms(u64::from(left_ms));
+                    control.update(|cluster| cluster.define(definition, until));
+                }
                 ControlMail::Change(change, left_ms) => {
                     control.step(Input::Change { change, left_ms });
                 }

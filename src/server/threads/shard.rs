@@ -201,10 +201,21 @@ impl Shell {
         if let Some(report) = worker.take_report() {
             shared.control.post(ControlMail::Report(report), 0);
         }
+        self.feed_index(worker);
         self.deliver(now, turn);
         self.fetch(worker, &mut turn.reads);
         self.resume(now);
         if worker.has_work() || self.has_work() { Due::Now } else { Due::At(worker.deadline()) }
+    }
+
+    /// Runs before the turn's replies leave, so that a search finds every acknowledged write queued.
+    fn feed_index(&self, worker: &mut Worker) {
+        let shared = &self.shared;
+        shared.index.push(worker.take_index_jobs());
+        worker.set_index_memory(shared.index.memory_bytes() / shared.shards.len());
+        for (definition, left_ms) in worker.take_index_changes() {
+            shared.control.post(ControlMail::IndexChange(definition, left_ms), 0);
+        }
     }
 
     fn open(self: &Rc<Self>, mail: Mail, worker: &mut Worker) {

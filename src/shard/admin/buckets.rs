@@ -1,7 +1,8 @@
 //! Bucket creation and policy changes. The shard passes the change to the control plane and replies
 //! once it appears in the layout.
 
-use crate::api::{BucketChange, Fault, Op, Reply, Request};
+use crate::api::search::{Definition, IndexChange};
+use crate::api::{Fault, Op, Reply, Request};
 use crate::shard::dispatch::Operation;
 use crate::shard::dispatch::operations::OperationId;
 use crate::shard::{Origin, Seq, Shard, StepContext, Table, Ticket};
@@ -11,7 +12,7 @@ use crate::time::Mono;
 #[derive(Debug)]
 pub(in crate::shard) struct DefineOp {
     origin: Origin,
-    change: BucketChange,
+    change: Definition,
     deadline: Mono,
 }
 
@@ -24,23 +25,38 @@ impl Shard {
         request: Request,
     ) -> Result<(), Fault> {
         let Op::Define(change) = request.op else { unreachable!("it defines a bucket") };
+        self.define(step, ticket, (*change).into(), request.left_ms)
+    }
+
+    /// The same for a change that may have search settings.
+    pub(in crate::shard) fn define<T: Table>(
+        &mut self,
+        step: &mut StepContext<'_, T>,
+        ticket: Ticket,
+        change: Definition,
+        left_ms: u32,
+    ) -> Result<(), Fault> {
         let origin = Origin::Client(ticket);
         if let Some(epoch) = self.defined(&change)? {
             self.answer(step, origin, Seq(0), Reply::Defined { epoch });
             return Ok(());
         }
-        step.out.changes.push(((*change).clone(), request.left_ms));
-        let deadline = step.now.mono.plus_ms(u64::from(request.left_ms));
+        if change.index == IndexChange::default() {
+            step.out.changes.push((change.bucket.clone(), left_ms));
+        } else {
+            self.partitions.feed.definitions.push((change.clone(), left_ms));
+        }
+        let deadline = step.now.mono.plus_ms(u64::from(left_ms));
         let id: OperationId = self.operations.open();
-        let operation = Box::new(DefineOp { origin, change: *change, deadline });
+        let operation = Box::new(DefineOp { origin, change, deadline });
         self.wait(id, Some(Operation::Define(operation)));
         Ok(())
     }
 
     /// The layout's epoch if it already contains the change; an error if the change is invalid.
-    fn defined(&self, change: &BucketChange) -> Result<Option<u64>, Fault> {
+    fn defined(&self, change: &Definition) -> Result<Option<u64>, Fault> {
         let layout = self.layout().ok_or_else(|| self.no_cluster())?;
-        let is_missing = layout.clone().change_bucket(change)?;
+        let is_missing = layout.clone().define(change)?;
         Ok((!is_missing).then_some(layout.epoch))
     }
 }

@@ -280,6 +280,7 @@ impl Shard {
                 | Operation::Scan(_)
                 | Operation::Count(_)
                 | Operation::Define(_)
+                | Operation::Search(_)
                 | Operation::Explain(_)
                 | Operation::VerifyClocks(_)
                 | Operation::VerifyKeys(_)
@@ -685,6 +686,7 @@ pub(super) fn items(op: &Op) -> &[Item] {
         | Op::Explain { .. }
         | Op::Verify { .. }
         | Op::Outcome { .. }
+        | Op::Search(_)
         | Op::Define(_)
         | Op::Conditional(_)
         | Op::Conflicts { .. } => unreachable!("the caller matched a batch"),

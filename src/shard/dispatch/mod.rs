@@ -23,6 +23,7 @@ use super::message::{CallId, Message};
 use super::read::ReadOp;
 use super::read::count::CountOp;
 use super::read::scan::ScanOp;
+use super::search::SearchOperation;
 use super::write::WriteOp;
 use super::write::forward::ForwardOp;
 use super::{Seq, Shard, StepContext, Table};
@@ -65,6 +66,8 @@ pub(super) enum Operation {
     KeyCompare(Box<KeyCompareOp>),
     /// A hinted handoff.
     Handoff(Handoff),
+    /// A search, or a page of keys for the search index.
+    Search(SearchOperation),
 }
 
 impl Shard {
@@ -136,6 +139,9 @@ impl Shard {
             (operation @ (Operation::VerifyClocks(_) | Operation::VerifyKeys(_)), message) => {
                 self.on_compared(step, operation, (request_index, from), message)
             }
+            (Operation::Search(operation), message) => {
+                operation.on_answer(self, step, (request_index, from), message)
+            }
             (Operation::Handoff(operation), Message::ReplicateAck { refusal, .. }) => {
                 operation.on_ack(self, step, (request_index, from), refusal).map(Operation::Handoff)
             }
@@ -192,6 +198,7 @@ impl Shard {
                 operation.on_timer(self, step).map(Operation::VerifyKeys)
             }
             Operation::Outcome(operation) => operation.on_timer(self, step).map(inquiring),
+            Operation::Search(operation) => operation.resume(self, step),
             Operation::Push(operation) => operation.on_timer(self, step).map(Operation::Push),
             Operation::KeyCompare(operation) => {
                 operation.on_timer(self, step).map(Operation::KeyCompare)
@@ -222,6 +229,7 @@ impl Shard {
                 operation.on_reach(self, step).map(Operation::VerifyKeys)
             }
             Operation::Outcome(operation) => operation.on_reach(self, step).map(inquiring),
+            Operation::Search(operation) => operation.resume(self, step),
             Operation::Push(operation) => operation.on_reach(self, step).map(Operation::Push),
             Operation::KeyCompare(operation) => operation.on_reach(self).map(Operation::KeyCompare),
             Operation::Handoff(operation) => operation.on_reach(self, step).map(Operation::Handoff),
@@ -245,6 +253,7 @@ impl Shard {
                 Operation::VerifyClocks(operation) => operation.wake(),
                 Operation::VerifyKeys(operation) => operation.wake(),
                 Operation::Outcome(operation) => operation.wake(),
+                Operation::Search(operation) => operation.wake(),
                 Operation::Push(operation) => operation.wake(),
                 Operation::KeyCompare(operation) => operation.wake(),
                 Operation::Handoff(operation) => operation.wake(),

@@ -14,6 +14,7 @@ use crate::prefetch;
 use crate::shard::Seq;
 use crate::shard::batch::log::BATCH_LOG_BUCKET;
 use crate::shard::dedup::requests::Named;
+use crate::shard::search::IndexFeed;
 use crate::shard::table::{Batch, Group, Record, Records, Table};
 
 /// Every partition that this shard owns.
@@ -27,6 +28,8 @@ pub(in crate::shard) struct Partitions {
     batch_logs: Vec<(Key, bool)>,
     /// The purge schedule for all stored records.
     pub(in crate::shard) expiring: Expiring,
+    /// The changes that the search index has not been given yet.
+    pub(in crate::shard) feed: IndexFeed,
     /// Tokens with a corrupt record for which no other replica held a key, and that have not been
     /// written since.
     pub(in crate::shard) unclaimed: BTreeSet<Token>,
@@ -48,6 +51,7 @@ impl Partitions {
             shards,
             batch_logs: Vec::new(),
             expiring: Expiring::default(),
+            feed: IndexFeed::default(),
             unclaimed: BTreeSet::new(),
             round: 0,
             has_news: false,
@@ -127,6 +131,7 @@ impl Partitions {
         self.batch_logs.extend(logs.map(|record| (record.key.clone(), is_held(record))));
         for record in &mut records {
             self.expiring.note(record.key.token, &record.object);
+            self.feed.stage(record);
             self.unclaimed.remove(&record.key.token);
             let round = self.round;
             let owned = self.owned_mut(record.partition);
@@ -141,6 +146,7 @@ impl Partitions {
         }
         self.has_news = true;
         let seq = table.put(Batch { records, group });
+        self.feed.on_put(seq);
         for id in ids.drain(..) {
             let partition = self.owned_mut(id).expect("it is owned, see above");
             partition.on_put(seq);
@@ -184,6 +190,8 @@ impl Partitions {
         partition.adopt(known);
         let seq = table.adopt(id, partition.clock());
         partition.on_adopted(seq);
+        let clock = partition.clock().clone();
+        self.feed.on_adopted(seq, id, clock);
     }
 
     /// Whether anything was put since the last call.

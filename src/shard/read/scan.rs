@@ -117,6 +117,7 @@ impl Shard {
             | Op::Count { .. }
             | Op::Outcome { .. }
             | Op::Verify { .. }
+            | Op::Search(_)
             | Op::Define(_)
             | Op::Conditional(_)
             | Op::Explain { .. } => unreachable!("the caller matched a scan"),

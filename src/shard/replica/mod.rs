@@ -353,6 +353,7 @@ impl Shard {
             | Message::Consensus(_)
             | Message::Release { .. }
             | Message::ClockSummary { .. }
+            | Message::Search(_)
             | Message::CompareKeys { .. }
             | Message::ForwardReply { .. }
             | Message::ReplicateAck { .. }

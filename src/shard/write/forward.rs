@@ -126,6 +126,7 @@ impl ForwardOp {
             | Reply::Page(_)
             | Reply::Count(_)
             | Reply::Explained(_)
+            | Reply::Searched(_)
             | Reply::Verified(_)
             | Reply::Defined { .. }
             | Reply::Conflicts(_)

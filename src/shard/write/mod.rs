@@ -160,6 +160,7 @@ impl Shard {
             | Op::Explain { .. }
             | Op::Verify { .. }
             | Op::Outcome { .. }
+            | Op::Search(_)
             | Op::Define(_)
             | Op::Conditional(_)
             | Op::Conflicts { .. } => {
@@ -515,6 +516,7 @@ pub(super) fn parts(op: &Op) -> (&Key, Option<&Bytes>, &WriteContext) {
         | Op::Explain { .. }
         | Op::Verify { .. }
         | Op::Outcome { .. }
+        | Op::Search(_)
         | Op::Define(_)
         | Op::Conditional(_)
         | Op::Conflicts { .. } => unreachable!("only writes of one key come here"),

@@ -476,6 +476,7 @@ impl World {
                 self.clients[client].shown.remove(&key);
             }
             Kind::Bulk { ids, firm, .. } => self.on_written(client, &ids, firm, fate),
+            Kind::Look(Look::Search(probe)) => self.on_searched(*probe, bytes),
             Kind::Look(look) => {
                 if let Some(next) = self.on_look(look, &answer) {
                     return self.go_on(client, next, pending.expect);
@@ -705,7 +706,7 @@ impl Kind {
             | Self::Ordered(key)
             | Self::Look(Look::Explain { key, .. })
             | Self::Bulk { first: key, .. } => key.clone(),
-            Self::Look(Look::Walk { .. } | Look::Count { .. }) => Key::plain(""),
+            Self::Look(Look::Walk { .. } | Look::Count { .. } | Look::Search(_)) => Key::plain(""),
         }
     }
 

@@ -11,6 +11,7 @@ use crate::hash::Key;
 use crate::sim::oracle::Walk;
 use crate::sim::ordered::bucket_of;
 use crate::sim::scenario::Answered;
+use crate::sim::search::Probe;
 use crate::sim::world::World;
 use crate::sim::world::network::Place;
 
@@ -49,6 +50,8 @@ pub(in crate::sim) enum Look {
         /// Whether the cluster is quiescent, so that the reply must match the disks exactly.
         at_rest: bool,
     },
+    /// A search, which `sim::search` sends and checks.
+    Search(Box<Probe>),
 }
 
 /// One replica's entry in an EXPLAIN reply.
@@ -82,6 +85,7 @@ impl Look {
             Self::Count { level, .. } => {
                 format!("{{\"cmd\":\"COUNT\",\"level\":\"{}\"}}\n", level.name())
             }
+            Self::Search(_) => unreachable!("the searcher writes its own requests"),
             Self::Explain { key, .. } => {
                 format!("{{\"cmd\":\"EXPLAIN\",\"key\":{}}}\n", quoted(&key.bytes))
             }
@@ -123,6 +127,7 @@ impl World {
                     self.complain(COUNTED, text);
                 }
             }
+            Look::Search(_) => unreachable!("the oracle of searches reads their replies"),
             Look::Explain { key, at_rest } => self.check_explained(&key, at_rest, &answer.replicas),
         }
         None

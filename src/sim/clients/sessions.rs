@@ -19,6 +19,13 @@ pub(in crate::sim) struct Carried {
     keys: BTreeMap<Key, Witnessed>,
 }
 
+impl Carried {
+    /// The token, and what it stands for.
+    pub(in crate::sim) fn snapshot(&self) -> (String, BTreeMap<Key, Witnessed>) {
+        (self.token.clone(), self.keys.clone())
+    }
+}
+
 impl World {
     /// Adds the session token to a request if sessions are enabled. Checker clients use none: a
     /// value that they saw may survive only on a replica that cannot serve it yet.

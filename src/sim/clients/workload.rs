@@ -41,7 +41,11 @@ impl World {
     /// Schedules a client's next operation after a random think time.
     pub(in crate::sim) fn think(&mut self, client: usize) {
         let longest = self.scenario.options.pause_us();
-        let delay = self.chance.client.random_range(1..=longest);
+        let delay = if self.searcher() == Some(client) {
+            self.searcher_pause_us(client)
+        } else {
+            self.chance.client.random_range(1..=longest)
+        };
         self.schedule(delay, Happening::Client { client });
     }
 
@@ -53,7 +57,9 @@ impl World {
         {
             return;
         }
-        if self.is_driven(client) {
+        if self.searcher() == Some(client) {
+            self.search(client);
+        } else if self.is_driven(client) {
             self.drive(client);
         } else if let Some((request, level)) = self.draw_ordered() {
             let via = self.draw_via(client);

@@ -61,6 +61,7 @@ impl Questions {
             | Message::Outcome { .. }
             | Message::OutcomeReply { .. }
             | Message::ClockSummary { .. }
+            | Message::Search(_)
             | Message::CompareKeys { .. }
             | Message::Hold { .. }
             | Message::Held { .. }
@@ -118,6 +119,7 @@ impl Questions {
                 vec![Statement::Clock(partition, clock)]
             }
             Message::ClockSummary { clock: None, .. }
+            | Message::Search(_)
             | Message::CompareKeys { .. }
             | Message::Forward { .. }
             | Message::Read { .. }

@@ -131,6 +131,8 @@ pub struct Options {
     pub pipelines: u8,
     /// The mode of the cluster, and the share of conditional writes.
     pub log: LogOptions,
+    /// Whether one more client turns search on and searches throughout the run.
+    pub search: bool,
 }
 
 impl Options {
@@ -190,6 +192,7 @@ impl Options {
             looks: 0,
             large: 10,
             newcomers: 0,
+            search: false,
             ring_every_us: 0,
             pipelines: 0,
             log: LogOptions::default(),

@@ -300,6 +300,7 @@ fn open(message: &Message) -> (Vec<Key>, Parcel) {
         | Message::VerifyReply { .. }
         | Message::OutcomeReply { .. }
         | Message::ClockSummary { .. }
+        | Message::Search(_)
         | Message::CompareKeys { .. }
         | Message::Held { .. }
         | Message::Apply { .. }
@@ -351,6 +352,7 @@ fn name_of(message: &Message) -> (&'static str, Option<CallId>, bool) {
         Message::Consensus(envelope) => (envelope.name(), None, false),
         Message::Release { .. } => ("release", None, false),
         Message::Ring(_) => ("ring change", None, false),
+        Message::Search(_) => ("search", None, false),
         Message::CompareKeys { .. } => ("compare keys", None, false),
         Message::ClockSummary { wants_answer, .. } => ("clock", None, !wants_answer),
     }
@@ -369,6 +371,7 @@ fn keys_of(op: &Op) -> Vec<Key> {
         Op::Scan(_)
         | Op::Count { .. }
         | Op::Verify { .. }
+        | Op::Search(_)
         | Op::Define(_)
         | Op::Conflicts { .. } => Vec::new(),
     }

@@ -31,6 +31,7 @@ use super::oracle::{Hinted, History, Layouts, Promises, WriteId};
 use super::ordered::Ordered;
 use super::pipelines::{self, PipelineClient};
 use super::scenario::{Action, Operation, Scenario, Step as ScenarioStep};
+use super::search::Found;
 use super::trace::payload;
 use super::trace::payload::Said;
 use super::trace::{EventId, Lane, Trace};
@@ -113,6 +114,8 @@ pub struct World {
     pub(super) ledger: Ledger,
     /// The limits on injected corruption.
     pub(super) budget: Budget,
+    /// The last successful reply to a search.
+    pub(super) last_search: Option<Found>,
     /// The ring changes so far.
     pub(super) ring: RingWatch,
 }
@@ -230,7 +233,7 @@ impl World {
         let places = (0..).zip(&machines).map(|(place, m)| (m.node, place)).collect();
         // Scripted clients first, then random clients, pipeline connections and checker clients.
         let named = scenario.clients.len();
-        let drawing = named + options.clients;
+        let drawing = named + options.clients + usize::from(options.search);
         let piping = usize::from(options.pipelines) * pipelines::CONNECTIONS;
         let clients = (0..drawing + piping + JUDGES)
             .map(|index| Client::new((named..drawing).contains(&index)))
@@ -268,6 +271,7 @@ impl World {
             violations_noted: 0,
             ledger: Ledger::default(),
             budget: Budget::default(),
+            last_search: None,
             ring: RingWatch::default(),
             born_us: 0,
             wanted: None,

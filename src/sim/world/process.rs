@@ -24,6 +24,7 @@ use crate::shard::{
 };
 use crate::sim::oracle::Statement;
 use crate::sim::oracle::pending_calls::Questions;
+use crate::sim::search::IndexHost;
 use crate::store::{
     Damage, DiskDone, DiskError, DiskOp, Event, IoId, LogConfig, ReadId, ReadRequest,
 };
@@ -108,6 +109,7 @@ struct Running {
     ready: Vec<(NodeId, cluster::Message)>,
     control_durable: Seq,
     lanes: Vec<Lane>,
+    index: IndexHost,
     view: Option<Arc<View>>,
     me: NodeId,
     guests: BTreeMap<usize, Guest>,
@@ -211,6 +213,9 @@ impl Process {
             if running.control_due.is_some_and(|deadline| deadline <= now.mono) {
                 running.control(now, cluster::Input::Tick, &mut self.log, out);
             }
+            for message in running.index.on_wake(now.mono) {
+                running.deliver(running.me, message, out);
+            }
             for (shard, lane) in (0..).zip(&running.lanes) {
                 if lane.due.is_some_and(|due| due <= now.mono) {
                     out.push(Effect::Turn(shard));
@@ -228,6 +233,7 @@ impl Process {
         let mut due = self.log.deadline().unwrap_or(NEVER);
         if let Some(running) = &self.running {
             due = due.min(running.control_due.unwrap_or(NEVER));
+            due = due.min(running.index.deadline().unwrap_or(NEVER));
             for (shard, lane) in (0..).zip(&running.lanes) {
                 if !turns.contains(shard) {
                     due = due.min(lane.due.unwrap_or(NEVER));
@@ -243,6 +249,8 @@ impl Process {
         let lane = &mut running.lanes[usize::from(shard)];
         let turn = &mut self.turn;
         lane.turn(now, turn);
+        running.index.push(now.mono, lane.worker.take_index_jobs());
+        let definitions = lane.worker.take_index_changes();
         out.extend(lane.worker.take_observed().map(|(seq, batch)| Effect::Put(shard, seq, batch)));
         if !lane.inbox.is_empty() || lane.worker.has_work() {
             out.push(Effect::Turn(shard));
@@ -268,6 +276,10 @@ impl Process {
         for since in turn.rebuilt.drain(..) {
             let input = cluster::Input::Rebuilt { shard, since };
             running.control(now, input, &mut self.log, out);
+        }
+        for (definition, left_ms) in definitions {
+            running.cluster.define(definition, now.mono.plus_ms(u64::from(left_ms)));
+            running.control(now, cluster::Input::Tick, &mut self.log, out);
         }
         for (change, left_ms) in turn.changes.drain(..) {
             let input = cluster::Input::Change { change, left_ms };
@@ -515,6 +527,7 @@ impl Process {
             ready: Vec::new(),
             control_durable: Seq(0),
             lanes: lanes.collect(),
+            index: IndexHost::new(birth.seed),
             view: None,
             me: birth.settings.node(),
             guests: BTreeMap::new(),

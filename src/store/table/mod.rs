@@ -80,6 +80,8 @@ pub struct Store {
     full: bool,
     /// The table's memory budget in bytes.
     memory_max: usize,
+    /// The part of `memory_max` that the search index takes.
+    memory_reserved: usize,
     damaged_reads: u64,
     /// Tokens of corrupt records not yet reported to the shard.
     damaged: Vec<Token>,
@@ -169,6 +171,7 @@ impl Store {
             cache: Cache::new(parts.cache_bytes - tail_bytes),
             cache_max: parts.cache_bytes - tail_bytes,
             memory_max: parts.memory_bytes,
+            memory_reserved: 0,
             damaged: parts.damaged,
             ..Self::default()
         }
@@ -185,7 +188,7 @@ impl Store {
         }
         // The cache gets at most half of the remaining memory, so it never causes a write to be
         // refused.
-        let others = self.memory_bytes() - self.cache.bytes();
+        let others = self.memory_bytes() - self.cache.bytes() + self.memory_reserved;
         let left = self.memory_max.saturating_sub(others);
         self.cache.limit(self.cache_max.min(left / 2));
         let LogBatch { puts, freed, answers, .. } = &self.outgoing;
@@ -268,6 +271,11 @@ impl Store {
     /// Number of keys, those without siblings included.
     pub fn keys(&self) -> u64 {
         to_u64(self.index.len())
+    }
+
+    /// Gives up this much of the memory budget, but at most half: the index must not stop writes.
+    pub(crate) fn reserve_memory(&mut self, bytes: usize) {
+        self.memory_reserved = bytes.min(self.memory_max / 2);
     }
 
     /// The approximate memory used by the index, caches and pending puts, in bytes.
@@ -653,7 +661,7 @@ impl Table for Store {
     }
 
     fn is_out_of_memory(&self) -> bool {
-        self.memory_bytes() > self.memory_max
+        self.memory_bytes() + self.memory_reserved > self.memory_max
     }
 }
 

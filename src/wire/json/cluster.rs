@@ -10,6 +10,7 @@ use crate::api::Bucket;
 use crate::causality::NodeId;
 use crate::cluster::ring::Status;
 use crate::cluster::{Health, Layout, Phase};
+use crate::hash::BucketId;
 use crate::wire::Facts;
 
 /// INFO: this node in one flat object.
@@ -119,6 +120,9 @@ pub(super) fn put_status(out: &mut BytesMut, facts: &Facts<'_>, ring: Option<&St
     let owned = layout.map(|layout| layout.owned_by(view.me));
     let mut notes = storage_notes(facts);
     notes.extend(hint_note(facts));
+    notes.extend(facts.gauges.index.notes());
+    let search: Map<String, Value> =
+        facts.gauges.index.figures().map(|(name, figure)| (name.into(), figure.into())).collect();
     notes.extend(dropped_note(facts));
     if owned == Some(0) {
         notes.insert(0, control::owns_nothing(&view.name, ring));
@@ -138,6 +142,7 @@ pub(super) fn put_status(out: &mut BytesMut, facts: &Facts<'_>, ring: Option<&St
         "storage": gauges(facts, "storage_"),
         "divergence": gauges(facts, "sync_"),
         "hints": hints(facts),
+            "search": search,
         "conflicts_dropped": facts.gauges.conflicts_dropped(),
         "members": members(facts),
         "notes": notes,
@@ -153,6 +158,8 @@ pub(super) fn put_buckets(out: &mut BytesMut, facts: &Facts<'_>) {
     let layout = facts.view.layout.as_deref();
     let buckets = layout.map(|layout| layout.buckets.by_name()).unwrap_or_default();
     let buckets = buckets.into_values().map(|Bucket { name, policy, rules }| {
+        let index = layout.map(|it| it.extension.indexes.of(BucketId::named(&name)));
+        let index = index.unwrap_or_default();
         let rules = rules
             .into_iter()
             .map(|(prefix, merge)| json!({ "prefix": prefix, "merge": merge.name() }));
@@ -164,6 +171,9 @@ pub(super) fn put_buckets(out: &mut BytesMut, facts: &Facts<'_>) {
             "view": policy.view.name(),
             "value_bytes_max": policy.value_bytes_max,
             "rules": rules.collect::<Vec<_>>(),
+            "search": index.kind.name(),
+            "language": index.language.name(),
+            "embedder": index.embedder.name(),
         })
     });
     let buckets: Vec<Value> = buckets.collect();

@@ -57,10 +57,22 @@ pub(super) enum Field {
     View,
     ValueBytesMax,
     Merge,
+    Query,
+    Mode,
+    Phrase,
+    Term,
+    Text,
+    After,
+    Threshold,
+    Fresh,
+    AllowPartial,
+    Search,
+    Language,
+    Embedder,
 }
 
 /// Fields in the order of their slots, with their names.
-const FIELDS: [(Field, &str); 34] = [
+const FIELDS: [(Field, &str); 46] = [
     (Field::Cmd, "cmd"),
     (Field::Key, "key"),
     (Field::Value, "value"),
@@ -95,6 +107,18 @@ const FIELDS: [(Field, &str); 34] = [
     (Field::View, "view"),
     (Field::ValueBytesMax, "value_bytes_max"),
     (Field::Merge, "merge"),
+    (Field::Query, "query"),
+    (Field::Mode, "mode"),
+    (Field::Phrase, "phrase"),
+    (Field::Term, "term"),
+    (Field::Text, "text"),
+    (Field::After, "after"),
+    (Field::Threshold, "threshold"),
+    (Field::Fresh, "fresh"),
+    (Field::AllowPartial, "allow_partial"),
+    (Field::Search, "search"),
+    (Field::Language, "language"),
+    (Field::Embedder, "embedder"),
 ];
 
 /// The fields of one object, as unparsed JSON.

@@ -8,6 +8,7 @@ mod control;
 mod fields;
 mod reply;
 mod request;
+mod search;
 mod text;
 
 use bytes::{Buf, BytesMut};

@@ -9,9 +9,10 @@ use std::sync::atomic::Ordering;
 
 use bytes::{Bytes, BytesMut};
 
-use super::cluster;
 use super::control::ControlCall;
 use super::text::put_string;
+use super::{cluster, search};
+use crate::api::search::{Results, Searched};
 use crate::api::{
     Conflicts, Explained, Fault, Holding, Level, Outcome, Page, Read, Reply, Role, Session,
     Settled, Verified, Version, Written,
@@ -78,6 +79,7 @@ pub(super) enum Body {
     Ring,
     Buckets,
     Defined,
+    Searched,
 }
 
 impl Answer {
@@ -175,6 +177,7 @@ impl Writer<'_> {
             | Body::Outcome
             | Body::Ttl
             | Body::Defined
+            | Body::Searched
             | Body::End { .. } => unreachable!("these commands ask a shard"),
         }
     }
@@ -229,6 +232,7 @@ impl Writer<'_> {
             }
             (Body::Page { values }, Reply::Page(page)) => self.page(&page, values),
             (Body::Explain, Reply::Explained(explained)) => self.explained(&explained),
+            (Body::Searched, Reply::Searched(searched)) => self.searched(&searched),
             (Body::Verified, Reply::Verified(verified)) => self.verified(&verified),
             (Body::Conflicts, Reply::Conflicts(conflicts)) => self.conflicts(&conflicts, facts),
             (Body::Outcome, Reply::Outcome(settled)) => self.settled(&settled),
@@ -266,6 +270,15 @@ impl Writer<'_> {
             self.number("ttl_ms", winner.expiry_ms.saturating_sub(unix_ms));
             self.number("expires_ms", winner.expiry_ms);
         }
+        self.close();
+    }
+
+    fn searched(&mut self, searched: &Searched) {
+        if searched.results == Results::NoKey {
+            return self.not_found();
+        }
+        self.base64 |= !searched.hits().iter().all(|hit| is_text(&hit.key.bytes));
+        search::put(self.out, searched, self.base64);
         self.close();
     }
 
@@ -312,6 +325,7 @@ impl Writer<'_> {
                 | Reply::Page(_)
                 | Reply::Count(_)
                 | Reply::Explained(_)
+                | Reply::Searched(_)
                 | Reply::Verified(_)
                 | Reply::Defined { .. }
                 | Reply::Conflicts(_)

@@ -7,7 +7,8 @@ use bytes::Bytes;
 use super::control::{self, ControlCall};
 use super::fields::{self, Field, Fields, bad};
 use super::reply::{Answer, Body};
-use super::text;
+use super::{search, text};
+use crate::api::search::{Definition, IndexChange, SEARCH_COMMANDS, Search};
 use crate::api::{
     Attempt, BatchKind, BucketChange, Concurrent, ENDS, Expiry, Fault, IN_SESSION, Item, Merge,
     OnlyIf, Op, Request, Role, Scan, Session, VERIFIED_MAX, WriteContext,
@@ -23,14 +24,8 @@ use crate::wire::call::{self, Call, Walk};
 use crate::wire::check::{self, Doubles};
 
 /// Commands that exist in a later version, and what to do until then.
-const LATER: [(&str, &str); 8] = [
+const LATER: [(&str, &str); 2] = [
     ("INCR", "counters come in a later version; read, add and write with the context of the read"),
-    ("SEARCH", "search comes in a later version; GET, MGET and SCAN read by key"),
-    ("SEARCH_PREFIX", "search comes in a later version; SCAN finds keys by `prefix`"),
-    ("SEARCH_PHRASE", "search comes in a later version; GET, MGET and SCAN read by key"),
-    ("SEARCH_SEMANTIC", "search comes in a later version; GET, MGET and SCAN read by key"),
-    ("FIND_SIMILAR", "search comes in a later version; GET, MGET and SCAN read by key"),
-    ("TERM_FREQUENCY", "search comes in a later version; GET, MGET and SCAN read by key"),
     ("SUBSCRIBE", "events come in a later version; poll with GET until then"),
 ];
 
@@ -56,7 +51,7 @@ const READS: [&str; 15] = [
 /// In the place of a rule: there is to be none.
 const NO_RULE: &str = "none";
 /// Commands that change the cluster.
-const CHANGES: [&str; 2] = ["BUCKET_CREATE", "BUCKET_SET"];
+const CHANGES: [&str; 3] = ["INDEX_REBUILD", "BUCKET_CREATE", "BUCKET_SET"];
 
 /// Longest part of an unknown command that its answer repeats, in characters.
 const NAME_SHOWN_MAX: usize = 128;
@@ -120,7 +115,8 @@ impl<'a> Parser<'a> {
         if command == "AUTH" {
             return self.auth();
         }
-        let needed = if READS.contains(&command.as_str()) {
+        let is_search = SEARCH_COMMANDS.contains(&command.as_str());
+        let needed = if is_search || READS.contains(&command.as_str()) {
             Role::Read
         } else if CHANGES.iter().chain(&control::COMMANDS).any(|name| *name == command) {
             Role::Admin
@@ -137,7 +133,7 @@ impl<'a> Parser<'a> {
         }
         self.base64 = self.fields.is_base64()?;
         self.witnessed = self.fields.session()?;
-        if self.witnessed.is_some() && !IN_SESSION.contains(&command.as_str()) {
+        if self.witnessed.is_some() && !is_search && !IN_SESSION.contains(&command.as_str()) {
             let instead = "a session is about keys that are read and written by their names";
             return Err(not_supported(&format!("session with {command}"), instead));
         }
@@ -165,6 +161,7 @@ impl<'a> Parser<'a> {
             "BUCKETS" => Ok(self.immediate(Body::Buckets)),
             "BUCKET_CREATE" => self.define(true),
             "BUCKET_SET" => self.define(false),
+            _ if is_search || command == "INDEX_REBUILD" => self.search(&command),
             name if control::COMMANDS.contains(&name) => {
                 let call = ControlCall::parse(name, self.line, self.fields.timeout_ms()?)?;
                 Ok(self.immediate(Body::Control(Box::new(call))))
@@ -402,6 +399,13 @@ impl<'a> Parser<'a> {
         Ok(Scan { bucket: self.bucket, cursor, limit, prefix, pattern, values })
     }
 
+    fn search(&self, command: &str) -> Result<Call, Fault> {
+        let subject = (self.bucket, self.key()?);
+        let search = search::parse(command, self.fields, subject, self.witnessed.as_deref())?;
+        let request = self.request(Op::Search(Box::new(search)))?;
+        Ok(Call::one(request, self.answer(Body::Searched)?))
+    }
+
     fn explain(&self) -> Result<Call, Fault> {
         let request = self.request(Op::Explain { key: self.required_key()? })?;
         Ok(Call::one(request, self.answer(Body::Explain)?))
@@ -429,7 +433,7 @@ impl<'a> Parser<'a> {
                 bad(format!("{word:?} is no view; the views are winner and siblings"))
             })?),
         };
-        let mut request = Request::new(Op::Define(Box::new(BucketChange {
+        let bucket = BucketChange {
             name,
             creates,
             level: self.fields.level()?,
@@ -439,7 +443,13 @@ impl<'a> Parser<'a> {
             value_bytes_max: self.fields.count(Field::ValueBytesMax)?,
             rule: self.rule()?,
             linearizable: None,
-        })));
+        };
+        let index = search::index_change(self.fields)?;
+        let mut request = Request::new(if index == IndexChange::default() {
+            Op::Define(Box::new(bucket))
+        } else {
+            Op::Search(Box::new(Search::defining(Definition { bucket, index })))
+        });
         request.left_ms = self.fields.timeout_ms()?.unwrap_or(CHANGE_TIMEOUT_MS);
         Ok(Call::one(request, self.answer(Body::Defined)?))
     }

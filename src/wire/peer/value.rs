@@ -122,6 +122,7 @@ pub(super) fn put(message: &Message, out: &mut BytesMut) -> bool {
         | Message::Outcome { .. }
         | Message::OutcomeReply { .. }
         | Message::ClockSummary { .. }
+        | Message::Search(_)
         | Message::CompareKeys { .. }
         | Message::Hint { .. }
         | Message::Hold { .. }
@@ -257,6 +258,7 @@ fn put_request(out: &mut BytesMut, request: &Request) {
         | Op::Explain { .. }
         | Op::Verify { .. }
         | Op::Outcome { .. }
+        | Op::Search(_)
         | Op::Define(_)
         | Op::Conditional(_)
         | Op::Conflicts { .. }) => {
@@ -443,6 +445,7 @@ fn put_reply(out: &mut BytesMut, reply: &Reply) {
         | Reply::Page(_)
         | Reply::Count(_)
         | Reply::Explained(_)
+        | Reply::Searched(_)
         | Reply::Verified(_)
         | Reply::Defined { .. }
         | Reply::Conflicts(_)

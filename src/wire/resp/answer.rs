@@ -8,7 +8,7 @@ use super::commands::Command;
 use super::expiry::Moment;
 use super::plan::Client;
 use super::writer::Writer;
-use super::{Version, cluster, describe, node, own};
+use super::{Version, cluster, describe, node, own, search};
 use crate::api::{Denial, Fault, Read, Reply, Session, Written};
 use crate::hash::{BucketId, Key, Token};
 use crate::limits::KEYS_LIMIT_DEFAULT;
@@ -77,6 +77,7 @@ pub(super) enum Body {
     Previous,
     Explained,
     Verified,
+    Searched,
     Conflicts,
     /// What became of a write.
     Outcome,
@@ -170,6 +171,7 @@ fn immediate(writer: &mut Writer<'_>, body: Body, facts: &Facts<'_>) {
         | Body::Previous
         | Body::Explained
         | Body::Verified
+        | Body::Searched
         | Body::Conflicts
         | Body::Outcome
         | Body::Session
@@ -216,6 +218,7 @@ fn one(writer: &mut Writer<'_>, body: Body, reply: &Reply, session: &mut Session
         (Body::Explained, Reply::Explained(explained)) => {
             own::put_explained(writer, explained);
         }
+        (Body::Searched, Reply::Searched(searched)) => search::put(writer, searched),
         (Body::Verified, Reply::Verified(verified)) => own::put_verified(writer, verified),
         (Body::Outcome, Reply::Outcome(settled)) => {
             writer.bulk(settled.known.name().as_bytes());
@@ -248,6 +251,7 @@ fn many(writer: &mut Writer<'_>, body: Body, replies: &[Reply], session: &mut Se
         | Reply::Page(_)
         | Reply::Count(_)
         | Reply::Explained(_)
+        | Reply::Searched(_)
         | Reply::Verified(_)
         | Reply::Defined { .. }
         | Reply::Outcome(_)
@@ -284,6 +288,7 @@ fn is_hit(reply: &Reply) -> bool {
         | Reply::Page(_)
         | Reply::Count(_)
         | Reply::Explained(_)
+        | Reply::Searched(_)
         | Reply::Verified(_)
         | Reply::Defined { .. }
         | Reply::Outcome(_)

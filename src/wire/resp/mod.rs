@@ -13,6 +13,7 @@ mod inline;
 mod node;
 mod own;
 mod plan;
+mod search;
 mod transaction;
 mod writer;
 

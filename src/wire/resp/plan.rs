@@ -9,7 +9,7 @@ use super::arguments::Arguments;
 use super::commands::{self, Command, Group, Verb, Verdict};
 use super::expiry::{self, ExpiryOption, Moment};
 use super::transaction::RefusedTransaction;
-use super::{Version, cluster, describe, node, own};
+use super::{Version, cluster, describe, node, own, search};
 use crate::api::{
     Access, Attempt, BatchKind, Expiry, Fault, Item, Op, Request, RequestId, Role, Scan, Session,
     WriteContext,
@@ -144,6 +144,7 @@ impl Planner {
             Verb::KvPut => self.asking(own::put(arguments, self.value_bytes_max, session, now)?),
             Verb::KvDel => self.asking(own::delete(arguments, session)?),
             Verb::KvExplain => self.asking(own::explain(arguments, session)?),
+            Verb::KvSearch => self.asking(search::plan(arguments, session)?),
             Verb::KvVerify => self.asking(own::verify(arguments, session)?),
             Verb::KvConflicts => self.asking(own::conflicts(arguments, session)?),
             Verb::KvOutcome => self.asking(own::outcome(arguments, session)?),
@@ -469,6 +470,7 @@ impl Planner {
             | Verb::KvBucket
             | Verb::KvExplain
             | Verb::KvVerify
+            | Verb::KvSearch
             | Verb::KvConflicts
             | Verb::KvOutcome
             | Verb::Expire

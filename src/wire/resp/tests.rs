@@ -385,6 +385,7 @@ fn a_read_and_a_write_on_one_connection_belong_together() {
             | Op::Explain { .. }
             | Op::Verify { .. }
             | Op::Outcome { .. }
+            | Op::Search(_)
             | Op::Define(_)
             | Op::Conditional(_)
             | Op::Conflicts { .. } => None,

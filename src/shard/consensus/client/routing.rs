@@ -65,6 +65,7 @@ impl Shard {
                 has_primary && request.level != Level::One
             }
             Op::Outcome { .. } => has_primary,
+            Op::Search(search) => has_primary && search.fresh && request.level != Level::One,
             Op::Explain { .. } | Op::Verify { .. } | Op::Define(_) => false,
         }
     }
@@ -80,7 +81,10 @@ impl Shard {
         let deadline = step.now.mono.plus_ms(left_ms.into());
         if let Op::Outcome { id, key } = &request.op {
             self.ask_log_for_outcome(step, origin, (*id, key.clone(), left_ms), None);
-        } else if matches!(request.op, Op::Scan(_) | Op::Count { .. } | Op::Conflicts { .. }) {
+        } else if matches!(
+            request.op,
+            Op::Scan(_) | Op::Count { .. } | Op::Conflicts { .. } | Op::Search(_)
+        ) {
             let then = Then::Resume(Plain { ticket, request, deadline });
             self.submit(step, (PartitionId(0), left_ms), Job::internal(Task::Barrier, 1), then);
         } else if self.may_fall_back(&request) {
@@ -324,6 +328,7 @@ fn command(op: Op, partition: PartitionId) -> Result<Command, Fault> {
         | Op::Outcome { .. }
         | Op::Conflicts { .. }
         | Op::Verify { .. }
+        | Op::Search(_)
         | Op::Define(_) => unreachable!("only reads and writes of keys become commands"),
     })
 }

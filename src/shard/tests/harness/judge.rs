@@ -134,6 +134,7 @@ impl World {
                 | Op::Explain { .. }
                 | Op::Verify { .. }
                 | Op::Outcome { .. }
+                | Op::Search(_)
                 | Op::Define(_)
                 | Op::Conditional(_)
                 | Op::Conflicts { .. },
@@ -220,6 +221,7 @@ pub(in crate::shard::tests) fn kind(message: &Message) -> &'static str {
         Message::Replicate { .. } => "replicate",
         Message::Read { .. } => "read",
         Message::ClockSummary { .. } => "clock",
+        Message::Search(_) => "search",
         Message::CompareKeys { .. } => "compare keys",
         Message::Page { .. } => "page",
         _ => "other",

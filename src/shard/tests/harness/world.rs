@@ -299,6 +299,7 @@ impl World {
             | Op::Explain { .. }
             | Op::Verify { .. }
             | Op::Outcome { .. }
+            | Op::Search(_)
             | Op::Define(_)
             | Op::Conditional(_)
             | Op::Conflicts { .. } => {}

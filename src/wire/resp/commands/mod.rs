@@ -127,6 +127,7 @@ pub enum Verb {
     KvId,
     KvOutcome,
     KvSession,
+    KvSearch,
 }
 
 impl Command {

@@ -229,7 +229,10 @@ pub static TABLE: &[Command] = &[
         "writes a key, replacing the versions that the context covers; others become siblings",
     ),
     later("kv.ring", OWN),
-    later("kv.search", OWN),
+    served("kv.search", Verb::KvSearch, -2, Group::Read).says(
+        "query [MODE mode] [LIMIT count] [THRESHOLD cosine] [LEVEL level] [FRESH] [PARTIAL]",
+        "finds values by their words or their meaning",
+    ),
     served("kv.session", Verb::KvSession, -1, Group::Connection)
         .says("[token]", "returns or sets the session token, to continue a session on any node"),
     served("kv.verify", Verb::KvVerify, -1, Group::Read).says(

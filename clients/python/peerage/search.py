@@ -1,0 +1,156 @@
+"""Search by words and by meaning: the methods that the clients inherit, and their results."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from typing import Generic, Iterator, List, Optional, Tuple
+
+from .results import T
+from .wire import Data, Reply, to_bytes
+
+
+@dataclass(frozen=True)
+class Hit(Generic[T]):
+    """A value that matches a search."""
+
+    key: T
+    #: The value, as a read returned it during the search.
+    value: T
+    #: BM25 for words, the cosine for meaning, and 0 to 1 for both together. Higher is better.
+    score: float
+    #: A short part of the value.
+    snippet: str
+    #: Each match is ``snippet[start:end]``.
+    highlights: Tuple[Tuple[int, int], ...]
+
+
+class Hits(List[Hit[T]]):
+    """The best matches, best first. It is a list with a few more attributes."""
+
+    #: The number of matches, including those beyond the limit.
+    total: int = 0
+    #: Values that are not indexed because they are not UTF-8.
+    skipped: int = 0
+    #: In a search by meaning: values that have no vector yet.
+    unembedded: int = 0
+    #: Partitions that were not searched; empty without ``allow_partial``.
+    missing: Tuple[int, ...] = ()
+    #: Mistakes in the query that were tolerated.
+    warnings: Tuple[str, ...] = ()
+
+
+class SearchMethods(Generic[T]):
+    """The search methods of a client. The bucket needs an index: see docs/search.md.
+
+    All searches take ``limit`` (1 to 1,000), ``fresh`` (also find what was written a moment ago)
+    and ``allow_partial`` (leave out partitions that cannot be searched, instead of failing).
+    """
+
+    def search(
+        self,
+        query: str,
+        limit: int = 10,
+        *,
+        mode: str = "text",
+        fresh: bool = False,
+        allow_partial: bool = False,
+    ) -> Hits[T]:
+        """Values with all words of ``query``, which may use OR, NOT, "phrases" and prefix*.
+
+        :param mode: ``text``, ``any`` (one word is enough) or ``hybrid`` (words and meaning).
+        """
+        return self._find("SEARCH", limit, fresh, allow_partial, query=query, mode=mode)
+
+    def search_phrase(
+        self, phrase: str, limit: int = 10, *, fresh: bool = False, allow_partial: bool = False
+    ) -> Hits[T]:
+        """Values with exactly these words, in this order."""
+        return self._find("SEARCH_PHRASE", limit, fresh, allow_partial, phrase=phrase)
+
+    def search_prefix(
+        self, prefix: str, limit: int = 10, *, fresh: bool = False, allow_partial: bool = False
+    ) -> Hits[T]:
+        """Values with a word that begins with ``prefix``."""
+        return self._find("SEARCH_PREFIX", limit, fresh, allow_partial, prefix=prefix)
+
+    def search_semantic(
+        self,
+        query: str,
+        limit: int = 10,
+        threshold: Optional[float] = None,
+        *,
+        fresh: bool = False,
+        allow_partial: bool = False,
+    ) -> Hits[T]:
+        """The values closest in meaning to ``query``, with a cosine of at least ``threshold``."""
+        return self._find(
+            "SEARCH_SEMANTIC", limit, fresh, allow_partial, query=query, threshold=threshold
+        )
+
+    def find_similar(
+        self,
+        key: Data,
+        limit: int = 10,
+        threshold: Optional[float] = None,
+        *,
+        fresh: bool = False,
+        allow_partial: bool = False,
+    ) -> Hits[T]:
+        """The values closest in meaning to the value of ``key``; none if that is absent."""
+        return self._find(
+            "FIND_SIMILAR", limit, fresh, allow_partial, key=to_bytes(key), threshold=threshold
+        )
+
+    def term_frequency(self, term: str, *, fresh: bool = False) -> int:
+        """The number of values that contain exactly this word."""
+        return self._ask("TERM_FREQUENCY", term=term, fresh=fresh).take("count", int)
+
+    def terms(self, prefix: str = "", *, fresh: bool = False) -> Iterator[Tuple[str, int]]:
+        """The indexed words in order, each with the number of values that contain it."""
+        after, more = "", True
+        while more:
+            reply = self._ask("TERMS", prefix=prefix, after=after, fresh=fresh)
+            for raw in reply.take("terms", list):
+                term = reply.of(raw, "terms", dict)
+                after = reply.of(term.get("term"), "term", str)
+                yield after, reply.of(term.get("count"), "count", int)
+            more = reply.take("more", bool)
+
+    def embedding(
+        self, text: Optional[str] = None, *, key: Optional[Data] = None
+    ) -> Optional[List[float]]:
+        """The unit vector of ``text``, or of the value of ``key``; None if that is absent."""
+        reply = self._ask("EMBEDDING", text=text, key=None if key is None else to_bytes(key))
+        return None if reply.found_nothing else reply.take("embedding", list)
+
+    def _find(
+        self, command: str, limit: int, fresh: bool, allow_partial: bool, **fields: object
+    ) -> Hits[T]:
+        reply = self._ask(command, limit=limit, fresh=fresh, allow_partial=allow_partial, **fields)
+        hits: Hits[T] = Hits()
+        if reply.found_nothing:
+            return hits
+        hits.extend(self._hit(reply, raw) for raw in reply.take("hits", list))
+        hits.total = reply.take("total", int)
+        hits.skipped = reply.fields.get("skipped", 0)
+        hits.unembedded = reply.fields.get("unembedded", 0)
+        hits.missing = tuple(reply.fields.get("missing", ()))
+        hits.warnings = tuple(reply.fields.get("warnings", ()))
+        return hits
+
+    def _hit(self, reply: Reply, raw: object) -> Hit[T]:
+        fields = reply.of(raw, "hits", dict)
+        highlights = reply.of(fields.get("highlights"), "highlights", list)
+        return Hit(
+            key=self._decode(reply.data(fields.get("key"), "key")),
+            value=self._decode(reply.data(fields.get("value"), "value")),
+            score=reply.of(fields.get("score"), "score", float),
+            snippet=reply.of(fields.get("snippet"), "snippet", str),
+            highlights=tuple((start, end) for start, end in highlights),
+        )
+
+    def _ask(self, command: str, **fields: object) -> Reply:
+        raise NotImplementedError("BaseClient sends requests")
+
+    def _decode(self, data: bytes) -> T:
+        raise NotImplementedError("KVClient and KVBytesClient decode keys and values")

@@ -1,0 +1,124 @@
+//! Downloads the embedding model from its publisher. A file gets its name only after its checksum
+//! has been verified, so a node never loads half of one.
+
+use std::fs::{self, File};
+use std::io::{self, Read, Write};
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
+
+use sha2::{Digest, Sha256};
+use ureq::Agent;
+use ureq::tls::{RootCerts, TlsConfig, TlsProvider};
+
+use crate::cli::failure::Failure;
+use crate::cli::output::progress::Progress;
+
+const ENDPOINT: &str = "https://huggingface.co";
+const REPOSITORY: &str = "sentence-transformers/all-MiniLM-L6-v2";
+/// The pinned revision, then the branch for mirrors that serve nothing else. The checksums decide.
+const REVISIONS: [&str; 2] = ["1110a243fdf4706b3f48f1d95db1a4f5529b4d41", "main"];
+/// The name, length and SHA-256 of each file.
+const FILES: [(&str, u64, &str); 3] = [
+    ("config.json", 612, "953f9c0d463486b10a6871cc2fd59f223b2c70184f49815e7efbcab5d8908b41"),
+    ("tokenizer.json", 466_247, "be50c3628f2bf5bb5e3a7f17b1f74611b2561a3a27eeab05e5aa30f411572037"),
+    (
+        "model.safetensors",
+        90_868_376,
+        "53aa51172d142c89d9012cce15ae4d6cc0ca6895895114379cacb4fab128d9db",
+    ),
+];
+/// How long the server may be silent.
+const PATIENCE: Duration = Duration::from_mins(5);
+
+/// Downloads the files that `folder` lacks or holds damaged.
+pub(super) fn fetch(folder: &Path) -> Result<(), Failure> {
+    let endpoint = std::env::var("HF_ENDPOINT").ok().filter(|endpoint| !endpoint.is_empty());
+    let endpoint = endpoint.as_deref().unwrap_or(ENDPOINT).trim_end_matches('/');
+    let unwritable =
+        |error| Failure::Failed(format!("cannot write to {}: {error}", folder.display()));
+    fs::create_dir_all(folder).map_err(unwritable)?;
+    let agent = agent();
+    for (name, length, checksum) in FILES {
+        let path = folder.join(name);
+        let present = File::open(&path).and_then(|file| copy(file, io::sink(), |_| ()));
+        if present.is_ok_and(|present| present == checksum) {
+            continue;
+        }
+        let draft = folder.join(format!("{name}.{}.part", std::process::id()));
+        let urls =
+            REVISIONS.map(|revision| format!("{endpoint}/{REPOSITORY}/resolve/{revision}/{name}"));
+        let progress = Progress::of(name, "bytes", Some(length));
+        let received = download(&agent, &urls, (&draft, length), &progress);
+        progress.finish();
+        let why = match received {
+            Ok(received) if received == checksum => {
+                fs::rename(&draft, path).map_err(unwritable)?;
+                continue;
+            }
+            Ok(received) => format!("its SHA-256 is {received} instead of {checksum}"),
+            Err(error) => error.to_string(),
+        };
+        // It may never have been created.
+        let _ = fs::remove_file(draft);
+        return Err(Failure::Failed(format!(
+            "cannot download {name} from {endpoint}: {why}. The file was not installed; run the \
+             command again, or set HF_ENDPOINT to a mirror"
+        )));
+    }
+    Ok(())
+}
+
+#[expect(deprecated, reason = "ring has no post-quantum key exchange; checksums protect the files")]
+fn agent() -> Agent {
+    let tls = TlsConfig::builder()
+        .provider(TlsProvider::Rustls)
+        .root_certs(RootCerts::PlatformVerifier)
+        .unversioned_rustls_crypto_provider(Arc::new(rustls::crypto::ring::default_provider()));
+    let config = Agent::config_builder()
+        .tls_config(tls.build())
+        .timeout_connect(Some(PATIENCE))
+        .timeout_per_read(Some(PATIENCE));
+    config.build().into()
+}
+
+/// Writes the body of the first URL that has one to `path`, and returns its checksum.
+fn download(
+    agent: &Agent,
+    [pinned, branch]: &[String; 2],
+    (path, length): (&Path, u64),
+    progress: &Progress,
+) -> io::Result<String> {
+    let response = match agent.get(pinned).call() {
+        Err(ureq::Error::StatusCode(_)) => agent.get(branch).call(),
+        response => response,
+    };
+    // One byte too many is enough to fail the checksum.
+    let body = response.map_err(io::Error::other)?.into_body().into_reader().take(length + 1);
+    let file = File::create(path)?;
+    let checksum = copy(body, &file, |bytes| progress.advance(bytes, bytes))?;
+    file.sync_all().map(|()| checksum)
+}
+
+/// Copies a stream, and returns its SHA-256 in hexadecimal.
+fn copy(mut from: impl Read, mut to: impl Write, on_bytes: impl Fn(u64)) -> io::Result<String> {
+    let (mut hash, mut buffer) = (Sha256::new(), vec![0; 1 << 16]);
+    loop {
+        let count = from.read(&mut buffer)?;
+        if count == 0 {
+            return Ok(hash
+                .finalize()
+                .iter()
+                .flat_map(|byte| [byte >> 4, byte & 15])
+                .map(hex_digit)
+                .collect());
+        }
+        hash.update(&buffer[..count]);
+        to.write_all(&buffer[..count])?;
+        on_bytes(count as u64);
+    }
+}
+
+fn hex_digit(nibble: u8) -> char {
+    char::from(b"0123456789abcdef"[usize::from(nibble)])
+}

@@ -1,0 +1,141 @@
+//! Splits text into words, folds their case and accents, and stems them.
+//!
+//! Scripts that are written without spaces get one word per character. A query for several such
+//! characters becomes a phrase, so any substring is found without a dictionary.
+
+use std::ops::Range;
+
+use tantivy::tokenizer::{
+    self, AsciiFoldingFilter, RawTokenizer, Stemmer, TokenFilter, TokenStream, Tokenizer,
+};
+use unicode_normalization::UnicodeNormalization;
+use unicode_normalization::char::is_combining_mark;
+
+use crate::api::search::{LANGUAGES, Language};
+use crate::hash::Fingerprint;
+use crate::limits::{INDEXED_BYTES_MAX, WORD_BYTES_MAX};
+
+/// In the order of [`LANGUAGES`].
+const STEMMERS: [tokenizer::Language; LANGUAGES.len()] = {
+    use tokenizer::Language as L;
+    [
+        L::Arabic,
+        L::Danish,
+        L::Dutch,
+        L::English,
+        L::Finnish,
+        L::French,
+        L::German,
+        L::Greek,
+        L::Hungarian,
+        L::Italian,
+        L::Norwegian,
+        L::Portuguese,
+        L::Romanian,
+        L::Russian,
+        L::Spanish,
+        L::Swedish,
+        L::Tamil,
+        L::Turkish,
+    ]
+};
+
+/// One word of a text.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Word {
+    /// Its bytes in the text.
+    pub(crate) range: Range<usize>,
+    /// Its folded form: never empty, and without spaces or punctuation.
+    pub(crate) text: String,
+}
+
+/// The part of a value that is indexed; `None` if the value is not UTF-8.
+pub(crate) fn indexed_text(value: &[u8]) -> Option<&str> {
+    std::str::from_utf8(value).ok().map(|text| truncated(text, INDEXED_BYTES_MAX))
+}
+
+/// The longest beginning of `text` that has at most `bytes_max` bytes.
+pub(crate) fn truncated(text: &str, bytes_max: usize) -> &str {
+    &text[..text.floor_char_boundary(bytes_max)]
+}
+
+/// Identifies an indexed text, which the index does not store.
+pub(crate) fn text_hash(text: &str) -> u64 {
+    let mut hash = Fingerprint::default();
+    hash.add(text.as_bytes());
+    hash.finish()
+}
+
+/// The words of a text, in order.
+pub(crate) fn words(text: &str) -> impl Iterator<Item = Word> + '_ {
+    let mut characters = text.char_indices().peekable();
+    let ranges = std::iter::from_fn(move || {
+        let (start, first) = characters.find(|(_, character)| character.is_alphanumeric())?;
+        let is_alone = is_unspaced(first);
+        let continues = |&(_, next): &(usize, char)| {
+            is_mark(next) || !is_alone && next.is_alphanumeric() && !is_unspaced(next)
+        };
+        while characters.next_if(continues).is_some() {}
+        Some(start..characters.peek().map_or(text.len(), |&(end, _)| end))
+    });
+    let words = ranges.map(|range| Word { text: fold(&text[range.clone()]), range });
+    words.filter(|word| !word.text.is_empty())
+}
+
+/// The stem of a folded word; `None` if the language has no stemmer.
+pub(crate) fn stem(language: Language, word: &str) -> Option<String> {
+    let stem = filtered(Stemmer::new(STEMMERS[language.index()?]), word);
+    Some(if stem.is_empty() { word.to_owned() } else { stem })
+}
+
+/// Whether a character belongs to a script without spaces: Thai, Lao, Burmese, Khmer, Chinese or
+/// Japanese.
+pub(super) fn is_unspaced(character: char) -> bool {
+    matches!(
+        u32::from(character),
+        0x0e00..=0x0eff
+            | 0x1000..=0x109f
+            | 0x1780..=0x17ff
+            | 0x2e80..=0x30ff
+            | 0x31f0..=0x31ff
+            | 0x3400..=0x9fff
+            | 0xf900..=0xfaff
+            | 0xff66..=0xff9f
+            | 0x2_0000..=0x3_ffff
+    )
+}
+
+/// Whether a character modifies the one before it. The two exceptions are half-width voicing marks.
+fn is_mark(character: char) -> bool {
+    !character.is_ascii()
+        && (is_combining_mark(character) || matches!(character, '\u{ff9e}' | '\u{ff9f}'))
+}
+
+fn fold(word: &str) -> String {
+    if word.is_ascii() {
+        return truncated(word, WORD_BYTES_MAX).to_ascii_lowercase();
+    }
+    let mut plain = String::with_capacity(word.len());
+    for character in word.nfkd().flat_map(char::to_lowercase) {
+        match character {
+            // The Cyrillic short i is a letter of its own, and stemmers depend on it.
+            '\u{306}' if plain.ends_with('\u{438}') => plain.push(character),
+            // The accents of Latin, Greek and Cyrillic. Marks of other scripts carry meaning.
+            '\u{300}'..='\u{36f}' => {}
+            // The final sigma.
+            '\u{3c2}' => plain.push('\u{3c3}'),
+            _ => plain.push(character),
+        }
+    }
+    let folded = filtered(AsciiFoldingFilter, &plain.nfc().collect::<String>());
+    let mut folded = truncated(&folded, WORD_BYTES_MAX).to_ascii_lowercase();
+    folded.retain(|character| character.is_alphanumeric() || is_mark(character));
+    folded
+}
+
+/// What one of tantivy's token filters makes of a word.
+fn filtered(filter: impl TokenFilter, word: &str) -> String {
+    let mut tokenizer = filter.transform(RawTokenizer::default());
+    let mut stream = tokenizer.token_stream(word);
+    if stream.advance() { std::mem::take(&mut stream.token_mut().text) } else { String::new() }
+}

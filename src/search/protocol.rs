@@ -1,0 +1,200 @@
+//! What a search coordinator asks of the index of a node, and what the index answers.
+
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use serde::{Deserialize, Serialize};
+
+use crate::api::search::{Embedder, IndexSettings, Language, Score, Snippet, TextQuery};
+use crate::causality::{NodeId, PartitionClock};
+use crate::hash::{BucketId, Key, PartitionId, Token};
+
+/// The clocks of some partitions.
+pub(crate) type Clocks = BTreeMap<PartitionId, PartitionClock>;
+
+/// Who waits for an answer.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Asker {
+    pub(crate) node: NodeId,
+    pub(crate) call: u64,
+    /// The shard of this node that received the request, and relays the answer.
+    pub(crate) via: u16,
+}
+
+/// A request to an index. The last three are only sent to the coordinator's own node.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum IndexRequest {
+    /// The clocks of all partitions that the node indexes.
+    Clocks,
+    Read(Box<IndexRead>),
+    Embed(Embedder, String),
+    /// Checks candidates against their current values, and makes snippets.
+    Describe {
+        query: Option<TextQuery>,
+        language: Language,
+        candidates: Vec<Current>,
+    },
+    Rebuild,
+}
+
+/// The answer to the [`IndexRequest`] in the same position.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum IndexAnswer {
+    Clocks(Clocks),
+    /// The findings cover exactly the partitions that were asked for and are not refused.
+    Read {
+        refused: Vec<(PartitionId, Refusal)>,
+        findings: Box<Findings>,
+    },
+    /// The vector, or why this node has no model.
+    Embedded(Result<Embedding, String>),
+    /// For each candidate; `None` = it is not a hit.
+    Described(Vec<Option<Description>>),
+    Rebuilding,
+}
+
+/// A task over some partitions of one bucket.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct IndexRead {
+    pub(crate) scope: Scope,
+    pub(crate) task: Task,
+    /// Whether all changes that were queued before this request must be visible to it.
+    pub(crate) fresh: bool,
+    /// The events that the index must hold.
+    pub(crate) wanted: Clocks,
+}
+
+/// The documents that a task looks at.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Scope {
+    pub(crate) bucket: BucketId,
+    pub(crate) settings: IndexSettings,
+    /// In ascending order.
+    pub(crate) partitions: Vec<PartitionId>,
+    /// The coordinator's time, so that all nodes agree on what has expired.
+    pub(crate) unix_ms: u64,
+}
+
+/// What an index does with the documents of a scope.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum Task {
+    /// Collects the statistics that BM25 needs for a query.
+    Count(TextQuery),
+    /// Finds the best `depth` documents by text, by meaning, or by each.
+    Rank {
+        text: Option<(TextQuery, Statistics)>,
+        /// The vector of the query, and the lowest cosine that counts as a match.
+        meaning: Option<(Embedding, Score)>,
+        depth: usize,
+    },
+    /// Lists the first `limit` words that begin with `prefix` and sort after `after`.
+    Terms { prefix: String, after: String, limit: usize },
+}
+
+/// Why a node did not search a partition.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum Refusal {
+    /// Its index of the partition is being built, or it has none.
+    Indexing,
+    /// It lacks events that the search must see.
+    Stale,
+    /// It has no embedding model, or another one than the coordinator.
+    Model,
+    /// Noted by the coordinator: the node did not answer in time.
+    Silent,
+}
+
+/// A unit vector, and the fingerprint of the model that made it.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Embedding {
+    pub(crate) model: u64,
+    pub(crate) vector: Vec<Score>,
+}
+
+/// The result of a task. Findings over disjoint partitions add up.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Findings {
+    pub(crate) statistics: Statistics,
+    pub(crate) by_text: Ranking,
+    pub(crate) by_meaning: Ranking,
+    /// Values that are not UTF-8.
+    pub(crate) skipped: u64,
+    /// Texts that have no vector yet.
+    pub(crate) unembedded: u64,
+}
+
+/// Counts over live documents.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Statistics {
+    pub(crate) documents: u64,
+    pub(crate) words: u64,
+    /// The number of documents that contain each term.
+    pub(crate) terms: BTreeMap<String, u64>,
+}
+
+/// The best matches, and the number of all matches.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Ranking {
+    pub(crate) best: Vec<Candidate>,
+    pub(crate) total: u64,
+}
+
+/// A match in an index, not yet checked against the store.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Candidate {
+    pub(crate) key: Key,
+    pub(crate) score: Score,
+    pub(crate) text_hash: u64,
+}
+
+/// The live values of a candidate's key, and the hash of the text that was indexed.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Current {
+    pub(crate) text_hash: u64,
+    pub(crate) values: Vec<Bytes>,
+}
+
+/// Which of the current values is the hit, and its snippet.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Description {
+    pub(crate) sibling: usize,
+    pub(crate) snippet: Snippet,
+}
+
+/// Asks a shard for the keys of a bucket in one partition, from a token on.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct PageRequest {
+    pub(crate) partition: PartitionId,
+    pub(crate) bucket: BucketId,
+    pub(crate) from: Token,
+    /// Tells the answer from those to walks that were abandoned.
+    pub(crate) serial: u64,
+}
+
+impl Findings {
+    pub(crate) fn add(&mut self, other: Self) {
+        let add = |sum: &mut u64, more: u64| *sum = sum.saturating_add(more);
+        add(&mut self.statistics.documents, other.statistics.documents);
+        add(&mut self.statistics.words, other.statistics.words);
+        for (term, documents) in other.statistics.terms {
+            add(self.statistics.terms.entry(term).or_default(), documents);
+        }
+        for (own, other) in
+            [(&mut self.by_text, other.by_text), (&mut self.by_meaning, other.by_meaning)]
+        {
+            own.best.extend(other.best);
+            add(&mut own.total, other.total);
+        }
+        add(&mut self.skipped, other.skipped);
+        add(&mut self.unembedded, other.unembedded);
+    }
+}
+
+impl Ranking {
+    /// Keeps the best `depth` candidates, best first. Ties go to the lower token.
+    pub(crate) fn truncate(&mut self, depth: usize) {
+        self.best.sort_by(|a, b| (Reverse(a.score), &a.key).cmp(&(Reverse(b.score), &b.key)));
+        self.best.truncate(depth);
+    }
+}

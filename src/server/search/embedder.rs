@@ -1,0 +1,145 @@
+//! The thread that runs the embedding model: for queries first, then for stored texts.
+//!
+//! The model is loaded when it is first needed, and looked for again while it is missing, so a
+//! running node picks it up after `peerage model fetch`. A node never downloads anything.
+
+use std::collections::VecDeque;
+use std::path::{Path, PathBuf};
+use std::sync::mpsc::{Receiver, TryRecvError};
+
+use super::model::Model;
+use super::thread::{IndexQueue, post};
+use super::vectors::{Vector, VectorId};
+use super::{guarded, to_score};
+use crate::api::search::Embedder;
+use crate::hash::Fingerprint;
+use crate::search::protocol::{Asker, Embedding, IndexAnswer};
+use crate::server::shared::Shared;
+use crate::shard::SearchMessage;
+
+/// The files of a model.
+const MODEL_FILES: [&str; 3] = ["config.json", "tokenizer.json", "model.safetensors"];
+/// Vectors are handed to the index after this many milliseconds of work.
+const REPORT_MS: u64 = 100;
+
+/// What the index thread wants.
+pub(super) enum Order {
+    Load,
+    Query(Asker, Embedder, String),
+    Texts(Vec<(VectorId, String)>),
+}
+
+/// What the index thread is told.
+#[derive(Debug)]
+pub(super) enum Report {
+    Loaded {
+        model: u64,
+        dimensions: usize,
+    },
+    /// Why the model cannot be loaded.
+    Missing(String),
+    /// New vectors, and the memory that the model takes now.
+    Vectors(Vec<(VectorId, Vector)>, usize),
+}
+
+struct Worker<'a> {
+    queue: &'a IndexQueue,
+    folder: &'a Path,
+    /// The model and its fingerprint.
+    model: Option<(Model, u64)>,
+}
+
+/// Where `peerage model fetch` puts the model, and where nodes look without `model_dir`.
+pub(crate) fn default_model_dir() -> PathBuf {
+    let folder = |name| std::env::var_os(name).filter(|path| !path.is_empty()).map(PathBuf::from);
+    let cache = folder("XDG_CACHE_HOME").or_else(|| Some(folder("HOME")?.join(".cache")));
+    cache.unwrap_or_default().join("peerage/models/all-MiniLM-L6-v2")
+}
+
+/// Serves orders until the index thread hangs up.
+pub(super) fn run(shared: &Shared, folder: &Path, orders: &Receiver<Order>) {
+    lower_priority();
+    let mut worker = Worker { queue: &shared.index, folder, model: None };
+    let (mut texts, mut done) = (VecDeque::new(), Vec::new());
+    let mut reported = shared.clock.mono();
+    loop {
+        let next =
+            if texts.is_empty() { orders.recv().map_err(Into::into) } else { orders.try_recv() };
+        match next {
+            Err(TryRecvError::Disconnected) => return,
+            Ok(Order::Load) => drop(worker.model()),
+            Ok(Order::Texts(more)) => texts.extend(more),
+            Ok(Order::Query(asker, embedder, text)) => {
+                let answer = IndexAnswer::Embedded(worker.embed(embedder, &text));
+                post(shared, SearchMessage::answer(asker, answer));
+            }
+            Err(TryRecvError::Empty) => {
+                let (id, text) = texts.pop_front().expect("it waits only if there is no text");
+                done.push((id, worker.vector(id, &text)));
+                let now = shared.clock.mono();
+                if texts.is_empty() || now.ms_since(reported) >= REPORT_MS {
+                    let bytes = worker.model.as_ref().map_or(0, |(model, _)| model.memory_bytes());
+                    worker.queue.report(Report::Vectors(std::mem::take(&mut done), bytes));
+                    reported = now;
+                }
+            }
+        }
+    }
+}
+
+impl Worker<'_> {
+    fn embed(&mut self, embedder: Embedder, text: &str) -> Result<Embedding, String> {
+        let (model, fingerprint) = self.model()?;
+        let vector = guarded(|| model.embed(embedder, text));
+        let vector = vector.map_err(|error| format!("the embedding model failed: {error}"))?;
+        Ok(Embedding { model: *fingerprint, vector: vector.into_iter().map(to_score).collect() })
+    }
+
+    /// The vector of a stored text. If the model fails on it, it gets zeros and is not tried again.
+    fn vector(&mut self, id: VectorId, text: &str) -> Vector {
+        let vector = self.embed(id.embedder(), text).map(|embedding| embedding.vector);
+        Vector::quantized(&vector.unwrap_or_else(|error| {
+            tracing::warn!("a value cannot be found by meaning: {error}");
+            vec![0; self.model.as_ref().map_or(0, |(model, _)| model.dimensions())]
+        }))
+    }
+
+    fn model(&mut self) -> Result<&mut (Model, u64), String> {
+        if self.model.is_none() {
+            let loaded = guarded(|| load(self.folder)).map_err(|error| {
+                let folder = self.folder.display();
+                format!(
+                    "there is no usable embedding model in {folder} ({error}); run `peerage model \
+                     fetch` on that machine, or start the node with --model-dir"
+                )
+            });
+            let (model, fingerprint) =
+                loaded.inspect_err(|error| self.queue.report(Report::Missing(error.clone())))?;
+            self.queue
+                .report(Report::Loaded { model: fingerprint, dimensions: model.dimensions() });
+            self.queue.report(Report::Vectors(Vec::new(), model.memory_bytes()));
+            self.model = Some((model, fingerprint));
+        }
+        Ok(self.model.as_mut().expect("it was just loaded"))
+    }
+}
+
+fn load(folder: &Path) -> Result<(Model, u64), String> {
+    let read = |name| std::fs::read(folder.join(name)).map_err(|error| format!("{name}: {error}"));
+    let [config, tokenizer, weights] = MODEL_FILES;
+    let files = [read(config)?, read(tokenizer)?, read(weights)?];
+    let mut fingerprint = Fingerprint::default();
+    for file in &files {
+        fingerprint.add(file);
+    }
+    Ok((Model::load(files)?, fingerprint.finish()))
+}
+
+/// Lets the shards go first. Linux applies this to the calling thread, and to the threads that the
+/// model starts from it; other systems would apply it to the whole process.
+fn lower_priority() {
+    if cfg!(target_os = "linux") {
+        // Embedding works at any priority.
+        let _ = rustix::process::nice(5);
+    }
+}

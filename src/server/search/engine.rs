@@ -1,0 +1,309 @@
+//! The [`TextIndex`] of a real node: one tantivy index for all buckets, and the vectors.
+//!
+//! There is one document for each value. Text is analysed before tantivy sees it, because buckets
+//! differ in language, and each term begins with its bucket, so that buckets share no postings.
+
+use std::fs;
+use std::path::{Path, PathBuf};
+
+use tantivy::indexer::IndexWriterOptions;
+use tantivy::schema::{
+    FAST, Field, INDEXED, IndexRecordOption, STORED, Schema, TextFieldIndexing, TextOptions,
+};
+use tantivy::{Index, IndexReader, IndexWriter, ReloadPolicy, Searcher, TantivyDocument, Term};
+
+use super::directory::Folder;
+use super::ranking::Reading;
+use super::segment::Segment;
+use super::vectors::Vectors;
+use crate::api::search::{IndexKind, IndexSettings};
+use crate::hash::{BucketId, Fingerprint, Key, PartitionId};
+use crate::limits::{EMBEDDED_BYTES_MAX, INDEX_WRITER_BYTES};
+use crate::search::analyzer::{indexed_text, stem, text_hash, truncated, words};
+use crate::search::protocol::{Findings, Scope, Task};
+use crate::search::{Checkpoint, Document, Slot, TextIndex};
+
+/// Changes whenever the schema or the analysis of text does, so that older indexes are rebuilt.
+const FORMAT: &str = "1";
+
+/// The index of a node. It takes no memory and no files until something is indexed.
+pub(super) struct Engine {
+    folder: PathBuf,
+    open: Option<Open>,
+    /// The vectors, once the model has been loaded.
+    pub(super) vectors: Option<Vectors>,
+}
+
+/// An open tantivy index.
+pub(super) struct Open {
+    pub(super) fields: Fields,
+    writer: IndexWriter,
+    reader: IndexReader,
+    /// The last commit.
+    pub(super) searcher: Searcher,
+    /// In the order of the searcher's segments.
+    pub(super) segments: Vec<Segment>,
+}
+
+/// The schema. [`Segment`] describes the fast fields.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Fields {
+    /// The token and mark of the key, to delete its documents.
+    id: Field,
+    /// Folded words with their positions.
+    pub(super) words: Field,
+    /// Their stems, if the bucket has a language.
+    pub(super) stems: Field,
+    pub(super) key: Field,
+    /// In a semantic bucket: the beginning of the text, kept so that it can be embedded later.
+    pub(super) text: Field,
+    slot: Field,
+    token: Field,
+    expiry: Field,
+    length: Field,
+    hash: Field,
+    embedder: Field,
+}
+
+impl Engine {
+    /// Opens the index in `folder`, with what it holds if the node stopped in order and the files
+    /// are intact. Otherwise the index is emptied.
+    pub(super) fn start(folder: &Path) -> (Self, Checkpoint) {
+        let mut engine = Self { folder: folder.to_owned(), open: None, vectors: None };
+        let saved = fs::read_to_string(folder.join("checkpoint"));
+        // From now on the files change. If it stays, its checksum will not match them.
+        let _ = fs::remove_file(folder.join("checkpoint"));
+        match saved.map(|saved| super::guarded(|| engine.resume(&saved))) {
+            Ok(Ok(checkpoint)) => return (engine, checkpoint),
+            Ok(Err(error)) => tracing::warn!("the search index is damaged and is rebuilt: {error}"),
+            Err(_not_stopped_in_order) => {}
+        }
+        engine.reset();
+        (engine, Checkpoint::default())
+    }
+
+    /// Closes the index, and writes the checkpoint that lets the next start keep it.
+    pub(super) fn stop(&mut self, checkpoint: &Checkpoint) -> Result<(), String> {
+        let Some(open) = self.open.take() else { return Ok(()) };
+        open.writer.wait_merging_threads().map_err(text)?;
+        let body = serde_json::to_string(checkpoint).map_err(text)?;
+        let saved = format!("{}\n{body}", self.checksum(&body)?);
+        fs::write(self.folder.join("checkpoint"), saved).map_err(text)
+    }
+
+    pub(super) fn folder(&self) -> &Path {
+        &self.folder
+    }
+
+    /// The committed documents and the vectors, if there are both.
+    pub(super) fn with_vectors(&mut self) -> Option<(&mut Open, &mut Vectors)> {
+        self.open.as_mut().zip(self.vectors.as_mut())
+    }
+
+    pub(super) fn segments(&self) -> &[Segment] {
+        self.open.as_ref().map_or(&[], |open| &open.segments)
+    }
+
+    /// The approximate memory of the index and its vectors.
+    pub(super) fn memory_bytes(&self) -> usize {
+        let writer = if self.open.is_some() { INDEX_WRITER_BYTES } else { 0 };
+        let segments: usize = self.segments().iter().map(Segment::memory_bytes).sum();
+        writer + segments + self.vectors.as_ref().map_or(0, Vectors::memory_bytes)
+    }
+
+    fn resume(&mut self, saved: &str) -> Result<Checkpoint, String> {
+        let (checksum, body) = saved.split_once('\n').unwrap_or_default();
+        if checksum != self.checksum(body)? {
+            return Err("its checkpoint does not match its files".to_owned());
+        }
+        let index = Index::open(Folder::new(&self.folder.join("text"))).map_err(text)?;
+        if let Some(file) = index.validate_checksum().map_err(text)?.iter().min() {
+            return Err(format!("{} has a wrong checksum", file.display()));
+        }
+        self.open = Some(Open::new(&index).map_err(text)?);
+        serde_json::from_str(body).map_err(text)
+    }
+
+    /// Covers the checkpoint, and the two files of tantivy that have no checksum of their own.
+    fn checksum(&self, body: &str) -> Result<String, String> {
+        let mut sum = Fingerprint::default();
+        sum.add(FORMAT.as_bytes());
+        sum.add(body.as_bytes());
+        for name in ["text/meta.json", "text/.managed.json"] {
+            sum.add(&fs::read(self.folder.join(name)).map_err(|error| format!("{name}: {error}"))?);
+        }
+        Ok(format!("{:016x}", sum.finish()))
+    }
+
+    fn opened(&mut self) -> Result<&mut Open, String> {
+        if self.open.is_none() {
+            let path = self.folder.join("text");
+            // Left over if it could not be removed before.
+            remove(&path);
+            fs::create_dir_all(&path).map_err(|error| format!("{}: {error}", path.display()))?;
+            let settings = tantivy::IndexSettings::default();
+            let index =
+                Index::create(Folder::new(&path), Fields::new().0, settings).map_err(text)?;
+            self.open = Some(Open::new(&index).map_err(text)?);
+        }
+        Ok(self.open.as_mut().expect("it was just opened"))
+    }
+}
+
+impl TextIndex for Engine {
+    fn replace(
+        &mut self,
+        partition: PartitionId,
+        settings: IndexSettings,
+        document: &Document,
+    ) -> Result<(), String> {
+        let Open { fields, writer, .. } = self.opened()?;
+        let Document { key, values } = document;
+        writer.delete_term(Term::from_field_bytes(fields.id, &id_of(key)));
+        for (value, expiry_ms) in values {
+            let mut document = fields.document(key, settings, indexed_text(value));
+            document.add_u64(fields.slot, slot_number((partition, key.bucket)));
+            document.add_u64(fields.expiry, *expiry_ms);
+            writer.add_document(document).map_err(text)?;
+        }
+        Ok(())
+    }
+
+    fn clear(&mut self, slot: Slot) -> Result<(), String> {
+        if let Some(Open { fields, writer, .. }) = &self.open {
+            writer.delete_term(Term::from_field_u64(fields.slot, slot_number(slot)));
+        }
+        Ok(())
+    }
+
+    fn commit(&mut self) -> Result<(), String> {
+        let Some(open) = &mut self.open else { return Ok(()) };
+        open.writer.commit().and_then(|_opstamp| open.reload()).map_err(text)
+    }
+
+    fn reset(&mut self) {
+        self.open = None;
+        remove(&self.folder.join("text"));
+    }
+
+    fn has_model(&self, model: u64) -> bool {
+        self.vectors.as_ref().is_some_and(|vectors| vectors.model() == model)
+    }
+
+    fn read(&mut self, scope: &Scope, task: &Task) -> Result<Findings, String> {
+        let Some(open) = &mut self.open else { return Ok(Findings::default()) };
+        Reading::new(open, scope).run(task, self.vectors.as_ref()).map_err(text)
+    }
+}
+
+impl Open {
+    fn new(index: &Index) -> tantivy::Result<Self> {
+        let options = IndexWriterOptions::builder()
+            .memory_budget_per_thread(INDEX_WRITER_BYTES)
+            .num_worker_threads(1)
+            .num_merge_threads(1);
+        let writer = index.writer_with_options(options.build())?;
+        let reader: IndexReader =
+            index.reader_builder().reload_policy(ReloadPolicy::Manual).try_into()?;
+        let (fields, searcher) = (Fields::new().1, reader.searcher());
+        let mut open = Self { fields, writer, reader, searcher, segments: Vec::new() };
+        open.reload()?;
+        Ok(open)
+    }
+
+    /// Makes the last commit visible. Segments that are still there keep what they have loaded.
+    fn reload(&mut self) -> tantivy::Result<()> {
+        self.reader.reload()?;
+        self.searcher = self.reader.searcher();
+        let mut old = std::mem::take(&mut self.segments);
+        for reader in self.searcher.segment_readers() {
+            let known = old.iter().position(|segment| segment.is(reader));
+            self.segments.push(match known {
+                Some(position) => old.swap_remove(position).with_deletes_of(reader),
+                None => Segment::new(reader, self.fields)?,
+            });
+        }
+        Ok(())
+    }
+}
+
+impl Fields {
+    fn new() -> (Schema, Self) {
+        let terms = |option| {
+            let indexing = TextFieldIndexing::default().set_tokenizer("whitespace");
+            TextOptions::default().set_indexing_options(indexing.set_index_option(option))
+        };
+        let mut schema = Schema::builder();
+        let fields = Self {
+            id: schema.add_bytes_field("id", INDEXED),
+            words: schema.add_text_field("words", terms(IndexRecordOption::WithFreqsAndPositions)),
+            stems: schema.add_text_field("stems", terms(IndexRecordOption::WithFreqs)),
+            key: schema.add_bytes_field("key", STORED),
+            text: schema.add_text_field("text", STORED),
+            slot: schema.add_u64_field("slot", INDEXED | FAST),
+            token: schema.add_u64_field("token", FAST),
+            expiry: schema.add_u64_field("expiry", FAST),
+            length: schema.add_u64_field("length", FAST),
+            hash: schema.add_u64_field("hash", FAST),
+            embedder: schema.add_u64_field("embedder", FAST),
+        };
+        (schema.build(), fields)
+    }
+
+    /// The document of one value, but for its slot and expiry; `text` is `None` if it is not UTF-8.
+    fn document(self, key: &Key, settings: IndexSettings, text: Option<&str>) -> TantivyDocument {
+        let (word_start, stem_start) = (word_term(key.bucket, ""), stem_term(key.bucket, ""));
+        let (mut word_terms, mut stem_terms, mut length) = (String::new(), String::new(), 0);
+        for word in words(text.unwrap_or_default()) {
+            length += 1;
+            word_terms.extend([&word_start, &word.text, " "]);
+            if let Some(stem) = stem(settings.language, &word.text) {
+                stem_terms.extend([&stem_start, &stem, " "]);
+            }
+        }
+        let mut document =
+            TantivyDocument::with_capacity(2 * word_terms.len() + key.bytes.len() + 128);
+        document.add_bytes(self.id, &id_of(key));
+        document.add_bytes(self.key, &key.bytes);
+        document.add_text(self.words, word_terms);
+        document.add_text(self.stems, stem_terms);
+        document.add_u64(self.token, key.token.0);
+        document.add_u64(self.length, text.map_or(0, |_| length + 1));
+        document.add_u64(self.hash, text.map_or(0, text_hash));
+        let embedded = text.filter(|_| settings.kind == IndexKind::Semantic && length > 0);
+        document.add_u64(self.embedder, embedded.map_or(0, |_| 1 + settings.embedder as u64));
+        if let Some(text) = embedded {
+            document.add_text(self.text, truncated(text, EMBEDDED_BYTES_MAX));
+        }
+        document
+    }
+}
+
+/// The term of a folded word in the field `words`.
+pub(super) fn word_term(bucket: BucketId, word: &str) -> String {
+    format!("{:x}:{word}", bucket.0)
+}
+
+/// The term of a stem in the field `stems`.
+pub(super) fn stem_term(bucket: BucketId, stem: &str) -> String {
+    format!("{:x}~{stem}", bucket.0)
+}
+
+/// A slot as one number: the bucket, and below it 16 bits for the partition.
+pub(super) fn slot_number((partition, bucket): Slot) -> u64 {
+    u64::from(bucket.0) << 16 | u64::from(partition.0)
+}
+
+fn id_of(key: &Key) -> [u8; 16] {
+    (u128::from(key.token.0) << 64 | u128::from(key.mark)).to_be_bytes()
+}
+
+/// Removes a folder, or a file in its place. A failure shows when the folder is created again.
+fn remove(path: &Path) {
+    let _ = fs::remove_dir_all(path).or_else(|_| fs::remove_file(path));
+}
+
+#[expect(clippy::needless_pass_by_value, reason = "it is passed to map_err")]
+pub(super) fn text(error: impl ToString) -> String {
+    error.to_string()
+}

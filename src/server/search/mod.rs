@@ -1,0 +1,41 @@
+//! The search index of a node: tantivy for words, a flat scan of vectors for meaning, and the
+//! threads that run them.
+//!
+//! | entry under `index/` in the data directory | content |
+//! | --- | --- |
+//! | `text/` | tantivy's files |
+//! | `checkpoint` | what `text/` holds; it exists only after an orderly stop |
+//! | `vectors` | the embeddings, by the hash of their texts |
+//!
+//! All of it is derived from the store, so none of it is synced, and any of it may be deleted.
+
+mod directory;
+mod embedder;
+mod engine;
+#[cfg(feature = "semantic")]
+mod model;
+#[cfg(not(feature = "semantic"))]
+#[path = "no_model.rs"]
+mod model;
+mod ranking;
+mod scoring;
+mod segment;
+#[cfg(test)]
+mod tests;
+mod thread;
+mod vectors;
+
+pub(crate) use embedder::default_model_dir;
+pub(super) use thread::{IndexQueue, run};
+
+/// Rounds a float to a score in millionths.
+#[expect(clippy::cast_possible_truncation, reason = "scores are far below the limit")]
+fn to_score(number: f32) -> crate::api::search::Score {
+    (f64::from(number) * 1e6).round() as i64
+}
+
+/// Runs library code that may panic on damaged input, and turns a panic into an error.
+fn guarded<T>(work: impl FnOnce() -> Result<T, String>) -> Result<T, String> {
+    let result = std::panic::catch_unwind(std::panic::AssertUnwindSafe(work));
+    result.unwrap_or_else(|_panic| Err("it panicked, see the log".to_owned()))
+}

@@ -1,0 +1,24 @@
+//! Stands in for the embedding model in a build without the feature `semantic`.
+
+use crate::api::search::Embedder;
+
+/// A model that can never be loaded.
+pub(super) enum Model {}
+
+impl Model {
+    pub(super) fn load(_files: [Vec<u8>; 3]) -> Result<Self, String> {
+        Err("this binary was built without the feature `semantic`".to_owned())
+    }
+
+    pub(super) fn dimensions(&self) -> usize {
+        match *self {}
+    }
+
+    pub(super) fn memory_bytes(&self) -> usize {
+        match *self {}
+    }
+
+    pub(super) fn embed(&mut self, _embedder: Embedder, _text: &str) -> Result<Vec<f32>, String> {
+        match *self {}
+    }
+}

@@ -1,0 +1,169 @@
+//! What is kept in memory about one immutable tantivy segment: its columns, and which of its
+//! documents recent searches could see.
+
+use std::sync::Arc;
+
+use tantivy::columnar::ColumnValues;
+use tantivy::{DocId, SegmentReader};
+
+use super::engine::{Fields, slot_number};
+use super::vectors::VectorId;
+use crate::api::search::Embedder;
+use crate::hash::{BucketId, PartitionId};
+use crate::search::protocol::Scope;
+
+/// The number of scopes whose visible documents are remembered: coordinators choose different ones.
+const SCOPES_CACHED: usize = 4;
+
+type Column = Arc<dyn ColumnValues<u64>>;
+
+/// One segment, with the deletes of the last commit.
+pub(super) struct Segment {
+    pub(super) reader: SegmentReader,
+    slots: Column,
+    pub(super) tokens: Column,
+    /// Unix milliseconds; 0 = never.
+    expiries: Column,
+    /// The number of words plus one; 0 = the value is not UTF-8.
+    lengths: Column,
+    pub(super) hashes: Column,
+    /// 0 = the value gets no vector; else one plus the number of its embedder.
+    embedders: Column,
+    /// Documents that may still lack their vector.
+    pub(super) unembedded: Vec<DocId>,
+    /// The live documents that are not UTF-8.
+    binary: Vec<DocId>,
+    cache: Vec<Arc<Visible>>,
+    loaded_bytes: usize,
+}
+
+/// The documents of a segment that a scope includes: live, unexpired, and text.
+pub(super) struct Visible {
+    bucket: BucketId,
+    partitions: Vec<PartitionId>,
+    /// The times at which the same documents have expired, in Unix milliseconds.
+    valid: std::ops::Range<u64>,
+    documents: Vec<bool>,
+    pub(super) count: u64,
+    pub(super) words: u64,
+    pub(super) skipped: u64,
+}
+
+impl Segment {
+    pub(super) fn new(reader: &SegmentReader, fields: Fields) -> tantivy::Result<Self> {
+        let column = |name| reader.fast_fields().u64(name).map(|it| it.first_or_default_col(0));
+        let (lengths, embedders) = (column("length")?, column("embedder")?);
+        let mut terms = 0;
+        for field in [fields.words, fields.stems] {
+            terms += reader.inverted_index(field)?.terms().num_terms();
+        }
+        Ok(Self {
+            reader: reader.clone(),
+            slots: column("slot")?,
+            tokens: column("token")?,
+            expiries: column("expiry")?,
+            hashes: column("hash")?,
+            unembedded: reader.doc_ids_alive().filter(|&doc| embedders.get_val(doc) != 0).collect(),
+            binary: reader.doc_ids_alive().filter(|&doc| lengths.get_val(doc) == 0).collect(),
+            lengths,
+            embedders,
+            cache: Vec::new(),
+            // Columns, field norms and cached scopes by document; the dictionaries by term.
+            loaded_bytes: 32 * reader.max_doc() as usize + 12 * terms,
+        })
+    }
+
+    pub(super) fn is(&self, reader: &SegmentReader) -> bool {
+        self.reader.segment_id() == reader.segment_id()
+    }
+
+    /// The same segment in a later commit.
+    pub(super) fn with_deletes_of(mut self, reader: &SegmentReader) -> Self {
+        if self.reader.num_docs() != reader.num_docs() {
+            self.reader = reader.clone();
+            self.binary.retain(|&doc| !reader.is_deleted(doc));
+            self.cache.clear();
+        }
+        self
+    }
+
+    pub(super) fn memory_bytes(&self) -> usize {
+        self.loaded_bytes + size_of::<DocId>() * (self.unembedded.capacity() + self.binary.len())
+    }
+
+    /// The number of live values that are not UTF-8.
+    pub(super) fn skipped(&self) -> usize {
+        self.binary.len()
+    }
+
+    /// The vector of a document, if it gets one.
+    pub(super) fn vector_id(&self, doc: DocId) -> Option<VectorId> {
+        let number = usize::try_from(self.embedders.get_val(doc)).ok()?.checked_sub(1)?;
+        Some(VectorId::new(*Embedder::ALL.get(number)?, self.hashes.get_val(doc)))
+    }
+
+    /// O(documents), unless the scope was seen recently and no document has expired since.
+    pub(super) fn visible(&mut self, scope: &Scope) -> Arc<Visible> {
+        let fits = |visible: &&Arc<Visible>| {
+            visible.bucket == scope.bucket
+                && visible.valid.contains(&scope.unix_ms)
+                && visible.partitions == scope.partitions
+        };
+        if let Some(visible) = self.cache.iter().find(fits) {
+            return Arc::clone(visible);
+        }
+        let visible = Arc::new(self.scan(scope));
+        self.cache.truncate(SCOPES_CACHED - 1);
+        self.cache.insert(0, Arc::clone(&visible));
+        visible
+    }
+
+    fn scan(&self, scope: &Scope) -> Visible {
+        let first_slot = slot_number((PartitionId(0), scope.bucket));
+        let mut wanted =
+            vec![false; scope.partitions.iter().max().map_or(0, |id| usize::from(id.0) + 1)];
+        for id in &scope.partitions {
+            wanted[usize::from(id.0)] = true;
+        }
+        let mut visible = Visible {
+            bucket: scope.bucket,
+            partitions: scope.partitions.clone(),
+            valid: 0..u64::MAX,
+            documents: vec![false; self.reader.max_doc() as usize],
+            count: 0,
+            words: 0,
+            skipped: 0,
+        };
+        let may_expire = self.expiries.max_value() != 0;
+        for doc in 0..self.reader.max_doc() {
+            let partition = usize::try_from(self.slots.get_val(doc).wrapping_sub(first_slot));
+            let is_wanted = partition.is_ok_and(|partition| wanted.get(partition) == Some(&true));
+            if !is_wanted || self.reader.is_deleted(doc) {
+                continue;
+            }
+            match if may_expire { self.expiries.get_val(doc) } else { 0 } {
+                0 => {}
+                at if at > scope.unix_ms => visible.valid.end = visible.valid.end.min(at),
+                at => {
+                    visible.valid.start = visible.valid.start.max(at);
+                    continue;
+                }
+            }
+            match self.lengths.get_val(doc).checked_sub(1) {
+                Some(words) => {
+                    visible.documents[doc as usize] = true;
+                    visible.count += 1;
+                    visible.words += words;
+                }
+                None => visible.skipped += 1,
+            }
+        }
+        visible
+    }
+}
+
+impl Visible {
+    pub(super) fn contains(&self, doc: DocId) -> bool {
+        self.documents[doc as usize]
+    }
+}

@@ -1,0 +1,158 @@
+//! The tantivy index against the scanned map of the simulator and against the BM25 formula, and the
+//! file of vectors.
+
+use std::collections::BTreeSet;
+
+use rand::rngs::Xoshiro256PlusPlus;
+use rand::{RngExt as _, SeedableRng as _};
+
+use super::engine::Engine;
+use super::vectors::{Vector, VectorId, Vectors};
+use crate::api::search::{Embedder, IndexKind, IndexSettings, Language, Syntax, TextQuery};
+use crate::hash::{BucketId, Key, PartitionId};
+use crate::search::protocol::{Findings, Ranking, Scope, Task};
+use crate::search::query::parse;
+use crate::search::{Document, TextIndex};
+use crate::sim::search::NaiveIndex;
+
+const WORDS: [&str; 8] = ["run", "runs", "Running", "rung", "cat", "cats", "\u{6771}", "\u{4eac}"];
+
+fn settings() -> IndexSettings {
+    let language = Language::all().find(|language| language.name() == "english").unwrap();
+    IndexSettings { kind: IndexKind::Text, language, embedder: Embedder::Sentence }
+}
+
+fn scope(partitions: impl IntoIterator<Item = u16>, unix_ms: u64) -> Scope {
+    let partitions = partitions.into_iter().map(PartitionId).collect();
+    Scope { bucket: BucketId(0), settings: settings(), partitions, unix_ms }
+}
+
+/// Counts and then ranks over these scopes, as a coordinator would.
+fn search(index: &mut impl TextIndex, scopes: &[Scope], query: &TextQuery) -> Ranking {
+    let mut gather = |task: &Task| {
+        let mut sum = Findings::default();
+        for scope in scopes {
+            sum.add(index.read(scope, task).unwrap());
+        }
+        sum
+    };
+    let text = Some((query.clone(), gather(&Task::Count(query.clone())).statistics));
+    let mut ranking = gather(&Task::Rank { text, meaning: None, depth: 1_000 }).by_text;
+    ranking.best.sort_by_key(|candidate| candidate.text_hash);
+    ranking.truncate(1_000);
+    ranking
+}
+
+fn random_document(random: &mut Xoshiro256PlusPlus) -> (PartitionId, Document) {
+    let number: u16 = random.random_range(0..120);
+    let key = Key::new(BucketId(u32::from(number % 5 == 0)), number.to_string().into());
+    let values = (0..random.random_range(0..3)).map(|sibling| {
+        let words = (0..random.random_range(0..8)).map(|_| WORDS[random.random_range(0..8)]);
+        let mut text = format!("{} s{sibling}", words.collect::<Vec<_>>().join(" ")).into_bytes();
+        text.extend(random.random_bool(0.05).then_some(0xff));
+        (text.into(), [0, 0, 10, 20][random.random_range(0..4)])
+    });
+    (PartitionId(number % 4), Document { key, values: values.collect() })
+}
+
+fn random_query(random: &mut Xoshiro256PlusPlus) -> TextQuery {
+    let extras = ["OR", "OR", "NOT", "(", ")", "\"", "run*", "c*"];
+    let parts = (0..random.random_range(1..7)).map(|_| {
+        let choices = if random.random_bool(0.6) { WORDS } else { extras };
+        choices[random.random_range(0..8)]
+    });
+    let text = parts.collect::<Vec<_>>().join(" ");
+    TextQuery { syntax: if random.random() { Syntax::All } else { Syntax::Any }, text }
+}
+
+#[test]
+fn tantivy_finds_what_a_scan_finds_and_scores_do_not_depend_on_the_cover() {
+    let folder = tempfile::tempdir().unwrap();
+    let (mut engine, _) = Engine::start(folder.path());
+    let (mut naive, mut random) = (NaiveIndex::default(), Xoshiro256PlusPlus::seed_from_u64(1));
+    let mut hits = 0;
+    for round in 0..12 {
+        for _ in 0..50 {
+            let (partition, document) = random_document(&mut random);
+            engine.replace(partition, settings(), &document).unwrap();
+            naive.replace(partition, settings(), &document).unwrap();
+        }
+        let slot = (PartitionId(round % 8), BucketId(0));
+        engine.clear(slot).and_then(|()| engine.commit()).unwrap();
+        naive.clear(slot).and_then(|()| naive.commit()).unwrap();
+        for _ in 0..30 {
+            let (query, now) = (random_query(&mut random), [9, 10, 25][random.random_range(0..3)]);
+            if parse(&query, settings().language).is_err() {
+                continue;
+            }
+            let found = search(&mut engine, &[scope(0..4, now)], &query);
+            let scanned = search(&mut naive, &[scope(0..4, now)], &query);
+            let documents = |ranking: &Ranking| -> BTreeSet<(Key, u64)> {
+                ranking.best.iter().map(|it| (it.key.clone(), it.text_hash)).collect()
+            };
+            assert_eq!(
+                (documents(&found), found.total),
+                (documents(&scanned), scanned.total),
+                "{query:?}"
+            );
+            let cover = [scope([0, 2], now), scope([1], now), scope([3], now)];
+            assert_eq!(search(&mut engine, &cover, &query), found, "{query:?}");
+            hits += found.total;
+        }
+        for (prefix, after, limit) in [("", "", 99), ("ru", "run", 2), ("", "cats", 3)] {
+            let task = Task::Terms { prefix: prefix.into(), after: after.into(), limit };
+            assert_eq!(engine.read(&scope(1..3, 10), &task), naive.read(&scope(1..3, 10), &task));
+        }
+    }
+    assert!(hits > 1_000, "{hits}");
+}
+
+#[test]
+fn a_score_is_bm25_over_the_live_documents() {
+    let folder = tempfile::tempdir().unwrap();
+    let (mut engine, _) = Engine::start(folder.path());
+    for (key, text) in
+        [("a", "cat cat cat"), ("a", "cats cat dog"), ("b", "dog"), ("c", "bird dog")]
+    {
+        let document = Document { key: Key::plain(key), values: vec![(text.into(), 0)] };
+        engine.replace(PartitionId(0), settings(), &document).unwrap();
+    }
+    engine.commit().unwrap();
+    // One of three documents has the word, twice in three words; the mean length is two.
+    let idf = (1.0_f32 + 2.5 / 1.5).ln();
+    let expected = super::to_score(idf * 2.0 * 2.2 / (2.0 + 1.2 * (0.25 + 0.75 * 1.5)));
+    for text in ["cat", "ca*"] {
+        let query = TextQuery { syntax: Syntax::All, text: text.into() };
+        let score = search(&mut engine, &[scope([0], 0)], &query).best[0].score;
+        assert!((score - expected).abs() < 100, "{text}: {score} is not {expected}");
+    }
+}
+
+#[test]
+fn vectors_survive_a_restart_but_not_damage_or_another_model() {
+    let folder = tempfile::tempdir().unwrap();
+    let ids = [1, 2, 3].map(|hash| VectorId::new(Embedder::Word, hash));
+    let kept = |model| ids.map(|id| Vectors::open(folder.path(), model, 2).contains(id));
+    let mut vectors = Vectors::open(folder.path(), 7, 2);
+    vectors.extend(ids.map(|id| (id, Vector::quantized(&[600_000, -800_000]))).into());
+    let cosine = vectors.cosine(ids[0], &Vector::quantized(&[1_000_000, 0])).unwrap();
+    assert!((cosine - 600_000).abs() < 5_000, "{cosine}");
+    assert_eq!(kept(7), [true; 3]);
+    let path = folder.path().join("vectors");
+    let mut bytes = std::fs::read(&path).unwrap();
+    bytes[8 + 8] ^= 1;
+    bytes.pop();
+    std::fs::write(&path, bytes).unwrap();
+    assert_eq!(kept(7), [false, true, false]);
+    assert_eq!(kept(8), [false; 3]);
+}
+
+#[test]
+fn a_sweep_drops_only_unused_vectors() {
+    let folder = tempfile::tempdir().unwrap();
+    let ids = [1, 2, 3].map(|hash| VectorId::new(Embedder::Sentence, hash));
+    let mut vectors = Vectors::open(folder.path(), 7, 1);
+    vectors.extend(ids.map(|id| (id, Vector::quantized(&[1]))).into());
+    vectors.sweep([ids[1], ids[1]].into_iter());
+    assert_eq!(ids.map(|id| Vectors::open(folder.path(), 7, 1).contains(id)), [false, true, false]);
+}

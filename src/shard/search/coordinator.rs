@@ -1,0 +1,561 @@
+//! The coordinator of a search. It runs the steps that its request needs, in this order:
+//!
+//! 1. Read the key whose value is the subject, and have this node embed the subject.
+//! 2. For a fresh search, learn which writes must be seen (`freshness`).
+//! 3. Count: sum the BM25 statistics over a cover of the ring (`cover`).
+//! 4. Rank with those sums, so that scores do not depend on where the data lies.
+//! 5. Check the best candidates with ordinary reads, at the level of the request (`hits`).
+//! 6. Have this node's index match the values that were read, and cut snippets from them.
+
+use super::cover::{Cover, Timing};
+use super::freshness::Freshness;
+use super::hits::{Checker, Order};
+use super::{Envelope, SearchOperation};
+use crate::api::search::{
+    Goal, IndexKind, IndexSettings, Results, SCORE_ONE, Search, Searched, Subject, Syntax,
+    TextQuery,
+};
+use crate::api::{Fault, Op, Reply, Request};
+use crate::causality::{Entry, NodeId, SessionPart};
+use crate::cluster::Layout;
+use crate::hash::{BucketId, DEFAULT_BUCKET, Key};
+use crate::limits::{EMBEDDED_BYTES_MAX, MEMBER_PATIENCE_MS};
+use crate::marks::sometimes;
+use crate::planted::{Bug, planted};
+use crate::search::analyzer::{indexed_text, truncated, words};
+use crate::search::protocol::{
+    Embedding, Findings, IndexAnswer, IndexRead, IndexRequest, Scope, Statistics, Task,
+};
+use crate::search::query;
+use crate::shard::coordinator::{left_ms, overloaded};
+use crate::shard::dispatch::Operation;
+use crate::shard::dispatch::operations::OperationId;
+use crate::shard::{Origin, Seq, Shard, StepContext, Table, Ticket};
+use crate::time::Mono;
+
+/// Hybrid ranking scales the scores of at least this many candidates of each kind.
+const HYBRID_DEPTH: usize = 100;
+/// If too many candidates fail the check, the ranking is repeated once, this much deeper.
+const DEEPER: usize = 5;
+/// A search ends before its request indexes run out. One step uses at most 1,000.
+const REQUESTS_MAX: usize = 60_000;
+
+/// A search that waits for answers.
+#[derive(Debug)]
+pub(in crate::shard) struct SearchOp {
+    id: OperationId,
+    origin: Origin,
+    search: Search,
+    /// The client's request, as a template for reads.
+    read: Request,
+    settings: IndexSettings,
+    query: Option<TextQuery>,
+    warnings: Vec<String>,
+    timing: Timing,
+    unix_ms: u64,
+    /// The index of the last request that was sent. All requests for clocks share index 0.
+    last_index: usize,
+    phase: Phase,
+    cover: Cover,
+    embedding: Option<Embedding>,
+    statistics: Statistics,
+    /// Whether the ranking has been repeated.
+    is_deeper: bool,
+    checker: Checker,
+}
+
+#[derive(Debug)]
+enum Phase {
+    /// Waits for the answer to the last request, which went to this node.
+    Local,
+    Clocks(Freshness),
+    /// Waits for a cover of the ring to do a task.
+    Scatter(Task, Box<Findings>),
+    /// Waits for the reads of candidates.
+    Check,
+    Done(Results),
+}
+
+impl Shard {
+    pub(in crate::shard) fn begin_search<T: Table>(
+        &mut self,
+        step: &mut StepContext<'_, T>,
+        ticket: Ticket,
+        request: Request,
+    ) -> Result<(), Fault> {
+        let Op::Search(search) = request.op else { unreachable!("the caller matched a search") };
+        if let Goal::Define(definition) = search.goal {
+            return self.define(step, ticket, definition, request.left_ms);
+        }
+        let layout = self.layout().ok_or_else(|| self.no_cluster())?;
+        let (settings, partitions) = (settings_for(layout, &search)?, layout.partitions);
+        let query = text_query(&search.goal);
+        let parsed = query.as_ref().map(|query| query::parse(query, settings.language));
+        let parsed = parsed.transpose().map_err(|text| Fault::BadRequest { text })?;
+        let (now, timeout_ms) = (step.now.mono, u64::from(request.left_ms));
+        let timing = Timing {
+            deadline: now.plus_ms(timeout_ms),
+            patience_ms: (timeout_ms / 4).max(MEMBER_PATIENCE_MS),
+            partial_from: search.allow_partial.then(|| now.plus_ms(timeout_ms / 2)),
+        };
+        let mut cover = Cover::new(partitions, timing);
+        for (&id, seen) in &search.seen {
+            cover.require(id, seen);
+        }
+        let excluded = if let Goal::Meaning { subject: Subject::Key(key), .. } = &search.goal {
+            Some(key.clone())
+        } else {
+            None
+        };
+        let id = self.operations.open();
+        let mut operation = Box::new(SearchOp {
+            id,
+            origin: Origin::Client(ticket),
+            read: Request { op: Op::Count { bucket: search.bucket }, context: false, ..request },
+            checker: Checker::new(search.limit, excluded),
+            search: *search,
+            settings,
+            query,
+            warnings: parsed.map(|(_, warnings)| warnings).unwrap_or_default(),
+            timing,
+            unix_ms: step.now.unix_ms,
+            last_index: 0,
+            phase: Phase::Local,
+            cover,
+            embedding: None,
+            statistics: Statistics::default(),
+            is_deeper: false,
+        });
+        operation.start(self, step)?;
+        let operation = operation.advance(self, step);
+        self.wait(id, operation);
+        Ok(())
+    }
+}
+
+impl SearchOp {
+    pub(super) fn wake(&self) -> Mono {
+        let due = match &self.phase {
+            Phase::Clocks(freshness) => Some(freshness.wake()),
+            Phase::Scatter(..) => self.cover.wake(),
+            Phase::Local | Phase::Check | Phase::Done(_) => None,
+        };
+        due.map_or(self.timing.deadline, |due| due.min(self.timing.deadline))
+    }
+
+    pub(super) fn on_index_answer<T: Table>(
+        mut self: Box<Self>,
+        shard: &mut Shard,
+        step: &mut StepContext<'_, T>,
+        (request_index, from): (usize, NodeId),
+        answer: IndexAnswer,
+    ) -> Option<Operation> {
+        let is_awaited = request_index == self.last_index && Some(from) == shard.me();
+        let mut result = Ok(());
+        match (&mut self.phase, answer) {
+            (Phase::Clocks(freshness), IndexAnswer::Clocks(clocks)) => {
+                freshness.on_answer(from, clocks);
+            }
+            (Phase::Scatter(_, sum), IndexAnswer::Read { refused, findings }) => {
+                if self.cover.on_answer((request_index, from), &refused) {
+                    sum.add(*findings);
+                }
+            }
+            (Phase::Local, IndexAnswer::Embedded(embedding)) if is_awaited => {
+                result = self.on_embedded(shard, embedding);
+            }
+            (Phase::Local, IndexAnswer::Described(descriptions)) if is_awaited => {
+                self.checker.on_described(descriptions);
+                self.phase = Phase::Check;
+            }
+            (Phase::Local, IndexAnswer::Rebuilding) if is_awaited => {
+                self.phase = Phase::Done(Results::Rebuilding);
+            }
+            // An answer to an earlier step.
+            (_, _) => {}
+        }
+        self.go_on(shard, step, result)
+    }
+
+    /// A read has ended: that of a candidate, or that of the subject.
+    pub(super) fn on_read<T: Table>(
+        mut self: Box<Self>,
+        shard: &mut Shard,
+        step: &mut StepContext<'_, T>,
+        request_index: usize,
+        reply: Reply,
+    ) -> Option<Operation> {
+        let values = if let Reply::Read(mut read) = reply {
+            read.siblings.retain(|entry| !entry.is_over(step.now.unix_ms));
+            Ok(read.siblings)
+        } else if let Reply::Fault(fault) = reply {
+            Err(fault)
+        } else {
+            unreachable!("a read is answered by values or a fault")
+        };
+        let result = match (self.checker.end_read(request_index), values) {
+            (Some(candidate), Ok(values)) => self.checker.on_values(candidate, values),
+            (Some(candidate), Err(fault)) => self.on_unreadable(shard, &candidate.key, fault),
+            (None, Err(fault)) => Err(fault),
+            (None, Ok(values)) => self.on_subject(shard, step, values.first()),
+        };
+        self.go_on(shard, step, result)
+    }
+
+    /// Sends whatever is due, and replies once the search has ended.
+    pub(super) fn advance<T: Table>(
+        self: Box<Self>,
+        shard: &mut Shard,
+        step: &mut StepContext<'_, T>,
+    ) -> Option<Operation> {
+        self.go_on(shard, step, Ok(()))
+    }
+
+    fn go_on<T: Table>(
+        mut self: Box<Self>,
+        shard: &mut Shard,
+        step: &mut StepContext<'_, T>,
+        so_far: Result<(), Fault>,
+    ) -> Option<Operation> {
+        let reply = match (so_far.and_then(|()| self.run(shard, step)), &mut self.phase) {
+            (Err(fault), _) => Reply::Fault(fault),
+            (Ok(()), Phase::Done(results)) => {
+                let results = std::mem::replace(results, Results::NoKey);
+                let (missing, warnings) =
+                    (self.cover.missing(), std::mem::take(&mut self.warnings));
+                Reply::Searched(Box::new(Searched { results, missing, warnings }))
+            }
+            (Ok(()), _) => return Some(Operation::Search(SearchOperation::Search(self))),
+        };
+        shard.answer(step, self.origin, Seq(0), reply);
+        None
+    }
+
+    /// Goes from phase to phase until one has to wait.
+    fn run<T: Table>(
+        &mut self,
+        shard: &mut Shard,
+        step: &mut StepContext<'_, T>,
+    ) -> Result<(), Fault> {
+        let now = step.now.mono;
+        loop {
+            let is_late = now >= self.timing.deadline;
+            match &mut self.phase {
+                Phase::Done(_) => return Ok(()),
+                _ if self.last_index > REQUESTS_MAX => return Err(overloaded("search retries")),
+                Phase::Clocks(freshness) if is_late => return Err(freshness.fault(shard)),
+                Phase::Scatter(..) if is_late && !self.cover.is_complete() => {
+                    return Err(self.cover.fault(shard));
+                }
+                Phase::Local | Phase::Check if is_late => return Err(Fault::TimedOut),
+                Phase::Local => return Ok(()),
+                Phase::Check if self.checker.is_reading() => return Ok(()),
+                Phase::Check => self.check(shard, step)?,
+                Phase::Clocks(freshness) => {
+                    let Some(nodes) =
+                        freshness.advance(shard, (now, self.timing), &mut self.cover)?
+                    else {
+                        self.scatter(self.first_task());
+                        continue;
+                    };
+                    for node in nodes {
+                        self.ask(shard, step, (0, node), IndexRequest::Clocks);
+                    }
+                    return Ok(());
+                }
+                Phase::Scatter(..) => {
+                    self.assign(shard, step)?;
+                    if !self.cover.is_complete() {
+                        return Ok(());
+                    }
+                    self.on_gathered();
+                }
+            }
+        }
+    }
+
+    fn start<T: Table>(
+        &mut self,
+        shard: &mut Shard,
+        step: &mut StepContext<'_, T>,
+    ) -> Result<(), Fault> {
+        match self.search.goal.clone() {
+            Goal::Text(_) | Goal::TermFrequency(_) | Goal::Terms { .. } => {
+                return self.begin_rounds(shard);
+            }
+            Goal::Hybrid(text)
+            | Goal::Meaning { subject: Subject::Text(text), .. }
+            | Goal::Embedding(Subject::Text(text)) => self.embed(shard, step, &text),
+            Goal::Meaning { subject: Subject::Key(key), .. }
+            | Goal::Embedding(Subject::Key(key)) => {
+                self.last_index += 1;
+                return self.read_key(shard, step, self.last_index, key);
+            }
+            Goal::Rebuild => self.ask_here(shard, step, IndexRequest::Rebuild),
+            Goal::Define(_) => unreachable!("the control plane changes buckets"),
+        }
+        Ok(())
+    }
+
+    fn on_subject<T: Table>(
+        &mut self,
+        shard: &mut Shard,
+        step: &mut StepContext<'_, T>,
+        value: Option<&Entry>,
+    ) -> Result<(), Fault> {
+        match value.map(|entry| indexed_text(&entry.payload)) {
+            None => self.phase = Phase::Done(Results::NoKey),
+            Some(Some(text)) => self.embed(shard, step, text),
+            Some(None) => {
+                let text = "the value of the key is not UTF-8, so it has no embedding".to_owned();
+                return Err(Fault::BadRequest { text });
+            }
+        }
+        Ok(())
+    }
+
+    fn embed<T: Table>(&mut self, shard: &mut Shard, step: &mut StepContext<'_, T>, text: &str) {
+        let text = truncated(text, EMBEDDED_BYTES_MAX).to_owned();
+        self.ask_here(shard, step, IndexRequest::Embed(self.settings.embedder, text));
+    }
+
+    fn on_embedded(
+        &mut self,
+        shard: &Shard,
+        embedding: Result<Embedding, String>,
+    ) -> Result<(), Fault> {
+        let embedding = embedding.map_err(|instead| {
+            let node = shard.me().map(|me| shard.name(me)).unwrap_or_default();
+            Fault::NotSupported { what: format!("search by meaning on {node}"), instead }
+        })?;
+        if matches!(self.search.goal, Goal::Embedding(_)) {
+            self.phase = Phase::Done(Results::Vector(embedding.vector));
+            return Ok(());
+        }
+        self.embedding = Some(embedding);
+        self.begin_rounds(shard)
+    }
+
+    fn begin_rounds(&mut self, shard: &Shard) -> Result<(), Fault> {
+        if self.search.fresh {
+            self.phase = Phase::Clocks(Freshness::new(shard, &self.cover, &self.read)?);
+        } else {
+            self.scatter(self.first_task());
+        }
+        Ok(())
+    }
+
+    fn first_task(&self) -> Task {
+        match (&self.search.goal, &self.query) {
+            (Goal::Terms { prefix, after }, _) => {
+                let prefix = words(prefix).map(|word| word.text).collect();
+                // One more than the limit tells whether another page follows.
+                Task::Terms { prefix, after: after.clone(), limit: self.search.limit + 1 }
+            }
+            (Goal::Text(_) | Goal::Hybrid(_), Some(query)) => Task::Count(query.clone()),
+            (_, _) => self.rank_task(),
+        }
+    }
+
+    fn rank_task(&self) -> Task {
+        let threshold =
+            if let Goal::Meaning { threshold, .. } = self.search.goal { threshold } else { None };
+        let depth = match self.order() {
+            _ if matches!(self.search.goal, Goal::TermFrequency(_)) => 0,
+            Order::Text | Order::Meaning => 2 * self.search.limit + 1,
+            Order::Hybrid(_) => (2 * self.search.limit).max(HYBRID_DEPTH),
+        };
+        Task::Rank {
+            text: self.query.clone().map(|query| (query, self.statistics.clone())),
+            meaning: self.embedding.clone().map(|it| (it, threshold.unwrap_or(-2 * SCORE_ONE))),
+            depth: if self.is_deeper { depth.max(HYBRID_DEPTH) * DEEPER } else { depth },
+        }
+    }
+
+    fn order(&self) -> Order {
+        match (&self.embedding, &self.query) {
+            (None, _) => Order::Text,
+            (Some(_), None) => Order::Meaning,
+            (Some(_), Some(_)) => Order::Hybrid(self.settings.embedder),
+        }
+    }
+
+    fn scatter(&mut self, task: Task) {
+        self.cover.restart();
+        self.phase = Phase::Scatter(task, Box::default());
+    }
+
+    /// Sends the task of this round for the partitions that nobody is working on.
+    fn assign<T: Table>(
+        &mut self,
+        shard: &mut Shard,
+        step: &mut StepContext<'_, T>,
+    ) -> Result<(), Fault> {
+        let Phase::Scatter(task, _) = &self.phase else { unreachable!("a round is under way") };
+        let is_fresh = self.search.fresh || self.read.session.is_some();
+        let (bucket, settings, unix_ms) = (self.search.bucket, self.settings, self.unix_ms);
+        for assignment in self.cover.assign(shard, step.now.mono, &mut self.last_index)? {
+            let read = IndexRead {
+                scope: Scope { bucket, settings, partitions: assignment.partitions, unix_ms },
+                task: task.clone(),
+                fresh: is_fresh && assignment.is_new,
+                wanted: assignment.wanted,
+            };
+            let to = (assignment.request_index, assignment.node);
+            self.ask(shard, step, to, IndexRequest::Read(Box::new(read)));
+        }
+        Ok(())
+    }
+
+    /// Every partition has been searched in this round, or is left out.
+    fn on_gathered(&mut self) {
+        let Phase::Scatter(task, findings) = std::mem::replace(&mut self.phase, Phase::Check)
+        else {
+            unreachable!("a round is under way");
+        };
+        match task {
+            Task::Count(_) => {
+                self.statistics = findings.statistics;
+                self.scatter(self.rank_task());
+            }
+            Task::Terms { .. } => {
+                let (terms, limit) = (findings.statistics.terms, self.search.limit);
+                let has_more = terms.len() > limit;
+                self.phase =
+                    Phase::Done(Results::Terms(terms.into_iter().take(limit).collect(), has_more));
+            }
+            Task::Rank { depth: 0, .. } => {
+                self.phase = Phase::Done(Results::Frequency(findings.by_text.total));
+            }
+            Task::Rank { depth, .. } => self.checker.rank(*findings, depth, self.order()),
+        }
+    }
+
+    /// No read is under way: describes what was read, reads on, ranks again or finishes.
+    fn check<T: Table>(
+        &mut self,
+        shard: &mut Shard,
+        step: &mut StepContext<'_, T>,
+    ) -> Result<(), Fault> {
+        let candidates = self.checker.to_describe();
+        if !candidates.is_empty() {
+            let (query, language) = (self.query.clone(), self.settings.language);
+            self.ask_here(shard, step, IndexRequest::Describe { query, language, candidates });
+            return Ok(());
+        }
+        let reads = self.checker.next_reads(&mut self.last_index);
+        if reads.is_empty() && self.checker.wants_more() && !self.is_deeper {
+            self.is_deeper = true;
+            self.scatter(self.rank_task());
+        } else if reads.is_empty() {
+            sometimes!("a search was answered");
+            self.phase = Phase::Done(Results::Hits(self.checker.finish()));
+        }
+        for (request_index, key) in reads {
+            if let Err(fault) = self.read_key(shard, step, request_index, key.clone()) {
+                self.checker.end_read(request_index);
+                self.on_unreadable(shard, &key, fault)?;
+            }
+        }
+        Ok(())
+    }
+
+    /// A candidate cannot be checked, so it cannot be shown.
+    fn on_unreadable(&mut self, shard: &Shard, key: &Key, fault: Fault) -> Result<(), Fault> {
+        if !self.search.allow_partial || matches!(fault, Fault::BadLevel { .. }) {
+            return Err(fault);
+        }
+        self.cover.leave_out(shard.place(key)?.partition);
+        Ok(())
+    }
+
+    /// Reads a key as the client's GET would. The reply comes to [`SearchOp::on_read`].
+    fn read_key<T: Table>(
+        &self,
+        shard: &mut Shard,
+        step: &mut StepContext<'_, T>,
+        request_index: usize,
+        key: Key,
+    ) -> Result<(), Fault> {
+        let seen = self.search.seen.get(&shard.place(&key)?.partition);
+        let session = self.read.session.as_ref().map(|session| {
+            Box::new(SessionPart { ring: session.ring, seen: seen.cloned().unwrap_or_default() })
+        });
+        let left_ms = left_ms(step.now.mono, self.timing.deadline);
+        // A partial answer needs time to go on after a read has failed.
+        let left_ms = if self.search.allow_partial { left_ms.div_ceil(2) } else { left_ms };
+        let mut read = Request { op: Op::Get { key }, session, left_ms, ..self.read.clone() };
+        if planted(Bug::HitCheckedOnOneReplica) {
+            (read.r, read.session) = (Some(1), None);
+        }
+        let node = shard.me().ok_or_else(|| shard.no_cluster())?;
+        let call = shard.operations.call(self.id, request_index);
+        if shard.uses_log(&read) {
+            shard.run_through_log(step, Origin::Peer { node, call }, read)
+        } else {
+            shard.begin_read(step, Origin::Peer { node, call }, &read)
+        }
+    }
+
+    /// Asks the index of this node, and waits for its answer.
+    fn ask_here<T: Table>(
+        &mut self,
+        shard: &mut Shard,
+        step: &mut StepContext<'_, T>,
+        request: IndexRequest,
+    ) {
+        let me = shard.me().expect("a shard that has a layout knows its node");
+        self.last_index += 1;
+        self.phase = Phase::Local;
+        self.ask(shard, step, (self.last_index, me), request);
+    }
+
+    fn ask<T: Table>(
+        &self,
+        shard: &mut Shard,
+        step: &mut StepContext<'_, T>,
+        (request_index, node): (usize, NodeId),
+        request: IndexRequest,
+    ) {
+        let call = shard.operations.call(self.id, request_index);
+        let left_ms = left_ms(step.now.mono, self.timing.deadline);
+        shard.send(step, Seq(0), node, Envelope::Request { call, left_ms, request }.into());
+    }
+}
+
+/// The query by words, if the goal has one.
+fn text_query(goal: &Goal) -> Option<TextQuery> {
+    match goal {
+        Goal::Text(query) => Some(query.clone()),
+        Goal::Hybrid(text) => Some(TextQuery { syntax: Syntax::Any, text: text.clone() }),
+        Goal::TermFrequency(text) => Some(TextQuery { syntax: Syntax::Phrase, text: text.clone() }),
+        Goal::Meaning { .. }
+        | Goal::Terms { .. }
+        | Goal::Embedding(_)
+        | Goal::Rebuild
+        | Goal::Define(_) => None,
+    }
+}
+
+/// The settings of the bucket, or a refusal that names the command that makes the search possible.
+fn settings_for(layout: &Layout, search: &Search) -> Result<IndexSettings, Fault> {
+    let settings = layout.extension.indexes.of(search.bucket);
+    let needed = match search.goal {
+        Goal::Embedding(_) | Goal::Rebuild | Goal::Define(_) => return Ok(settings),
+        Goal::Text(_) | Goal::TermFrequency(_) | Goal::Terms { .. } => IndexKind::Text,
+        Goal::Hybrid(_) | Goal::Meaning { .. } => IndexKind::Semantic,
+    };
+    if settings.kind == needed || settings.kind == IndexKind::Semantic {
+        return Ok(settings);
+    }
+    let mut names = layout.buckets.by_name().into_keys();
+    let name = names.find(|name| BucketId::named(name) == search.bucket);
+    let (name, kind) = (name.as_deref().unwrap_or(DEFAULT_BUCKET), needed.name());
+    let upgrade = if layout.has_level_2() { "" } else { "`peerage cluster upgrade` and then " };
+    Err(Fault::NotSupported {
+        what: format!("{kind} search in the bucket {name}"),
+        instead: format!(
+            "it has no {kind} index; run {upgrade}`peerage bucket set {name} --search {kind}`"
+        ),
+    })
+}

@@ -1,0 +1,194 @@
+//! Tells this node's search index about the partitions of a shard and about every change to them.
+//!
+//! The feed is one queue in the order of the puts, and an item leaves it when its put is durable.
+//! Only partitions that the shard may answer for are fed; the index walks the others once they are.
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+
+use bytes::Bytes;
+
+use super::SearchOperation;
+use crate::api::Scan;
+use crate::api::search::{Definition, IndexSettings};
+use crate::causality::{Object, PartitionClock};
+use crate::hash::{BucketId, Key, PartitionId, Token};
+use crate::limits::PAGE_KEYS_MAX;
+use crate::search::protocol::PageRequest;
+use crate::search::{Ask, Document, Feed, Job};
+use crate::shard::dispatch::Operation;
+use crate::shard::message::{Message, PageOf};
+use crate::shard::partition::Partition;
+use crate::shard::table::Record;
+use crate::shard::{Seq, Shard, StepContext, Table};
+use crate::time::Mono;
+
+/// The time that a page may take, in milliseconds.
+const PAGE_TIMEOUT_MS: u32 = 10_000;
+/// How often partitions are checked while some are not ready, in milliseconds.
+const RECHECK_MS: u64 = 250;
+
+/// The jobs of one shard for the index.
+#[derive(Debug, Default)]
+pub(in crate::shard) struct IndexFeed {
+    /// The buckets that have an index.
+    buckets: BTreeMap<BucketId, IndexSettings>,
+    /// The partitions that are fed; none if no bucket has an index.
+    partitions: BTreeSet<PartitionId>,
+    /// Changes of the put that is being made.
+    staged: Vec<Feed>,
+    /// Each item with the put that must be durable first. It also waits for those before it.
+    queue: VecDeque<(Seq, Feed)>,
+    asks: Vec<Job>,
+    recheck_at: Option<Mono>,
+    /// Bucket changes with search settings, for the control plane, with their timeouts.
+    pub(in crate::shard) definitions: Vec<(Definition, u32)>,
+}
+
+/// A page that is being read for the index.
+#[derive(Debug)]
+pub(in crate::shard) struct PageOp {
+    request: PageRequest,
+    deadline: Mono,
+}
+
+impl IndexFeed {
+    /// Notes a record that is about to be put. [`IndexFeed::on_put`] must follow.
+    #[inline]
+    pub(in crate::shard) fn stage(&mut self, record: &Record) {
+        if self.partitions.contains(&record.partition) {
+            let is_indexed = self.buckets.contains_key(&record.key.bucket);
+            let document = is_indexed.then(|| Document::new(record.key.clone(), &record.object));
+            let (partition, dots) = (record.partition, record.dots.clone());
+            self.staged.push(Feed::Change { partition, dots, document });
+        }
+    }
+
+    #[inline]
+    pub(in crate::shard) fn on_put(&mut self, seq: Seq) {
+        if !self.staged.is_empty() {
+            self.queue.extend(self.staged.drain(..).map(|change| (seq, change)));
+        }
+    }
+
+    /// The clock of a partition gained events that no record carries.
+    pub(in crate::shard) fn on_adopted(
+        &mut self,
+        seq: Seq,
+        id: PartitionId,
+        clock: PartitionClock,
+    ) {
+        if self.partitions.contains(&id) {
+            self.queue.push_back((seq, Feed::Clock(id, clock)));
+        }
+    }
+
+    pub(in crate::shard) fn deadline(&self) -> Option<Mono> {
+        self.recheck_at
+    }
+
+    pub(super) fn ask(&mut self, ask: Ask) {
+        self.asks.push(Job::Ask(ask));
+    }
+
+    pub(super) fn take(&mut self, durable: Seq) -> Vec<Job> {
+        let ready = self.queue.iter().take_while(|(seq, _)| *seq <= durable).count();
+        if ready == 0 && self.asks.is_empty() {
+            return Vec::new();
+        }
+        let feed = self.queue.drain(..ready).map(|(_, feed)| Job::Feed(feed));
+        feed.chain(self.asks.drain(..)).collect()
+    }
+}
+
+impl Shard {
+    /// Opens and closes slots of the index, so that it has those of the indexed buckets in the
+    /// partitions that are ready. O(partitions) if some bucket has an index.
+    pub(in crate::shard) fn update_index_feed<T: Table>(&mut self, step: &StepContext<'_, T>) {
+        let Some((layout, me)) = self.layout().zip(self.me()) else { return };
+        let buckets: BTreeMap<_, _> = layout.extension.indexes.enabled().collect();
+        let old = &self.partitions.feed;
+        // A future replica is fed while it receives its copy, so that it can search once it serves.
+        let ids = (0..layout.partitions).map(PartitionId).take_while(|_| !buckets.is_empty());
+        let held: Vec<PartitionId> = ids
+            .filter(|&id| self.partitions.is_of_this_shard(id) && layout.holds(me, id))
+            .collect();
+        let ready =
+            || held.iter().filter_map(|&id| self.partitions.owned(id).filter(|it| it.is_ready()));
+        let partitions: BTreeSet<PartitionId> = ready().map(Partition::id).collect();
+        let mut news = Vec::new();
+        for partition in ready() {
+            let (id, newest) = (partition.id(), partition.newest());
+            let was_fed = old.partitions.contains(&id);
+            if !was_fed {
+                news.push((newest, Feed::Clock(id, partition.clock().clone())));
+            }
+            for (&bucket, &settings) in &buckets {
+                if !was_fed || old.buckets.get(&bucket) != Some(&settings) {
+                    let (is_empty, is_untouched) =
+                        (step.table.count(id, bucket) == 0, newest.0 == 0);
+                    let open = Feed::Open { slot: (id, bucket), settings, is_empty, is_untouched };
+                    news.push((newest, open));
+                }
+            }
+        }
+        // After the new slots: the index forgets the clock of a partition with its last slot.
+        for &id in &old.partitions {
+            let is_gone =
+                |bucket: &&BucketId| !partitions.contains(&id) || !buckets.contains_key(bucket);
+            let gone = old.buckets.keys().filter(is_gone);
+            news.extend(gone.map(|&bucket| (Seq(0), Feed::Close((id, bucket)))));
+        }
+        let is_waiting = held.len() > partitions.len();
+        let feed = &mut self.partitions.feed;
+        (feed.buckets, feed.partitions) = (buckets, partitions);
+        feed.queue.extend(news);
+        feed.recheck_at = is_waiting.then(|| step.now.mono.plus_ms(RECHECK_MS));
+    }
+
+    /// Looks for partitions that have become ready, if that is due.
+    pub(in crate::shard) fn recheck_index_feed<T: Table>(&mut self, step: &StepContext<'_, T>) {
+        if self.partitions.feed.recheck_at.is_some_and(|at| at <= step.now.mono) {
+            self.update_index_feed(step);
+        }
+    }
+
+    /// Reads a page for the index, as a page of a scan is read.
+    pub(super) fn read_page_for_index<T: Table>(
+        &mut self,
+        step: &mut StepContext<'_, T>,
+        request: PageRequest,
+    ) {
+        let scan = Scan {
+            bucket: request.bucket,
+            cursor: request.from,
+            limit: u32::try_from(PAGE_KEYS_MAX).expect("a page holds a thousand keys"),
+            prefix: Bytes::new(),
+            pattern: Bytes::new(),
+            values: true,
+        };
+        let id = self.operations.open();
+        let (call, partition, left_ms) =
+            (self.operations.call(id, 0), request.partition, PAGE_TIMEOUT_MS);
+        let message = Message::Page { call, partition, scan, of: PageOf::Bucket, left_ms };
+        self.send_home(step, Seq(0), message);
+        let operation = PageOp { request, deadline: step.now.mono.plus_ms(u64::from(left_ms)) };
+        self.wait(id, Some(Operation::Search(SearchOperation::Page(operation))));
+    }
+}
+
+/// The keys of a page, and where the next page begins.
+type Page = (Vec<(Key, Object)>, Option<Token>);
+
+impl PageOp {
+    pub(super) fn wake(&self) -> Mono {
+        self.deadline
+    }
+
+    /// Feeds the page, which is durable by now; `None` = it was refused or took too long.
+    pub(super) fn finish(self, shard: &mut Shard, page: Option<Page>) {
+        let page = page.map(|(items, next)| {
+            (items.into_iter().map(|(key, object)| Document::new(key, &object)).collect(), next)
+        });
+        shard.partitions.feed.queue.push_back((Seq(0), Feed::Page(self.request, page)));
+    }
+}

@@ -1,0 +1,106 @@
+//! The first round of a fresh search: it learns which writes the search must see.
+//!
+//! Each partition is searched on one replica, which may lack a write that the others have
+//! acknowledged. So the coordinator first collects the partition's clock from a read quorum. That
+//! quorum overlaps the quorum of every acknowledged write, and the replica that searches must have
+//! all events of those clocks.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::cover::{Cover, Timing, incomplete};
+use crate::api::{Fault, Request};
+use crate::causality::NodeId;
+use crate::hash::PartitionId;
+use crate::search::protocol::Clocks;
+use crate::shard::coordinator::{byte, needed};
+use crate::shard::{ReplicaSet, Shard};
+use crate::time::Mono;
+
+/// The clocks that have been collected.
+#[derive(Debug)]
+pub(super) struct Freshness {
+    /// The partitions that still lack a quorum, with their replicas and the size of the quorum.
+    open: BTreeMap<PartitionId, (ReplicaSet, usize)>,
+    /// The latest answer of each node, and the partitions for which it counts.
+    answers: BTreeMap<NodeId, Clocks>,
+    ask_at: Mono,
+}
+
+impl Freshness {
+    /// The round for a search at the level of `read`. If one replica is a quorum, it has nothing to
+    /// do: the replica that searches is that quorum.
+    pub(super) fn new(shard: &Shard, cover: &Cover, read: &Request) -> Result<Self, Fault> {
+        let mut open = BTreeMap::new();
+        for id in cover.ids() {
+            let replica_set = shard.replica_set(id).ok_or_else(|| shard.no_cluster())?;
+            let needed = needed("r", read.r, read, &replica_set)?;
+            if needed > 1 {
+                open.insert(id, (replica_set, needed));
+            }
+        }
+        Ok(Self { open, answers: BTreeMap::new(), ask_at: Mono(0) })
+    }
+
+    pub(super) fn wake(&self) -> Mono {
+        self.ask_at
+    }
+
+    pub(super) fn on_answer(&mut self, from: NodeId, mut clocks: Clocks) {
+        clocks.retain(|id, _| self.open.get(id).is_some_and(|(set, _)| set.contains(&from)));
+        self.answers.entry(from).or_default().extend(clocks);
+    }
+
+    /// Returns the nodes to ask now, or `None` once `cover` has been told what to require.
+    pub(super) fn advance(
+        &mut self,
+        shard: &Shard,
+        (now, timing): (Mono, Timing),
+        cover: &mut Cover,
+    ) -> Result<Option<BTreeSet<NodeId>>, Fault> {
+        let mut to_ask = BTreeSet::new();
+        for (id, (replica_set, needed)) in std::mem::take(&mut self.open) {
+            let clock_of = |node: &NodeId| Some((*node, self.answers.get(node)?.get(&id)?));
+            let clocks = || replica_set.iter().filter_map(clock_of);
+            let silent = || shard.members(&replica_set).filter(|node| clock_of(node).is_none());
+            let is_hopeless = clocks().count() + silent().count() < needed;
+            if clocks().count() >= needed {
+                clocks().for_each(|(_, clock)| cover.require(id, clock));
+                clocks().for_each(|(node, clock)| cover.note_clock(id, node, clock));
+            } else if timing.settles_for_less(now) || is_hopeless && timing.partial_from.is_some() {
+                cover.leave_out(id);
+            } else if is_hopeless {
+                shard.check_reach(&replica_set, needed)?;
+                unreachable!("fewer replicas than needed are reachable");
+            } else {
+                to_ask.extend(silent());
+                self.open.insert(id, (replica_set, needed));
+            }
+        }
+        if self.open.is_empty() {
+            return Ok(None);
+        }
+        if now < self.ask_at {
+            return Ok(Some(BTreeSet::new()));
+        }
+        self.ask_at = now.plus_ms((timing.patience_ms / 2).min(REPEAT_MS_MAX));
+        Ok(Some(to_ask))
+    }
+
+    /// Why the round did not end in time.
+    pub(super) fn fault(&self, shard: &Shard) -> Fault {
+        let Some((id, (replica_set, needed))) = self.open.first_key_value() else {
+            return Fault::TimedOut;
+        };
+        let is_silent =
+            |node: &&NodeId| self.answers.get(node).is_none_or(|it| !it.contains_key(id));
+        let name =
+            |&node: &NodeId| format!("{} did not report its writes in time", shard.name(node));
+        let reasons: Vec<String> = replica_set.iter().filter(is_silent).map(name).collect();
+        let answered = replica_set.len() - reasons.len();
+        incomplete(self.open.len(), &reasons, (byte(answered), byte(*needed)))
+    }
+}
+
+/// The longest pause before nodes that have not reported a partition are asked again, in
+/// milliseconds.
+const REPEAT_MS_MAX: u64 = 500;

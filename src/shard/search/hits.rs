@@ -1,0 +1,177 @@
+//! Turns the candidates of all nodes into hits: merges their rankings, and keeps track of the check
+//! of each candidate against the store.
+
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+
+use crate::api::Fault;
+use crate::api::search::{Embedder, Hit, Hits, SCORE_ONE, Score};
+use crate::causality::Entry;
+use crate::hash::Key;
+use crate::limits::ANSWER_BYTES_MAX;
+use crate::marks::sometimes;
+use crate::search::protocol::{Candidate, Current, Description, Findings, Ranking};
+
+/// The most candidates that are read at once.
+const READS_MAX: usize = 128;
+
+/// What hits are ranked by.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Order {
+    Text,
+    Meaning,
+    Hybrid(Embedder),
+}
+
+/// The hits so far, and the candidates that may become hits.
+#[derive(Debug, Default)]
+pub(super) struct Checker {
+    limit: usize,
+    /// A key that is never a hit.
+    excluded: Option<Key>,
+    /// The candidates that have not been read yet, best first.
+    queue: VecDeque<Candidate>,
+    /// Whether the indexes have matches beyond the queue.
+    has_more: bool,
+    /// The keys that were taken from the queue.
+    examined: BTreeSet<Key>,
+    /// The candidates that are being read, by request index.
+    reading: BTreeMap<usize, Candidate>,
+    /// The candidates that have been read and wait for their snippets, with their live values.
+    read: Vec<(Candidate, Vec<Entry>)>,
+    bytes: usize,
+    result: Hits,
+}
+
+impl Checker {
+    pub(super) fn new(limit: usize, excluded: Option<Key>) -> Self {
+        Self { limit, excluded, ..Self::default() }
+    }
+
+    /// Takes the candidates of a round in which each node returned its best `depth`.
+    pub(super) fn rank(&mut self, findings: Findings, depth: usize, order: Order) {
+        let Findings { mut by_text, mut by_meaning, skipped, unembedded, .. } = findings;
+        let total = by_text.total.max(by_meaning.total);
+        self.has_more = total > count(depth);
+        by_text.truncate(depth);
+        by_meaning.truncate(depth);
+        let best = match order {
+            Order::Text => by_text.best,
+            Order::Meaning => by_meaning.best,
+            Order::Hybrid(embedder) => fused(by_text, by_meaning, embedder),
+        };
+        let listed = best.len();
+        let mut keys: BTreeSet<Key> = self.excluded.iter().cloned().collect();
+        self.queue = best.into_iter().filter(|it| keys.insert(it.key.clone())).collect();
+        // The index counts siblings, and the excluded key.
+        self.result.total = total.saturating_sub(count(listed - self.queue.len()));
+        self.queue.retain(|candidate| !self.examined.contains(&candidate.key));
+        self.result.skipped = skipped;
+        self.result.unembedded = (order != Order::Text).then_some(unembedded);
+    }
+
+    /// Whether a deeper ranking could fill the page.
+    pub(super) fn wants_more(&self) -> bool {
+        self.has_more && self.result.hits.len() < self.limit
+    }
+
+    /// Takes the next candidates to read, each with its request index. None = there are enough
+    /// hits, or no more candidates.
+    pub(super) fn next_reads(&mut self, next_index: &mut usize) -> Vec<(usize, Key)> {
+        let wanted = (self.limit - self.result.hits.len()).min(READS_MAX).min(self.queue.len());
+        let reads = self.queue.drain(..wanted).map(|candidate| {
+            *next_index += 1;
+            let key = candidate.key.clone();
+            self.examined.insert(key.clone());
+            self.reading.insert(*next_index, candidate);
+            (*next_index, key)
+        });
+        reads.collect()
+    }
+
+    pub(super) fn is_reading(&self) -> bool {
+        !self.reading.is_empty()
+    }
+
+    /// Takes back a candidate whose read has ended.
+    pub(super) fn end_read(&mut self, request_index: usize) -> Option<Candidate> {
+        self.reading.remove(&request_index)
+    }
+
+    /// Notes the live values of a candidate.
+    pub(super) fn on_values(
+        &mut self,
+        candidate: Candidate,
+        live: Vec<Entry>,
+    ) -> Result<(), Fault> {
+        sometimes!("a search dropped a candidate that was deleted", live.is_empty());
+        self.bytes += live.iter().map(|entry| entry.payload.len()).sum::<usize>();
+        if self.bytes > ANSWER_BYTES_MAX {
+            let text = format!("the hits have more than {ANSWER_BYTES_MAX} bytes; lower the limit");
+            return Err(Fault::BadRequest { text });
+        }
+        if !live.is_empty() {
+            self.read.push((candidate, live));
+        }
+        Ok(())
+    }
+
+    /// What the index must describe of the candidates that were read.
+    pub(super) fn to_describe(&self) -> Vec<Current> {
+        let current = |(candidate, live): &(Candidate, Vec<Entry>)| Current {
+            text_hash: candidate.text_hash,
+            values: live.iter().map(|entry| entry.payload.clone()).collect(),
+        };
+        self.read.iter().map(current).collect()
+    }
+
+    pub(super) fn on_described(&mut self, descriptions: Vec<Option<Description>>) {
+        for ((Candidate { key, score, .. }, live), description) in
+            self.read.drain(..).zip(descriptions)
+        {
+            let Some(Description { sibling, snippet }) = description else { continue };
+            let Some(entry) = live.get(sibling) else { continue };
+            let (value, expiry_ms, siblings) = (entry.payload.clone(), entry.expiry_ms, live.len());
+            self.result.hits.push(Hit { key, score, value, expiry_ms, siblings, snippet });
+        }
+    }
+
+    pub(super) fn finish(&mut self) -> Hits {
+        let mut result = std::mem::take(&mut self.result);
+        let rejected = count(self.examined.len() - result.hits.len());
+        result.total = result.total.saturating_sub(rejected).max(count(result.hits.len()));
+        result.hits.sort_by(|a, b| (Reverse(a.score), &a.key).cmp(&(Reverse(b.score), &b.key)));
+        result
+    }
+}
+
+/// Hybrid ranking: a weighted sum of both scores, each scaled to 0..=1 within its list.
+fn fused(by_text: Ranking, by_meaning: Ranking, embedder: Embedder) -> Vec<Candidate> {
+    // Word vectors rank worse than BM25, so they only get to break near ties.
+    let meaning_percent = match embedder {
+        Embedder::Sentence => 50,
+        Embedder::Word => 15,
+    };
+    let mut sums: BTreeMap<(Key, u64), Score> = BTreeMap::new();
+    for (list, percent) in
+        [(by_text.best, 100 - meaning_percent), (by_meaning.best, meaning_percent)]
+    {
+        let score = |candidate: Option<&Candidate>| i128::from(candidate.map_or(0, |it| it.score));
+        let (high, low) = (score(list.first()), score(list.last()));
+        for candidate in list {
+            let weight = i128::from(SCORE_ONE / 100 * percent);
+            let share = ((score(Some(&candidate)) - low) * weight).checked_div(high - low);
+            let share = Score::try_from(share.unwrap_or(weight)).expect("it is at most the weight");
+            *sums.entry((candidate.key, candidate.text_hash)).or_default() += share;
+        }
+    }
+    let best =
+        sums.into_iter().map(|((key, text_hash), score)| Candidate { key, score, text_hash });
+    let mut ranking = Ranking { best: best.collect(), total: 0 };
+    ranking.truncate(usize::MAX);
+    ranking.best
+}
+
+fn count(length: usize) -> u64 {
+    u64::try_from(length).unwrap_or(u64::MAX)
+}

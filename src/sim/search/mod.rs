@@ -1,0 +1,12 @@
+//! Search in the simulator. The feed, the indexer and the coordinator are those of production; a
+//! scanned map stands in for tantivy and the model, and one extra client searches all the time.
+
+mod host;
+mod index;
+mod oracle;
+mod searcher;
+
+pub(super) use host::IndexHost;
+#[cfg(test)]
+pub(crate) use index::NaiveIndex;
+pub(super) use oracle::{Found, Probe};

@@ -1,0 +1,218 @@
+//! What must hold of searches.
+//!
+//! A hit is a read of its key, so it must pass the oracles of reads: it is never a value that a GET
+//! at the same level must not show. A complete search for everything, if it is fresh or in a
+//! session, is also a read of each key that it leaves out. F1: no partition is searched twice. F2:
+//! at rest, every node answers as one index over a scan of the data would.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use bytes::Bytes;
+use serde::Deserialize;
+
+use super::index::NaiveIndex;
+use crate::api::Level;
+use crate::api::search::{IndexSettings, Syntax, TextQuery};
+use crate::hash::{BucketId, Key, PartitionId};
+use crate::limits::SEARCH_HITS_MAX;
+use crate::search::protocol::{Findings, Scope, Task};
+use crate::search::{Document, TextIndex};
+use crate::sim::oracle::{Reader, Witnessed};
+use crate::sim::world::World;
+use crate::sim::world::network::Place;
+
+const F1: &str = "F1 a search covers each partition once";
+const F2: &str = "F2 at rest a search finds what a scan would";
+/// The time in which a cluster at rest must answer a search, and the time between two checks.
+const REST_US: u64 = 40_000_000;
+const GLANCE_US: u64 = 50_000;
+
+/// A search that has been sent.
+#[derive(Clone, Debug)]
+pub(in crate::sim) struct Probe {
+    pub(super) client: usize,
+    reader: Reader,
+    pub(super) shape: Shape,
+    pub(super) is_fresh: bool,
+    /// What its session has seen, if it has one.
+    pub(super) session: Option<BTreeMap<Key, Witnessed>>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Shape {
+    Some,
+    /// Every value that the random clients write matches.
+    Everything,
+}
+
+/// The fields of a reply to a search.
+#[derive(Clone, Debug, Default, Deserialize)]
+#[serde(default)]
+pub(in crate::sim) struct Found {
+    ok: bool,
+    hits: Vec<Hit>,
+    total: u64,
+    terms: Vec<Term>,
+    missing: Vec<PartitionId>,
+}
+
+#[derive(Clone, Debug, Deserialize)]
+struct Hit {
+    key: String,
+    value: String,
+    score: f64,
+    siblings: Option<u64>,
+}
+
+#[derive(Clone, Debug, Deserialize)]
+struct Term {
+    term: String,
+    count: u64,
+}
+
+impl Probe {
+    pub(super) fn new(client: usize, began_us: u64, level: Level) -> Self {
+        let reader = Reader { began_us, majority: level != Level::One };
+        Self { client, reader, shape: Shape::Some, is_fresh: false, session: None }
+    }
+}
+
+impl World {
+    /// Checks the reply to a search.
+    pub(in crate::sim) fn on_searched(&mut self, mut probe: Probe, reply: &[u8]) {
+        let found: Found = serde_json::from_slice(reply).expect("it was parsed as an answer");
+        if !found.ok {
+            return;
+        }
+        self.note_time();
+        let told_ms = self.clients[probe.client].told_ms;
+        let mut keys = BTreeSet::new();
+        for hit in &found.hits {
+            let (key, values) = (Key::plain(hit.key.clone()), [Bytes::from(hit.value.clone())]);
+            self.history.check_living(
+                self.partition(&key),
+                &key,
+                &values,
+                told_ms,
+                Some(probe.reader),
+            );
+            self.check_as_read(&mut probe, &key, &values, hit.siblings.is_none());
+            if !keys.insert(key.clone()) {
+                self.history.violate(F1, &key, "it is listed twice".to_owned());
+            }
+        }
+        if probe.shape == Shape::Everything && found.hits.len() < SEARCH_HITS_MAX {
+            // Values that a scenario names may not match.
+            keys.extend(
+                self.values
+                    .keys()
+                    .filter(|(_, value)| !value.starts_with(b"w"))
+                    .map(|it| it.0.clone()),
+            );
+            let is_searched = |key: &&Key| !found.missing.contains(&self.partition(key));
+            let absent = self.history.keys().filter(is_searched).filter(|key| !keys.contains(key));
+            // The index may lag behind a plain search, and behind the level of one in a session.
+            probe.reader.majority &= probe.is_fresh;
+            for key in absent.cloned().collect::<Vec<_>>() {
+                self.check_as_read(&mut probe, &key, &[], true);
+            }
+        }
+        for Term { term, count } in found.terms.iter().filter(|term| term.count > 1) {
+            let has_term =
+                |value: &Bytes| value.windows(term.len()).any(|it| it == term.as_bytes());
+            let is_own =
+                |value: &Bytes| value.split(|&byte| byte == b'.').next() == Some(term.as_bytes());
+            let is_drawn = |value: &Bytes| value.starts_with(b"w");
+            let values = self.values.keys().map(|(_, value)| value);
+            let most =
+                values.filter(|it| if is_drawn(it) { is_own(it) } else { has_term(it) }).count();
+            if *count > most as u64 {
+                self.complain(F1, format!("{term} is counted {count} times, and in {most} values"));
+            }
+        }
+        self.last_search = Some(found);
+    }
+
+    /// Passes what a search showed of a key to the oracles of reads.
+    fn check_as_read(&mut self, probe: &mut Probe, key: &Key, values: &[Bytes], has_all: bool) {
+        let partition = self.partition(key);
+        let reader = Some(probe.reader).filter(|reader| has_all && reader.majority);
+        self.history.shown(partition, key, values, reader);
+        if let Some(seen) = probe.session.as_mut().and_then(|session| session.get_mut(key)) {
+            self.history.witness_read(partition, key, values, has_all, seen);
+        }
+    }
+
+    /// Compares the searches of every node with one index over the final values.
+    pub(in crate::sim) fn search_at_rest(&mut self) {
+        let is_rebuilding = self.machines.iter().any(|machine| machine.is_rebuilding);
+        let is_too_many = self.verdicts.len() > SEARCH_HITS_MAX;
+        if self.searcher().is_none() || is_rebuilding || self.history.has_ends() || is_too_many {
+            return;
+        }
+        let query = TextQuery { syntax: Syntax::Any, text: "w* w1* w2*".to_owned() };
+        let statistics = self.scan(&Task::Count(query.clone())).statistics;
+        let text = Some((query.clone(), statistics));
+        let ranked = self.scan(&Task::Rank { text, meaning: None, depth: usize::MAX }).by_text.best;
+        let mut keys = BTreeSet::new();
+        let ranked = ranked.iter().filter(|candidate| keys.insert(candidate.key.clone()));
+        let ranked = ranked.map(|it| format!("{} {}", it.key.bytes.escape_ascii(), it.score));
+        let ranked: Vec<String> = ranked.collect();
+        let all =
+            Task::Terms { prefix: String::new(), after: String::new(), limit: SEARCH_HITS_MAX };
+        let terms = self.scan(&all).statistics.terms;
+        for place in 0..self.machines.len() {
+            if !self.has_index(place) {
+                continue;
+            }
+            let fields =
+                format!(r#""cmd":"SEARCH","mode":"any","query":"{}","limit":1000"#, query.text);
+            let Some(found) = self.search_until_answered(place, &fields) else { return };
+            let hits = found.hits.iter();
+            let hits = hits
+                .map(|hit| format!("{} {:.0}", hit.key.as_bytes().escape_ascii(), hit.score * 1e6));
+            let hits: Vec<String> = hits.collect();
+            if hits != ranked || found.total != ranked.len() as u64 {
+                let (node, total) = (place + 1, found.total);
+                self.complain(F2, format!("n{node} finds {total}: {hits:?}, not {ranked:?}"));
+            }
+            let Some(found) = self.search_until_answered(place, r#""cmd":"TERMS""#) else { return };
+            let listed: BTreeMap<_, _> =
+                found.terms.into_iter().map(|it| (it.term, it.count)).collect();
+            if listed != terms {
+                self.complain(F2, format!("n{} lists {listed:?}, not {terms:?}", place + 1));
+            }
+        }
+    }
+
+    /// Runs a task over the final values.
+    fn scan(&self, task: &Task) -> Findings {
+        let (mut index, settings) = (NaiveIndex::default(), IndexSettings::default());
+        let partitions = vec![PartitionId(0)];
+        let scope = Scope { bucket: BucketId::default(), settings, partitions, unix_ms: 0 };
+        let mut run = || {
+            for (key, values) in &self.verdicts {
+                let values: BTreeSet<_> = values.iter().map(|value| (value.clone(), 0)).collect();
+                let document = Document { key: key.clone(), values: values.into_iter().collect() };
+                index.replace(PartitionId(0), settings, &document)?;
+            }
+            index.commit().and_then(|()| index.read(&scope, task))
+        };
+        run().expect("this index never fails")
+    }
+
+    fn search_until_answered(&mut self, place: Place, fields: &str) -> Option<Found> {
+        let (client, end_us) = (self.searcher()?, self.now_us + REST_US);
+        self.last_search = None;
+        while self.last_search.is_none() && self.now_us < end_us {
+            if self.clients[client].is_idle() {
+                self.send_probe(place, Probe::new(client, self.now_us, Level::One), fields);
+            }
+            self.run_until(self.now_us + GLANCE_US);
+        }
+        if self.last_search.is_none() {
+            self.complain(F2, format!("n{} does not answer {fields}", place + 1));
+        }
+        self.last_search.take()
+    }
+}

@@ -1,0 +1,96 @@
+//! `KV.SEARCH query [MODE mode] [LIMIT count] [THRESHOLD cosine] [LEVEL level] [FRESH] [PARTIAL]`.
+
+use super::answer::Body;
+use super::arguments::Arguments;
+use super::plan::{Refusal, not_an_integer, request, syntax_error};
+use super::writer::Writer;
+use crate::api::search::{Goal, Results, Search, Searched, Subject};
+use crate::api::{Fault, Op, Request, Session};
+use crate::wire::check::{self, length};
+use crate::wire::search::{self, decimal};
+
+/// The longest option value that is looked at, in bytes.
+const OPTION_BYTES_MAX: usize = 64;
+
+/// In the mode `similar` the query is a key.
+pub(super) fn plan(
+    arguments: Arguments<'_>,
+    session: &Session,
+) -> Result<(Request, Body), Refusal> {
+    let (mut mode, mut limit, mut threshold, mut level) = ("text".to_owned(), None, None, None);
+    let (mut fresh, mut allow_partial) = (false, false);
+    let mut indexes = 2..arguments.len();
+    while let Some(name) = indexes.next() {
+        let mut value = || {
+            indexes.next().map(|at| arguments.shown(at, OPTION_BYTES_MAX)).ok_or_else(syntax_error)
+        };
+        match arguments.shown(name, OPTION_BYTES_MAX).to_ascii_lowercase().as_str() {
+            "fresh" => fresh = true,
+            "partial" => allow_partial = true,
+            "mode" => mode = value()?,
+            "limit" => limit = Some(value()?.parse().map_err(|_not_a_number| not_an_integer())?),
+            "threshold" => threshold = Some(search::threshold(&value()?)?),
+            "level" => level = Some(check::level(&value()?)?),
+            _ => return Err(syntax_error()),
+        }
+    }
+    let goal = if mode.eq_ignore_ascii_case("similar") {
+        Goal::Meaning { subject: Subject::Key(arguments.key(1)?), threshold }
+    } else {
+        let text = String::from_utf8(arguments.at(1).to_vec());
+        let text =
+            text.map_err(|_bytes| Fault::BadRequest { text: "the query is not UTF-8".into() })?;
+        search::goal(&mode, text, threshold)?
+    };
+    let defaults = search::search(arguments.bucket, goal, limit, session.witnessed.as_deref())?;
+    let mut request =
+        request(Op::Search(Box::new(Search { fresh, allow_partial, ..defaults })), session);
+    if let Some(level) = level {
+        (request.level, request.by_policy) = (level, false);
+    }
+    Ok((request, Body::Searched))
+}
+
+/// A map with the fields of the newline-JSON reply, or null if the key to compare with is absent.
+pub(super) fn put(writer: &mut Writer<'_>, searched: &Searched) {
+    let Results::Hits(found) = &searched.results else { return writer.null() };
+    writer.map(6);
+    let counts = [("total", found.total), ("skipped", found.skipped)];
+    for (name, count) in counts.into_iter().chain([("unembedded", found.unembedded.unwrap_or(0))]) {
+        writer.bulk(name.as_bytes());
+        writer.number(count);
+    }
+    writer.bulk(b"missing");
+    writer.array(searched.missing.len());
+    for partition in &searched.missing {
+        writer.number(u64::from(partition.0));
+    }
+    writer.bulk(b"warnings");
+    writer.array(searched.warnings.len());
+    for warning in &searched.warnings {
+        writer.bulk(warning.as_bytes());
+    }
+    writer.bulk(b"hits");
+    writer.array(found.hits.len());
+    for hit in &found.hits {
+        writer.map(5);
+        let score = decimal(hit.score);
+        let fields: [(&str, &[u8]); 4] = [
+            ("key", &hit.key.bytes),
+            ("score", score.as_bytes()),
+            ("value", &hit.value),
+            ("snippet", hit.snippet.text.as_bytes()),
+        ];
+        for (name, bytes) in fields {
+            writer.bulk(name.as_bytes());
+            writer.bulk(bytes);
+        }
+        writer.bulk(b"highlights");
+        writer.array(hit.snippet.highlights.len());
+        for &(start, end) in &hit.snippet.highlights {
+            writer.array(2);
+            writer.number(length(start));
+            writer.number(length(end));
+        }
+    }
+}
