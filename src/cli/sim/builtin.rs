@@ -48,6 +48,7 @@ const SCENARIOS: &[(&str, &str)] = scenarios![
     "ring_grows_and_shrinks",
     "ring_replaces_a_lost_disk",
     "ring_waits_for_the_copy",
+    "search_while_nodes_fail",
     "sessions_across_nodes",
     "sessions_through_random_nodes",
     "sloppy_quorum_and_hints",

@@ -26,6 +26,9 @@ pub(super) struct SourceFlags {
     /// Run every random scenario in masterless mode, with conditional writes
     #[arg(long, conflicts_with_all = ["file", "mode"])]
     conditional: bool,
+    /// Turn search on in every run [default: as drawn from the seed, or as the file says]
+    #[arg(long)]
+    search: bool,
 }
 
 /// The loaded scenario selection.
@@ -37,6 +40,7 @@ pub(super) struct Source {
     planted: Option<Bug>,
     /// The mode that random scenarios must have, and whether they must have conditional writes.
     forced: Option<(Mode, bool)>,
+    forces_search: bool,
 }
 
 /// The outcome of a completed run, or its panic message.
@@ -60,8 +64,12 @@ impl SourceFlags {
         if self.conditional {
             words = format!("{words} --conditional");
         }
+        if self.search {
+            words = format!("{words} --search");
+        }
         let mode = self.mode.or(self.conditional.then_some(Mode::Masterless));
-        Ok(Source { words, scenario, planted, forced: mode.map(|mode| (mode, self.conditional)) })
+        let forced = mode.map(|mode| (mode, self.conditional));
+        Ok(Source { words, scenario, planted, forced, forces_search: self.search })
     }
 
     /// Whether a file was given.
@@ -89,6 +97,7 @@ impl Source {
                 scenario
             }
         };
+        scenario.options.search |= self.forces_search;
         if self.planted.is_some() {
             scenario.options.planted = self.planted;
         }
