@@ -17,6 +17,6 @@ rm -r "$work/n1"
 LC_ALL=C sort "$work/packages.jsonl" >"$work/in"
 for port in "${more[@]:0:2}"; do
     "$PEERAGE" export "$work/$port.jsonl" --json-values --addr "127.0.0.1:$port"
-    LC_ALL=C sort "$work/$port.jsonl" | cmp "$work/in" - || fail "the export differs from the import"
+    LC_ALL=C sort "$work/$port.jsonl" | cmp "$work/in" - || fail "the export differs"
 done
 verdict PASS "$count records byte-identical after the only node that they were written to is gone"

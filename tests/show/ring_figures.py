@@ -156,7 +156,7 @@ def joins(keys: int) -> None:
             ended = first.settled(count + 1)
             share = len(first.replicas() - before) / len(before) * (count + 1)
             usual, during = p99_ms(times, calm, joined), p99_ms(times, began, ended)
-            print(f"join to {count} nodes: moves {share:.2f} / (n + 1) of the replicas (target 1.15)")
+            print(f"join to {count} nodes: {share:.2f} / (n + 1) of replicas move (target 1.15)")
             print(f"  p99 of writes {during:.1f} ms, before {usual:.1f} ms: ", end="")
             print(f"{during / usual:.1f} times (target 5)")
         stop.set()
