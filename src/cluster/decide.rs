@@ -384,8 +384,8 @@ impl Cluster {
         if let Some(other) = bound.filter(|&bound| bound != newest.cluster) {
             let text = format!(
                 "cluster {} lists this node as a member, but its data directory belongs to \
-                 cluster {other}; restore the directory from a backup, or clear it and join as a \
-                 new node",
+                 cluster {other}; restore the directory from a backup, or empty it and start with \
+                 --replace",
                 newest.cluster
             );
             self.refuse(Refusal::new(CODE_MEMORY_LOST, text));
@@ -426,7 +426,7 @@ impl Cluster {
         if !layout.roles.contains_key(&self.me) {
             let text = format!(
                 "layout {} of cluster {} no longer lists this node, and its data is on the other \
-                 nodes; to rejoin, start it with an empty data directory",
+                 nodes; to rejoin, start it with an empty data directory and a --seed",
                 layout.epoch, layout.cluster
             );
             self.refuse(Refusal::new(CODE_REMOVED, text));

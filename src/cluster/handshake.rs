@@ -73,7 +73,8 @@ impl Cluster {
                 CODE_OTHER_CLUSTER,
                 format!(
                     "{} belongs to cluster {mine}, but {} to cluster {theirs}; all seeds must be \
-                     in the same cluster",
+                     in the same cluster. A member that lost its data and started a cluster of its \
+                     own needs an empty data directory and --replace",
                     self.settings.name, hello.name
                 ),
             )),
@@ -230,7 +231,7 @@ fn cloned(one: &Hello, other: &Hello) -> Refusal {
         CODE_IDENTITY_CLONED,
         format!(
             "{} at {} and {} at {} have the same identity; stop one of them and start it with an \
-             empty data directory",
+             empty data directory, its own --node-id and a --seed",
             one.name, one.cluster_addr, other.name, other.cluster_addr
         ),
     )

@@ -124,9 +124,9 @@ pub(super) fn goal(mode: &str, text: String, threshold: Option<Score>) -> Result
         "phrase" => Syntax::Phrase,
         "prefix" => Syntax::Prefix,
         _ => {
-            return Err(
-                bad("mode must be text, any, phrase, prefix, semantic or hybrid".to_owned()),
-            );
+            return Err(bad(
+                "mode must be text, any, phrase, prefix, semantic or hybrid".to_owned()
+            ));
         }
     };
     Ok(Goal::Text(TextQuery { syntax, text }))

@@ -117,6 +117,11 @@ fn a_wiped_node_whose_seeds_are_no_help_waits_and_its_advice_works() {
     wiped.start();
     wait_for_detail(&wiped, "restart it with --replace");
     wiped.stop();
+    let mut misnamed = Node::new("n7");
+    misnamed.seed(nodes[0].cluster_port);
+    misnamed.options(&["--replace"]);
+    let said = misnamed.start_and_fail();
+    assert!(said.contains("no member is named n7") && said.contains("omit --replace"), "{said}");
     wiped.options(&["--replace"]);
     wiped.start();
     assert_eq!(settle(&wiped, 3)["copies"], 3);

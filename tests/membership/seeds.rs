@@ -28,7 +28,7 @@ fn a_name_that_resolves_to_the_node_itself_waits_for_the_expected_nodes() {
     nodes[1].start();
     wait_for_detail(&nodes[1], "needs 3 nodes");
     let_pass(Duration::from_secs(3));
-    wait_for_detail(&nodes[1], "has 2");
+    wait_for_detail(&nodes[1], "found 2");
     nodes[2].start();
     for node in &nodes {
         node.wait_ready();

@@ -12,7 +12,9 @@ use crate::cli::serve;
 use crate::client::Call;
 
 /// Longest wait for a change. It goes on after that.
-const DONE_WITHIN: Duration = Duration::from_mins(1);
+const DONE_WITHIN: Duration = Duration::from_mins(2);
+/// Time for which a change must be blocked before the wait ends. A busy node may seem unreachable.
+const BLOCKED_FOR: Duration = Duration::from_secs(5);
 /// Time between two looks at a change.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
@@ -45,6 +47,7 @@ fn wait(
     is_done: impl Fn(&mut Cluster, &RingState) -> bool,
 ) -> Result<String, Failure> {
     let (runtime, started) = (serve::runtime()?, Instant::now());
+    let mut unblocked = started;
     loop {
         let ring = RingState::of(&cluster.client(None)?.call(&Call::read("STATUS"))?)?;
         let pending = ring.pending(0);
@@ -52,7 +55,10 @@ fn wait(
             let owners = counted(ring.living_owners(), "node");
             return Ok(format!("data on {owners}, {}", ring.copies()));
         }
-        if ring.is_blocked() || started.elapsed() >= DONE_WITHIN {
+        if !ring.is_blocked() {
+            unblocked = Instant::now();
+        }
+        if unblocked.elapsed() >= BLOCKED_FOR || started.elapsed() >= DONE_WITHIN {
             let lines = [pending.join("\n"), cluster.status()].join("\n");
             return Err(Failure::Failed(format!("not done yet:\n{}", lines.trim())));
         }

@@ -45,13 +45,16 @@ impl Cluster {
             return Err(not_upgraded());
         }
         let old = member(layout, name).map_err(|Refusal { text, .. }| {
-            let text = format!("{text}. Give --node-id the dead member's name, or omit --replace");
+            let text = format!(
+                "{text}. Empty this data directory and give --node-id the dead member's name, or \
+                 omit --replace to join as a new member"
+            );
             Refusal::new(CODE_UNKNOWN_MEMBER, text)
         })?;
         if self.is_up(old) {
             let text = format!(
                 "{name} is alive, so it cannot be replaced; stop it first, or start this node \
-                 with another --node-id and without --replace"
+                 with an empty data directory, another --node-id and without --replace"
             );
             return Err(Refusal::new(CODE_MEMBER_ALIVE, text));
         }

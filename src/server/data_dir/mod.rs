@@ -64,7 +64,10 @@ pub enum DirectoryError {
         path: PathBuf,
     },
     /// The directory has a log but no identity file.
-    #[error("{path} is missing, but the directory contains a log; restore the file from a backup")]
+    #[error(
+        "{path} is missing, but the directory contains a log; restore the file from a backup, or \
+         empty the data directory and start with --replace"
+    )]
     NoIdentity {
         /// The path of the missing identity file.
         path: PathBuf,

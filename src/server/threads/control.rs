@@ -401,13 +401,14 @@ impl Control {
         self.stepped.notify_one();
     }
 
-    /// Ends a node that cannot go on. A member that has just been removed ends with exit code 0, a
+    /// Ends a node that cannot go on. A member that has finished leaving ends with exit code 0, a
     /// moment later: it may be the only one to know of that layout yet.
     fn end(&self, text: &str) {
-        let before = self.shared.view.borrow().phase.clone();
-        let is_removed = text.split(':').next() == Some(CODE_REMOVED);
+        let before = Arc::clone(&self.shared.view.borrow());
+        let was_leaving = before.layout.as_ref().is_some_and(|layout| layout.is_leaving(before.me));
+        let is_removed = was_leaving && text.split(':').next() == Some(CODE_REMOVED);
         let text = text.to_owned();
-        match before {
+        match before.phase {
             Phase::Refused(_) => {}
             Phase::Member if is_removed => {
                 let shared = Arc::clone(&self.shared);
