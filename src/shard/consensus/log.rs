@@ -50,7 +50,7 @@ pub(super) struct Replica {
     pub(super) acceptor: Acceptor,
     pub(super) follower: Follower,
     pub(super) results: ResultCache,
-    /// The highest ballot that it has heard of.
+    /// The highest ballot that it has heard of. It is never below the promise.
     pub(super) highest: Ballot,
     election: Election,
     /// It does not try to lead before this time.
@@ -250,12 +250,11 @@ impl Replica {
         from: NodeId,
         ballot: Ballot,
     ) -> bool {
-        let promised = self.acceptor.promised();
-        if ballot < promised {
-            env.send(from, Body::Outbid { by: promised });
+        if ballot < self.highest {
+            env.send(from, Body::Outbid { by: self.highest });
             return false;
         }
-        self.highest = self.highest.max(ballot);
+        self.highest = ballot;
         self.election.hear(from, env.now());
         true
     }

@@ -91,6 +91,8 @@ impl World {
         self.note_time();
         let mut found = Vec::new();
         for key in self.history.keys().chain(&self.ordered.stored_keys) {
+            // The last read of an ordered key asks no more than a majority, or only the primary.
+            let were_read = were_read && !self.is_ordered(key);
             let row = layout.row(self.partition(key)).iter();
             // Skip replicas that are being rebuilt: they accept writes but serve no reads.
             let places: Vec<Place> = row

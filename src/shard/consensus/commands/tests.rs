@@ -1,1 +1,148 @@
+//! The commands against the results that Redis documents, and against `long double` in C.
 
+use std::collections::BTreeMap;
+
+use proptest::prelude::*;
+
+use super::*;
+use crate::causality::{Actor, Object};
+use crate::hash::PartitionId;
+use crate::time::Hlc;
+
+const NOW_MS: u64 = 1_000_000;
+
+fn key() -> Key {
+    Key::plain("k")
+}
+
+/// A workspace in which the key holds this value, with this expiry.
+fn holding(value: Option<&'static str>, expiry_ms: u64) -> Workspace {
+    let start = Dot { actor: Actor::of_log(1), seq: 0 };
+    let dot = Dot { actor: Actor(u64::MAX), seq: 7 };
+    let entry = value.map(|it| Entry { expiry_ms, ..Entry::register(dot, Hlc(1), it.into()) });
+    let object = Object { entries: entry.into_iter().collect(), ctx: [dot].into_iter().collect() };
+    Workspace::new(PartitionId(0), (NOW_MS, Hlc(2)), start, BTreeMap::from([(key(), object)]))
+}
+
+fn set(workspace: &mut Workspace, condition: Condition) -> Reply {
+    let set = Command::Set { key: key(), value: "new".into(), expiry: Expiry::Never, condition };
+    run(workspace, &set, true)
+}
+
+fn result(reply: Reply) -> Result<Option<Bytes>, Fault> {
+    if let Reply::Fault(fault) = reply {
+        return Err(fault);
+    }
+    let Reply::Written(written) = reply else { panic!("{reply:?} wrote nothing") };
+    Ok(written.previous)
+}
+
+#[test]
+fn a_condition_sees_an_expired_value_as_absent() {
+    let unchanged = |shown: Option<&'static str>| Reply::Unchanged {
+        existed: shown.is_some(),
+        shown: shown.map(Bytes::from),
+    };
+    let (live, expired) = (|| holding(Some("old"), NOW_MS + 1), || holding(Some("old"), NOW_MS));
+    assert_eq!(set(&mut live(), Condition::Absent), unchanged(Some("old")));
+    assert_eq!(result(set(&mut live(), Condition::Present)), Ok(Some("old".into())));
+    assert_eq!(result(set(&mut expired(), Condition::Absent)), Ok(None));
+    assert_eq!(set(&mut expired(), Condition::Present), unchanged(None));
+    assert_eq!(set(&mut expired(), Condition::Value("old".into())), unchanged(None));
+}
+
+#[test]
+fn a_token_matches_only_the_version_that_it_was_returned_for() {
+    let mut workspace = holding(Some("old"), 0);
+    let token = read(&workspace, &key()).context;
+    let later = [Dot { actor: Actor(u64::MAX), seq: 8 }].into_iter().collect();
+    let of_another_key = encode_context(PartitionId(0), &later).into();
+    let is_set = |reply| matches!(reply, Reply::Written(_));
+    assert!(!is_set(set(&mut workspace, Condition::Version(of_another_key))));
+    assert!(!is_set(set(&mut holding(None, 0), Condition::Version(token.clone()))));
+    let Reply::Written(written) = set(&mut workspace, Condition::Version(token.clone())) else {
+        panic!("the token of a read matches")
+    };
+    assert!(!is_set(set(&mut workspace, Condition::Version(token))));
+    assert!(is_set(set(&mut workspace, Condition::Version(written.context))));
+    let garbled = set(&mut workspace, Condition::Version("?".into()));
+    assert!(matches!(garbled, Reply::Fault(Fault::BadContext { .. })));
+}
+
+#[test]
+fn an_increment_takes_only_canonical_integers_and_keeps_the_expiry() {
+    let increment = |old, by| {
+        let mut workspace = holding(old, NOW_MS + 5);
+        let sum = result(run(&mut workspace, &Command::Increment { key: key(), by }, false));
+        let expiry_ms = workspace.value(&key()).map(|entry| entry.expiry_ms);
+        assert_eq!(expiry_ms, Some(old.map_or(0, |_| NOW_MS + 5)));
+        assert_eq!(workspace.into_items().len(), usize::from(sum.is_ok()));
+        sum
+    };
+    assert_eq!(increment(None, -3), Ok(Some("-3".into())));
+    assert_eq!(increment(Some("-9223372036854775808"), i64::MAX), Ok(Some("-1".into())));
+    assert_eq!(increment(Some("9223372036854775807"), 1), Err(Rejection::Overflow.into()));
+    for text in ["", " 1", "1 ", "+1", "01", "-0", "1.0", "9223372036854775808"] {
+        assert_eq!(increment(Some(text), 1), Err(Rejection::NotAnInteger.into()), "{text:?}");
+    }
+}
+
+#[test]
+fn an_append_returns_the_length_and_stops_at_the_limit() {
+    let mut workspace = holding(None, 0);
+    let append = Command::Append { key: key(), suffix: "abc".into(), bytes_max: 7 };
+    let mut append = || result(run(&mut workspace, &append, false));
+    assert_eq!([append(), append()], [Ok(Some("3".into())), Ok(Some("6".into()))]);
+    assert_eq!(append(), Err(Fault::ValueTooLarge { bytes: 9, max: 7 }));
+    let items = workspace.into_items();
+    assert_eq!(items[0].dots.len(), 2, "each write has a dot, and they share one item");
+    assert_eq!(items[0].object.entries[0].payload, "abcabc");
+}
+
+#[test]
+fn floats_are_added_as_long_doubles_are() {
+    // From `strtold` and `printf("%.17Lf")` of glibc on x86-64.
+    let sums = [
+        ("10.50", "0.1", "10.6"),
+        ("5.0e3", "2.0e2", "5200"),
+        ("1000.1", "0.1", "1000.19999999999999996"),
+        ("0.1", "0.2", "0.3"),
+        ("3", "-3", "0"),
+        ("-1e-20", "0", "0"),
+        ("1e25", "1", "10000000000000000000000000"),
+        ("18446744073709551616", "1", "18446744073709551616"),
+        ("18446744073709551618", "1", "18446744073709551620"),
+        ("0x1.8p1", ".5", "3.5"),
+        ("+5.", "-7.25E-1", "4.275"),
+        ("123456789.123456789", "-0.000000001", "123456789.12345678800193127"),
+        ("0.000000000000000005", "0", "0"),
+        ("0.000003814697265625", "0", "0.00000381469726562"),
+        ("1e-4940", "1", "1"),
+        ("-33.33", "-66.67", "-100"),
+    ];
+    let add = |left: &str, right: &str| long_double::add(left.as_bytes(), right.as_bytes());
+    for (left, right, sum) in sums {
+        assert_eq!(add(left, right).as_deref(), Ok(sum), "{left} + {right}");
+    }
+    for text in ["", " 1", "1 ", ".", "1e", "e1", "nan", "--1", "0x", "1e4933", "1e-4960", "1.2.3"] {
+        assert_eq!(add(text, "1"), Err(Rejection::NotAFloat), "{text:?}");
+    }
+    assert_eq!(add("1", "-Inf"), Err(Rejection::NotFinite));
+    assert_eq!(add("1e4932", "1e4932"), Err(Rejection::NotFinite));
+    assert_eq!(add("1e4932", "0").map(|sum| sum.len()), Ok(4_933));
+}
+
+proptest! {
+    #![proptest_config(ProptestConfig {
+        rng_seed: prop::test_runner::RngSeed::Fixed(42),
+        failure_persistence: None,
+        ..ProptestConfig::default()
+    })]
+
+    /// 64 bits of significand hold every such sum exactly.
+    #[test]
+    fn integers_are_added_exactly(left: i64, right: i64) {
+        let sum = long_double::add(left.to_string().as_bytes(), right.to_string().as_bytes());
+        prop_assert_eq!(sum, Ok((i128::from(left) + i128::from(right)).to_string()));
+    }
+}
