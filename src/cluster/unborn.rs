@@ -84,7 +84,10 @@ impl Cluster {
             return Some(self.me);
         }
         let by_name = || self.links.iter().find(|(_, peer)| peer.hello.cluster_addr == addr);
-        self.unborn.answered.get(addr).copied().or_else(|| by_name().map(|(node, _)| node))
+        let answered = self.unborn.answered.get(addr).copied();
+        // The node that once answered may have been replaced by another at the same address.
+        let linked = answered.filter(|&node| node == self.me || self.links.peer(node).is_some());
+        linked.or_else(|| by_name().map(|(node, _)| node)).or(answered)
     }
 
     /// Polls the discovery state and takes the next step towards joining or bootstrapping.

@@ -119,7 +119,7 @@ impl Cluster {
             return Ok(noop(format!("{name} is being removed already")));
         }
         let is_involved = |id| next.joint_row(id).is_some() && next.holds(node, id);
-        let holds_up = next.stage().is_none()
+        let holds_up = next.stage() != Some(Stage::Joint)
             || next.is_leaving(node)
             || next.partition_ids().any(is_involved);
         if !(is_dead && holds_up) {
@@ -150,22 +150,27 @@ impl Cluster {
     }
 
     fn cancel(&self, next: &mut Layout) -> Result<Plan, Refusal> {
-        let ring = &next.extension.ring;
-        let has_any = !ring.joining.is_empty() || !ring.leaving.is_empty();
-        let text = if next.stage() == Some(Stage::Moved) {
-            "the new owners already serve reads; let the change finish (`peerage cluster wait`), \
-             then undo it with another command"
-        } else if !has_any && ring.replicas.is_none() {
-            "no change that can be cancelled is running or queued"
-        } else {
-            let mut plan = summary(format!("cancel: {}", next.intents(|_| true).join(", ")));
-            for node in &ring.joining {
+        let (intents, joining) = (next.intents(|_| true), next.extension.ring.joining.clone());
+        next.cancel(self.now.unix_ms);
+        let kept = next.intents(|_| true);
+        let dropped: Vec<String> = intents.into_iter().filter(|it| !kept.contains(it)).collect();
+        if !dropped.is_empty() {
+            let mut plan = summary(format!("cancel: {}", dropped.join(", ")));
+            for node in joining.difference(&next.extension.ring.joining) {
                 let name = &next.roles[node].name;
                 let text = format!("{name} owns nothing until `peerage cluster add {name}`");
                 plan.warnings.push(text);
             }
-            next.cancel(self.now.unix_ms);
+            if next.stage().is_some() {
+                plan.warnings.push("the running change is too far along, and goes on".into());
+            }
             return Ok(plan);
+        }
+        let text = if next.stage() == Some(Stage::Moved) {
+            "the new owners already serve reads; let the change finish (`peerage cluster wait`), \
+             then undo it with another command"
+        } else {
+            "no change that can be cancelled is running or queued"
         };
         Err(Refusal::new(CODE_CANNOT_CANCEL, text))
     }

@@ -175,9 +175,12 @@ impl Cluster {
         let since =
             self.ring.due.filter(|(epoch, _)| *epoch == layout.epoch).map_or(now, |it| it.1);
         self.ring.due = is_due.then_some((layout.epoch, since));
+        // A node exits when it learns of its removal, perhaps before it has told anybody.
+        let is_proposer = |node: NodeId| self.is_up(node) && !layout.expels_next(node);
         let before = layout.roles.keys().take_while(|&&node| node < self.me);
-        let turns = before.filter(|&&node| self.is_up(node)).take(TURNS_MAX).count() as u64;
-        if !is_due || now < since.plus_ms(turns * TURN_MS) || !self.may_propose() {
+        let turns = before.filter(|&&node| is_proposer(node)).take(TURNS_MAX).count() as u64;
+        let is_my_turn = is_proposer(self.me) && now >= since.plus_ms(turns * TURN_MS);
+        if !is_due || !is_my_turn || !self.may_propose() {
             return;
         }
         let mut next = Layout::clone(&layout);

@@ -111,13 +111,20 @@ impl Layout {
         self.next_ring_epoch(unix_ms);
     }
 
-    /// Abandons the joint change and everything that is queued.
+    /// Whether the next link of the running change takes this member out of the layout.
+    pub(super) fn expels_next(&self, node: NodeId) -> bool {
+        let change = self.extension.ring.change.as_ref();
+        change.is_some_and(|it| it.stage == Stage::Moved && it.leaves.contains(&node))
+    }
+
+    /// Abandons everything that is queued, and the running change unless it has moved.
     pub(super) fn cancel(&mut self, unix_ms: u64) {
         let ring = &mut self.extension.ring;
-        ring.joining.clear();
-        ring.leaving.clear();
+        let moved = ring.change.as_ref().filter(|change| change.stage == Stage::Moved);
+        ring.joining.retain(|node| moved.is_some_and(|change| change.joins.contains(node)));
+        ring.leaving.retain(|node, _| moved.is_some_and(|change| change.leaves.contains(node)));
         ring.replicas = None;
-        if ring.change.take().is_some() {
+        if ring.change.take_if(|change| change.stage == Stage::Joint).is_some() {
             self.next_ring_epoch(unix_ms);
         }
         self.elect_voters();

@@ -8,6 +8,7 @@ use std::ops::Bound;
 use super::{AGAIN_MS, Hint, RateLimit, parse, record};
 use crate::api::Cause;
 use crate::causality::{NodeId, Object};
+use crate::cluster::ring::Stage;
 use crate::hash::{Key, Token};
 use crate::limits::WRITE_TIMEOUT_MS;
 use crate::marks::sometimes;
@@ -138,21 +139,40 @@ impl Shard {
     ) {
         let Some(layout) = self.layout() else { return };
         let partition = sent.name.token.partition(layout.partitions);
-        let replica_set = layout.holders(partition);
-        let member = replica_set.iter().position(|&node| node == sent.node);
-        let everybody = (1_u16 << replica_set.len()) - 1;
+        let member = layout.holders(partition).iter().position(|&node| node == sent.node);
         let Some(entry) = self.hints.targets.get_mut(&target) else { return };
         let kept = entry.hints.get_mut(&sent.name).filter(|kept| kept.seq == sent.seq);
         let (Some(kept), Some(member)) = (kept, member) else { return };
         kept.told |= 1 << member;
-        if kept.told != everybody && !planted(Bug::HintDeletedWhenSent) {
+        self.delete_if_delivered(step, target, &sent.name);
+    }
+
+    /// Deletes a hint that all replicas have. A ring change that has moved waits for the hints of
+    /// a leaving node, so those hints cannot wait for a member that is being removed as dead.
+    fn delete_if_delivered<T: Table>(
+        &mut self,
+        step: &mut StepContext<'_, T>,
+        target: NodeId,
+        name: &Key,
+    ) {
+        let (Some(layout), Some(kept)) = (self.layout(), self.hints.kept(target, name)) else {
+            return;
+        };
+        let partition = name.token.partition(layout.partitions);
+        let is_served = |(member, node): (usize, NodeId)| {
+            kept.told & 1 << member != 0
+                || layout.is_given_up(node) && layout.stage() == Some(Stage::Moved)
+        };
+        let is_delivered = layout.holders(partition).into_iter().enumerate().all(is_served);
+        if kept.told == 0 || !is_delivered && !planted(Bug::HintDeletedWhenSent) {
             return;
         }
-        entry.delivered += 1;
-        entry.pace.note(step.now.mono);
-        let gone = record(&sent.name, partition, Object::default());
-        Partitions::store_hint(step.table, gone);
-        self.hints.forget(target, &sent.name);
+        if let Some(entry) = self.hints.targets.get_mut(&target) {
+            entry.delivered += 1;
+            entry.pace.note(step.now.mono);
+        }
+        Partitions::store_hint(step.table, record(name, partition, Object::default()));
+        self.hints.forget(target, name);
     }
 }
 
@@ -298,7 +318,7 @@ impl Handoff {
         let replica_set = layout.holders(partition).into_iter().enumerate();
         let members: Vec<NodeId> = replica_set.filter(lacks).map(|(_, node)| node).collect();
         if members.is_empty() {
-            return;
+            return shard.delete_if_delivered(step, self.target, &name);
         }
         let (lookup, depends_on) = step.table.get(&name);
         let hint = match lookup {

@@ -27,7 +27,7 @@ impl World {
         let process = self.machines[place].process.as_ref();
         let layout = process.and_then(Process::view).and_then(|view| view.layout.clone());
         let (Some(item), Some(layout)) = (self.hinted.remove(&name), layout) else { return };
-        let row = layout.row(record.partition).iter();
+        let row = layout.row(record.partition).iter().filter(|&&node| !layout.is_given_up(node));
         let members: Vec<Place> = row.filter_map(|node| self.places.get(node).copied()).collect();
         // Events that never reached the disk were lost in a crash, and nothing depends on them.
         let events = item.object.dots().chain(item.dots.iter().copied());
