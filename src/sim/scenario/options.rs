@@ -306,9 +306,10 @@ impl Options {
         options.in_theme(rng.random_range(0..16)).with_ring_changes()
     }
 
-    /// The ring changes in seeds from 10^12 on. Some of those clusters also grow from few founders.
+    /// The ring changes in odd seeds, and in all from 10^12 on. Some of those clusters also grow
+    /// from few founders.
     fn with_ring_changes(self) -> Self {
-        if self.seed < 1_000_000_000_000 {
+        if self.seed.is_multiple_of(2) && self.seed < 1_000_000_000_000 {
             return self;
         }
         let mut rng = Xoshiro256PlusPlus::seed_from_u64(!self.seed);
