@@ -100,6 +100,7 @@ fn two_disjoint_pairs_become_two_clusters_in_every_order() {
 #[test]
 fn who_names_a_born_pair_joins_without_partitions_and_says_what_that_means() {
     let mut world = world(1, &[vec![1], vec![0], vec![0]]);
+    world.nodes[2].options.auto_join = false;
     world.start(0);
     world.start_after(1, 3_000);
     world.start_after(2, 6_000);

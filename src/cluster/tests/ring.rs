@@ -86,10 +86,21 @@ fn a_join_moves_only_when_the_newcomer_has_its_data_and_later_joins_queue() {
     assert_eq!(seen.change.map(|it| (it.what, it.done)), Some((name("n3 joins"), 0)));
     report(&mut world, [first]);
     assert_eq!(stage(&world), Some(Stage::Moved));
-    report(&mut world, [first, second, 0, 1]);
-    assert_eq!(stage(&world), Some(Stage::Moved), "n2 has not handed over");
+    report(&mut world, [first, second, 1, 2]);
+    assert_eq!(stage(&world), Some(Stage::Moved), "n0, of the same zone, has not handed over");
     settle(&mut world);
     assert!(world.owned(first) > 0 && world.owned(second) > 0);
+}
+
+#[test]
+fn a_change_that_has_moved_goes_on_when_those_behind_it_are_cancelled() {
+    let mut world = born(3);
+    let first = join(&mut world, 3, true);
+    let second = join(&mut world, 4, true);
+    report(&mut world, 0..5);
+    assert_eq!(run(&mut world, 0, Command::Cancel).unwrap().summary, "cancel: n4 joins");
+    settle(&mut world);
+    assert!(world.owned(first) > 0 && world.owned(second) == 0);
 }
 
 #[test]
