@@ -27,6 +27,9 @@ const F2: &str = "F2 at rest a search finds what a scan would";
 const REST_US: u64 = 40_000_000;
 const GLANCE_US: u64 = 50_000;
 
+/// The siblings of each key.
+type Values = BTreeMap<Key, Vec<Bytes>>;
+
 /// A search that has been sent.
 #[derive(Clone, Debug)]
 pub(in crate::sim) struct Probe {
@@ -84,6 +87,15 @@ impl World {
         if !found.ok {
             return;
         }
+        // The history knows neither the writes of a primary nor those of pipelines.
+        if !self.has_primary() && self.scenario.options.pipelines == 0 {
+            self.check_hits(&mut probe, &found);
+            self.check_terms(&found);
+        }
+        self.last_search = Some(found);
+    }
+
+    fn check_hits(&mut self, probe: &mut Probe, found: &Found) {
         self.note_time();
         let told_ms = self.clients[probe.client].told_ms;
         let mut keys = BTreeSet::new();
@@ -96,7 +108,7 @@ impl World {
                 told_ms,
                 Some(probe.reader),
             );
-            self.check_as_read(&mut probe, &key, &values, hit.siblings.is_none());
+            self.check_as_read(probe, &key, &values, hit.siblings.is_none());
             if !keys.insert(key.clone()) {
                 self.history.violate(F1, &key, "it is listed twice".to_owned());
             }
@@ -114,9 +126,13 @@ impl World {
             // The index may lag behind a plain search, and behind the level of one in a session.
             probe.reader.majority &= probe.is_fresh;
             for key in absent.cloned().collect::<Vec<_>>() {
-                self.check_as_read(&mut probe, &key, &[], true);
+                self.check_as_read(probe, &key, &[], true);
             }
         }
+    }
+
+    /// No word is counted more often than clients have written it.
+    fn check_terms(&mut self, found: &Found) {
         for Term { term, count } in found.terms.iter().filter(|term| term.count > 1) {
             let has_term =
                 |value: &Bytes| value.windows(term.len()).any(|it| it == term.as_bytes());
@@ -130,7 +146,6 @@ impl World {
                 self.complain(F1, format!("{term} is counted {count} times, and in {most} values"));
             }
         }
-        self.last_search = Some(found);
     }
 
     /// Passes what a search showed of a key to the oracles of reads.
@@ -146,21 +161,19 @@ impl World {
     /// Compares the searches of every node with one index over the final values.
     pub(in crate::sim) fn search_at_rest(&mut self) {
         let is_rebuilding = self.machines.iter().any(|machine| machine.is_rebuilding);
-        let is_too_many = self.verdicts.len() > SEARCH_HITS_MAX;
-        if self.searcher().is_none() || is_rebuilding || self.history.has_ends() || is_too_many {
-            return;
-        }
+        let Some(values) = self.final_values().filter(|_| !is_rebuilding) else { return };
         let query = TextQuery { syntax: Syntax::Any, text: "w* w1* w2*".to_owned() };
-        let statistics = self.scan(&Task::Count(query.clone())).statistics;
+        let statistics = scan(&values, &Task::Count(query.clone())).statistics;
         let text = Some((query.clone(), statistics));
-        let ranked = self.scan(&Task::Rank { text, meaning: None, depth: usize::MAX }).by_text.best;
+        let ranked =
+            scan(&values, &Task::Rank { text, meaning: None, depth: usize::MAX }).by_text.best;
         let mut keys = BTreeSet::new();
         let ranked = ranked.iter().filter(|candidate| keys.insert(candidate.key.clone()));
         let ranked = ranked.map(|it| format!("{} {}", it.key.bytes.escape_ascii(), it.score));
         let ranked: Vec<String> = ranked.collect();
         let all =
             Task::Terms { prefix: String::new(), after: String::new(), limit: SEARCH_HITS_MAX };
-        let terms = self.scan(&all).statistics.terms;
+        let terms = scan(&values, &all).statistics.terms;
         for place in 0..self.machines.len() {
             if !self.has_index(place) {
                 continue;
@@ -185,20 +198,20 @@ impl World {
         }
     }
 
-    /// Runs a task over the final values.
-    fn scan(&self, task: &Task) -> Findings {
-        let (mut index, settings) = (NaiveIndex::default(), IndexSettings::default());
-        let partitions = vec![PartitionId(0)];
-        let scope = Scope { bucket: BucketId::default(), settings, partitions, unix_ms: 0 };
-        let mut run = || {
-            for (key, values) in &self.verdicts {
-                let values: BTreeSet<_> = values.iter().map(|value| (value.clone(), 0)).collect();
-                let document = Document { key: key.clone(), values: values.into_iter().collect() };
-                index.replace(PartitionId(0), settings, &document)?;
+    /// What the default bucket holds at the end; `None` if that is unknown, or values still expire.
+    fn final_values(&mut self) -> Option<Values> {
+        self.searcher().filter(|_| self.scenario.options.pipelines == 0)?;
+        let mut values = self.verdicts.clone();
+        if self.has_primary() {
+            for (key, siblings) in self.ledger.siblings(0) {
+                if siblings.keys().any(|&dot| self.ordered.expires(&key, dot)) {
+                    return None;
+                }
+                values.insert(key, siblings.into_values().collect());
             }
-            index.commit().and_then(|()| index.read(&scope, task))
-        };
-        run().expect("this index never fails")
+        }
+        values.retain(|key, _| key.bucket == BucketId::default());
+        Some(values).filter(|values| values.len() <= SEARCH_HITS_MAX && !self.history.has_ends())
     }
 
     fn search_until_answered(&mut self, place: Place, fields: &str) -> Option<Found> {
@@ -215,4 +228,20 @@ impl World {
         }
         self.last_search.take()
     }
+}
+
+/// Runs a task over the final values.
+fn scan(values: &Values, task: &Task) -> Findings {
+    let (mut index, settings) = (NaiveIndex::default(), IndexSettings::default());
+    let partitions = vec![PartitionId(0)];
+    let scope = Scope { bucket: BucketId::default(), settings, partitions, unix_ms: 0 };
+    let mut run = || {
+        for (key, values) in values {
+            let values: BTreeSet<_> = values.iter().map(|value| (value.clone(), 0)).collect();
+            let document = Document { key: key.clone(), values: values.into_iter().collect() };
+            index.replace(PartitionId(0), settings, &document)?;
+        }
+        index.commit().and_then(|()| index.read(&scope, task))
+    };
+    run().expect("this index never fails")
 }

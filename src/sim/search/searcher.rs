@@ -8,6 +8,7 @@ use crate::api::search::IndexKind;
 use crate::hash::BucketId;
 use crate::sim::clients::scans::Look;
 use crate::sim::clients::{Kind, quoted};
+use crate::sim::scenario::Scenario;
 use crate::sim::world::World;
 use crate::sim::world::network::Place;
 use crate::sim::world::rng::Family;
@@ -16,9 +17,10 @@ use crate::sim::world::rng::Family;
 const PAUSE_US: u64 = 400_000;
 
 impl World {
-    /// The searcher comes right before the checker clients.
+    /// The searcher is the last of the random clients.
     pub(in crate::sim) fn searcher(&self) -> Option<usize> {
-        self.scenario.options.search.then(|| self.judges().start - 1)
+        let Scenario { options, clients, .. } = &self.scenario;
+        options.search.then_some(clients.len() + options.clients)
     }
 
     pub(in crate::sim) fn searcher_pause_us(&self, client: usize) -> u64 {
