@@ -36,7 +36,15 @@ impl Layout {
             return Err(Fault::BadBucket { text });
         }
         let mut indexes = self.extension.indexes.clone();
-        let has_new_index = indexes.change(BucketId::named(&bucket.name), *index)?;
+        let id = BucketId::named(&bucket.name);
+        let has_new_index = indexes.change(id, *index)?;
+        if has_new_index && bucket.creates && self.buckets.has(id) {
+            let text = format!(
+                "the bucket {} exists already, with other search settings; `bucket set` changes them",
+                bucket.name
+            );
+            return Err(Fault::BadBucket { text });
+        }
         let has_new_policy = self.change_bucket(bucket)?;
         self.extension.indexes = indexes;
         Ok(has_new_index || has_new_policy)

@@ -111,6 +111,8 @@ fn buckets_have_their_own_settings_and_values() {
         |query: &str| json!({"cmd": "SEARCH", "bucket": "de", "query": query, "fresh": true});
     check(&node, search("haus OR dog OR fox"), &json!({"hits": [{"key": "h"}], "total": 1}));
     assert!(run(&node, &["bucket", "list"]).contains(r#""search":"text","language":"german""#));
+    let again = json!({"cmd": "BUCKET_CREATE", "bucket": "de", "search": "off"});
+    check(&node, again, &json!({"code": "bad_bucket"}));
     run(&node, &["bucket", "set", "de", "--language", "none"]);
     check(&node, search("haus"), &json!({"hits": []}));
     check(&node, search("hauser"), &json!({"total": 1}));

@@ -78,8 +78,14 @@ impl<'a> Reading<'a> {
             }
             let mut documents = 0;
             for (_, segment, visible) in self.segments() {
-                let found = scoring::occurrences(&segment.reader, &term)?;
-                documents += found.iter().filter(|&&(doc, _)| visible.contains(doc)).count() as u64;
+                documents += if visible.count == u64::from(segment.reader.max_doc())
+                    && !name.ends_with('*')
+                {
+                    u64::from(segment.reader.inverted_index(term.field())?.doc_freq(&term)?)
+                } else {
+                    let found = scoring::occurrences(&segment.reader, &term)?;
+                    found.iter().filter(|&&(doc, _)| visible.contains(doc)).count() as u64
+                };
             }
             statistics.terms.insert(name, documents);
         }

@@ -124,7 +124,8 @@ fn floats_are_added_as_long_doubles_are() {
     for (left, right, sum) in sums {
         assert_eq!(add(left, right).as_deref(), Ok(sum), "{left} + {right}");
     }
-    for text in ["", " 1", "1 ", ".", "1e", "e1", "nan", "--1", "0x", "1e4933", "1e-4960", "1.2.3"] {
+    for text in ["", " 1", "1 ", ".", "1e", "e1", "nan", "--1", "0x", "1e4933", "1e-4960", "1.2.3"]
+    {
         assert_eq!(add(text, "1"), Err(Rejection::NotAFloat), "{text:?}");
     }
     assert_eq!(add("1", "-Inf"), Err(Rejection::NotFinite));
