@@ -140,6 +140,7 @@ pub(crate) enum Results {
 
 /// The best matches, best first.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[expect(clippy::struct_field_names, reason = "the fields are named as in the reply")]
 pub(crate) struct Hits {
     pub(crate) hits: Vec<Hit>,
     /// Matches in the index, also beyond the limit.

@@ -85,6 +85,7 @@ impl Shard {
             return self.answer_stray(step, from, id, &message);
         };
         let request_index = usize::from(request_index);
+        let asked = (request_index, from);
         let operation = match (operation, message) {
             (Operation::Forward(operation), Message::ForwardReply { reply, .. }) => {
                 operation.on_reply(self, step, request_index, from, *reply).map(Operation::Forward)
@@ -137,16 +138,16 @@ impl Shard {
                 operation.on_recollection(self, step, request_index, from, answer).map(inquiring)
             }
             (operation @ (Operation::VerifyClocks(_) | Operation::VerifyKeys(_)), message) => {
-                self.on_compared(step, operation, (request_index, from), message)
+                self.on_compared(step, operation, asked, message)
             }
             (Operation::Search(operation), message) => {
-                operation.on_answer(self, step, (request_index, from), message)
+                operation.on_answer(self, step, asked, message)
             }
             (Operation::Handoff(operation), Message::ReplicateAck { refusal, .. }) => {
-                operation.on_ack(self, step, (request_index, from), refusal).map(Operation::Handoff)
+                operation.on_ack(self, step, asked, refusal).map(Operation::Handoff)
             }
             (operation @ (Operation::Push(_) | Operation::KeyCompare(_)), message) => {
-                self.on_sync_answer(step, operation, (request_index, from), message)
+                self.on_sync_answer(step, operation, asked, message)
             }
             // Ignore a response of the wrong type: it is forged, or the peer has a bug.
             (operation, _) => Some(operation),

@@ -160,9 +160,10 @@ impl Cover {
         let refused: BTreeMap<PartitionId, Refusal> = refused.iter().copied().collect();
         for id in request.partitions {
             let progress = self.progress(id);
-            match refused.get(&id) {
-                Some(&refusal) => progress.refuse(from, refusal),
-                None => (progress.state, progress.served_by) = (State::Answered, Some(from)),
+            if let Some(&refusal) = refused.get(&id) {
+                progress.refuse(from, refusal);
+            } else {
+                (progress.state, progress.served_by) = (State::Answered, Some(from));
             }
         }
         true

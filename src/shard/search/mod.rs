@@ -89,7 +89,7 @@ impl Shard {
                 self.partitions.feed.ask(Ask { asker, deadline, request });
             }
             answer @ Envelope::Answer { call, .. } => {
-                self.on_answer(step, from, call, answer.into())
+                self.on_answer(step, from, call, answer.into());
             }
             Envelope::Relay { .. } | Envelope::Page(_) if Some(from) != self.me() => {}
             Envelope::Relay { asker, answer } => {

@@ -469,10 +469,7 @@ impl World {
                     self.check_previous(&key, id, answer.previous);
                     self.check_acknowledged(&key, id, firm, answer.acks);
                 }
-                if is_foreign && fate != Fate::Refused {
-                    let text = format!("write {} carried a foreign context token", id.0);
-                    self.history.violate("V1 a foreign token is refused", &key, text);
-                }
+                self.check_foreign(&key, id, is_foreign, fate);
                 self.clients[client].shown.remove(&key);
             }
             Kind::Bulk { ids, firm, .. } => self.on_written(client, &ids, firm, fate),
@@ -494,6 +491,14 @@ impl World {
         }
         if !self.on_try(client, fate) {
             self.rest(client);
+        }
+    }
+
+    /// A write that carried the context token of another key or cluster must be refused.
+    fn check_foreign(&mut self, key: &Key, id: WriteId, is_foreign: bool, fate: Fate) {
+        if is_foreign && fate != Fate::Refused {
+            let text = format!("write {} carried a foreign context token", id.0);
+            self.history.violate("V1 a foreign token is refused", key, text);
         }
     }
 

@@ -114,7 +114,7 @@ pub(super) fn put(out: &mut BytesMut, searched: &Searched, base64: bool) {
             raw(out, &format!(r#","more":{more}"#));
         }
         Results::Vector(vector) => {
-            list(out, "embedding", vector, |out, &it| raw(out, &decimal(it)))
+            list(out, "embedding", vector, |out, &it| raw(out, &decimal(it)));
         }
         Results::NoKey | Results::Rebuilding => {}
     }
