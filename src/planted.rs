@@ -174,9 +174,9 @@ bugs! {
     /// A replica whose disk is full drops a replicated write but acknowledges it. D1 and Q1.
     DiskFullAcknowledged = "disk-full-acknowledged",
     /// A write with a TTL supersedes only the value that its connection was shown, or what its
-    /// coordinator holds: the overwritten value reappears when the new one expires. R1, E3.
+    /// coordinator holds: the overwritten value reappears when the new one expires. N1.
     OverwrittenReturns = "overwritten-returns",
-    /// The pipelined commands of a connection all start at once, also where their keys overlap. R1.
+    /// The pipelined commands of a connection all start at once, also where their keys overlap. N1.
     PipelineUnordered = "pipeline-unordered",
     /// A new leader of a log continues after what its clock has, although a slot may have reached
     /// it only in part. L1, L2.

@@ -1,8 +1,8 @@
 //! Clients that send RESP pipelines, and check every reply against a sequential model.
 //!
 //! Each client has a few keys of its own and two connections, which take turns at level `quorum`.
-//! Invariants: R1, every reply is that of a map to which the commands that were not refused are
-//! applied in order; R2, a command that overlaps an earlier write of unknown outcome in its
+//! Invariants: N1, every reply is that of a map to which the commands that were not refused are
+//! applied in order; N2, a command that overlaps an earlier write of unknown outcome in its
 //! pipeline is refused.
 //!
 //! A client that cannot know what its keys hold (an unknown outcome, a lost connection) moves on to
@@ -26,8 +26,8 @@ use crate::sim::world::{Happening, World};
 use model::{BRIEF_TTL_MS, Command, Model};
 use replies::Reply;
 
-const IN_ORDER: &str = "R1 a pipeline is answered like a sequence of commands";
-const REFUSED_BEHIND_UNKNOWN: &str = "R2 nothing overtakes a write of unknown outcome";
+const IN_ORDER: &str = "N1 a pipeline is answered like a sequence of commands";
+const REFUSED_BEHIND_UNKNOWN: &str = "N2 nothing overtakes a write of unknown outcome";
 
 /// Connections of each client.
 pub(in crate::sim) const CONNECTIONS: usize = 2;
