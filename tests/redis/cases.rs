@@ -25,7 +25,7 @@ fn text(reply: &Value) -> String {
     }
 }
 
-/// Pipelines on the keys `#a` and `#b`, which hold `old`: their replies, and what the keys hold then.
+/// Pipelines on the keys `#a` and `#b`, which hold `old`: their replies, and the final values.
 const PIPELINES: [(&str, &str, &str); 8] = [
     ("DEL #a | MSET #a new", "1 | OK", "[new old]"),
     ("GETDEL #a | MSET #a new", "old | OK", "[new old]"),

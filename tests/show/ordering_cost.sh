@@ -35,7 +35,8 @@ spent_ns() { # SIDE
 
 load() { # SIDE WRITES [OPTION ...]
     redis-benchmark -p "${port[$1]}" -r "$keys" -P "$pipeline" -n "$2" --csv \
-        SET key:__rand_int__ "$value" "${@:3}" >"$work/load.log" 2>&1 || fail "$(cat "$work/load.log")"
+        SET key:__rand_int__ "$value" "${@:3}" >"$work/load.log" 2>&1 ||
+        fail "$(cat "$work/load.log")"
 }
 
 compare() { # TITLE [OPTION ...]

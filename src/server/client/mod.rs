@@ -182,7 +182,7 @@ impl Client {
             Reader::Stuck => {
                 self.read_ahead_bytes += bytes.len() as u64;
                 let incoming = self.incoming.edit();
-                // While requests share the buffer, it would grow by one read and be copied each time.
+                // While requests share the buffer, each read would otherwise copy it.
                 if incoming.capacity() - incoming.len() < bytes.len() {
                     incoming.reserve(bytes.len().max(incoming.len() / 2));
                 }

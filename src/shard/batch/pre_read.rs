@@ -1,9 +1,9 @@
 //! Read before write for the items of a batch that have a TTL.
 //!
-//! Like a single write with a TTL (`write/pre_read.rs`), such an item must supersede the values that
-//! its leader has missed, or they would reappear when it expires. So before the leader locks any
-//! key, it reads those keys from a majority and merges the results into its own replicas. The reads
-//! are best effort, and each ends with one `ReplicateAck` to the batch.
+//! Like a single write with a TTL (`write/pre_read.rs`), such an item must supersede the values
+//! that its leader has missed, or they would reappear when it expires. So before the leader locks
+//! any key, it reads those keys from a majority and merges the results into its own replicas. The
+//! reads are best effort, and each ends with one `ReplicateAck` to the batch.
 
 use crate::api::{BatchKind, Expiry, Item, Level, Op, Request, RequestId};
 use crate::hash::Key;

@@ -127,8 +127,8 @@ impl Write {
 
     /// Makes a write without a context hide all versions that are `held`, for good.
     ///
-    /// It is stamped later than each of them, even one that a wrong clock dated in the future. If it
-    /// expires it also supersedes each of them, because a losing sibling would reappear then.
+    /// It is stamped later than each of them, even one that a wrong clock dated in the future. If
+    /// it expires it also supersedes each of them, because a losing sibling would reappear then.
     fn overwrite(&mut self, held: &Object, expiry_ms: u64) {
         if self.keeps_value || matches!(self.seen, Seen::Upto(_)) {
             return;

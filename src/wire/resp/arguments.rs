@@ -55,7 +55,7 @@ impl<'a> Arguments<'a> {
         self.at(index).eq_ignore_ascii_case(word.as_bytes())
     }
 
-    /// An argument as an integer, spelled as Redis demands: no plus sign, no leading zeros, no `-0`.
+    /// An argument as an integer, spelled as Redis demands: no plus sign, leading zeros or `-0`.
     pub(super) fn number<T: TryFrom<i64>>(self, index: usize) -> Option<T> {
         let text = self.at(index);
         if !matches!(text, [b'0'] | [b'1'..=b'9', ..] | [b'-', b'1'..=b'9', ..]) {

@@ -27,7 +27,8 @@ impl RefusedTransaction {
             "reset" | "quit" => None,
             "discard" => Some(Body::Done),
             "exec" => error(
-                "EXECABORT Transaction discarded because MULTI is not supported; nothing was applied",
+                "EXECABORT Transaction discarded because MULTI is not supported; nothing was \
+                 applied",
             ),
             _ => error(
                 "ERR the command was not run, because it follows a MULTI that was refused; send \

@@ -82,7 +82,7 @@ impl History {
         facts.valueless.insert(request, self.unix_ms);
         for id in &facts.writes {
             let Some(write) = self.writes.get_mut(id) else { continue };
-            // A client may reuse an id for another write. One without an expiry cannot have expired.
+            // A client may reuse an id for another write. Without an expiry, that has not expired.
             let event = |dot: &Dot| self.events.get(&(facts.home?, *dot));
             let expires = write.dots.iter().filter_map(event).any(|event| event.expiry_ms != 0);
             if self.named.get(id) == Some(&request) && expires {
