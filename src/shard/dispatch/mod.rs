@@ -79,21 +79,21 @@ impl Shard {
         call: CallId,
         message: Message,
     ) {
-        let (id, request_index) = OperationId::of_call(call);
+        let (id, index) = OperationId::of_call(call);
         let Some(operation) = self.operations.take(id) else {
             sometimes!("an answer came for a question that was over");
             return self.answer_stray(step, from, id, &message);
         };
-        let request_index = usize::from(request_index);
-        let asked = (request_index, from);
+        let index = usize::from(index);
+        let asked = (index, from);
         let operation = match (operation, message) {
             (Operation::Forward(operation), Message::ForwardReply { reply, .. }) => {
-                operation.on_reply(self, step, request_index, from, *reply).map(Operation::Forward)
+                operation.on_reply(self, step, index, from, *reply).map(Operation::Forward)
             }
             (Operation::LoggedBatch(operation), Message::ForwardReply { reply, .. })
                 if Some(from) == self.me() =>
             {
-                operation.on_reply(self, step, request_index, *reply).map(Operation::LoggedBatch)
+                operation.on_reply(self, step, index, *reply).map(Operation::LoggedBatch)
             }
             (
                 Operation::LogRecovery(operation),
@@ -104,7 +104,7 @@ impl Shard {
             (Operation::Batch(operation), Message::Held { refusal, .. })
                 if Some(from) == self.me() =>
             {
-                operation.on_held(self, step, request_index, refusal).map(Operation::Batch)
+                operation.on_held(self, step, index, refusal).map(Operation::Batch)
             }
             (Operation::Batch(operation), Message::Applied { items, .. })
                 if Some(from) == self.me() =>
@@ -112,37 +112,34 @@ impl Shard {
                 operation.on_applied(self, step, items).map(Operation::Batch)
             }
             (Operation::Batch(operation), Message::ReplicateAck { refusal, .. }) => {
-                operation.on_ack(self, step, request_index, from, refusal).map(Operation::Batch)
+                operation.on_ack(self, step, index, from, refusal).map(Operation::Batch)
             }
             (Operation::Write(operation), Message::ReplicateAck { refusal, .. }) => {
-                operation.on_ack(self, step, request_index, from, refusal).map(Operation::Write)
+                operation.on_ack(self, step, index, from, refusal).map(Operation::Write)
             }
             (Operation::Read(operation), Message::ReadReply { answer, witness, .. }) => {
                 let answered = (answer, witness);
-                operation.on_answer(self, step, request_index, from, answered).map(Operation::Read)
+                operation.on_answer(self, step, index, from, answered).map(Operation::Read)
             }
             (Operation::Read(operation), Message::ReplicateAck { refusal, .. }) => {
-                operation.on_ack(self, step, request_index, from, refusal).map(Operation::Read)
+                operation.on_ack(self, step, index, from, refusal).map(Operation::Read)
             }
             (Operation::Scan(operation), message @ Message::PageReply { .. }) => {
-                operation.on_page(self, step, request_index, from, message).map(Operation::Scan)
+                operation.on_page(self, step, index, from, message).map(Operation::Scan)
             }
             (Operation::Count(operation), Message::CountReply { count, events, .. }) => {
-                let answer = (count, events);
-                operation.on_count(self, step, request_index, from, answer).map(Operation::Count)
+                operation.on_count(self, step, index, from, (count, events)).map(Operation::Count)
             }
             (Operation::Explain(operation), Message::ExplainReply { holding, .. }) => {
-                operation.on_holding(self, step, request_index, from, holding).map(explaining)
+                operation.on_holding(self, step, index, from, holding).map(explaining)
             }
             (Operation::Outcome(operation), Message::OutcomeReply { answer, .. }) => {
-                operation.on_recollection(self, step, request_index, from, answer).map(inquiring)
+                operation.on_recollection(self, step, index, from, answer).map(inquiring)
             }
             (operation @ (Operation::VerifyClocks(_) | Operation::VerifyKeys(_)), message) => {
                 self.on_compared(step, operation, asked, message)
             }
-            (Operation::Search(operation), message) => {
-                operation.on_answer(self, step, asked, message)
-            }
+            (Operation::Search(search), message) => search.on_answer(self, step, asked, message),
             (Operation::Handoff(operation), Message::ReplicateAck { refusal, .. }) => {
                 operation.on_ack(self, step, asked, refusal).map(Operation::Handoff)
             }
