@@ -8,8 +8,8 @@
 //!
 //! A plain write that has a TTL, keeps one, or returns the previous value reads from a majority,
 //! whatever its level. A value that it missed would stay as a losing sibling and reappear when the
-//! new value expires. This read is best effort: without a majority the write goes ahead, and stays as
-//! available as any other. It makes no other request wait, so a hot key keeps its group commit.
+//! new value expires. This read is best effort: without a majority the write goes ahead, so it is
+//! as available as any other. It makes no other request wait, so a hot key keeps its group commit.
 
 use super::{Led, parts};
 use crate::api::{Cause, Expiry, Fault, Level, Op, Request, RequestId, WriteContext};
