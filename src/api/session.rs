@@ -102,6 +102,11 @@ impl Session {
         self.shown.take(key.token);
     }
 
+    /// Whether a newline-JSON command takes a session token.
+    pub(crate) fn is_carried_by(command: &str) -> bool {
+        IN_SESSION.contains(&command) || matches!(command, "INCR" | "INCRBYFLOAT" | "APPEND")
+    }
+
     /// The part of the session token that a request for `key` needs.
     pub fn part(&self, key: Option<&Key>) -> Option<Box<SessionPart>> {
         let witnessed = self.witnessed.as_ref()?;

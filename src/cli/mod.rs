@@ -72,6 +72,10 @@ enum Command {
     Set(data::keys::Set),
     /// Delete keys
     Del(data::keys::Del),
+    /// Add to a counter atomically
+    Incr(data::conditional::Incr),
+    /// Append to a value atomically
+    Append(data::conditional::Append),
     /// Read several keys
     Mget(data::keys::Mget),
     /// Write many keys as one atomic batch
@@ -154,6 +158,8 @@ impl Command {
             Self::Get(command) => command.run(),
             Self::Set(command) => command.run(),
             Self::Del(command) => command.run(),
+            Self::Incr(command) => command.run(),
+            Self::Append(command) => command.run(),
             Self::Mget(command) => command.run(),
             Self::Bulk(command) => command.run(),
             Self::Scan(command) => command.run(),

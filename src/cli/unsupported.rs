@@ -18,15 +18,8 @@ const COMMANDS: [(&str, &str); 8] = [
 ];
 
 /// Planned flags of `serve` and `dev`.
-const FLAGS: [(&str, &str); 4] = [
-    ("--http-port", "will serve HTTP, the console and metrics on a third port"),
-    (
-        "--mode",
-        "will choose primary-secondary mode; this version is masterless: every node takes writes",
-    ),
-    ("--peers", "will name the nodes of a primary-secondary cluster; use --seed"),
-    ("--primary", "will make this node the first primary; this version has no primary"),
-];
+const FLAGS: [(&str, &str); 1] =
+    [("--http-port", "will serve HTTP, the console and metrics on a third port")];
 
 /// The error for a command line that uses a planned command or flag, if it does.
 pub(crate) fn refusal(args: &[OsString]) -> Option<Failure> {
@@ -63,11 +56,7 @@ mod tests {
 
     #[test]
     fn what_comes_later_is_refused_by_its_name() {
-        check("peerage serve --peers a", Some("--peers is not in this version"));
-        check(
-            "peerage serve --port 1 --mode=primary-secondary",
-            Some("--mode is not in this version"),
-        );
+        check("peerage serve --port 1 --http-port=2", Some("--http-port is not in this version"));
         check("peerage dev --http-port 8379", Some("--http-port is not in this version"));
         check("peerage top k", Some("`peerage top` is not in this version"));
     }
@@ -77,9 +66,9 @@ mod tests {
         for line in [
             "peerage",
             "peerage serve --port 6379",
-            "peerage get --mode",
-            "peerage set sim --primary",
-            "peerage serve -- --mode",
+            "peerage get --http-port",
+            "peerage set sim --http-port",
+            "peerage serve -- --http-port",
         ] {
             check(line, None);
         }

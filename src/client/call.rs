@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use super::json;
 use crate::api::search::SEARCH_COMMANDS;
-use crate::api::{IN_SESSION, Level, RequestId};
+use crate::api::{Level, RequestId, Session};
 
 /// A request: a command name and its fields.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -128,7 +128,7 @@ impl Call {
     }
 
     fn new(command: &str, kind: Kind) -> Self {
-        let in_session = IN_SESSION.contains(&command) || SEARCH_COMMANDS.contains(&command);
+        let in_session = Session::is_carried_by(command) || SEARCH_COMMANDS.contains(&command);
         Self {
             text: format!("{{\"cmd\":\"{command}\""),
             kind,

@@ -99,7 +99,14 @@ impl Reason {
     pub(super) fn is_of_this_node(&self) -> bool {
         matches!(
             self.code.as_deref(),
-            None | Some("no_cluster" | "shutting_down" | "overloaded" | "unavailable" | "stale")
+            None | Some(
+                "no_cluster"
+                    | "shutting_down"
+                    | "overloaded"
+                    | "unavailable"
+                    | "stale"
+                    | "not_primary"
+            )
         )
     }
 }

@@ -29,6 +29,9 @@
 //! sends nothing in the background and never sleeps: if all nodes refuse temporarily,
 //! [`Error::retry_after_ms`] says how long to wait.
 //!
+//! A secondary that answers a write with "Not primary" names the primary. The client sends the write
+//! there, and keeps that address among its nodes.
+//!
 //! [`Client::with_session`] adds read-your-writes and monotonic reads across nodes.
 //!
 //! A client has one connection at a time, with one request or one [`Client::pipeline`] in flight.
@@ -37,6 +40,7 @@
 
 mod answer;
 mod call;
+mod conditional;
 mod connection;
 mod error;
 mod id;
@@ -47,6 +51,7 @@ mod search;
 #[cfg(test)]
 mod tests;
 
+use std::collections::VecDeque;
 use std::time::Duration;
 
 pub use crate::api::{Known, Level, RequestId};
@@ -64,6 +69,8 @@ use connection::Connection;
 
 /// How long to wait for a reply beyond the request's own timeout.
 const PATIENCE: Duration = Duration::from_secs(2);
+/// How many redirects one request follows. More would mean that an election is in progress.
+const REDIRECTS_MAX: usize = 3;
 
 /// A client that fails over across nodes, starting with the one that answered last.
 #[derive(Debug)]
@@ -87,6 +94,8 @@ enum Attempt {
     Done(Answer),
     /// Not applied; another node may succeed.
     Elsewhere(Reason),
+    /// Not applied; the node with this index is the primary.
+    Redirect(usize, Reason),
     Over(Error),
 }
 
@@ -151,8 +160,10 @@ impl Client {
     pub async fn call(&mut self, call: &Call) -> Result<Answer, Error> {
         let mut reasons = Vec::new();
         let mut unknown = None;
-        for step in 0..self.nodes.len() {
-            let index = (self.first + step) % self.nodes.len();
+        let mut untried: VecDeque<usize> =
+            (self.first..self.nodes.len()).chain(0..self.first).collect();
+        let mut redirects = 0;
+        while let Some(index) = untried.pop_front() {
             let line = self.line(call, unknown.is_some());
             match self.attempt(index, &line, call.kind()).await {
                 Attempt::Done(answer) => {
@@ -163,8 +174,19 @@ impl Client {
                     return Ok(answer);
                 }
                 Attempt::Elsewhere(reason) => reasons.push(reason),
-                // A refused retry does not resolve the unknown outcome of an earlier attempt.
-                Attempt::Over(Error::Refused(refused)) if unknown.is_none() => {
+                Attempt::Redirect(primary, reason) => {
+                    reasons.push(reason);
+                    redirects += 1;
+                    if redirects <= REDIRECTS_MAX {
+                        untried.retain(|&other| other != primary);
+                        untried.push_front(primary);
+                    }
+                }
+                // A refused retry does not resolve the unknown outcome of an earlier attempt,
+                // unless the refusal is the result that the nodes remember for its id.
+                Attempt::Over(Error::Refused(refused))
+                    if unknown.is_none() || refused.is_result() =>
+                {
                     return Err(Error::Refused(refused));
                 }
                 Attempt::Over(Error::Refused(_)) => break,
@@ -181,8 +203,22 @@ impl Client {
     /// Pipelines the calls over one connection and returns their outcomes in order. It uses the
     /// first reachable node and never fails over. If the connection breaks, the remaining writes
     /// are unknown and the remaining reads are refused. After that, or if the node could serve none
-    /// of the calls, later calls go to the next node.
+    /// of the calls, later calls go to the next node. If a secondary redirects all of the calls,
+    /// they are sent to the primary; if it redirects some, later calls are.
     pub async fn pipeline(&mut self, calls: &[Call]) -> Vec<Result<Answer, Error>> {
+        for _ in 0..REDIRECTS_MAX {
+            let outcomes = self.pipeline_once(calls).await;
+            let is_redirect = |it: &Result<Answer, Error>| {
+                it.as_ref().is_err_and(|error| error.code() == Some("not_primary"))
+            };
+            if calls.is_empty() || !outcomes.iter().all(is_redirect) {
+                return outcomes;
+            }
+        }
+        self.pipeline_once(calls).await
+    }
+
+    async fn pipeline_once(&mut self, calls: &[Call]) -> Vec<Result<Answer, Error>> {
         let mut connection = match self.connect().await {
             Ok(connection) => connection,
             Err(refused) => {
@@ -194,19 +230,34 @@ impl Client {
         let patience = self.patience();
         let done = connection.exchange(lines.as_bytes(), calls.len(), patience, &mut answers).await;
         let node = connection.node().to_owned();
+        let primary = answers.iter().rev().find_map(|answer| self.named_primary(answer));
         let mut outcomes: Vec<_> = answers.into_iter().map(|answer| judge(answer, &node)).collect();
         self.join_sessions(outcomes.iter().flatten().filter_map(|answer| answer.text("session")));
         if let Err(error) = &done {
             let lost = calls.iter().skip(outcomes.len());
             outcomes.extend(lost.map(|call| Err(unanswered(call.kind(), &node, error))));
         }
-        if done.is_err() || outcomes.iter().all(may_do_elsewhere) {
+        if let Some(primary) = primary {
+            self.first = primary;
+        } else if done.is_err() || outcomes.iter().all(may_do_elsewhere) {
             // Send the next request to another node, if there is one.
             self.first = (self.first + 1) % self.nodes.len();
         } else {
             self.connection = Some(connection);
         }
         outcomes
+    }
+
+    /// The index of the primary, if `answer` is a redirect. An unknown address joins the nodes.
+    fn named_primary(&mut self, answer: &Answer) -> Option<usize> {
+        let address = answer.text("primary_addr").filter(|it| !it.is_empty() && !answer.is_ok())?;
+        let known = self.nodes.iter().position(|node| *node == address);
+        known.or_else(|| {
+            (self.nodes.len() < limits::NODES_MAX).then(|| {
+                self.nodes.push(address);
+                self.nodes.len() - 1
+            })
+        })
     }
 
     /// The wire form of `call`, with the client's timeout, bucket and session token.
@@ -264,6 +315,9 @@ impl Client {
         match (done, answers.pop()) {
             (Ok(()), Some(answer)) => {
                 self.connection = Some(connection);
+                if let Some(primary) = self.named_primary(&answer) {
+                    return Attempt::Redirect(primary, Reason::of(&node, &answer));
+                }
                 match judge(answer, &node) {
                     Ok(answer) => Attempt::Done(answer),
                     Err(Error::Refused(refused)) if !refused.is_final => {

@@ -65,8 +65,8 @@ impl Client {
         Request::new(self, Call::get(key.as_ref()), Answer::value)
     }
 
-    /// Reads many keys and returns their values in order. Each is read independently, so the result
-    /// is not a snapshot.
+    /// Reads many keys and returns their values in order. In masterless mode each is read
+    /// independently, so the result is not a snapshot.
     pub fn mget<K: AsRef<[u8]>>(&mut self, keys: &[K]) -> Request<'_, Vec<Option<Vec<u8>>>> {
         Request::new(self, Call::mget(keys), Answer::optional_values)
     }
@@ -88,9 +88,7 @@ impl Client {
 
     /// Deletes a key. Without a context, it removes everything that the coordinating replica holds.
     pub fn delete(&mut self, key: impl AsRef<[u8]>) -> Request<'_, Deleted> {
-        Request::new(self, Call::delete(key.as_ref()), |answer| {
-            Ok(Deleted { existed: answer.claim("deleted"), acks: acks(answer)? })
-        })
+        Request::new(self, Call::delete(key.as_ref()), Deleted::of)
     }
 
     /// Writes an atomic batch and returns its number of keys. An item is `(key, value)`, or `(key,
@@ -132,6 +130,10 @@ impl<'a, T> Request<'a, T> {
 
     pub(super) fn with(self, option: impl FnOnce(Call) -> Call) -> Self {
         Self { call: option(self.call), ..self }
+    }
+
+    pub(super) fn map_call(self, change: impl FnOnce(Call) -> Call) -> Self {
+        Self { call: change(self.call), ..self }
     }
 
     /// Sets the consistency level. The default is the bucket's level, initially [`Level::Sloppy`].
@@ -212,6 +214,12 @@ impl<'a, T: 'a> IntoFuture for Request<'a, T> {
 impl<T> fmt::Debug for Request<'_, T> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Request").field("call", &self.call).finish_non_exhaustive()
+    }
+}
+
+impl Deleted {
+    pub(super) fn of(answer: &Answer) -> Result<Self, String> {
+        Ok(Self { existed: answer.claim("deleted"), acks: acks(answer)? })
     }
 }
 

@@ -17,6 +17,8 @@ pub(crate) struct Extras {
     pub(crate) advertise_port: Option<u16>,
     /// The same for other nodes.
     pub(crate) advertise_cluster_port: Option<u16>,
+    /// Whether a secondary refuses writes and names the primary, instead of forwarding them.
+    pub(crate) redirect: bool,
     /// The folder of the embedding model; `None` = where `peerage model fetch` puts it.
     pub(crate) model_dir: Option<PathBuf>,
 }
@@ -30,6 +32,7 @@ impl Default for Extras {
             },
             advertise_port: None,
             advertise_cluster_port: None,
+            redirect: false,
             model_dir: None,
         }
     }

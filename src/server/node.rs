@@ -41,7 +41,7 @@ use super::threads::log::{LogQueue, OpenLog};
 use super::threads::mailbox::Mailbox;
 use super::threads::readers;
 use super::threads::readers::{READERS, Readers};
-use crate::api::Tokens;
+use crate::api::{Mode, Replication, Tokens};
 use crate::causality::NodeId;
 use crate::cluster::{Cluster, GOSSIP_MS_DEFAULT, Phase, Recall, Secret, Settings, View};
 use crate::config::Config;
@@ -187,6 +187,9 @@ impl Node {
             cluster.set_seed_addresses(name, Vec::new());
         }
         let shared = share(config, options, name, &directory, &addresses, shards, clock);
+        if extras.cluster.mode == Some(Mode::PrimarySecondary) {
+            shared.stats.gauges.set_replication(Some(Replication::default()));
+        }
         let mut node = Self {
             shared: Arc::new(shared),
             threads: Vec::new(),
@@ -194,7 +197,7 @@ impl Node {
             _directory: directory,
         };
         node.start_log(log)?;
-        node.start_shards(recovered)?;
+        node.start_shards(recovered, extras)?;
         node.start_index(extras)?;
         node.start_control(cluster, addresses.sockets)?;
         super::memory::give_back();
@@ -229,6 +232,11 @@ impl Node {
     /// Subscribes to changes of the cluster view.
     pub fn views(&self) -> watch::Receiver<Arc<View>> {
         self.shared.view.subscribe()
+    }
+
+    /// Whether the node is the primary of a primary-secondary cluster.
+    pub(crate) fn is_primary(&self) -> bool {
+        self.shared.stats.gauges.replication().is_some_and(|it| it.primary == Some(self.id()))
     }
 
     /// The failure that stopped the node; `None` while it runs.
@@ -289,7 +297,7 @@ impl Node {
         self.spawn("log", move |shared| log::run(shared, log, elsewhere))
     }
 
-    fn start_shards(&mut self, found: Recovered) -> Result<(), StartError> {
+    fn start_shards(&mut self, found: Recovered, extras: &Extras) -> Result<(), StartError> {
         let shards = self.shared.shard_count();
         let rebuilding = found.damage.unnamed || !found.damage.partitions.is_empty();
         for (index, shard) in (0..).zip(found.shards) {
@@ -310,7 +318,9 @@ impl Node {
             let hint_bytes = HintBytes(self.shared.config.hint_bytes_max);
             let seed = random()?;
             let config = ShardConfig { shard, shards, seed, sync, recovered, hint_bytes };
-            let worker = Worker::new(Shard::new(config), store);
+            let mut core = Shard::new(config);
+            core.set_redirect(extras.redirect);
+            let worker = Worker::new(core, store);
             self.spawn(&format!("shard-{index}"), move |shared| {
                 if let Err(error) = threads::shard::run(shared, shard, worker) {
                     shared.fail(Failure::no_runtime(&error));

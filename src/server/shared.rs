@@ -20,7 +20,7 @@ use super::threads::mailbox::Mailbox;
 use super::threads::readers::Readers;
 use super::threads::shard::Mail;
 use super::{Failure, LinkControl};
-use crate::api::Tokens;
+use crate::api::{Replication, Tokens};
 use crate::cluster::{Secret, View};
 use crate::config::Config;
 use crate::shard::message::Route;
@@ -116,6 +116,20 @@ impl Shared {
             sum(|it| it.events),
             sum(|it| it.healed_per_s),
         ]);
+    }
+
+    /// Publishes what the node knows about the primary, and logs a change of primary.
+    pub(crate) fn set_replication(&self, now: Option<Replication>) {
+        let (term, primary) = now.as_ref().map_or((0, None), |it| (it.term, it.primary));
+        if self.stats.gauges.set_replication(now).and_then(|before| before.primary) == primary {
+            return;
+        }
+        let view = Arc::clone(&self.view.borrow());
+        if let Some(role) = primary.and_then(|node| view.layout.as_ref()?.roles.get(&node)) {
+            tracing::info!(node = %self.name, "{} is the primary in term {term}", role.name);
+        } else {
+            tracing::info!(node = %self.name, "there is no primary; an election needs a majority");
+        }
     }
 
     /// Whether the threads must stop.

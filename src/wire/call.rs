@@ -10,7 +10,7 @@ use bytes::Bytes;
 
 use super::witness::{self, Asked};
 use super::{ControlCall, json, resp};
-use crate::api::{Attempt, Fault, Op, Page, Read, Reply, Request, RequestId, Scan};
+use crate::api::{Attempt, Command, Fault, Level, Op, Page, Read, Reply, Request, RequestId, Scan};
 use crate::causality::Entry;
 use crate::hash::{Key, Token};
 use crate::limits::{ANSWER_BYTES_MAX, PAGE_KEYS_MAX};
@@ -87,6 +87,8 @@ struct Many {
     replies: Vec<Option<Reply>>,
     missing: usize,
     bytes: usize,
+    /// Whether one request stands for all the reads.
+    is_snapshot: bool,
 }
 
 /// Page after page until the ring is done or enough is found.
@@ -126,13 +128,30 @@ impl Call {
         let missing = requests.len();
         let (asked, replies) = (witness::asked(&requests), requests.iter().map(|_| None).collect());
         let requests = requests.into_iter();
-        let many = Many { requests, sent: 0, replies, missing, bytes: 0 };
+        let many = Many { requests, sent: 0, replies, missing, bytes: 0, is_snapshot: false };
         Self::new(Work::Many(Box::new(many)), answer, asked)
     }
 
     /// A call that walks the ring.
     pub(super) fn walk(walk: Walk, answer: Answer) -> Self {
         Self::new(Work::Walk(Box::new(walk)), answer, None)
+    }
+
+    /// Makes its reads of several keys one request, which sees them at one instant. The keys must
+    /// lie in one partition. Reads at level `one` stay as they are, because they are local.
+    pub(super) fn read_as_snapshot(&mut self) {
+        let Work::Many(many) = &mut self.work else { return };
+        let requests = many.requests.as_slice();
+        let key = |request: &Request| {
+            let is_read = matches!(request.op, Op::Get { .. }) && request.level != Level::One;
+            request.op.key().filter(|_| is_read).cloned()
+        };
+        let keys: Option<Vec<Key>> = requests.iter().map(key).collect();
+        if let ([first, _, ..], Some(keys)) = (requests, keys) {
+            let op = Op::Conditional(Box::new(Command::GetMany { keys }));
+            many.requests = vec![Request { op, ..first.clone() }].into_iter();
+            many.is_snapshot = true;
+        }
     }
 
     /// Gives its writes this id.
@@ -228,6 +247,7 @@ impl Call {
                 *one = One::Has(given);
                 0
             }
+            Work::Many(many) if many.is_snapshot => many.on_snapshot(*given),
             Work::Many(many) => many.on_reply(slot, *given),
             Work::Walk(walk) => walk.on_reply(*given),
         }
@@ -339,6 +359,20 @@ impl Many {
         *place = Some(if is_too_long { answer_too_long() } else { reply });
         self.missing = self.missing.checked_sub(1).expect("each missing reply comes once");
         if is_too_long { bytes } else { 0 }
+    }
+
+    /// Takes the one reply that has a read for each key, or a fault for all of them.
+    fn on_snapshot(&mut self, reply: Reply) -> usize {
+        self.missing = 0;
+        let Reply::Page(page) = reply else {
+            self.replies.fill(Some(reply));
+            return 0;
+        };
+        let mut reads = page.items.into_iter().map(|(_, read)| read);
+        self.replies.fill_with(|| {
+            Some(reads.next().flatten().map_or(Reply::Fault(Fault::TimedOut), Reply::Read))
+        });
+        0
     }
 
     fn into_replies(self) -> Vec<Reply> {

@@ -10,7 +10,8 @@ use base64::engine::general_purpose::{GeneralPurpose, GeneralPurposeConfig};
 use bytes::Bytes;
 
 use crate::api::{
-    BUCKET_NAME_BYTES_MAX, BatchKind, Fault, Item, Level, OnlyIf, Op, Session, is_bucket_name,
+    BUCKET_NAME_BYTES_MAX, BatchKind, Fault, Item, Level, OnlyIf, Op, Session, Written,
+    is_bucket_name,
 };
 use crate::causality::SessionToken;
 use crate::hash::{BucketId, Key, PartitionId, Token};
@@ -213,6 +214,11 @@ pub(super) fn note_written(session: &mut Session, op: &Op) {
         | Op::Define(_)
         | Op::Conflicts { .. } => {}
     }
+}
+
+/// The number that an increment or an append returned.
+pub(super) fn result(written: &Written) -> Option<i64> {
+    std::str::from_utf8(written.previous.as_ref()?).ok()?.parse().ok()
 }
 
 pub(super) fn batch_too_large(keys: usize, bytes: usize) -> Fault {

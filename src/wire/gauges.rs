@@ -4,8 +4,10 @@
 //! independent atomic, so an answer is not a consistent snapshot.
 
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Mutex, PoisonError};
 
 use super::search::IndexGauges;
+use crate::api::Replication;
 use crate::shard::HintsHeld;
 
 /// The gauge names, in storage order.
@@ -53,6 +55,8 @@ pub struct Gauges {
     figures: [AtomicU64; NAMES.len()],
     /// Hinted handoff totals of all shards: hints, bytes, delivered, delivered per second.
     hints: [AtomicU64; 4],
+    /// What the node knows about the primary, in primary-secondary mode.
+    replication: Mutex<Option<Replication>>,
     /// Losing values that writes led by this node have dropped since startup.
     conflicts_dropped: AtomicU64,
     /// The state of the search index.
@@ -82,6 +86,17 @@ impl Gauges {
         {
             gauge.fetch_add(now.wrapping_sub(before), Ordering::Relaxed);
         }
+    }
+
+    /// Publishes what the node knows about the primary, and returns what it knew before.
+    pub(crate) fn set_replication(&self, now: Option<Replication>) -> Option<Replication> {
+        let mut kept = self.replication.lock().unwrap_or_else(PoisonError::into_inner);
+        std::mem::replace(&mut kept, now)
+    }
+
+    /// What the node knows about the primary.
+    pub(crate) fn replication(&self) -> Option<Replication> {
+        self.replication.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
     /// The hints that this node stores, and those it has delivered since startup.

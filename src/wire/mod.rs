@@ -25,6 +25,7 @@ mod json;
 mod merge;
 pub mod peer;
 mod pipeline;
+mod replication;
 mod resp;
 mod search;
 mod sniff;

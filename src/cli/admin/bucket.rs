@@ -25,6 +25,7 @@ Examples:
   peerage bucket set carts --level strict        change its consistency level
   peerage bucket set carts --value-bytes-max 0   use the nodes' value size limit again
   peerage bucket set notes --search text --language english
+  peerage bucket create accounts --linearizable  no siblings and no stale reads
   peerage bucket list
 
 Both create and set are idempotent.")]
@@ -73,6 +74,10 @@ struct PolicyFlags {
     /// Maximum value size; 0 uses the nodes' limit
     #[arg(long, value_name = "BYTES")]
     value_bytes_max: Option<u32>,
+    /// Order every read and write of a key by consensus, as conditional writes are [default: false]
+    #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true)]
+    #[arg(default_missing_value = "true")]
+    linearizable: Option<bool>,
     /// The search index: by words, or by words and meaning [default: off]
     #[arg(long, value_name = "KIND", value_parser = IndexKind::ALL.map(IndexKind::name))]
     search: Option<String>,
@@ -137,6 +142,8 @@ impl PolicyFlags {
             [("search", &self.search), ("language", &self.language), ("embedder", &self.embedder)];
         let words = words.into_iter().filter_map(|(name, word)| Some((name, word.as_ref()?)));
         let call = words.fold(call, |call, (name, word)| call.text(name, word));
+        let linearizable = self.linearizable.map(|is_on| is_on.to_string());
+        let call = linearizable.iter().fold(call, |call, is_on| call.json("linearizable", is_on));
         numbers.iter().fold(call, |call, (name, number)| match number {
             Some(number) => call.number(name, *number),
             None => call,
@@ -147,8 +154,18 @@ impl PolicyFlags {
 fn list(flags: &ClientFlags) -> Result<(), Failure> {
     let answer = flags.outside_buckets().client()?.call(&Call::read("BUCKETS"))?;
     let format = flags.format();
-    let columns =
-        &["name", "level", "r", "w", "view", "value_bytes_max", "search", "language", "embedder"];
+    let columns = &[
+        "name",
+        "level",
+        "r",
+        "w",
+        "view",
+        "value_bytes_max",
+        "search",
+        "language",
+        "embedder",
+        "linearizable",
+    ];
     let mut printer = Printer::new(format, columns, io::stdout().lock());
     let buckets = answer.objects("buckets");
     let buckets =
@@ -168,6 +185,7 @@ fn list(flags: &ClientFlags) -> Result<(), Failure> {
             text("search"),
             text("language"),
             text("embedder"),
+            Cell::Bool(bucket.claim("linearizable")),
         ];
         printer.row(&row).map_err(Failure::output)?;
     }

@@ -7,12 +7,30 @@ use clap::Args;
 use serde_json::value::RawValue;
 
 use super::cluster::progress::RingState;
+use crate::api::Mode;
 use crate::cli::client::{Client, ClientFlags};
 use crate::cli::data::argument;
 use crate::cli::failure::Failure;
 use crate::cli::output::text::{self, counted};
 use crate::cli::output::{Cell, Format, Printer};
 use crate::client::{Answer, Call};
+
+/// The columns of `status`. The last three exist only in primary-secondary mode.
+static MEMBER_COLUMNS: [&str; 13] = [
+    "name",
+    "state",
+    "partitions",
+    "client_addr",
+    "cluster_addr",
+    "id",
+    "me",
+    "zone",
+    "ring",
+    "rebuilding",
+    "role",
+    "lag_writes",
+    "silent_ms",
+];
 
 /// Arguments of `status`.
 #[derive(Args, Debug)]
@@ -104,8 +122,10 @@ pub(crate) fn show_status(
     let words = |name: &str| answer.text(name).unwrap_or_default();
     let number = |name: &str| answer.number(name).unwrap_or_default();
     let ring = RingState::of(answer)?;
+    let has_primary = words("mode") == Mode::PrimarySecondary.name();
     if format == Format::Table {
         let head = match words("phase").as_str() {
+            "member" if has_primary => describe_primary(answer),
             "member" => format!(
                 "{} is a member of cluster {}\nlayout {}: {}, {}",
                 words("node"),
@@ -121,43 +141,12 @@ pub(crate) fn show_status(
         };
         writeln!(out, "{head}\n").map_err(Failure::output)?;
     }
-    let columns = &[
-        "name",
-        "state",
-        "partitions",
-        "client_addr",
-        "cluster_addr",
-        "id",
-        "me",
-        "zone",
-        "ring",
-        "rebuilding",
-    ];
+    let columns = &MEMBER_COLUMNS[..MEMBER_COLUMNS.len() - if has_primary { 0 } else { 3 }];
     let mut printer = Printer::new(format, columns, &mut *out);
     let mut members = objects(answer.list("members"))?;
     members.sort_by_cached_key(|member| member.text("name"));
     for member in members {
-        let words = |name: &str| Cell::Text(member.text(name).unwrap_or_default());
-        // The node's own reachability check takes precedence over gossiped health.
-        let health = member.text("health");
-        let state = match health.as_deref() {
-            _ if member.claim("reachable") => "reachable",
-            Some(health @ ("suspect" | "down" | "left")) => health,
-            Some(_) | None => "unreachable",
-        };
-        let row = [
-            words("name"),
-            Cell::Text(String::from(state)),
-            Cell::Number(member.number("partitions").unwrap_or_default()),
-            words("client_addr"),
-            words("cluster_addr"),
-            words("id"),
-            Cell::Bool(member.claim("me")),
-            member.text("zone").map_or(Cell::Nothing, Cell::Text),
-            member.text("ring").map_or(Cell::Nothing, Cell::Text),
-            member.number("rebuilding").map_or(Cell::Nothing, Cell::Number),
-        ];
-        printer.row(&row).map_err(Failure::output)?;
+        printer.row(&member_row(&member)[..columns.len()]).map_err(Failure::output)?;
     }
     printer.end().map_err(Failure::output)?;
     if format == Format::Table {
@@ -179,6 +168,45 @@ pub(crate) fn show_status(
         }
     }
     Ok(())
+}
+
+/// The cells of one member, in the order of [`MEMBER_COLUMNS`].
+fn member_row(member: &Answer) -> [Cell; 13] {
+    let words = |name: &str| Cell::Text(member.text(name).unwrap_or_default());
+    // The node's own reachability check takes precedence over gossiped health.
+    let health = member.text("health");
+    let state = match health.as_deref() {
+        _ if member.claim("reachable") => "reachable",
+        Some(health @ ("suspect" | "down" | "left")) => health,
+        Some(_) | None => "unreachable",
+    };
+    [
+        words("name"),
+        Cell::Text(String::from(state)),
+        Cell::Number(member.number("partitions").unwrap_or_default()),
+        words("client_addr"),
+        words("cluster_addr"),
+        words("id"),
+        Cell::Bool(member.claim("me")),
+        member.text("zone").map_or(Cell::Nothing, Cell::Text),
+        member.text("ring").map_or(Cell::Nothing, Cell::Text),
+        member.number("rebuilding").map_or(Cell::Nothing, Cell::Number),
+        words("role"),
+        member.number("lag_writes").map_or(Cell::Nothing, Cell::Number),
+        member.number("silent_ms").map_or(Cell::Nothing, Cell::Number),
+    ]
+}
+
+/// The header of `status` in primary-secondary mode.
+fn describe_primary(answer: &Answer) -> String {
+    let words = |name: &str| answer.text(name).unwrap_or_default();
+    let primary = answer.text("primary").map_or_else(
+        || String::from("there is no primary; an election needs a majority"),
+        |name| format!("{name} is the primary"),
+    );
+    let term = answer.number("term").unwrap_or_default();
+    let (node, cluster) = (words("node"), words("cluster"));
+    format!("{node} is a member of primary-secondary cluster {cluster}\nterm {term}: {primary}")
 }
 
 /// Describes how far other replicas lag behind the queried node; `None` if they do not.

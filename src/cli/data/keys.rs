@@ -7,6 +7,7 @@ use std::path::PathBuf;
 use clap::Args;
 
 use super::argument;
+use super::conditional::{DelCondition, SetCondition, show_previous};
 use super::request_id::IdFlag;
 use crate::cli::client::{Client, ClientFlags, ReadLevel, WriteLevel};
 use crate::cli::failure::Failure;
@@ -51,6 +52,8 @@ Examples:
   peerage set user:1 Bob --context ''       an empty context: the value becomes a sibling
   peerage set user:1 Ada --level all        durable on every replica before it is acknowledged
   peerage set session token --ttl 30        expire in 30 seconds
+  peerage set lock me --if-absent --ttl 30  take a lock; exit code 1 if it is held
+  peerage set user:1 Bob --if-match TOKEN   compare-and-set, with the context of `get --siblings`
 
 Without --context, the write replaces all values that the coordinating replica has.
 Exit codes: 1 not applied, 3 outcome unknown.")]
@@ -69,6 +72,11 @@ pub(crate) struct Set {
     /// Time to live in seconds, with up to three decimals [default: no expiry]
     #[arg(long, value_name = "SECONDS", value_parser = argument::seconds)]
     ttl: Option<String>,
+    #[command(flatten)]
+    condition: SetCondition,
+    /// Print the value that was replaced (GETSET)
+    #[arg(long)]
+    get: bool,
     /// KEY and VALUE are in base64
     #[arg(long)]
     base64: bool,
@@ -87,6 +95,7 @@ Examples:
   peerage del user:1
   peerage del user:1 user:2 user:3          delete one by one, not atomically
   peerage del user:1 --context TOKEN        delete only the values that `get --siblings` returned
+  peerage del lock --if-value me            release a lock; exit code 1 if it has another holder
 
 Deleting a key that does not exist is not an error.
 Exit code 1: the key named in the message was not deleted, but the keys before it were.")]
@@ -97,6 +106,11 @@ pub(crate) struct Del {
     /// Causal context from an earlier read; only the values that it covers are deleted
     #[arg(long, value_name = "TOKEN", allow_hyphen_values = true)]
     context: Option<String>,
+    #[command(flatten)]
+    condition: DelCondition,
+    /// Print the value that was deleted (GETDEL); takes one key
+    #[arg(long)]
+    get: bool,
     /// Keys are in base64
     #[arg(long)]
     base64: bool,
@@ -115,7 +129,7 @@ Examples:
   peerage mget user:1 user:2
   peerage mget user:1 user:2 -o csv
 
-Each key is read separately, so the result is not a snapshot.
+In masterless mode each key is read separately, so the result is not a snapshot.
 A missing key has no value (null in JSON) and is not an error.")]
 pub(crate) struct Mget {
     /// Keys to read
@@ -188,8 +202,12 @@ impl Set {
         let value = argument::value(self.value.as_ref(), self.value_file.as_ref(), self.base64)?;
         let call = with_context(Call::set(&key, &value), self.context.as_deref());
         let call = self.ttl.iter().fold(call, |call, seconds| call.json("ttl", seconds));
+        let call = self.condition.apply(if self.get { call.previous() } else { call });
         let call = self.id.apply(call)?;
         let answer = self.client.client()?.call(&self.level.apply(call))?;
+        if self.get {
+            return show_previous(key, &answer, self.client.output);
+        }
         show_written(&[(key, "stored", answer)], self.client.output)
     }
 }
@@ -197,14 +215,19 @@ impl Set {
 impl Del {
     pub(crate) fn run(&self) -> Result<(), Failure> {
         let keys = decoded(&self.keys, self.base64)?;
+        if self.get && keys.len() > 1 {
+            return Err(Failure::Usage(String::from("--get takes one key; nothing was deleted")));
+        }
         let mut client = self.client.client()?;
         let mut written = Vec::with_capacity(keys.len());
         let mut ended = Ok(());
         // One request id for all keys, so that a retry of the command deletes none of them twice.
         let id = self.id.id()?;
         for key in keys {
-            let call = with_context(Call::delete(&key), self.context.as_deref()).request_id(id);
-            match client.call(&self.level.apply(call)) {
+            let call = self.condition.delete(&key, self.base64)?;
+            let call = with_context(call, self.context.as_deref()).request_id(id);
+            match client.call(&self.level.apply(if self.get { call.previous() } else { call })) {
+                Ok(answer) if self.get => return show_previous(key, &answer, self.client.output),
                 Ok(answer) => {
                     let done = if answer.claim("deleted") { "deleted" } else { "did not exist" };
                     written.push((key, done, answer));
@@ -298,7 +321,7 @@ fn show_written(
 }
 
 /// Prints a value: raw to a file or pipe, escaped and with a newline on a terminal.
-fn write_value(value: &[u8]) -> Result<(), Failure> {
+pub(super) fn write_value(value: &[u8]) -> Result<(), Failure> {
     let mut out = io::stdout().lock();
     let written = if io::stdout().is_terminal() {
         writeln!(out, "{}", text::printable_lines(value))

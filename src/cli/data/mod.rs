@@ -2,6 +2,7 @@
 
 pub(super) mod argument;
 pub(super) mod bulk;
+pub(super) mod conditional;
 pub(super) mod export;
 pub(super) mod import;
 pub(super) mod json_lines;

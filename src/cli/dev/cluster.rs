@@ -7,14 +7,16 @@ use std::time::Duration;
 use tokio::runtime::Runtime;
 
 use super::Dev;
+use crate::api::Mode;
 use crate::cli::client::Client;
 use crate::cli::failure::Failure;
 use crate::cli::scratch::{Directory, ports};
+use crate::cli::serve::mode_settings::{ModeWord, too_many_members};
 use crate::cli::serve::{standing, start_failure};
 use crate::client;
 use crate::config::Config;
 use crate::hash::DEFAULT_BUCKET;
-use crate::limits::TIMEOUT_MS_MAX;
+use crate::limits::{REPLICAS_MAX, TIMEOUT_MS_MAX};
 use crate::server::{Extras, LinkControl, Node, NodeOptions};
 
 /// Log segment size: small, because several nodes share a laptop's disk.
@@ -37,6 +39,8 @@ pub(crate) struct Cluster {
     is_new: bool,
     /// The client port of the first node; 0 = every node takes free ports.
     first_port: u16,
+    /// The value of `--mode`.
+    mode: Option<Mode>,
 }
 
 /// A node's settings, and the node itself while it runs.
@@ -57,6 +61,10 @@ impl Slot {
 impl Cluster {
     /// Configures a cluster from the arguments without starting it.
     pub(crate) fn new(dev: &Dev) -> Result<Self, Failure> {
+        let mode = dev.mode.map(ModeWord::mode);
+        if mode == Some(Mode::PrimarySecondary) && dev.nodes > REPLICAS_MAX.into() {
+            return Err(Failure::Usage(too_many_members()));
+        }
         let ports = ports(dev.port, usize::from(dev.nodes))?;
         let directory = Directory::new(dev.data_dir.as_deref(), "dev")?;
         let count = ports.len();
@@ -87,6 +95,7 @@ impl Cluster {
             cut: None,
             directory,
             first_port: dev.port,
+            mode,
         })
     }
 
@@ -109,7 +118,7 @@ impl Cluster {
 
     /// Starts the stopped node `number` (counted from 1).
     pub(crate) fn restart(&mut self, number: usize) -> Result<(), Failure> {
-        let links = self.links.clone();
+        let (links, mode) = (self.links.clone(), self.mode);
         let slot = self.slot(number)?;
         if slot.node.as_ref().is_some_and(|node| node.failed().is_none()) {
             return Err(Failure::Failed(format!("n{number} is already running; kill it first")));
@@ -118,6 +127,8 @@ impl Cluster {
         slot.node = None;
         let mut extras = Extras::default();
         (extras.cluster.replace, extras.cluster.bootstrap_delay_ms) = (slot.replaces, 0);
+        extras.cluster.mode = mode;
+        extras.cluster.prefers_primary = number == 1 && mode == Some(Mode::PrimarySecondary);
         let options = NodeOptions { links, ..NodeOptions::default() };
         let node = Node::start_with(slot.config.clone(), options, &extras)
             .map_err(|error| with_number(number, &start_failure(&error)))?;
@@ -373,5 +384,10 @@ fn node_status(node: &Node) -> String {
     } else {
         format!("cannot reach {}", lost.join(", "))
     };
-    format!("{}; {reaches}", standing(&view))
+    let role = match view.layout.as_ref().map(|layout| layout.mode()) {
+        Some(Mode::PrimarySecondary) if node.is_primary() => "primary; ",
+        Some(Mode::PrimarySecondary) => "secondary; ",
+        Some(Mode::Masterless) | None => "",
+    };
+    format!("{role}{}; {reaches}", standing(&view))
 }

@@ -11,6 +11,7 @@ use std::sync::{Arc, Mutex};
 use clap::Args;
 
 use super::failure::Failure;
+use super::serve::mode_settings::ModeWord;
 use super::serve::{self, StopSignals};
 use cluster::Cluster;
 
@@ -24,6 +25,7 @@ stops, unless --keep is given.
 Examples:
   peerage dev
   peerage dev --nodes 3 --port 7001 --data-dir here      keep the data for the next run
+  peerage dev --nodes 3 --mode primary-secondary         n1 starts as the primary; try `kill 1`
   printf 'set k v\\nkill 2\\n@3 get k\\n' | peerage dev     run a script; exits with 0 at its end
   peerage dev --keep < /dev/null                         run without a prompt until SIGTERM
 
@@ -44,6 +46,9 @@ pub(crate) struct Dev {
     #[arg(long, value_name = "S", default_value_t = 1)]
     #[arg(value_parser = clap::value_parser!(u16).range(1..=64))]
     shards: u16,
+    /// How the cluster orders writes [default: that of the data directory, else masterless]
+    #[arg(long)]
+    mode: Option<ModeWord>,
     /// Keep the cluster running when stdin ends
     #[arg(long)]
     keep: bool,

@@ -2,6 +2,7 @@
 
 pub(super) mod client_limits;
 mod cluster_settings;
+pub(super) mod mode_settings;
 pub(super) mod settings;
 
 use std::io::Write;
@@ -15,6 +16,7 @@ use tokio::sync::watch;
 use tokio::time::timeout;
 
 use super::failure::Failure;
+use crate::api::Mode;
 use crate::cluster::message::CODE_REMOVED;
 use crate::cluster::{Phase, View};
 use crate::config::{Config, Durability};
@@ -35,6 +37,8 @@ Examples:
   peerage serve --port 6380 --data-dir d2 --seed 127.0.0.1:7381
   peerage serve --port 6381 --data-dir d3 --seed 127.0.0.1:7379   three nodes that seed each other
   peerage serve --config node.toml --port 6400                    flags override the file
+  peerage serve --mode primary-secondary --node-id node1 --port 6379 --data-dir d1 \\
+    --peers node2:6380:7380,node3:6381:7381 --primary             one of three, with failover
 
 Precedence, highest first: flags, PEERAGE_* variables, the settings file, defaults.
 SIGTERM or Ctrl-C shuts down gracefully: requests in flight finish and the log is synced. A second
@@ -53,7 +57,7 @@ pub(crate) struct StopSignals {
 
 impl Serve {
     pub(crate) fn run(&self) -> Result<(), Failure> {
-        let Loaded { config, extras, requested } = self.settings.load()?;
+        let Loaded { config, extras, requested, .. } = self.settings.load()?;
         let options = NodeOptions {
             secret: super::admin::secret::load(&config)?,
             tokens: super::admin::token::load(&config)?.map(Arc::new),
@@ -207,6 +211,11 @@ pub(crate) fn standing(view: &Arc<View>) -> String {
         (Phase::Refused(why), _) if why.starts_with(CODE_REMOVED) => why.clone(),
         (Phase::Refused(why), _) => format!("refused: {why}"),
         (Phase::Member, None) => String::from("member, waiting for the layout"),
+        (Phase::Member, Some(layout)) if layout.mode() == Mode::PrimarySecondary => format!(
+            "ready: member of a primary-secondary cluster of {}, layout {}",
+            layout.roles.len(),
+            layout.epoch
+        ),
         (Phase::Member, Some(layout)) => {
             let owned = layout.table.iter().filter(|row| row.contains(&view.me)).count();
             let note = if owned == 0 {

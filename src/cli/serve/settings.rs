@@ -8,6 +8,7 @@ use clap::{Args, ValueEnum};
 
 use super::client_limits::ClientSettings;
 use super::cluster_settings::{ClusterSettings, Requested};
+use super::mode_settings::ModeSettings;
 use crate::cli::failure::Failure;
 use crate::cli::search::model::SearchSettings;
 use crate::config::{Config, Durability};
@@ -99,6 +100,8 @@ pub(crate) struct Settings {
     #[command(flatten)]
     cluster: ClusterSettings,
     #[command(flatten)]
+    modes: ModeSettings,
+    #[command(flatten)]
     search: SearchSettings,
     #[command(flatten)]
     clients: ClientSettings,
@@ -110,6 +113,7 @@ pub(crate) struct Loaded {
     pub(crate) config: Config,
     pub(crate) extras: Extras,
     pub(crate) requested: Requested,
+    modes: ModeSettings,
 }
 
 /// Values of `--durability`.
@@ -126,7 +130,7 @@ pub(crate) enum DurabilityWord {
 impl Settings {
     /// Builds the node's configuration, reading the settings file if there is one.
     pub(crate) fn load(&self) -> Result<Loaded, Failure> {
-        let Loaded { config: base, mut extras, requested } = match &self.config {
+        let Loaded { config: base, mut extras, requested, modes } = match &self.config {
             None => Loaded::default(),
             Some(path) => {
                 let text = std::fs::read_to_string(path).map_err(|error| {
@@ -135,7 +139,7 @@ impl Settings {
                 parse_file(path, &text)?
             }
         };
-        let config = self.over(base);
+        let mut config = self.over(base);
         self.cluster.apply(&mut extras)?;
         self.search.apply(&mut extras);
         let requested = Requested {
@@ -143,8 +147,10 @@ impl Settings {
             partitions: self.partitions.or(requested.partitions),
             zone: self.zone.clone().or(requested.zone),
         };
+        let modes = self.modes.over(modes);
+        modes.apply(&mut config, &mut extras, &requested)?;
         match config.seeds.iter().find(|seed| !is_address(seed)) {
-            None => Ok(Loaded { config, extras, requested }),
+            None => Ok(Loaded { config, extras, requested, modes }),
             Some(seed) => Err(Failure::Usage(format!(
                 "invalid seed {seed:?}; expected HOST:CLUSTER_PORT, such as 127.0.0.1:7379"
             ))),
@@ -210,13 +216,16 @@ fn parse_file(path: &Path, text: &str) -> Result<Loaded, Failure> {
     // `Config` refuses keys that it does not know. Only errors from the text have line numbers.
     let mut table: toml::Table = toml::from_str(text).map_err(bad)?;
     let count = table.len();
-    table.retain(|key, _| !ClusterSettings::KEYS.contains(&key));
+    table.retain(|key, _| {
+        !ClusterSettings::KEYS.contains(&key) && !ModeSettings::KEYS.contains(&key)
+    });
     table.remove(SearchSettings::KEY);
     let config = if table.len() == count { toml::from_str(text) } else { table.try_into() };
     Ok(Loaded {
         config: config.map_err(bad)?,
         extras,
         requested: toml::from_str(text).map_err(bad)?,
+        modes: toml::from_str(text).map_err(bad)?,
     })
 }
 

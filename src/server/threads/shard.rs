@@ -202,6 +202,9 @@ impl Shell {
             shared.control.post(ControlMail::Report(report), 0);
         }
         self.feed_index(worker);
+        if let Some(replication) = worker.take_replication_news() {
+            shared.set_replication(replication);
+        }
         self.deliver(now, turn);
         self.fetch(worker, &mut turn.reads);
         self.resume(now);

@@ -11,38 +11,36 @@ use crate::causality::NodeId;
 use crate::cluster::ring::Status;
 use crate::cluster::{Health, Layout, Phase};
 use crate::hash::BucketId;
-use crate::wire::Facts;
+use crate::wire::{Facts, replication};
 
 /// INFO: this node in one flat object.
 pub(super) fn put_info(out: &mut BytesMut, facts: &Facts<'_>) {
     let view = facts.view;
     let layout = view.layout.as_deref();
     let uptime_ms = facts.now.unix_ms.saturating_sub(facts.started_unix_ms);
-    put(
-        out,
-        &json!({
-            "ok": true,
-            "node_id": view.name,
-            "role": "peer",
-            "term": layout.map_or(0, |layout| layout.epoch),
-            "primary": null,
-            "host": facts.host,
-            "port": facts.port,
-            "cluster_port": facts.cluster_port,
-            "version": env!("CARGO_PKG_VERSION"),
-            "id": view.me.to_string(),
-            "cluster": layout.map(|layout| layout.cluster.to_string()),
-            "members": layout.map_or(0, |layout| layout.roles.len()),
-            "partitions_owned": layout.map_or(0, |layout| layout.owned_by(view.me)),
-            "shards": facts.shards,
-            "connections": facts.connections,
-            "value_bytes_max": facts.config.value_bytes_max,
-            "durability": facts.config.durability,
-            "uptime_seconds": uptime_ms / 1_000,
-            "memory": gauges(facts, "memory_"),
-            "storage": gauges(facts, "storage_"),
-        }),
-    );
+    let reply = json!({
+        "ok": true,
+        "node_id": view.name,
+        "role": "peer",
+        "term": layout.map_or(0, |layout| layout.epoch),
+        "primary": null,
+        "host": facts.host,
+        "port": facts.port,
+        "cluster_port": facts.cluster_port,
+        "version": env!("CARGO_PKG_VERSION"),
+        "id": view.me.to_string(),
+        "cluster": layout.map(|layout| layout.cluster.to_string()),
+        "members": layout.map_or(0, |layout| layout.roles.len()),
+        "partitions_owned": layout.map_or(0, |layout| layout.owned_by(view.me)),
+        "shards": facts.shards,
+        "connections": facts.connections,
+        "value_bytes_max": facts.config.value_bytes_max,
+        "durability": facts.config.durability,
+        "uptime_seconds": uptime_ms / 1_000,
+        "memory": gauges(facts, "memory_"),
+        "storage": gauges(facts, "storage_"),
+    });
+    put(out, &replication::describe(reply, facts));
 }
 
 /// The gauges with the prefix `of`, which is stripped. INFO over RESP shows the same gauges.
@@ -163,8 +161,10 @@ pub(super) fn put_buckets(out: &mut BytesMut, facts: &Facts<'_>) {
         let rules = rules
             .into_iter()
             .map(|(prefix, merge)| json!({ "prefix": prefix, "merge": merge.name() }));
+        let is_linearizable = layout.is_some_and(|it| it.is_linearizable(BucketId::named(&name)));
         json!({
             "name": name,
+            "linearizable": is_linearizable,
             "level": policy.level.name(),
             "r": policy.r,
             "w": policy.w,
@@ -224,17 +224,15 @@ pub(super) fn put_ring(out: &mut BytesMut, facts: &Facts<'_>) {
             (role.name.clone(), share)
         })
         .collect();
-    put(
-        out,
-        &json!({
-            "ok": true,
-            "epoch": layout.epoch,
-            "partitions": layout.partitions,
-            "replicas": layout.replicas,
-            "owners": owners,
-            "arcs": arcs(layout),
-        }),
-    );
+    let reply = json!({
+        "ok": true,
+        "epoch": layout.epoch,
+        "partitions": layout.partitions,
+        "replicas": layout.replicas,
+        "owners": owners,
+        "arcs": arcs(layout),
+    });
+    put(out, &replication::describe(reply, facts));
 }
 
 fn arcs(layout: &Layout) -> Vec<Value> {

@@ -1,9 +1,9 @@
 //! Typed access to the fields of a JSON request. Each field may appear at most once.
 //!
 //! Unknown fields are ignored, because clients send fields of their own. A client detects that a
-//! node does not know a newer field from the answer, which lacks what the field asked for. Fields
-//! reserved for later versions are refused by name instead, because ignoring one (`if_match`) would
-//! change what the request does.
+//! node does not know a newer field from the answer, which lacks what the field asked for. A condition
+//! (`if_match`) is refused on a command that takes none, because ignoring it would change what the
+//! request does.
 
 use std::borrow::Cow;
 use std::collections::BTreeSet;
@@ -48,6 +48,9 @@ pub(super) enum Field {
     Ttl,
     IfMatch,
     IfAbsent,
+    IfValue,
+    By,
+    Linearizable,
     Session,
     Token,
     User,
@@ -72,7 +75,7 @@ pub(super) enum Field {
 }
 
 /// Fields in the order of their slots, with their names.
-const FIELDS: [(Field, &str); 46] = [
+const FIELDS: [(Field, &str); 49] = [
     (Field::Cmd, "cmd"),
     (Field::Key, "key"),
     (Field::Value, "value"),
@@ -98,6 +101,9 @@ const FIELDS: [(Field, &str); 46] = [
     (Field::Ttl, "ttl"),
     (Field::IfMatch, "if_match"),
     (Field::IfAbsent, "if_absent"),
+    (Field::IfValue, "if_value"),
+    (Field::By, "by"),
+    (Field::Linearizable, "linearizable"),
     (Field::Session, "session"),
     (Field::Token, "token"),
     (Field::User, "user"),
@@ -140,7 +146,12 @@ impl<'a> Fields<'a> {
 
     /// A flag; missing = false.
     pub(super) fn flag(&self, field: Field) -> Result<bool, Fault> {
-        self.typed(field, "true or false").map(Option::unwrap_or_default)
+        self.switch(field).map(Option::unwrap_or_default)
+    }
+
+    /// A flag that may be left as it is.
+    pub(super) fn switch(&self, field: Field) -> Result<Option<bool>, Fault> {
+        self.typed(field, "true or false")
     }
 
     /// A number from 0 to 255.

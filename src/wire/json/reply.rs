@@ -3,27 +3,31 @@
 //! In a reply with `"encoding":"base64"`, every key and value is base64, either because the request
 //! asked for it or because one of them is not UTF-8.
 
+mod conditional;
+
 use base64::Engine;
 use base64::engine::general_purpose::{STANDARD, URL_SAFE_NO_PAD};
 use std::sync::atomic::Ordering;
 
 use bytes::{Bytes, BytesMut};
 
+pub(super) use conditional::Update;
+
 use super::control::ControlCall;
 use super::text::put_string;
 use super::{cluster, search};
 use crate::api::search::{Results, Searched};
 use crate::api::{
-    Conflicts, Explained, Fault, Holding, Level, Outcome, Page, Read, Reply, Role, Session,
-    Settled, Verified, Version, Written,
+    Conflicts, Explained, Fault, Holding, Level, Outcome, Page, Read, Rejection, Reply, Role,
+    Session, Settled, Verified, Version, Written,
 };
 use crate::causality::{SessionToken, VersionVector};
 use crate::hash::{Key, Token};
 use crate::time::Mono;
-use crate::wire::Facts;
 use crate::wire::call::{Replies, Walked};
 use crate::wire::merge::plain;
 use crate::wire::write::{put_decimal, put_length};
+use crate::wire::{Facts, replication};
 
 /// How one line is answered.
 #[derive(Debug)]
@@ -70,6 +74,8 @@ pub(super) enum Body {
     End {
         previous: bool,
     },
+    /// A write that computes its value from the old one.
+    Updated(Update),
     Consistency(Level),
     Granted(Role),
     Ping,
@@ -147,7 +153,11 @@ impl Writer<'_> {
     fn immediate(&mut self, body: Body, facts: &Facts<'_>) {
         match body {
             Body::Refusal(fault) => self.fault(&fault),
-            Body::Ping => self.raw(r#"{"ok":true,"pong":true,"role":"peer"}"#),
+            Body::Ping => {
+                self.raw(r#"{"ok":true,"pong":true,"role":""#);
+                self.raw(replication::role(facts));
+                self.raw("\"}");
+            }
             Body::Granted(role) => {
                 self.raw(r#"{"ok":true,"role":""#);
                 self.raw(role.name());
@@ -176,6 +186,7 @@ impl Writer<'_> {
             | Body::Conflicts
             | Body::Outcome
             | Body::Ttl
+            | Body::Updated(_)
             | Body::Defined
             | Body::Searched
             | Body::End { .. } => unreachable!("these commands ask a shard"),
@@ -216,6 +227,13 @@ impl Writer<'_> {
                 self.previous(previous, written.previous.as_ref());
                 self.written(&written);
             }
+            (
+                Body::Set { previous } | Body::Delete { previous },
+                Reply::Unchanged { existed, shown },
+            ) => {
+                self.condition_failed(existed, previous, shown.as_ref());
+            }
+            (Body::Updated(update), Reply::Written(it)) => self.updated(update, &it, facts),
             (Body::Bulk { count }, Reply::BatchWritten { isolated, .. }) => {
                 self.raw(r#"{"ok":true,"seq":"#);
                 put_decimal(self.out, facts.next_write_seq());
@@ -225,24 +243,23 @@ impl Writer<'_> {
                 }
                 self.close();
             }
-            (Body::Count, Reply::Count(count)) => {
-                self.raw(r#"{"ok":true"#);
-                self.number("count", count);
-                self.close();
-            }
+            (Body::Count, Reply::Count(count)) => self.only("count", count),
             (Body::Page { values }, Reply::Page(page)) => self.page(&page, values),
             (Body::Explain, Reply::Explained(explained)) => self.explained(&explained),
             (Body::Searched, Reply::Searched(searched)) => self.searched(&searched),
             (Body::Verified, Reply::Verified(verified)) => self.verified(&verified),
             (Body::Conflicts, Reply::Conflicts(conflicts)) => self.conflicts(&conflicts, facts),
             (Body::Outcome, Reply::Outcome(settled)) => self.settled(&settled),
-            (Body::Defined, Reply::Defined { epoch }) => {
-                self.raw(r#"{"ok":true"#);
-                self.number("epoch", epoch);
-                self.close();
-            }
+            (Body::Defined, Reply::Defined { epoch }) => self.only("epoch", epoch),
             (body, reply) => unreachable!("{body:?} is not answered by {reply:?}"),
         }
+    }
+
+    /// Writes a reply that has one number.
+    fn only(&mut self, name: &str, number: u64) {
+        self.raw(r#"{"ok":true"#);
+        self.number(name, number);
+        self.close();
     }
 
     fn value(&mut self, key: &Key, read: &Read, session: &mut Session, now: Mono) {
@@ -577,6 +594,12 @@ impl Writer<'_> {
         if let Fault::OutcomeUnknown { request_id, .. } = fault {
             self.raw(r#","request_id":"#);
             put_string(self.out, &request_id.to_string());
+        }
+        if let Fault::Rejected(Rejection::NotPrimary { primary, client_addr }) = fault {
+            self.raw(r#","primary":"#);
+            put_string(self.out, primary);
+            self.raw(r#","primary_addr":"#);
+            put_string(self.out, client_addr);
         }
         if let Fault::Overloaded { retry_after_ms, .. } = fault {
             self.number("retry_after_ms", u64::from(*retry_after_ms));

@@ -1,5 +1,7 @@
 //! One line of JSON to one call.
 
+mod conditional;
+
 use std::borrow::Cow;
 
 use bytes::Bytes;
@@ -10,8 +12,8 @@ use super::reply::{Answer, Body};
 use super::{search, text};
 use crate::api::search::{Definition, IndexChange, SEARCH_COMMANDS, Search};
 use crate::api::{
-    Attempt, BatchKind, BucketChange, Concurrent, ENDS, Expiry, Fault, IN_SESSION, Item, Merge,
-    OnlyIf, Op, Request, Role, Scan, Session, VERIFIED_MAX, WriteContext,
+    Attempt, BatchKind, BucketChange, Concurrent, ENDS, Expiry, Fault, Item, Merge, OnlyIf, Op,
+    Request, Role, Scan, Session, VERIFIED_MAX, WriteContext,
 };
 use crate::causality::{SessionPart, SessionToken};
 use crate::hash::{BucketId, Key};
@@ -24,10 +26,8 @@ use crate::wire::call::{self, Call, Walk};
 use crate::wire::check::{self, Doubles};
 
 /// Commands that exist in a later version, and what to do until then.
-const LATER: [(&str, &str); 2] = [
-    ("INCR", "counters come in a later version; read, add and write with the context of the read"),
-    ("SUBSCRIBE", "events come in a later version; poll with GET until then"),
-];
+const LATER: [(&str, &str); 1] =
+    [("SUBSCRIBE", "events come in a later version; poll with GET until then")];
 
 /// Commands for which a token that may read is enough; every other one needs one that may write.
 const READS: [&str; 15] = [
@@ -127,15 +127,17 @@ impl<'a> Parser<'a> {
         if let Some((known, instead)) = LATER.iter().find(|(later, _)| *later == command) {
             return Err(not_supported(known, instead));
         }
-        self.refuse_later_fields()?;
         if let Some(name) = self.fields.text(Field::Bucket)? {
             self.bucket = check::bucket(&name)?;
         }
         self.base64 = self.fields.is_base64()?;
         self.witnessed = self.fields.session()?;
-        if self.witnessed.is_some() && !is_search && !IN_SESSION.contains(&command.as_str()) {
+        if self.witnessed.is_some() && !is_search && !Session::is_carried_by(&command) {
             let instead = "a session is about keys that are read and written by their names";
             return Err(not_supported(&format!("session with {command}"), instead));
+        }
+        if let Some(call) = self.conditional(&command)? {
+            return Ok(call);
         }
         match command.as_str() {
             "SET" => self.set(),
@@ -188,30 +190,6 @@ impl<'a> Parser<'a> {
             return Ok(self.fields.text(Field::Cmd)?.unwrap_or_default());
         }
         Ok(Cow::Borrowed(raw))
-    }
-
-    /// Fields that would change what is done, and that this version cannot honour.
-    fn refuse_later_fields(&self) -> Result<(), Fault> {
-        const FIELDS: [(Field, &str, &str); 2] = [
-            (
-                Field::IfMatch,
-                "if_match",
-                "send `context` instead: a write that did not know of \
-              another becomes its sibling",
-            ),
-            (
-                Field::IfAbsent,
-                "if_absent",
-                "without a master nothing is the only one to see a key \
-              absent; an empty `context` keeps what is there as a sibling",
-            ),
-        ];
-        for (field, name, instead) in FIELDS {
-            if self.fields.raw(field).is_some() {
-                return Err(not_supported(name, instead));
-            }
-        }
-        Ok(())
     }
 
     fn set(&mut self) -> Result<Call, Fault> {
@@ -319,6 +297,7 @@ impl<'a> Parser<'a> {
                 missing()
             }
         })?;
+        conditional::refuse_on_item(&item)?;
         let key = item.raw(Field::Key).ok_or_else(missing)?;
         let value = item.raw(Field::Value).ok_or_else(missing)?;
         let value = check::value(self.bytes_of(value)?, self.value_bytes_max)?;
@@ -442,7 +421,7 @@ impl<'a> Parser<'a> {
             view,
             value_bytes_max: self.fields.count(Field::ValueBytesMax)?,
             rule: self.rule()?,
-            linearizable: None,
+            linearizable: self.fields.switch(Field::Linearizable)?,
         };
         let index = search::index_change(self.fields)?;
         let mut request = Request::new(if index == IndexChange::default() {

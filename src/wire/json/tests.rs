@@ -253,15 +253,28 @@ fn unknown_fields_are_ignored_and_doubled_ones_refused() {
 
 #[test]
 fn what_comes_later_is_refused_by_name() {
-    for command in ["INCR", "SEARCH", "search_phrase", "FIND_SIMILAR"] {
+    for command in ["SUBSCRIBE", "subscribe"] {
         let answer = World::new().say(&format!("{{\"cmd\":\"{command}\",\"key\":\"k\"}}\n"));
         assert!(answer.contains(r#""code":"not_supported""#), "{answer}");
         assert!(answer.contains(&command.to_uppercase()), "{answer}");
     }
-    for field in [r#""if_match":"x""#, r#""if_absent":true"#] {
+}
+
+#[test]
+fn a_condition_is_never_ignored() {
+    for (line, code) in [
+        (r#"{"cmd":"EXPIRE","key":"k","ttl":1,"if_match":"*"}"#, "not_supported"),
+        (r#"{"cmd":"INCR","key":"k","if_absent":true}"#, "not_supported"),
+        (r#"{"cmd":"BULK_SET","items":[{"key":"k","value":1}],"if_value":2}"#, "not_supported"),
+        (r#"{"cmd":"BULK_SET","items":[{"key":"k","value":1,"if_absent":true}]}"#, "not_supported"),
+        (r#"{"cmd":"SET","key":"k","value":1,"if_absent":true,"context":""}"#, "not_supported"),
+        (r#"{"cmd":"SET","key":"k","value":1,"if_absent":true,"if_match":"*"}"#, "bad_request"),
+        (r#"{"cmd":"SET","key":"k","value":1,"if_absent":"yes"}"#, "bad_request"),
+        (r#"{"cmd":"DELETE","key":"k","if_match":"?"}"#, "bad_context"),
+    ] {
         let mut world = World::new();
-        let answer = world.say(&format!("{{\"cmd\":\"SET\",\"key\":\"k\",\"value\":1,{field}}}\n"));
-        assert!(answer.contains(r#""code":"not_supported""#), "{answer}");
+        let answer = world.say(&format!("{line}\n"));
+        assert!(answer.contains(&format!(r#""code":"{code}""#)), "{line}: {answer}");
         assert_eq!(world.node().requests, []);
     }
 }

@@ -17,7 +17,7 @@ use std::collections::VecDeque;
 
 use super::ControlCall;
 use super::call::{Call, reply_bytes};
-use crate::api::{Fault, Outcome, Reply, Request};
+use crate::api::{self, Fault, Outcome, Reply, Request};
 use crate::cluster::View;
 use crate::marks::sometimes;
 use crate::planted::{Bug, planted};
@@ -90,8 +90,19 @@ impl Pipeline {
             // It needs no shard, and its answer may repeat what was sent.
             entry.held_bytes = decoded_bytes;
         } else {
-            let is_alone = view.layout.as_ref().is_some_and(|layout| layout.roles.len() == 1);
+            let layout = view.layout.as_deref();
+            let has_primary = layout.is_some_and(|it| it.mode() == api::Mode::PrimarySecondary);
+            // Writes that wait for the leader of a log may be retried in any order.
+            let is_alone = layout.is_some_and(|layout| {
+                let bucket = || entry.call.requests().first()?.op.bucket();
+                layout.roles.len() == 1
+                    && !has_primary
+                    && !bucket().is_some_and(|bucket| layout.is_linearizable(bucket))
+            });
             let footprint = Footprint::of(entry.call.requests(), is_alone);
+            if has_primary {
+                entry.call.read_as_snapshot();
+            }
             entry.awaited_locks = self.lock(number, &footprint);
             entry.footprint = Some(footprint);
             self.open += 1;

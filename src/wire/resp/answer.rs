@@ -9,7 +9,7 @@ use super::expiry::Moment;
 use super::plan::Client;
 use super::writer::Writer;
 use super::{Version, cluster, describe, node, own, search};
-use crate::api::{Denial, Fault, Read, Reply, Session, Written};
+use crate::api::{Denial, Fault, Read, Rejection, Reply, Session, Written};
 use crate::hash::{BucketId, Key, Token};
 use crate::limits::KEYS_LIMIT_DEFAULT;
 use crate::time::{Mono, Now};
@@ -89,8 +89,12 @@ pub(super) enum Body {
     Map(cluster::Map),
     /// When a key ends.
     Moment(Moment),
-    /// 1 = when it ends was changed.
+    /// 1 if the write took effect, else 0.
     Changed,
+    /// `+OK`, or null if the condition of the write did not hold.
+    DoneOrNull,
+    /// The new value of a counter, or the new length of a value.
+    Result,
 }
 
 /// Appends the answer.
@@ -176,6 +180,8 @@ fn immediate(writer: &mut Writer<'_>, body: Body, facts: &Facts<'_>) {
         | Body::Outcome
         | Body::Session
         | Body::Moment(_)
+        | Body::DoneOrNull
+        | Body::Result
         | Body::Changed => unreachable!("these commands ask a shard, or are answered before"),
     }
 }
@@ -211,6 +217,12 @@ fn one(writer: &mut Writer<'_>, body: Body, reply: &Reply, session: &mut Session
             Reply::Written(Written { previous: shown, .. }) | Reply::Unchanged { shown, .. },
         ) => match shown {
             Some(value) => writer.bulk(value),
+            None => writer.null(),
+        },
+        (Body::DoneOrNull, Reply::Written(_)) => writer.simple("OK"),
+        (Body::DoneOrNull, Reply::Unchanged { .. }) => writer.null(),
+        (Body::Result, Reply::Written(written)) => match crate::wire::check::result(written) {
+            Some(number) => writer.signed(number),
             None => writer.null(),
         },
         (Body::Changed, Reply::Written(_)) => writer.signed(1),
@@ -350,6 +362,10 @@ fn error_line(fault: &Fault) -> String {
         | Fault::ShuttingDown => {
             format!("UNAVAILABLE {fault}")
         }
+        Fault::Rejected(Rejection::NotPrimary { primary, client_addr }) => format!(
+            "READONLY You can't write against a read only replica. The primary is {primary} at \
+             {client_addr}"
+        ),
         Fault::OutOfMemory => format!("OOM {fault}"),
         Fault::Denied(denial) => denial_line(denial),
         Fault::BadRequest { .. }

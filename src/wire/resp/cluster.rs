@@ -20,6 +20,7 @@ use crate::causality::NodeId;
 use crate::cluster::{Layout, Owners, Phase};
 use crate::hash::{SLOTS, slot};
 use crate::wire::Facts;
+use crate::wire::replication::Roles;
 
 /// A parsed CLUSTER command.
 pub(super) enum Asked {
@@ -218,11 +219,12 @@ fn arcs(facts: &Facts<'_>) -> Vec<Arc> {
     let Some(layout) = facts.view.layout.as_deref() else { return Vec::new() };
     let each = slots_each(layout);
     let mut arcs: Vec<Arc> = Vec::new();
+    let primary = Roles::of(facts).and_then(|roles| roles.state.primary);
     let mut first = 0;
     for row in &layout.table {
         let mut row = row.clone();
         // The sort is stable, so reachable replicas keep their preference order.
-        row.sort_by_key(|&node| !facts.view.reaches(node));
+        row.sort_by_key(|&node| (!facts.view.reaches(node), Some(node) != primary));
         let last = first + (each - 1);
         match arcs.last_mut() {
             Some(arc) if arc.row == row => arc.last = last,

@@ -6,6 +6,7 @@ mod answer;
 mod arguments;
 mod cluster;
 pub mod commands;
+mod conditional;
 mod decoder;
 mod describe;
 mod expiry;

@@ -16,6 +16,7 @@ use crate::api::{Access, Fault, Role};
 use crate::cluster::Phase;
 use crate::limits::RESP_BULK_BYTES_MAX;
 use crate::wire::Facts;
+use crate::wire::replication::Roles;
 
 /// The version of Redis whose commands and replies are the model: clients choose features by it.
 const REDIS_VERSION: &str = "7.4.0";
@@ -155,7 +156,8 @@ pub(super) fn put_hello(writer: &mut Writer<'_>, facts: &Facts<'_>) {
     writer.bulk(b"id");
     writer.number(facts.connection);
     put_pair(writer, "mode", "standalone");
-    put_pair(writer, "role", "master");
+    let is_secondary = Roles::of(facts).is_some_and(|roles| !roles.is_primary());
+    put_pair(writer, "role", if is_secondary { "replica" } else { "master" });
     writer.bulk(b"modules");
     writer.array(0);
     put_pair(writer, "peerage_version", env!("CARGO_PKG_VERSION"));
@@ -301,10 +303,34 @@ fn put_gauges(text: &mut String, facts: &Facts<'_>, of: &str) {
     }
 }
 
-/// Every node takes writes, which is what `role:master` tells a client.
-fn replication_section(text: &mut String, _facts: &Facts<'_>) {
-    put_line(text, format_args!("role:master"));
-    put_line(text, format_args!("connected_slaves:0"));
+/// The roles have the names that Redis clients look for. Every masterless node is a master.
+fn replication_section(text: &mut String, facts: &Facts<'_>) {
+    let Some(roles) = Roles::of(facts) else {
+        put_line(text, format_args!("role:master"));
+        return put_line(text, format_args!("connected_slaves:0"));
+    };
+    if roles.is_primary() {
+        put_line(text, format_args!("role:master"));
+        let linked = roles.state.secondaries.iter().filter(|lag| facts.view.reaches(lag.node));
+        put_line(text, format_args!("connected_slaves:{}", linked.clone().count()));
+        for (index, lag) in linked.enumerate() {
+            let (host, port) = roles.address_of(lag.node).unwrap_or_default();
+            let state = format!("state=online,offset=0,lag={}", lag.silent_ms / 1_000);
+            put_line(text, format_args!("slave{index}:ip={host},port={port},{state}"));
+        }
+    } else {
+        put_line(text, format_args!("role:slave"));
+        let address = roles.state.primary.and_then(|primary| roles.address_of(primary));
+        if let Some((host, port)) = address {
+            put_line(text, format_args!("master_host:{host}"));
+            put_line(text, format_args!("master_port:{port}"));
+        }
+        let link = if address.is_some() { "up" } else { "down" };
+        put_line(text, format_args!("master_link_status:{link}"));
+        put_line(text, format_args!("connected_slaves:0"));
+    }
+    put_line(text, format_args!("term:{}", roles.state.term));
+    put_line(text, format_args!("primary:{}", roles.primary().unwrap_or_default()));
 }
 
 /// Lets cluster-aware clients discover the cluster; other clients treat each node as standalone.

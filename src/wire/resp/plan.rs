@@ -7,6 +7,7 @@ use bytes::Bytes;
 use super::answer::{Answer, Body};
 use super::arguments::Arguments;
 use super::commands::{self, Command, Group, Verb, Verdict};
+use super::conditional::{self, SetCondition};
 use super::expiry::{self, ExpiryOption, Moment};
 use super::transaction::RefusedTransaction;
 use super::{Version, cluster, describe, node, own, search};
@@ -115,6 +116,12 @@ impl Planner {
             Verb::Get => self.get(arguments, session),
             Verb::Getdel => self.getdel(arguments, session),
             Verb::Set => self.set(arguments, session, now),
+            Verb::Conditional => self.asking(conditional::plan(
+                command.name,
+                arguments,
+                self.value_bytes_max,
+                session,
+            )?),
             Verb::Setex
             | Verb::Psetex
             | Verb::Getex
@@ -210,17 +217,24 @@ impl Planner {
         now: Mono,
     ) -> Result<Call, Refusal> {
         let (mut option, mut previous) = (ExpiryOption::default(), false);
-        let mut index = 3;
+        let (mut condition, mut index) = (SetCondition::default(), 3);
         while index < arguments.len() {
             if arguments.is(index, "get") {
                 previous = true;
                 index += 1;
                 continue;
             }
-            let words = option.take(arguments, index, "keepttl")?;
-            index += words.ok_or_else(|| refuse_set_option(arguments, index))?;
+            index += match option.take(arguments, index, "keepttl")? {
+                Some(words) => words,
+                None if condition.take(arguments, index)? => 1,
+                None => return Err(syntax_error()),
+            };
         }
         let expiry = option.of_set(arguments)?;
+        if let Some(condition) = condition.0 {
+            let how = (condition, expiry, previous);
+            return self.asking(conditional::set(arguments, how, self.value_bytes_max, session)?);
+        }
         if previous {
             let key = arguments.key(1)?;
             let value = check::value(arguments.bytes(2), self.value_bytes_max)?;
@@ -484,7 +498,8 @@ impl Planner {
             | Verb::Pexpiretime
             | Verb::Getex
             | Verb::Setex
-            | Verb::Psetex => {
+            | Verb::Psetex
+            | Verb::Conditional => {
                 unreachable!("commands about keys are planned elsewhere")
             }
         };
@@ -574,17 +589,6 @@ fn plain(op: Op, session: &Session) -> Request {
     let mut request = request(op, session);
     request.context = false;
     request
-}
-
-/// Options of SET, each of which would need something that this version does not have.
-fn refuse_set_option(arguments: Arguments<'_>, index: usize) -> Refusal {
-    const OPTIONS: [(&str, &str); 2] =
-        [("NX", commands::CONDITIONAL), ("XX", commands::CONDITIONAL)];
-    let option = OPTIONS.iter().find(|(name, _)| arguments.is(index, name));
-    match option {
-        Some((name, why)) => not_supported(&format!("SET with {name}"), why).into(),
-        None => syntax_error(),
-    }
 }
 
 pub(super) fn not_supported(what: &str, instead: &str) -> Fault {

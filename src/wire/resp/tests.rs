@@ -245,13 +245,10 @@ fn info_has_what_clients_look_for() {
 }
 
 #[test]
-fn options_of_set_are_refused_by_name() {
-    for option in ["NX", "xx"] {
+fn options_of_set_that_do_not_fit_are_refused() {
+    for options in ["NX XX", "xx GET nx", "NX 5", "NX EX"] {
         let mut world = World::new();
-        let answer = world.say(&command(&["SET", "k", "v", option, "5"]));
-        let name = option.to_ascii_uppercase();
-        let start = format!("-ERR SET with {name} is not supported: ");
-        assert!(answer.starts_with(&start), "{answer}");
+        check_on(&mut world, &[(&format!("SET k v {options}"), "-ERR syntax error\r\n")]);
         assert_eq!(world.node().requests, []);
     }
     check(&[("SET k v NOPE", "-ERR syntax error\r\n")]);
@@ -265,6 +262,9 @@ fn every_other_command_says_what_it_will_be_or_why_it_never_will() {
         let answer = world.say(&command(&[entry.name, "k"]));
         let name = entry.name.to_ascii_uppercase();
         assert_eq!(answer, format!("-ERR {name} is not supported: {why}\r\n"));
+        if name == "MULTI" {
+            assert_eq!(world.say(&command(&["discard"])), "+OK\r\n");
+        }
     }
     let unknown = world.say(&command(&["nonsense\r\n", "k"]));
     assert!(unknown.starts_with("-ERR unknown command 'nonsense\\r\\n'"), "{unknown}");

@@ -8,7 +8,6 @@
 mod subcommands;
 mod table;
 
-pub(in crate::wire::resp) use table::CONDITIONAL;
 pub use table::TABLE;
 
 /// One command.
@@ -127,6 +126,8 @@ pub enum Verb {
     KvId,
     KvOutcome,
     KvSession,
+    /// The commands that read and write one key in one step, such as `SETNX` and `INCR`.
+    Conditional,
     KvSearch,
 }
 

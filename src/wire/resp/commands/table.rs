@@ -5,10 +5,8 @@
 
 use super::{Command, Group, Verb, later, never, served, subcommands};
 
-pub(in crate::wire::resp) const CONDITIONAL: &str = "it needs a single deciding node, so it will \
-                                                     exist in primary-secondary mode; without a \
-                                                     master, two nodes could both succeed";
-const COUNTERS: &str = "masterless counters come in a later version";
+const CONDITIONAL: &str = "it comes in a later version; SET with NX or XX, INCR and APPEND are \
+                           atomic on one key, and MSET writes several";
 const SUBSTRING: &str = "it comes in a later version; GET reads the whole value";
 const SETS: &str = "masterless sets come in a later version";
 const HASHES: &str = "masterless hashes come in a later version";
@@ -37,7 +35,9 @@ const MODULES: &str = "it belongs to a Redis module that has no equivalent here"
 /// Sorted by name.
 pub static TABLE: &[Command] = &[
     later("acl", ACL),
-    later("append", CONDITIONAL),
+    served("append", Verb::Conditional, 3, Group::Write)
+        .keys(1, 1, 1)
+        .says("key value", "appends to a value; returns its new length"),
     served("asking", Verb::NoRedirect, 1, Group::Connection)
         .says("", "returns OK; requests are never redirected"),
     served("auth", Verb::Auth, -2, Group::Connection)
@@ -79,8 +79,12 @@ pub static TABLE: &[Command] = &[
     served("dbsize", Verb::Dbsize, 1, Group::Read)
         .says("", "returns the number of keys in the whole cluster"),
     never("debug", PROCESS),
-    later("decr", COUNTERS),
-    later("decrby", COUNTERS),
+    served("decr", Verb::Conditional, 2, Group::Write)
+        .keys(1, 1, 1)
+        .says("key", "subtracts 1 from a counter; returns its new value"),
+    served("decrby", Verb::Conditional, 3, Group::Write)
+        .keys(1, 1, 1)
+        .says("key decrement", "subtracts from a counter; returns its new value"),
     served("del", Verb::Del, -2, Group::Removal)
         .keys(1, -1, 1)
         .says("key [key ...]", "deletes keys with all their siblings; returns how many existed"),
@@ -157,7 +161,9 @@ pub static TABLE: &[Command] = &[
         .keys(1, 1, 1)
         .says("key [option ...]", "returns a key's value and changes its expiry time"),
     later("getrange", SUBSTRING),
-    later("getset", CONDITIONAL),
+    served("getset", Verb::Conditional, 3, Group::Write)
+        .keys(1, 1, 1)
+        .says("key value", "writes a key; returns the value that it replaced"),
     never("graph.query", MODULES),
     later("hdel", HASHES),
     served("hello", Verb::Hello, -1, Group::Connection).says(
@@ -170,7 +176,7 @@ pub static TABLE: &[Command] = &[
     later("hexpiretime", HASHES),
     later("hget", HASHES),
     later("hgetall", HASHES),
-    later("hincrby", COUNTERS),
+    later("hincrby", HASHES),
     later("hincrbyfloat", CONDITIONAL),
     later("hkeys", HASHES),
     later("hlen", HASHES),
@@ -188,9 +194,15 @@ pub static TABLE: &[Command] = &[
     later("hstrlen", HASHES),
     later("httl", HASHES),
     later("hvals", HASHES),
-    later("incr", COUNTERS),
-    later("incrby", COUNTERS),
-    later("incrbyfloat", CONDITIONAL),
+    served("incr", Verb::Conditional, 2, Group::Write)
+        .keys(1, 1, 1)
+        .says("key", "adds 1 to a counter; returns its new value"),
+    served("incrby", Verb::Conditional, 3, Group::Write)
+        .keys(1, 1, 1)
+        .says("key increment", "adds to a counter; returns its new value"),
+    served("incrbyfloat", Verb::Conditional, 3, Group::Write)
+        .keys(1, 1, 1)
+        .says("key increment", "adds to a floating-point number; returns its new value"),
     served("info", Verb::Info, -1, Group::Node)
         .says("[section ...]", "returns information about this node and its cluster"),
     never("json.del", MODULES),
@@ -259,7 +271,7 @@ pub static TABLE: &[Command] = &[
     later("memory", ADMIN),
     served("mget", Verb::Mget, -2, Group::Read)
         .keys(1, -1, 1)
-        .says("key [key ...]", "returns the values of keys, each read separately"),
+        .says("key [key ...]", "returns the values of keys"),
     never("migrate", DUMPS),
     never("module", PROCESS),
     later("monitor", ADMIN),
@@ -332,14 +344,16 @@ pub static TABLE: &[Command] = &[
     later("sdiffstore", SETS),
     served("select", Verb::Select, 2, Group::Connection).says("index", "accepts only database 0"),
     served("set", Verb::Set, -3, Group::Write).keys(1, 1, 1).says(
-        "key value [GET] [EX seconds] [PX ms] [EXAT second] [PXAT ms] [KEEPTTL]",
+        "key value [NX] [XX] [GET] [EX seconds] [PX ms] [EXAT second] [PXAT ms] [KEEPTTL]",
         "writes a key, replacing the versions that this connection read, or else all",
     ),
     later("setbit", CONDITIONAL),
     served("setex", Verb::Setex, 4, Group::Write)
         .keys(1, 1, 1)
         .says("key seconds value", "writes a key with a TTL in seconds"),
-    later("setnx", CONDITIONAL),
+    served("setnx", Verb::Conditional, 3, Group::Write)
+        .keys(1, 1, 1)
+        .says("key value", "writes a key that does not exist; returns whether it did"),
     later("setrange", CONDITIONAL),
     never("shutdown", PROCESS),
     later("sinter", SETS),
