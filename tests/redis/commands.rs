@@ -10,6 +10,7 @@
 //! | `$s`, `$ms` | a TTL of some hours, in seconds or milliseconds |
 //! | `$at_s`, `$at_ms` | an instant in the year 2100 |
 //! | `$bad` | a number that is malformed, not positive, or too large |
+//! | `$int`, `$float` | an integer, often at the edge of 64 bits; a fraction, or not quite one |
 //! | `$pattern` | a glob |
 
 use rand::RngExt as _;
@@ -23,6 +24,16 @@ const TEMPLATES: &[(u32, &str)] = &[
     (14, "SET $key ($value|$value|$value|\"\")"),
     (8, "SET $key $value (EX $s|PX $ms|EXAT $at_s|PXAT $at_ms|PXAT 1|KEEPTTL|) (GET|get|)"),
     (3, "SET $key $value (GET|KEEPTTL|EX $s|EX $bad|PX $bad|EXAT $bad) (KEEPTTL|EX $s|PX|FOO|)"),
+    (
+        6,
+        "SET $key ($value|$int) (NX|XX|nx|NX NX|NX XX) (GET|EX $s|KEEPTTL|PXAT 1|EX $bad|||) (GET|)",
+    ),
+    (4, "(SETNX|GETSET|SET) $key ($value|$int|$float)"),
+    (6, "(SET $key $int KEEPTTL ; |DEL $key ; ||)(INCR|DECR) $key"),
+    (4, "(INCRBY|DECRBY) $key ($int|$int|$bad)"),
+    (3, "INCRBYFLOAT $key ($float|$int|$bad)"),
+    (3, "APPEND $key ($value|$int|\"\")"),
+    (1, "(INCR|INCR $key 1|INCRBY $key|APPEND $key|SETNX $key|GETSET $key|INCRBYFLOAT $key)"),
     (2, "SETEX $key ($s|$s|$bad) $value"),
     (2, "PSETEX $key ($ms|$ms|$bad) $value"),
     (8, "MSET $key $value ($key $value|$key $value $key $value|)"),
@@ -77,6 +88,18 @@ const BAD_NUMBERS: [&str; 11] = [
     "9223372036854775807",
     "9223372036854775808",
 ];
+const INTEGERS: [&str; 8] = [
+    "0",
+    "1",
+    "7",
+    "-3",
+    "1000",
+    "9223372036854775806",
+    "9223372036854775807",
+    "-9223372036854775808",
+];
+const FLOATS: [&str; 10] =
+    ["0.1", "-2.5", "10.50", "5.0e3", "1e-3", ".5", "3.", "1e30", "inf", "nan"];
 const PATTERNS: [&str; 6] = ["*", "\"\"", "k*", "*[02468]", "?[^1]*", "{t}*"];
 
 /// Relative TTLs are multiples of this, and replies may differ by less than half of it: the two
@@ -145,6 +168,8 @@ impl Generator {
             "$at_s" => (YEAR_2100_S + self.ttl_s()).to_string(),
             "$at_ms" => ((YEAR_2100_S + self.ttl_s()) * 1_000).to_string(),
             "$bad" => self.pick(&BAD_NUMBERS).to_owned(),
+            "$int" => self.pick(&INTEGERS).to_owned(),
+            "$float" => self.pick(&FLOATS).to_owned(),
             "$pattern" => self.pick(&PATTERNS).to_owned(),
             _ => {
                 assert!(!word.starts_with('$'), "{word} is no placeholder");

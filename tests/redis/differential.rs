@@ -35,22 +35,27 @@ struct Transcript {
 
 #[test]
 fn one_node_with_three_shards_answers_as_redis_does() {
-    compare(1, 3);
+    compare(|| cluster(1, 3));
 }
 
 #[test]
 fn three_nodes_answer_as_redis_does() {
-    compare(3, 1);
+    compare(|| cluster(3, 1));
 }
 
 #[test]
 fn five_nodes_answer_as_redis_does() {
-    compare(5, 2);
+    compare(|| cluster(5, 2));
 }
 
-fn compare(nodes: usize, shards: u16) {
+#[test]
+fn a_primary_and_two_secondaries_answer_as_redis_does() {
+    compare(|| Node::cluster(3, &["--mode", "primary-secondary", "--shards", "2"]));
+}
+
+fn compare(start: impl FnOnce() -> Vec<Node>) {
     let Some(reference) = Reference::start() else { return };
-    let nodes = cluster(nodes, shards);
+    let nodes = start();
     let mut generator = Generator::new(generator());
     let sequences = rounds(20, 300);
     let mut differences = Vec::new();

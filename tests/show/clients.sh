@@ -111,11 +111,8 @@ for protocol in (3, 2):
         raise SystemExit("SET EX 0 must be refused")
     except redis.ResponseError as error:
         assert "invalid expire time" in str(error), error
-    try:
-        one.set("k", "v", nx=True)
-        raise SystemExit("SET NX must say that it cannot be kept")
-    except redis.ResponseError as error:
-        print("  SET NX:", error)
+    assert one.set("lock", "a", nx=True, ex=30) is True and other.set("lock", "b", nx=True) is None
+    assert one.incr("n") == 1 and other.incrby("n", 4) == 5 and one.delete("lock", "n") == 2
 async def both():
     client = redis.asyncio.Redis(port=port, protocol=3)
     await client.set("async", "1")
