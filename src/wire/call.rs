@@ -1,8 +1,8 @@
-//! A call: what one command of a client needs from the shards, and what came back.
+//! A call: the shard requests of one client command, and their replies.
 //!
-//! The shell pulls requests as fast as its bounds allow and gives the replies back under the slot
-//! that came with each request. An MGET pulls one request a key; KEYS pulls the next page when the
-//! last one has arrived.
+//! The shell pulls requests as fast as its limits allow, and returns each reply under the slot that
+//! came with its request. An MGET makes one request per key; KEYS requests the next page when the
+//! previous one has arrived.
 
 use std::vec;
 
@@ -17,7 +17,7 @@ use crate::limits::{ANSWER_BYTES_MAX, PAGE_KEYS_MAX};
 use crate::marks::sometimes;
 use crate::planted::{Bug, planted};
 
-/// One command of a client, from its bytes to its answer.
+/// One client command, from decoding until its answer is encoded.
 #[derive(Debug)]
 pub struct Call {
     work: Work,
@@ -26,23 +26,23 @@ pub struct Call {
     /// Whether its client gave an empty pattern, which matches only the empty key. To a shard that
     /// means all keys, so its pages are filtered here.
     has_empty_pattern: bool,
-    /// The keys that it asks for, if its client carries a session.
+    /// The requested keys, if the client uses a session.
     asked: Option<Vec<Asked>>,
 }
 
-/// How the answer is written.
+/// How the answer is encoded.
 #[derive(Debug)]
 pub(super) enum Answer {
-    /// Not at all.
+    /// No answer is sent.
     Silence,
     Json(Box<json::Answer>),
     Resp(resp::Answer),
 }
 
-/// What the shards said.
+/// The shards' replies to a call.
 #[derive(Debug)]
 pub(super) enum Replies {
-    /// They were not asked.
+    /// The call made no request.
     None,
     One(Box<Reply>),
     /// In the order of the requests.
@@ -50,18 +50,18 @@ pub(super) enum Replies {
     Walked(Box<Walked>),
 }
 
-/// The keys of a walk through the ring.
+/// The result of a multi-page scan of the ring.
 #[derive(Debug, Default)]
 pub(super) struct Walked {
     pub(super) items: Vec<Key>,
-    /// Keys that were found, also where they are not kept.
+    /// The number of keys found, including those that were only counted.
     pub(super) count: u64,
-    /// Where to go on; `Token(0)` = the ring is done.
+    /// The cursor to continue from; `Token(0)` = the scan is complete.
     pub(super) next: Token,
     pub(super) fault: Option<Fault>,
 }
 
-/// A call is moved several times on its way, so what is long lies elsewhere.
+/// The requests of a call. A call is moved several times, so large variants are boxed.
 #[derive(Debug)]
 enum Work {
     None,
@@ -70,7 +70,7 @@ enum Work {
     Walk(Box<Walk>),
 }
 
-/// How far a call with one request is.
+/// The state of a call with one request.
 #[derive(Debug)]
 enum One {
     Asks(Box<Request>),
@@ -91,14 +91,14 @@ struct Many {
     is_snapshot: bool,
 }
 
-/// Page after page until the ring is done or enough is found.
+/// A multi-page scan, which runs until the ring ends or enough keys are found.
 #[derive(Debug)]
 pub(super) struct Walk {
-    /// The request for the first page; its cursor and limit are set anew for each page.
+    /// The request template; the cursor and limit are set for each page.
     template: Request,
     scan: Scan,
     wanted: Option<usize>,
-    /// The last token that counts.
+    /// The last token in the scanned range.
     last: Token,
     in_flight: bool,
     done: bool,
@@ -132,7 +132,7 @@ impl Call {
         Self::new(Work::Many(Box::new(many)), answer, asked)
     }
 
-    /// A call that walks the ring.
+    /// A call that scans the ring page by page.
     pub(super) fn walk(walk: Walk, answer: Answer) -> Self {
         Self::new(Work::Walk(Box::new(walk)), answer, None)
     }
@@ -154,7 +154,7 @@ impl Call {
         }
     }
 
-    /// Gives its writes this id.
+    /// Sets the request id of the call's writes.
     pub(super) fn name(&mut self, id: RequestId, attempt: Attempt) {
         let requests = match &mut self.work {
             Work::One(One::Asks(request)) => std::slice::from_mut(&mut **request),
@@ -166,12 +166,12 @@ impl Call {
         }
     }
 
-    /// The connection is closed without a word.
+    /// A call that closes the connection without an answer.
     pub(super) fn close_silently() -> Self {
         Self::immediate(Answer::Silence).closing()
     }
 
-    /// The same call, after whose answer the connection is closed.
+    /// Makes the connection close after this call's answer.
     #[must_use]
     pub(super) fn closing(mut self) -> Self {
         self.closes = true;
@@ -201,8 +201,8 @@ impl Call {
         !self.requests().is_empty()
     }
 
-    /// The next request for a shard, and the slot under which its reply is to be handed in.
-    /// `None`: nothing now; ask again after each reply.
+    /// The next request for a shard, and the slot under which to return its reply. `None` if there
+    /// is none now; call again after each reply.
     pub fn next_request(&mut self) -> Option<(u32, Box<Request>)> {
         match &mut self.work {
             Work::None | Work::One(One::Waits | One::Has(_)) => None,
@@ -220,10 +220,11 @@ impl Call {
         }
     }
 
-    /// The reply to the request that was handed out with `slot`. Returns how many
-    /// [bytes](reply_bytes) of it are not kept for the answer.
+    /// Takes the reply to the request with this `slot`. Returns how many of its
+    /// [bytes](reply_bytes) are not retained for the answer.
     ///
     /// # Panics
+    ///
     /// When that request was not handed out or is answered already.
     pub fn on_reply(&mut self, slot: u32, given: impl Into<Box<Reply>>) -> usize {
         let mut given = given.into();
@@ -279,7 +280,7 @@ impl Call {
         self.closes
     }
 
-    /// The keys that it asked for, if its client carries a session.
+    /// Takes the requested keys, if the client uses a session.
     pub(super) fn take_asked(&mut self) -> Option<Vec<Asked>> {
         self.asked.take()
     }
@@ -300,9 +301,8 @@ impl Call {
 }
 
 impl Replies {
-    /// Takes away what is over by a clock that says `unix_ms`. It is the last thing that happens to
-    /// what clients are shown: a reply may have waited for the disk, or for others, after its value
-    /// was read.
+    /// Removes the values that have expired by `unix_ms`. This is the last step before encoding,
+    /// because a value can expire while its reply waits for the disk or for other replies.
     pub(super) fn hide_expired(&mut self, unix_ms: u64) {
         if planted(Bug::ExpiredShown) {
             return;
@@ -314,7 +314,7 @@ impl Replies {
                     hide_expired(reply, unix_ms);
                 }
             }
-            // Of a walk there are keys only.
+            // A multi-page scan returns only keys.
             Self::None | Self::Walked(_) => {}
         }
     }
@@ -334,7 +334,7 @@ fn hide_expired(reply: &mut Reply, unix_ms: u64) {
             }
             conflicts.items.retain(|(_, siblings)| siblings.len() > 1);
         }
-        // The keys of a page were looked at when it was put together.
+        // A page's keys were checked for expiry when the page was built.
         Reply::Page(_)
         | Reply::Written(_)
         | Reply::Unchanged { .. }
@@ -384,14 +384,14 @@ impl Many {
 }
 
 impl Walk {
-    /// A walk of `scan`, which ends after `wanted` keys; `None` only counts them.
+    /// A multi-page `scan` that stops after `wanted` keys; `None` only counts them.
     pub(super) fn new(template: Request, scan: Scan, wanted: Option<usize>) -> Self {
         let walked = Walked { next: scan.cursor, ..Walked::default() };
         let last = Token::MAX;
         Self { template, scan, wanted, last, in_flight: false, done: false, bytes: 0, walked }
     }
 
-    /// The same walk, ending behind the keys of this token.
+    /// Ends the scan after the keys of token `last`.
     #[must_use]
     pub(super) fn up_to(self, last: Token) -> Self {
         Self { last, ..self }
@@ -435,8 +435,8 @@ impl Walk {
 
     fn on_page(&mut self, mut page: Page) {
         if page.next != Token(0) && page.next <= self.walked.next {
-            // Pages come from other nodes; one that leads nowhere must not be followed for ever.
-            let detail = "a page of keys did not move on; report it".to_string();
+            // Pages come from other nodes; a cursor that does not advance must not loop forever.
+            let detail = "the scan did not advance; please report this bug".to_string();
             self.walked.fault = Some(Fault::Unavailable { needed: 1, answered: 0, detail });
             self.done = true;
             return;
@@ -463,8 +463,8 @@ impl Walk {
 /// Values up to this many bytes are copied out of replies that have to wait.
 const DETACHED_BYTES_MAX: usize = 4 * 1024;
 
-/// Prepares a reply to wait for its client: a short value is a slice of all that was written in its
-/// turn, which would stay in memory with it.
+/// Copies small values out of a reply that must wait for its client. Such a value is a slice of its
+/// whole turn's write buffer, which it would otherwise keep in memory.
 pub fn detach(reply: &mut Reply) {
     let Reply::Read(read) = reply else { return };
     for entry in &mut read.siblings {
@@ -474,7 +474,7 @@ pub fn detach(reply: &mut Reply) {
     }
 }
 
-/// Bytes of memory that a reply keeps for its keys and values, roughly.
+/// The approximate memory held by a reply's keys and values, in bytes.
 pub fn reply_bytes(reply: &Reply) -> usize {
     match reply {
         Reply::Searched(searched) => {
@@ -512,7 +512,7 @@ fn read_bytes(read: &Read) -> usize {
 fn answer_too_long() -> Reply {
     Reply::Fault(Fault::BadRequest {
         text: format!(
-            "the answer would be longer than {ANSWER_BYTES_MAX} bytes; ask for fewer keys at once"
+            "the reply would be longer than {ANSWER_BYTES_MAX} bytes; request fewer keys at a time"
         ),
     })
 }

@@ -1,5 +1,5 @@
-//! What every protocol checks before a request exists: the limits of keys, values and batches, the
-//! words for levels, the text of context tokens.
+//! Request validation shared by all protocols: limits on keys, values and batches, consistency
+//! level names, and context and session tokens.
 
 use std::collections::BTreeSet;
 
@@ -32,7 +32,7 @@ pub(super) fn filter(bytes: Bytes) -> Result<Bytes, Fault> {
     key(BucketId::default(), bytes).map(|key| key.bytes)
 }
 
-/// The bucket of this name, which may or may not exist.
+/// Validates a bucket name and returns its id. The bucket need not exist.
 pub(super) fn bucket(name: &str) -> Result<BucketId, Fault> {
     if is_bucket_name(name) {
         return Ok(BucketId::named(name));
@@ -44,12 +44,12 @@ pub(super) fn bucket(name: &str) -> Result<BucketId, Fault> {
     Err(Fault::BadRequest { text })
 }
 
-/// The partition at which a comparison of replicas begins: its cursor is a number of one.
+/// Parses a VERIFY cursor, which is the number of the first partition to compare.
 pub(super) fn first_partition(cursor: u64) -> Result<PartitionId, Fault> {
     u16::try_from(cursor).map(PartitionId).map_err(|_too_large| bad_cursor())
 }
 
-/// The place on the ring at which a page of keys begins.
+/// Parses a scan cursor into the ring position where the page starts.
 pub(super) fn place(cursor: u64) -> Result<Token, Fault> {
     Token::at_cursor(cursor).ok_or_else(bad_cursor)
 }
@@ -67,12 +67,12 @@ pub(super) fn value(bytes: Bytes, bytes_max: usize) -> Result<Bytes, Fault> {
     Ok(bytes)
 }
 
-/// What becomes of a batch that names a key twice.
+/// How to handle a batch with duplicate keys.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Doubles {
-    /// Of its values the last one counts, as if they had been set one after the other.
+    /// The last value wins, as if the values had been set in order.
     LastCounts,
-    /// It is refused.
+    /// The batch is refused.
     Refused,
 }
 
@@ -98,7 +98,7 @@ pub(super) fn batch(mut items: Vec<Item>, kind: BatchKind, doubles: Doubles) -> 
     Ok(Op::Batch { items, kind })
 }
 
-/// The options of EXPIRE in Redis, in its words for what cannot be.
+/// Parses the EXPIRE options NX, XX, GT and LT, with the error messages of Redis.
 pub(super) fn only_if<'a>(words: impl Iterator<Item = &'a [u8]>) -> Result<OnlyIf, Fault> {
     let bad = |text: String| Err(Fault::BadRequest { text });
     let (mut never, mut ends, mut later, mut earlier) = (false, false, false, false);
@@ -130,10 +130,10 @@ pub(super) fn only_if<'a>(words: impl Iterator<Item = &'a [u8]>) -> Result<OnlyI
 
 /// No entry of a session token takes more characters than this.
 const ENTRY_CHARS_MAX: usize = 64;
-/// Longest part of a word that an error repeats, in bytes.
+/// Longest part of an argument that an error quotes, in bytes.
 const SHOWN_BYTES_MAX: usize = 128;
 
-/// The level of this name.
+/// Parses a consistency level name.
 pub(super) fn level(name: &str) -> Result<Level, Fault> {
     Level::from_name(name).ok_or_else(|| Fault::BadRequest {
         text: format!(
@@ -142,7 +142,7 @@ pub(super) fn level(name: &str) -> Result<Level, Fault> {
     })
 }
 
-/// The context token of this text. The empty one says "I have seen nothing".
+/// Parses a context token. An empty token means that the client has seen nothing.
 pub(super) fn context(text: &[u8]) -> Result<Bytes, Fault> {
     if text.len() > CONTEXT_BYTES_MAX * 2 {
         let text = format!("the context token is longer than {CONTEXT_BYTES_MAX} bytes");
@@ -153,7 +153,7 @@ pub(super) fn context(text: &[u8]) -> Result<Bytes, Fault> {
     })
 }
 
-/// The session of this text. The empty one begins a session.
+/// Parses a session token. An empty token starts a new session.
 pub(super) fn session(text: &[u8]) -> Result<SessionToken, Fault> {
     let bad = |text: &str| Fault::BadSession { text: text.to_string() };
     if text.len() > SESSION_ENTRIES_MAX * ENTRY_CHARS_MAX {
@@ -166,7 +166,7 @@ pub(super) fn session(text: &[u8]) -> Result<SessionToken, Fault> {
     Ok(session)
 }
 
-/// Refuses a session that has seen more than a node takes in.
+/// Refuses a session whose clock has too many entries.
 pub(super) fn in_bounds(session: &SessionToken) -> Result<(), Fault> {
     if session.is_overgrown() { Err(seen_too_much()) } else { Ok(()) }
 }
@@ -188,7 +188,7 @@ pub(super) fn from_base64(text: &[u8]) -> Option<Bytes> {
     decoded.ok().map(Bytes::from)
 }
 
-/// Tells the session which keys an operation writes.
+/// Records in the session which keys an operation writes.
 pub(super) fn note_written(session: &mut Session, op: &Op) {
     match op {
         Op::Put { key, .. } | Op::Delete { key, .. } | Op::Expire { key, .. } => {

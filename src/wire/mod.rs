@@ -62,7 +62,7 @@ pub struct Connection {
 
 #[derive(Debug)]
 enum Codec {
-    /// Nothing has been said yet that tells; so many bytes of the first line were looked at.
+    /// The protocol is not detected yet; `searched` bytes of the first line have been scanned.
     Undecided {
         searched: usize,
     },
@@ -71,8 +71,7 @@ enum Codec {
 }
 
 impl Connection {
-    /// A connection that has said nothing yet, at a node that takes values up to
-    /// `value_bytes_max`.
+    /// A new connection to a node that accepts values up to `value_bytes_max`.
     pub fn new(value_bytes_max: usize) -> Self {
         Self {
             codec: Codec::Undecided { searched: 0 },
@@ -81,24 +80,24 @@ impl Connection {
         }
     }
 
-    /// A connection to a node that asks for one of these tokens; `None` = for none.
+    /// Requires authentication with one of these tokens; `None` disables authentication.
     #[must_use]
     pub fn with_tokens(mut self, tokens: Option<Arc<Tokens>>) -> Self {
         self.session = Session::new(Access::new(tokens));
         self
     }
 
-    /// Whether the client has shown the token that it must. Before that its limits are narrow.
+    /// Whether the client is authenticated, or need not be. Until then, tight size limits apply.
     pub fn is_let_in(&self) -> bool {
         self.session.access.is_let_in()
     }
 
-    /// Wrong tokens that the client has shown since the last call.
+    /// The number of failed authentication attempts since the last call.
     pub fn take_failures(&mut self) -> u32 {
         self.session.access.take_failures()
     }
 
-    /// For how long no token of the client is looked at, if at all.
+    /// Sets the remaining authentication lockout in milliseconds, if any.
     pub fn deny_for(&mut self, denied_ms: Option<u64>) {
         self.session.access.deny_for(denied_ms);
     }
@@ -138,7 +137,7 @@ impl Connection {
         }
     }
 
-    /// Whether a part of a request was taken out of the buffer already, and its rest is awaited.
+    /// Whether the decoder is in the middle of a request and awaits the rest.
     pub fn is_inside(&self) -> bool {
         match &self.codec {
             Codec::Undecided { .. } => false,
@@ -147,8 +146,7 @@ impl Connection {
         }
     }
 
-    /// How many more bytes must come at least before anything can be done with them; 1 = that is
-    /// not known.
+    /// A lower bound on the further bytes needed for progress; 1 if it is unknown.
     pub fn awaited_bytes(&self, buffer: &[u8]) -> usize {
         match &self.codec {
             Codec::Undecided { .. } | Codec::Json(_) => 1,
@@ -156,7 +154,7 @@ impl Connection {
         }
     }
 
-    /// Appends what a client hears last, in its protocol, where no call of it waits.
+    /// Appends a final error in the client's protocol. No call may be pending.
     pub fn put_farewell(&self, text: &str, out: &mut BytesMut) {
         match &self.codec {
             Codec::Json(_) => {
@@ -206,24 +204,24 @@ impl Connection {
     }
 }
 
-/// What a client hears who is one too many and began with these bytes.
+/// The error for a client over the connection limit, in the protocol of its `first` bytes.
 pub fn too_many_clients(first: &[u8]) -> BytesMut {
     let mut out = BytesMut::new();
     if first.trim_ascii_start().starts_with(b"{") {
-        let what = String::from("number of connections of clients");
+        let what = String::from("too many client connections");
         json::put_refusal(&Fault::Overloaded { what, retry_after_ms: 1_000 }, &mut out);
     } else {
-        // The words of Redis, by which libraries know it.
+        // The exact message of Redis, which client libraries recognise.
         out.extend_from_slice(b"-ERR max number of clients reached\r\n");
     }
     out
 }
 
-/// What a client hears whose address holds as many connections as it may, and who began so.
+/// The error for a client over the per-address limit, in the protocol of its `first` bytes.
 pub fn too_many_of_address(first: &[u8]) -> BytesMut {
     let mut out = BytesMut::new();
     if first.trim_ascii_start().starts_with(b"{") {
-        let what = String::from("number of connections from this address");
+        let what = String::from("too many connections from this address");
         json::put_refusal(&Fault::Overloaded { what, retry_after_ms: 1_000 }, &mut out);
     } else {
         out.extend_from_slice(b"-ERR max number of clients reached for this address\r\n");

@@ -1,4 +1,4 @@
-//! A client and a node for tests: bytes in, bytes out, the keys in a map.
+//! A test client and a fake node that keeps its keys in a map.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -23,7 +23,7 @@ use crate::time::{Hlc, Mono, Now};
 pub(super) const UNIX_MS: u64 = 61_000;
 pub(super) const VALUE_BYTES_MAX: usize = VALUE_BYTES_MAX_DEFAULT;
 
-/// The node that is spoken to.
+/// The id of the fake node.
 pub(super) const ME: NodeId = NodeId([0xab; 16]);
 
 /// A node with one client.
@@ -34,13 +34,13 @@ pub(super) struct World {
     closed: bool,
 }
 
-/// What answers requests.
+/// The fake node that answers requests.
 #[derive(Default)]
 pub(super) struct Node {
     pub(super) entries: BTreeMap<Key, Vec<Entry>>,
-    /// Answers everything while it is set.
+    /// If set, the reply to every request.
     pub(super) fault: Option<Fault>,
-    /// Every request that came.
+    /// Every request received.
     pub(super) requests: Vec<Request>,
     pub(super) allow_fault_injection: bool,
     pub(super) unborn: bool,
@@ -64,7 +64,7 @@ impl World {
         }
     }
 
-    /// The same at a node that asks for one of these tokens.
+    /// Makes the node require one of these tokens.
     pub(super) fn with_tokens(mut self, tokens: Arc<crate::api::Tokens>) -> Self {
         self.connection = Connection::new(VALUE_BYTES_MAX).with_tokens(Some(tokens));
         self
@@ -78,7 +78,7 @@ impl World {
         self.closed
     }
 
-    /// The answers to what is sent, written when all requests of a call are answered.
+    /// Sends bytes, and returns the answers to all complete commands.
     pub(super) fn send(&mut self, bytes: impl AsRef<[u8]>) -> Vec<u8> {
         self.received.extend_from_slice(bytes.as_ref());
         let mut out = BytesMut::new();
@@ -97,7 +97,7 @@ impl World {
         String::from_utf8(self.send(text)).unwrap()
     }
 
-    /// As [`World::say`], where nothing is answered before all of it is taken.
+    /// As [`World::say`], but decodes every command before answering any.
     pub(super) fn pipeline(&mut self, text: &str) -> String {
         self.received.extend_from_slice(text.as_bytes());
         let decode = || self.connection.decode(Mono(0), &mut self.received);
@@ -115,7 +115,7 @@ impl World {
         bytes.iter().flat_map(|byte| self.send([*byte])).collect()
     }
 
-    /// Bytes that wait for more.
+    /// The number of buffered bytes of an incomplete command.
     pub(super) fn pending_bytes(&self) -> usize {
         self.received.len()
     }
@@ -178,7 +178,7 @@ impl Node {
         assert!(call.next_request().is_none(), "a ready call asks for nothing");
     }
 
-    /// Adds a value beside what is there.
+    /// Adds a value to a key as a sibling.
     pub(super) fn add_sibling(&mut self, key: &'static str, value: &'static str) {
         let entry = self.entry(Bytes::from_static(value.as_bytes()));
         self.entries.entry(Key::plain(key)).or_default().insert(0, entry);

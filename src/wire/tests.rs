@@ -206,5 +206,5 @@ fn an_answer_that_would_be_too_long_is_refused_and_its_values_let_go() {
     let mut world = World::new();
     let mut out = BytesMut::new();
     world.encode_on(&mut connection, call, &mut out);
-    assert!(out.starts_with(b"-ERR the answer would be longer than "), "{}", out.len());
+    assert!(out.starts_with(b"-ERR the reply would be longer than "), "{}", out.len());
 }

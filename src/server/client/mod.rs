@@ -517,6 +517,6 @@ impl Client {
 
 /// The error sent when a reply does not fit in memory.
 fn out_of_memory() -> Reply {
-    let what = String::from("memory for answers that clients have not read");
+    let what = String::from("too much memory is held by replies that clients have not read");
     Reply::Fault(Fault::Overloaded { what, retry_after_ms: PRESSED_RETRY_MS })
 }

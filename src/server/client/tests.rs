@@ -1,4 +1,4 @@
-//! A connection without its socket, spoken to and answered step by step.
+//! Tests of the client connection state machine, driven step by step without a socket.
 
 use std::sync::atomic::AtomicU64;
 
@@ -10,7 +10,7 @@ use crate::config::Config;
 use crate::hash::{Key, Token};
 use crate::time::{Hlc, Now};
 
-/// A client of a shell that takes `room` requests.
+/// A client connection and a fake shell whose inbox accepts `room` requests.
 struct Desk {
     client: Client,
     config: Config,
@@ -66,7 +66,7 @@ impl Desk {
         self.advance();
     }
 
-    /// What the client reads, of at most `bytes` bytes.
+    /// Reads up to `bytes` bytes of output, as the client would.
     fn hear(&mut self, bytes: usize) -> String {
         let mut heard = Vec::new();
         self.client
@@ -129,7 +129,7 @@ fn a_connection_has_a_bounded_number_of_requests_and_calls() {
     desk.say(&"GET a\r\n".repeat(CONNECTION_REQUESTS_MAX + 10));
     assert_eq!(desk.asked.len(), CONNECTION_REQUESTS_MAX);
     assert!(!desk.client.interest().read);
-    // One that is answered out of order makes no room: the answers of the others wait for it.
+    // An out-of-order reply frees no slot, because answers are sent in call order.
     desk.client.on_reply(5, value(1));
     desk.advance();
     assert_eq!(desk.asked.len(), CONNECTION_REQUESTS_MAX);
@@ -137,7 +137,7 @@ fn a_connection_has_a_bounded_number_of_requests_and_calls() {
     desk.advance();
     assert_eq!(desk.asked.len(), CONNECTION_REQUESTS_MAX + 1);
     assert!(!desk.client.interest().read);
-    // Only a reply moves it on: whoever tried again at once would try for ever.
+    // Only a reply resumes it; retrying at once would spin forever.
     assert!(!desk.client.can_resume());
 }
 
@@ -150,7 +150,7 @@ fn bytes_with_which_nothing_can_be_done_may_gather() {
         ("00\r\nabc", 999),
         (&"d".repeat(997), 2),
         ("\r\nGET k\r\n", 1),
-        // Refused by its length: it is dropped as it comes.
+        // An oversized argument is discarded as it arrives.
         ("*2\r\n$3\r\nGET\r\n$400000000\r\nabc", 399_999_999),
     ] {
         desk.say(said);
@@ -262,7 +262,7 @@ fn where_memory_is_short_a_connection_asks_for_one_thing_after_the_other() {
     assert!(desk.client.can_resume());
     desk.advance();
     assert_eq!(desk.asked.len(), 2);
-    // Its answer found no memory, so the next request would not either.
+    // The reply did not fit in memory, so the next one would not either.
     desk.client.on_out_of_memory(1, CONNECTION_REPLY_BYTES_MAX);
     desk.advance();
     assert!(desk.hear(999).starts_with("-OVERLOADED"));
@@ -274,7 +274,7 @@ fn where_memory_is_short_a_connection_asks_for_one_thing_after_the_other() {
     desk.client.press(false, false);
     desk.advance();
     assert_eq!(desk.asked.len(), 3);
-    // What is expected counts, and whoever expects much waits where all is taken.
+    // Expected replies count as memory, and a client that expects large ones waits when it is full.
     assert!(desk.client.kept_bytes() > CONNECTION_REPLY_BYTES_MAX / 2);
     desk.client.press(true, true);
     assert!(desk.client.waits_for_memory());
@@ -292,7 +292,7 @@ fn a_call_that_waits_for_memory_does_not_keep_any() {
     assert!(desk.hear(999).starts_with("-OVERLOADED"));
     assert_eq!((desk.asked.len(), desk.client.pipeline.held_bytes()), (2, 0));
     assert!(!desk.client.can_resume());
-    // Nor do requests that were not looked at yet.
+    // Buffered requests that are not decoded yet do not hold on to memory either.
     let more = 10_000;
     desk.say(&"GET f\r\n".repeat(more));
     let mut refused = 0;
@@ -410,8 +410,8 @@ fn a_call_of_several_pages_does_not_wait_for_what_those_behind_it_keep() {
     assert_eq!(desk.client.pipeline.held_bytes(), 0);
 }
 
-/// Five hundred idle connections that had each written a large value kept 500 MB, and were counted
-/// with next to nothing.
+/// Regression: 500 idle connections that had each written a large value held 500 MB, almost none of
+/// which was accounted for.
 #[test]
 fn a_large_request_does_not_stay_in_memory_with_its_connection() {
     for behind in ["", "*"] {

@@ -132,7 +132,7 @@ pub(in crate::store) struct Lsns {
     pub(in crate::store) next: u64,
     /// Every record below this was announced to its writer.
     pub(in crate::store) announced: u64,
-    /// Every record below this is on stable storage.
+    /// Every record below this LSN is fsynced.
     pub(in crate::store) synced: u64,
     /// Only no-op records have this LSN or a higher one.
     pub(in crate::store) said: u64,

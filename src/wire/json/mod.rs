@@ -1,7 +1,8 @@
-//! Newline-JSON: one object a line, one reply a line, in order (docs/protocols.md).
+//! The newline-JSON protocol: one request per line and one reply per line, in order
+//! (docs/protocols.md).
 //!
-//! Keys and values that are not strings are kept as their JSON text without the blanks between
-//! its tokens. What is wrong with a line is answered; the connection stays open.
+//! Keys and values that are not strings are stored as their JSON text, without whitespace between
+//! tokens. A malformed line gets an error reply, and the connection stays open.
 
 mod cluster;
 mod control;
@@ -28,7 +29,7 @@ pub(super) struct Decoder {
     line_bytes_max: usize,
     /// Bytes at the start of the buffer that hold no newline.
     searched: usize,
-    /// The line that is being read is too long: its bytes are dropped up to the newline.
+    /// The current line is too long, and is being discarded up to its newline.
     skipping: bool,
 }
 
@@ -39,7 +40,7 @@ impl Decoder {
         Self { value_bytes_max, line_bytes_max, searched: 0, skipping: false }
     }
 
-    /// Whether a line is being dropped as it comes.
+    /// Whether an oversized line is being discarded.
     pub(super) fn is_inside(&self) -> bool {
         self.skipping
     }
@@ -68,8 +69,7 @@ impl Decoder {
         buffer.advance(1);
         if std::mem::take(&mut self.skipping) || line.len() > line_bytes_max {
             let text = format!(
-                "the line has more than {line_bytes_max} bytes, the limit here; nothing of it was \
-                 read"
+                "the line is longer than the limit of {line_bytes_max} bytes and was discarded"
             );
             return Some(refuse(Fault::BadRequest { text }));
         }
@@ -77,7 +77,7 @@ impl Decoder {
     }
 }
 
-/// The answer to a first line that belongs to no protocol. The line is taken out of `buffer`.
+/// Consumes a first line that matches no protocol, and returns the error for it.
 pub(super) fn not_json(buffer: &mut BytesMut, line_bytes: usize) -> Call {
     buffer.advance(line_bytes.min(buffer.len()));
     refuse(request::invalid_json())

@@ -1,4 +1,4 @@
-//! One line of JSON to one call.
+//! Parses one line of JSON into a call.
 
 mod conditional;
 
@@ -25,11 +25,11 @@ use crate::time::Mono;
 use crate::wire::call::{self, Call, Walk};
 use crate::wire::check::{self, Doubles};
 
-/// Commands that exist in a later version, and what to do until then.
+/// Commands planned for a later version, each with a workaround.
 const LATER: [(&str, &str); 1] =
     [("SUBSCRIBE", "events come in a later version; poll with GET until then")];
 
-/// Commands for which a token that may read is enough; every other one needs one that may write.
+/// Commands that the read role may run; the others need at least the write role.
 const READS: [&str; 15] = [
     "GET",
     "TTL",
@@ -48,15 +48,15 @@ const READS: [&str; 15] = [
     "BUCKETS",
 ];
 
-/// In the place of a rule: there is to be none.
+/// The rule name that removes a merge rule.
 const NO_RULE: &str = "none";
 /// Commands that change the cluster.
 const CHANGES: [&str; 3] = ["INDEX_REBUILD", "BUCKET_CREATE", "BUCKET_SET"];
 
-/// Longest part of an unknown command that its answer repeats, in characters.
+/// Longest part of an unknown command name that the error quotes, in characters.
 const NAME_SHOWN_MAX: usize = 128;
 
-/// What `line` asks for, or the refusal of it.
+/// Parses `line` into a call; an invalid line becomes a call that returns the error.
 pub(super) fn parse(
     line: &Bytes,
     value_bytes_max: usize,
@@ -101,7 +101,7 @@ struct Parser<'a> {
     fields: &'a Fields<'a>,
     bucket: BucketId,
     base64: bool,
-    /// What the client has seen, if it carries a session.
+    /// The session token, if the client uses a session.
     witnessed: Option<Box<SessionToken>>,
     value_bytes_max: usize,
     session: &'a mut Session,
@@ -133,7 +133,7 @@ impl<'a> Parser<'a> {
         self.base64 = self.fields.is_base64()?;
         self.witnessed = self.fields.session()?;
         if self.witnessed.is_some() && !is_search && !Session::is_carried_by(&command) {
-            let instead = "a session is about keys that are read and written by their names";
+            let instead = "sessions apply only to commands that read or write named keys";
             return Err(not_supported(&format!("session with {command}"), instead));
         }
         if let Some(call) = self.conditional(&command)? {
@@ -205,7 +205,7 @@ impl<'a> Parser<'a> {
         let mut request = self.request(Op::Put { key, value, context, expiry })?;
         request.previous = self.fields.flag(Field::Previous)?;
         let answer = self.answer(Body::Set { previous: request.previous })?;
-        // Last of all, because it uses up the memory: a refused line must not.
+        // Do this last: it consumes the remembered context, which a refused request must not do.
         if let Op::Put { key, context, .. } = &mut request.op {
             if *context == WriteContext::Known {
                 *context = self.session.take_context(key, self.now);
@@ -271,7 +271,7 @@ impl<'a> Parser<'a> {
         let kind = match self.fields.text(Field::Require)?.as_deref() {
             None => BatchKind::Any,
             Some("isolated") => BatchKind::Isolated,
-            Some(other) => return Err(bad(format!("require knows `isolated`, not {other:?}"))),
+            Some(other) => return Err(bad(format!("require must be `isolated`, not {other:?}"))),
         };
         let mut items = Vec::with_capacity(raw_items.len());
         let expiry = self.fields.expiry()?;
@@ -287,7 +287,7 @@ impl<'a> Parser<'a> {
         Ok(Call::one(request, answer))
     }
 
-    /// One item of a bulk, which ends at `expiry` unless it says when itself.
+    /// Parses one item of a bulk write; `expiry` applies unless the item has its own TTL.
     fn item(&self, raw: &str, expiry: Expiry) -> Result<Item, Fault> {
         let missing = || bad("Missing key or value".to_string());
         let item: Fields<'_> = serde_json::from_str(raw).map_err(|error| {
@@ -402,14 +402,14 @@ impl<'a> Parser<'a> {
         Ok(Call::one(request, self.answer(Body::Verified)?))
     }
 
-    /// A bucket is created, or gets another policy.
+    /// Creates a bucket or changes its policy.
     fn define(&self, creates: bool) -> Result<Call, Fault> {
         let name = self.fields.text(Field::Bucket)?;
         let name = name.ok_or_else(|| bad("Missing bucket".to_string()))?.into_owned();
         let view = match self.fields.text(Field::View)? {
             None => None,
             Some(word) => Some(Concurrent::from_name(&word).ok_or_else(|| {
-                bad(format!("{word:?} is no view; the views are winner and siblings"))
+                bad(format!("unknown view {word:?}; the views are winner and siblings"))
             })?),
         };
         let bucket = BucketChange {
@@ -433,14 +433,14 @@ impl<'a> Parser<'a> {
         Ok(Call::one(request, self.answer(Body::Defined)?))
     }
 
-    /// What plain reads are to make of concurrent values, and of which keys.
+    /// Parses a merge rule for concurrent values, with the key prefix that it applies to.
     fn rule(&self) -> Result<Option<(String, Option<Merge>)>, Fault> {
         let Some(word) = self.fields.text(Field::Merge)? else { return Ok(None) };
         let start = self.fields.text(Field::Prefix)?.unwrap_or_default().into_owned();
         let merge = if word == NO_RULE { None } else { Merge::from_name(&word) };
         if merge.is_none() && word != NO_RULE {
             let names = Merge::ALL.map(Merge::name).join(", ");
-            return Err(bad(format!("{word:?} is no rule; the rules are {names} and {NO_RULE}")));
+            return Err(bad(format!("unknown rule {word:?}; the rules are {names} and {NO_RULE}")));
         }
         Ok(Some((start, merge)))
     }
@@ -466,7 +466,7 @@ impl<'a> Parser<'a> {
         Ok(self.immediate(Body::Consistency(level.unwrap_or_default())))
     }
 
-    /// Keys of one page: what the request says, within the bound of a page.
+    /// The requested page size in keys, capped at the maximum.
     fn page_limit(&self) -> Result<u32, Fault> {
         let most = u32::try_from(PAGE_KEYS_MAX).expect("a page is bounded");
         let limit = self.fields.count(Field::Limit)?.unwrap_or(most);
@@ -489,7 +489,7 @@ impl<'a> Parser<'a> {
         fields::bytes_of(self.line, raw, self.base64)
     }
 
-    /// The request for `op` with what the line or the connection says about it.
+    /// Builds the request for `op`, with options from the line or else from the connection.
     fn request(&self, op: Op) -> Result<Request, Fault> {
         let mut request = Request::new(op);
         let level = self.fields.level()?.or(self.session.level);
@@ -506,7 +506,7 @@ impl<'a> Parser<'a> {
         Ok(request)
     }
 
-    /// What a request for `key` needs to know of what the client has seen.
+    /// The part of the client's session that a request for `key` needs.
     fn part(&self, key: Option<&Key>) -> Option<Box<SessionPart>> {
         let witnessed = self.witnessed.as_ref()?;
         Some(Box::new(witnessed.part(key.map(|key| key.token))))

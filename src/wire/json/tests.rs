@@ -232,7 +232,7 @@ fn options_of_the_wrong_kind_are_refused_by_name() {
     let text = "the context token is not valid base64url; read the key again and use the context \
                 token from that reply";
     check_refused(r#"{"cmd":"SET","key":"k","value":1,"context":"?"}"#, text, "bad_context");
-    let text = "require knows `isolated`, not \"luck\"";
+    let text = "require must be `isolated`, not \"luck\"";
     let line = r#"{"cmd":"BULK_SET","items":[{"key":1,"value":1}],"require":"luck"}"#;
     check_refused(line, text, "bad_request");
     let text = "invalid cursor: use 0 or the cursor returned by the previous page";
@@ -322,9 +322,9 @@ fn a_change_of_a_bucket_says_what_is_to_be_different() {
     let answer = world.say("{\"cmd\":\"BUCKETS\"}\n");
     assert!(answer.starts_with("{\"ok\":true,\"epoch\":"), "{answer}");
     check_refused(r#"{"cmd":"BUCKET_CREATE"}"#, "Missing bucket", "bad_request");
-    let text = "\"all\" is no view; the views are winner and siblings";
+    let text = "unknown view \"all\"; the views are winner and siblings";
     check_refused(r#"{"cmd":"BUCKET_SET","bucket":"b","view":"all"}"#, text, "bad_request");
-    let text = r#""newest" is no rule; the rules are union, json-merge, max, min and none"#;
+    let text = r#"unknown rule "newest"; the rules are union, json-merge, max, min and none"#;
     let line = r#"{"cmd":"BUCKET_SET","bucket":"b","prefix":"a/","merge":"newest"}"#;
     check_refused(line, text, "bad_request");
     let mut rule = |line: &str| {
@@ -529,9 +529,8 @@ fn a_line_above_the_limit_is_dropped_as_it_comes() {
         assert!(world.pending_bytes() <= line_bytes_max + 1_000);
     }
     let answer = world.say("\n{\"cmd\":\"PING\"}\n");
-    let text = format!(
-        "the line has more than {line_bytes_max} bytes, the limit here; nothing of it was read"
-    );
+    let text =
+        format!("the line is longer than the limit of {line_bytes_max} bytes and was discarded");
     assert_eq!(answer, format!("{}\n{PONG}\n", refusal(&text, "bad_request")));
 }
 

@@ -1,7 +1,7 @@
-//! The value path, laid out by hand: writes, replication and reads between shards.
+//! The hand-written encoding of the value path: writes, replication and reads between shards.
 //!
-//! `call` and `left_ms` travel in the header of the frame. Numbers are little-endian, lengths and
-//! event numbers LEB128 in its shortest form:
+//! `call` and `left_ms` travel in the frame header. Numbers are little-endian; lengths and event
+//! numbers are LEB128 in its shortest form:
 //!
 //! | part | bytes |
 //! | --- | --- |
@@ -12,12 +12,12 @@
 //! | object | list of entries, ascending by dot; clock |
 //! | item | key, object, list of dots, 0 or 1 and then a stamp |
 //! | stamp | id 16, milliseconds 8, dot, print 8, flags 1: 1 existed, 2 owed |
-//! | expiry | kind 1: 1 kept, 2 after, 3 at; but for 1, milliseconds 8 |
+//! | expiry | kind 1: 1 kept, 2 after, 3 at; except for 1, milliseconds 8 |
 //! | request | flags 1, level 1, [r 1], [w 1], [id 16], `[expiry]`, kind 1, key, context, value |
-//! | expire | request to kind, key, condition 1: 1 it never ends, 2 it ends; 4 earlier, 8 later |
+//! | expire | request to kind, key, condition 1: 1 has no TTL, 2 has a TTL; 4 earlier, 8 later |
 //! | batch | request to kind, 0 any, 1 isolated, 2 part, 3 finish and hlc 8; list of key, value |
-//! | read, answer | as below; then, where the reader carries a session, postcard |
-//! | ends | batch whose values end at different times; list of key, value, 0 or expiry |
+//! | read, answer | as below; then, if the reader uses a session, postcard |
+//! | ends | batch whose values expire at different times; list of key, value, 0 or expiry |
 
 use bytes::{BufMut, BytesMut};
 
@@ -45,7 +45,7 @@ const EXPIRY_KEPT: u8 = 1;
 const EXPIRY_AFTER: u8 = 2;
 const EXPIRY_AT: u8 = 3;
 const REQUEST_PREVIOUS: u8 = 16;
-/// Its client carries a session, which wants to know the events of a batch.
+/// The client uses a session, which needs the dots that a batch writes.
 const REQUEST_SESSION: u8 = 32;
 const REQUEST_AGAIN: u8 = 64;
 const OP_PUT: u8 = 0;
@@ -185,8 +185,8 @@ pub(super) fn take(header: Header, reader: &mut Reader) -> Option<Message> {
     (reader.left() == 0).then_some(message)
 }
 
-/// What a session or a write adds to a read, at the end of the frame: rare, and so not laid out by
-/// hand.
+/// Appends the optional trailer that a session or a pre-read adds to a read. It is rare, so it uses
+/// postcard.
 fn put_last(out: &mut BytesMut, last: Option<&impl serde::Serialize>) {
     if let Some(last) = last {
         super::put_postcard(last, out);
@@ -314,7 +314,7 @@ fn take_request(reader: &mut Reader, left_ms: u32) -> Option<Request> {
         return None;
     }
     let previous = flags & REQUEST_PREVIOUS != 0;
-    // What the session has seen concerns reads, and only writes are forwarded.
+    // The session's clock matters only for reads, and only writes are forwarded.
     let session = (flags & REQUEST_SESSION != 0).then(Box::default);
     let attempt = if flags & REQUEST_AGAIN == 0 { Attempt::First } else { Attempt::Again };
     let plain = Request::new(op);
@@ -332,7 +332,7 @@ fn take_only_if(reader: &mut Reader) -> Option<OnlyIf> {
     Some(OnlyIf { ends: said(bits & 3)?, later: said(bits >> 2)? })
 }
 
-/// Nothing for one that never comes.
+/// Appends an expiry, or nothing for `Never`.
 fn put_expiry(out: &mut BytesMut, expiry: Expiry) {
     match expiry {
         Expiry::Never => {}
@@ -348,7 +348,7 @@ fn put_expiry(out: &mut BytesMut, expiry: Expiry) {
     }
 }
 
-/// One that may never come.
+/// Appends an expiry, with an explicit tag for `Never`.
 fn put_end(out: &mut BytesMut, expiry: Expiry) {
     if expiry == Expiry::Never {
         out.put_u8(EXPIRY_NEVER);
@@ -569,7 +569,7 @@ fn put_object(out: &mut BytesMut, object: &Object) {
 fn take_object(reader: &mut Reader) -> Option<Object> {
     let entries = reader.list(take_entry)?;
     let dots = reader.list(take_dot)?;
-    // What merges two objects walks both in order.
+    // Merging objects relies on sorted order.
     let sorted = entries.is_sorted_by(|left, right| left.dot < right.dot)
         && dots.is_sorted_by(|left, right| left.actor < right.actor);
     let ctx: VersionVector = dots.into_iter().collect();
@@ -627,8 +627,7 @@ fn put_key(out: &mut BytesMut, key: &Key) {
     put_bytes(out, &key.bytes);
 }
 
-/// The token is taken as it came: it is a digest of what follows, members trust one another, and
-/// the checksum of the frame covers it.
+/// The token is not recomputed: members trust each other, and the frame checksum covers it.
 fn take_key(reader: &mut Reader) -> Option<Key> {
     let token = Token(reader.u64()?);
     let bucket = BucketId(u32::try_from(reader.varint()?).ok()?);

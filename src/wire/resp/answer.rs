@@ -1,4 +1,4 @@
-//! Replies to RESP.
+//! The encoding of RESP replies.
 
 use std::iter;
 
@@ -24,7 +24,7 @@ pub(in crate::wire) struct Answer {
     pub(super) body: Body,
 }
 
-/// What the answer is about.
+/// The kind of answer to encode.
 #[derive(Debug)]
 pub(super) enum Body {
     /// The whole error line.
@@ -32,7 +32,7 @@ pub(super) enum Body {
     /// This error line if the key exists, else null.
     ErrorIfPresent(String),
     Refusal(Box<Fault>),
-    /// `+OK`, unless a shard says otherwise.
+    /// `+OK`, unless a shard returns an error.
     Done,
     Simple(&'static str),
     Bulk(Bytes),
@@ -51,10 +51,10 @@ pub(super) enum Body {
     Help(&'static Command),
     /// The number of keys that a DEL removed.
     Deleted,
-    /// The number of names that exist.
+    /// The number of the given keys that exist.
     Existing,
     Value {
-        /// That of the key.
+        /// The key's token.
         token: Token,
     },
     Values {
@@ -65,29 +65,29 @@ pub(super) enum Body {
     Size,
     Page,
     Keys,
-    /// So many keys at most, without a word about others.
+    /// At most `count` keys, silently truncated.
     Some {
         count: usize,
     },
-    /// The number of keys that a walk found.
+    /// The number of keys that a multi-page scan found.
     Counted,
     Siblings,
     Written,
-    /// The value that a write replaced, or whose end it changed.
+    /// The value that a write replaced, or whose expiry it changed.
     Previous,
     Explained,
     Verified,
     Searched,
     Conflicts,
-    /// What became of a write.
+    /// The outcome of an earlier write.
     Outcome,
-    /// The connection is in another bucket now, which must exist.
+    /// The connection switched to this bucket; an error if the bucket does not exist.
     InBucket(BucketId),
-    /// The token of the session of this connection, when the answer is written.
+    /// The connection's session token at the time the answer is encoded.
     Session,
     Time,
     Map(cluster::Map),
-    /// When a key ends.
+    /// A key's TTL or expiry time.
     Moment(Moment),
     /// 1 if the write took effect, else 0.
     Changed,
@@ -290,7 +290,7 @@ fn many(writer: &mut Writer<'_>, body: Body, replies: &[Reply], session: &mut Se
     }
 }
 
-/// Whether a key was there.
+/// Whether the key existed.
 fn is_hit(reply: &Reply) -> bool {
     match reply {
         Reply::Read(read) => !read.siblings.is_empty(),
@@ -309,7 +309,7 @@ fn is_hit(reply: &Reply) -> bool {
     }
 }
 
-/// What a walk found.
+/// Writes the result of a multi-page scan.
 fn keys(writer: &mut Writer<'_>, body: &Body, walked: Walked) {
     if let Some(fault) = walked.fault {
         return put_fault(writer, &fault);
@@ -321,7 +321,7 @@ fn keys(writer: &mut Writer<'_>, body: &Body, walked: Walked) {
     if let Body::Some { count } = body {
         items.truncate(*count);
     } else if walked.next != Token(0) {
-        // An array without a mark for its end would pass for all keys.
+        // A truncated array would be mistaken for the complete list.
         return writer.error(&format!(
             "ERR KEYS found more than {KEYS_LIMIT_DEFAULT} keys; use SCAN instead"
         ));
@@ -349,7 +349,7 @@ fn put_fault(writer: &mut Writer<'_>, fault: &Fault) {
     writer.error(&error_line(fault));
 }
 
-/// The error line of a fault: its kind in capitals, then what happened.
+/// The error line for a fault: an upper-case prefix, then the description.
 fn error_line(fault: &Fault) -> String {
     match fault {
         Fault::OutcomeUnknown { request_id, .. } => {
@@ -391,7 +391,7 @@ fn error_line(fault: &Fault) -> String {
     }
 }
 
-/// The error line of a denial, beginning with the words by which Redis clients know it.
+/// The error line for an access denial, with the prefix that Redis clients recognise.
 fn denial_line(denial: &Denial) -> String {
     match denial {
         Denial::NotAuthenticated => format!("NOAUTH {denial}"),

@@ -1,4 +1,4 @@
-//! The arguments of one command: slices of the bytes that it came in.
+//! The arguments of one command, as zero-copy slices of the received bytes.
 
 use std::ops::Range;
 
@@ -13,9 +13,9 @@ use crate::wire::check;
 pub(super) struct Arguments<'a> {
     /// The whole command.
     pub(super) frame: &'a Bytes,
-    /// Where in it each argument lies.
+    /// The byte range of each argument in `frame`.
     pub(super) marks: &'a [Range<usize>],
-    /// The bucket of the keys among them.
+    /// The bucket that key arguments belong to.
     pub(super) bucket: BucketId,
 }
 
@@ -30,7 +30,7 @@ impl<'a> Arguments<'a> {
         self.frame.get(mark).unwrap_or_default()
     }
 
-    /// The same, shared instead of borrowed.
+    /// The bytes of an argument, reference-counted instead of borrowed.
     pub(super) fn bytes(self, index: usize) -> Bytes {
         self.frame.slice_ref(self.at(index))
     }
@@ -69,7 +69,7 @@ impl<'a> Arguments<'a> {
         std::str::from_utf8(self.at(index)).ok()?.parse().ok()
     }
 
-    /// An argument as people may read it, at most `max` bytes of it.
+    /// An argument escaped for display, truncated to `max` bytes.
     pub(super) fn shown(self, index: usize, max: usize) -> String {
         let bytes = self.at(index);
         bytes.get(..max).unwrap_or(bytes).escape_ascii().to_string()

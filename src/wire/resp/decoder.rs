@@ -1,8 +1,8 @@
-//! Cuts a stream into commands.
+//! The incremental RESP decoder: splits a byte stream into commands.
 //!
-//! What is parsed of an incomplete command is kept as positions in the buffer of the connection,
-//! so each byte is looked at once, however it trickles in. A command that breaks a limit is read to
-//! its end and dropped as it comes; then it is answered, and the stream goes on.
+//! Progress on an incomplete command is kept as offsets into the connection's buffer, so each byte
+//! is scanned once, however slowly it arrives. A command that exceeds a limit is discarded as it
+//! arrives and then answered with an error, and the connection stays usable.
 
 use std::ops::Range;
 
@@ -22,7 +22,7 @@ use crate::wire::{check, sniff};
 
 /// Longest line that announces a length: a sign, 20 digits, and some zeros in front.
 const LENGTH_LINE_BYTES_MAX: usize = 64;
-/// Bytes behind an argument.
+/// The length of the CRLF after an argument.
 const LINE_END_BYTES: usize = 2;
 
 /// The reading half of a connection that speaks RESP.
@@ -32,36 +32,36 @@ pub(in crate::wire) struct Decoder {
     expects: Expects,
     /// Bytes at the start of the buffer that are parsed, or searched for a line end.
     position: usize,
-    /// Where the arguments of the command lie that is being read.
+    /// The byte ranges of the current command's arguments.
     marks: Vec<Range<usize>>,
-    /// Bytes of its arguments.
+    /// The total size of the current command's arguments.
     command_bytes: usize,
-    /// Why the command that is being read will be refused. Its bytes are dropped as they come.
+    /// The error for the current command, whose bytes are discarded as they arrive.
     refused: Option<Fault>,
     planner: Planner,
-    /// The client must show a token first: its commands are short until then.
+    /// The client is not authenticated yet, so tight size limits apply.
     is_stranger: bool,
 }
 
-/// What the next byte belongs to.
+/// The parser state: what the next byte belongs to.
 #[derive(Clone, Copy, Debug)]
 enum Expects {
     Command,
-    /// The length of the next argument; that many are missing, this one included.
+    /// The length of the next argument; `missing` arguments remain, including this one.
     Length {
         missing: usize,
     },
-    /// The bytes of an argument and the line end behind them.
+    /// The bytes of an argument and its CRLF.
     Body {
         missing: usize,
         length: usize,
     },
-    /// The same of a refused command, of which `left` bytes are still to be dropped.
+    /// An argument of a refused command, with `left` bytes still to discard.
     Skip {
         missing: usize,
         left: usize,
     },
-    /// Nothing: the stream cannot be followed any more.
+    /// Nothing: framing is lost or the connection is closing.
     Nothing,
 }
 
@@ -69,13 +69,13 @@ enum Expects {
 enum Step {
     /// More bytes are needed.
     Starved,
-    /// Go on.
+    /// Progress was made; continue.
     Advanced,
-    /// The command is complete: its arguments are marked up to the position.
+    /// The command is complete, and ends at `position`.
     Complete,
-    /// The line of an inline command is complete, this many bytes with its line end.
+    /// An inline command is complete; its length includes the line end.
     Inline { line_bytes: usize },
-    /// The stream cannot be followed any more.
+    /// A protocol error: framing is lost.
     Broken(&'static str),
 }
 
@@ -101,8 +101,7 @@ impl Decoder {
         }
     }
 
-    /// How many more bytes must come at least before anything can be done with them, where so many
-    /// wait in the buffer.
+    /// A lower bound on the further bytes needed for progress, given `buffered` bytes.
     pub(in crate::wire) fn awaited_bytes(&self, buffered: usize) -> usize {
         let awaited = match self.expects {
             Expects::Body { length, .. } => {
@@ -152,8 +151,9 @@ impl Decoder {
         }
     }
 
-    /// Marks the arguments of the next command and returns its length, where all of it is there and
-    /// no part has more than three digits of bytes. So are nearly all; the others go step by step.
+    /// Fast path: marks the next command's arguments and returns its length, if it is fully
+    /// buffered and every length has at most three digits. Nearly all commands qualify; the rest
+    /// are parsed incrementally.
     fn whole(&mut self, buffer: &[u8]) -> Option<usize> {
         if self.is_stranger || !matches!(self.expects, Expects::Command) {
             return None;
@@ -291,7 +291,7 @@ impl Decoder {
         Step::Advanced
     }
 
-    /// Why an argument of this length cannot be taken, if so.
+    /// The error for an argument of this length, if it exceeds a limit.
     fn over_limit(&self, length: usize) -> Option<Fault> {
         if length > self.value_bytes_max.max(RESP_NAMES_BYTES_MAX) {
             let max = check::length(self.value_bytes_max);
@@ -336,7 +336,8 @@ fn mark_all(buffer: &[u8], marks: &mut Vec<Range<usize>>) -> Option<usize> {
     (count > 0).then_some(position)
 }
 
-/// The number in a line of this kind, if it has up to three digits, and where the next one begins.
+/// Parses a length line of this type with up to three digits. Returns the number and the offset of
+/// the next line.
 fn short_line(buffer: &[u8], start: usize, kind: u8) -> Option<(usize, usize)> {
     let (digits, end) = match *buffer.get(start..)? {
         [first, c, b'\r', b'\n', ..] if first == kind => ([b'0', b'0', c], start + 4),
@@ -351,7 +352,7 @@ fn short_line(buffer: &[u8], start: usize, kind: u8) -> Option<(usize, usize)> {
 enum Line {
     Starved,
     Bad,
-    /// The number, and the position behind the line end.
+    /// The number, and the offset after the line end.
     Number(i64, usize),
 }
 

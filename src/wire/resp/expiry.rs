@@ -1,6 +1,6 @@
-//! The commands about when a key ends, and the options of SET and GETEX that say it.
+//! The expiry (TTL) commands, and the expiry options of SET and GETEX.
 //!
-//! Texts of errors and rounding are those of Redis 7.4: clients know them.
+//! Error messages and rounding match Redis 7.4, because clients depend on them.
 
 use super::arguments::Arguments;
 use super::commands::Verb;
@@ -8,19 +8,19 @@ use super::plan::{Refusal, not_an_integer, syntax_error};
 use crate::api::{ENDS, EXPIRY_MS_MAX, Expiry, OnlyIf};
 use crate::wire::check;
 
-/// The longest time that a value may live, in milliseconds: as long as that, the last instant of
-/// all is not reached for some centuries.
+/// The longest TTL in milliseconds. It leaves enough margin that the expiry time cannot exceed its
+/// maximum for centuries.
 const LIFE_MS_MAX: u64 = EXPIRY_MS_MAX - (1 << 45);
 
-/// An end that makes a value go at once.
+/// An expiry time in the past, which deletes the value at once.
 const LONG_PAST: Expiry = Expiry::At(0);
 
-/// What an answer tells of when a key ends.
+/// The form in which a reply reports a key's expiry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Moment {
-    /// Seconds that are left, rounded.
+    /// The remaining TTL in seconds, rounded.
     SecondsLeft,
-    /// Milliseconds that are left.
+    /// The remaining TTL in milliseconds.
     MsLeft,
     /// The instant in seconds since the Unix epoch, rounded.
     Second,
@@ -29,7 +29,7 @@ pub(super) enum Moment {
 }
 
 impl Moment {
-    /// What a command asks for, if it is one that asks when a key ends.
+    /// The form for a command that queries expiry; `None` for other commands.
     pub(super) fn of(verb: Verb) -> Option<Self> {
         const MOMENTS: [(Verb, Moment); 4] = [
             (Verb::Ttl, Moment::SecondsLeft),
@@ -40,7 +40,7 @@ impl Moment {
         MOMENTS.into_iter().find(|(known, _)| *known == verb).map(|(_, moment)| moment)
     }
 
-    /// The number of the answer: -2 = there is no such key, -1 = it never ends.
+    /// The integer reply: -2 = no such key, -1 = no expiry.
     pub(super) fn number(self, expiry_ms: Option<u64>, unix_ms: u64) -> i64 {
         let Some(expiry_ms) = expiry_ms else { return -2 };
         if expiry_ms == 0 {
@@ -57,7 +57,7 @@ impl Moment {
     }
 }
 
-/// How a number says when a key ends.
+/// The unit of an expiry argument, and whether it is absolute or relative.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Unit {
     ms: i64,
@@ -77,7 +77,8 @@ impl Unit {
         options.into_iter().find(|(name, _)| arguments.is(index, name)).map(|(_, unit)| unit)
     }
 
-    /// What a number of this unit says. `None` = it is too large; 0 and less are long past.
+    /// Converts a number in this unit to an expiry; `None` if it is too large. Zero and negative
+    /// numbers are in the past.
     fn end(self, number: i64) -> Option<Expiry> {
         let ms = u64::try_from(number.checked_mul(self.ms)?).unwrap_or_default();
         match (self.absolute, ms) {
@@ -87,7 +88,7 @@ impl Unit {
         }
     }
 
-    /// The expiry of a new value; it must lie in the future as far as the number can tell.
+    /// Parses the expiry of a new value; the number must be positive.
     pub(super) fn expiry(
         self,
         arguments: Arguments<'_>,
@@ -107,7 +108,7 @@ pub(super) fn of_setex(verb: Verb, arguments: Arguments<'_>) -> Result<Expiry, R
     unit.expiry(arguments, 2, name)
 }
 
-/// What the number of an EXPIRE and its like counts, and the name that errors repeat.
+/// The unit of each EXPIRE variant, and its name for error messages.
 const NAMED: [(Verb, Unit, &str); 4] = [
     (Verb::Expire, Unit::EX, "expire"),
     (Verb::Pexpire, Unit::PX, "pexpire"),
@@ -115,7 +116,7 @@ const NAMED: [(Verb, Unit, &str); 4] = [
     (Verb::Pexpireat, Unit::PXAT, "pexpireat"),
 ];
 
-/// The end that an EXPIRE, PEXPIRE, EXPIREAT, PEXPIREAT or PERSIST asks for, and for which values.
+/// Parses the expiry and condition of EXPIRE, PEXPIRE, EXPIREAT, PEXPIREAT or PERSIST.
 pub(super) fn of_expire(verb: Verb, arguments: Arguments<'_>) -> Result<(Expiry, OnlyIf), Refusal> {
     let named = NAMED.into_iter().find(|(known, ..)| *known == verb);
     let Some((_, unit, name)) = named else { return Ok((Expiry::Never, ENDS)) };

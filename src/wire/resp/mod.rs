@@ -32,12 +32,12 @@ pub(super) enum Version {
     Three,
 }
 
-/// The answer to somebody who speaks TLS to this port. The connection is closed.
+/// The error for a client that starts TLS on this port. The connection is closed.
 pub(super) fn refuse_tls() -> Call {
     protocol_error(Version::Two, "this port does not speak TLS")
 }
 
-/// The stream cannot be followed any more: says why, then the connection is closed.
+/// Reports a protocol error after which framing is lost, then closes the connection.
 fn protocol_error(version: Version, text: &str) -> Call {
     let body = Body::Error(format!("ERR Protocol error: {text}"));
     Call::immediate(call::Answer::Resp(Answer { version, body })).closing()

@@ -1,5 +1,5 @@
-//! Commands that Redis does not have: siblings, contexts, levels, and where a key lies. They say
-//! over RESP what newline-JSON says.
+//! The KV commands, which Redis does not have: siblings, contexts, consistency levels and key
+//! placement. They offer the features of newline-JSON over RESP.
 
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
@@ -19,10 +19,10 @@ use crate::limits::{PAGE_KEYS_MAX, VERIFY_TIMEOUT_MS};
 use crate::time::Mono;
 use crate::wire::check;
 
-/// Longest part of an argument that an error repeats, in bytes.
+/// Longest part of an argument that an error quotes, in bytes.
 const SHOWN_BYTES_MAX: usize = 128;
 
-/// What may stand behind the fixed words of an own command.
+/// The options that may follow a KV command's fixed arguments.
 #[derive(Default)]
 struct Options {
     context: Option<WriteContext>,
@@ -31,7 +31,7 @@ struct Options {
     w: Option<u8>,
 }
 
-/// The options from word `index` on, each a name and a value; the command knows those of `known`.
+/// Parses name and value pairs from word `index` on, accepting only the names in `known`.
 fn options(arguments: Arguments<'_>, mut index: usize, known: &[&str]) -> Result<Options, Refusal> {
     let mut options = Options::default();
     while index < arguments.len() {
@@ -58,7 +58,7 @@ fn options(arguments: Arguments<'_>, mut index: usize, known: &[&str]) -> Result
 }
 
 impl Options {
-    /// The request for `op`, as the command or the connection says.
+    /// Builds the request for `op`, with options from the command or else from the connection.
     fn request(&self, op: Op, session: &Session) -> Request {
         let request = Request { r: self.r, w: self.w, ..request(op, session) };
         match self.level {
@@ -85,7 +85,7 @@ pub(super) fn put(
     let key = arguments.key(1)?;
     let value = check::value(arguments.bytes(2), value_bytes_max)?;
     let options = options(arguments, 3, &["context", "level", "w"])?;
-    // Last of all, because it uses up the memory: a refused command must not.
+    // Do this last: it consumes the remembered context, which a refused command must not do.
     let context = match &options.context {
         Some(context) => context.clone(),
         None => session.take_context(&key, now),
@@ -182,8 +182,8 @@ pub(super) fn consistency(
     Ok(Body::Bulk(Bytes::from_static(level.name().as_bytes())))
 }
 
-/// KV.BUCKET name. Where there is no such bucket, what follows is refused too: nothing may go to
-/// another one than was meant.
+/// KV.BUCKET name. If the bucket does not exist, later commands are refused too, so that nothing
+/// goes to the wrong bucket.
 pub(super) fn bucket(arguments: Arguments<'_>, session: &mut Session) -> Result<Body, Refusal> {
     session.bucket = check::bucket(&arguments.shown(1, SHOWN_BYTES_MAX))?;
     Ok(Body::InBucket(session.bucket))
@@ -208,7 +208,7 @@ pub(super) fn put_siblings(writer: &mut Writer<'_>, read: &Read) {
     }
 }
 
-/// KV.PUT and KV.DEL: the context that covers the write, and what is there now.
+/// KV.PUT and KV.DEL: the context that covers the write, with acknowledgement and sibling counts.
 pub(super) fn put_written(writer: &mut Writer<'_>, written: &Written) {
     writer.map(4);
     writer.bulk(b"context");
@@ -218,14 +218,14 @@ pub(super) fn put_written(writer: &mut Writer<'_>, written: &Written) {
     put_number(writer, "siblings", u64::from(written.siblings));
 }
 
-/// KV.EXPLAIN: where a key lies and what each replica holds of it.
+/// KV.EXPLAIN: a key's placement, and the versions that each replica holds.
 pub(super) fn put_explained(writer: &mut Writer<'_>, explained: &Explained) {
     writer.map(7);
     writer.bulk(b"key");
     writer.bulk(&explained.key.bytes);
     put_number(writer, "slot", u64::from(explained.slot));
     writer.bulk(b"token");
-    // Text: a token needs all 64 bits, and integers of RESP have a sign.
+    // A string, because a token needs all 64 bits and RESP integers are signed.
     writer.bulk(explained.key.token.0.to_string().as_bytes());
     put_number(writer, "partition", u64::from(explained.partition.0));
     put_number(writer, "epoch", explained.epoch);
@@ -281,7 +281,7 @@ fn put_holding(writer: &mut Writer<'_>, holding: Option<&Holding>) {
     put_text(writer, "came", cause.name());
 }
 
-/// KV.VERIFY: the next cursor, then each partition with how its replicas stand.
+/// KV.VERIFY: the next cursor, then each partition with the state of its replicas.
 pub(super) fn put_verified(writer: &mut Writer<'_>, verified: &Verified) {
     writer.array(2);
     let next = verified.next.map_or(0, |next| next.0);
@@ -318,7 +318,7 @@ pub(super) fn put_conflicts(writer: &mut Writer<'_>, conflicts: &Conflicts) {
     }
 }
 
-/// A token as newline-JSON writes it, so that one protocol may write what another has read.
+/// Writes a token in the same encoding as newline-JSON, so that it works in both protocols.
 pub(super) fn put_token(writer: &mut Writer<'_>, token: &[u8]) {
     writer.bulk(URL_SAFE_NO_PAD.encode(token).as_bytes());
 }
@@ -394,7 +394,7 @@ mod tests {
         assert_eq!((last(&mut world).level, last(&mut world).r), (Level::One, Some(1)));
     }
 
-    /// What follows on the connection must not go to another bucket than was meant.
+    /// Later commands on the connection must not go to the wrong bucket.
     #[test]
     fn a_bucket_holds_for_what_follows_also_where_there_is_none() {
         let mut world = World::new();

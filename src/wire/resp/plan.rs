@@ -1,4 +1,4 @@
-//! One command to one call.
+//! The RESP command planner: turns one command into a call.
 
 use std::collections::BTreeSet;
 
@@ -21,29 +21,29 @@ use crate::time::Mono;
 use crate::wire::call::{self, Call, Walk};
 use crate::wire::check::{self, Doubles};
 
-/// Longest part of an argument that an error repeats, in bytes.
+/// Longest part of an argument that an error quotes, in bytes.
 const SHOWN_BYTES_MAX: usize = 128;
-/// Keys of a page of SCAN when the client says nothing.
+/// The default COUNT of SCAN.
 const SCAN_COUNT_DEFAULT: u32 = 10;
 
-/// Makes calls of commands, and remembers what a connection said about itself.
+/// Turns commands into calls, and holds the connection's client settings.
 #[derive(Debug)]
 pub(super) struct Planner {
     value_bytes_max: usize,
     client: Client,
-    /// The last command. Clients repeat themselves, and the table is long.
+    /// The last command looked up; a cache, since clients repeat commands and the table is long.
     last: Option<&'static Command>,
     transaction: RefusedTransaction,
 }
 
-/// What a connection said about itself.
+/// The settings that a client chose for its connection.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Client {
     pub(super) version: Version,
     pub(super) name: Bytes,
     pub(super) library: Bytes,
     pub(super) library_version: Bytes,
-    /// The id of the next command, if that writes.
+    /// The request id for the next command, if it is a write.
     pub(super) next_id: Option<(RequestId, Attempt)>,
 }
 
@@ -238,14 +238,14 @@ impl Planner {
         if previous {
             let key = arguments.key(1)?;
             let value = check::value(arguments.bytes(2), self.value_bytes_max)?;
-            // It is shown what it replaces, so it may replace all that is there.
+            // The client is shown the replaced value, so the write may replace all siblings.
             let context = WriteContext::Known;
             return Ok(self.showing(Op::Put { key, value, context, expiry }, session));
         }
         self.put(arguments, 2, expiry, session, now)
     }
 
-    /// Writes the value that stands at `index`.
+    /// Writes the value in argument `index`.
     fn put(
         &self,
         arguments: Arguments<'_>,
@@ -283,7 +283,7 @@ impl Planner {
         Ok(self.one(request(op, session), Body::Changed))
     }
 
-    /// A write that is answered with what it replaced, or with the value whose end it changes.
+    /// A write that returns the value it replaced, or the value whose expiry it changes.
     fn showing(&self, op: Op, session: &mut Session) -> Call {
         check::note_written(session, &op);
         let request = Request { previous: true, ..plain(op, session) };
@@ -380,7 +380,7 @@ impl Planner {
             }
         }
         if !only_strings {
-            // Every value is a string, so a scan for another type is done before it begins.
+            // Every value is a string, so a scan for another type is empty.
             return Ok(self.immediate(Body::EmptyPage));
         }
         Ok(self.one(request(Op::Scan(scan), session), Body::Page).matching(pattern))
@@ -524,7 +524,7 @@ impl Planner {
     }
 }
 
-/// What a command does, if it is served, and if its connection may go on.
+/// The command's verb, if the command is served and the connection's session is within its limit.
 fn verb_of(command: &Command, session: &Session) -> Result<Verb, Refusal> {
     let verb = match command.verdict {
         Verdict::Served(verb) => verb,
@@ -548,7 +548,7 @@ pub(super) fn request_id(arguments: Arguments<'_>, index: usize) -> Result<Reque
     })
 }
 
-/// What `KV.ID` says of other tries.
+/// Parses whether `KV.ID` declares a first attempt or a possible retry.
 fn attempt(arguments: Arguments<'_>) -> Result<Attempt, Refusal> {
     match arguments.len() {
         2 => Ok(Attempt::Again),
@@ -557,13 +557,14 @@ fn attempt(arguments: Arguments<'_>) -> Result<Attempt, Refusal> {
     }
 }
 
-/// Refuses what the token of the client does not reach. Four commands are for those without one.
+/// Refuses commands that the client's role does not allow. Four commands need no authentication.
 fn guard(command: Option<&Command>, access: &Access) -> Result<(), Refusal> {
     let needed = match command.map(|command| (command.verdict, command.group)) {
         Some((Verdict::Served(Verb::Auth | Verb::Hello | Verb::Quit | Verb::Reset), _)) => {
             return Ok(());
         }
-        // To ask what became of a write that was not applied yet has it refused from then on.
+        // KV.OUTCOME needs the write role: querying a write that is not yet applied blocks it for
+        // good.
         Some((Verdict::Served(Verb::KvOutcome), _) | (_, Group::Write | Group::Removal)) => {
             Role::Write
         }
@@ -576,7 +577,7 @@ fn guard(command: Option<&Command>, access: &Access) -> Result<(), Refusal> {
 
 pub(super) fn request(op: Op, session: &Session) -> Request {
     let witnessed = session.part(op.key());
-    // Changed where it lies: it is too long to be copied at every step.
+    // Modified in place, because a request is too large to copy at every step.
     let mut request = Request::new(op);
     request.session = witnessed;
     request.by_policy = session.level.is_none();
@@ -584,7 +585,7 @@ pub(super) fn request(op: Op, session: &Session) -> Request {
     request
 }
 
-/// The same for a command of Redis, which has no words for a context.
+/// Builds the request for a standard Redis command, whose reply has no context.
 fn plain(op: Op, session: &Session) -> Request {
     let mut request = request(op, session);
     request.context = false;

@@ -1,4 +1,4 @@
-//! Every command that is served, what clients say when they connect, and what is refused.
+//! Tests of RESP: every served command, client connection sequences, and errors.
 
 use std::fmt::Write as _;
 
@@ -21,7 +21,7 @@ fn command(words: &[&str]) -> String {
     text
 }
 
-/// Words of a command parted by blanks, and its answer in RESP2, on one connection.
+/// Checks space-separated commands against their RESP2 answers, on one connection.
 fn check(rows: &[(&str, &str)]) {
     check_on(&mut World::new(), rows);
 }
@@ -96,7 +96,7 @@ fn a_write_can_show_what_it_replaced() {
         ],
     );
     assert!(world.node().requests.iter().take(3).all(|request| request.previous));
-    // What it shows is what it replaces, whatever this connection was shown before.
+    // SET with GET replaces the value that it returns, whatever this connection read before.
     world.node().add_sibling("k", "v");
     check_on(&mut world, &[("GET k", "$1\r\nv\r\n"), ("SET k w GET", "$1\r\nv\r\n")]);
     let last = world.node().requests.pop().unwrap();
@@ -540,11 +540,11 @@ fn binary_keys_and_values_come_back() {
     assert_eq!(stored.bytes, Bytes::from(bytes));
 }
 
-/// Words of each command, and how its answer begins.
+/// The words of each command, and the prefix of its answer.
 type Opening<'a> = &'a [(&'a [&'a str], &'a str)];
 
-/// What clients send when they connect, as captured from them, and the first bytes of each answer
-/// that they accept. None of it may close the connection.
+/// The commands that real clients send on connecting, as captured, with the answer prefixes that
+/// they accept. None of them may close the connection.
 #[test]
 fn clients_connect() {
     let transcripts: [(&str, Opening<'_>); 6] = [

@@ -126,7 +126,7 @@ fn until_then_commands_are_short() {
     assert!(inline.is_closed());
     let mut json = world();
     let answer = json.say(&format!("{{\"cmd\":\"{}\"}}\n", "x".repeat(STRANGER_BYTES_MAX)));
-    assert!(answer.contains("more than 16384 bytes"), "{answer}");
+    assert!(answer.contains("longer than the limit of 16384 bytes"), "{answer}");
     assert_eq!(json.say(&"{".repeat(STRANGER_BYTES_MAX + 1)), "");
     assert_eq!(json.pending_bytes(), 0);
     // After authentication, commands may be long.

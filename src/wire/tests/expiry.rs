@@ -1,4 +1,4 @@
-//! Expiry, as both protocols say it. Every answer of this world is given at 61,000 ms.
+//! Tests of expiry (TTL) in both protocols. The fake node's clock always reads 61,000 ms.
 
 use super::super::testing::{UNIX_MS, World};
 use crate::api::{EXPIRY_MS_MAX, Expiry, Op};
@@ -18,7 +18,7 @@ fn json(world: &mut World, line: &str) -> String {
     world.say(&format!("{line}\n"))
 }
 
-/// What the last write of these lines asked for.
+/// The expiry that the last write of these lines requested.
 fn expiry_of(lines: &[(&str, &str)]) -> Expiry {
     check(lines).node().requests.pop().expect("it asked").op.expiry()
 }
