@@ -53,7 +53,8 @@ const TEMPLATES: &[(u32, &str)] = &[
     (2, "KEYS $pattern"),
     (1, "SCAN 0 COUNT 1000 (MATCH $pattern|TYPE string|TYPE list|TYPE list TYPE string|)"),
     (1, "SCAN (x|0 COUNT +5|0 COUNT 0|0 COUNT|0 FOO 1)"),
-    (1, "DBSIZE"),
+    // Redis counts expired keys until a command such as SCAN touches them.
+    (1, "SCAN 0 COUNT 1000 ; DBSIZE"),
     (1, "(PING|PING $value|ECHO $value|SELECT 0|SELECT 00|SELECT x)"),
     (1, "(GET|SET $key|MSET $key|MSET $key $value $key|DEL|TTL $key $key|PING a b|ECHO)"),
 ];

@@ -125,7 +125,7 @@ pub(crate) fn show_status(
     let has_primary = words("mode") == Mode::PrimarySecondary.name();
     if format == Format::Table {
         let head = match words("phase").as_str() {
-            "member" if has_primary => describe_primary(answer),
+            "member" if has_primary => describe_primary(answer, &ring),
             "member" => format!(
                 "{} is a member of cluster {}\nlayout {}: {}, {}",
                 words("node"),
@@ -198,7 +198,7 @@ fn member_row(member: &Answer) -> [Cell; 13] {
 }
 
 /// The header of `status` in primary-secondary mode.
-fn describe_primary(answer: &Answer) -> String {
+fn describe_primary(answer: &Answer, ring: &RingState) -> String {
     let words = |name: &str| answer.text(name).unwrap_or_default();
     let primary = answer.text("primary").map_or_else(
         || String::from("there is no primary; an election needs a majority"),
@@ -206,7 +206,11 @@ fn describe_primary(answer: &Answer) -> String {
     );
     let term = answer.number("term").unwrap_or_default();
     let (node, cluster) = (words("node"), words("cluster"));
-    format!("{node} is a member of primary-secondary cluster {cluster}\nterm {term}: {primary}")
+    let (epoch, copies) = (answer.number("epoch").unwrap_or_default(), ring.copies());
+    format!(
+        "{node} is a member of primary-secondary cluster {cluster}\nlayout {epoch}: {copies}\n\
+         term {term}: {primary}"
+    )
 }
 
 /// Describes how far other replicas lag behind the queried node; `None` if they do not.

@@ -140,7 +140,7 @@ pub(super) fn put_status(out: &mut BytesMut, facts: &Facts<'_>, ring: Option<&St
         "storage": gauges(facts, "storage_"),
         "divergence": gauges(facts, "sync_"),
         "hints": hints(facts),
-            "search": search,
+        "search": search,
         "conflicts_dropped": facts.gauges.conflicts_dropped(),
         "members": members(facts),
         "notes": notes,
@@ -148,7 +148,7 @@ pub(super) fn put_status(out: &mut BytesMut, facts: &Facts<'_>, ring: Option<&St
     if let Some(ring) = ring {
         control::add_ring(&mut status, ring);
     }
-    put(out, &status);
+    put(out, &replication::describe(status, facts));
 }
 
 /// BUCKETS: every bucket with its policy.
@@ -232,7 +232,7 @@ pub(super) fn put_ring(out: &mut BytesMut, facts: &Facts<'_>) {
         "owners": owners,
         "arcs": arcs(layout),
     });
-    put(out, &replication::describe(reply, facts));
+    put(out, &reply);
 }
 
 fn arcs(layout: &Layout) -> Vec<Value> {

@@ -2,6 +2,7 @@
 
 use serde::Deserialize;
 
+use crate::api::Mode;
 use crate::cli::failure::Failure;
 use crate::cli::output::text::counted;
 use crate::client::Answer;
@@ -15,6 +16,7 @@ pub(crate) struct RingState {
     /// `None` if the node is no member, or runs the first release.
     pub(crate) feature_level: Option<u32>,
     replicas: Option<u64>,
+    mode: Option<Mode>,
     copies: u64,
     zones: u64,
     owners: u64,
@@ -51,7 +53,9 @@ impl RingState {
 
     /// The copies that really exist.
     pub(crate) fn copies(&self) -> String {
-        let wanted = self.replicas.unwrap_or_default();
+        // In primary-secondary mode every owner is a replica.
+        let has_primary = self.mode == Some(Mode::PrimarySecondary);
+        let wanted = if has_primary { self.owners } else { self.replicas.unwrap_or_default() };
         let (copies, zones) = (counted_copies(self.copies), counted(self.zones, "zone"));
         if self.copies == 0 {
             format!(
