@@ -12,6 +12,7 @@ use super::env::Env;
 use super::follower::Follower;
 use super::leader::{Caller, Leader, POLL_MS, Resign, Waiter};
 use super::message::{Append, Ballot, Body, Done, Phase, Standing, Task};
+use super::quorums::Quorums;
 use super::results::ResultCache;
 use crate::api::{Lag, Replication};
 use crate::causality::{Dot, NodeId};
@@ -24,6 +25,9 @@ use crate::time::Mono;
 const STAND_BACK_MS: u64 = 1_000;
 /// Time between two requests for a ballot, by a replica that needs one, in milliseconds.
 pub(super) const NUDGE_MS: u32 = 1_000;
+/// The same for an old owner while new owners copy the partition, in milliseconds. They ask as soon
+/// as they are ready, so this only makes up for lost messages.
+const OLD_OWNER_NUDGE_MS: u64 = 4_000;
 /// Time between two checks whether such a replica is ready, in milliseconds.
 const READY_CHECK_MS: u64 = 250;
 
@@ -56,6 +60,8 @@ pub(super) struct Replica {
     /// It does not try to lead before this time.
     resting_until: Mono,
     next_nudge: Mono,
+    /// The joint epoch in which it last began to wait for new owners.
+    awaits_owners_in: u64,
     /// The epoch of the last joint ballot in which the log was handed over.
     handed_over: u64,
     /// The lags in the last heartbeat.
@@ -117,6 +123,11 @@ impl Log {
             .is_some_and(|it| it.handed_over == epoch && it.acceptor.ticket().is_none())
     }
 
+    /// Whether this replica lacks its vote, or a ring change waits for the handover.
+    pub(super) fn needs_ballot(&self, quorums: &Quorums) -> bool {
+        self.replica.as_ref().is_some_and(|replica| replica.needs_ballot(quorums))
+    }
+
     /// What this node says about the primary.
     pub(super) fn replication<T: Table>(&self, env: &Env<'_, '_, T>) -> Replication {
         let Some(replica) = &self.replica else { return Replication::default() };
@@ -156,6 +167,7 @@ impl Replica {
             election: Election::new(env),
             resting_until: Mono(0),
             next_nudge: Mono(0),
+            awaits_owners_in: 0,
             handed_over: 0,
             lags: Vec::new(),
         }
@@ -305,20 +317,32 @@ impl Replica {
         env.position().max(accepted.unwrap_or_default())
     }
 
+    fn needs_ballot(&self, quorums: &Quorums) -> bool {
+        let awaits_handover = quorums.target.is_some() && self.handed_over != quorums.joint_epoch();
+        self.acceptor.ticket().is_some() || awaits_handover
+    }
+
     /// Makes an idle log run a ballot, if this replica lacks its vote or a ring change waits for
     /// the handover. A primary does both by itself. Returns when to check again.
     fn nudge<T: Table>(&mut self, env: &mut Env<'_, '_, T>) -> Option<Mono> {
         let quorums = env.quorums;
-        let awaits_handover = quorums.target.is_some() && self.handed_over != quorums.joint_epoch();
-        if quorums.has_primary || self.acceptor.ticket().is_none() && !awaits_handover {
+        if quorums.has_primary || !self.needs_ballot(&quorums) {
             return None;
         }
         let now = env.now();
+        let awaits_owners = self.acceptor.ticket().is_none()
+            && quorums.current.contains(&env.me)
+            && quorums.members().count() > quorums.current.len();
+        let interval_ms = if awaits_owners { OLD_OWNER_NUDGE_MS } else { NUDGE_MS.into() };
+        if awaits_owners && self.awaits_owners_in != quorums.joint_epoch() {
+            self.awaits_owners_in = quorums.joint_epoch();
+            self.next_nudge = now.plus_ms(interval_ms);
+        }
         let is_possible = env.owned().is_ready()
             && quorums.count(|node| env.shard.reaches(node)) >= quorums.promises();
         if is_possible && now >= self.next_nudge {
-            self.next_nudge = now.plus_ms(NUDGE_MS.into());
-            env.shard.nudge_log(env.step, env.partition);
+            self.next_nudge = now.plus_ms(interval_ms);
+            env.shard.consensus.nudges.request(env.partition);
         }
         Some(self.next_nudge.max(now.plus_ms(READY_CHECK_MS)))
     }

@@ -26,6 +26,7 @@ mod follower;
 mod leader;
 mod log;
 mod message;
+mod nudges;
 mod quorums;
 mod results;
 
@@ -46,6 +47,7 @@ use env::Env;
 use leader::POLL_MS;
 use log::Log;
 use message::{Body, Done};
+use nudges::Nudges;
 use quorums::Quorums;
 
 /// The logs of one shard, and the requests that it has sent to logs.
@@ -53,6 +55,7 @@ use quorums::Quorums;
 pub(super) struct Consensus {
     logs: BTreeMap<PartitionId, Box<Log>>,
     client: Client,
+    nudges: Nudges,
     /// Logs that have something to do in this turn.
     due: BTreeSet<PartitionId>,
     /// Logs that wait for a record from the disk.
@@ -74,7 +77,7 @@ impl Consensus {
     }
 
     pub(super) fn has_work(&self) -> bool {
-        !self.due.is_empty()
+        !self.due.is_empty() || self.nudges.can_start()
     }
 
     /// A record has come from the disk.
@@ -184,9 +187,12 @@ impl Shard {
 
     /// Runs the logs that have something to do, until none has.
     pub(super) fn run_logs<T: Table>(&mut self, step: &mut StepContext<'_, T>) {
-        while let Some(partition) = self.consensus.due.pop_first() {
-            self.run_log(step, partition);
-            self.run_loopback(step);
+        while self.consensus.has_work() {
+            while let Some(partition) = self.consensus.due.pop_first() {
+                self.run_log(step, partition);
+                self.run_loopback(step);
+            }
+            self.start_nudges(step);
         }
     }
 

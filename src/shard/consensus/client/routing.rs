@@ -25,19 +25,14 @@ use crate::time::Mono;
 #[derive(Debug)]
 pub(super) enum Then {
     /// Sends it on. A session that reads must also remember what it had seen before.
-    Answer {
-        origin: Origin,
-        seen: Option<PartitionClock>,
-    },
+    Answer { origin: Origin, seen: Option<PartitionClock> },
     /// Runs this scan or count, now that a majority has applied the log.
     Resume(Plain),
     /// Sends it on, but takes the plain path if the log refuses for lack of a majority.
     AnswerOrFallBack(Plain),
     /// Combines it with what the replicas said about a plain write of that id, if they were asked.
-    Outcome {
-        origin: Origin,
-        plain: Option<Settled>,
-    },
+    Outcome { origin: Origin, plain: Option<Settled> },
+    /// Nobody waits for a nudge.
     Nothing,
 }
 
@@ -258,7 +253,7 @@ impl Then {
                 let unsure = plain.filter(|plain| plain.known == Known::Unknown && !is_applied);
                 shard.answer(step, origin, Seq(0), unsure.map_or(reply, Reply::Outcome));
             }
-            Self::Nothing => {}
+            Self::Nothing => shard.consensus.nudges.on_end(),
         }
     }
 
@@ -286,7 +281,7 @@ impl Then {
                 });
                 shard.answer(step, origin, Seq(0), Reply::Outcome(settled));
             }
-            Self::Nothing => {}
+            Self::Nothing => shard.consensus.nudges.on_end(),
         }
     }
 }
