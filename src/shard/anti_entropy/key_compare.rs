@@ -28,7 +28,7 @@ use crate::shard::dispatch::Operation;
 use crate::shard::dispatch::operations::OperationId;
 use crate::shard::message::{Message, Nack, PageOf, ReadAnswer, ReplicaItem};
 use crate::shard::partition::Partition;
-use crate::shard::{Seq, Shard, StepContext, Table};
+use crate::shard::{ACCEPTOR_BUCKET, Seq, Shard, StepContext, Table};
 use crate::time::Mono;
 
 /// Maximum number of keys being merged at once.
@@ -459,7 +459,10 @@ impl KeyCompareOp {
             while self.merging.len() < WINDOW
                 && let Some(key) = self.left.pop_front()
             {
-                self.ask(shard, step, key);
+                // A vote of the log may be put during a comparison, and no other node's will do.
+                if key.bucket != ACCEPTOR_BUCKET {
+                    self.ask(shard, step, key);
+                }
             }
             if !self.merging.is_empty() || self.copying.is_some() {
                 return Some(self);
