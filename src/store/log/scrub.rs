@@ -334,3 +334,37 @@ impl Step {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::causality::NodeId;
+    use crate::config::Durability;
+    use crate::store::LogConfig;
+
+    /// Completes the sync of a sidecar whose segment a compaction has removed.
+    fn sync_obsolete_sidecar(result: Result<DiskDone, DiskError>) -> Result<(), LogError> {
+        let mut log = Log::new(LogConfig {
+            node: NodeId([7; 16]),
+            shards: 1,
+            segment_bytes: 16_384,
+            durability: Durability::Always,
+            cache_bytes: 0,
+            memory_bytes: usize::MAX,
+            scrub_ms: None,
+            calm_ms: 0,
+            seed: 1,
+        });
+        let step = Step::Sync { bytes: 0 };
+        log.maintenance.survey = Some(SegmentScan { step, ..SegmentScan::new(3, None) });
+        log.on_surveyed(Now { mono: Mono(1), unix_ms: 1 }, result)
+    }
+
+    #[test]
+    fn a_failed_sync_stops_the_log_even_if_the_sidecar_is_obsolete() {
+        assert!(sync_obsolete_sidecar(Ok(DiskDone::Done)).is_ok());
+        assert!(sync_obsolete_sidecar(Err(DiskError::Full)).is_ok());
+        let failed = sync_obsolete_sidecar(Err(DiskError::Failed("input/output error".into())));
+        assert!(matches!(failed, Err(LogError::Io { .. })), "{failed:?}");
+    }
+}
