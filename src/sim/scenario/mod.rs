@@ -207,7 +207,8 @@ pub enum Expectation {
 impl Scenario {
     /// The random scenario of a seed; each fault family is enabled in about half of all seeds.
     pub fn random(seed: u64) -> Self {
-        Self::of(format!("random seed {seed}"), Options::swarm(seed))
+        let pipelines = if seed.is_multiple_of(5) { 2 } else { 0 };
+        Self::of(format!("random seed {seed}"), Options { pipelines, ..Options::swarm(seed) })
     }
 
     /// A scenario without steps, with only the random load and faults of its options.
