@@ -339,7 +339,7 @@ impl Shard {
             Input::Durable { upto } => self.loopback.on_durable(upto),
             Input::View(view) => {
                 self.on_view(&mut step, view);
-                self.update_index_feed(&step);
+                self.update_index_feed(&mut step);
             }
             Input::Digests { node, digests } => self.on_digests(now, node, &digests),
         }

@@ -4,6 +4,7 @@
 //! Only partitions that the shard may answer for are fed; the index walks the others once they are.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::sync::Arc;
 
 use bytes::Bytes;
 
@@ -11,6 +12,7 @@ use super::SearchOperation;
 use crate::api::Scan;
 use crate::api::search::{Definition, IndexSettings};
 use crate::causality::{Object, PartitionClock};
+use crate::cluster::Layout;
 use crate::hash::{BucketId, Key, PartitionId, Token};
 use crate::limits::PAGE_KEYS_MAX;
 use crate::search::protocol::PageRequest;
@@ -30,6 +32,8 @@ const RECHECK_MS: u64 = 250;
 /// The jobs of one shard for the index.
 #[derive(Debug, Default)]
 pub(in crate::shard) struct IndexFeed {
+    /// The layout of the last update.
+    layout: Option<Arc<Layout>>,
     /// The buckets that have an index.
     buckets: BTreeMap<BucketId, IndexSettings>,
     /// The partitions that are fed; none if no bucket has an index.
@@ -103,7 +107,7 @@ impl IndexFeed {
 impl Shard {
     /// Opens and closes slots of the index, so that it has those of the indexed buckets in the
     /// partitions that are ready. O(partitions) if some bucket has an index.
-    pub(in crate::shard) fn update_index_feed<T: Table>(&mut self, step: &StepContext<'_, T>) {
+    pub(in crate::shard) fn update_index_feed<T: Table>(&mut self, step: &mut StepContext<'_, T>) {
         let Some((layout, me)) = self.layout().zip(self.me()) else { return };
         let buckets: BTreeMap<_, _> = layout.extension.indexes.enabled().collect();
         let old = &self.partitions.feed;
@@ -124,8 +128,11 @@ impl Shard {
             }
             for (&bucket, &settings) in &buckets {
                 if !was_fed || old.buckets.get(&bucket) != Some(&settings) {
-                    let (is_empty, is_untouched) =
-                        (step.table.count(id, bucket) == 0, newest.0 == 0);
+                    // A corrupt record is not counted, and may be of any bucket that existed.
+                    let is_new = old.layout.as_ref().is_some_and(|old| !old.buckets.has(bucket));
+                    let is_empty = step.table.count(id, bucket) == 0
+                        && (is_new || !has_records(step.table, id.tokens(layout.partitions)));
+                    let is_untouched = newest == Seq(0);
                     let open = Feed::Open { slot: (id, bucket), settings, is_empty, is_untouched };
                     news.push((newest, open));
                 }
@@ -141,12 +148,13 @@ impl Shard {
         let is_waiting = held.len() > partitions.len();
         let feed = &mut self.partitions.feed;
         (feed.buckets, feed.partitions) = (buckets, partitions);
+        feed.layout = self.view.as_ref().and_then(|view| view.layout.clone());
         feed.queue.extend(news);
         feed.recheck_at = is_waiting.then(|| step.now.mono.plus_ms(RECHECK_MS));
     }
 
     /// Looks for partitions that have become ready, if that is due.
-    pub(in crate::shard) fn recheck_index_feed<T: Table>(&mut self, step: &StepContext<'_, T>) {
+    pub(in crate::shard) fn recheck_index_feed<T: Table>(&mut self, step: &mut StepContext<'_, T>) {
         if self.partitions.feed.recheck_at.is_some_and(|at| at <= step.now.mono) {
             self.update_index_feed(step);
         }
@@ -174,6 +182,13 @@ impl Shard {
         let operation = PageOp { request, deadline: step.now.mono.plus_ms(u64::from(left_ms)) };
         self.wait(id, Some(Operation::Search(SearchOperation::Page(operation))));
     }
+}
+
+/// Whether a range of tokens has any record, of whatever bucket and however corrupt.
+fn has_records(table: &mut impl Table, (first, last): (Token, Token)) -> bool {
+    let mut entries = Vec::new();
+    table.page(first, last, 1, &mut entries);
+    !entries.is_empty()
 }
 
 /// The keys of a page, and where the next page begins.
