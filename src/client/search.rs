@@ -41,7 +41,8 @@ impl Client {
     /// `"phrases"` and `prefix*`.
     ///
     /// ```no_run
-    /// # async fn example(mut client: peerage::client::Client) -> Result<(), peerage::client::Error> {
+    /// # use peerage::client::Client;
+    /// # async fn example(mut client: Client) -> Result<(), peerage::client::Error> {
     /// for hit in client.search("fox NOT dog").limit(5).fresh().await?.hits {
     ///     println!("{:.2} {}", hit.score, hit.snippet);
     /// }

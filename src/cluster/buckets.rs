@@ -40,7 +40,8 @@ impl Layout {
         let has_new_index = indexes.change(id, *index)?;
         if has_new_index && bucket.creates && self.buckets.has(id) {
             let text = format!(
-                "the bucket {} exists already, with other search settings; `bucket set` changes them",
+                "the bucket {} exists already, with other search settings; \
+                 `bucket set` changes them",
                 bucket.name
             );
             return Err(Fault::BadBucket { text });

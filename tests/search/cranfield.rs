@@ -1,7 +1,7 @@
 //! Ranking quality on the Cranfield 1400 collection, judged by that project's assessors.
 //!
-//! The collection is not part of the repository. `PEERAGE_CRANFIELD` names a folder with `cran.all`,
-//! `cran.qry` and `cranqrel`; the default is `../shared/data/cranfield`.
+//! The collection is not part of the repository. `PEERAGE_CRANFIELD` names a folder with
+//! `cran.all`, `cran.qry` and `cranqrel`; the default is `../shared/data/cranfield`.
 
 use std::collections::BTreeSet;
 use std::io::Write;

@@ -89,7 +89,8 @@ fn both_embedders_find_values_by_meaning() {
         example.iter().zip([0.0677, 0.0635, 0.0487]).all(|(a, b)| (a - b).abs() < 1e-3),
         "{example:?}"
     );
-    let hybrid = json!({"cmd": "SEARCH", "mode": "hybrid", "query": "sofa vehicle engine trouble", "limit": 2});
+    let query = "sofa vehicle engine trouble";
+    let hybrid = json!({"cmd": "SEARCH", "mode": "hybrid", "query": query, "limit": 2});
     let mut both = keys(&ok(&mut client, hybrid));
     both.sort();
     assert_eq!(both, ["car", "cat"]);

@@ -101,7 +101,8 @@ def measure_writes() -> None:
     for kind in ("off", "text"):
         with started() as node:
             node.index(search=kind, language="english")
-            command = ["redis-benchmark", "-p", str(node.port), "-q", "-n", "150000", "-r", "999999"]
+            command = ["redis-benchmark", "-p", str(node.port), "-q", "-n", "150000"]
+            command += ["-r", "999999"]
             output = subprocess.check_output([*command, "SET", "k__rand_int__", text(14)])
             rates.append(float(re.findall(rb"([\d.]+) requests per second", output)[-1]))
     print(f"SET per second: {rates[0]:,.0f} without search, {rates[1]:,.0f} with text search")
@@ -114,7 +115,8 @@ def measure_text(count: int) -> None:
         seconds = node.index(search="text", language="english")
         counted = node.call("STATUS")["search"]["memory_bytes"] // 10**6
         print(f"indexing: {count / seconds:,.0f} values per CPU second")
-        print(f"index memory: {counted} MB counted; the process grew {node.resident_mb() - before} MB")
+        grown = node.resident_mb() - before
+        print(f"index memory: {counted} MB counted; the process grew {grown} MB")
         for mode in ("text", "any"):
             times = []
             for _ in range(200):

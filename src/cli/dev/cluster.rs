@@ -159,7 +159,7 @@ impl Cluster {
             let text = format!("n{number} is no dead member; only a killed node can be replaced");
             return Err(Failure::Failed(text));
         }
-        // The cluster cannot replace a member that it could not remove, and then the data must stay.
+        // The cluster cannot replace a member that it could not remove, and then the data stays.
         let removal = client::Call::read("CLUSTER_REMOVE").text("node", &name(number));
         self.client(None)?.call(&removal.json("dry_run", "true"))?;
         self.wipe(number)?.replaces = true;

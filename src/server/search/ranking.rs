@@ -137,8 +137,8 @@ impl<'a> Reading<'a> {
         unembedded
     }
 
-    /// The first `limit` words of the scope, each with its number of documents. A word among them is
-    /// also among the first `limit` of every segment that has it.
+    /// The first `limit` words of the scope, each with its number of documents. A word among them
+    /// is also among the first `limit` of every segment that has it.
     fn terms(
         &self,
         prefix: &str,

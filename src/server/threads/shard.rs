@@ -211,7 +211,7 @@ impl Shell {
         if worker.has_work() || self.has_work() { Due::Now } else { Due::At(worker.deadline()) }
     }
 
-    /// Runs before the turn's replies leave, so that a search finds every acknowledged write queued.
+    /// Runs before the turn's replies leave, so a search finds every acknowledged write queued.
     fn feed_index(&self, worker: &mut Worker) {
         let shared = &self.shared;
         shared.index.push(worker.take_index_jobs());

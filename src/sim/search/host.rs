@@ -1,5 +1,5 @@
-//! The index thread of a simulated node: it works late, sometimes stalls, may have a tiny queue, and
-//! may fail once in its life.
+//! The index thread of a simulated node: it works late, sometimes stalls, may have a tiny queue,
+//! and may fail once in its life.
 
 use rand::rngs::Xoshiro256PlusPlus;
 use rand::{RngExt as _, SeedableRng as _};

@@ -15,7 +15,7 @@ const EVENTS: &str = "publish/subscribe and events come in a later version";
 const ACL: &str =
     "access control lists come in a later version; tokens have roles (`peerage token --help`)";
 const ADMIN: &str = "it comes in a later version; use INFO";
-const SEARCH: &str = "search comes in a later version; SCAN with MATCH finds keys";
+const SEARCH: &str = "use KV.SEARCH, which finds values by their words or meaning";
 const OWN: &str = "it comes in a later version; use RING over newline-JSON on this port";
 const LISTS: &str = "list positions cannot be merged without a master; use one key per element, \
                      or store the list as one value";
