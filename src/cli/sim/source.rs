@@ -26,7 +26,7 @@ pub(super) struct SourceFlags {
     /// Run every random scenario in masterless mode, with conditional writes
     #[arg(long, conflicts_with_all = ["file", "mode"])]
     conditional: bool,
-    /// Turn search on in every run [default: as drawn from the seed, or as the file says]
+    /// Turn search on in every run [default: off, or as the file says]
     #[arg(long)]
     search: bool,
 }
