@@ -29,8 +29,8 @@
 //! sends nothing in the background and never sleeps: if all nodes refuse temporarily,
 //! [`Error::retry_after_ms`] says how long to wait.
 //!
-//! A secondary that answers a write with "Not primary" names the primary. The client sends the write
-//! there, and keeps that address among its nodes.
+//! A secondary that answers a write with "Not primary" names the primary. The client sends the
+//! write there, and keeps that address among its nodes.
 //!
 //! [`Client::with_session`] adds read-your-writes and monotonic reads across nodes.
 //!

@@ -26,7 +26,7 @@ const TEMPLATES: &[(u32, &str)] = &[
     (3, "SET $key $value (GET|KEEPTTL|EX $s|EX $bad|PX $bad|EXAT $bad) (KEEPTTL|EX $s|PX|FOO|)"),
     (
         6,
-        "SET $key ($value|$int) (NX|XX|nx|NX NX|NX XX) (GET|EX $s|KEEPTTL|PXAT 1|EX $bad|||) (GET|)",
+        "SET $key ($value|$int) (NX|XX|nx NX|NX XX) (GET|EX $s|KEEPTTL|PXAT 1|EX $bad||) (GET|)",
     ),
     (4, "(SETNX|GETSET|SET) $key ($value|$int|$float)"),
     (6, "(SET $key $int KEEPTTL ; |DEL $key ; ||)(INCR|DECR) $key"),
