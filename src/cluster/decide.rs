@@ -432,15 +432,10 @@ impl Cluster {
             self.refuse(Refusal::new(CODE_REMOVED, text));
         }
         self.settle_newcomers(out);
-        let unborn: Vec<NodeId> = self
-            .links
-            .iter()
-            .filter(|(node, peer)| peer.cluster.is_none() && layout.roles.contains_key(node))
-            .map(|(node, _)| node)
-            .collect();
-        for node in unborn {
-            let chain = vec![Arc::clone(layout)];
-            self.tell(node, Message::LayoutPush { asked_from: None, chain }, out);
+        // A newcomer that has asked to join asks nobody else, so it is told when its seed joins.
+        let unborn = self.links.iter().filter(|(_, peer)| peer.cluster.is_none());
+        for node in unborn.map(|(node, _)| node).collect::<Vec<_>>() {
+            self.tell_standing(node, out);
         }
         self.changed = true;
     }
