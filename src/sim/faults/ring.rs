@@ -28,6 +28,8 @@ use crate::sim::world::{Happening, World};
 const FINISHING_US: u64 = 90_000_000;
 /// Time after which the operator looks at a cluster that has not settled.
 const OPERATOR_US: u64 = 15_000_000;
+/// Time in which a command that was answered with `undecided` may still be decided.
+const UNDECIDED_US: u64 = 3_000_000;
 /// Delay before a removed host that is to join again starts.
 const REJOIN_US: u64 = 300_000;
 
@@ -340,7 +342,10 @@ impl World {
         self.mend();
         let end_us = self.now_us + FINISHING_US;
         loop {
-            let is_settled = self.wait_long(OPERATOR_US, Self::is_ring_settled);
+            if self.wait_long(OPERATOR_US, Self::is_ring_settled) {
+                self.run_until(self.now_us + UNDECIDED_US);
+            }
+            let is_settled = self.is_ring_settled();
             let removed: Vec<Place> = self.ring.removed.iter().copied().collect();
             if is_settled && removed.is_empty() {
                 return;
