@@ -319,7 +319,7 @@ mod tests {
         assert_eq!(access.authenticate(None, b"another"), Ok(Role::Read));
         assert_eq!(access.require(Role::Read), Ok(()));
         let denial = access.require(Role::Write).unwrap_err();
-        assert!(denial.to_string().contains("`reader` may read"), "{denial}");
+        assert!(denial.to_string().contains("`reader` has the read role"), "{denial}");
         assert_eq!(access.authenticate(None, TOKEN.as_bytes()), Ok(Role::Write));
         assert_eq!(access.require(Role::Write), Ok(()));
         assert_eq!(access.authenticate(None, b"wrong"), Err(Denial::WrongToken));

@@ -46,6 +46,7 @@ pub use table::{Batch, Group, IndexEntry, Lookup, Record, Records, Stamp, Table}
 
 pub use crate::seq::Seq;
 
+use self::ring::Ring;
 use crate::api::{BucketChange, Fault, Op, Reply, Request, RequestId};
 use crate::causality::{NodeId, PartitionClock};
 use crate::cluster::{Layout, View};
@@ -250,7 +251,7 @@ pub struct Shard {
     latency: Latency,
     anti_entropy: AntiEntropy,
     hints: Hints,
-    ring: ring::Ring,
+    ring: Ring,
     consensus: Consensus,
     counters: Counters,
     /// Client requests for keys that this node does not replicate, since the count was last taken.
@@ -285,7 +286,7 @@ impl Shard {
         assert!(shards <= SHARDS_MAX, "a node has at most {SHARDS_MAX} shards");
         let [lasting, passed_on] =
             [REQUESTS_REMEMBERED, PASSED_ON_REMEMBERED].map(|all| all / usize::from(shards));
-        let ring = ring::Ring::new(&mut recovered);
+        let ring = Ring::new(&mut recovered);
         let requests = RequestTable::new(lasting, passed_on, &mut recovered);
         let mut random = Xoshiro256PlusPlus::seed_from_u64(seed);
         let mut partitions = Partitions::new(shard.0, shards);
@@ -338,7 +339,7 @@ impl Shard {
             Input::Fetched { token } => self.on_fetched(&mut step, token),
             Input::Durable { upto } => self.loopback.on_durable(upto),
             Input::View(view) => {
-                self.on_view(&mut step, view);
+                self.on_view(&mut step, &view);
                 self.update_index_feed(&mut step);
             }
             Input::Digests { node, digests } => self.on_digests(now, node, &digests),

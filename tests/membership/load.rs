@@ -99,7 +99,9 @@ fn write(shared: &Shared, writer: u64) -> Model {
         let value = (rng.random_range(0..3) > 0).then(|| format!("turn {turn}"));
         let command = if value.is_some() { "SET" } else { "DELETE" };
         let context = &found["context"];
-        let request = json!({"cmd": command, "key": key, "value": value, "context": context, "level": "quorum"});
+        let request = json!({
+            "cmd": command, "key": key, "value": value, "context": context, "level": "quorum",
+        });
         match client.try_call(&request) {
             Some(reply) if reply["ok"] == true => {
                 *states = vec![value];

@@ -158,7 +158,9 @@ fn changes_need_an_admin_and_well_formed_arguments() {
         (json!({"cmd": "PING"}), Value::Null),
     ];
     // Pipelined, and answered in order.
-    requests.iter().for_each(|(request, _)| client.send(format!("{request}\n").as_bytes()));
+    for (request, _) in &requests {
+        client.send(format!("{request}\n").as_bytes());
+    }
     for (request, code) in requests {
         let reply = client.reply();
         assert_eq!(reply["code"], code, "{request}: {reply}");

@@ -24,10 +24,7 @@ const TEMPLATES: &[(u32, &str)] = &[
     (14, "SET $key ($value|$value|$value|\"\")"),
     (8, "SET $key $value (EX $s|PX $ms|EXAT $at_s|PXAT $at_ms|PXAT 1|KEEPTTL|) (GET|get|)"),
     (3, "SET $key $value (GET|KEEPTTL|EX $s|EX $bad|PX $bad|EXAT $bad) (KEEPTTL|EX $s|PX|FOO|)"),
-    (
-        6,
-        "SET $key ($value|$int) (NX|XX|nx NX|NX XX) (GET|EX $s|KEEPTTL|PXAT 1|EX $bad||) (GET|)",
-    ),
+    (6, "SET $key ($value|$int) (NX|XX|nx NX|NX XX) (GET|EX $s|KEEPTTL|PXAT 1|EX $bad||) (GET|)"),
     (4, "(SETNX|GETSET|SET) $key ($value|$int|$float)"),
     (6, "(SET $key $int KEEPTTL ; |DEL $key ; ||)(INCR|DECR) $key"),
     (4, "(INCRBY|DECRBY) $key ($int|$int|$bad)"),

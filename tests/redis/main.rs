@@ -4,6 +4,8 @@
 //! `PEERAGE_FULL=1` runs 300 sequences of each kind on each cluster, and `PEERAGE_TEST_SEED` draws
 //! other ones. To cover a new command, add a line to `commands::TEMPLATES`.
 
+#![allow(clippy::wildcard_enum_match_arm, reason = "other replies are printed as they are")]
+
 mod cases;
 mod commands;
 #[path = "../common/mod.rs"]

@@ -33,8 +33,7 @@ impl Collection {
             (read("cran.all"), read("cran.qry"), read("cranqrel"))
         else {
             let folder = folder.display();
-            writeln!(std::io::stderr(), "ranking quality is NOT tested: no collection in {folder}")
-                .unwrap();
+            let _ = writeln!(std::io::stderr(), "ranking is NOT tested: no collection in {folder}");
             return None;
         };
         let texts = |file: &str| -> Vec<String> {

@@ -1,5 +1,7 @@
 //! Search in real processes: the commands, clusters, recovery, meaning and ranking quality.
 
+#![allow(clippy::unwrap_used, reason = "a test fails by panicking, in its helpers too")]
+
 mod cluster;
 mod commands;
 #[path = "../common/mod.rs"]

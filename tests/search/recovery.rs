@@ -9,6 +9,9 @@ use serde_json::{Value, json};
 use crate::common::{Node, wait_for};
 use crate::{INDEXING, corpus, enable, eventually, keys, load, lone_node, ok, run, wait_indexed};
 
+/// Damages the index folder of a stopped node.
+type Damage = fn(&Node);
+
 /// Compares every indexed word, and the hits of a few, with an export.
 fn check_against_a_scan(node: &Node, when: &str) {
     node.wait_ready();
@@ -76,7 +79,7 @@ fn a_damaged_or_deleted_index_is_rebuilt_at_the_start() {
     before.sort();
     after.sort();
     assert_eq!(before, after, "an orderly restart indexes nothing");
-    let damages: [(&str, fn(&Node)); 4] = [
+    let damages: [(&str, Damage); 4] = [
         ("a flipped bit", |node| {
             let mut bytes = fs::read(&files(node)[0]).unwrap();
             bytes[100] ^= 4;
@@ -84,7 +87,7 @@ fn a_damaged_or_deleted_index_is_rebuilt_at_the_start() {
         }),
         ("a missing file", |node| fs::remove_file(&files(node)[1]).unwrap()),
         ("a broken list of files", |node| {
-            fs::write(node.data.join("index/text/meta.json"), "{").unwrap()
+            fs::write(node.data.join("index/text/meta.json"), "{").unwrap();
         }),
         ("a deleted folder", |node| fs::remove_dir_all(node.data.join("index")).unwrap()),
     ];

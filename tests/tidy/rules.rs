@@ -291,6 +291,9 @@ pub(crate) fn purity(file: &File) -> Vec<String> {
     let mut found: Vec<_> =
         words.iter().chain(&paths).filter(|word| has_word(&file.shipped, word)).collect();
     let hashed = ["HashMap", "HashSet"].iter().find(|word| has_word(&file.shipped, word));
+    // The gauges are written by the server's threads for the codecs to print; nothing is decided by
+    // them.
+    found.retain(|word| file.path != "src/wire/gauges.rs" || **word != "Mutex");
     found.extend(hashed.filter(|_| !file.shipped.contains("Hasher")));
     found.into_iter().map(|word| format!("names {word}")).collect()
 }

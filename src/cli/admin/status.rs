@@ -152,8 +152,8 @@ pub(crate) fn show_status(
     if format == Format::Table {
         let mut lines = ring.activity();
         if ring.feature_level == Some(1) {
-            let advice = "the ring is fixed until every node runs this version and `peerage cluster \
-                          upgrade` is run";
+            let advice = "the ring is fixed until every node runs this version and \
+                          `peerage cluster upgrade` is run";
             lines.push(format!("feature level 1: {advice}"));
         }
         if !lines.is_empty() {

@@ -363,7 +363,7 @@ mod tests {
         check("kill two", "\"two\" is not a node number");
         check("get", "get needs a key");
         check("set k", "set needs a key and a value");
-        check("@2 kill 3", "@N must be followed by get, set, del or explain");
+        check("@2 kill 3", "@N must be followed by get, set, del, search or explain");
         check("wait long", "wait takes a number of seconds up to 3600");
         check("partition 1,2 | 2,3", "node 2 is in two groups");
         check("partition", "expected groups of nodes, such as: partition 1,2 | 3,4,5");

@@ -175,7 +175,7 @@ impl<'a> Peer<'a> {
         (is_valid && port != cluster_port).then_some(Self { name, host, port, cluster_port })
     }
 
-    /// Its HOST:CLUSTER_PORT, as seen from a node that listens on `own`.
+    /// Its `HOST:CLUSTER_PORT`, as seen from a node that listens on `own`.
     fn seed(&self, own: IpAddr) -> String {
         let local = if own.is_unspecified() { Ipv4Addr::LOCALHOST.into() } else { own };
         match self.host.map(|host| (host, host.parse::<IpAddr>())) {

@@ -45,7 +45,7 @@ fn search(index: &mut impl TextIndex, scopes: &[Scope], query: &TextQuery) -> Ra
 
 fn random_document(random: &mut Xoshiro256PlusPlus) -> (PartitionId, Document) {
     let number: u16 = random.random_range(0..120);
-    let key = Key::new(BucketId(u32::from(number % 5 == 0)), number.to_string().into());
+    let key = Key::new(BucketId(u32::from(number.is_multiple_of(5))), number.to_string().into());
     let values = (0..random.random_range(0..3)).map(|sibling| {
         let words = (0..random.random_range(0..8)).map(|_| WORDS[random.random_range(0..8)]);
         let mut text = format!("{} s{sibling}", words.collect::<Vec<_>>().join(" ")).into_bytes();

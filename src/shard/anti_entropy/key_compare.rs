@@ -44,6 +44,7 @@ const SOURCE: usize = 1;
 
 /// A key comparison that is waiting for responses.
 #[derive(Debug)]
+#[allow(clippy::struct_excessive_bools, reason = "the flags are independent of one another")]
 pub(in crate::shard) struct KeyCompareOp {
     id: OperationId,
     partition: PartitionId,
@@ -324,7 +325,8 @@ impl KeyCompareOp {
                 let mut theirs = others.iter().flatten().map(|list| list.items.get(key));
                 !theirs.any(|it| knows_more(it.unwrap_or(&nothing), object, &self.known, &clock))
             };
-            if mine.items.contains_key(key) || source.items.get(key).filter(is_best).is_none() {
+            if mine.items.contains_key(key) || source.items.get(key).is_none_or(|it| !is_best(&it))
+            {
                 return true;
             }
             let object = source.items.remove(key).unwrap_or_default();

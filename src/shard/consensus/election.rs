@@ -1,9 +1,9 @@
 //! Failover in primary-secondary mode: when a secondary stands for election.
 //!
-//! A secondary that has not heard from the primary first polls the others (a pre-vote). They support
-//! it only if they miss the primary too and are not further ahead, so a node that returns from a
-//! partition or a restart does not disturb a working primary. Timing decides only who leads and
-//! when; safety rests on the ballots.
+//! A secondary that has not heard from the primary first polls the others (a pre-vote). They
+//! support it only if they miss the primary too and are not further ahead, so a node that returns
+//! from a partition or a restart does not disturb a working primary. Timing decides only who leads
+//! and when; safety rests on the ballots.
 
 use std::collections::BTreeSet;
 

@@ -40,6 +40,7 @@ pub(crate) use results::RESULT_BUCKET;
 use super::{Message, Seq, Shard, StepContext, Table};
 use crate::api::Replication;
 use crate::causality::NodeId;
+use crate::cluster::Layout;
 use crate::hash::{PartitionId, Token};
 use crate::time::Mono;
 use client::Client;
@@ -144,7 +145,7 @@ impl Shard {
 
     /// There is a new view: partitions may have come or gone, and leaders may be unreachable.
     pub(super) fn consensus_on_view<T: Table>(&mut self, step: &mut StepContext<'_, T>) {
-        if !self.layout().is_some_and(|layout| layout.has_level_2()) {
+        if !self.layout().is_some_and(Layout::has_level_2) {
             return;
         }
         let has_started = mem::replace(&mut self.consensus.has_started, true);
@@ -167,7 +168,7 @@ impl Shard {
         self.reroute_log_requests(step);
     }
 
-    /// A record is corrupt. An acceptor record is written again, or else the replica loses its vote.
+    /// A record is corrupt. An acceptor record is written again, or the replica loses its vote.
     pub(super) fn consensus_on_damage(&mut self, token: Token) {
         let Some(layout) = self.layout() else { return self.consensus.damaged.push(token) };
         let partition = token.partition(layout.partitions);
@@ -228,7 +229,7 @@ impl Shard {
 
     /// The quorums of a partition's log, if this shard is one of its replicas.
     fn log_quorums(&self, partition: PartitionId) -> Option<Quorums> {
-        let layout = self.layout().filter(|layout| layout.has_level_2())?;
+        let layout = self.layout().filter(Layout::has_level_2)?;
         let (quorums, me) = (Quorums::of(layout, partition)?, self.me()?);
         let is_member = quorums.members().any(|node| node == me);
         (is_member && self.partitions.owned(partition).is_some()).then_some(quorums)

@@ -182,14 +182,14 @@ impl ResultCache {
             let times = cached.names.iter().filter_map(|(id, _)| made_ms(*id));
             let times = times.filter(|&ms| ms <= latest_ms).chain([self.gap_ms]);
             window.forgotten_ms = times.fold(window.forgotten_ms, u64::max);
-            write_record(workspace, self.key(env, window.oldest), None);
+            write_record(workspace, &self.key(env, window.oldest), None);
             window.oldest += 1;
             bytes -= cached.bytes;
         }
         if !fresh.is_empty() {
             let times = fresh.keys().filter_map(|(id, _)| made_ms(*id));
             window.newest_ms = times.fold(window.newest_ms, u64::max);
-            write_record(workspace, self.key(env, window.next), Some(encode(fresh)));
+            write_record(workspace, &self.key(env, window.next), Some(encode(fresh)));
             window.next += 1;
         }
         window
@@ -251,9 +251,9 @@ pub(super) fn remember(fresh: &mut Results, job: &Job, reply: &Reply) {
 }
 
 /// Only the log writes these keys, so the new dot alone supersedes the old record.
-fn write_record(workspace: &mut Workspace, key: Key, value: Option<Bytes>) {
+fn write_record(workspace: &mut Workspace, key: &Key, value: Option<Bytes>) {
     workspace.insert(key.clone(), Object::default());
-    workspace.write_internal(&key, value);
+    workspace.write_internal(key, value);
 }
 
 fn name(id: RequestId, command: &Command) -> Name {

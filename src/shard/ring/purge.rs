@@ -135,7 +135,7 @@ impl Shard {
         }
     }
 
-    /// Deletes a window of the records in a range. Returns its last token, unless the range is done.
+    /// Deletes a window of the records in a range. Returns its last token if more remain.
     fn delete_leftovers<T: Table>(
         &mut self,
         step: &mut StepContext<'_, T>,

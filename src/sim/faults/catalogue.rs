@@ -200,7 +200,7 @@ pub const CATALOGUE: &[Kind] = &[
     Kind {
         name: "join",
         area: Area::Operator,
-        does: "a node starts with a seed and takes its share; a removed one comes back as a new node",
+        does: "a node starts with a seed and takes its share; a removed one returns as a new node",
         fields: &[NODE],
     },
     Kind {

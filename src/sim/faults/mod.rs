@@ -13,14 +13,14 @@ mod ring;
 #[cfg(test)]
 mod tests;
 
+pub use self::ring::RingStep;
+pub(super) use self::ring::RingWatch;
 pub use catalogue::{Area, CATALOGUE, Kind, Part, Shape};
 pub use client::ClientFault;
 pub(super) use disk::Trouble;
 pub use disk::{Astray, Death, DiskFault, Dying, Names, Rotting};
 pub use network::LinkFault;
 pub use process::NodeFault;
-pub use ring::RingStep;
-pub(super) use ring::RingWatch;
 
 use rand::RngExt as _;
 use rand::seq::SliceRandom as _;

@@ -355,7 +355,9 @@ impl World {
                 return self.complain("V1 a ring change finishes", text);
             }
             if is_settled {
-                removed.into_iter().for_each(|place| self.join(place));
+                for place in removed {
+                    self.join(place);
+                }
             } else {
                 self.act_as_operator();
             }
@@ -396,8 +398,8 @@ impl World {
     }
 
     fn ring_states(&self) -> String {
-        let statuses = self.machines.iter().filter_map(|it| it.process.as_ref()?.ring_status());
-        statuses.take(1).map(|status| format!("{status:?}")).collect()
+        let status = self.machines.iter().find_map(|it| it.process.as_ref()?.ring_status());
+        status.map(|status| format!("{status:?}")).unwrap_or_default()
     }
 
     /// A ring change, in half of the cases with a crash, a pause or a partition in the middle.

@@ -76,13 +76,16 @@ struct State {
     cells: BTreeMap<Key, Cell>,
 }
 
+/// The steps that a class of calls shares, and when each of them began.
+type UnknownCalls = (Vec<(Key, Action)>, Vec<u64>);
+
 /// The calls on one group of keys.
 struct Search<'a> {
     /// In the order of their beginning.
     completed: Vec<&'a Call>,
     /// Calls with an unknown outcome. Those that do the same are interchangeable, so they form one
     /// class and are used in the order of their beginning.
-    unknown: Vec<(Vec<(Key, Action)>, Vec<u64>)>,
+    unknown: Vec<UnknownCalls>,
     clocks_agree: bool,
 }
 

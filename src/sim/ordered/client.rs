@@ -348,7 +348,10 @@ impl World {
                 )
             }
             Request::Bulk { items, ttl_us, .. } => {
-                let item = |(key, value): &(Key, Bytes)| json!({"key": text(&key.bytes), "value": text(value)});
+                let item = |(key, value): &(Key, Bytes)| {
+                    let (key, value) = (text(&key.bytes), text(value));
+                    json!({"key": key, "value": value})
+                };
                 let line =
                     json!({"cmd": "BULK_SET", "items": items.iter().map(item).collect::<Value>()});
                 (
@@ -423,7 +426,6 @@ fn told(running: &Running, answer: &Value, fate: Fate) -> application::Answer {
     let code = || answer["code"].as_str().unwrap_or("condition_failed").to_owned();
     match fate {
         Fate::Open => application::Answer::Unknown,
-        Fate::Refused => application::Answer::Refused(code()),
         Fate::Acknowledged if running.call.steps.iter().any(|step| step.1 == Action::Read) => {
             let values = returned(answer).map(|it| String::from_utf8_lossy(&it).into_owned());
             application::Answer::Values(values.map(|it| application::unmarked(&it)).collect())
@@ -431,7 +433,7 @@ fn told(running: &Running, answer: &Value, fate: Fate) -> application::Answer {
         Fate::Acknowledged if answer["ok"] == true && answer["changed"] != false => {
             application::Answer::Done
         }
-        Fate::Acknowledged => application::Answer::Refused(code()),
+        Fate::Refused | Fate::Acknowledged => application::Answer::Refused(code()),
     }
 }
 

@@ -95,7 +95,8 @@ impl World {
     /// Creates the buckets of ordered keys, if the scenario uses any.
     pub(super) fn create_ordered_buckets(&mut self) {
         let is_named = self.scenario.steps.iter().any(|step| {
-            matches!(&step.action, scenario::Action::Ask(it) if self.is_ordered_request(&it.request))
+            let scenario::Action::Ask(ask) = &step.action else { return false };
+            self.is_ordered_request(&ask.request)
         });
         if self.has_primary() || !is_named && self.scenario.options.log.conditional == 0 {
             return;

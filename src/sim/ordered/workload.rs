@@ -1,4 +1,4 @@
-//! Random operations on ordered keys: a few locks, counters, registers and pairs, heavily contended.
+//! Random operations on ordered keys: a few contended locks, counters, registers and pairs.
 //!
 //! Outside primary-secondary mode and linearizable buckets it draws only what is promised to be
 //! linearizable there: no plain SET, and a plain DELETE only of a lock.

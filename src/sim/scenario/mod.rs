@@ -260,7 +260,7 @@ impl Request {
         }
         match self {
             Self::Set { value, .. } | Self::Conditional(Conditional { value, .. }) => {
-                print.add(value)
+                print.add(value);
             }
             Self::Bulk { items, .. } => items.iter().for_each(|(_, value)| print.add(value)),
             Self::Get { .. }

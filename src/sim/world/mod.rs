@@ -598,19 +598,22 @@ impl World {
                     self.complain("P1 promises outlast a restart", text);
                 }
             }
-            Effect::Ended(why) => {
-                self.trace.note(self.now_us, Some(place), "ended", why.as_bytes(), || why.clone());
-                self.check_end(place, &why);
-                if self.on_removal(place, &why) {
-                    return;
-                }
-                self.machines[place].ended = Some(why);
-                self.tally.ended += 1;
-                self.stop(place);
-                let delay = self.restart_us(place);
-                self.schedule(delay, Happening::Fault(Fault::Start(place)));
-            }
+            Effect::Ended(why) => self.on_exit(place, why),
         }
+    }
+
+    /// A process stopped itself. Unless its node was removed, the supervisor restarts it.
+    fn on_exit(&mut self, place: Place, why: String) {
+        self.trace.note(self.now_us, Some(place), "ended", why.as_bytes(), || why.clone());
+        self.check_end(place, &why);
+        if self.on_removal(place, &why) {
+            return;
+        }
+        self.machines[place].ended = Some(why);
+        self.tally.ended += 1;
+        self.stop(place);
+        let delay = self.restart_us(place);
+        self.schedule(delay, Happening::Fault(Fault::Start(place)));
     }
 
     /// The supervisor's back-off before it restarts a process that stopped itself.

@@ -355,12 +355,8 @@ impl Log {
         }
         self.segments.filters =
             found.tokens.iter().map(|(n, tokens)| (*n, bloom::Filter::of(tokens))).collect();
-        self.segments.active_tokens = self
-            .segments
-            .active
-            .and_then(|number| found.tokens.get(&number))
-            .cloned()
-            .unwrap_or_default();
+        let active_tokens = self.segments.active.and_then(|number| found.tokens.get(&number));
+        self.segments.active_tokens = active_tokens.cloned().unwrap_or_default();
         self.control.durable = found.control;
         self.recover_format(format);
         self.clock_records = found.clock_records;

@@ -1,9 +1,9 @@
 //! Typed access to the fields of a JSON request. Each field may appear at most once.
 //!
 //! Unknown fields are ignored, because clients send fields of their own. A client detects that a
-//! node does not know a newer field from the answer, which lacks what the field asked for. A condition
-//! (`if_match`) is refused on a command that takes none, because ignoring it would change what the
-//! request does.
+//! node does not know a newer field from the answer, which lacks what the field asked for. A
+//! condition (`if_match`) is refused on a command that takes none, because ignoring it would change
+//! what the request does.
 
 use std::borrow::Cow;
 use std::collections::BTreeSet;

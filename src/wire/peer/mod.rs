@@ -173,7 +173,9 @@ pub fn encode(frame: &Frame, out: &mut BytesMut) -> Result<(), FrameError> {
                 put_header(plain_header(kind::SHARD), out);
                 put_postcard(message, out);
             }
-            out[start + EPOCH_OFFSET..][..4].copy_from_slice(&epoch.to_le_bytes());
+            let at = start + EPOCH_OFFSET;
+            let field = out.get_mut(at..at + 4).expect("the header has just been written");
+            field.copy_from_slice(&epoch.to_le_bytes());
         }
     }
     seal(start, out)

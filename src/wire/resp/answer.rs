@@ -196,7 +196,8 @@ fn one(writer: &mut Writer<'_>, body: Body, reply: &Reply, session: &mut Session
             let expiry_ms = read.siblings.first().map(|winner| winner.expiry_ms);
             writer.signed(moment.number(expiry_ms, now.unix_ms));
         }
-        (Body::Done, Reply::Written(_) | Reply::BatchWritten { .. }) => writer.simple("OK"),
+        (Body::Done, Reply::Written(_) | Reply::BatchWritten { .. })
+        | (Body::DoneOrNull, Reply::Written(_)) => writer.simple("OK"),
         (Body::Length, Reply::Read(read)) => {
             let length = plain(read).map_or(0, |(value, _)| value.len());
             writer.number(crate::wire::check::length(length));
@@ -219,7 +220,6 @@ fn one(writer: &mut Writer<'_>, body: Body, reply: &Reply, session: &mut Session
             Some(value) => writer.bulk(value),
             None => writer.null(),
         },
-        (Body::DoneOrNull, Reply::Written(_)) => writer.simple("OK"),
         (Body::DoneOrNull, Reply::Unchanged { .. }) => writer.null(),
         (Body::Result, Reply::Written(written)) => match crate::wire::check::result(written) {
             Some(number) => writer.signed(number),

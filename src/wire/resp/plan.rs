@@ -116,12 +116,7 @@ impl Planner {
             Verb::Get => self.get(arguments, session),
             Verb::Getdel => self.getdel(arguments, session),
             Verb::Set => self.set(arguments, session, now),
-            Verb::Conditional => self.asking(conditional::plan(
-                command.name,
-                arguments,
-                self.value_bytes_max,
-                session,
-            )?),
+            Verb::Conditional => self.conditional(command.name, arguments, session),
             Verb::Setex
             | Verb::Psetex
             | Verb::Getex
@@ -185,6 +180,15 @@ impl Planner {
         let key = arguments.key(1)?;
         let token = key.token;
         Ok(self.one(plain(Op::Get { key }, session), Body::Value { token }))
+    }
+
+    fn conditional(
+        &self,
+        name: &str,
+        arguments: Arguments<'_>,
+        session: &mut Session,
+    ) -> Result<Call, Refusal> {
+        self.asking(conditional::plan(name, arguments, self.value_bytes_max, session)?)
     }
 
     fn getdel(&self, arguments: Arguments<'_>, session: &mut Session) -> Result<Call, Refusal> {

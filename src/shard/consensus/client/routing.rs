@@ -14,6 +14,7 @@ use crate::api::{
     RequestId, Settled, WriteContext,
 };
 use crate::causality::{PartitionClock, decode_context};
+use crate::cluster::Layout;
 use crate::hash::{BucketId, Key, PartitionId};
 use crate::shard::consensus::log::NUDGE_MS;
 use crate::shard::consensus::message::{Job, Task, reads};
@@ -114,7 +115,7 @@ impl Shard {
         (id, key, left_ms): (RequestId, Key, u32),
         plain: Option<Settled>,
     ) {
-        let has_log = self.layout().is_some_and(|layout| layout.has_level_2());
+        let has_log = self.layout().is_some_and(Layout::has_level_2);
         match (self.place(&key), plain) {
             (_, Some(plain)) if !has_log || plain.known == Known::Applied => {
                 self.answer(step, origin, Seq(0), Reply::Outcome(plain));
@@ -150,7 +151,7 @@ impl Shard {
         if !request.previous
             || request.level == Level::One
             || matches!(context, WriteContext::Token(_))
-            || !self.layout().is_some_and(|layout| layout.has_level_2())
+            || !self.layout().is_some_and(Layout::has_level_2)
         {
             return false;
         }

@@ -608,24 +608,28 @@ mod tests {
     #[test]
     fn the_only_copy_of_an_older_value_is_not_lost_with_a_newer_one() {
         let mut world = worked();
-        let (file, offset, length) = loop {
-            let found = world.ledger.all_newest(0).into_iter().find(|(file, offset, length)| {
-                let touched = world.ledger.touched(0, *file, *offset..offset + length).unwrap();
-                let InspectedKind::Key(record) = &touched[0].contents else { return false };
-                record.object.dots().any(|dot| !record.dots.contains(&dot))
-            });
+        let range = |at: u64| usize::try_from(at).unwrap();
+        // Find a durable record that repeats an older value, and may be lost because other nodes
+        // hold that value too.
+        let (file, offset, bytes) = loop {
+            let found =
+                world.ledger.all_newest(0).into_iter().find_map(|(file, offset, length)| {
+                    let touched = world.ledger.touched(0, file, offset..offset + length).unwrap();
+                    let InspectedKind::Key(record) = &touched[0].contents else { return None };
+                    record.object.dots().find(|dot| !record.dots.contains(dot))?;
+                    let stable = world.machines[0].disk.stable(file)?;
+                    let bytes = stable.get(range(offset)..range(offset + length))?;
+                    let events = world.ledger.events_of(0, 3, (file, offset), bytes)?;
+                    (!events.is_empty()).then(|| (file, offset, bytes.to_vec()))
+                });
             match found {
                 Some(found) => break found,
                 None => world.run_until(world.now_us + 10_000),
             }
             assert!(world.now_us < 60_000_000, "clients write beside one another");
         };
-        world.run_until(world.now_us + 100_000);
-        let range = |at: u64| usize::try_from(at).unwrap();
-        let stable = world.machines[0].disk.stable(file).unwrap();
-        let bytes = &stable[range(offset)..range(offset + length)];
+        let bytes = &bytes[..];
         let mut ledger = world.ledger;
-        assert!(ledger.events_of(0, 3, (file, offset), bytes).is_some());
         ledger.shelves.retain(|(place, _), _| *place == 0);
         assert_eq!(ledger.events_of(0, 3, (file, offset), bytes), None);
     }

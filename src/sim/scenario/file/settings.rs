@@ -234,7 +234,7 @@ impl Setting {
                 let text = desk.text(value).unwrap_or("0s");
                 match desk.read(at, literals::jump_ms(text)) {
                     Some(ms) if ms < 0 => {
-                        desk.say(at, "the jump is drawn from -T to T, so omit the sign")
+                        desk.say(at, "the jump is drawn from -T to T, so omit the sign");
                     }
                     Some(ms) => *slot = ms,
                     None => {}
