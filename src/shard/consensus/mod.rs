@@ -229,7 +229,7 @@ impl Shard {
 
     /// The quorums of a partition's log, if this shard is one of its replicas.
     fn log_quorums(&self, partition: PartitionId) -> Option<Quorums> {
-        let layout = self.layout().filter(Layout::has_level_2)?;
+        let layout = self.layout().filter(|layout| layout.has_level_2())?;
         let (quorums, me) = (Quorums::of(layout, partition)?, self.me()?);
         let is_member = quorums.members().any(|node| node == me);
         (is_member && self.partitions.owned(partition).is_some()).then_some(quorums)
