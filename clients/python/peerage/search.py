@@ -2,8 +2,9 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterator
 from dataclasses import dataclass
-from typing import Generic, Iterator, List, Optional, Tuple
+from typing import Generic
 
 from .results import T
 from .wire import Data, Reply, to_bytes
@@ -21,10 +22,10 @@ class Hit(Generic[T]):
     #: A short part of the value.
     snippet: str
     #: Each match is ``snippet[start:end]``.
-    highlights: Tuple[Tuple[int, int], ...]
+    highlights: tuple[tuple[int, int], ...]
 
 
-class Hits(List[Hit[T]]):
+class Hits(list[Hit[T]]):
     """The best matches, best first. It is a list with a few more attributes."""
 
     #: The number of matches, including those beyond the limit.
@@ -34,9 +35,9 @@ class Hits(List[Hit[T]]):
     #: In a search by meaning: values that have no vector yet.
     unembedded: int = 0
     #: Partitions that were not searched; empty without ``allow_partial``.
-    missing: Tuple[int, ...] = ()
+    missing: tuple[int, ...] = ()
     #: Mistakes in the query that were tolerated.
-    warnings: Tuple[str, ...] = ()
+    warnings: tuple[str, ...] = ()
 
 
 class SearchMethods(Generic[T]):
@@ -77,7 +78,7 @@ class SearchMethods(Generic[T]):
         self,
         query: str,
         limit: int = 10,
-        threshold: Optional[float] = None,
+        threshold: float | None = None,
         *,
         fresh: bool = False,
         allow_partial: bool = False,
@@ -91,7 +92,7 @@ class SearchMethods(Generic[T]):
         self,
         key: Data,
         limit: int = 10,
-        threshold: Optional[float] = None,
+        threshold: float | None = None,
         *,
         fresh: bool = False,
         allow_partial: bool = False,
@@ -105,7 +106,7 @@ class SearchMethods(Generic[T]):
         """The number of values that contain exactly this word."""
         return self._ask("TERM_FREQUENCY", term=term, fresh=fresh).take("count", int)
 
-    def terms(self, prefix: str = "", *, fresh: bool = False) -> Iterator[Tuple[str, int]]:
+    def terms(self, prefix: str = "", *, fresh: bool = False) -> Iterator[tuple[str, int]]:
         """The indexed words in order, each with the number of values that contain it."""
         after, more = "", True
         while more:
@@ -117,8 +118,8 @@ class SearchMethods(Generic[T]):
             more = reply.take("more", bool)
 
     def embedding(
-        self, text: Optional[str] = None, *, key: Optional[Data] = None
-    ) -> Optional[List[float]]:
+        self, text: str | None = None, *, key: Data | None = None
+    ) -> list[float] | None:
         """The unit vector of ``text``, or of the value of ``key``; None if that is absent."""
         reply = self._ask("EMBEDDING", text=text, key=None if key is None else to_bytes(key))
         return None if reply.found_nothing else reply.take("embedding", list)

@@ -23,6 +23,9 @@ use crate::time::Mono;
 
 /// How long a replica that could not lead leaves that to the others, in milliseconds.
 const STAND_BACK_MS: u64 = 1_000;
+/// How long a new ballot is safe from takeovers while its leader is heard, in milliseconds. On slow
+/// disks a campaign outlasts a coordinator's patience, and leaders would outbid each other forever.
+const NEW_BALLOT_GRACE_MS: u64 = 3_000;
 /// Time between two requests for a ballot, by a replica that needs one, in milliseconds.
 pub(super) const NUDGE_MS: u32 = 1_000;
 /// The same for an old owner while new owners copy the partition, in milliseconds. They ask as soon
@@ -56,6 +59,8 @@ pub(super) struct Replica {
     pub(super) results: ResultCache,
     /// The highest ballot that it has heard of. It is never below the promise.
     pub(super) highest: Ballot,
+    /// When it last began to follow a new ballot.
+    following_since: Mono,
     election: Election,
     /// It does not try to lead before this time.
     resting_until: Mono,
@@ -165,6 +170,7 @@ impl Replica {
             follower: Follower::default(),
             results: ResultCache::default(),
             election: Election::new(env),
+            following_since: Mono(0),
             resting_until: Mono(0),
             next_nudge: Mono(0),
             awaits_owners_in: 0,
@@ -220,7 +226,10 @@ impl Replica {
                     leader.on_progress(env, from, progress);
                 }
             }
-            Body::Outbid { by } => self.highest = self.highest.max(by),
+            Body::Outbid { by } if by > self.highest => {
+                (self.highest, self.following_since) = (by, env.now());
+            }
+            Body::Outbid { .. } => {}
             Body::CatchUp { clock } => {
                 if from == self.highest.node {
                     self.election.hear(from, env.now());
@@ -241,7 +250,9 @@ impl Replica {
         if leader.is_none() && !env.quorums.has_primary {
             let last = self.highest.node;
             let is_usable = env.quorums.current.contains(&last) && env.shard.reaches(last);
-            if last != env.me && is_usable && !avoid.contains(&last) {
+            let is_starting = env.now().ms_since(self.following_since) < NEW_BALLOT_GRACE_MS
+                && self.election.live_leader(env) == Some(last);
+            if last != env.me && is_usable && (is_starting || !avoid.contains(&last)) {
                 return waiter.caller.answer(env, Done::Elsewhere(Some(last)));
             }
             if self.may_lead(env) && (waiter.job.task == Task::Barrier || env.reaches_majority()) {
@@ -265,6 +276,9 @@ impl Replica {
         if ballot < self.highest {
             env.send(from, Body::Outbid { by: self.highest });
             return false;
+        }
+        if ballot > self.highest {
+            self.following_since = env.now();
         }
         self.highest = ballot;
         self.election.hear(from, env.now());

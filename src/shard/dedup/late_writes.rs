@@ -68,6 +68,25 @@ impl Shard {
         }
     }
 
+    /// Refuses a late EXPIRE that finds a value newer than itself in a partition whose Paxos log is
+    /// in use. An earlier attempt may have gone through the log, which replicas do not report, and
+    /// this one would then put its expiry on a value that was `written` after it was acknowledged.
+    pub(in crate::shard) fn check_late_expire(
+        &self,
+        now: Now,
+        place: &KeyPlacement,
+        named: Option<Named>,
+        written: Hlc,
+    ) -> Result<(), Fault> {
+        let owned = self.partitions.owned(place.partition);
+        let has_log = owned.is_some_and(|owned| owned.clock().newest_log_actor().is_some());
+        let is_older = made_ms(named).is_some_and(|made_ms| made_ms <= written.unix_ms());
+        if has_log && is_older && may_be_done(now, named, place) {
+            return Err(self.unavailable_here("received it late, after the value was replaced"));
+        }
+        Ok(())
+    }
+
     /// Asks the other replicas whether one of them has already applied a late write.
     pub(in crate::shard) fn begin_late<T: Table>(
         &mut self,
@@ -118,11 +137,15 @@ impl Shard {
 
 /// Whether a write is old enough that another replica may have applied it unknown to this one.
 pub(in crate::shard) fn may_be_done(now: Now, named: Option<Named>, place: &KeyPlacement) -> bool {
-    let id = named.map(|named| named.id);
-    let made_ms = id.and_then(|id| id.unix_ms().or_else(|| id.unix_ms_of_node()));
-    let is_late =
-        made_ms.is_some_and(|made_ms| now.unix_ms > made_ms.saturating_add(u64::from(LATE_MS)));
+    let is_late = made_ms(named)
+        .is_some_and(|made_ms| now.unix_ms > made_ms.saturating_add(u64::from(LATE_MS)));
     is_late && answers_needed(place) > 0
+}
+
+/// When a write's request id was made, in Unix milliseconds, if the id tells.
+fn made_ms(named: Option<Named>) -> Option<u64> {
+    let id = named?.id;
+    id.unix_ms().or_else(|| id.unix_ms_of_node())
 }
 
 /// How many other replicas must confirm that they have not applied a write: enough to intersect

@@ -84,12 +84,15 @@ impl Shard {
         if reads_first {
             return self.begin_learning(step, origin, place, request);
         }
-        // A new expiry for a value from the log must be ordered with the log's other writes.
         if matches!(request.op, Op::Expire { .. })
             && admitted.done.is_none()
-            && held.0.live_winner(step.now.unix_ms).is_some_and(|entry| entry.dot.actor.is_log())
+            && let Some(winner) = held.0.live_winner(step.now.unix_ms)
         {
-            return self.run_through_log(step, origin, request.clone()).map(|()| Led::Done);
+            // A new expiry for a value from the log must be ordered with the log's other writes.
+            if winner.dot.actor.is_log() {
+                return self.run_through_log(step, origin, request.clone()).map(|()| Led::Done);
+            }
+            self.check_late_expire(step.now, &place, admitted.named, winner.hlc)?;
         }
         let (goal, write) = self.prepare(step, admitted, request, &held.0);
         self.commit(step, &request.op, goal, write, held);
