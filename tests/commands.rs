@@ -81,7 +81,8 @@ fn a_bucket_is_made_at_one_node_and_used_at_another() {
         listed[0],
         json!({
             "name": "carts", "level": "quorum", "r": null, "w": null, "view": "siblings",
-            "value_bytes_max": 3,
+            "value_bytes_max": 3, "search": "off", "language": "none", "embedder": "sentence",
+            "linearizable": false,
         })
     );
     assert_eq!(listed[1]["name"], "default");

@@ -57,7 +57,7 @@ fn a_story_is_run_and_its_exit_code_is_its_verdict() {
 
     let wrong = file(&folder, "wrong.toml", &STORY.replace("values = []", "values = [\"w\"]"));
     let text = sim(2, &["run", &wrong]);
-    assert!(text.contains(&format!("{wrong}:18: nobody writes")), "{text}");
+    assert!(text.contains(&format!("{wrong}:18: no step writes")), "{text}");
     let broken =
         STORY.replace("value = \"v\"\nexpect = \"ok\"", "value = \"v\"\nexpect = \"refused\"");
     let broken = broken.replace("values = [\"v\"]", "values = []");
@@ -81,7 +81,7 @@ fn every_mistake_of_a_file_is_told_with_its_line() {
     let wrong = file(&folder, "wrong.toml", &text);
     let text = sim(2, &["run", &wrong]);
     assert!(text.contains(&format!("{wrong}:3: a duration cannot be negative")), "{text}");
-    let expected = format!("{wrong}:7: \"sett\" is no step; did you mean `set`?");
+    let expected = format!("{wrong}:7: \"sett\" is not a known step; did you mean `set`?");
     assert!(text.contains(&expected) && text.contains("nothing was run"), "{text}");
     assert!(sim(2, &["run", "/nowhere.toml"]).contains("cannot read /nowhere.toml"));
     assert!(sim(2, &["run", "--seeds", "2", "--html", "f"]).contains("use --seed instead"));
