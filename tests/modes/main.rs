@@ -1,5 +1,7 @@
 //! Primary-secondary mode and conditional writes on real processes, with kills and pauses.
 
+#![allow(clippy::unwrap_used, reason = "a test fails by panicking, in its helpers too")]
+
 mod commands;
 #[path = "../common/mod.rs"]
 mod common;
