@@ -75,6 +75,8 @@ pub(in crate::sim) struct RingWatch {
     /// The replication factors that were asked for.
     pub(in crate::sim) factors: BTreeSet<u8>,
     has_commands: bool,
+    /// Process runs that were started with their original seeds, before every host became a seed.
+    first_seeds: BTreeMap<Place, u64>,
 }
 
 impl RingStep {
@@ -262,9 +264,13 @@ impl World {
     pub(in crate::sim) fn seed_with_all(&mut self) {
         let addrs: Vec<String> =
             self.machines.iter().map(|machine| machine.settings.cluster_addr.clone()).collect();
-        for settings in self.machines.iter_mut().map(|machine| &mut machine.settings) {
+        for (place, machine) in self.machines.iter_mut().enumerate() {
+            let settings = &mut machine.settings;
             let others = addrs.iter().filter(|addr| **addr != settings.cluster_addr);
-            settings.seeds = others.cloned().collect();
+            let before = std::mem::replace(&mut settings.seeds, others.cloned().collect());
+            if before != settings.seeds {
+                self.ring.first_seeds.insert(place, machine.life);
+            }
         }
     }
 
@@ -367,6 +373,7 @@ impl World {
     /// Does what `status` and the refusals advise about a member that is lost for good: cancels the
     /// removal that keeps it from being replaced, or removes it if its replacement was cancelled.
     fn act_as_operator(&mut self) {
+        self.restart_stranded_newcomers();
         let Some(layout) = self.ring.newest.clone() else { return };
         let Some(lost) = self.lost_members(&layout).find(|&node| !layout.is_given_up(node)) else {
             return;
@@ -378,6 +385,23 @@ impl World {
             self.ask_another(self.machines.len(), Command::Cancel);
         } else if !is_awaited {
             self.ask_another(self.machines.len(), Command::Remove(name));
+        }
+    }
+
+    /// A newcomer whose seeds have left the cluster cannot find it. The operator restarts it with
+    /// the seeds that every host has by now.
+    fn restart_stranded_newcomers(&mut self) {
+        if self.ring.removed.is_empty() {
+            return;
+        }
+        for (place, life) in std::mem::take(&mut self.ring.first_seeds) {
+            let machine = &self.machines[place];
+            let view = machine.process.as_ref().and_then(Process::view);
+            let is_stranded = view.is_some_and(|it| it.layout.is_none() && it.members.is_empty());
+            if machine.life == life && is_stranded {
+                self.stop(place);
+                self.start(place);
+            }
         }
     }
 
