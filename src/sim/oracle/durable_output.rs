@@ -155,7 +155,14 @@ impl World {
             if is_enough(&own) { own } else { count(&self.history.heirs(partition, key, dot)) }
         });
         let copies: Vec<(usize, usize)> = copies.collect();
-        if !copies.is_empty() && !copies.iter().any(is_enough) {
+        let is_empty_retry = || {
+            let mut retries = self
+                .history
+                .dots_of(id)
+                .flat_map(|dot| self.history.empty_retries(partition, key, dot));
+            retries.any(|retry| is_enough(&count(&[retry])))
+        };
+        if !copies.is_empty() && !copies.iter().any(is_enough) && !is_empty_retry() {
             let text = format!(
                 "write {} was acknowledged (replicas: {home}, fallbacks: {fallback}), but the \
                  copies on disk are {copies:?}",

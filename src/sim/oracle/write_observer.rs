@@ -100,6 +100,7 @@ impl World {
             // A node that is being rebuilt also receives events that are already on its disk.
             let events = record.dots.iter().map(|&dot| (record.partition, dot));
             stored.extend(events.filter(|event| self.ledger.is_new(place, *event)));
+            self.history.were_removed(record.partition, &record.removed);
             self.check_dropped(place, record);
             self.check_hint(place, record);
             if record.object.ctx.has_notes() {

@@ -213,6 +213,10 @@ struct Minted {
     /// Whether some of those nodes have. They replicate the event without its past until they sync
     /// with a node that knows it.
     past_is_disputed: bool,
+    /// The request that it carried out.
+    request: Option<RequestId>,
+    /// Whether a replica that held its value has stored the removal of it.
+    is_removed: bool,
 }
 
 /// A new event, as created by the replica that coordinated its write.
@@ -342,6 +346,8 @@ impl History {
             copied: BTreeSet::new(),
             past_is_forgotten: false,
             past_is_disputed: false,
+            request: mint.request,
+            is_removed: false,
         };
         self.events.insert((partition, dot), minted);
         if let Some(request) = mint.request.filter(|_| mint.value.is_none()) {

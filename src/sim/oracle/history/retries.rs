@@ -80,6 +80,32 @@ impl History {
         self.events_of(key).into_iter().filter(knows).collect()
     }
 
+    /// Records that a put removed these values from its replica.
+    pub(in crate::sim) fn were_removed(&mut self, partition: PartitionId, dots: &[Dot]) {
+        for &dot in dots {
+            if let Some(event) = self.events.get_mut(&(partition, dot)) {
+                event.is_removed = true;
+            }
+        }
+    }
+
+    /// The empty events that answered retries of the request behind `dot` after its value had been
+    /// removed. Such a retry writes nothing, and reports the copies of its empty event.
+    pub(in crate::sim) fn empty_retries(
+        &self,
+        partition: PartitionId,
+        key: &Key,
+        dot: Dot,
+    ) -> Vec<Dot> {
+        let first = self.events.get(&(partition, dot)).filter(|event| event.is_removed);
+        let Some(request) = first.and_then(|event| event.request) else { return Vec::new() };
+        let is_retry = |other: &Dot| {
+            let event = self.events.get(&(partition, *other));
+            event.is_some_and(|event| event.request == Some(request) && event.value.is_none())
+        };
+        self.events_of(key).into_iter().filter(is_retry).collect()
+    }
+
     /// Whether a disk acknowledged an event of this write without storing it.
     pub(in crate::sim) fn was_not_stored_of(&self, id: WriteId) -> bool {
         self.dots_of(id).any(|dot| self.unstored.iter().any(|(_, other)| *other == dot))
