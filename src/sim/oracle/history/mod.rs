@@ -182,6 +182,7 @@ struct Write {
 }
 
 #[derive(Clone, Debug)]
+#[allow(clippy::struct_excessive_bools, reason = "they are independent facts about the event")]
 struct Minted {
     key: Key,
     /// `None` = a delete.
@@ -292,8 +293,7 @@ impl History {
             if mint.value.is_none() { self.claimed_by_deletes(key) } else { Dots::default() };
         // Any writer may replace an event that is already superseded, even if its coordinator does
         // not know that yet: a token covers the event through its successors.
-        let gone: Dots =
-            mint.replaced.iter().filter(|other| self.is_gone(key, **other)).copied().collect();
+        let gone: Dots = mint.replaced.iter().copied().filter(|&d| self.is_gone(key, d)).collect();
         let nothing = Dots::default();
         let forged = self.keys.get(key).map(|facts| facts.forged.clone()).unwrap_or_default();
         if let Some(write) = mint.write.and_then(|id| self.writes.get_mut(&id)) {
@@ -310,9 +310,8 @@ impl History {
             };
             if let Some(at_most) = at_most {
                 perhaps.extend(at_most);
-                let is_seen =
-                    |dot: &Dot| at_most.contains(dot) || gone.contains(dot) || forged.covers(*dot);
-                let unseen = mint.replaced.iter().find(|dot| !is_seen(dot));
+                let is_seen = |it| at_most.contains(it) || gone.contains(it) || forged.covers(*it);
+                let unseen = mint.replaced.iter().find(|&dot| !is_seen(dot));
                 // The cap on losing values does not apply to a write with a context.
                 let may_drop = mint.at_the_cap && matches!(write.claim, Claim::Shown(_));
                 if let Some(unseen) = unseen.filter(|_| !may_drop) {
