@@ -166,7 +166,7 @@ impl Cluster {
         self.restart(number)
     }
 
-    /// Stops a node that has been removed and deletes its directory. A restart joins it anew.
+    /// Stops a node that has been removed and deletes its directory. A restart joins as a new node.
     pub(super) fn forget_node(&mut self, number: usize) -> Result<(), Failure> {
         let slot = self.wipe(number)?;
         (slot.replaces, slot.is_removed) = (false, true);

@@ -96,7 +96,7 @@ impl Cluster {
             needed.extend(self.absent_owners(layout));
             needed.extend(&layout.extension.ring.joining);
         }
-        // Whoever is awaited may itself wait for replicas to copy from or to hand over to.
+        // An awaited node may itself wait for replicas to copy from or to hand over to.
         for id in layout.partition_ids().filter(|&id| layout.joint_row(id).is_some()) {
             let row = layout.row(id);
             let is_open = layout.holders(id).iter().any(|node| awaited.contains(node));

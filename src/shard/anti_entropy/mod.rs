@@ -96,7 +96,7 @@ pub(super) struct AntiEntropy {
     told: BTreeMap<PartitionId, (NodeId, Mono)>,
     /// Partitions whose keys are being compared.
     comparing: BTreeSet<PartitionId>,
-    /// Partitions to copy as soon as a comparison ends. Every round lists them anew.
+    /// Partitions to copy as soon as a comparison ends. Each round rebuilds the list.
     transfers: VecDeque<PartitionId>,
     /// Comparisons that peers asked for while there was no room.
     requested: BTreeMap<PartitionId, NodeId>,
