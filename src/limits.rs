@@ -140,6 +140,8 @@ pub const REFUSALS_MAX: usize = 64;
 /// Timeouts for a rejected client to reveal its protocol and to read the error, in milliseconds
 /// each.
 pub const REFUSAL_MS: u64 = 500;
+/// Log lines that wait for stderr, and status lines that wait for stdout. More are dropped.
+pub(crate) const OUTPUT_LINES_MAX: usize = 1_024;
 /// Most connections to the cluster port that have not finished the handshake.
 pub const STRANGERS_MAX: usize = 256;
 /// Bytes queued for one peer link.

@@ -252,6 +252,17 @@ impl Access {
         Ok(grant.role)
     }
 
+    /// Switches to reloaded tokens. The client gets the role that its token has there, and is no
+    /// longer authenticated if the token is gone.
+    pub(crate) fn use_tokens(&mut self, tokens: Arc<Tokens>) {
+        if self.tokens.as_ref().is_some_and(|known| Arc::ptr_eq(known, &tokens)) {
+            return;
+        }
+        let renewed = |old: Arc<Grant>| tokens.0.iter().rfind(|it| it.digest == old.digest);
+        self.granted = self.granted.take().and_then(renewed).cloned();
+        self.tokens = Some(tokens);
+    }
+
     /// Drops the authentication, as RESET does.
     pub fn forget(&mut self) {
         self.granted = None;

@@ -11,10 +11,10 @@ use tokio::runtime::Runtime;
 use super::failure::Failure;
 use super::output::Format;
 use super::serve;
+use super::settings::{home, text_file, units};
 use crate::api;
 use crate::client::{self, Answer, Call, Error, Kind, Reason, Refused};
 use crate::config::Config;
-use crate::limits;
 
 /// Connection and output flags.
 #[derive(Args, Clone, Debug)]
@@ -23,16 +23,18 @@ pub(crate) struct ClientFlags {
     #[arg(long, value_name = "HOST:PORT", env = "PEERAGE_ADDR", value_delimiter = ',')]
     #[arg(default_value = "127.0.0.1:6379", hide_env_values = true, value_parser = parse_addr)]
     pub(crate) addr: Vec<String>,
-    /// Request timeout, 1 to 60000 [default: 1000 for reads, 2000 for writes]
+    /// Request timeout, 1ms to 60s [default: 1s for reads, 2s for writes]
     #[arg(long, value_name = "MS", env = "PEERAGE_TIMEOUT_MS", hide_env_values = true)]
-    #[arg(value_parser = clap::value_parser!(u32).range(1..=i64::from(limits::TIMEOUT_MS_MAX)))]
+    #[arg(value_parser = units::timeout_ms)]
     pub(crate) timeout_ms: Option<u32>,
     /// File with the authentication token; if omitted, `PEERAGE_TOKEN` is used
     #[arg(long, value_name = "FILE", env = "PEERAGE_TOKEN_FILE", hide_env_values = true)]
+    #[arg(value_parser = home::parser())]
     pub(crate) token_file: Option<PathBuf>,
     /// File that carries a session across commands, so that no read returns older data than before,
     /// on any node; created if missing
     #[arg(long, value_name = "FILE", env = "PEERAGE_SESSION_FILE", hide_env_values = true)]
+    #[arg(value_parser = home::parser())]
     pub(crate) session_file: Option<PathBuf>,
     /// Bucket to use [default: default]
     #[arg(long, value_name = "NAME", env = "PEERAGE_BUCKET", hide_env_values = true)]
@@ -109,7 +111,7 @@ impl ClientFlags {
             client.library = client.library.with_bucket(bucket);
         }
         if let Some(file) = &self.session_file {
-            let session = match fs::read_to_string(file) {
+            let session = match text_file::read(file) {
                 Ok(session) => session,
                 Err(error) if error.kind() == io::ErrorKind::NotFound => String::new(),
                 Err(error) => return Err(Failure::Usage(format!("{}: {error}", file.display()))),

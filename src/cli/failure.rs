@@ -5,6 +5,8 @@ use std::process::ExitCode;
 
 use thiserror::Error;
 
+use crate::server::logging;
+
 /// Why a command did not succeed. The text says what happened, whether anything was applied, and
 /// what to do next.
 #[derive(Debug, Error)]
@@ -54,7 +56,9 @@ impl Failure {
     pub(crate) fn report(&self) -> ExitCode {
         match self {
             Self::OutputClosed => {}
-            Self::Failed(_) | Self::Usage(_) | Self::Unknown(_) => eprintln!("peerage: {self}"),
+            Self::Failed(_) | Self::Usage(_) | Self::Unknown(_) => {
+                logging::error(&self.to_string())
+            }
         }
         ExitCode::from(self.code())
     }

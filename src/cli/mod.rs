@@ -15,16 +15,16 @@ mod output;
 mod scratch;
 mod search;
 mod serve;
+mod settings;
 mod sim;
 mod unsupported;
 
 use std::ffi::OsString;
-use std::io::{self, IsTerminal};
 use std::process::ExitCode;
 
 use clap::{CommandFactory, Parser, Subcommand};
-use tracing_subscriber::EnvFilter;
 
+use crate::server::logging::{self, LogFormat};
 use failure::Failure;
 
 /// The command line of `peerage`.
@@ -110,6 +110,8 @@ enum Command {
     Index(search::index::IndexCommand),
     /// Install the model for search by meaning
     Model(search::model::ModelCommand),
+    /// Check and show the settings that `serve` would use
+    Config(settings::command::ConfigCommand),
     /// Generate a cluster secret
     Secret(admin::secret::SecretCommand),
     /// Create and list client authentication tokens
@@ -137,22 +139,17 @@ pub fn main() -> ExitCode {
             return ExitCode::from(u8::try_from(error.exit_code()).unwrap_or(2));
         }
     };
-    match cli.command.run() {
-        Ok(()) => ExitCode::SUCCESS,
-        Err(failure) => failure.report(),
-    }
+    let code = cli.command.run().map_or_else(|failure| failure.report(), |()| ExitCode::SUCCESS);
+    logging::flush();
+    code
 }
 
 impl Command {
     fn run(self) -> Result<(), Failure> {
         match self {
-            Self::Serve(command) => {
-                show_logs("info");
-                warn_of_unknown_variables();
-                command.run()
-            }
+            Self::Serve(command) => command.run(),
             Self::Dev(command) => {
-                show_logs("error");
+                show_logs("error", LogFormat::Text)?;
                 command.run()
             }
             Self::Get(command) => command.run(),
@@ -177,6 +174,7 @@ impl Command {
             Self::Conflicts(command) => command.run(),
             Self::Bucket(command) => command.run(),
             Self::Policy(command) => command.run(),
+            Self::Config(command) => command.run(),
             Self::Secret(command) => command.run(),
             Self::Token(command) => command.run(),
             Self::Bench(command) => command.run(),
@@ -204,7 +202,7 @@ fn warn_of_unknown_variables() {
             continue;
         };
         if !known.iter().any(|known| known == name) {
-            eprintln!("peerage: ignoring unknown environment variable {name}");
+            logging::warning(&format!("ignoring unknown environment variable {name}"));
         }
     }
 }
@@ -219,13 +217,9 @@ fn known_variables(mut cli: clap::Command) -> Vec<String> {
 }
 
 /// Log lines go to stderr, at `level` unless `PEERAGE_LOG` says otherwise.
-fn show_logs(level: &str) {
-    let filter =
-        EnvFilter::try_from_env("PEERAGE_LOG").unwrap_or_else(|_unset| EnvFilter::new(level));
-    // Keep ANSI escapes out of log files.
-    let colours = io::stderr().is_terminal();
-    let logs = tracing_subscriber::fmt().with_env_filter(filter).with_ansi(colours);
-    let _ = logs.with_writer(io::stderr).try_init();
+fn show_logs(level: &str, format: LogFormat) -> Result<(), Failure> {
+    logging::install(level, format)
+        .map_err(|error| Failure::Failed(format!("cannot start the threads for logging: {error}")))
 }
 
 #[cfg(test)]

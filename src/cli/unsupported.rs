@@ -6,7 +6,7 @@ use std::ffi::OsString;
 use super::failure::Failure;
 
 /// Planned commands.
-const COMMANDS: [(&str, &str); 8] = [
+const COMMANDS: [(&str, &str); 7] = [
     ("top", "will show the cluster live; use `peerage status` until then"),
     ("check", "will test a live cluster for what it claims"),
     ("fault", "will inject faults; `peerage dev` has kill, partition and heal at its prompt"),
@@ -14,7 +14,6 @@ const COMMANDS: [(&str, &str); 8] = [
     ("backup", "will copy a cluster; `peerage export` writes all keys and values"),
     ("certs", "will make certificates for TLS; use a tunnel between machines until then"),
     ("man", "will write a manual page; `peerage help COMMAND` shows the same text"),
-    ("config", "will check and show settings; `peerage serve --help` lists them"),
 ];
 
 /// Planned flags of `serve` and `dev`.

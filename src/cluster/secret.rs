@@ -26,7 +26,6 @@ use thiserror::Error;
 use super::{ClusterId, Hello};
 use crate::causality::NodeId;
 use crate::encoding::Hex;
-use crate::hash::equal;
 
 /// Bytes of a secret, of a nonce, and of a proof.
 pub const SECRET_BYTES: usize = 32;
@@ -158,35 +157,39 @@ impl Secret {
         Hex(&self.0).to_string()
     }
 
-    fn context(&self, covered: &Covered) -> hmac::Context {
-        let mut context = hmac::Context::with_key(&hmac::Key::new(HMAC_SHA256, &self.0));
-        context.update(DOMAIN);
-        context.update(&[match covered.turn {
+    fn key(&self) -> hmac::Key {
+        hmac::Key::new(HMAC_SHA256, &self.0)
+    }
+
+    /// The bytes that a proof signs.
+    fn transcript(covered: &Covered) -> Vec<u8> {
+        let mut bytes = DOMAIN.to_vec();
+        bytes.extend_from_slice(&[match covered.turn {
             Turn::Opening => 1,
             Turn::Answer => 2,
             Turn::Confirmation => 3,
         }]);
-        context.update(&covered.dialler.0.0);
-        context.update(&covered.answerer.0.0);
+        bytes.extend_from_slice(&covered.dialler.0.0);
+        bytes.extend_from_slice(&covered.answerer.0.0);
         for claim in [Some(covered.dialler.1), covered.answerer.1] {
             let cluster = claim.and_then(|claim| claim.cluster);
-            context.update(&[u8::from(claim.is_some()), u8::from(cluster.is_some())]);
-            context.update(&claim.map_or([0; 16], |claim| claim.node.0));
-            context.update(&cluster.map_or([0; 16], |cluster| cluster.0));
+            bytes.extend_from_slice(&[u8::from(claim.is_some()), u8::from(cluster.is_some())]);
+            bytes.extend_from_slice(&claim.map_or([0; 16], |claim| claim.node.0));
+            bytes.extend_from_slice(&cluster.map_or([0; 16], |cluster| cluster.0));
         }
-        context
+        bytes
     }
 
     fn prove(&self, claim: Claim, covered: &Covered) -> Said {
-        let tag = self.context(covered).sign();
+        let tag = hmac::sign(&self.key(), &Self::transcript(covered));
         let tag = tag.as_ref().try_into().expect("HMAC-SHA256 has 32 bytes");
         Said::Proof(Proof { claim, tag })
     }
 
     /// Verifies a proof in constant time.
     fn holds(&self, proof: &Proof, covered: &Covered) -> Result<(), NotProven> {
-        let tag = self.context(covered).sign();
-        if equal(tag.as_ref(), &proof.tag) { Ok(()) } else { Err(NotProven::WrongProof) }
+        hmac::verify(&self.key(), &Self::transcript(covered), &proof.tag)
+            .map_err(|_unspecified| NotProven::WrongProof)
     }
 }
 

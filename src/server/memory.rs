@@ -7,6 +7,7 @@
 use std::path::Path;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
+use super::os::cgroup;
 use crate::config::Config;
 use crate::limits::{MEMORY_BYTES_MIN, MEMORY_PERCENT};
 use crate::shard::ShardId;
@@ -41,6 +42,17 @@ pub(crate) fn give_back() {
     #[expect(unsafe_code, reason = "the allocator has no other interface for it")]
     unsafe {
         libmimalloc_sys::mi_collect(true);
+    }
+}
+
+/// Warns if the budget does not fit into the memory that this process may use.
+pub(crate) fn warn_if_over_limit(config: &Config) {
+    let (budget, limit) = (Budget::of(config).total as u64, available(Path::new("/")));
+    if budget >= limit {
+        tracing::warn!(
+            "the memory budget of {budget} bytes does not fit the {limit} bytes of this machine or \
+             cgroup; the system may kill the node"
+        );
     }
 }
 
@@ -91,21 +103,22 @@ impl Memory {
 /// The memory available to this process: the machine's total, or a lower limit set by its cgroup or
 /// an ancestor.
 fn available(root: &Path) -> u64 {
-    let text = |path: &str| std::fs::read_to_string(root.join(path)).unwrap_or_default();
-    let machine = text("proc/meminfo").lines().find_map(|line| {
+    // A container may be shown its own figure in this file.
+    let summary = std::fs::read_to_string(root.join("proc/meminfo")).unwrap_or_default();
+    let machine = summary.lines().find_map(|line| {
         let kib = line.strip_prefix("MemTotal:")?.trim().strip_suffix("kB")?;
         kib.trim().parse::<u64>().ok().map(|kib| kib * 1024)
     });
-    let mut limits: Vec<u64> = machine.into_iter().collect();
-    let groups = text("proc/self/cgroup");
-    let group = groups.lines().find_map(|line| line.strip_prefix("0::/")).unwrap_or_default();
-    for folder in Path::new(group).ancestors() {
-        let file = Path::new("sys/fs/cgroup").join(folder).join("memory.max");
-        let limit = std::fs::read_to_string(root.join(file)).unwrap_or_default();
-        limits.extend(limit.trim().parse::<u64>().ok());
-    }
-    limits.extend(text("sys/fs/cgroup/memory/memory.limit_in_bytes").trim().parse::<u64>().ok());
-    limits.into_iter().min().unwrap_or(UNKNOWN_BYTES)
+    let machine = machine.or_else(physical_bytes).unwrap_or(UNKNOWN_BYTES);
+    cgroup::memory_limit(root).map_or(machine, |limit| limit.min(machine))
+}
+
+/// The machine's memory on a system without `/proc`, such as macOS.
+fn physical_bytes() -> Option<u64> {
+    // SAFETY: `sysconf` takes any name and touches no memory of the caller.
+    #[expect(unsafe_code, reason = "no library in use offers this call")]
+    let value = |name| u64::try_from(unsafe { libc::sysconf(name) }).ok().filter(|&it| it > 0);
+    value(libc::_SC_PHYS_PAGES)?.checked_mul(value(libc::_SC_PAGESIZE)?)
 }
 
 #[cfg(test)]
@@ -113,10 +126,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_tightest_limit_counts_and_none_is_assumed() {
+    fn the_tightest_limit_counts_and_the_system_is_asked_without_proc() {
         let folder = tempfile::tempdir().unwrap();
         let root = folder.path();
-        assert_eq!(available(root), UNKNOWN_BYTES);
+        assert_eq!(Some(available(root)), physical_bytes());
+        assert!(available(root) >= available(Path::new("/")));
         let put = |path: &str, text: &str| {
             let path = root.join(path);
             std::fs::create_dir_all(path.parent().unwrap()).unwrap();

@@ -7,7 +7,7 @@ use std::num::NonZeroUsize;
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicU64, AtomicUsize};
 use std::sync::mpsc::{self, Receiver};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex, PoisonError, RwLock};
 use std::thread::JoinHandle;
 use std::time::Duration;
 
@@ -27,6 +27,7 @@ use super::fault_injection::Injection;
 use super::memory::{Budget, Memory};
 use super::metrics::Metrics;
 use super::os::clock::Clock;
+use super::os::fd_limit;
 use super::panic;
 use super::peer::link_control::LinkControl;
 use super::peer::links::Peers;
@@ -167,8 +168,8 @@ impl Node {
         options: NodeOptions,
         extras: &Extras,
     ) -> Result<Self, StartError> {
-        check(&config)?;
-        exposure(&config, &options).check(&config)?;
+        check_settings(&config, &options)?;
+        super::memory::warn_if_over_limit(&config);
         let clock = Clock::start();
         let addresses = Addresses::bind(&config, extras)?;
         let directory = Directory::open(
@@ -177,7 +178,7 @@ impl Node {
             &addresses.advertised(addresses.client_port),
         )?;
         let name = directory.identity.name.clone();
-        let shards = config.shards.unwrap_or_else(shards_default);
+        let shards = shard_count(&config);
         let mut log = open_log(&config, &directory, shards, clock)?;
         let recovered = log.take_recovered();
         let cluster =
@@ -237,6 +238,14 @@ impl Node {
     /// Whether the node is the primary of a primary-secondary cluster.
     pub(crate) fn is_primary(&self) -> bool {
         self.shared.stats.gauges.replication().is_some_and(|it| it.primary == Some(self.id()))
+    }
+
+    /// Replaces the accepted client tokens, if the node requires any. Connections whose token is
+    /// gone must authenticate again.
+    pub(crate) fn replace_tokens(&self, tokens: Tokens) {
+        if let Some(current) = &self.shared.security.tokens {
+            *current.write().unwrap_or_else(PoisonError::into_inner) = Arc::new(tokens);
+        }
     }
 
     /// The failure that stopped the node; `None` while it runs.
@@ -395,6 +404,33 @@ const SYNC_PATIENCE: Duration = Duration::from_secs(30);
 const NAME_BYTES_MAX: usize = 64;
 /// The default cluster port is the client port plus this offset.
 const CLUSTER_PORT_OFFSET: u16 = 1_000;
+
+/// Everything that a start checks before it opens a port or a file.
+pub(crate) fn check_settings(config: &Config, options: &NodeOptions) -> Result<(), StartError> {
+    check(config)?;
+    exposure(config, options).check(config)?;
+    advertised_host(config)?;
+    let shares = fd_limit::shares();
+    if shares.clients(shard_count(config)).is_none() {
+        let text = format!(
+            "the limit of {} open files leaves too few for clients; raise it with `ulimit -n` or \
+             systemd's LimitNOFILE",
+            shares.limit
+        );
+        return Err(StartError::BadConfig { text });
+    }
+    Ok(())
+}
+
+/// The number of shard threads that a node with these settings runs.
+pub(crate) fn shard_count(config: &Config) -> u16 {
+    config.shards.unwrap_or_else(shards_default)
+}
+
+/// The memory budget of a node with these settings, in bytes.
+pub(crate) fn memory_budget(config: &Config) -> usize {
+    Budget::of(config).total
+}
 
 fn check(config: &Config) -> Result<(), StartError> {
     let bad = |text: String| Err(StartError::BadConfig { text });
@@ -600,7 +636,7 @@ fn share(
         members: BTreeMap::new(),
     };
     let exposure = exposure(&config, &options);
-    let admission = Admission::new(Bounds::of(&config));
+    let admission = Admission::new(Bounds::of(&config, shards));
     let memory = Memory::new(Budget::of(&config), shards);
     Shared {
         host: addresses.host.clone(),
@@ -616,7 +652,7 @@ fn share(
         links: options.links,
         security: Security {
             secret: options.secret,
-            tokens: options.tokens,
+            tokens: options.tokens.map(RwLock::new),
             exposure,
             failures: Failures::default(),
         },

@@ -1,12 +1,13 @@
 //! The state shared by all threads of a node.
 
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex, PoisonError, RwLock};
 
 use tokio::sync::watch;
 
 use super::client::admission::Admission;
 use super::client::per_address::Failures;
+use super::data_dir::files::Files;
 use super::data_dir::identity::Identity;
 use super::exposure::Exposure;
 use super::memory::Memory;
@@ -79,8 +80,8 @@ pub(crate) struct Shared {
 pub(crate) struct Security {
     /// The cluster secret that authenticates peers; `None` disables peer authentication.
     pub(crate) secret: Option<Secret>,
-    /// The accepted client tokens; `None` disables client authentication.
-    pub(crate) tokens: Option<Arc<Tokens>>,
+    /// The accepted client tokens; `None` disables client authentication. A reload replaces them.
+    pub(crate) tokens: Option<RwLock<Arc<Tokens>>>,
     /// The source of the security warnings logged every minute.
     pub(crate) exposure: Exposure,
     /// Failed client authentication attempts.
@@ -96,6 +97,13 @@ pub(crate) struct Stats {
     pub(crate) log_status: Mutex<LogStatus>,
     /// How far other replicas are behind each shard.
     pub(crate) divergence: Mutex<Vec<Divergence>>,
+}
+
+impl Security {
+    /// The client tokens that are valid now; `None` disables client authentication.
+    pub(crate) fn tokens(&self) -> Option<Arc<Tokens>> {
+        Some(Arc::clone(&self.tokens.as_ref()?.read().unwrap_or_else(PoisonError::into_inner)))
+    }
 }
 
 impl Shared {
@@ -164,6 +172,14 @@ impl Shared {
             kept.get_or_insert(failure);
             first
         });
+    }
+
+    /// Stops the node if a file could not be read for a reason other than corruption. Returns
+    /// whether it did; the result of that read must then not reach the store.
+    pub(crate) fn stop_if_unreadable(&self, files: &Files) -> bool {
+        let Some(error) = files.unreadable() else { return false };
+        self.fail(Failure { text: error.to_string(), exit_code: 1 });
+        true
     }
 
     /// Whether a simulated partition allows a link to the node `other`.

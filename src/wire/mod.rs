@@ -87,6 +87,11 @@ impl Connection {
         self
     }
 
+    /// Checks the connection against the tokens that are valid now.
+    pub(crate) fn use_tokens(&mut self, tokens: Arc<Tokens>) {
+        self.session.access.use_tokens(tokens);
+    }
+
     /// Whether the client is authenticated, or need not be. Until then, tight size limits apply.
     pub fn is_let_in(&self) -> bool {
         self.session.access.is_let_in()

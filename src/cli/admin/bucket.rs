@@ -9,6 +9,7 @@ use crate::api::search::{Embedder, IndexKind, Language};
 use crate::cli::client::{ClientFlags, Level};
 use crate::cli::failure::Failure;
 use crate::cli::output::{Cell, Format, Printer};
+use crate::cli::settings::units;
 use crate::client::Call;
 use crate::limits;
 
@@ -72,7 +73,7 @@ struct PolicyFlags {
     #[arg(long)]
     view: Option<View>,
     /// Maximum value size; 0 uses the nodes' limit
-    #[arg(long, value_name = "BYTES")]
+    #[arg(long, value_name = "BYTES", value_parser = units::bytes::<u32>)]
     value_bytes_max: Option<u32>,
     /// Order every read and write of a key by consensus, as conditional writes are [default: false]
     #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true)]

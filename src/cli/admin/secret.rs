@@ -11,8 +11,10 @@ use rand::TryRng;
 use rand::rngs::SysRng;
 
 use crate::cli::failure::Failure;
+use crate::cli::settings::text_file;
 use crate::cluster::{SECRET_BYTES, Secret};
 use crate::config::Config;
+use crate::server::logging;
 
 /// Environment variable that holds the secret itself.
 pub(in crate::cli) const VARIABLE: &str = "PEERAGE_CLUSTER_SECRET";
@@ -110,12 +112,12 @@ pub(in crate::cli) fn read_private(path: &Path) -> Result<String, Failure> {
         return Err(Failure::Usage(text));
     }
     if about.permissions().mode() & 0o007 != 0 {
-        eprintln!(
-            "peerage: {} is readable by all users; fix this with `chmod o= FILE`",
-            path.display()
-        );
+        let path = path.display();
+        logging::warning(&format!(
+            "{path} is readable by all users; fix this with `chmod o= FILE`"
+        ));
     }
-    std::fs::read_to_string(path).map_err(cannot)
+    text_file::read(path).map_err(cannot)
 }
 
 #[cfg(test)]

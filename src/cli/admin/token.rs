@@ -2,9 +2,6 @@
 //! digests, and the data commands present one. A token is printed only when it is created; nodes
 //! store only its SHA-256.
 
-use std::fs::OpenOptions;
-use std::io::Write;
-use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 
 use base64::Engine;
@@ -14,6 +11,7 @@ use clap::{Args, Subcommand, ValueEnum};
 use super::secret::{print, random};
 use crate::api::{Grant, Role, Tokens, is_name};
 use crate::cli::failure::Failure;
+use crate::cli::settings::{home, text_file};
 use crate::config::Config;
 
 /// Environment variable that holds the token for the data commands.
@@ -26,8 +24,8 @@ const FILE_BYTES_MAX: u64 = 1024 * 1024;
 #[command(after_long_help = "\
 A node started with --tokens-file requires clients to authenticate: AUTH TOKEN or HELLO 3 AUTH NAME
 TOKEN over RESP, {\"cmd\":\"AUTH\",\"token\":TOKEN} over newline-JSON, and PEERAGE_TOKEN or
---token-file for peerage commands. Nodes read the file at startup; give every node the same file. To
-revoke a token, delete its line and restart the nodes.
+--token-file for peerage commands. Give every node the same file. Nodes read it at startup and on
+SIGHUP. To revoke a token, delete its line and send SIGHUP to every node.
 
 Examples:
   peerage token create app --tokens-file tokens                a token that can read and write
@@ -50,12 +48,14 @@ enum What {
         role: RoleWord,
         /// Tokens file to append to; created if missing
         #[arg(long, value_name = "FILE", env = "PEERAGE_TOKENS_FILE", hide_env_values = true)]
+        #[arg(value_parser = home::parser())]
         tokens_file: PathBuf,
     },
     /// List the names and roles of the tokens in a file
     List {
         /// File to read
         #[arg(long, value_name = "FILE", env = "PEERAGE_TOKENS_FILE", hide_env_values = true)]
+        #[arg(value_parser = home::parser())]
         tokens_file: PathBuf,
     },
 }
@@ -132,10 +132,7 @@ fn create(name: &str, role: Role, path: &Path) -> Result<String, Failure> {
         return Err(Failure::Usage(text));
     }
     let token = URL_SAFE_NO_PAD.encode(random()?);
-    let line = format!("{}\n", Grant::of(&token, role, name).line());
-    let mut options = OpenOptions::new();
-    let file = options.append(true).create(true).mode(0o600).open(path);
-    file.and_then(|mut file| file.write_all(line.as_bytes()).and_then(|()| file.sync_all()))
+    text_file::append_line(path, &Grant::of(&token, role, name).line())
         .map_err(|error| Failure::Failed(format!("cannot write {}: {error}", path.display())))?;
     Ok(token)
 }
@@ -147,7 +144,7 @@ fn read(path: &Path) -> Result<Tokens, Failure> {
         let text = format!("{} is larger than {FILE_BYTES_MAX} bytes", path.display());
         return Err(Failure::Usage(text));
     }
-    let text = std::fs::read_to_string(path).map_err(cannot)?;
+    let text = text_file::read(path).map_err(cannot)?;
     Tokens::parse(&text).map_err(|bad| {
         Failure::Usage(format!("{} is not a valid tokens file: {bad}", path.display()))
     })

@@ -372,7 +372,7 @@ fn show(
             writeln!(out, "{}\n{}\n", machine::line(machine), machine::line(set_up))?;
             out.write_all(&rows)
         }
-        Format::Jsonl | Format::Csv => {
+        Format::Jsonl | Format::Csv | Format::Excel => {
             eprintln!("{}\n{}", machine::line(machine), machine::line(set_up));
             out.write_all(&rows)
         }

@@ -1,4 +1,4 @@
-//! Output formats: table, JSON, JSON lines and CSV.
+//! Output formats: table, JSON, JSON lines, and CSV for programs or for spreadsheets.
 //!
 //! Keys and values are bytes. If they are all UTF-8, a row shows them as text. Otherwise it shows
 //! all of them in base64 and adds `"encoding":"base64"`, as the protocol does.
@@ -6,12 +6,15 @@
 //! Source of the CSV rules: RFC 4180.
 
 pub(super) mod progress;
+mod spreadsheet;
 pub(super) mod text;
 
 use std::io::{self, IsTerminal, Write};
 
 use clap::ValueEnum;
 use comfy_table::{Cell as TableCell, ContentArrangement, Table, presets};
+
+use crate::server::logging;
 
 /// Values of `--output`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
@@ -22,8 +25,10 @@ pub(crate) enum Format {
     Json,
     /// One JSON object per line
     Jsonl,
-    /// Comma-separated values with a header line
+    /// Comma-separated values with a header line, byte for byte
     Csv,
+    /// CSV for spreadsheets, in which no cell can run as a formula
+    Excel,
 }
 
 /// One field of a row.
@@ -63,6 +68,8 @@ pub(crate) struct Printer<W: Write> {
     columns: &'static [&'static str],
     out: W,
     rows: usize,
+    /// Cells of plain CSV that a spreadsheet would run.
+    formulas: usize,
     table: Table,
 }
 
@@ -77,7 +84,7 @@ impl<W: Write> Printer<W> {
         for column in table.column_iter_mut() {
             column.set_padding((0, COLUMN_GAP));
         }
-        Self { format, columns, out, rows: 0, table }
+        Self { format, columns, out, rows: 0, formulas: 0, table }
     }
 
     /// One row, with one cell for each column.
@@ -93,14 +100,7 @@ impl<W: Write> Printer<W> {
                 let before = if self.rows == 0 { "[" } else { "," };
                 write!(self.out, "{before}\n  {}", self.object(cells, base64))?;
             }
-            Format::Csv => {
-                if self.rows == 0 {
-                    writeln!(self.out, "{},encoding", self.columns.join(","))?;
-                }
-                let fields: Vec<String> = cells.iter().map(|cell| cell.for_csv(base64)).collect();
-                let encoding = if base64 { "base64" } else { "" };
-                writeln!(self.out, "{},{encoding}", fields.join(","))?;
-            }
+            Format::Csv | Format::Excel => self.csv_row(cells, base64)?,
         }
         self.rows += 1;
         Ok(())
@@ -118,13 +118,42 @@ impl<W: Write> Printer<W> {
             Format::Table if self.rows > 0 => writeln!(self.out, "{}", self.table.trim_fmt())?,
             Format::Json if self.rows == 0 => writeln!(self.out, "[]")?,
             Format::Json => writeln!(self.out, "\n]")?,
-            Format::Csv if self.rows == 0 => {
-                writeln!(self.out, "{},encoding", self.columns.join(","))?;
-            }
-            Format::Table | Format::Jsonl | Format::Csv => {}
+            Format::Csv | Format::Excel if self.rows == 0 => self.csv_header()?,
+            Format::Table | Format::Jsonl | Format::Csv | Format::Excel => {}
         }
         self.out.flush()?;
+        if self.formulas > 0 {
+            logging::warning(&format!(
+                "warning: a spreadsheet would run {} as a formula; use -o excel for spreadsheets",
+                text::counted(self.formulas, "cell")
+            ));
+        }
         Ok(self.out)
+    }
+
+    fn csv_header(&mut self) -> io::Result<()> {
+        let start = if self.format == Format::Excel { spreadsheet::BYTE_ORDER_MARK } else { "" };
+        write!(self.out, "{start}{},encoding{}", self.columns.join(","), self.line_end())
+    }
+
+    fn csv_row(&mut self, cells: &[Cell], base64: bool) -> io::Result<()> {
+        if self.rows == 0 {
+            self.csv_header()?;
+        }
+        for cell in cells {
+            let mut field = cell.for_csv(base64);
+            if self.format == Format::Excel {
+                field = spreadsheet::as_text(&field);
+            } else {
+                self.formulas += usize::from(spreadsheet::is_formula(&field));
+            }
+            write!(self.out, "{},", csv_field(&field))?;
+        }
+        write!(self.out, "{}{}", if base64 { "base64" } else { "" }, self.line_end())
+    }
+
+    fn line_end(&self) -> &'static str {
+        if self.format == Format::Excel { "\r\n" } else { "\n" }
     }
 
     fn object(&self, cells: &[Cell], base64: bool) -> String {
@@ -170,8 +199,8 @@ impl Cell {
 
     fn for_csv(&self, base64: bool) -> String {
         match self {
-            Self::Bytes(bytes) => csv_field(&encoded(bytes, base64)),
-            Self::Text(words) | Self::Json(words) => csv_field(words),
+            Self::Bytes(bytes) => encoded(bytes, base64),
+            Self::Text(words) | Self::Json(words) => words.clone(),
             Self::Number(number) | Self::Time(number) => number.to_string(),
             Self::Bool(claim) => claim.to_string(),
             Self::Nothing => String::new(),
@@ -253,6 +282,13 @@ mod tests {
             ),
         );
         check(Format::Csv, &[], "key,value,siblings,encoding\n");
+    }
+
+    #[test]
+    fn excel_gets_text_where_csv_keeps_a_formula() {
+        let rows = [[bytes(b"=A1"), bytes(b"@a,b"), Cell::Number(1)]];
+        check(Format::Csv, &rows, "key,value,siblings,encoding\n=A1,\"@a,b\",1,\n");
+        check(Format::Excel, &rows, "\u{feff}key,value,siblings,encoding\r\n'=A1,\"'@a,b\",1,\r\n");
     }
 
     #[test]

@@ -7,6 +7,7 @@ use clap::{Args, Subcommand};
 use serde::Deserialize;
 
 use crate::cli::failure::Failure;
+use crate::cli::settings::home;
 use crate::server::{Extras, default_model_dir};
 
 /// The setting of `serve` that names the model. Given as a flag, as a variable or in the file.
@@ -38,6 +39,7 @@ enum Action {
     Fetch {
         /// Folder for the model [default: ~/.cache/peerage/models/all-MiniLM-L6-v2]
         #[arg(long, value_name = "DIR", env = "PEERAGE_MODEL_DIR", hide_env_values = true)]
+        #[arg(value_parser = home::parser())]
         model_dir: Option<PathBuf>,
     },
 }

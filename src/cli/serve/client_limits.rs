@@ -2,6 +2,7 @@
 
 use clap::Args;
 
+use crate::cli::settings::units;
 use crate::config::Config;
 
 /// Client limits given as flags or environment variables.
@@ -16,21 +17,26 @@ pub(crate) struct ClientSettings {
     #[arg(long, value_name = "N", hide_env_values = true)]
     #[arg(env = "PEERAGE_CONNECTIONS_PER_ADDRESS_MAX")]
     connections_per_address_max: Option<usize>,
-    /// Timeout for a new connection to start its first request [default: 60000]
+    /// Timeout for a new connection to start its first request [default: 60s]
     #[arg(long, value_name = "MS", env = "PEERAGE_FIRST_REQUEST_MS", hide_env_values = true)]
+    #[arg(value_parser = units::milliseconds)]
     first_request_ms: Option<u64>,
-    /// Timeout for authentication, if the node requires tokens [default: 10000]
+    /// Timeout for authentication, if the node requires tokens [default: 10s]
     #[arg(long, value_name = "MS", env = "PEERAGE_AUTH_MS", hide_env_values = true)]
+    #[arg(value_parser = units::milliseconds)]
     auth_ms: Option<u64>,
-    /// Timeout for receiving a whole request, extended by 1 s per 16 KiB received [default: 30000]
+    /// Timeout for receiving a whole request, extended by 1 s per 16 KiB received [default: 30s]
     #[arg(long, value_name = "MS", env = "PEERAGE_REQUEST_MS", hide_env_values = true)]
+    #[arg(value_parser = units::milliseconds)]
     request_ms: Option<u64>,
-    /// Timeout for a client to read its replies, extended by 1 s per 16 KiB read [default: 30000]
+    /// Timeout for a client to read its replies, extended by 1 s per 16 KiB read [default: 30s]
     #[arg(long, value_name = "MS", env = "PEERAGE_UNREAD_MS", hide_env_values = true)]
+    #[arg(value_parser = units::milliseconds)]
     unread_ms: Option<u64>,
-    /// Memory limit for the request and reply buffers of all connections, at least 16777216
-    /// [default: 268435456]
+    /// Memory limit for the request and reply buffers of all connections, at least 16MiB
+    /// [default: 256MiB]
     #[arg(long, value_name = "BYTES", env = "PEERAGE_CLIENT_BYTES_MAX", hide_env_values = true)]
+    #[arg(value_parser = units::bytes::<usize>)]
     client_bytes_max: Option<usize>,
 }
 

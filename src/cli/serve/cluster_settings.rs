@@ -41,8 +41,8 @@ pub(crate) struct ClusterSettings {
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(default)]
 pub(crate) struct Requested {
-    pub(super) replicas: Option<u8>,
-    pub(super) partitions: Option<u16>,
+    pub(crate) replicas: Option<u8>,
+    pub(crate) partitions: Option<u16>,
     pub(super) zone: Option<String>,
 }
 

@@ -2,10 +2,11 @@
 
 pub(super) mod client_limits;
 mod cluster_settings;
+pub(super) mod log_settings;
 pub(super) mod mode_settings;
+mod reload;
 pub(super) mod settings;
 
-use std::io::Write;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -20,8 +21,10 @@ use crate::api::Mode;
 use crate::cluster::message::CODE_REMOVED;
 use crate::cluster::{Phase, View};
 use crate::config::{Config, Durability};
+use crate::server::logging;
 use crate::server::{self, Extras, Node, NodeOptions, StartError};
 use cluster_settings::Requested;
+use reload::Reloader;
 use settings::{Loaded, Settings};
 
 /// Arguments of `serve`.
@@ -43,6 +46,8 @@ Examples:
 Precedence, highest first: flags, PEERAGE_* variables, the settings file, defaults.
 SIGTERM or Ctrl-C shuts down gracefully: requests in flight finish and the log is synced. A second
 signal stops the node immediately, which is as safe as a power loss.
+SIGHUP reloads the tokens file.
+Sizes and durations take units, such as 512MiB and 30s; `peerage config check` checks the settings.
 Exit codes: 1 the node could not start or continue, 2 invalid settings.")]
 pub(crate) struct Serve {
     #[command(flatten)]
@@ -57,26 +62,36 @@ pub(crate) struct StopSignals {
 
 impl Serve {
     pub(crate) fn run(&self) -> Result<(), Failure> {
-        let Loaded { config, extras, requested, .. } = self.settings.load()?;
-        let options = NodeOptions {
-            secret: super::admin::secret::load(&config)?,
-            tokens: super::admin::token::load(&config)?.map(Arc::new),
-            ..NodeOptions::default()
-        };
+        let Loaded { config, extras, requested, log_format, .. } = self.settings.load()?;
+        super::show_logs("info", log_format)?;
+        super::warn_of_unknown_variables();
+        let options = credentials(&config)?;
         let runtime = runtime()?;
         runtime.block_on(async {
             // Install the handlers first, so that a signal during log replay is not lost.
             let mut signals = StopSignals::new()?;
+            let mut reloader = Reloader::new(config.clone())?;
             let node = start(config.clone(), options, extras).await?;
-            say(&format!("{}\n", start_line(&node, &config)));
-            let ended = watch_node(&node, requested, &mut signals).await;
+            logging::status(&start_line(&node, &config));
+            let ended = watch_node(&node, requested, &mut signals, &mut reloader).await;
             if ended.is_ok() {
-                say("stopping: finishing requests in flight; signal again to stop immediately\n");
+                logging::status(
+                    "stopping: finishing requests in flight; signal again to stop immediately",
+                );
             }
             stop(node, &mut signals).await?;
-            ended.inspect(|()| say("stopped\n"))
+            ended.inspect(|()| logging::status("stopped"))
         })
     }
+}
+
+/// Reads the cluster secret and the client tokens.
+pub(super) fn credentials(config: &Config) -> Result<NodeOptions, Failure> {
+    Ok(NodeOptions {
+        secret: super::admin::secret::load(config)?,
+        tokens: super::admin::token::load(config)?.map(Arc::new),
+        ..NodeOptions::default()
+    })
 }
 
 /// A single-threaded runtime for the main thread, which only waits for events.
@@ -132,6 +147,7 @@ async fn watch_node(
     node: &Node,
     requested: Requested,
     signals: &mut StopSignals,
+    reloader: &mut Reloader,
 ) -> Result<(), Failure> {
     let mut unchecked = Some(requested);
     let (mut views, mut failures) = (node.views(), node.failures());
@@ -145,7 +161,7 @@ async fn watch_node(
         }
         let now = standing(&view);
         if now != said {
-            say(&format!("{now}\n"));
+            logging::status(&now);
             said = now;
         }
         if let Some(failure) = node.failed() {
@@ -154,6 +170,7 @@ async fn watch_node(
         }
         tokio::select! {
             () = signals.next() => return Ok(()),
+            () = reloader.next(node) => {}
             // A stopped node publishes no more changes; its failure gives the reason.
             () = changed(&mut views) => {}
             () = changed(&mut failures) => {}
@@ -173,7 +190,8 @@ async fn stop(node: Node, signals: &mut StopSignals) -> Result<(), Failure> {
     tokio::select! {
         _ = stopping => Ok(()),
         () = signals.next() => {
-            say("stopped immediately on a second signal\n");
+            logging::status("stopped immediately on a second signal");
+            logging::flush();
             std::process::exit(1)
         }
     }
@@ -231,10 +249,4 @@ pub(crate) fn standing(view: &Arc<View>) -> String {
             )
         }
     }
-}
-
-/// Prints a status line, ignoring errors because stdout may be closed.
-fn say(line: &str) {
-    let mut out = std::io::stdout().lock();
-    let _ = out.write_all(line.as_bytes()).and_then(|()| out.flush());
 }

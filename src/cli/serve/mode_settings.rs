@@ -30,7 +30,7 @@ pub(crate) struct ModeSettings {
     #[arg(long, value_name = "PEER", value_delimiter = ',')]
     #[arg(env = "PEERAGE_PEERS", hide_env_values = true)]
     #[expect(clippy::doc_markdown, reason = "this is help text")]
-    peers: Option<Vec<String>>,
+    pub(crate) peers: Option<Vec<String>>,
     /// Prefer this node in the first election of a new primary-secondary cluster
     #[arg(long, env = "PEERAGE_PRIMARY", hide_env_values = true)]
     #[arg(value_name = "BOOL", num_args = 0..=1, require_equals = true)]

@@ -8,12 +8,15 @@ use clap::{Args, ValueEnum};
 
 use super::client_limits::ClientSettings;
 use super::cluster_settings::{ClusterSettings, Requested};
+use super::log_settings::{self, LogSettings};
 use super::mode_settings::ModeSettings;
 use crate::cli::failure::Failure;
 use crate::cli::search::model::SearchSettings;
+use crate::cli::settings::{home, text_file, units};
 use crate::config::{Config, Durability};
 use crate::limits;
 use crate::server::Extras;
+use crate::server::logging::LogFormat;
 
 /// Settings given as flags or environment variables.
 #[derive(Args, Clone, Debug, Default)]
@@ -73,30 +76,38 @@ pub(crate) struct Settings {
     /// cluster [default: 1024]
     #[arg(long, value_name = "Q", env = "PEERAGE_PARTITIONS", hide_env_values = true)]
     partitions: Option<u16>,
-    /// Maximum value size in bytes, up to 16777216 [default: 1048576]
+    /// Maximum value size, up to 16MiB [default: 1MiB]
     #[arg(long, value_name = "BYTES", env = "PEERAGE_VALUE_BYTES_MAX", hide_env_values = true)]
+    #[arg(value_parser = units::bytes::<usize>)]
     value_bytes_max: Option<usize>,
-    /// Maximum log segment size, 1048576 to 1073741824 [default: 67108864]
+    /// Maximum log segment size, 1MiB to 1GiB [default: 64MiB]
     #[arg(long, value_name = "BYTES", env = "PEERAGE_SEGMENT_BYTES", hide_env_values = true)]
+    #[arg(value_parser = units::bytes::<u64>)]
     segment_bytes: Option<u64>,
-    /// Memory budget of the node, at least 67108864 [default: 60 % of the machine's memory or
+    /// Memory budget of the node, at least 64MiB [default: 60 % of the machine's memory or
     /// cgroup limit]
     #[arg(long, value_name = "BYTES", env = "PEERAGE_MEMORY_BYTES", hide_env_values = true)]
+    #[arg(value_parser = units::bytes::<u64>)]
     memory_bytes: Option<u64>,
-    /// Anti-entropy rate limit in bytes per second, at least 65536 [default: 16777216]
+    /// Anti-entropy rate limit per second, at least 64KiB [default: 16MiB]
     #[arg(long, value_name = "BYTES", env = "PEERAGE_SYNC_BYTES_PER_S", hide_env_values = true)]
+    #[arg(value_parser = units::bytes_per_s)]
     sync_bytes_per_s: Option<u64>,
-    /// Maximum size of the hints stored for hinted handoff [default: 268435456]
+    /// Maximum size of the hints stored for hinted handoff [default: 256MiB]
     #[arg(long, value_name = "BYTES", env = "PEERAGE_HINT_BYTES_MAX", hide_env_values = true)]
+    #[arg(value_parser = units::bytes::<u64>)]
     hint_bytes_max: Option<u64>,
     /// TOML settings file; keys are these flag names with _ for -, and seeds is a list
     #[arg(long, value_name = "FILE", env = "PEERAGE_CONFIG", hide_env_values = true)]
+    #[arg(value_parser = home::parser())]
     config: Option<PathBuf>,
     /// Let requests with "debug":true inject faults; for tests only
     #[arg(long, env = "PEERAGE_ALLOW_FAULT_INJECTION", hide_env_values = true)]
     #[arg(value_name = "BOOL", num_args = 0..=1, require_equals = true)]
     #[arg(default_missing_value = "true")]
     allow_fault_injection: Option<bool>,
+    #[command(flatten)]
+    logs: LogSettings,
     #[command(flatten)]
     cluster: ClusterSettings,
     #[command(flatten)]
@@ -113,7 +124,8 @@ pub(crate) struct Loaded {
     pub(crate) config: Config,
     pub(crate) extras: Extras,
     pub(crate) requested: Requested,
-    modes: ModeSettings,
+    pub(crate) modes: ModeSettings,
+    pub(crate) log_format: LogFormat,
 }
 
 /// Values of `--durability`.
@@ -130,10 +142,10 @@ pub(crate) enum DurabilityWord {
 impl Settings {
     /// Builds the node's configuration, reading the settings file if there is one.
     pub(crate) fn load(&self) -> Result<Loaded, Failure> {
-        let Loaded { config: base, mut extras, requested, modes } = match &self.config {
+        let Loaded { config: base, mut extras, requested, modes, log_format } = match &self.config {
             None => Loaded::default(),
             Some(path) => {
-                let text = std::fs::read_to_string(path).map_err(|error| {
+                let text = text_file::read(path).map_err(|error| {
                     Failure::Usage(format!("cannot read {}: {error}", path.display()))
                 })?;
                 parse_file(path, &text)?
@@ -142,6 +154,8 @@ impl Settings {
         let mut config = self.over(base);
         self.cluster.apply(&mut extras)?;
         self.search.apply(&mut extras);
+        expand_paths(&mut config, &mut extras)?;
+        let log_format = self.logs.over(log_format);
         let requested = Requested {
             replicas: self.replicas.or(requested.replicas),
             partitions: self.partitions.or(requested.partitions),
@@ -150,7 +164,7 @@ impl Settings {
         let modes = self.modes.over(modes);
         modes.apply(&mut config, &mut extras, &requested)?;
         match config.seeds.iter().find(|seed| !is_address(seed)) {
-            None => Ok(Loaded { config, extras, requested, modes }),
+            None => Ok(Loaded { config, extras, requested, modes, log_format }),
             Some(seed) => Err(Failure::Usage(format!(
                 "invalid seed {seed:?}; expected HOST:CLUSTER_PORT, such as 127.0.0.1:7379"
             ))),
@@ -200,6 +214,16 @@ impl DurabilityWord {
     }
 }
 
+/// Expands `~` in every path, wherever it was given.
+fn expand_paths(config: &mut Config, extras: &mut Extras) -> Result<(), Failure> {
+    let optional =
+        [&mut config.cluster_secret_file, &mut config.tokens_file, &mut extras.model_dir];
+    for path in optional.into_iter().flatten().chain([&mut config.data_dir]) {
+        *path = home::expand(path).map_err(Failure::Usage)?;
+    }
+    Ok(())
+}
+
 /// Whether `text` has the form HOST:PORT. Reachability is not checked here.
 fn is_address(text: &str) -> bool {
     let parts = text.rsplit_once(':');
@@ -210,6 +234,9 @@ fn parse_file(path: &Path, text: &str) -> Result<Loaded, Failure> {
     let bad = |error: toml::de::Error| {
         Failure::Usage(format!("{} is not a valid settings file:\n{error}", path.display()))
     };
+    let text = &units::resolve(text).map_err(|why| {
+        Failure::Usage(format!("{} is not a valid settings file: {why}", path.display()))
+    })?;
     let mut extras = Extras::default();
     toml::from_str::<ClusterSettings>(text).map_err(bad)?.apply(&mut extras)?;
     toml::from_str::<SearchSettings>(text).map_err(bad)?.apply(&mut extras);
@@ -220,12 +247,14 @@ fn parse_file(path: &Path, text: &str) -> Result<Loaded, Failure> {
         !ClusterSettings::KEYS.contains(&key) && !ModeSettings::KEYS.contains(&key)
     });
     table.remove(SearchSettings::KEY);
+    table.remove(log_settings::KEY);
     let config = if table.len() == count { toml::from_str(text) } else { table.try_into() };
     Ok(Loaded {
         config: config.map_err(bad)?,
         extras,
         requested: toml::from_str(text).map_err(bad)?,
         modes: toml::from_str(text).map_err(bad)?,
+        log_format: toml::from_str::<LogSettings>(text).map_err(bad)?.over(LogFormat::default()),
     })
 }
 

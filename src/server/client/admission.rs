@@ -55,11 +55,17 @@ struct Taken {
 
 impl Bounds {
     /// The configured limits, capped by the available file descriptors.
-    pub(crate) fn of(config: &Config) -> Self {
-        Self {
-            connections_max: fd_limit::connections_max(config.connections_max),
-            per_address_max: config.connections_per_address_max,
+    pub(crate) fn of(config: &Config, shards: u16) -> Self {
+        let shares = fd_limit::shares();
+        let connections_max = config.connections_max.min(shares.clients(shards).unwrap_or(0));
+        if connections_max < config.connections_max {
+            tracing::warn!(
+                "the limit of {} open files allows {connections_max} clients instead of {}",
+                shares.limit,
+                config.connections_max
+            );
         }
+        Self { connections_max, per_address_max: config.connections_per_address_max }
     }
 
     fn of_address(&self, origin: Origin) -> usize {

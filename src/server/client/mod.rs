@@ -174,6 +174,11 @@ impl Client {
         self.codec.deny_for(denied_ms);
     }
 
+    /// Checks the connection against the tokens that are valid now.
+    pub(crate) fn use_tokens(&mut self, tokens: Arc<Tokens>) {
+        self.codec.use_tokens(tokens);
+    }
+
     /// Buffers bytes read from the socket.
     pub(crate) fn on_bytes(&mut self, bytes: &[u8]) {
         self.heard_bytes += bytes.len() as u64;

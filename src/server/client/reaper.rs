@@ -51,6 +51,9 @@ pub(in crate::server) async fn sweep(shell: Rc<Shell>) {
 }
 
 fn look(shell: &Shell, now: Mono, slot: u32, socket: &ClientSocket, timeouts: Timeouts) {
+    if let Some(tokens) = shell.shared.security.tokens() {
+        socket.client.borrow_mut().use_tokens(tokens);
+    }
     if socket.client.borrow_mut().on_sweep() {
         settle(shell, slot, socket);
     }

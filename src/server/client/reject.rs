@@ -11,7 +11,8 @@ use tokio::net::TcpStream;
 use tokio::time::{Duration, timeout};
 
 use super::admission::NoPlace;
-use crate::limits::{REFUSAL_MS, REFUSALS_MAX};
+use crate::limits::REFUSAL_MS;
+use crate::server::os::fd_limit;
 use crate::wire;
 
 /// The read size in bytes. The first bytes identify the protocol.
@@ -31,7 +32,8 @@ impl Desk {
         reason: NoPlace,
     ) -> Option<impl Future<Output = ()> + 'static> {
         // One of the references is the desk's own.
-        let permit = (Rc::strong_count(&self.0) <= REFUSALS_MAX).then(|| Rc::clone(&self.0))?;
+        let has_room = Rc::strong_count(&self.0) <= fd_limit::shares().refusals;
+        let permit = has_room.then(|| Rc::clone(&self.0))?;
         Some(async move {
             tell(stream, reason).await;
             drop(permit);
@@ -114,11 +116,11 @@ mod tests {
             let addr = listener.local_addr().unwrap();
             let desk = Desk::default();
             let mut told = Vec::new();
-            for index in 0..=REFUSALS_MAX {
+            for index in 0..=fd_limit::shares().refusals {
                 let client = TcpStream::connect(addr).await.unwrap();
                 let (stream, _) = listener.accept().await.unwrap();
                 let refusal = desk.refusal(stream, NoPlace::Full);
-                assert_eq!(refusal.is_some(), index < REFUSALS_MAX, "{index}");
+                assert_eq!(refusal.is_some(), index < fd_limit::shares().refusals, "{index}");
                 told.push((client, refusal));
             }
             told.pop();

@@ -82,7 +82,7 @@ impl Shell {
         };
         let (reader, writer) = stream.into_split();
         let (slot, first_request) = self.slots.borrow_mut().take();
-        let tokens = self.shared.security.tokens.clone();
+        let tokens = self.shared.security.tokens();
         let client = Client::new(self.shared.config.value_bytes_max, tokens, first_request);
         let socket = Rc::new(ClientSocket {
             connection,
@@ -233,7 +233,8 @@ impl Shell {
         let facts = self.facts(now, &view, socket.connection);
         let mut client = socket.client.borrow_mut();
         let shared = &self.shared;
-        if shared.security.tokens.is_some() {
+        if let Some(tokens) = shared.security.tokens() {
+            client.use_tokens(tokens);
             client.deny_for(shared.security.failures.denied_ms(socket.permit.origin, now.mono));
         }
         client.press(self.is_pressed(), self.is_full(0));

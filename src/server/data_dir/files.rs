@@ -3,25 +3,28 @@
 //! Clones share their open files, so removing a segment also closes it for the readers. A failed
 //! fsync is reported and never retried here: the lost pages are marked clean, so a second fsync
 //! would falsely succeed.
+//!
+//! The store takes a failed read for corruption. An error that says nothing about the data, such as
+//! EACCES or EMFILE, is therefore also kept as [`Files::unreadable`], and stops the node instead.
 
-use std::collections::BTreeMap;
 use std::fs::{File, OpenOptions};
 use std::io::{self, IoSlice};
 use std::os::unix::fs::{FileExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Condvar, Mutex, PoisonError};
+use std::sync::{Arc, Condvar, Mutex, OnceLock, PoisonError};
 use std::time::Duration;
 
 use bytes::Bytes;
 use rustix::buffer::spare_capacity;
+use rustix::io::Errno;
 
-use crate::store::{DiskDone, DiskError, DiskOp, FileName};
+use super::handles::{Handles, Purpose};
+use crate::server::os::fd_limit;
+use crate::store::{DiskDone, DiskError, DiskOp, FileName, LogError};
 
 /// The result of a disk operation.
 pub(crate) type DiskResult = Result<DiskDone, DiskError>;
 
-/// The maximum number of open files; further segments are opened on demand.
-pub(in crate::server) const OPEN_MAX: usize = 256;
 /// Parts of one vectored write: `IOV_MAX` of Linux.
 const WRITE_PARTS_MAX: usize = 1_024;
 /// The chunk size for zero-filling a file. A concurrent log fsync waits for up to one chunk.
@@ -42,7 +45,9 @@ const FOLIO_BYTES: usize = 32 * 1024;
 #[derive(Clone, Debug)]
 pub(crate) struct Files {
     folder: Arc<Path>,
-    open: Arc<Mutex<BTreeMap<FileName, Arc<File>>>>,
+    open: Arc<Handles>,
+    /// The first file that could not be read although it may be intact, and why.
+    unreadable: Arc<OnceLock<(PathBuf, String)>>,
     need: Arc<Need>,
 }
 
@@ -57,7 +62,31 @@ impl Files {
     /// The files of `folder`, which exists.
     pub(crate) fn new(folder: PathBuf) -> Self {
         let need = Need { percent: Mutex::new(100), changed: Condvar::new() };
-        Self { folder: folder.into(), open: Arc::default(), need: Arc::new(need) }
+        let open = Arc::new(Handles::new(fd_limit::shares().segments));
+        Self { folder: folder.into(), open, unreadable: Arc::default(), need: Arc::new(need) }
+    }
+
+    /// Opens every file once. Recovery reads only some, and the others should not fail later.
+    pub(crate) fn check_access(&self) {
+        let Ok(DiskDone::Files(files)) = self.list() else { return };
+        for (file, _) in files {
+            if let Err(error) = File::open(self.path(file)) {
+                self.note_read_error(file, &error);
+            }
+        }
+    }
+
+    /// The first read that failed for a reason other than corruption.
+    pub(crate) fn unreadable(&self) -> Option<LogError> {
+        let (path, why) = self.unreadable.get()?;
+        let error = DiskError::Failed(format!("{why}, which does not mean that it is corrupt"));
+        Some(LogError::Io { doing: "reading", file: path.display().to_string(), error })
+    }
+
+    fn note_read_error(&self, file: FileName, error: &io::Error) {
+        if !is_about_data(error) {
+            self.unreadable.get_or_init(|| (self.path(file), error.to_string()));
+        }
     }
 
     /// Sets the urgency of the file being created, in percent; 100 = needed now.
@@ -73,33 +102,37 @@ impl Files {
             DiskOp::Create { file, bytes } => self.create(file, bytes, |new| self.zero(new, bytes)),
             DiskOp::Reserve { file, bytes } => self.create(file, bytes, |new| new.set_len(bytes)),
             DiskOp::Write { file, offset, parts } => self
-                .handle(file)
+                .handle(file, Purpose::Write)
                 .and_then(|handle| write_all_at(&handle, offset, &parts))
                 .map_err(|error| self.failure(file, &error)),
             DiskOp::Read { file, offset, length } => {
-                let read = self.handle(file).and_then(|handle| read_up_to(&handle, offset, length));
+                let handle = self.handle(file, Purpose::Read);
+                let read = handle.and_then(|handle| read_up_to(&handle, offset, length));
                 self.let_go(file);
-                read.map_err(|error| self.failure(file, &error))
+                read.inspect_err(|error| self.note_read_error(file, error))
+                    .map_err(|error| self.failure(file, &error))
             }
             DiskOp::Sync { file } => {
-                let synced = self.handle(file).and_then(|handle| handle.sync_data());
+                let synced = self.handle(file, Purpose::Write).and_then(|it| it.sync_data());
                 self.let_go(file);
                 synced.map(|()| DiskDone::Done).map_err(|error| self.failure(file, &error))
             }
             DiskOp::Rename { from, to } => {
-                self.forget(from);
-                self.forget(to);
+                self.open.forget(from);
+                self.open.forget(to);
                 std::fs::rename(self.path(from), self.path(to))
                     .map(|()| DiskDone::Done)
                     .map_err(|error| self.failure(from, &error))
             }
             DiskOp::Remove { file } => {
-                self.forget(file);
+                self.open.forget(file);
                 std::fs::remove_file(self.path(file))
                     .map(|()| DiskDone::Done)
                     .map_err(|error| self.failure(file, &error))
             }
-            DiskOp::SyncDir => File::open(&self.folder)
+            DiskOp::SyncDir => self
+                .open
+                .with_room(|| File::open(&self.folder))
                 .and_then(|folder| folder.sync_all())
                 .map(|()| DiskDone::Done)
                 .map_err(|error| failure(&self.folder, &error)),
@@ -109,7 +142,7 @@ impl Files {
 
     /// Reads from the page cache only; `None` if the read might block on the device.
     pub(crate) fn read_now(&self, file: FileName, offset: u64, length: u32) -> Option<Bytes> {
-        let handle = self.handle(file).ok()?;
+        let handle = self.open.cached(file)?;
         let mut buffer = vec![0; usize::try_from(length).ok()?];
         let read = read_without_waiting(&handle, offset, &mut buffer)?;
         (read == buffer.len()).then(|| buffer.into())
@@ -122,9 +155,10 @@ impl Files {
         bytes: u64,
         fill: impl Fn(&File) -> io::Result<()>,
     ) -> DiskResult {
-        self.forget(file);
+        self.open.forget(file);
         let path = self.path(file);
-        let made = options().create(true).truncate(true).open(&path).and_then(|new| {
+        let new = self.open.with_room(|| options().create(true).truncate(true).open(&path));
+        let made = new.and_then(|new| {
             reserve(&new, bytes)?;
             fill(&new)?;
             new.sync_all()
@@ -177,28 +211,15 @@ impl Files {
         })
     }
 
-    fn handle(&self, file: FileName) -> io::Result<Arc<File>> {
-        let mut open = self.open.lock().unwrap_or_else(PoisonError::into_inner);
-        if let Some(handle) = open.get(&file) {
-            return Ok(Arc::clone(handle));
-        }
-        let handle = Arc::new(options().read(true).open(self.path(file))?);
-        if open.len() == OPEN_MAX {
-            open.pop_first();
-        }
-        open.insert(file, Arc::clone(&handle));
-        Ok(handle)
+    fn handle(&self, file: FileName, purpose: Purpose) -> io::Result<Arc<File>> {
+        self.open.get(&self.folder, file, purpose)
     }
 
     /// Closes the file unless it is a segment, so that other files do not evict segment handles.
     fn let_go(&self, file: FileName) {
         if !matches!(file, FileName::Segment(_)) {
-            self.forget(file);
+            self.open.forget(file);
         }
-    }
-
-    fn forget(&self, file: FileName) {
-        self.open.lock().unwrap_or_else(PoisonError::into_inner).remove(&file);
     }
 
     fn path(&self, file: FileName) -> PathBuf {
@@ -236,7 +257,6 @@ fn options() -> OpenOptions {
 #[cfg(target_os = "linux")]
 fn reserve(file: &File, bytes: u64) -> io::Result<()> {
     use rustix::fs::{FallocateFlags, fallocate};
-    use rustix::io::Errno;
 
     match fallocate(file, FallocateFlags::empty(), 0, bytes) {
         Err(error @ (Errno::NOSPC | Errno::DQUOT)) => Err(error.into()),
@@ -271,7 +291,7 @@ fn write_all_at(file: &File, offset: u64, parts: &[Bytes]) -> io::Result<DiskDon
                 at += written as u64;
                 IoSlice::advance_slices(&mut rest, written);
             }
-            Err(rustix::io::Errno::INTR) => {}
+            Err(Errno::INTR) => {}
             Err(error) => return Err(error.into()),
         }
     }
@@ -286,7 +306,7 @@ fn read_up_to(file: &File, offset: u64, length: u32) -> io::Result<DiskDone> {
         // Read into uninitialised memory: zeroing it first would take as long as the read.
         match rustix::io::pread(file, spare_capacity(&mut buffer), at) {
             Ok(0) => break,
-            Ok(_) | Err(rustix::io::Errno::INTR) => {}
+            Ok(_) | Err(Errno::INTR) => {}
             Err(error) => return Err(error.into()),
         }
     }
@@ -304,6 +324,15 @@ fn read_without_waiting(file: &File, offset: u64, buffer: &mut [u8]) -> Option<u
 #[cfg(not(target_os = "linux"))]
 fn read_without_waiting(_: &File, _: u64, _: &mut [u8]) -> Option<usize> {
     None
+}
+
+/// Whether a read error means that bytes are lost: the device or the file system failed a check,
+/// or the file is gone.
+fn is_about_data(error: &io::Error) -> bool {
+    /// Linux file systems report corrupt metadata as EUCLEAN, which other systems do not define.
+    const UCLEAN: Errno = Errno::from_raw_os_error(117);
+    let lost = [Errno::IO, Errno::BADMSG, Errno::ILSEQ, Errno::NOENT, UCLEAN];
+    Errno::from_io_error(error).is_some_and(|errno| lost.contains(&errno))
 }
 
 fn failure(path: &Path, error: &io::Error) -> DiskError {
@@ -406,6 +435,21 @@ mod tests {
         files.perform(DiskOp::Write { file, offset: 0, parts }).unwrap();
         let read = DiskOp::Read { file, offset: 0, length: 12_001 };
         assert_eq!(files.perform(read).unwrap(), DiskDone::Bytes(expected.into()));
+    }
+
+    #[test]
+    fn only_an_error_of_the_device_or_a_missing_file_counts_as_corruption() {
+        assert!([Errno::IO, Errno::BADMSG].into_iter().all(|it| is_about_data(&it.into())));
+        let others = [Errno::ACCESS, Errno::MFILE, Errno::NFILE, Errno::NOMEM, Errno::STALE];
+        assert!(!others.into_iter().any(|it| is_about_data(&it.into())));
+        let (folder, files) = files();
+        let read =
+            || files.perform(DiskOp::Read { file: FileName::Segment(1), offset: 0, length: 1 });
+        assert_eq!(read(), Err(DiskError::NotFound));
+        assert!(files.unreadable().is_none());
+        std::fs::create_dir(folder.path().join("00000001.seg")).unwrap();
+        assert!(read().is_err());
+        assert!(files.unreadable().unwrap().to_string().contains("00000001.seg: Is a directory"));
     }
 
     #[test]

@@ -8,19 +8,40 @@
 //! | `index/` | the search index, which is derived from the log |
 
 pub(super) mod files;
+mod handles;
 pub(super) mod identity;
 
 use std::fs::{DirBuilder, File, OpenOptions, Permissions, TryLockError};
 use std::io::{self, Read, Seek, Write};
-use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt, PermissionsExt};
+use std::os::unix::fs::{DirBuilderExt, MetadataExt, OpenOptionsExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 
+use rustix::io::Errno;
 use thiserror::Error;
 
 use identity::{Identity, IdentityError};
 
 /// Owner-only permissions, because the directory holds the private key.
 const MODE: u32 = 0o700;
+/// Entries that file systems, storage appliances and desktops put into an empty volume.
+const VOLUME_ENTRIES: [&str; 16] = [
+    "lost+found",
+    "aquota.user",
+    "aquota.group",
+    ".snapshot",
+    ".snapshots",
+    ".zfs",
+    "@eaDir",
+    "System Volume Information",
+    "$RECYCLE.BIN",
+    ".DS_Store",
+    ".fseventsd",
+    ".Spotlight-V100",
+    ".TemporaryItems",
+    ".Trashes",
+    ".gitkeep",
+    ".keep",
+];
 
 /// A data directory that this process holds until the value is dropped.
 #[derive(Debug)]
@@ -103,8 +124,12 @@ impl Directory {
         if !path.join("LOCK").exists() && !identity_path.exists() && !is_empty(path)? {
             return Err(DirectoryError::Foreign { path: path.to_owned() });
         }
-        std::fs::set_permissions(path, Permissions::from_mode(MODE)).map_err(at(path))?;
         let lock = lock(path, name.unwrap_or(otherwise))?;
+        if let Err(error) = std::fs::set_permissions(path, Permissions::from_mode(MODE)) {
+            // A volume often belongs to another user. What the node puts there is private anyway.
+            tracing::warn!("cannot restrict {} to this user: {error}", path.display());
+            make(&path.join("index"))?;
+        }
         let log = path.join("log");
         let identity = if let Some(identity) = Identity::read(&identity_path)? {
             if let Some(asked) = name.filter(|asked| *asked != identity.name) {
@@ -120,11 +145,7 @@ impl Directory {
         };
         make(&log)?;
         sync(path)?;
-        // The directory's own entry must survive a power loss too. If the parent is unreadable,
-        // another user created and fsynced it.
-        if let Some(parent) = path.canonicalize().map_err(at(path))?.parent() {
-            let _ = sync(parent);
-        }
+        sync_ancestors(path)?;
         Ok(Self { identity, log, _lock: lock })
     }
 }
@@ -172,8 +193,34 @@ fn sync(path: &Path) -> Result<(), DirectoryError> {
     File::open(path).and_then(|folder| folder.sync_all()).map_err(at(path))
 }
 
+/// Makes the entries that lead to the directory durable, since any of them may be new. A folder
+/// that cannot be opened or does not support fsync was not changed by this node.
+fn sync_ancestors(path: &Path) -> Result<(), DirectoryError> {
+    let device = std::fs::metadata(path).map_err(at(path))?.dev();
+    for parent in path.canonicalize().map_err(at(path))?.ancestors().skip(1) {
+        let Ok(folder) = File::open(parent) else { break };
+        if folder.metadata().map_err(at(parent))?.dev() != device {
+            break;
+        }
+        match folder.sync_all() {
+            Err(error) if Errno::from_io_error(&error) == Some(Errno::IO) => {
+                return Err(at(parent)(error));
+            }
+            Ok(()) | Err(_) => {}
+        }
+    }
+    Ok(())
+}
+
+/// Whether a folder holds nothing but what comes with a volume.
 fn is_empty(path: &Path) -> Result<bool, DirectoryError> {
-    Ok(std::fs::read_dir(path).map_err(at(path))?.next().is_none())
+    for entry in std::fs::read_dir(path).map_err(at(path))? {
+        let name = entry.map_err(at(path))?.file_name();
+        if !VOLUME_ENTRIES.iter().any(|known| name == *known) {
+            return Ok(false);
+        }
+    }
+    Ok(true)
 }
 
 fn at(path: &Path) -> impl FnOnce(io::Error) -> DirectoryError {

@@ -1,5 +1,6 @@
 //! Thin wrappers around operating system facilities.
 
+pub(super) mod cgroup;
 pub(super) mod clock;
 pub(super) mod fd_limit;
 pub(super) mod notsent_lowat;

@@ -2,7 +2,8 @@
 //!
 //! If a CPU-bound process runs on a shard's CPU, Linux lets it continue for a while after a request
 //! wakes the shard, even if another CPU is idle. A thread with a shorter slice gets the same CPU
-//! share but preempts at once. Source: sched(7), `sched_setattr(2)`; Linux before 6.12 ignores it.
+//! share but preempts at once. Source: the EEVDF scheduler of Linux 6.12, which reads
+//! `sched_runtime` as the slice of an ordinary thread; earlier versions ignore it.
 
 /// A shard's time slice in nanoseconds. The Linux default is at least 700,000.
 #[cfg(target_os = "linux")]
@@ -11,6 +12,9 @@ const SLICE_NS: u64 = 500_000;
 /// Requests a short time slice for this thread. A failure is ignored.
 #[cfg(target_os = "linux")]
 pub(in crate::server) fn shorten() {
+    if is_filtered(&std::fs::read_to_string("/proc/self/status").unwrap_or_default()) {
+        return;
+    }
     // Leave a policy chosen by the operator, such as real-time, unchanged.
     let is_usual = |told: &libc::sched_attr| told.sched_policy == libc::SCHED_OTHER.cast_unsigned();
     let Some(mut attributes) = attributes().filter(is_usual) else { return };
@@ -20,6 +24,14 @@ pub(in crate::server) fn shorten() {
     unsafe {
         libc::syscall(libc::SYS_sched_setattr, THIS_THREAD, &raw const attributes, 0);
     }
+}
+
+/// Whether a seccomp filter may apply, given `/proc/self/status`. A filter can answer a call by
+/// killing the process, as systemd's `SystemCallFilter` does by default.
+#[cfg(target_os = "linux")]
+fn is_filtered(status: &str) -> bool {
+    let mode = status.lines().find_map(|line| line.strip_prefix("Seccomp:"));
+    status.is_empty() || mode.is_some_and(|mode| mode.trim() != "0")
 }
 
 /// Other systems have no such call.
@@ -58,6 +70,10 @@ mod tests {
     fn a_thread_that_asks_has_short_turns() {
         use super::*;
 
+        assert!(is_filtered("Seccomp:\t2\n") && is_filtered("") && !is_filtered("Seccomp:\t0\n"));
+        if is_filtered(&std::fs::read_to_string("/proc/self/status").unwrap()) {
+            return;
+        }
         // Linux before 6.12 reports no time slice.
         let usual = attributes().unwrap();
         shorten();

@@ -10,8 +10,8 @@ use std::rc::Rc;
 
 use tokio::sync::Notify;
 
-use crate::limits::STRANGERS_MAX;
 use crate::server::client::per_address::Origin;
+use crate::server::os::fd_limit;
 
 /// The pending connections, numbered in order of arrival.
 #[derive(Debug, Default)]
@@ -38,7 +38,7 @@ impl PendingPeers {
     /// Admits a connection. Also returns whether another one was evicted to make room.
     pub(in crate::server) fn enter(self: &Rc<Self>, origin: Origin) -> (Stranger, bool) {
         let mut places = self.places.borrow_mut();
-        let is_full = places.len() >= STRANGERS_MAX;
+        let is_full = places.len() >= fd_limit::shares().handshakes;
         if is_full {
             let oldest = oldest_of_most(&places).expect("there are as many as there may be");
             if let Some(permit) = places.remove(&oldest) {
@@ -91,7 +91,7 @@ mod tests {
     fn one_more_pushes_out_the_oldest_of_the_address_that_holds_most() {
         let strangers = Rc::new(PendingPeers::default());
         let (node, _) = strangers.enter(origin("10.0.0.1"));
-        let flood: Vec<Stranger> = (1..STRANGERS_MAX)
+        let flood: Vec<Stranger> = (1..fd_limit::shares().handshakes)
             .map(|_| strangers.enter(origin("10.0.0.2")))
             .map(|(stranger, pushed)| {
                 assert!(!pushed);
@@ -101,7 +101,7 @@ mod tests {
         let (_other, pushed) = strangers.enter(origin("10.0.0.3"));
         assert!(pushed);
         let places = strangers.places.borrow();
-        assert_eq!(places.len(), STRANGERS_MAX);
+        assert_eq!(places.len(), fd_limit::shares().handshakes);
         assert!(places.contains_key(&node.number), "the node is older, and alone at its address");
         assert!(!places.contains_key(&flood[0].number));
         assert!(places.contains_key(&flood[1].number));
@@ -110,16 +110,17 @@ mod tests {
     #[test]
     fn a_place_is_given_back_once() {
         let strangers = Rc::new(PendingPeers::default());
-        for _ in 0..2 * STRANGERS_MAX {
+        for _ in 0..2 * fd_limit::shares().handshakes {
             let (_, pushed) = strangers.enter(origin("10.0.0.1"));
             assert!(!pushed);
         }
-        let mut here: Vec<Stranger> =
-            (0..STRANGERS_MAX).map(|_| strangers.enter(origin("10.0.0.1")).0).collect();
+        let mut here: Vec<Stranger> = (0..fd_limit::shares().handshakes)
+            .map(|_| strangers.enter(origin("10.0.0.1")).0)
+            .collect();
         here.push(strangers.enter(origin("10.0.0.1")).0);
         // The first was already evicted.
         drop(here.remove(0));
-        assert_eq!(strangers.places.borrow().len(), STRANGERS_MAX);
+        assert_eq!(strangers.places.borrow().len(), fd_limit::shares().handshakes);
         drop(here);
         assert!(strangers.places.borrow().is_empty());
     }

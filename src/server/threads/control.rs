@@ -29,7 +29,7 @@ use crate::causality::NodeId;
 use crate::cluster::message::CODE_REMOVED;
 use crate::cluster::{Claim, Cluster, Hello, Input, Message, Output, Phase, Severity};
 use crate::hash::PartitionId;
-use crate::limits::{KEEPALIVE_MS, STRANGERS_MAX};
+use crate::limits::KEEPALIVE_MS;
 use crate::server::client::per_address::Origin;
 use crate::server::client::reject::Desk;
 use crate::server::os::notsent_lowat;
@@ -271,8 +271,8 @@ async fn warn_each_minute(shared: Arc<Shared>) {
             let count = pushed_out - told_pushed_out;
             tracing::warn!(
                 node = %shared.name,
-                "unauthenticated connections to the cluster port closed because more than \
-                 {STRANGERS_MAX} were pending: {count}"
+                "unauthenticated connections to the cluster port closed because too many were \
+                 pending: {count}"
             );
             told_pushed_out = pushed_out;
         }
@@ -346,12 +346,21 @@ async fn accept(listener: &TcpListener) -> (TcpStream, SocketAddr) {
                     return (stream, addr);
                 }
             }
+            Err(error) if is_of_one_connection(&error) => {}
             Err(error) => {
                 tracing::warn!(%error, "cannot accept a connection");
                 sleep(Duration::from_millis(ACCEPT_PAUSE_MS)).await;
             }
         }
     }
+}
+
+/// Whether an error of accept(2) belongs to the new connection, so that the next one may be fine.
+fn is_of_one_connection(error: &io::Error) -> bool {
+    use io::ErrorKind as Kind;
+    let lost = [Kind::ConnectionAborted, Kind::ConnectionReset];
+    let unreachable = [Kind::HostUnreachable, Kind::NetworkUnreachable, Kind::NetworkDown];
+    lost.contains(&error.kind()) || unreachable.contains(&error.kind())
 }
 
 impl Control {

@@ -237,9 +237,13 @@ impl OpenLog {
     /// Opens and recovers a log. Blocks until that is done.
     pub(crate) fn open(config: LogConfig, files: Files, clock: Clock) -> Result<Self, LogError> {
         let mut log = Log::new(config);
-        let mut disk = LogDisk::new(files);
+        files.check_access();
+        let mut disk = LogDisk::new(files.clone());
         loop {
             log.pump(clock.now(), &mut disk);
+            if let Some(error) = files.unreadable() {
+                return Err(error);
+            }
             let Some((id, result)) = disk.done.pop_front() else {
                 unreachable!("a log that is being recovered waits for its disk");
             };
@@ -322,6 +326,9 @@ pub(crate) fn run_elsewhere(
             tracing::warn!(node = %shared.name, "{file} is left empty by debug fault injection");
         }
         let result = instead.map_or_else(|| files.perform(op), Ok);
+        if shared.stop_if_unreadable(files) {
+            return;
+        }
         shared.log.post(LogMail::Done(id, result));
     }
 }

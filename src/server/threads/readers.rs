@@ -116,6 +116,9 @@ pub(crate) fn run(shared: &Arc<Shared>, files: &Files) {
     while let Some((shard, request)) = shared.readers.next(shared) {
         let ReadRequest { id, file, offset, length } = request;
         let result = files.perform(DiskOp::Read { file, offset, length });
+        if shared.stop_if_unreadable(files) {
+            return;
+        }
         shared.stats.metrics.cold_reads.increment();
         shared.readers.fetched(shard, bytes_of(&result));
         shared.shards[usize::from(shard.0)].post(Mail::Fetched(id, result), 0);
