@@ -8,6 +8,7 @@ use std::vec;
 
 use bytes::Bytes;
 
+use super::stats::CommandId;
 use super::witness::{self, Asked};
 use super::{ControlCall, json, resp};
 use crate::api::{Attempt, Command, Fault, Level, Op, Page, Read, Reply, Request, RequestId, Scan};
@@ -16,6 +17,7 @@ use crate::hash::{Key, Token};
 use crate::limits::{ANSWER_BYTES_MAX, PAGE_KEYS_MAX};
 use crate::marks::sometimes;
 use crate::planted::{Bug, planted};
+use crate::time::Mono;
 
 /// One client command, from decoding until its answer is encoded.
 #[derive(Debug)]
@@ -28,6 +30,10 @@ pub struct Call {
     has_empty_pattern: bool,
     /// The requested keys, if the client uses a session.
     asked: Option<Vec<Asked>>,
+    /// The command under which its answer is counted.
+    pub(super) command: CommandId,
+    /// When its latency begins; never, if no client sent it.
+    pub(super) decoded_at: Mono,
 }
 
 /// How the answer is encoded.
@@ -108,7 +114,8 @@ pub(super) struct Walk {
 
 impl Call {
     fn new(work: Work, answer: Answer, asked: Option<Vec<Asked>>) -> Self {
-        Self { work, answer, closes: false, has_empty_pattern: false, asked }
+        let (command, decoded_at) = (CommandId::default(), Mono(u64::MAX));
+        Self { work, answer, closes: false, has_empty_pattern: false, asked, command, decoded_at }
     }
 
     /// A call whose answer is known already.

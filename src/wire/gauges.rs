@@ -3,10 +3,12 @@
 //! The log and shard threads set the gauges, and client connections read them. Each is an
 //! independent atomic, so an answer is not a consistent snapshot.
 
+use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Mutex, PoisonError};
+use std::sync::{Arc, Mutex, PoisonError};
 
 use super::search::IndexGauges;
+use super::stats::{CommandStats, RequestCounters};
 use crate::api::Replication;
 use crate::shard::HintsHeld;
 
@@ -61,9 +63,27 @@ pub struct Gauges {
     conflicts_dropped: AtomicU64,
     /// The state of the search index.
     pub(crate) index: IndexGauges,
+    /// The request counters of each thread that answers clients.
+    requests: Mutex<Vec<Arc<RequestCounters>>>,
 }
 
 impl Gauges {
+    /// New request counters for the calling thread, which become part of [`Gauges::requests`].
+    pub(crate) fn add_request_counters(&self) -> Arc<RequestCounters> {
+        let counters = Arc::new(RequestCounters::default());
+        self.requests.lock().unwrap_or_else(PoisonError::into_inner).push(Arc::clone(&counters));
+        counters
+    }
+
+    /// The statistics of every command that was answered since startup, by its name.
+    pub(crate) fn requests(&self) -> BTreeMap<&'static str, CommandStats> {
+        let mut totals = BTreeMap::new();
+        for counters in &*self.requests.lock().unwrap_or_else(PoisonError::into_inner) {
+            counters.add_to(&mut totals);
+        }
+        totals
+    }
+
     /// Sets the storage and memory gauges, in display order.
     pub fn set(&self, figures: [u64; NAMES.len() - OF_REPLICAS]) {
         for (gauge, figure) in self.figures.iter().zip(figures) {
@@ -100,7 +120,7 @@ impl Gauges {
     }
 
     /// The hints that this node stores, and those it has delivered since startup.
-    pub(super) fn hints(&self) -> HintsHeld {
+    pub(crate) fn hints(&self) -> HintsHeld {
         let [hints, bytes, delivered, per_s] =
             self.hints.each_ref().map(|gauge| gauge.load(Ordering::Relaxed));
         HintsHeld { hints, bytes, delivered, per_s }
@@ -117,7 +137,7 @@ impl Gauges {
     }
 
     /// Each gauge's name and value.
-    pub(super) fn figures(&self) -> impl Iterator<Item = (&'static str, u64)> {
+    pub(crate) fn figures(&self) -> impl Iterator<Item = (&'static str, u64)> {
         NAMES.into_iter().zip(self.figures.iter().map(|gauge| gauge.load(Ordering::Relaxed)))
     }
 }

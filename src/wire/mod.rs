@@ -29,6 +29,7 @@ mod replication;
 mod resp;
 mod search;
 mod sniff;
+pub(crate) mod stats;
 #[cfg(test)]
 mod testing;
 mod witness;
@@ -51,6 +52,7 @@ use crate::limits::{INLINE_BYTES_MAX, STRANGER_BYTES_MAX};
 use crate::time::Mono;
 use call::Answer;
 use sniff::Sniffed;
+use stats::{Answered, RequestCounters};
 
 /// The protocol side of one client connection.
 #[derive(Debug)]
@@ -58,6 +60,8 @@ pub struct Connection {
     codec: Codec,
     session: Session,
     value_bytes_max: usize,
+    /// Where its answers are counted, if anywhere.
+    counters: Option<Arc<RequestCounters>>,
 }
 
 #[derive(Debug)]
@@ -77,7 +81,13 @@ impl Connection {
             codec: Codec::Undecided { searched: 0 },
             session: Session::default(),
             value_bytes_max,
+            counters: None,
         }
+    }
+
+    /// Counts its answers in `counters`, which belong to the thread that serves it.
+    pub(crate) fn count_in(&mut self, counters: Arc<RequestCounters>) {
+        self.counters = Some(counters);
     }
 
     /// Requires authentication with one of these tokens; `None` disables authentication.
@@ -113,8 +123,9 @@ impl Connection {
     /// answered in the order in which they were taken. After one that [closes](Call::closes)
     /// nothing more is read.
     pub fn decode(&mut self, now: Mono, buffer: &mut BytesMut) -> Option<Call> {
-        let call = self.next_call(now, buffer);
-        if call.is_some() {
+        let mut call = self.next_call(now, buffer);
+        if let Some(call) = &mut call {
+            call.decoded_at = now;
             self.session.note_call();
         }
         call
@@ -187,6 +198,7 @@ impl Connection {
     /// # Panics
     /// When replies are missing.
     pub fn encode(&mut self, mut call: Call, facts: &Facts<'_>, out: &mut BytesMut) {
+        let (command, decoded_at, start) = (call.command, call.decoded_at, out.len());
         let asked = call.take_asked();
         let (mut replies, mut answer) = call.into_parts();
         if let (Some(asked), Some(layout)) = (asked, &facts.view.layout) {
@@ -206,6 +218,10 @@ impl Connection {
             Answer::Resp(answer) => resp::encode(answer, replies, &mut self.session, facts, out),
         }
         self.session.note_answer();
+        if let Some(counters) = &self.counters {
+            let answered = Answered::of(out.get(start..).unwrap_or_default());
+            counters.count(command, answered, facts.now.mono.0.saturating_sub(decoded_at.0));
+        }
     }
 }
 

@@ -30,6 +30,7 @@ use crate::limits::{
     STRANGER_REPLY_BYTES_MAX,
 };
 use crate::time::Mono;
+use crate::wire::stats::RequestCounters;
 use crate::wire::{self, ControlCall, Facts, Pipeline, RequestSlot};
 use buffer::Buffer;
 use timeouts::Activity;
@@ -156,6 +157,11 @@ impl Client {
             ended: false,
             closing: false,
         }
+    }
+
+    /// Counts its answers in `counters`.
+    pub(crate) fn count_in(&mut self, counters: Arc<RequestCounters>) {
+        self.codec.count_in(counters);
     }
 
     /// The number that the next request would have.

@@ -7,6 +7,7 @@ use std::cell::{Cell, RefCell};
 use std::future::poll_fn;
 use std::pin::Pin;
 use std::rc::Rc;
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::task::Poll;
 
@@ -83,7 +84,8 @@ impl Shell {
         let (reader, writer) = stream.into_split();
         let (slot, first_request) = self.slots.borrow_mut().take();
         let tokens = self.shared.security.tokens();
-        let client = Client::new(self.shared.config.value_bytes_max, tokens, first_request);
+        let mut client = Client::new(self.shared.config.value_bytes_max, tokens, first_request);
+        client.count_in(Arc::clone(&self.requests));
         let socket = Rc::new(ClientSocket {
             connection,
             permit,

@@ -38,6 +38,7 @@ use crate::shard::{Divergence, HintsHeld, Input, Message, ShardId, Ticket};
 use crate::store::{DiskDone, LogNote, ReadId, ReadRequest};
 use crate::time::{Mono, Now};
 use crate::turn::{Turn, Worker};
+use crate::wire::stats::RequestCounters;
 
 /// A message from another thread to a shard thread.
 #[derive(Debug)]
@@ -77,6 +78,8 @@ pub(in crate::server) struct Shell {
     pub(in crate::server) kept: Cell<usize>,
     pub(in crate::server) kept_part: usize,
     self_sync: SelfSync,
+    /// The commands that this thread has answered.
+    pub(in crate::server) requests: Arc<RequestCounters>,
 }
 
 /// The thread's worker, its reusable buffers, and the gauges last published.
@@ -114,6 +117,7 @@ pub(crate) fn run(shared: &Arc<Shared>, id: ShardId, worker: Worker) -> io::Resu
         kept: Cell::new(0),
         kept_part: shared.memory.budget.clients / 2 / shared.shards.len(),
         self_sync: SelfSync::default(),
+        requests: shared.stats.gauges.add_request_counters(),
     });
     let ended = Arc::clone(shared);
     LocalSet::new().block_on(&runtime, async {

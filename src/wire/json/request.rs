@@ -24,6 +24,7 @@ use crate::limits::{
 use crate::time::Mono;
 use crate::wire::call::{self, Call, Walk};
 use crate::wire::check::{self, Doubles};
+use crate::wire::stats::CommandId;
 
 /// Commands planned for a later version, each with a workaround.
 const LATER: [(&str, &str); 1] =
@@ -71,10 +72,13 @@ pub(super) fn parse(
     let fields = &fields;
     let mut parser =
         Parser { line, fields, bucket, base64, witnessed, value_bytes_max, session, now };
-    match parser.call() {
-        Ok(call) => call,
-        Err(fault) => super::refuse(fault),
-    }
+    let name = match parser.name() {
+        Ok(name) => name,
+        Err(fault) => return super::refuse(fault),
+    };
+    let mut call = parser.call(&name).unwrap_or_else(super::refuse);
+    call.command = CommandId::of_json(&name);
+    call
 }
 
 pub(super) fn invalid_json() -> Fault {
@@ -109,8 +113,7 @@ struct Parser<'a> {
 }
 
 impl<'a> Parser<'a> {
-    fn call(&mut self) -> Result<Call, Fault> {
-        let name = self.name()?;
+    fn call(&mut self, name: &str) -> Result<Call, Fault> {
         let command = name.to_ascii_uppercase();
         if command == "AUTH" {
             return self.auth();

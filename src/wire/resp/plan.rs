@@ -20,6 +20,7 @@ use crate::limits::{KEYS_LIMIT_DEFAULT, PAGE_KEYS_MAX};
 use crate::time::Mono;
 use crate::wire::call::{self, Call, Walk};
 use crate::wire::check::{self, Doubles};
+use crate::wire::stats::CommandId;
 
 /// Longest part of an argument that an error quotes, in bytes.
 const SHOWN_BYTES_MAX: usize = 128;
@@ -81,7 +82,7 @@ impl Planner {
         now: Mono,
     ) -> Call {
         let id = self.client.next_id.take();
-        match self.try_plan(arguments, session, now) {
+        let mut call = match self.try_plan(arguments, session, now) {
             Ok(mut call) => {
                 if let Some((id, attempt)) = id {
                     call.name(id, attempt);
@@ -90,7 +91,9 @@ impl Planner {
             }
             Err(Refusal::Fault(fault)) => self.refuse(fault),
             Err(Refusal::Text(text)) => self.immediate(Body::Error(text)),
-        }
+        };
+        call.command = CommandId::of_resp(self.last);
+        call
     }
 
     fn try_plan(
