@@ -46,6 +46,7 @@ pub(super) enum Field {
     Values,
     Bucket,
     Ttl,
+    ExpiresAtMs,
     IfMatch,
     IfAbsent,
     IfValue,
@@ -75,7 +76,7 @@ pub(super) enum Field {
 }
 
 /// Fields in the order of their slots, with their names.
-const FIELDS: [(Field, &str); 49] = [
+const FIELDS: [(Field, &str); 50] = [
     (Field::Cmd, "cmd"),
     (Field::Key, "key"),
     (Field::Value, "value"),
@@ -99,6 +100,7 @@ const FIELDS: [(Field, &str); 49] = [
     (Field::Values, "values"),
     (Field::Bucket, "bucket"),
     (Field::Ttl, "ttl"),
+    (Field::ExpiresAtMs, "expires_at_ms"),
     (Field::IfMatch, "if_match"),
     (Field::IfAbsent, "if_absent"),
     (Field::IfValue, "if_value"),
@@ -186,6 +188,11 @@ impl<'a> Fields<'a> {
 
     /// The expiry from the `ttl` field: seconds, with at most three decimals.
     pub(super) fn expiry(&self) -> Result<Expiry, Fault> {
+        if let Some(raw) = self.raw(Field::ExpiresAtMs) {
+            let at_ms = raw.parse().ok().filter(|_| self.raw(Field::Ttl).is_none());
+            let text = "expires_at_ms must be milliseconds since the Unix epoch, without a ttl";
+            return at_ms.map(Expiry::At).ok_or_else(|| bad(text.to_string()));
+        }
         let Some(raw) = self.raw(Field::Ttl) else { return Ok(Expiry::Never) };
         Expiry::after_seconds(raw).ok_or_else(|| bad(format!("ttl must be {TTL_WORDS}")))
     }

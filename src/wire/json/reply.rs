@@ -4,6 +4,7 @@
 //! asked for it or because one of them is not UTF-8.
 
 mod conditional;
+mod siblings;
 
 use base64::Engine;
 use base64::engine::general_purpose::{STANDARD, URL_SAFE_NO_PAD};
@@ -65,6 +66,7 @@ pub(super) enum Body {
     Page {
         values: bool,
     },
+    PageWithSiblings,
     Explain,
     Verified,
     Conflicts,
@@ -181,6 +183,7 @@ impl Writer<'_> {
             | Body::Keys
             | Body::Count
             | Body::Page { .. }
+            | Body::PageWithSiblings
             | Body::Explain
             | Body::Verified
             | Body::Conflicts
@@ -245,6 +248,7 @@ impl Writer<'_> {
             }
             (Body::Count, Reply::Count(count)) => self.only("count", count),
             (Body::Page { values }, Reply::Page(page)) => self.page(&page, values),
+            (Body::PageWithSiblings, Reply::Page(page)) => self.page_with_siblings(&page),
             (Body::Explain, Reply::Explained(explained)) => self.explained(&explained),
             (Body::Searched, Reply::Searched(searched)) => self.searched(&searched),
             (Body::Verified, Reply::Verified(verified)) => self.verified(&verified),

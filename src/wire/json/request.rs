@@ -360,9 +360,11 @@ impl<'a> Parser<'a> {
     }
 
     fn scan(&self) -> Result<Call, Fault> {
+        let siblings = self.fields.flag(Field::Siblings)?;
         let values = self.fields.flag(Field::Values)?;
         let request = self.request(Op::Scan(self.scan_of(self.page_limit()?, values)?))?;
-        let call = Call::one(request, self.answer(Body::Page { values })?);
+        let body = if values && siblings { Body::PageWithSiblings } else { Body::Page { values } };
+        let call = Call::one(request, self.answer(body)?);
         Ok(call.matching(self.pattern()?.as_deref()))
     }
 

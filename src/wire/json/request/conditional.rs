@@ -34,7 +34,9 @@ impl Parser<'_> {
             return Err(not_supported("`context` on a conditional write", instead));
         }
         let is_update = matches!(body, Body::Updated(_));
-        if is_update && self.fields.raw(Field::Ttl).is_some() {
+        if is_update
+            && self.fields.raw(Field::Ttl).or(self.fields.raw(Field::ExpiresAtMs)).is_some()
+        {
             let instead = "the key keeps its TTL; use EXPIRE to set one";
             return Err(not_supported(&format!("`ttl` on {name}"), instead));
         }
