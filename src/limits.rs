@@ -259,6 +259,11 @@ pub const HELD_BYTES_MAX: usize = 4 * 1024 * 1024;
 /// How long a replica keeps an expired value before purging it, in milliseconds. It exceeds normal
 /// clock skew, so that no replica purges a value that another one still serves.
 pub const EXPIRED_KEPT_MS: u64 = 50_000;
+/// Distance from the clocks of a majority beyond which a node's clock is suspect, in milliseconds.
+/// Up to it, the grace period above keeps a node from purging early.
+pub(crate) const CLOCK_SKEW_MS_MAX: u64 = EXPIRED_KEPT_MS;
+/// Distance between two members' clocks beyond which they warn, in milliseconds.
+pub(crate) const CLOCK_WARNING_MS: u64 = 5_000;
 /// Longest interval between checks for expired values, in milliseconds. With the grace period
 /// above, every expired value is purged within a minute.
 pub const EXPIRED_LOOK_MS: u64 = 5_000;

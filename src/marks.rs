@@ -53,6 +53,7 @@ pub const NAMES: &[&str] = &[
     "a forwarded write was retried by another leader",
     "a forwarded write got no answer in time",
     "a leader was lost that was to show what it replaced",
+    "a node with a suspect clock did not lead a write with a TTL",
     "a value got another end",
     "a value kept its end",
     "a leader learned of a value before it gave it another end",

@@ -6,6 +6,8 @@
 
 use serde::{Deserialize, Serialize};
 
+use crate::limits::CLOCK_SKEW_MS_MAX;
+
 /// Monotonic time of one process, in microseconds since an arbitrary start.
 #[derive(
     Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize,
@@ -32,6 +34,38 @@ pub struct Now {
     pub mono: Mono,
     /// Milliseconds since the Unix epoch; may jump in both directions.
     pub unix_ms: u64,
+}
+
+impl Now {
+    /// The wall-clock time at monotonic time 0, in milliseconds. It changes only when the wall
+    /// clock jumps or drifts.
+    pub(crate) fn origin_ms(self) -> i64 {
+        i64::try_from(self.unix_ms).unwrap_or(i64::MAX).saturating_sub_unsigned(self.mono.0 / 1_000)
+    }
+}
+
+/// What the other members' clocks say about the local wall clock.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) enum ClockCheck {
+    /// No majority can judge it, so it is trusted.
+    #[default]
+    Unjudged,
+    /// The node has just started, and waits for the others' clocks.
+    Pending,
+    /// It is trusted while its [origin](Now::origin_ms) lies in this range.
+    Between(i64, i64),
+}
+
+impl ClockCheck {
+    /// Whether a majority contradicts this reading of the clock.
+    pub(crate) fn is_suspect(self, now: Now) -> bool {
+        matches!(self, Self::Between(low, high) if !(low..=high).contains(&now.origin_ms()))
+    }
+
+    /// Whether values may be purged by this reading of the clock.
+    pub(crate) fn allows_purge(self, now: Now) -> bool {
+        self != Self::Pending && !self.is_suspect(now)
+    }
 }
 
 /// A hybrid logical timestamp: 48 bits of milliseconds since the Unix epoch, 16 bits of counter.
@@ -81,6 +115,16 @@ impl HlcClock {
         }
         self.latest = self.latest.max(seen);
         true
+    }
+
+    /// Whether the wall clock was set back by so much that it would not catch up soon.
+    pub(crate) fn is_far_ahead(&self, now: Now) -> bool {
+        self.latest.unix_ms() > now.unix_ms.saturating_add(CLOCK_SKEW_MS_MAX)
+    }
+
+    /// Forgets all earlier timestamps, as a restart does.
+    pub(crate) fn reset(&mut self) {
+        self.latest = Hlc::default();
     }
 }
 

@@ -24,7 +24,7 @@ use crate::shard::{
     Table, Ticket,
 };
 use crate::store::{DiskDone, DiskError, LogBatch, LogNote, ReadId, ReadRequest, Store};
-use crate::time::{Mono, Now};
+use crate::time::{ClockCheck, Mono, Now};
 
 /// The records that a shard's background jobs process per turn: about half a millisecond, so that a
 /// long job does not delay requests.
@@ -171,6 +171,11 @@ impl Worker {
     /// Counts memory that the search index takes against the budget of this store.
     pub(crate) fn set_index_memory(&mut self, bytes: usize) {
         self.store.reserve_memory(bytes);
+    }
+
+    /// Tells the shard what the control plane knows about this node's clock.
+    pub(crate) fn set_clock_check(&mut self, check: ClockCheck) {
+        self.shard.set_clock_check(check);
     }
 
     /// The newest put that the log has confirmed as durable.

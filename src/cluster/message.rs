@@ -10,6 +10,7 @@ use super::layout::LayoutHash;
 use super::{ClusterId, Layout};
 use crate::causality::NodeId;
 use crate::hash::PartitionId;
+use crate::time::Mono;
 
 /// The handshake: the first frame on every link, in both directions. It identifies the sender and
 /// its cluster.
@@ -346,4 +347,16 @@ pub enum Message {
     Intent(super::Intent),
     /// A [`Message::JoinRequest`] with other options than the defaults.
     JoinAs(super::ring::JoinOptions),
+    /// Asks for the receiver's wall-clock time. From feature level 2 on.
+    ClockQuestion {
+        /// The sender's monotonic time, which identifies the question.
+        asked: Mono,
+    },
+    /// The response to `ClockQuestion`.
+    ClockAnswer {
+        /// The time in the question.
+        asked: Mono,
+        /// The sender's wall-clock time, in milliseconds since the Unix epoch.
+        unix_ms: u64,
+    },
 }

@@ -8,6 +8,7 @@ mod amnesia;
 mod birth;
 mod buckets;
 mod chain;
+mod clocks;
 mod decide;
 mod detector;
 mod exchange;
@@ -43,6 +44,7 @@ use bytes::Bytes;
 use rand::rngs::Xoshiro256PlusPlus;
 use rand::{RngExt, SeedableRng};
 
+pub(crate) use clocks::ClockReport;
 pub use extension::{Extension, LEVEL_1, LEVEL_2, LEVEL_MAX};
 pub use gossip::GOSSIP_MS_DEFAULT;
 pub use identity::{Settings, node_id};
@@ -236,6 +238,7 @@ pub struct Cluster {
     digests: Vec<(NodeId, Digests)>,
     prober: Prober,
     suspicions: Suspicions,
+    clocks: clocks::Clocks,
     next_gossip: Mono,
     /// Messages to this node itself, each with the record that must be durable first.
     mail: VecDeque<(Seq, Message)>,
@@ -304,6 +307,7 @@ impl Cluster {
             digests: Vec::new(),
             prober: Prober::new(now.mono),
             suspicions: Suspicions::default(),
+            clocks: clocks::Clocks::new(now.mono),
             next_gossip: now.mono,
             mail: VecDeque::new(),
             cloned_since: None,
@@ -351,6 +355,7 @@ impl Cluster {
         self.gossip_on_time(out);
         self.watch_on_time(out);
         self.read_mail(out);
+        self.clocks_on_time(out);
         out.digests.append(&mut self.digests);
         if self.changed {
             self.check_mode();
@@ -379,6 +384,7 @@ impl Cluster {
             self.ring_deadline(),
             self.amnesia_deadline(),
             self.prober.deadline(),
+            self.clocks_deadline(),
             self.suspicions.deadline(self.member_count()),
             unborn.then(|| self.unborn.deadline()),
             (linked && self.chain.newest().is_some()).then_some(self.next_gossip),
@@ -454,6 +460,7 @@ impl Cluster {
         }
         let (unborn, generation) = (hello.cluster.is_none(), hello.generation);
         self.links.on_up(hello);
+        self.clocks.hurry(self.now.mono);
         self.changed = true;
         self.remind(node, generation, out);
         // An unjoined peer may be in the layout already, if it was away when the bootstrap was
@@ -508,6 +515,10 @@ impl Cluster {
             Message::JoinPending { text } => self.on_join_pending(&text),
             Message::Holds(extent) => self.on_holds(from, extent),
             Message::Remembers(told) => self.on_remembers(from, told, out),
+            Message::ClockQuestion { asked } => self.on_clock_question(from, asked, out),
+            Message::ClockAnswer { asked, unix_ms } => {
+                self.clocks.on_answer(from, asked, unix_ms, self.now.mono);
+            }
             Message::JoinRefused { refusal } => {
                 if self.chain.newest().is_none() {
                     self.refuse(refusal);

@@ -27,6 +27,7 @@ mod table;
 #[cfg(test)]
 mod tests;
 mod write;
+mod wrong_clock;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -54,7 +55,7 @@ use crate::hash::{Key, PartitionId, Token};
 use crate::limits::{PASSED_ON_REMEMBERED, REQUESTS_REMEMBERED, SHARDS_MAX};
 use crate::marks::sometimes;
 use crate::prefetch;
-use crate::time::{Hlc, HlcClock, Mono, Now};
+use crate::time::{ClockCheck, Hlc, HlcClock, Mono, Now};
 use anti_entropy::AntiEntropy;
 pub use anti_entropy::{Divergence, SyncConfig};
 use batch::Batches;
@@ -241,6 +242,7 @@ pub struct Shard {
     ownership: Ownership,
     partitions: Partitions,
     clock: HlcClock,
+    clock_check: ClockCheck,
     random: Xoshiro256PlusPlus,
     operations: Operations,
     queues: WaitQueues,
@@ -299,6 +301,7 @@ impl Shard {
             ownership: Ownership::new(recovered.clocks, recovered.rebuilding),
             partitions,
             clock: HlcClock::default(),
+            clock_check: ClockCheck::default(),
             operations: Operations::new(shard, random.random()),
             random,
             queues: WaitQueues::default(),
@@ -331,6 +334,7 @@ impl Shard {
 
     /// Handles one input and appends the resulting output to `out`.
     pub fn step<T: Table>(&mut self, now: Now, input: Input, table: &mut T, out: &mut Output) {
+        self.follow_clock(now);
         let mut step = StepContext { now, table, out };
         match input {
             Input::Tick => self.on_tick(&mut step),

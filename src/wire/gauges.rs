@@ -10,6 +10,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use super::search::IndexGauges;
 use super::stats::{CommandStats, RequestCounters};
 use crate::api::Replication;
+use crate::cluster::ClockReport;
 use crate::shard::HintsHeld;
 
 /// The gauge names, in storage order.
@@ -61,6 +62,10 @@ pub struct Gauges {
     replication: Mutex<Option<Replication>>,
     /// Losing values that writes led by this node have dropped since startup.
     conflicts_dropped: AtomicU64,
+    /// How the members' clocks compare.
+    clocks: Mutex<ClockReport>,
+    /// Log lines that the process has dropped, as of the last STATUS.
+    log_lines_dropped: AtomicU64,
     /// The state of the search index.
     pub(crate) index: IndexGauges,
     /// The request counters of each thread that answers clients.
@@ -117,6 +122,25 @@ impl Gauges {
     /// What the node knows about the primary.
     pub(crate) fn replication(&self) -> Option<Replication> {
         self.replication.lock().unwrap_or_else(PoisonError::into_inner).clone()
+    }
+
+    /// Publishes how the members' clocks compare.
+    pub(crate) fn set_clocks(&self, report: ClockReport) {
+        *self.clocks.lock().unwrap_or_else(PoisonError::into_inner) = report;
+    }
+
+    /// How the members' clocks compare.
+    pub(crate) fn clocks(&self) -> ClockReport {
+        self.clocks.lock().unwrap_or_else(PoisonError::into_inner).clone()
+    }
+
+    /// Publishes how many log lines the process has dropped.
+    pub(crate) fn set_log_lines_dropped(&self, count: u64) {
+        self.log_lines_dropped.store(count, Ordering::Relaxed);
+    }
+
+    pub(super) fn log_lines_dropped(&self) -> u64 {
+        self.log_lines_dropped.load(Ordering::Relaxed)
     }
 
     /// The hints that this node stores, and those it has delivered since startup.

@@ -33,12 +33,12 @@ use crate::limits::KEEPALIVE_MS;
 use crate::server::client::per_address::Origin;
 use crate::server::client::reject::Desk;
 use crate::server::os::notsent_lowat;
-use crate::server::panic;
 use crate::server::peer::links::{Link, Peers};
 use crate::server::peer::pending::PendingPeers;
 use crate::server::peer::{handshake, seeds};
 use crate::server::shared::{Shared, Stage};
 use crate::server::{Failure, StartError};
+use crate::server::{logging, panic};
 use crate::shard::{Seq, ShardId};
 use crate::turn::HeldBack;
 use crate::wire::ControlRequest;
@@ -206,6 +206,7 @@ async fn read_mail(control: Rc<Control>) {
                 }
                 ControlMail::Report(report) => control.update(|it| it.on_shard_report(report)),
                 ControlMail::Operator(request, sender) => control.update(|cluster| {
+                    control.shared.stats.gauges.set_log_lines_dropped(logging::dropped_lines());
                     control.commands.borrow_mut().on_request(cluster, request, sender);
                 }),
                 ControlMail::IndexChange(definition, left_ms) => {
@@ -391,6 +392,7 @@ impl Control {
         if let Some(addrs) = output.dial.take() {
             self.dial(addrs);
         }
+        self.publish_clocks();
         if let Some(view) = output.view.take() {
             if let Phase::Refused(text) = &view.phase {
                 self.end(text);
@@ -408,6 +410,19 @@ impl Control {
         drop(output);
         self.commands.borrow_mut().answer_decided(&mut self.cluster.borrow_mut());
         self.stepped.notify_one();
+    }
+
+    /// Passes what the control plane knows about clocks to the shards and the gauges.
+    fn publish_clocks(&self) {
+        let mut cluster = self.cluster.borrow_mut();
+        if let Some(check) = cluster.take_clock_check() {
+            for mailbox in &self.shared.shards {
+                mailbox.post(Mail::Clock(check), 0);
+            }
+        }
+        if let Some(report) = cluster.take_clock_report() {
+            self.shared.stats.gauges.set_clocks(report);
+        }
     }
 
     /// Ends a node that cannot go on. A member that has finished leaving ends with exit code 0, a

@@ -36,7 +36,7 @@ use crate::server::peer::links::Seat as LinkSeat;
 use crate::server::shared::{Shared, Stage};
 use crate::shard::{Divergence, HintsHeld, Input, Message, ShardId, Ticket};
 use crate::store::{DiskDone, LogNote, ReadId, ReadRequest};
-use crate::time::{Mono, Now};
+use crate::time::{ClockCheck, Mono, Now};
 use crate::turn::{Turn, Worker};
 use crate::wire::stats::RequestCounters;
 
@@ -51,6 +51,8 @@ pub(crate) enum Mail {
     Fetched(ReadId, DiskResult),
     /// The control plane published a view.
     View(Arc<View>),
+    /// The control plane has compared clocks.
+    Clock(ClockCheck),
     /// A peer's partition digests.
     Digests(NodeId, Arc<[(PartitionId, u64)]>),
     /// A client connected.
@@ -242,6 +244,7 @@ impl Shell {
                 *self.view.borrow_mut() = Arc::clone(&view);
                 self.inbox.borrow_mut().push_back(Input::View(view));
             }
+            Mail::Clock(check) => worker.set_clock_check(check),
             Mail::Digests(node, digests) => {
                 self.inbox.borrow_mut().push_back(Input::Digests { node, digests });
             }

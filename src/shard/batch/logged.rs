@@ -111,6 +111,7 @@ impl Shard {
         for (replica_set, needed) in replica_sets {
             self.check_reach(replica_set, *needed)?;
         }
+        self.check_clock(step.now, &request.op)?;
         let request_id = request.request_id.unwrap_or_else(|| self.new_request_id(step.now));
         let left_ms = request.left_ms.min(COORDINATOR_MS_MAX);
         let deadline = step.now.mono.plus_ms(u64::from(left_ms));

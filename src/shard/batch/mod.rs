@@ -232,6 +232,11 @@ impl Shard {
         request: Request,
         elsewhere: Option<(KeyPlacement, Request, Vec<NodeId>)>,
     ) -> Result<(), Fault> {
+        if let Err(fault) = self.check_clock(step.now, &request.op) {
+            let (place, request, others) = elsewhere.ok_or(fault)?;
+            self.forward(step, origin, place, Box::new(request), 1, others);
+            return Ok(());
+        }
         // A request without an id cannot be retried.
         let Request { request_id: given, attempt, .. } = request;
         let quorum = Quorum::of_write(&request);

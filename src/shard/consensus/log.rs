@@ -102,6 +102,10 @@ impl Log {
         if has_primary && self.leader.is_none() {
             self.leader = replica.act_as_secondary(env);
         }
+        // A leader deletes the values that have expired by its clock.
+        if let Some(leader) = self.leader.take_if(|_| has_suspect_clock(env)) {
+            leader.resign(env, None);
+        }
         if let Some(mut leader) = self.leader.take() {
             match leader.advance(env, replica) {
                 Ok(()) => self.leader = Some(leader),
@@ -187,6 +191,7 @@ impl Replica {
             && env.shard.view.as_ref().is_some_and(|view| view.actor.is_some())
             && self.highest.epoch <= newest
             && env.now() >= self.resting_until
+            && !has_suspect_clock(env)
     }
 
     /// Leaves the lead to other replicas for a while.
@@ -360,4 +365,8 @@ impl Replica {
         }
         Some(self.next_nudge.max(now.plus_ms(READY_CHECK_MS)))
     }
+}
+
+fn has_suspect_clock<T: Table>(env: &Env<'_, '_, T>) -> bool {
+    env.shard.clock_check.is_suspect(env.step.now)
 }

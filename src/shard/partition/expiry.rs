@@ -1,7 +1,9 @@
 //! Purges expired values, and garbage-collects tombstones once the partition clock covers them.
 //!
 //! Reads hide expired values. Some time later, each replica independently removes them by its own
-//! clock. This is not a delete and mints no dot. The partition clock still covers the removed
+//! clock, if that is trusted.
+//!
+//! This is not a delete and mints no dot. The partition clock still covers the removed
 //! entry, so a replica that still holds it drops it at the next merge. Only the expired version is
 //! removed; a later write of the key has its own dot and survives.
 //!
@@ -21,6 +23,8 @@ use crate::time::{Mono, Now};
 
 /// Pause between slices when more tokens are due than one slice handles.
 const SLICE_PAUSE_MS: u64 = 5;
+/// Pause between checks while the clock is not trusted.
+const CLOCK_PAUSE_MS: u64 = 500;
 
 /// The purge schedule: tokens whose keys have an expiry or a collectable context.
 #[derive(Debug, Default)]
@@ -89,6 +93,10 @@ impl Shard {
         if self.partitions.expiring.deadline().is_none_or(|deadline| deadline > step.now.mono) {
             return;
         }
+        if !self.clock_check.allows_purge(step.now) {
+            self.partitions.expiring.next_look = Some(step.now.mono.plus_ms(CLOCK_PAUSE_MS));
+            return;
+        }
         for _ in 0..EXPIRED_RECORDS_MAX {
             let Some(token) = self.partitions.expiring.take_due(step.now.unix_ms) else { break };
             self.purge_token(step, token);
@@ -109,6 +117,9 @@ impl Shard {
     }
 
     fn purge_token<T: Table>(&mut self, step: &mut StepContext<'_, T>, token: Token) {
+        if !self.clock_check.allows_purge(step.now) {
+            return self.partitions.expiring.look_at(token, 0);
+        }
         let Some(layout) = self.layout() else { return self.purge_later(step, token) };
         let partition = token.partition(layout.partitions);
         let Some(owned) = self.partitions.owned(partition) else { return };

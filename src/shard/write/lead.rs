@@ -116,6 +116,7 @@ impl Shard {
             sometimes!("a write came before the epoch of its leader was durable", is_new);
             return Err(self.unavailable_here(why));
         }
+        self.check_clock(step.now, &request.op)?;
         let (key, _, context) = parts(&request.op);
         let seen = seen(place.partition, owned, context)?;
         let named = named(request);

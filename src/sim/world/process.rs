@@ -585,6 +585,9 @@ impl Running {
         if let Some(addrs) = self.output.dial.take() {
             out.push(Effect::Dial(addrs));
         }
+        if let Some(check) = self.cluster.take_clock_check() {
+            self.lanes.iter_mut().for_each(|lane| lane.worker.set_clock_check(check));
+        }
         if let Some(view) = self.output.view.take() {
             if let cluster::Phase::Refused(text) = &view.phase {
                 out.push(Effect::Ended(text.clone()));

@@ -9,7 +9,7 @@ use super::control;
 use crate::api::Bucket;
 use crate::causality::NodeId;
 use crate::cluster::ring::Status;
-use crate::cluster::{Health, Layout, Phase};
+use crate::cluster::{ClockReport, Health, Layout, Phase};
 use crate::hash::BucketId;
 use crate::wire::{Facts, replication};
 
@@ -122,6 +122,13 @@ pub(super) fn put_status(out: &mut BytesMut, facts: &Facts<'_>, ring: Option<&St
     let search: Map<String, Value> =
         facts.gauges.index.figures().map(|(name, figure)| (name.into(), figure.into())).collect();
     notes.extend(dropped_note(facts));
+    let (clocks, lost_lines) = (facts.gauges.clocks(), facts.gauges.log_lines_dropped());
+    notes.extend(clocks.notes.iter().cloned());
+    if lost_lines > 0 {
+        notes.push(format!(
+            "log lines dropped because the output was blocked or closed: {lost_lines}"
+        ));
+    }
     if owned == Some(0) {
         notes.insert(0, control::owns_nothing(&view.name, ring));
     }
@@ -142,7 +149,13 @@ pub(super) fn put_status(out: &mut BytesMut, facts: &Facts<'_>, ring: Option<&St
         "hints": hints(facts),
         "search": search,
         "conflicts_dropped": facts.gauges.conflicts_dropped(),
-        "members": members(facts),
+        "log_lines_dropped": lost_lines,
+        "clock": {
+            "now_ms": facts.now.unix_ms,
+            "skew_ms": clocks.skew_ms,
+            "suspect": clocks.is_suspect,
+        },
+        "members": members(facts, &clocks),
         "notes": notes,
     });
     if let Some(ring) = ring {
@@ -181,7 +194,7 @@ pub(super) fn put_buckets(out: &mut BytesMut, facts: &Facts<'_>) {
     put(out, &json!({ "ok": true, "epoch": epoch, "buckets": buckets }));
 }
 
-fn members(facts: &Facts<'_>) -> Vec<Value> {
+fn members(facts: &Facts<'_>, clocks: &ClockReport) -> Vec<Value> {
     let view = facts.view;
     let owned = |node: NodeId| view.layout.as_deref().map_or(0, |layout| layout.owned_by(node));
     let myself = json!({
@@ -192,6 +205,7 @@ fn members(facts: &Facts<'_>) -> Vec<Value> {
         "reachable": true,
         "health": Health::Alive.name(),
         "since_ms": facts.started_unix_ms,
+        "clock_offset_ms": 0,
         "partitions": owned(view.me),
         "me": true,
     });
@@ -204,6 +218,7 @@ fn members(facts: &Facts<'_>) -> Vec<Value> {
             "reachable": member.reachable,
             "health": member.health.name(),
             "since_ms": member.since_unix_ms,
+            "clock_offset_ms": clocks.offsets.get(id),
             "partitions": owned(*id),
             "me": false,
         })

@@ -1,0 +1,291 @@
+//! Compares this node's wall clock with those of the other members.
+//!
+//! Every two seconds a node asks its peers for their time, and dates each answer at the middle of
+//! the round trip, as in Cristian's algorithm. It keeps a clock as its *origin*: wall-clock time
+//! minus local monotonic time. An origin does not depend on the local wall clock, so a jump of that
+//! clock is judged at once, against what the others reported before.
+//!
+//! A node is *suspect* if a majority of the members agree with one another and all differ from it
+//! by more than [`CLOCK_SKEW_MS_MAX`]. The shards are given the range of origins that are not
+//! suspect, and check their own reading of the clock against it at every step.
+
+use std::collections::BTreeMap;
+
+use super::{Cluster, Message, Output, Severity};
+use crate::causality::NodeId;
+use crate::limits::{CLOCK_SKEW_MS_MAX, CLOCK_WARNING_MS};
+use crate::time::{ClockCheck, Mono, Now};
+
+/// Time between two questions to a member, in milliseconds.
+const INTERVAL_MS: u64 = 2_000;
+/// Time between two rounds of questions and verdicts, in milliseconds.
+const ROUND_MS: u64 = 250;
+/// Most members that one round asks.
+const QUESTIONS_MAX: usize = 25;
+/// Age at which a reading no longer counts, in milliseconds. It is also how long a node that has
+/// just started waits for a verdict.
+const READING_MS_MAX: u64 = 30_000;
+/// The shards are told of a change of the range once it exceeds this many milliseconds.
+const NEWS_MS: u64 = 1_000;
+
+/// What a node knows about the clocks of its cluster.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct ClockReport {
+    /// Whether a majority of the members contradicts this node's clock.
+    pub(crate) is_suspect: bool,
+    /// How far this node's clock is ahead of the median of all known clocks, in milliseconds.
+    pub(crate) skew_ms: i64,
+    /// How far each member's clock is ahead of this node's, in milliseconds.
+    pub(crate) offsets: BTreeMap<NodeId, i64>,
+    /// Warnings for the operator.
+    pub(crate) notes: Vec<String>,
+}
+
+/// The state of the comparison.
+#[derive(Debug)]
+pub(super) struct Clocks {
+    started: Mono,
+    next_round: Mono,
+    peers: BTreeMap<NodeId, Peer>,
+    /// The check that the shards have, and whether the shell has yet to pass it on.
+    check: ClockCheck,
+    has_news: bool,
+    report: ClockReport,
+    has_report: bool,
+}
+
+#[derive(Debug, Default)]
+struct Peer {
+    /// When it was last asked; only the answer to that question counts.
+    asked: Option<Mono>,
+    /// The origin of its clock in milliseconds, and when it was read.
+    reading: Option<(i64, Mono)>,
+    /// Whether the log has a warning about it that still holds.
+    is_off: bool,
+}
+
+impl Clocks {
+    pub(super) fn new(now: Mono) -> Self {
+        Self {
+            started: now,
+            next_round: now,
+            peers: BTreeMap::new(),
+            check: ClockCheck::Pending,
+            has_news: true,
+            report: ClockReport::default(),
+            has_report: false,
+        }
+    }
+
+    /// Makes the next step run a round, because a link or an answer is new.
+    pub(super) fn hurry(&mut self, now: Mono) {
+        self.next_round = now;
+    }
+
+    pub(super) fn on_answer(&mut self, from: NodeId, asked: Mono, unix_ms: u64, now: Mono) {
+        let Some(peer) = self.peers.get_mut(&from).filter(|peer| peer.asked == Some(asked)) else {
+            return;
+        };
+        // A slow answer says little about when the clock was read.
+        if now.ms_since(asked) > INTERVAL_MS {
+            return;
+        }
+        let origin = Now { mono: Mono(asked.0.midpoint(now.0)), unix_ms }.origin_ms();
+        let before = peer.reading.replace((origin, now));
+        if before.is_none_or(|(known, _)| known.abs_diff(origin) > NEWS_MS) {
+            self.hurry(now);
+        }
+    }
+}
+
+impl Cluster {
+    /// The check for the shards, if it has changed. Pass it on before the view of the same step.
+    pub(crate) fn take_clock_check(&mut self) -> Option<ClockCheck> {
+        std::mem::take(&mut self.clocks.has_news).then_some(self.clocks.check)
+    }
+
+    /// The report of the last round, if it has not been taken.
+    pub(crate) fn take_clock_report(&mut self) -> Option<ClockReport> {
+        std::mem::take(&mut self.clocks.has_report).then(|| self.clocks.report.clone())
+    }
+
+    pub(super) fn clocks_deadline(&self) -> Option<Mono> {
+        (self.member_count() > 1).then_some(self.clocks.next_round)
+    }
+
+    pub(super) fn on_clock_question(&self, from: NodeId, asked: Mono, out: &mut Output) {
+        Self::tell_at_once(from, Message::ClockAnswer { asked, unix_ms: self.now.unix_ms }, out);
+    }
+
+    /// Runs a round if one is due: asks members for their time, and judges this node's clock.
+    pub(super) fn clocks_on_time(&mut self, out: &mut Output) {
+        let now = self.now.mono;
+        let Some(link) = self.chain.newest() else { return };
+        let roles = &link.layout.roles;
+        // A node that is left alone has no deadline for another round.
+        let is_left_alone = roles.len() == 1 && !self.clocks.peers.is_empty();
+        if now < self.clocks.next_round && !is_left_alone {
+            return;
+        }
+        self.clocks.next_round = now.plus_ms(ROUND_MS);
+        self.clocks.peers.retain(|node, _| roles.contains_key(node));
+        if link.layout.has_level_2() {
+            let mut questions = 0;
+            for &node in roles.keys().filter(|&&node| node != self.me && self.links.reaches(node)) {
+                let peer = self.clocks.peers.entry(node).or_default();
+                let is_due = peer.asked.is_none_or(|at| now.ms_since(at) >= INTERVAL_MS);
+                if is_due && questions < QUESTIONS_MAX {
+                    questions += 1;
+                    peer.asked = Some(now);
+                    Self::tell_at_once(node, Message::ClockQuestion { asked: now }, out);
+                }
+            }
+        }
+        let origins = self.origins();
+        self.judge_clock(&origins);
+        self.report_clocks(&origins, out);
+    }
+
+    /// The origins of the clocks that count. Suspicion outlasts a network partition, so a suspect
+    /// node also counts old readings.
+    fn origins(&self) -> BTreeMap<NodeId, i64> {
+        let counts = |node: NodeId, at: Mono| {
+            self.clocks.report.is_suspect
+                || self.links.reaches(node) && self.now.mono.ms_since(at) <= READING_MS_MAX
+        };
+        let readings = self.clocks.peers.iter().filter_map(|(&node, it)| Some((node, it.reading?)));
+        readings
+            .filter(|&(node, (_, at))| counts(node, at))
+            .map(|(node, it)| (node, it.0))
+            .collect()
+    }
+
+    fn judge_clock(&mut self, origins: &BTreeMap<NodeId, i64>) {
+        let (members, own) = (self.member_count(), self.now.origin_ms());
+        let majority = members / 2 + 1;
+        let mut origins: Vec<i64> = origins.values().copied().collect();
+        origins.sort_unstable();
+        let agreeing = origins.iter().filter(|it| it.abs_diff(own) <= CLOCK_SKEW_MS_MAX).count();
+        let may_be_judged = members > majority
+            && self.is_at_level_2()
+            && agreeing + 1 < majority
+            && self.now.mono.ms_since(self.clocks.started) < READING_MS_MAX;
+        let unjudged = if may_be_judged { ClockCheck::Pending } else { ClockCheck::Unjudged };
+        let check = trusted_range(&origins, majority).unwrap_or(unjudged);
+        let is_same = match (self.clocks.check, check) {
+            (ClockCheck::Between(old_low, old_high), ClockCheck::Between(low, high)) => {
+                old_low.abs_diff(low).max(old_high.abs_diff(high)) <= NEWS_MS
+            }
+            (old, new) => old == new,
+        };
+        if !is_same {
+            (self.clocks.check, self.clocks.has_news) = (check, true);
+        }
+    }
+
+    /// Updates the report, and logs what has changed.
+    fn report_clocks(&mut self, origins: &BTreeMap<NodeId, i64>, out: &mut Output) {
+        let Some(link) = self.chain.newest() else { return };
+        let own = self.now.origin_ms();
+        let offsets: BTreeMap<NodeId, i64> =
+            origins.iter().map(|(&node, origin)| (node, origin.saturating_sub(own))).collect();
+        let mut all: Vec<i64> = offsets.values().copied().chain([0]).collect();
+        all.sort_unstable();
+        let skew_ms = all[all.len() / 2].midpoint(all[(all.len() - 1) / 2]).saturating_neg();
+        let is_suspect = self.clocks.check.is_suspect(self.now);
+        let mut notes = Vec::new();
+        if is_suspect {
+            notes.push(format!(
+                "this node's clock is {} the majority's; until it is corrected, the node purges \
+                 nothing and leaves writes with a TTL to other replicas",
+                distance(skew_ms)
+            ));
+        }
+        match (self.clocks.report.is_suspect, notes.first()) {
+            (false, Some(note)) => out.notices.push((Severity::Warning, note.clone())),
+            (true, None) => out.notices.push((Severity::Info, "the clock is trusted again".into())),
+            (false, None) | (true, Some(_)) => {}
+        }
+        for (node, &offset) in offsets.iter().filter(|_| !is_suspect) {
+            let peer = self.clocks.peers.get_mut(node).expect("an offset comes from a peer");
+            let name = &link.layout.roles[node].name;
+            // A lower threshold for ending a warning keeps it from flapping.
+            let limit_ms = if peer.is_off { CLOCK_WARNING_MS / 2 } else { CLOCK_WARNING_MS };
+            let was_off = std::mem::replace(&mut peer.is_off, offset.unsigned_abs() > limit_ms);
+            if peer.is_off {
+                let note = format!("the clock of {name} is {} this node's", distance(offset));
+                out.notices.extend((!was_off).then(|| (Severity::Warning, note.clone())));
+                notes.push(note);
+            } else if was_off {
+                out.notices.push((Severity::Info, format!("the clock of {name} agrees again")));
+            }
+        }
+        self.clocks.report = ClockReport { is_suspect, skew_ms, offsets, notes };
+        self.clocks.has_report = true;
+    }
+}
+
+/// The origins that no agreeing majority contradicts; `None` if there is no such majority.
+/// `origins` are those of the other members, sorted.
+fn trusted_range(origins: &[i64], majority: usize) -> Option<ClockCheck> {
+    let groups = origins.windows(majority).map(|group| (group[0], group[majority - 1]));
+    let agreeing = groups.filter(|(first, last)| first.abs_diff(*last) <= CLOCK_SKEW_MS_MAX);
+    let (low, high) = agreeing.reduce(|one, other| (one.0.max(other.0), one.1.min(other.1)))?;
+    Some(ClockCheck::Between(
+        low.saturating_sub_unsigned(CLOCK_SKEW_MS_MAX),
+        high.saturating_add_unsigned(CLOCK_SKEW_MS_MAX),
+    ))
+}
+
+/// An offset in words, such as "90 s ahead of".
+fn distance(offset_ms: i64) -> String {
+    let seconds = offset_ms.unsigned_abs().saturating_add(500) / 1_000;
+    format!("{seconds} s {}", if offset_ms < 0 { "behind" } else { "ahead of" })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The rule, by trying every subset of the other members.
+    fn is_contradicted(own: i64, others: &[i64], majority: usize) -> bool {
+        (0..1_u32 << others.len()).any(|subset| {
+            let group = others.iter().enumerate().filter(|(index, _)| subset >> index & 1 == 1);
+            let group: Vec<i64> = group.map(|(_, &origin)| origin).collect();
+            let is_near = |one: i64, other: i64| one.abs_diff(other) <= CLOCK_SKEW_MS_MAX;
+            group.len() >= majority
+                && group.iter().all(|&one| group.iter().all(|&other| is_near(one, other)))
+                && !group.iter().any(|&one| is_near(one, own))
+        })
+    }
+
+    #[test]
+    fn a_node_is_suspect_exactly_if_an_agreeing_majority_contradicts_it() {
+        const OWN: i64 = 1_000_000;
+        let offsets = [-120_000, -50_001, -50_000, 0, 30_000, 50_001, 80_000, 100_002];
+        let now = Now { mono: Mono(0), unix_ms: OWN.unsigned_abs() };
+        for (members, answers) in [(2, 1), (3, 1), (3, 2), (4, 3), (5, 3), (5, 4)] {
+            for number in 0..offsets.len().pow(answers) {
+                let pick = |place| OWN + offsets[number / offsets.len().pow(place) % offsets.len()];
+                let mut others: Vec<i64> = (0..answers).map(pick).collect();
+                others.sort_unstable();
+                let majority = members / 2 + 1;
+                let check = trusted_range(&others, majority).unwrap_or_default();
+                let expected = is_contradicted(OWN, &others, majority);
+                assert_eq!(check.is_suspect(now), expected, "{members}: {others:?}");
+            }
+        }
+    }
+
+    #[test]
+    fn only_a_prompt_answer_to_the_last_question_is_a_reading() {
+        let (node, asked) = (NodeId([1; 16]), Mono(0).plus_ms(1_000));
+        let mut clocks = Clocks::new(Mono(0));
+        clocks.peers.entry(node).or_default().asked = Some(asked);
+        clocks.on_answer(node, Mono(0), 9_000, asked);
+        clocks.on_answer(node, asked, 9_000, asked.plus_ms(INTERVAL_MS + 1));
+        assert_eq!(clocks.peers[&node].reading, None);
+        clocks.on_answer(node, asked, 9_000, asked.plus_ms(200));
+        assert_eq!(clocks.peers[&node].reading, Some((7_900, asked.plus_ms(200))));
+    }
+}
