@@ -1,5 +1,5 @@
-//! Benchmarks Peerage against Redis and etcd in one run, with the same load generator, payload and
-//! connection count.
+//! Benchmarks Peerage against Redis, Valkey and etcd in one run, with the same load generator,
+//! payload and connection count.
 //!
 //! All systems are started first and then measured in interleaved time slices, in rotating order,
 //! so that background noise affects them equally. Each figure is the median of its slices.
@@ -7,13 +7,15 @@
 
 mod etcd;
 mod servers;
+mod skewed;
 
 use std::time::Duration;
 
-use clap::Parser;
+use clap::{Parser, ValueEnum};
 use peerage::load::{Mix, Plan};
 
 use servers::{Protocol, Running, SYSTEMS, System};
+use skewed::Skew;
 
 /// Pipeline depth while preloading keys, if the protocol supports pipelining.
 const FILL_PIPELINE: usize = 16;
@@ -21,7 +23,7 @@ const FILL_PIPELINE: usize = 16;
 const FILL_WITHIN: Duration = Duration::from_mins(5);
 
 #[derive(Parser, Debug)]
-#[command(about = "Peerage beside Redis and etcd, driven alike")]
+#[command(about = "Peerage beside Redis, Valkey and etcd, driven alike")]
 struct Arguments {
     /// Number of connections
     #[arg(long, default_value_t = 50)]
@@ -41,15 +43,30 @@ struct Arguments {
     /// Time slices per system and operation
     #[arg(long, default_value_t = 5)]
     slices: usize,
-    /// Nodes per cluster; Redis runs standalone, so it is skipped above 1
+    /// Nodes per cluster; Redis and Valkey run standalone, so they are skipped above 1
     #[arg(long, default_value_t = 1)]
     nodes: usize,
     /// Only the systems with these names
     #[arg(long, value_delimiter = ',')]
     only: Vec<String>,
+    /// The loads to measure
+    #[arg(long, value_enum, value_delimiter = ',', default_value = "set,get,a,b")]
+    loads: Vec<Load>,
     /// Passed by `cargo bench`
     #[arg(long, hide = true)]
     bench: bool,
+}
+
+#[derive(Clone, Copy, Debug, ValueEnum)]
+enum Load {
+    /// Writes of uniformly chosen keys
+    Set,
+    /// Reads of uniformly chosen keys
+    Get,
+    /// Half reads, half writes, of skewed keys (YCSB A)
+    A,
+    /// 95 % reads, 5 % writes, of skewed keys (YCSB B)
+    B,
 }
 
 /// The results of one time slice.
@@ -83,7 +100,7 @@ async fn compare(arguments: &Arguments) -> Result<(), String> {
         let started = started.map_err(|why| format!("{}: {why}", system.name))?;
         let plan = plan(arguments, system, Mix::Fill);
         let pipeline = plan.pipeline.max(fill_pipeline(system));
-        let filled = started.run(&Plan { time: FILL_WITHIN, pipeline, ..plan }).await?;
+        let filled = started.run(&Plan { time: FILL_WITHIN, pipeline, ..plan }, None).await?;
         if filled.done != arguments.keys {
             return Err(format!("{}: {:?}", system.name, filled.first_failure));
         }
@@ -101,12 +118,19 @@ async fn compare(arguments: &Arguments) -> Result<(), String> {
         arguments.slices,
         arguments.seconds
     );
-    for (name, mix) in [("SET", Mix::Set), ("GET", Mix::Get)] {
+    for load in &arguments.loads {
+        let (name, mix, skew) = match load {
+            Load::Set => ("SET", Mix::Set, None),
+            Load::Get => ("GET", Mix::Get, None),
+            Load::A => ("YCSB A", Mix::Set, Some(Skew::new(arguments.keys, 50))),
+            Load::B => ("YCSB B", Mix::Set, Some(Skew::new(arguments.keys, 95))),
+        };
         let mut slices = vec![Vec::new(); running.len()];
         for turn in 0..arguments.slices {
             for step in 0..running.len() {
                 let index = (turn + step) % running.len();
-                slices[index].push(measure(arguments, &running[index], mix).await?);
+                let plan = plan(arguments, &running[index].system, mix);
+                slices[index].push(measure(&running[index], &plan, skew.as_ref()).await?);
             }
             eprintln!("{name}: slice {} of {}", turn + 1, arguments.slices);
         }
@@ -133,9 +157,9 @@ fn plan(arguments: &Arguments, system: &System, mix: Mix) -> Plan {
     }
 }
 
-async fn measure(arguments: &Arguments, running: &Running, mix: Mix) -> Result<Slice, String> {
+async fn measure(running: &Running, plan: &Plan, skew: Option<&Skew>) -> Result<Slice, String> {
     let before = running.cpu();
-    let tally = running.run(&plan(arguments, &running.system, mix)).await?;
+    let tally = running.run(plan, skew).await?;
     let cpu = running.cpu().zip(before).and_then(|(after, before)| after.checked_sub(before));
     if tally.failed > 0 {
         return Err(format!("{}: {:?}", running.system.name, tally.first_failure));

@@ -1,13 +1,13 @@
 #!/usr/bin/env bash
-# Compares Peerage with Redis and etcd on this machine: benches/peers/run.sh [--nodes 3] [...]
-# Uses redis-server and etcd where they are installed; on Debian it unpacks those that are not into
-# target/peers, without installing or starting anything. `run.sh --help` lists the arguments.
+# Compares Peerage with Redis, Valkey and etcd on this machine: benches/peers/run.sh [--nodes 3] ...
+# Uses the servers that are installed, and unpacks the others into target/peers: Redis and etcd from
+# Debian, and Valkey from conda-forge if micromamba is there. `run.sh --help` lists the arguments.
 # PEERAGE names another binary than that of this build, as for the scripts of tests/show.
 set -euo pipefail
 cd "$(dirname "$0")/../.."
 
 unpacked="$PWD/target/peers"
-export PATH="$PATH:/usr/sbin:$unpacked/usr/bin"
+export PATH="$PATH:/usr/sbin:$unpacked/usr/bin:$unpacked/valkey/bin"
 
 # fetch PROGRAM PACKAGE...: the packages of Debian that hold a program that is missing.
 fetch() {
@@ -25,5 +25,9 @@ fetch() {
 }
 fetch redis-server redis-server redis-tools
 fetch etcd etcd-server
+if ! command -v valkey-server >/dev/null; then
+    micromamba create --quiet --yes --prefix "$unpacked/valkey" -c conda-forge valkey-server >&2 ||
+        echo "valkey-server is left out; install it, or micromamba" >&2
+fi
 
 exec cargo bench --quiet --bench peers -- "$@"

@@ -1,5 +1,6 @@
 //! The compared systems, run as local processes on free ports with temporary data directories.
 
+use std::cell::Cell;
 use std::fs;
 use std::net::TcpListener;
 use std::path::{Path, PathBuf};
@@ -7,10 +8,11 @@ use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
 use peerage::load::{self, Json, Resp};
-use peerage::load::{Count, Mix, Plan, Tally};
+use peerage::load::{Count, Mix, Plan, Tally, Wire};
 use tokio::time::{Instant, interval};
 
 use crate::etcd::Gateway;
+use crate::skewed::Skew;
 
 /// Timeout for a system to accept writes.
 const READY_WITHIN: Duration = Duration::from_secs(30);
@@ -36,7 +38,9 @@ pub(crate) struct System {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Program {
     Peerage,
+    PrimarySecondary,
     Redis,
+    Valkey,
     Etcd,
 }
 
@@ -49,14 +53,17 @@ pub(crate) struct Running {
 }
 
 /// All configurations that can be compared.
-pub(crate) const SYSTEMS: [System; 7] = [
+pub(crate) const SYSTEMS: [System; 10] = [
     System::new("peerage", "fdatasync", Protocol::Resp, Program::Peerage),
     System::new("peerage (JSON)", "fdatasync", Protocol::Json, Program::Peerage),
+    System::new("primary-secondary", "fdatasync", Protocol::Resp, Program::PrimarySecondary),
     System::new("redis", "appendfsync always", Protocol::Resp, Program::Redis),
+    System::new("valkey", "appendfsync always", Protocol::Resp, Program::Valkey),
     System::new("etcd", "fdatasync", Protocol::Gateway, Program::Etcd),
     System::new("peerage", "interval, 50 ms", Protocol::Resp, Program::Peerage),
     System::new("redis", "appendfsync everysec", Protocol::Resp, Program::Redis),
     System::new("redis", "none", Protocol::Resp, Program::Redis),
+    System::new("valkey", "none", Protocol::Resp, Program::Valkey),
 ];
 
 impl System {
@@ -71,17 +78,18 @@ impl System {
 
     /// Whether the system can run as a replicated cluster.
     pub(crate) fn is_cluster(self) -> bool {
-        self.program != Program::Redis
+        !matches!(self.program, Program::Redis | Program::Valkey)
     }
 
     /// The path of the executable, if it is installed.
     pub(crate) fn program(self) -> Option<PathBuf> {
         let name = match self.program {
-            Program::Peerage => {
+            Program::Peerage | Program::PrimarySecondary => {
                 let built = || env!("CARGO_BIN_EXE_peerage").into();
                 return Some(std::env::var_os("PEERAGE").unwrap_or_else(built).into());
             }
             Program::Redis => "redis-server",
+            Program::Valkey => "valkey-server",
             Program::Etcd => "etcd",
         };
         let paths = std::env::var_os("PATH")?;
@@ -114,19 +122,22 @@ impl System {
         let (port, peer_port) = ports[index];
         let data = data.display();
         match self.program {
-            Program::Peerage => {
+            Program::Peerage | Program::PrimarySecondary => {
                 let mode = if self.durability == "fdatasync" { "always" } else { "interval" };
                 let seed = ports[(index + 1) % ports.len()].1;
                 let mut words = format!(
                     "serve --port {port} --cluster-port {peer_port} --data-dir {data} \
                      --durability {mode}"
                 );
+                if self.program == Program::PrimarySecondary {
+                    words.push_str(" --mode primary-secondary");
+                }
                 if ports.len() > 1 {
                     words.extend([" --seed 127.0.0.1:", &seed.to_string()]);
                 }
                 words.split(' ').map(String::from).collect()
             }
-            Program::Redis => {
+            Program::Redis | Program::Valkey => {
                 let mut words = vec!["--port".into(), port.to_string(), "--save".into()];
                 words.push(String::new());
                 match self.durability.strip_prefix("appendfsync ") {
@@ -155,17 +166,16 @@ impl System {
 }
 
 impl Running {
-    /// Runs the plan against all nodes.
-    pub(crate) async fn run(&self, plan: &Plan) -> Result<Tally, String> {
-        self.run_at(&Plan { addrs: self.addrs.clone(), ..plan.clone() }).await
+    /// Runs the plan against all nodes. A skew chooses the keys and commands instead of the plan.
+    pub(crate) async fn run(&self, plan: &Plan, skew: Option<&Skew>) -> Result<Tally, String> {
+        self.run_at(&Plan { addrs: self.addrs.clone(), ..plan.clone() }, skew).await
     }
 
-    async fn run_at(&self, plan: &Plan) -> Result<Tally, String> {
-        let count = Count::default();
+    async fn run_at(&self, plan: &Plan, skew: Option<&Skew>) -> Result<Tally, String> {
         match self.system.protocol {
-            Protocol::Json => load::run(plan, || Json, &count).await,
-            Protocol::Resp => load::run(plan, || Resp, &count).await,
-            Protocol::Gateway => load::run(plan, || Gateway, &count).await,
+            Protocol::Json => drive(plan, Json, skew).await,
+            Protocol::Resp => drive(plan, Resp, skew).await,
+            Protocol::Gateway => drive(plan, Gateway, skew).await,
         }
     }
 
@@ -189,7 +199,7 @@ impl Running {
                 value_bytes: 1,
                 seed: 0,
             };
-            while self.run_at(&plan).await.map_or(0, |tally| tally.done) == 0 {
+            while self.run_at(&plan, None).await.map_or(0, |tally| tally.done) == 0 {
                 if Instant::now() >= deadline {
                     return Err(format!("{} takes no writes", self.system.name));
                 }
@@ -209,6 +219,16 @@ impl Drop for Running {
         }
         if let Err(error) = fs::remove_dir_all(&self.directory) {
             eprintln!("{} was not removed: {error}", self.directory.display());
+        }
+    }
+}
+
+async fn drive<W: Wire + Copy>(plan: &Plan, wire: W, skew: Option<&Skew>) -> Result<Tally, String> {
+    let (count, seed) = (Count::default(), Cell::new(plan.seed));
+    match skew {
+        None => load::run(plan, || wire, &count).await,
+        Some(skew) => {
+            load::run(plan, || skew.wrap(wire, seed.replace(seed.get() + 1)), &count).await
         }
     }
 }
