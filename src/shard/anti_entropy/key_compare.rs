@@ -73,8 +73,10 @@ pub(in crate::shard) struct KeyCompareOp {
     listing: usize,
     /// Whether this is the copy of a partition that was lost, or that a ring change asks for.
     is_transfer: bool,
-    /// Whether the first of the other replicas lists its values too, because most keys are missing
-    /// here. They are then written without a read of their own.
+    /// Whether a listing may include values: the partition is being rebuilt, at feature level 2.
+    may_be_bulk: bool,
+    /// Whether the first of the other replicas lists its values too, because many keys of the last
+    /// range were missing here. They are then written without a read of their own.
     is_bulk: bool,
     /// The keys that the other replicas list at most in a range.
     limit: u16,
@@ -141,6 +143,7 @@ impl Shard {
             slot: 0,
             listing: 0,
             is_transfer,
+            may_be_bulk: is_bulk,
             is_bulk,
             limit: self.anti_entropy.config.range_keys,
             copying: None,
@@ -316,6 +319,11 @@ impl KeyCompareOp {
             return;
         };
         if !source.is_complete {
+            // A copy that was interrupted passes the keys that it has, and then meets missing ones.
+            let missing = source.items.keys().filter(|key| !mine.items.contains_key(key)).count();
+            self.is_bulk = self.may_be_bulk
+                && !self.rebuilding.contains(&SOURCE)
+                && 4 * missing >= source.items.len();
             return;
         }
         let (listed, nothing) = (source.items.len(), Object::default());
