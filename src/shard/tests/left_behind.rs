@@ -140,6 +140,25 @@ fn a_try_that_comes_when_its_value_is_gone_writes_and_replaces_nothing() {
     }
 }
 
+/// Such a retry mints a dot. It used not to store it if it was to return the replaced value, which
+/// left a permanent gap in the clocks of all replicas.
+#[test]
+fn a_retry_that_cannot_return_the_replaced_value_leaves_no_gap_in_the_clocks() {
+    let mut world = three_nodes();
+    world.crash(0);
+    world.publish();
+    world.call(1, passed_on(set("v")));
+    written(world.call(2, delete(&key())));
+    restart(&mut world, &[1, 2]);
+    let retry = Request { previous: true, ..passed_on(set("v")) };
+    assert_eq!(code(world.call(2, retry)), "outcome_unknown");
+    written(world.call(2, set("later")));
+    written(world.call(2, delete(&key())));
+    restart(&mut world, &[2]);
+    ends_with(&mut world, &[]);
+    assert!((0..3).all(|node| held(&mut world, node).is_void()), "the clocks cover the delete");
+}
+
 /// Random seed 137: one replica dropped the attempt and the others kept it, with equal clocks.
 #[test]
 fn replicas_become_equal_where_one_of_them_has_let_go_of_the_note() {

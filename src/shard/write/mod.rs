@@ -235,6 +235,10 @@ impl Shard {
     ) {
         let Goal { origin, place, request_id, needed, quorum, left_ms, previous, context } = goal;
         if previous && minted.is_repeated && minted.previous.is_none() {
+            if let Made::Change(record) = minted.made {
+                // The clock has gained a dot, and without its record a restart would leave a gap.
+                self.partitions.store(step.table, [record].into(), None);
+            }
             let detail = String::from(
                 "an earlier attempt was applied, and the value that it replaced is no longer known",
             );

@@ -63,6 +63,7 @@ impl World {
         for record in &batch.records {
             self.note(place, "put", &record.key.bytes);
             let is_ordered = self.observe_ordered((place, life, shard, seq), record);
+            self.check_no_gap((place, life), record);
             let minted = record.dots.iter().find(|dot| Some(dot.actor) == actor);
             // A node that gets a partition back is also sent the events that it minted there.
             let is_back = |dot: &Dot| {
@@ -131,6 +132,17 @@ impl World {
     fn has_leapt(&self, place: Place) -> bool {
         u64::try_from(self.machines[place].clock.skew_ms)
             .is_ok_and(|ahead| ahead > LOSER_AGE_MS_MAX)
+    }
+
+    /// Checks that a node has stored every dot that it minted before those of this record.
+    fn check_no_gap(&mut self, (place, life): (Place, u64), record: &Record) {
+        let actor = self.actor(place);
+        for &dot in record.dots.iter().filter(|dot| Some(dot.actor) == actor) {
+            if self.ledger.skips_a_dot(life, (record.partition, dot)) {
+                let text = format!("n{} stored {dot}, but not the dot before it", place + 1);
+                self.history.violate("D3 every dot is stored", &record.key, text);
+            }
+        }
     }
 
     /// Checks that a replica does not take back a value that it removed as expired. A replica whose

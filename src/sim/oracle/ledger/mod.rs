@@ -13,7 +13,7 @@ use std::ops::Range;
 
 use bytes::Bytes;
 
-use crate::causality::{Dot, NodeId};
+use crate::causality::{Actor, Dot, NodeId};
 use crate::hash::{Key, PartitionId};
 #[cfg(test)]
 use crate::shard::message::ReplicaItem;
@@ -43,6 +43,8 @@ pub(in crate::sim) struct Ledger {
     in_memory: BTreeMap<Place, BTreeMap<Event, Key>>,
     /// Expired events whose removal is durable on a node.
     dropped: BTreeMap<Place, BTreeSet<Event>>,
+    /// The highest dot that each process has put of an actor of its own.
+    minted: BTreeMap<(u64, PartitionId, Actor), u64>,
 }
 
 impl Ledger {
@@ -55,6 +57,13 @@ impl Ledger {
                 in_memory.insert((record.partition, dot), record.key.clone());
             }
         }
+    }
+
+    /// Records that a process put a dot of its own actor. Returns whether it skipped an earlier one.
+    pub(in crate::sim) fn skips_a_dot(&mut self, life: u64, (partition, dot): Event) -> bool {
+        let highest = self.minted.entry((life, partition, dot.actor)).or_insert(dot.seq);
+        let before = std::mem::replace(highest, dot.seq.max(*highest));
+        dot.seq > before + 1
     }
 
     /// Records that the removal of these expired events is durable on a node.
