@@ -7,6 +7,7 @@
 mod access;
 mod bucket;
 mod cause;
+pub mod collection;
 mod conditional;
 mod expiry;
 mod fault;
@@ -14,12 +15,14 @@ mod merge;
 mod request_id;
 pub(crate) mod search;
 mod session;
+pub(crate) mod transaction;
 mod verify;
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 pub use access::{Access, BadTokens, Denial, Grant, Role, TOKEN_BYTES, Tokens, is_name};
+pub(crate) use bucket::databases;
 pub use bucket::{
     BUCKET_NAME_BYTES_MAX, Bucket, BucketChange, Buckets, Concurrent, Policy, is_bucket_name,
 };
@@ -31,6 +34,7 @@ pub use merge::Merge;
 pub use request_id::{Attempt, RequestId, SEVERAL_KEYS, may_have_more_keys, print_of_part};
 pub use search::{Search, Searched};
 pub use session::{IN_SESSION, Session};
+pub use transaction::{Broadcast, Transaction};
 pub use verify::{Compared, Standing, VERIFIED_MAX, Verified};
 
 use crate::causality::{Dot, Entry, NodeId, PartitionClock, SessionPart, VersionVector};
@@ -172,7 +176,7 @@ pub enum Op {
     },
     /// Creates a bucket or changes its policy. Reply: [`Reply::Defined`].
     Define(Box<BucketChange>),
-    /// A command that the log of its partition orders. Its variant names the reply.
+    /// A command that came with the log of each partition. Its variant names the reply.
     Conditional(Box<Command>),
     /// Searches a bucket, or manages its index. Reply: [`Reply::Searched`].
     Search(Box<Search>),
@@ -474,7 +478,7 @@ impl Op {
             | Self::Outcome { key, .. }
             | Self::Explain { key } => Some(key.bucket),
             Self::Batch { items, .. } => items.first().map(|item| item.key.bucket),
-            Self::Conditional(command) => command.keys().next().map(|key| key.bucket),
+            Self::Conditional(command) => command.bucket(),
             Self::Scan(scan) => Some(scan.bucket),
             Self::Search(search) => search.bucket(),
             Self::Count { bucket } | Self::Conflicts { bucket, .. } => Some(*bucket),

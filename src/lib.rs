@@ -21,6 +21,7 @@ pub mod marks;
 #[doc(hidden)]
 pub mod planted;
 mod prefetch;
+mod redis;
 mod search;
 mod seq;
 pub mod server;

@@ -24,8 +24,11 @@ pub const JSON_DEPTH_MAX: usize = 32;
 pub const JSON_LINE_BYTES_EXTRA: usize = 64 * 1024;
 /// Bytes of keys and values that one reply may hold; larger results must be requested in parts.
 pub const ANSWER_BYTES_MAX: usize = 64 * 1024 * 1024;
-/// Most elements of one RESP command: a full batch as MSET and its name.
-pub const RESP_ARRAY_MAX: usize = 20_001;
+/// Most keys that one command may name. A key takes about 256 bytes until its reply is written, so
+/// this follows from the bound on replies.
+pub const COMMAND_KEYS_MAX: usize = ANSWER_BYTES_MAX / 256;
+/// Most elements of one RESP command.
+pub const RESP_ARRAY_MAX: usize = 1024 * 1024;
 /// Longest argument that a RESP client may announce and that is still read (and dropped) instead of
 /// closing the connection, in bytes: the limit of Redis.
 pub const RESP_BULK_BYTES_MAX: usize = 512 * 1024 * 1024;
@@ -288,6 +291,26 @@ pub const HEARTBEAT_MS: u64 = 100;
 pub const ELECTION_TIMEOUT_MS: u64 = 700;
 /// Time without an answer from a majority after which a primary steps down, in milliseconds.
 pub const PRIMARY_SILENCE_MS: u64 = 2_000;
+
+/// The numbered databases of `SELECT`.
+pub const DATABASES: usize = 16;
+/// Most commands of one transaction, and most messages that it may publish.
+pub const TRANSACTION_COMMANDS_MAX: usize = 100_000;
+/// Work after which a script or a transaction is aborted, in Lua instructions: about 0.1 s. Commands
+/// and library functions count as the instructions that would take as long.
+pub const TRANSACTION_STEPS_MAX: u64 = 20_000_000;
+/// Such work in one turn of a shard after which further transactions wait for the next turn.
+pub const TURN_STEPS: u64 = 2_000_000;
+/// Memory that one run of a script may allocate, in bytes.
+pub const SCRIPT_MEMORY_BYTES_MAX: usize = 64 * 1024 * 1024;
+/// Bytes of scripts that a shard caches for `EVALSHA`. The oldest are dropped.
+pub const SCRIPT_CACHE_BYTES_MAX: usize = 16 * 1024 * 1024;
+/// How long `PUBLISH` waits for other nodes to count its receivers, in milliseconds.
+pub const BROADCAST_PATIENCE_MS: u32 = 500;
+/// Unread bytes at which a subscriber is disconnected.
+pub const SUBSCRIBER_BYTES_MAX: usize = 32 * 1024 * 1024;
+/// Memory for the subscriptions of one connection, in bytes: about 25,000 channels or 450 patterns.
+pub const SUBSCRIPTION_BYTES_MAX: usize = 4 * 1024 * 1024;
 
 /// Most buckets with a search index.
 pub const SEARCH_BUCKETS_MAX: usize = 64;

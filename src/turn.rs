@@ -18,6 +18,7 @@ use crate::hash::{BucketId, Key, PartitionId, Token};
 use crate::marks::sometimes;
 use crate::planted::{Bug, planted};
 use crate::prefetch::{self, AT_ONCE, FORESEEN_MIN};
+use crate::redis::pubsub::{Change, Delivery, Subscriber};
 use crate::search::Job;
 use crate::shard::{
     Batch, Divergence, HintsHeld, IndexEntry, Input, Late, Lookup, Message, Output, Seq, Shard,
@@ -156,6 +157,16 @@ impl Worker {
     /// The losing values that writes led by this shard have dropped since it started.
     pub(crate) fn conflicts_dropped(&self) -> u64 {
         self.shard.counters().conflicts_dropped
+    }
+
+    /// Changes the subscriptions of a connection.
+    pub(crate) fn change_subscription(&mut self, subscriber: Subscriber, change: Change) {
+        self.shard.change_subscription(subscriber, change);
+    }
+
+    /// Takes the published messages for the shard's subscribers. Call it after every turn.
+    pub(crate) fn take_deliveries(&mut self) -> Vec<Delivery> {
+        self.shard.take_deliveries()
     }
 
     /// Takes what the search index must be given before this turn's messages and replies leave.

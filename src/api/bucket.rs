@@ -2,13 +2,14 @@
 //! layout, so all members agree on them.
 
 use std::collections::BTreeMap;
+use std::sync::LazyLock;
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use super::{Fault, Level, Merge, Op, Request};
 use crate::hash::{BucketId, DEFAULT_BUCKET, Key};
-use crate::limits::{BUCKETS_MAX, KEY_BYTES_MAX, RULES_MAX, VALUE_BYTES_CEILING};
+use crate::limits::{BUCKETS_MAX, DATABASES, KEY_BYTES_MAX, RULES_MAX, VALUE_BYTES_CEILING};
 
 /// Longest name of a bucket, in bytes.
 pub const BUCKET_NAME_BYTES_MAX: usize = 64;
@@ -85,6 +86,18 @@ pub fn is_bucket_name(name: &str) -> bool {
     (1..=BUCKET_NAME_BYTES_MAX).contains(&name.len()) && name.bytes().all(is_fine)
 }
 
+/// The buckets that `SELECT` chooses among: `default`, then `db1` to `db15`. They exist without
+/// being created.
+pub(crate) fn databases() -> &'static [BucketId; DATABASES] {
+    static IDS: LazyLock<[BucketId; DATABASES]> = LazyLock::new(|| {
+        std::array::from_fn(|index| match index {
+            0 => BucketId::default(),
+            _ => BucketId::named(&format!("db{index}")),
+        })
+    });
+    &IDS
+}
+
 impl Concurrent {
     /// The name that clients use.
     pub fn name(self) -> &'static str {
@@ -108,7 +121,12 @@ impl Buckets {
         all.map(|bucket| (bucket.name.clone(), bucket)).collect()
     }
 
-    /// Whether there is such a bucket.
+    /// Whether the bucket can be used: it was created, or it is one of the numbered databases.
+    pub(crate) fn exists(&self, bucket: BucketId) -> bool {
+        self.has(bucket) || databases().contains(&bucket)
+    }
+
+    /// Whether the bucket is `default` or was created.
     pub fn has(&self, bucket: BucketId) -> bool {
         bucket == BucketId::default() || self.0.contains_key(&bucket)
     }
@@ -138,7 +156,7 @@ impl Buckets {
             ));
         }
         if !self.has(id) {
-            if !change.creates {
+            if !change.creates && !self.exists(id) {
                 return Err(Fault::NoBucket);
             }
             if self.0.len() >= BUCKETS_MAX {
@@ -185,7 +203,7 @@ impl Buckets {
             return Ok(());
         };
         let Some(policy) = self.policy(bucket) else {
-            return if self.has(bucket) { Ok(()) } else { Err(Fault::NoBucket) };
+            return if self.exists(bucket) { Ok(()) } else { Err(Fault::NoBucket) };
         };
         if by_policy {
             request.level = policy.level;

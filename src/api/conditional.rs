@@ -8,9 +8,11 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
-use super::{Expiry, Item, OnlyIf};
+use super::collection::Kind;
+use super::transaction::Impact;
+use super::{Broadcast, Expiry, Item, OnlyIf, Transaction};
 use crate::causality::NodeId;
-use crate::hash::Key;
+use crate::hash::{BucketId, Key};
 
 /// How a cluster orders its writes. It is fixed when the cluster is created.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -98,6 +100,29 @@ pub enum Command {
         /// The keys, all in one partition, with their values.
         items: Vec<Item>,
     },
+    /// Deletes several keys at one instant. Answer:
+    /// [`Reply::BatchWritten`](super::Reply::BatchWritten), which counts those that existed.
+    DeleteMany {
+        /// The keys, all in one partition.
+        keys: Vec<Key>,
+    },
+    /// Like `Set`, for a whole hash or set.
+    SetCollection {
+        /// The key.
+        key: Key,
+        /// The type of the value.
+        kind: Kind,
+        /// The value in its stored form.
+        payload: Bytes,
+        /// Its expiry.
+        expiry: Expiry,
+        /// What must be true of the key.
+        condition: Condition,
+    },
+    /// Redis commands that run as one unit. They use the log if their keys share a partition.
+    Transaction(Transaction),
+    /// Notices for many shards, such as published messages. They use no log.
+    Broadcast(Broadcast),
 }
 
 /// What must be true of a key for a write to take effect. An expired value counts as absent.
@@ -146,6 +171,15 @@ pub enum Rejection {
         /// Where clients reach it, HOST:PORT.
         client_addr: String,
     },
+    /// The key holds a value of another type.
+    #[error("Operation against a key holding the wrong kind of value")]
+    WrongType,
+    /// A transaction or a script passed a limit, or did what it may not.
+    #[error("{reason}; nothing was applied")]
+    Aborted {
+        /// What happened.
+        reason: String,
+    },
 }
 
 /// What a member of a primary-secondary cluster knows about the primary.
@@ -192,44 +226,81 @@ impl Command {
     pub fn key(&self) -> Option<&Key> {
         match self {
             Self::Set { key, .. }
+            | Self::SetCollection { key, .. }
             | Self::Delete { key, .. }
             | Self::Increment { key, .. }
             | Self::IncrementFloat { key, .. }
             | Self::Append { key, .. }
             | Self::Expire { key, .. }
             | Self::Get { key } => Some(key),
-            Self::GetMany { .. } | Self::SetMany { .. } => None,
+            Self::GetMany { .. }
+            | Self::SetMany { .. }
+            | Self::DeleteMany { .. }
+            | Self::Transaction(_)
+            | Self::Broadcast(_) => None,
         }
+    }
+
+    /// The bucket of its keys.
+    pub(crate) fn bucket(&self) -> Option<BucketId> {
+        if let Self::Transaction(transaction) = self {
+            return Some(transaction.bucket);
+        }
+        self.keys().next().map(|key| key.bucket)
     }
 
     /// Every key that it reads or writes.
     pub fn keys(&self) -> impl Iterator<Item = &Key> {
-        let keys = if let Self::GetMany { keys } = self { keys.as_slice() } else { &[] };
+        let keys = if let Self::GetMany { keys }
+        | Self::DeleteMany { keys }
+        | Self::Transaction(Transaction { keys, .. }) = self
+        {
+            keys.as_slice()
+        } else {
+            &[]
+        };
         self.key().into_iter().chain(keys).chain(self.items().iter().map(|item| &item.key))
     }
 
     /// Every value that it carries.
     pub fn values(&self) -> impl Iterator<Item = &Bytes> {
         let single = match self {
-            Self::Set { value, .. } | Self::Append { suffix: value, .. } => Some(value),
+            Self::Set { value, .. }
+            | Self::SetCollection { payload: value, .. }
+            | Self::Append { suffix: value, .. } => Some(value),
             Self::Delete { .. }
             | Self::Increment { .. }
             | Self::IncrementFloat { .. }
             | Self::Expire { .. }
             | Self::Get { .. }
             | Self::GetMany { .. }
-            | Self::SetMany { .. } => None,
+            | Self::SetMany { .. }
+            | Self::DeleteMany { .. }
+            | Self::Transaction(_)
+            | Self::Broadcast(_) => None,
         };
         single.into_iter().chain(self.items().iter().map(|item| &item.value))
     }
 
     /// Bytes of its keys and values.
     pub fn bytes(&self) -> usize {
+        if let Self::Transaction(transaction) = self {
+            return transaction.bytes();
+        }
+        if let Self::Broadcast(broadcast) = self {
+            return broadcast.bytes();
+        }
         self.keys().map(|key| key.bytes.len()).chain(self.values().map(Bytes::len)).sum()
     }
 
     /// Whether it may change something.
     pub fn is_write(&self) -> bool {
+        if let Self::Transaction(transaction) = self {
+            return transaction.impact != Impact::Reads;
+        }
+        if let Self::Broadcast(broadcast) = self {
+            return broadcast.changes_scripts();
+        }
         !matches!(self, Self::Get { .. } | Self::GetMany { .. })
     }
 
@@ -246,6 +317,8 @@ impl Rejection {
             Self::Overflow | Self::NotFinite => "overflow",
             Self::SeveralPartitions => "several_partitions",
             Self::NotPrimary { .. } => "not_primary",
+            Self::WrongType => "wrong_type",
+            Self::Aborted { .. } => "aborted",
         }
     }
 }

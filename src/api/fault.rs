@@ -265,6 +265,14 @@ impl Fault {
         }
     }
 
+    /// The refusal of a command that names more keys than a reply can account for.
+    pub(crate) fn too_many_keys() -> Self {
+        let most = limits::COMMAND_KEYS_MAX;
+        Self::BadRequest {
+            text: format!("a command may name at most {most} keys; nothing was applied"),
+        }
+    }
+
     /// Whether anything may have been applied.
     pub fn outcome(&self) -> Outcome {
         if matches!(self, Self::OutcomeUnknown { .. }) {

@@ -102,6 +102,12 @@ impl Session {
         self.shown.take(key.token);
     }
 
+    /// Forgets all remembered reads, because their values are being deleted.
+    pub(crate) fn forget_reads(&mut self) {
+        self.shown = Shown::default();
+        self.waiting.forgotten = self.waiting.taken;
+    }
+
     /// Whether a newline-JSON command takes a session token.
     pub(crate) fn is_carried_by(command: &str) -> bool {
         IN_SESSION.contains(&command) || matches!(command, "INCR" | "INCRBYFLOAT" | "APPEND")

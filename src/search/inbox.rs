@@ -9,6 +9,7 @@ use std::collections::{BTreeMap, VecDeque};
 use bytes::Bytes;
 
 use super::protocol::{Asker, IndexRequest, PageRequest};
+use crate::api::collection::searchable;
 use crate::api::search::IndexSettings;
 use crate::causality::{Dots, Object, PartitionClock};
 use crate::hash::{BucketId, Key, PartitionId, Token};
@@ -92,12 +93,13 @@ impl Document {
     pub(crate) fn new(key: Key, object: &Object) -> Self {
         let mut values: Vec<(Bytes, u64)> = Vec::with_capacity(object.entries.len());
         for entry in &object.entries {
-            match values.iter_mut().find(|(value, _)| *value == entry.payload) {
+            let text = searchable(entry);
+            match values.iter_mut().find(|(value, _)| *value == text) {
                 // Equal siblings are one document, which lives as long as any of them.
                 Some((_, 0)) => {}
                 Some((_, expiry_ms)) if entry.expiry_ms == 0 => *expiry_ms = 0,
                 Some((_, expiry_ms)) => *expiry_ms = entry.expiry_ms.max(*expiry_ms),
-                None => values.push((entry.payload.clone(), entry.expiry_ms)),
+                None => values.push((text, entry.expiry_ms)),
             }
         }
         Self { key, values }

@@ -7,11 +7,12 @@ use rand::RngExt;
 
 use super::dispatch::parked::Waiting;
 use super::message::Nack;
+use super::redis::is_for_redis;
 use super::{Origin, ReplicaSet, Seq, Shard, StepContext, Table, Ticket};
 use crate::api::{Fault, Level, Op, Reply, Request, RequestId};
 use crate::causality::NodeId;
 use crate::cluster::Phase;
-use crate::hash::{Key, PartitionId};
+use crate::hash::{BucketId, Key, PartitionId};
 use crate::limits::TIMEOUT_MS_MAX;
 use crate::shard::dispatch::parked::Queue;
 use crate::time::{Mono, Now};
@@ -40,13 +41,17 @@ impl Shard {
             return self.park_in(step, token, waiting, Queue::PreRead);
         }
         let settled = self.check_session(&request).and_then(|()| match self.layout() {
-            Some(layout) => layout.buckets.apply(&mut request),
+            Some(layout) => {
+                layout.buckets.apply(&mut request).and_then(|()| self.check_database(&request))
+            }
             None => Ok(()),
         });
         if let Err(fault) = settled {
             return self.fail(step, Origin::Client(ticket), fault);
         }
-        let done = if self.uses_log(&request) {
+        let done = if is_for_redis(&request) {
+            self.begin_redis(step, Origin::Client(ticket), *request)
+        } else if self.uses_log(&request) {
             self.begin_through_log(step, ticket, request)
         } else {
             self.begin_plain(step, ticket, request)
@@ -89,6 +94,18 @@ impl Shard {
         }
         let text = String::from("the session token belongs to another cluster");
         Err(Fault::BadSession { text })
+    }
+
+    /// Refuses a write to a numbered database while nodes of the first release may be members.
+    fn check_database(&self, request: &Request) -> Result<(), Fault> {
+        let Some(layout) = self.layout().filter(|layout| !layout.has_level_2()) else {
+            return Ok(());
+        };
+        let is_implicit = |bucket: BucketId| !bucket.is_own() && !layout.buckets.has(bucket);
+        if request.op.is_write() && request.op.bucket().is_some_and(is_implicit) {
+            self.upgraded_layout("a write to the databases 1 to 15")?;
+        }
+        Ok(())
     }
 
     /// Replies with a fault.

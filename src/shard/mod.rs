@@ -19,6 +19,7 @@ pub mod message;
 mod ownership;
 mod partition;
 mod read;
+mod redis;
 mod replica;
 mod replica_set;
 mod ring;
@@ -255,6 +256,7 @@ pub struct Shard {
     hints: Hints,
     ring: Ring,
     consensus: Consensus,
+    redis: redis::Redis,
     counters: Counters,
     /// Client requests for keys that this node does not replicate, since the count was last taken.
     detours: u64,
@@ -313,6 +315,7 @@ impl Shard {
             anti_entropy: AntiEntropy::new(sync, shards),
             hints: Hints::new(hint_bytes.0 / u64::from(shards)),
             consensus: Consensus::default(),
+            redis: redis::Redis::new(shards),
             ring,
             counters: Counters::default(),
             detours: 0,

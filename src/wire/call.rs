@@ -8,13 +8,19 @@ use std::vec;
 
 use bytes::Bytes;
 
+use super::flush::Flush;
 use super::stats::CommandId;
 use super::witness::{self, Asked};
 use super::{ControlCall, json, resp};
-use crate::api::{Attempt, Command, Fault, Level, Op, Page, Read, Reply, Request, RequestId, Scan};
+use crate::api::collection::{self, Kind};
+use crate::api::{
+    Attempt, Command, Explained, Fate, Fault, Level, Mode, Op, Page, Read, Reply, Request,
+    RequestId, Scan,
+};
 use crate::causality::Entry;
+use crate::cluster::Layout;
 use crate::hash::{Key, Token};
-use crate::limits::{ANSWER_BYTES_MAX, PAGE_KEYS_MAX};
+use crate::limits::{ANSWER_BYTES_MAX, BATCH_KEYS_MAX, PAGE_KEYS_MAX};
 use crate::marks::sometimes;
 use crate::planted::{Bug, planted};
 use crate::time::Mono;
@@ -74,6 +80,7 @@ enum Work {
     One(One),
     Many(Box<Many>),
     Walk(Box<Walk>),
+    Flush(Box<Flush>),
 }
 
 /// The state of a call with one request.
@@ -95,6 +102,8 @@ struct Many {
     bytes: usize,
     /// Whether one request stands for all the reads.
     is_snapshot: bool,
+    /// Whether its reads must see one instant if their keys share a partition.
+    is_isolated: bool,
 }
 
 /// A multi-page scan, which runs until the ring ends or enough keys are found.
@@ -106,6 +115,8 @@ pub(super) struct Walk {
     wanted: Option<usize>,
     /// The last token in the scanned range.
     last: Token,
+    /// Whether it starts again at the beginning of the ring if it has found nothing.
+    wraps: bool,
     in_flight: bool,
     done: bool,
     bytes: usize,
@@ -135,7 +146,8 @@ impl Call {
         let missing = requests.len();
         let (asked, replies) = (witness::asked(&requests), requests.iter().map(|_| None).collect());
         let requests = requests.into_iter();
-        let many = Many { requests, sent: 0, replies, missing, bytes: 0, is_snapshot: false };
+        let (is_snapshot, is_isolated) = (false, false);
+        let many = Many { requests, sent: 0, replies, missing, bytes: 0, is_snapshot, is_isolated };
         Self::new(Work::Many(Box::new(many)), answer, asked)
     }
 
@@ -144,14 +156,60 @@ impl Call {
         Self::new(Work::Walk(Box::new(walk)), answer, None)
     }
 
+    /// A call that empties buckets.
+    pub(super) fn flush(flush: Flush, answer: Answer) -> Self {
+        Self::new(Work::Flush(Box::new(flush)), answer, None)
+    }
+
+    /// Makes its reads see one instant, if their keys share a partition.
+    #[must_use]
+    pub(super) fn isolated(mut self) -> Self {
+        if let Work::Many(many) = &mut self.work {
+            many.is_isolated = true;
+        }
+        self
+    }
+
+    /// Whether it may write any key, although its next request is a scan.
+    pub(super) fn is_flush(&self) -> bool {
+        matches!(self.work, Work::Flush(_))
+    }
+
+    /// Makes its requests one atomic request, where the layout allows that and asks for it.
+    pub(super) fn fit_to(&mut self, layout: &Layout) {
+        let Work::Many(many) = &self.work else { return };
+        let has_primary = layout.mode() == Mode::PrimarySecondary;
+        let keys = many.requests.as_slice().iter().filter_map(|request| request.op.key());
+        let mut partitions = keys.map(|key| key.token.partition(layout.partitions));
+        let first = partitions.next();
+        if has_primary || many.is_isolated && partitions.all(|other| Some(other) == first) {
+            self.read_as_snapshot();
+            self.delete_as_batch();
+        }
+    }
+
+    /// Makes its deletes of several keys one request. The keys must lie in one partition.
+    fn delete_as_batch(&mut self) {
+        let key = |request: &Request| {
+            request.op.key().filter(|_| matches!(request.op, Op::Delete { .. })).cloned()
+        };
+        let keys: Option<Vec<Key>> = self.requests().iter().map(key).collect();
+        if let ([first, _, ..], Some(keys)) = (self.requests(), keys)
+            && keys.len() <= BATCH_KEYS_MAX
+        {
+            let op = Op::Conditional(Box::new(Command::DeleteMany { keys }));
+            self.work = Work::One(One::Asks(Box::new(Request { op, ..first.clone() })));
+        }
+    }
+
     /// Makes its reads of several keys one request, which sees them at one instant. The keys must
-    /// lie in one partition. Reads at level `one` stay as they are, because they are local.
-    pub(super) fn read_as_snapshot(&mut self) {
+    /// lie in one partition. Reads at level `one` stay local, except in a transaction.
+    fn read_as_snapshot(&mut self) {
         let Work::Many(many) = &mut self.work else { return };
         let requests = many.requests.as_slice();
         let key = |request: &Request| {
-            let is_read = matches!(request.op, Op::Get { .. }) && request.level != Level::One;
-            request.op.key().filter(|_| is_read).cloned()
+            let is_local = request.level == Level::One && !many.is_isolated;
+            request.op.key().filter(|_| matches!(request.op, Op::Get { .. }) && !is_local).cloned()
         };
         let keys: Option<Vec<Key>> = requests.iter().map(key).collect();
         if let ([first, _, ..], Some(keys)) = (requests, keys) {
@@ -166,7 +224,9 @@ impl Call {
         let requests = match &mut self.work {
             Work::One(One::Asks(request)) => std::slice::from_mut(&mut **request),
             Work::Many(many) => many.requests.as_mut_slice(),
-            Work::None | Work::One(One::Waits | One::Has(_)) | Work::Walk(_) => &mut [],
+            Work::None | Work::One(One::Waits | One::Has(_)) | Work::Walk(_) | Work::Flush(_) => {
+                &mut []
+            }
         };
         for request in requests.iter_mut().filter(|request| request.op.is_write()) {
             (request.request_id, request.attempt) = (Some(id), attempt);
@@ -200,6 +260,7 @@ impl Call {
             Work::Many(many) => many.requests.as_slice(),
             Work::Walk(walk) if walk.in_flight || walk.done => &[],
             Work::Walk(walk) => std::slice::from_ref(&walk.template),
+            Work::Flush(flush) => flush.requests(),
         }
     }
 
@@ -224,6 +285,7 @@ impl Call {
                 Some((slot, Box::new(request)))
             }
             Work::Walk(walk) => walk.next_request().map(|request| (0, Box::new(request))),
+            Work::Flush(flush) => flush.next_request().map(|request| (0, Box::new(request))),
         }
     }
 
@@ -252,12 +314,20 @@ impl Call {
             Work::None => panic!("a call without requests gets no reply"),
             Work::One(one) => {
                 assert!(matches!(one, One::Waits), "a request has one reply, which comes after it");
-                *one = One::Has(given);
+                match Many::after_explain(given) {
+                    Ok(many) => self.work = Work::Many(many),
+                    Err(given) => *one = One::Has(given),
+                }
                 0
             }
             Work::Many(many) if many.is_snapshot => many.on_snapshot(*given),
             Work::Many(many) => many.on_reply(slot, *given),
             Work::Walk(walk) => walk.on_reply(*given),
+            Work::Flush(flush) => {
+                let bytes = reply_bytes(&given);
+                flush.on_reply(*given);
+                bytes
+            }
         }
     }
 
@@ -268,6 +338,7 @@ impl Call {
             Work::One(one) => matches!(one, One::Has(_)),
             Work::Many(many) => many.missing == 0,
             Work::Walk(walk) => walk.done,
+            Work::Flush(flush) => flush.is_idle(),
         }
     }
 
@@ -302,6 +373,7 @@ impl Call {
                 assert!(walk.done, "a ready walk is done");
                 Replies::Walked(Box::new(walk.walked))
             }
+            Work::Flush(flush) => Replies::Walked(Box::new(flush.into_walked())),
         };
         (replies, self.answer)
     }
@@ -356,6 +428,27 @@ fn hide_expired(reply: &mut Reply, unix_ms: u64) {
 }
 
 impl Many {
+    /// Follows an EXPLAIN with a read if the log wrote the key, which may then be a hash or a set.
+    /// Any other reply is handed back.
+    fn after_explain(reply: Box<Reply>) -> Result<Box<Self>, Box<Reply>> {
+        let Reply::Explained(explained) = &*reply else { return Err(reply) };
+        if !explained.versions().iter().any(|version| version.dot.actor.is_log()) {
+            return Err(reply);
+        }
+        let get = Request::new(Op::Get { key: explained.key.clone() });
+        let requests = vec![Request { level: Level::One, ..get }].into_iter();
+        let (replies, is_snapshot, is_isolated) = (vec![Some(*reply), None], false, false);
+        Ok(Box::new(Self {
+            requests,
+            sent: 1,
+            replies,
+            missing: 1,
+            bytes: 0,
+            is_snapshot,
+            is_isolated,
+        }))
+    }
+
     fn on_reply(&mut self, slot: u32, reply: Reply) -> usize {
         let place = usize::try_from(slot).ok().and_then(|slot| self.replies.get_mut(slot));
         let place = place.expect("a slot is one that was handed out");
@@ -390,12 +483,39 @@ impl Many {
     }
 }
 
+/// The explanation among the replies to an EXPLAIN. With it come the type and the length of the
+/// winner, if that is a collection.
+pub(super) fn explanation(replies: &[Reply]) -> Option<(&Explained, Option<(Kind, usize)>)> {
+    let [Reply::Explained(explained), read] = replies else { return None };
+    let Reply::Read(read) = read else { return Some((explained, None)) };
+    let winner = explained.versions().into_iter().find(|version| version.fate == Fate::Shown);
+    let entry =
+        read.siblings.iter().find(|entry| Some(entry.dot) == winner.as_ref().map(|it| it.dot));
+    Some((explained, entry.and_then(|entry| Some((Kind::of(entry), collection::length(entry)?)))))
+}
+
 impl Walk {
     /// A multi-page `scan` that stops after `wanted` keys; `None` only counts them.
     pub(super) fn new(template: Request, scan: Scan, wanted: Option<usize>) -> Self {
         let walked = Walked { next: scan.cursor, ..Walked::default() };
-        let last = Token::MAX;
-        Self { template, scan, wanted, last, in_flight: false, done: false, bytes: 0, walked }
+        let (last, wraps) = (Token::MAX, false);
+        Self {
+            template,
+            scan,
+            wanted,
+            last,
+            wraps,
+            in_flight: false,
+            done: false,
+            bytes: 0,
+            walked,
+        }
+    }
+
+    /// Makes the scan go on at the beginning of the ring if it finds nothing before the end.
+    #[must_use]
+    pub(super) fn wrapping(self) -> Self {
+        Self { wraps: true, ..self }
     }
 
     /// Ends the scan after the keys of token `last`.
@@ -461,9 +581,9 @@ impl Walk {
                 self.bytes = self.bytes.saturating_add(key.bytes.len() + size_of::<Key>());
                 self.walked.items.push(key);
             }
-            enough = self.walked.items.len() >= wanted || self.bytes >= ANSWER_BYTES_MAX / 2;
+            enough = self.walked.items.len() >= wanted || self.bytes >= ANSWER_BYTES_MAX;
         }
-        self.done = enough || page.next == Token(0);
+        self.done = enough || page.next == Token(0) && !std::mem::take(&mut self.wraps);
     }
 }
 

@@ -100,38 +100,11 @@ pub(super) fn batch(mut items: Vec<Item>, kind: BatchKind, doubles: Doubles) -> 
 
 /// Parses the EXPIRE options NX, XX, GT and LT, with the error messages of Redis.
 pub(super) fn only_if<'a>(words: impl Iterator<Item = &'a [u8]>) -> Result<OnlyIf, Fault> {
-    let bad = |text: String| Err(Fault::BadRequest { text });
-    let (mut never, mut ends, mut later, mut earlier) = (false, false, false, false);
-    for word in words {
-        let option = match word.to_ascii_lowercase().as_slice() {
-            b"nx" => &mut never,
-            b"xx" => &mut ends,
-            b"gt" => &mut later,
-            b"lt" => &mut earlier,
-            _ => {
-                let shown: String =
-                    word.escape_ascii().take(SHOWN_BYTES_MAX).map(char::from).collect();
-                return bad(format!("Unsupported option {shown}"));
-            }
-        };
-        *option = true;
-    }
-    if never && (ends || later || earlier) {
-        return bad(String::from(
-            "NX and XX, GT or LT options at the same time are not compatible",
-        ));
-    }
-    if later && earlier {
-        return bad(String::from("GT and LT options at the same time are not compatible"));
-    }
-    let ends = (never || ends).then_some(ends);
-    Ok(OnlyIf { ends, later: (later || earlier).then_some(later) })
+    crate::redis::options::only_if(words).map_err(|text| Fault::BadRequest { text })
 }
 
 /// No entry of a session token takes more characters than this.
 const ENTRY_CHARS_MAX: usize = 64;
-/// Longest part of an argument that an error quotes, in bytes.
-const SHOWN_BYTES_MAX: usize = 128;
 
 /// Parses a consistency level name.
 pub(super) fn level(name: &str) -> Result<Level, Fault> {

@@ -62,6 +62,8 @@ pub struct Gauges {
     replication: Mutex<Option<Replication>>,
     /// Losing values that writes led by this node have dropped since startup.
     conflicts_dropped: AtomicU64,
+    /// Client connections served since startup.
+    connections: AtomicU64,
     /// How the members' clocks compare.
     clocks: Mutex<ClockReport>,
     /// Log lines that the process has dropped, as of the last STATUS.
@@ -148,6 +150,16 @@ impl Gauges {
         let [hints, bytes, delivered, per_s] =
             self.hints.each_ref().map(|gauge| gauge.load(Ordering::Relaxed));
         HintsHeld { hints, bytes, delivered, per_s }
+    }
+
+    /// Counts a client connection.
+    pub(crate) fn add_connection(&self) {
+        self.connections.fetch_add(1, Ordering::Relaxed);
+    }
+
+    /// Client connections served since startup.
+    pub(super) fn connections(&self) -> u64 {
+        self.connections.load(Ordering::Relaxed)
     }
 
     /// Counts losing values that a shard has dropped.

@@ -11,6 +11,7 @@ use std::str::FromStr;
 
 use serde_json::value::RawValue;
 
+use crate::api::collection::{self, Kind};
 use crate::api::{Merge, Read, WriteContext};
 
 /// The maximum depth to which JSON objects are merged; deeper down, the newest value wins.
@@ -20,9 +21,14 @@ const DEPTH_MAX: u8 = 32;
 /// there is no value.
 pub(super) fn plain(read: &Read) -> Option<(Cow<'_, [u8]>, WriteContext)> {
     let winner = read.siblings.first()?;
+    if Kind::of(winner) != Kind::String {
+        return Some((collection::shown(winner).to_vec().into(), WriteContext::Shown(winner.dot)));
+    }
     let texts = || read.siblings.iter().rev().map(|entry| std::str::from_utf8(&entry.payload).ok());
     // A single value is returned unchanged, including one left by deduplication or expiry.
-    let merge = read.merge.filter(|_| read.siblings.len() > 1);
+    let merge = read.merge.filter(|_| {
+        read.siblings.len() > 1 && read.siblings.iter().all(|it| Kind::of(it) == Kind::String)
+    });
     let merged = merge.and_then(|merge| merged(merge, &texts().collect::<Option<Vec<_>>>()?));
     Some(match merged {
         Some(value) => (value.into_bytes().into(), WriteContext::Token(read.context.clone())),

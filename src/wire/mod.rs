@@ -20,6 +20,7 @@
 mod call;
 mod check;
 mod facts;
+mod flush;
 mod gauges;
 mod json;
 mod merge;
@@ -44,11 +45,14 @@ pub use facts::Facts;
 pub use gauges::Gauges;
 pub(crate) use json::{ControlAnswer, ControlCall, ControlRequest};
 pub(crate) use pipeline::{Pipeline, RequestSlot};
-pub use resp::commands;
+
 pub(crate) use search::IndexStatus;
+
+pub use crate::redis::commands;
 
 use crate::api::{Access, Fault, Session, Tokens};
 use crate::limits::{INLINE_BYTES_MAX, STRANGER_BYTES_MAX};
+use crate::redis::pubsub::{Change, Delivery};
 use crate::time::Mono;
 use call::Answer;
 use sniff::Sniffed;
@@ -121,7 +125,8 @@ impl Connection {
     ///
     /// Between two calls of this function the shell may only append to `buffer`. Calls are
     /// answered in the order in which they were taken. After one that [closes](Call::closes)
-    /// nothing more is read.
+    /// nothing more is read. After a WATCH, or the first EVAL of a script, nothing is read until
+    /// that call is answered.
     pub fn decode(&mut self, now: Mono, buffer: &mut BytesMut) -> Option<Call> {
         let mut call = self.next_call(now, buffer);
         if let Some(call) = &mut call {
@@ -150,6 +155,29 @@ impl Connection {
             Codec::Undecided { .. } => None,
             Codec::Json(decoder) => decoder.next(now, buffer, &mut self.session),
             Codec::Resp(decoder) => decoder.next(now, buffer, &mut self.session),
+        }
+    }
+
+    /// Whether [`Connection::decode`] waits for the answer to an earlier call.
+    pub(crate) fn is_paused(&self) -> bool {
+        matches!(&self.codec, Codec::Resp(decoder) if decoder.is_paused())
+    }
+
+    /// The memory that the commands of an open transaction take, in bytes.
+    pub(crate) fn queued_bytes(&self) -> usize {
+        if let Codec::Resp(decoder) = &self.codec { decoder.queued_bytes() } else { 0 }
+    }
+
+    /// The subscriptions that answers have confirmed or ended since the last call.
+    pub(crate) fn take_subscription_changes(&mut self) -> Vec<Change> {
+        let Codec::Resp(decoder) = &mut self.codec else { return Vec::new() };
+        decoder.take_subscription_changes()
+    }
+
+    /// Appends a published message, between two answers.
+    pub(crate) fn put_message(&self, delivery: &Delivery, out: &mut BytesMut) {
+        if let Codec::Resp(decoder) = &self.codec {
+            decoder.put_message(delivery, out);
         }
     }
 
@@ -210,6 +238,10 @@ impl Connection {
             if let Some(session) = session {
                 witness::note(session, &asked, &replies, layout.ring());
             }
+        }
+        // Before expired values are hidden: WATCH must keep the versions as the leader saw them.
+        if let (Codec::Resp(decoder), Answer::Resp(answer)) = (&mut self.codec, &answer) {
+            decoder.on_answer(answer, &replies);
         }
         replies.hide_expired(facts.now.unix_ms);
         match answer {

@@ -7,7 +7,7 @@
 
 use bytes::{Buf, BytesMut};
 
-use super::resp::commands;
+use crate::redis::commands;
 
 /// The result of protocol detection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -4,6 +4,7 @@ use super::call::Replies;
 use crate::api::{Reply, Request};
 use crate::causality::{Dot, PartitionClock, Ring, SessionToken};
 use crate::hash::Token;
+use crate::redis::Evaluated;
 
 /// The token of a requested key, and the session clock that the request carried.
 pub(super) type Asked = (Token, PartitionClock);
@@ -22,6 +23,14 @@ pub(super) fn asked(requests: &[Request]) -> Option<Vec<Asked>> {
 pub(super) fn note(session: &mut SessionToken, asked: &[Asked], replies: &Replies, ring: Ring) {
     match replies {
         Replies::One(reply) => {
+            // Of the requests that name no single key, only a transaction has such a result.
+            if asked.is_empty()
+                && let Some(result) = Evaluated::in_reply(reply)
+            {
+                for (partition, dot) in result.events {
+                    session.note(ring, partition, &only(dot));
+                }
+            }
             if let Reply::BatchWritten { events, .. } = &**reply {
                 for (partition, dot) in events {
                     session.note(ring, *partition, &only(*dot));

@@ -19,6 +19,7 @@ pub(crate) const PURE: &[&str] = &[
     "api",
     "cluster",
     "shard",
+    "redis",
     "search",
     "store",
     "turn",
@@ -52,9 +53,11 @@ const LAYERS: &[(&str, &[&str])] = &[
             "api",
             "seq",
             "cluster",
+            "redis",
             "search",
         ],
     ),
+    ("redis", VALUES),
     ("search", &["limits", "planted", SOMETIMES, "hash", "time", "causality", "api"]),
     (
         "store",
@@ -84,6 +87,7 @@ const LAYERS: &[(&str, &[&str])] = &[
             "causality",
             "api",
             "cluster",
+            "redis",
             "search",
             "shard",
             "store",
@@ -100,11 +104,25 @@ const LAYERS: &[(&str, &[&str])] = &[
             "causality",
             "api",
             "cluster",
+            "redis",
             "shard",
             "config",
         ],
     ),
-    ("server", &[ANY_BELOW_SHELL, "search", "turn", "store", "shard", "cluster", "wire", "config"]),
+    (
+        "server",
+        &[
+            ANY_BELOW_SHELL,
+            "redis",
+            "search",
+            "turn",
+            "store",
+            "shard",
+            "cluster",
+            "wire",
+            "config",
+        ],
+    ),
     (
         "sim",
         &[
@@ -151,6 +169,7 @@ const CRATES: &[(&str, &[&str])] = &[
     (
         "bytes",
         &[
+            "redis",
             "search",
             "encoding",
             "hash",
@@ -180,15 +199,16 @@ const CRATES: &[(&str, &[&str])] = &[
     ("indicatif", &["cli"]),
     ("itoa", &["wire"]),
     ("libc", &["server"]),
-    ("postcard", &["cluster", "shard", "store", "wire"]),
+    ("postcard", &["redis", "cluster", "shard", "store", "wire"]),
     ("proptest", &[]),
-    ("rand", &["cluster", "shard", "store", "turn", SHELLS]),
-    ("ring", &["cluster", "server", "cli"]),
+    ("rand", &["redis", "cluster", "shard", "store", "turn", SHELLS]),
+    ("ring", &["redis", "cluster", "server", "cli"]),
     ("rustix", &["server"]),
     ("rustyline", &["cli"]),
     (
         "serde",
         &[
+            "redis",
             "search",
             "hash",
             "time",
@@ -202,7 +222,7 @@ const CRATES: &[(&str, &[&str])] = &[
             SHELLS,
         ],
     ),
-    ("serde_json", &["wire", SHELLS]),
+    ("serde_json", &["redis", "wire", SHELLS]),
     ("sha2", &["hash", "causality", "cluster", "shard", "store", "wire", SHELLS]),
     ("smallvec", &["turn", "causality", "cluster", "shard", "store", "wire"]),
     ("socket2", &["server"]),
@@ -224,7 +244,7 @@ const CRATES: &[(&str, &[&str])] = &[
     ("humantime", &["config", "cli", "server"]),
     ("hyper", &["server"]),
     ("hyper-util", &["server"]),
-    ("mlua", &["script"]),
+    ("mlua", &["redis"]),
     ("percent-encoding", &["server"]),
     ("prometheus-client", &["server"]),
     ("rcgen", &["cli", "server"]),
@@ -341,7 +361,9 @@ pub(crate) fn one_build(file: &File) -> Vec<String> {
 }
 
 pub(crate) fn no_floats(file: &File) -> Vec<String> {
-    let decides = file.is_pure() && file.module() != "wire";
+    // The numbers of Lua are floats. Only the leader runs a script, so no two nodes must agree.
+    let is_script = file.path.starts_with("src/redis/script/");
+    let decides = file.is_pure() && file.module() != "wire" && !is_script;
     let floats = ["f32", "f64"].iter().filter(|word| decides && has_word(&file.shipped, word));
     floats.map(|word| format!("uses {word}")).collect()
 }

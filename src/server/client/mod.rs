@@ -13,6 +13,7 @@ pub(super) mod reaper;
 pub(super) mod reject;
 pub(super) mod slab;
 pub(super) mod socket;
+mod subscribers;
 #[cfg(test)]
 mod tests;
 pub(super) mod timeouts;
@@ -27,8 +28,9 @@ use crate::api::{Fault, Reply, Request, Tokens};
 use crate::cluster::View;
 use crate::limits::{
     CONNECTION_REPLY_BYTES_MAX, CONNECTION_REQUESTS_MAX, PRESSED_READ_BYTES,
-    STRANGER_REPLY_BYTES_MAX,
+    STRANGER_REPLY_BYTES_MAX, SUBSCRIBER_BYTES_MAX,
 };
+use crate::redis::pubsub::{Change, Delivery};
 use crate::time::Mono;
 use crate::wire::stats::RequestCounters;
 use crate::wire::{self, ControlCall, Facts, Pipeline, RequestSlot};
@@ -289,7 +291,9 @@ impl Client {
             calls: self.pipeline.next_number(),
             is_partial: self.stall.is_none()
                 && !self.closing
-                && (!self.incoming.is_empty() || self.codec.is_inside()),
+                && (!self.incoming.is_empty() || self.codec.is_inside()
+// A large transaction must not hold its memory forever.
+|| self.codec.queued_bytes() > PRESSED_READ_BYTES),
             heard_bytes: self.heard_bytes,
             is_unread: !self.outgoing.is_empty(),
             // A client that is still writing its pipeline makes progress too.
@@ -313,7 +317,7 @@ impl Client {
     pub(crate) fn kept_bytes(&self) -> usize {
         let expected = self.requests.len() * self.known_reply_bytes;
         let buffered = self.incoming.kept_bytes() + self.outgoing.kept_bytes();
-        buffered + self.pipeline.held_bytes() + expected
+        buffered + self.pipeline.held_bytes() + self.codec.queued_bytes() + expected
     }
 
     /// Handles the reply to a request. A reply to an unknown request belongs to the slab slot's
@@ -335,6 +339,20 @@ impl Client {
         self.pipeline.on_reply(request, reply);
         self.reply_bytes = bytes.max(self.reply_bytes - self.reply_bytes / 8);
         self.known_reply_bytes = bytes.max(self.known_reply_bytes - self.known_reply_bytes / 8);
+    }
+
+    /// Queues a published message. Returns `false` if the client is too far behind for that.
+    pub(crate) fn on_message(&mut self, delivery: &Delivery) -> bool {
+        let has_room = self.outgoing.len() + delivery.message.len() <= SUBSCRIBER_BYTES_MAX;
+        if has_room && !self.closing && self.codec.is_let_in() {
+            self.codec.put_message(delivery, self.outgoing.edit());
+        }
+        has_room
+    }
+
+    /// The subscriptions that it has confirmed or ended since the last call.
+    pub(crate) fn take_subscription_changes(&mut self) -> Vec<Change> {
+        self.codec.take_subscription_changes()
     }
 
     /// The request for the control plane that the next reply waits for, if any.
@@ -429,7 +447,7 @@ impl Client {
 
     /// The limit that prevents decoding another call, if any.
     fn bound(&self) -> Option<Stall> {
-        if self.pipeline.len() >= CONNECTION_REQUESTS_MAX {
+        if self.pipeline.len() >= CONNECTION_REQUESTS_MAX || self.codec.is_paused() {
             Some(Stall::Requests)
         } else if self.output_bytes() + self.pipeline.held_bytes() >= self.unread_bytes_max() {
             Some(Stall::Unread)

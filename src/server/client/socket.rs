@@ -22,6 +22,7 @@ use super::{Client, Interest};
 use crate::api::Reply;
 use crate::cluster::View;
 use crate::limits::PRESSED_READ_BYTES;
+use crate::redis::pubsub::Change;
 use crate::server::os::rcv_lowat::Unheard;
 use crate::server::panic;
 use crate::server::shared::Stage;
@@ -101,6 +102,7 @@ impl Shell {
             control_answer: Cell::new(None),
             bell: Notify::new(),
         });
+        self.shared.stats.gauges.add_connection();
         self.slots.borrow_mut().put(slot, Rc::clone(&socket));
         let task = serve(Rc::clone(self), slot, socket, reader);
         panic::spawn(&self.shared, "a client connection", task);
@@ -133,9 +135,7 @@ impl Shell {
         }
         drop(client);
         self.count_kept(&socket);
-        if !socket.listed.replace(true) {
-            touched.push(slot);
-        }
+        socket.list_in(slot, touched);
     }
 
     /// Whether client buffers are under memory pressure: above half of their budget. The other half
@@ -145,7 +145,7 @@ impl Shell {
     }
 
     /// Whether `more` additional bytes would exceed the client budget.
-    fn is_full(&self, more: usize) -> bool {
+    pub(super) fn is_full(&self, more: usize) -> bool {
         self.keep_more_than(self.shared.memory.budget.clients, more)
     }
 
@@ -162,7 +162,7 @@ impl Shell {
     }
 
     /// Updates the accounting of a client's memory.
-    fn count_kept(&self, socket: &ClientSocket) {
+    pub(super) fn count_kept(&self, socket: &ClientSocket) {
         let kept = socket.client.borrow().kept_bytes();
         self.kept.set(self.kept.get() - socket.kept.replace(kept) + kept);
     }
@@ -219,6 +219,7 @@ impl Shell {
     /// Advances a connection as far as possible, and flushes its output to the socket.
     pub(in crate::server) fn settle(&self, now: Now, slot: u32, socket: &ClientSocket) {
         self.settle_rounds(now, slot, socket);
+        self.note_subscriptions(slot, socket.client.borrow_mut().take_subscription_changes());
         if let Some(request) =
             socket.client.borrow_mut().control_call().and_then(ControlCall::take_request)
         {
@@ -358,6 +359,7 @@ async fn serve(shell: Rc<Shell>, slot: u32, socket: Rc<ClientSocket>, mut reader
         }
     }
     let next_request = socket.client.borrow().next_request();
+    shell.note_subscriptions(slot, vec![Change::Leave]);
     shell.forget_kept(&socket);
     shell.slots.borrow_mut().leave(slot, next_request);
     shell.release_permit(socket.permit);
@@ -374,6 +376,13 @@ pub(in crate::server) async fn drain(shell: Rc<Shell>) {
 }
 
 impl ClientSocket {
+    /// Adds the connection to those that are settled after this turn, unless it is listed already.
+    pub(super) fn list_in(&self, slot: u32, touched: &mut Vec<u32>) {
+        if !self.listed.replace(true) {
+            touched.push(slot);
+        }
+    }
+
     /// Raises the socket's low-water mark to the bytes needed for progress.
     pub(in crate::server) fn gather(&self) {
         self.unheard.gather(self.writer.as_ref(), self.client.borrow().awaited_bytes());

@@ -24,6 +24,7 @@ use crate::causality::NodeId;
 use crate::cluster::View;
 use crate::hash::PartitionId;
 use crate::limits::{INBOX_BYTES_MAX, INBOX_INPUTS_MAX, TURN_INPUTS_MAX};
+use crate::redis::pubsub::{Change, Subscriber};
 use crate::server::client::admission::Permit;
 use crate::server::client::reaper::sweep;
 use crate::server::client::slab::Slab;
@@ -74,6 +75,8 @@ pub(in crate::server) struct Shell {
     pub(in crate::server) stalled: RefCell<Vec<u32>>,
     /// Connections with replies from this turn; kept to reuse the allocation.
     touched: RefCell<Vec<u32>>,
+    /// Changes of subscriptions that the shard does not know yet.
+    pub(in crate::server) subscriptions: RefCell<Vec<(Subscriber, Change)>>,
     pub(in crate::server) scratch: RefCell<Box<[u8]>>,
     /// The memory held by this thread's clients. `kept_part` is the thread's share of the pressure
     /// threshold, which is half of the node's client budget.
@@ -115,6 +118,7 @@ pub(crate) fn run(shared: &Arc<Shared>, id: ShardId, worker: Worker) -> io::Resu
         slots: RefCell::default(),
         stalled: RefCell::default(),
         touched: RefCell::default(),
+        subscriptions: RefCell::default(),
         scratch: RefCell::new(vec![0; READ_BYTES].into()),
         kept: Cell::new(0),
         kept_part: shared.memory.budget.clients / 2 / shared.shards.len(),
@@ -190,6 +194,7 @@ impl Shell {
         shared.stats.metrics.inputs.add(taken.len() as u64);
         let now = shared.clock.now();
         let dropped = worker.conflicts_dropped();
+        self.pass_subscriptions(worker);
         step(worker, now, taken, turn);
         if worker.conflicts_dropped() > dropped {
             shared.stats.gauges.add_conflicts_dropped(worker.conflicts_dropped() - dropped);
@@ -211,6 +216,7 @@ impl Shell {
         if let Some(replication) = worker.take_replication_news() {
             shared.set_replication(replication);
         }
+        self.deliver_messages(&worker.take_deliveries(), &mut self.touched.borrow_mut());
         self.deliver(now, turn);
         self.fetch(worker, &mut turn.reads);
         self.resume(now);

@@ -37,9 +37,11 @@ pub(in crate::shard) const COORDINATOR_MS_MAX: u32 = 9_000;
 /// peers.
 const OWN_PATIENCE_MS: u64 = 2_000;
 const _: () = assert!((COORDINATOR_MS_MAX as u64) < PATIENCE_MS);
-/// Batch log formats: one expiry shared by all items, or one per item.
+/// Batch log formats: one expiry shared by all items; one per item; the latter with deletions,
+/// from feature level 2 on.
 const VERSION_COMMON: u8 = 1;
 const VERSION_ENDS: u8 = 2;
+const VERSION_DELETIONS: u8 = 3;
 
 /// The contents of a batch log.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -48,9 +50,19 @@ pub(in crate::shard) struct BatchLog {
     pub(in crate::shard) request_id: RequestId,
     /// The writes. Their expiry times are absolute, because a replay may happen at any time.
     pub(in crate::shard) items: Vec<Item>,
+    pub(in crate::shard) deletions: Vec<Deletion>,
 }
 
-/// The stored form of a batch log. In version 2, the per-item expiries follow it.
+/// A delete in a batch.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(in crate::shard) struct Deletion {
+    pub(in crate::shard) key: Key,
+    /// The context token of the versions that it removes, so that a replay removes no later ones.
+    pub(in crate::shard) context: Bytes,
+}
+
+/// The stored form of a batch log. From version 2 on the per-item expiries follow it, and in
+/// version 3 then the deletions.
 #[derive(Serialize, Deserialize)]
 struct Written {
     version: u8,
@@ -72,7 +84,7 @@ impl BatchLog {
     pub(in crate::shard) fn new(request_id: RequestId, items: Vec<Item>) -> Self {
         let is_counted = |item: &Item| matches!(item.expiry, Expiry::After(_));
         assert!(!items.iter().any(is_counted), "a log says when, not how long");
-        Self { request_id, items }
+        Self { request_id, items, deletions: Vec::new() }
     }
 
     /// The key of the log of a request.
@@ -85,13 +97,17 @@ impl BatchLog {
         let ends: Vec<Expiry> = self.items.iter().map(|item| item.expiry).collect();
         let expiry = ends.first().copied().unwrap_or_default();
         let is_common = ends.iter().all(|end| *end == expiry);
-        let version = if is_common { VERSION_COMMON } else { VERSION_ENDS };
+        let version = match (self.deletions.is_empty(), is_common) {
+            (true, true) => VERSION_COMMON,
+            (true, false) => VERSION_ENDS,
+            (false, _) => VERSION_DELETIONS,
+        };
         let items = self.items.iter().map(|item| (item.key.clone(), item.value.clone())).collect();
         let written = Written { version, request_id: self.request_id, items, expiry };
-        let encoded = if is_common {
-            postcard::to_stdvec(&written)
-        } else {
-            postcard::to_stdvec(&(written, ends))
+        let encoded = match version {
+            VERSION_COMMON => postcard::to_stdvec(&written),
+            VERSION_ENDS => postcard::to_stdvec(&(written, ends)),
+            _ => postcard::to_stdvec(&(written, ends, &self.deletions)),
         };
         encoded.expect("a batch in memory can be encoded").into()
     }
@@ -100,14 +116,15 @@ impl BatchLog {
     pub(in crate::shard) fn decode(value: &[u8]) -> Option<Self> {
         let (written, rest) = postcard::take_from_bytes::<Written>(value).ok()?;
         let Written { version, request_id, items, expiry } = written;
-        let ends = match version {
-            VERSION_COMMON => vec![expiry; items.len()],
-            VERSION_ENDS => postcard::from_bytes(rest).ok()?,
+        let (ends, deletions) = match version {
+            VERSION_COMMON => (vec![expiry; items.len()], Vec::new()),
+            VERSION_ENDS => (postcard::from_bytes(rest).ok()?, Vec::new()),
+            VERSION_DELETIONS => postcard::from_bytes(rest).ok()?,
             _ => return None,
         };
         let items = items.into_iter().zip(ends);
         let items = items.map(|((key, value), expiry)| Item { key, value, expiry }).collect();
-        Some(Self { request_id, items })
+        Some(Self { request_id, items, deletions })
     }
 }
 
@@ -116,7 +133,7 @@ impl Shard {
     /// now, because once the log is written its parts must be applied.
     pub(in crate::shard) fn check_log(&self, value: Option<&Bytes>) -> Result<(), Fault> {
         let Some(log) = value.and_then(|value| BatchLog::decode(value)) else { return Ok(()) };
-        let BatchLog { request_id, items } = log;
+        let BatchLog { request_id, items, .. } = log;
         for Item { key, value, .. } in items.iter().filter(|_| request_id.is_given()) {
             self.check_named(key.token, Some(Named::of_part(request_id, key, value)))?;
         }

@@ -10,12 +10,12 @@
 //! own dot could survive the delete of the first. No log outlives the acknowledgement of its batch,
 //! so a replayed batch was never acknowledged. A replay supersedes nothing, because no clock can
 //! tell which values are older than the log: reads show the newest value and the others remain as
-//! siblings.
+//! siblings. A delete is a part of its own, and removes the versions that the log names.
 
 use bytes::Bytes;
 
 use super::check_for_doubles;
-use super::log::{BatchLog, COORDINATOR_MS_MAX};
+use super::log::{BatchLog, COORDINATOR_MS_MAX, Deletion};
 use crate::api::{
     Attempt, BatchKind, Expiry, Fault, Item, Level, Op, Outcome, Read, Reply, Request, RequestId,
     WriteContext,
@@ -67,7 +67,7 @@ struct Client {
     events: Vec<(PartitionId, Dot)>,
 }
 
-/// The keys of one replica group.
+/// The writes of one replica group, or one delete.
 #[derive(Debug)]
 struct Part {
     place: KeyPlacement,
@@ -105,7 +105,7 @@ impl Shard {
         &mut self,
         step: &mut StepContext<'_, T>,
         origin: Origin,
-        request: Request,
+        (request, deletions): (Request, Vec<Deletion>),
         replica_sets: &[(ReplicaSet, usize)],
     ) -> Result<(), Fault> {
         for (replica_set, needed) in replica_sets {
@@ -132,8 +132,10 @@ impl Shard {
         self.check_reach(&place.replica_set, Level::Quorum.required(place.replica_set.len()))?;
         let (count, events) = (u32::try_from(items.len()).unwrap_or(u32::MAX), Vec::new());
         let client = Client { origin, request_id, count, events };
-        let value = BatchLog::new(request_id, items.clone()).encode();
-        let parts = self.parts_of(&request, BatchKind::Part)?;
+        let logged = BatchLog { deletions, ..BatchLog::new(request_id, items.clone()) };
+        let value = logged.encode();
+        let mut parts = self.parts_of(&request, BatchKind::Part)?;
+        parts.extend(self.delete_parts(&request, logged.deletions)?);
         sometimes!("a batch was logged because no node owns all of it");
         let id = self.operations.open();
         let (stage, context) = (Stage::Logging, Bytes::new());
@@ -196,6 +198,18 @@ impl Shard {
         };
         Ok(groups.into_values().map(part).collect())
     }
+
+    /// The parts for the deletions of a batch. Their contexts make them safe to repeat.
+    fn delete_parts(&self, batch: &Request, deletions: Vec<Deletion>) -> Result<Vec<Part>, Fault> {
+        let Request { level, w, .. } = *batch;
+        let part = |Deletion { key, context }| {
+            let place = self.place(&key)?;
+            let op = Op::Delete { key, context: WriteContext::Token(context) };
+            let request = Request { level, w, ..Request::new(op) };
+            Ok(Part { place, request, progress: Progress::Asked, epoch: self.ring_epoch() })
+        };
+        deletions.into_iter().map(part).collect()
+    }
 }
 
 impl LoggedBatchOp {
@@ -215,8 +229,7 @@ impl LoggedBatchOp {
 
     /// Bytes of the keys and values that are still to be written.
     pub(in crate::shard) fn bytes(&self) -> usize {
-        let items = self.parts.iter().flat_map(|part| super::items(&part.request.op));
-        items.map(Item::bytes).sum()
+        self.parts.iter().map(|part| part.request.op.bytes()).sum()
     }
 
     /// Handles the reply for the log or for a part.
@@ -246,14 +259,21 @@ impl LoggedBatchOp {
             (Stage::ReadOp, Reply::Read(read)) => self.on_log(shard, step, read),
             (Stage::ReadOp, Reply::Fault(_)) => None,
             (Stage::Writing, reply) => {
-                let progress = if let Reply::BatchWritten { events, .. } = reply {
-                    if let Some(client) = &mut self.client {
-                        client.events.extend(events);
-                    }
-                    Progress::Done
+                let events = if let Reply::BatchWritten { events, .. } = reply {
+                    Some(events)
+                } else if let Reply::Written(written) = reply {
+                    Some(vec![(
+                        self.parts[request_index - FIRST_PART].place.partition,
+                        written.dot,
+                    )])
                 } else {
-                    Progress::Again(self.again_at(step))
+                    None
                 };
+                let again = Progress::Again(self.again_at(step));
+                let progress = if events.is_some() { Progress::Done } else { again };
+                if let Some(client) = &mut self.client {
+                    client.events.extend(events.into_iter().flatten());
+                }
                 self.parts[request_index - FIRST_PART].progress = progress;
                 let is_left = self.parts.iter().any(|part| part.progress != Progress::Done);
                 Some(if is_left { self } else { self.close(shard, step) })
@@ -320,12 +340,13 @@ impl LoggedBatchOp {
         for entry in read.siblings {
             // Leave a log in an unknown format to nodes that can read it.
             let log = BatchLog::decode(&entry.payload)?;
-            let BatchLog { request_id, items } = log;
+            let BatchLog { request_id, items, deletions } = log;
             let kind = BatchKind::Finish(entry.hlc);
             let op = Op::Batch { items, kind };
             let (request_id, attempt) = (Some(request_id), Attempt::Again);
             let request = Request { request_id, attempt, ..self.about_log(step, op) };
             self.parts.extend(shard.parts_of(&request, kind).ok()?);
+            self.parts.extend(shard.delete_parts(&request, deletions).ok()?);
         }
         Some(self.write_parts(shard, step))
     }
@@ -348,7 +369,12 @@ impl LoggedBatchOp {
     /// Splits a part whose keys a ring change may have put on different replica sets.
     fn regroup(&mut self, shard: &Shard, now: Mono, index: usize) {
         let Part { request, epoch, .. } = &self.parts[index];
-        let Op::Batch { kind, .. } = request.op else { unreachable!("a part is a batch") };
+        let Op::Batch { kind, .. } = request.op else {
+            if let Some(Ok(place)) = request.op.key().map(|key| shard.place(key)) {
+                self.parts[index].place = place;
+            }
+            return;
+        };
         if *epoch != shard.ring_epoch()
             && let Ok(mut parts) = shard.parts_of(request, kind)
             && let Some(last) = parts.pop()
@@ -369,7 +395,9 @@ impl LoggedBatchOp {
         let part = &mut self.parts[index];
         part.progress = Progress::Asked;
         let (place, mut request) = (part.place, part.request.clone());
-        part.request.attempt = Attempt::Again;
+        if part.request.request_id.is_some() {
+            part.request.attempt = Attempt::Again;
+        }
         request.left_ms = left_ms(step.now.mono, self.deadline);
         self.ask(shard, step, FIRST_PART + index, place, request);
     }

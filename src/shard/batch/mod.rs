@@ -31,6 +31,7 @@ use crate::marks::sometimes;
 use crate::shard::dispatch::Operation;
 use crate::time::Mono;
 use locks::HOLD_QUESTIONS;
+use log::Deletion;
 use pre_read::PreReads;
 
 /// The state that a shard keeps across batches.
@@ -113,7 +114,7 @@ impl Shard {
         let (place, replica_sets) = self.common_row(&request)?;
         let may_be_logged = matches!(request.op, Op::Batch { kind: BatchKind::Any, .. });
         if may_be_logged && !place.replica_set.iter().any(|&node| self.reaches(node)) {
-            return self.begin_logged_batch(step, origin, request, &replica_sets);
+            return self.begin_logged_batch(step, origin, (request, Vec::new()), &replica_sets);
         }
         if place.replica_set.is_empty() {
             sometimes!("a batch was refused because no node owns all of it");
@@ -136,6 +137,26 @@ impl Shard {
         }
         self.forward(step, origin, place, Box::new(request), 1, others);
         Ok(())
+    }
+
+    /// Starts a batch that may also delete keys, in which case it always uses a batch log.
+    pub(super) fn begin_batch_with<T: Table>(
+        &mut self,
+        step: &mut StepContext<'_, T>,
+        origin: Origin,
+        request: Request,
+        deletions: Vec<Deletion>,
+    ) -> Result<(), Fault> {
+        if deletions.is_empty() {
+            return self.begin_batch(step, origin, request);
+        }
+        let written = items(&request.op).iter().map(|item| &item.key);
+        let keys = written.chain(deletions.iter().map(|deletion| &deletion.key));
+        let places: Vec<_> = keys.map(|key| self.place(key)).collect::<Result<_, _>>()?;
+        needed("w", request.w, &request, &places[0].replica_set)?;
+        let partitions = places.iter().map(|place| place.partition);
+        let replica_sets = self.write_sets(partitions, Quorum::of_write(&request));
+        self.begin_logged_batch(step, origin, (request, deletions), &replica_sets)
     }
 
     /// Coordinates a batch that another node forwarded to this one.
@@ -286,6 +307,7 @@ impl Shard {
                 | Operation::Count(_)
                 | Operation::Define(_)
                 | Operation::Search(_)
+                | Operation::Redis(_)
                 | Operation::Explain(_)
                 | Operation::VerifyClocks(_)
                 | Operation::VerifyKeys(_)

@@ -11,7 +11,7 @@ use std::collections::{BTreeMap, VecDeque};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-use super::commands::Workspace;
+use super::commands::{self, Workspace};
 use super::env::{COLD_READS_MAX, Env, Fetch};
 use super::message::{Head, Job, Task, Window};
 use crate::api::{Command, Fault, Known, Reply, RequestId, Settled};
@@ -244,8 +244,8 @@ impl Remembered {
 /// Notes the result of a write that was just evaluated, if it has an id.
 pub(super) fn remember(fresh: &mut Results, job: &Job, reply: &Reply) {
     if let (Some(id), Task::Run(command)) = (job.id, &job.task) {
-        let result =
-            Remembered { kind: kind(command), print: print(command), reply: encode(reply) };
+        let reply = encode(commands::reply_for_retries(command, reply).as_ref().unwrap_or(reply));
+        let result = Remembered { kind: kind(command), print: print(command), reply };
         fresh.insert(name(id, command), result);
     }
 }
@@ -270,12 +270,18 @@ fn kind(command: &Command) -> Kind {
     }
 }
 
-/// The limit of an APPEND is left out: it depends on the node that the attempt came through.
+/// What depends on the node or the connection that the attempt came through is left out: limits,
+/// cached scripts and watched versions.
 fn print(command: &Command) -> u64 {
     let mut print = Fingerprint::default();
     if let Command::Append { key, suffix, .. } = command {
         print.add(&encode(key));
         print.add(suffix);
+    } else if let Command::Transaction(transaction) = command {
+        print.add(&encode(&(transaction.bucket, transaction.is_block)));
+        for statement in &transaction.statements {
+            print.add(&encode(&(&statement.frame, &statement.marks)));
+        }
     } else {
         print.add(&encode(command));
     }

@@ -23,6 +23,7 @@ use super::message::{CallId, Message};
 use super::read::ReadOp;
 use super::read::count::CountOp;
 use super::read::scan::ScanOp;
+use super::redis::RedisOperation;
 use super::search::SearchOperation;
 use super::write::WriteOp;
 use super::write::forward::ForwardOp;
@@ -68,6 +69,8 @@ pub(super) enum Operation {
     Handoff(Handoff),
     /// A search, or a page of keys for the search index.
     Search(SearchOperation),
+    /// A transaction or a broadcast.
+    Redis(RedisOperation),
 }
 
 impl Shard {
@@ -139,6 +142,7 @@ impl Shard {
             (operation @ (Operation::VerifyClocks(_) | Operation::VerifyKeys(_)), message) => {
                 self.on_compared(step, operation, asked, message)
             }
+            (Operation::Redis(redis), message) => redis.on_answer(self, step, asked, message),
             (Operation::Search(search), message) => search.on_answer(self, step, asked, message),
             (Operation::Handoff(operation), Message::ReplicateAck { refusal, .. }) => {
                 operation.on_ack(self, step, asked, refusal).map(Operation::Handoff)
@@ -197,6 +201,7 @@ impl Shard {
             }
             Operation::Outcome(operation) => operation.on_timer(self, step).map(inquiring),
             Operation::Search(operation) => operation.resume(self, step),
+            Operation::Redis(operation) => operation.on_timer(self, step),
             Operation::Push(operation) => operation.on_timer(self, step).map(Operation::Push),
             Operation::KeyCompare(operation) => {
                 operation.on_timer(self, step).map(Operation::KeyCompare)
@@ -228,6 +233,7 @@ impl Shard {
             }
             Operation::Outcome(operation) => operation.on_reach(self, step).map(inquiring),
             Operation::Search(operation) => operation.resume(self, step),
+            Operation::Redis(operation) => operation.on_reach(self, step),
             Operation::Push(operation) => operation.on_reach(self, step).map(Operation::Push),
             Operation::KeyCompare(operation) => operation.on_reach(self).map(Operation::KeyCompare),
             Operation::Handoff(operation) => operation.on_reach(self, step).map(Operation::Handoff),
@@ -252,6 +258,7 @@ impl Shard {
                 Operation::VerifyKeys(operation) => operation.wake(),
                 Operation::Outcome(operation) => operation.wake(),
                 Operation::Search(operation) => operation.wake(),
+                Operation::Redis(operation) => operation.wake(),
                 Operation::Push(operation) => operation.wake(),
                 Operation::KeyCompare(operation) => operation.wake(),
                 Operation::Handoff(operation) => operation.wake(),

@@ -4,7 +4,6 @@
 //! costs no work. A rebuilding replica stores and acknowledges replicated writes, but answers
 //! `Unknown` to every read.
 
-pub(super) mod glob;
 pub(super) mod range_read;
 
 use sha2::{Digest, Sha256};

@@ -10,11 +10,11 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use super::glob::Glob;
 use crate::api::Scan;
 use crate::causality::{Entry, NodeId, Object, PartitionClock, VersionVector};
 use crate::hash::{Key, PartitionId, Token};
 use crate::limits::{PAGE_BYTES_MAX, PAGE_KEYS_MAX};
+use crate::redis::Glob;
 use crate::shard::message::{CallId, Message, Nack, PageOf};
 use crate::shard::partition::Partition;
 use crate::shard::table::{IndexEntry, Lookup};

@@ -11,6 +11,7 @@ use super::cover::{Cover, Timing};
 use super::freshness::Freshness;
 use super::hits::{Checker, Order};
 use super::{Envelope, SearchOperation};
+use crate::api::collection::searchable;
 use crate::api::search::{
     Goal, IndexKind, IndexSettings, Results, SCORE_ONE, Search, Searched, Subject, Syntax,
     TextQuery,
@@ -303,7 +304,7 @@ impl SearchOp {
         step: &mut StepContext<'_, T>,
         value: Option<&Entry>,
     ) -> Result<(), Fault> {
-        match value.map(|entry| indexed_text(&entry.payload)) {
+        match value.map(searchable).as_ref().map(|text| indexed_text(text)) {
             None => self.phase = Phase::Done(Results::NoKey),
             Some(Some(text)) => self.embed(shard, step, text),
             Some(None) => {

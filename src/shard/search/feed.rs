@@ -129,7 +129,7 @@ impl Shard {
             for (&bucket, &settings) in &buckets {
                 if !was_fed || old.buckets.get(&bucket) != Some(&settings) {
                     // A corrupt record is not counted, and may be of any bucket that existed.
-                    let is_new = old.layout.as_ref().is_some_and(|old| !old.buckets.has(bucket));
+                    let is_new = old.layout.as_ref().is_some_and(|old| !old.buckets.exists(bucket));
                     let is_empty = step.table.count(id, bucket) == 0
                         && (is_new || !has_records(step.table, id.tokens(layout.partitions)));
                     let is_untouched = newest == Seq(0);

@@ -5,6 +5,7 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use crate::api::Fault;
+use crate::api::collection::{searchable, shown};
 use crate::api::search::{Embedder, Hit, Hits, SCORE_ONE, Score};
 use crate::causality::Entry;
 use crate::hash::Key;
@@ -120,7 +121,7 @@ impl Checker {
     pub(super) fn to_describe(&self) -> Vec<Current> {
         let current = |(candidate, live): &(Candidate, Vec<Entry>)| Current {
             text_hash: candidate.text_hash,
-            values: live.iter().map(|entry| entry.payload.clone()).collect(),
+            values: live.iter().map(searchable).collect(),
         };
         self.read.iter().map(current).collect()
     }
@@ -131,7 +132,7 @@ impl Checker {
         {
             let Some(Description { sibling, snippet }) = description else { continue };
             let Some(entry) = live.get(sibling) else { continue };
-            let (value, expiry_ms, siblings) = (entry.payload.clone(), entry.expiry_ms, live.len());
+            let (value, expiry_ms, siblings) = (shown(entry), entry.expiry_ms, live.len());
             self.result.hits.push(Hit { key, score, value, expiry_ms, siblings, snippet });
         }
     }

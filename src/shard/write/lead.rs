@@ -17,8 +17,9 @@ use bytes::Bytes;
 
 use super::pre_read::Asked;
 use super::{Goal, Led, decode, parts};
-use crate::api::{Expiry, Fault, Op, Request, RequestId, WriteContext};
-use crate::causality::Object;
+use crate::api::collection::Kind;
+use crate::api::{Expiry, Fault, Op, Rejection, Request, RequestId, WriteContext};
+use crate::causality::{Entry, Object};
 use crate::hash::{Key, PartitionId};
 use crate::limits::{SIBLING_BYTES_MAX, SIBLINGS_MAX, UNDURABLE_BYTES_MAX};
 use crate::marks::sometimes;
@@ -93,6 +94,13 @@ impl Shard {
                 return self.run_through_log(step, origin, request.clone()).map(|()| Led::Done);
             }
             self.check_late_expire(step.now, &place, admitted.named, winner.hlc)?;
+        }
+        let is_collection = |winner: &Entry| Kind::of(winner) != Kind::String;
+        if request.previous
+            && admitted.done.is_none()
+            && held.0.live_winner(step.now.unix_ms).is_some_and(is_collection)
+        {
+            return Err(Rejection::WrongType.into());
         }
         let (goal, write) = self.prepare(step, admitted, request, &held.0);
         self.commit(step, &request.op, goal, write, held);

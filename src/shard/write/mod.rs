@@ -22,7 +22,8 @@ use super::partition::{Made, Minted, Write};
 use super::ring::Quorum;
 use super::{Late, Origin, Seq, Shard, StepContext, Table, Ticket};
 use crate::api::{
-    Cause, Concurrent, Fault, Level, Merge, Op, Reply, Request, RequestId, WriteContext, Written,
+    Cause, Command, Concurrent, Fault, Level, Merge, Op, Reply, Request, RequestId, WriteContext,
+    Written,
 };
 use crate::causality::{NodeId, Object, decode_context, encode_context};
 use crate::hash::{Key, PartitionId};
@@ -150,6 +151,9 @@ impl Shard {
                     Ok(_) => Err(self.fault_of(Nack::NotOwner)),
                     Err(fault) => Err(fault),
                 }
+            }
+            Op::Conditional(command) if let Command::Broadcast(broadcast) = &**command => {
+                self.begin_broadcast(step, origin, broadcast, request.left_ms).map(|()| Led::Done)
             }
             Op::Batch { .. } => {
                 self.on_forwarded_batch(step, origin, (*request).clone()).map(|()| Led::Done)

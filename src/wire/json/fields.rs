@@ -45,6 +45,7 @@ pub(super) enum Field {
     Pattern,
     Values,
     Bucket,
+    Type,
     Ttl,
     ExpiresAtMs,
     IfMatch,
@@ -76,7 +77,7 @@ pub(super) enum Field {
 }
 
 /// Fields in the order of their slots, with their names.
-const FIELDS: [(Field, &str); 50] = [
+const FIELDS: [(Field, &str); 51] = [
     (Field::Cmd, "cmd"),
     (Field::Key, "key"),
     (Field::Value, "value"),
@@ -99,6 +100,7 @@ const FIELDS: [(Field, &str); 50] = [
     (Field::Pattern, "pattern"),
     (Field::Values, "values"),
     (Field::Bucket, "bucket"),
+    (Field::Type, "type"),
     (Field::Ttl, "ttl"),
     (Field::ExpiresAtMs, "expires_at_ms"),
     (Field::IfMatch, "if_match"),

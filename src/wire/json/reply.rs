@@ -17,15 +17,16 @@ pub(super) use conditional::Update;
 use super::control::ControlCall;
 use super::text::put_string;
 use super::{cluster, search};
+use crate::api::collection::{self, Kind};
 use crate::api::search::{Results, Searched};
 use crate::api::{
     Conflicts, Explained, Fault, Holding, Level, Outcome, Page, Read, Rejection, Reply, Role,
     Session, Settled, Verified, Version, Written,
 };
-use crate::causality::{SessionToken, VersionVector};
+use crate::causality::{Entry, SessionToken, VersionVector};
 use crate::hash::{Key, Token};
 use crate::time::Mono;
-use crate::wire::call::{Replies, Walked};
+use crate::wire::call::{self, Replies, Walked};
 use crate::wire::merge::plain;
 use crate::wire::write::{put_decimal, put_length};
 use crate::wire::{Facts, replication};
@@ -249,7 +250,7 @@ impl Writer<'_> {
             (Body::Count, Reply::Count(count)) => self.only("count", count),
             (Body::Page { values }, Reply::Page(page)) => self.page(&page, values),
             (Body::PageWithSiblings, Reply::Page(page)) => self.page_with_siblings(&page),
-            (Body::Explain, Reply::Explained(explained)) => self.explained(&explained),
+            (Body::Explain, Reply::Explained(explained)) => self.explained(&explained, None),
             (Body::Searched, Reply::Searched(searched)) => self.searched(&searched),
             (Body::Verified, Reply::Verified(verified)) => self.verified(&verified),
             (Body::Conflicts, Reply::Conflicts(conflicts)) => self.conflicts(&conflicts, facts),
@@ -272,6 +273,7 @@ impl Writer<'_> {
         self.base64 |= !is_text(&value);
         self.raw(r#"{"ok":true,"value":"#);
         self.bytes(&value);
+        self.kind(read.siblings.first());
         if read.siblings.len() > 1 {
             self.raw(r#","siblings":"#);
             put_length(self.out, read.siblings.len());
@@ -310,11 +312,11 @@ impl Writer<'_> {
     }
 
     fn siblings(&mut self, read: &Read) {
-        self.base64 |= !read.siblings.iter().all(|entry| is_text(&entry.payload));
+        self.base64 |= !read.siblings.iter().all(|entry| is_text(&collection::shown(entry)));
         self.raw(r#"{"ok":true,"values":["#);
         for (index, entry) in read.siblings.iter().enumerate() {
             self.comma(index);
-            self.bytes(&entry.payload);
+            self.bytes(&collection::shown(entry));
         }
         self.raw("]");
         if read.siblings.iter().any(|entry| entry.expiry_ms != 0) {
@@ -328,12 +330,16 @@ impl Writer<'_> {
             }
             self.raw("]");
         }
+        self.kind(read.siblings.first());
         self.context(&read.context);
         self.vector_clock("vclock", &read.vector_clock);
         self.close();
     }
 
     fn values(&mut self, body: Body, replies: &[Reply], session: &mut Session, now: Mono) {
+        if let Some((explained, members)) = call::explanation(replies) {
+            return self.explained(explained, members);
+        }
         let Body::Values { keys } = body else { unreachable!("only MGET asks more than once") };
         let mut values = Vec::with_capacity(replies.len());
         for (key, reply) in keys.iter().zip(replies) {
@@ -402,13 +408,14 @@ impl Writer<'_> {
         self.base64 |= !all_text;
         self.raw(r#"{"ok":true"#);
         self.raw(if values { r#","items":["# } else { r#","keys":["# });
-        for (index, (key, value)) in items.into_iter().enumerate() {
+        for (index, ((key, value), (_, read))) in items.into_iter().zip(&page.items).enumerate() {
             self.comma(index);
             if values {
                 self.raw(r#"{"key":"#);
                 self.bytes(&key.bytes);
                 self.raw(r#","value":"#);
                 self.bytes(&value.unwrap_or_default());
+                self.kind(read.as_ref().and_then(|read| read.siblings.first()));
                 self.raw("}");
             } else {
                 self.bytes(&key.bytes);
@@ -419,7 +426,7 @@ impl Writer<'_> {
         self.close();
     }
 
-    fn explained(&mut self, explained: &Explained) {
+    fn explained(&mut self, explained: &Explained, members: Option<(Kind, usize)>) {
         self.base64 |= !is_text(&explained.key.bytes);
         self.raw(r#"{"ok":true,"key":"#);
         self.bytes(&explained.key.bytes);
@@ -442,6 +449,12 @@ impl Writer<'_> {
         }
         self.raw("]");
         self.versions(&explained.versions());
+        if let Some((kind, length)) = members {
+            self.raw(r#","type":"#);
+            put_string(self.out, kind.name());
+            self.raw(r#","length":"#);
+            put_length(self.out, length);
+        }
         self.close();
     }
 
@@ -530,7 +543,7 @@ impl Writer<'_> {
 
     fn conflicts(&mut self, conflicts: &Conflicts, facts: &Facts<'_>) {
         let all_text = conflicts.items.iter().all(|(key, siblings)| {
-            is_text(&key.bytes) && siblings.iter().all(|entry| is_text(&entry.payload))
+            is_text(&key.bytes) && siblings.iter().all(|entry| is_text(&collection::shown(entry)))
         });
         self.base64 |= !all_text;
         self.raw(r#"{"ok":true,"conflicts":["#);
@@ -542,7 +555,8 @@ impl Writer<'_> {
             for (index, entry) in siblings.iter().enumerate() {
                 self.comma(index);
                 self.raw(r#"{"value":"#);
-                self.bytes(&entry.payload);
+                self.bytes(&collection::shown(entry));
+                self.kind(Some(entry));
                 self.raw(r#","dot":"#);
                 put_string(self.out, &entry.dot.to_string());
                 self.number("written_ms", entry.hlc.unix_ms());
@@ -557,6 +571,14 @@ impl Writer<'_> {
             self.number("dropped", dropped);
         }
         self.close();
+    }
+
+    /// Writes the type of a value, unless it is a string.
+    fn kind(&mut self, entry: Option<&Entry>) {
+        if let Some(kind) = entry.map(Kind::of).filter(|&kind| kind != Kind::String) {
+            self.raw(r#","type":"#);
+            put_string(self.out, kind.name());
+        }
     }
 
     /// Writes the replaced value, if the client asked for it.

@@ -1,5 +1,6 @@
 //! Parses one line of JSON into a call.
 
+mod collection;
 mod conditional;
 
 use std::borrow::Cow;
@@ -18,8 +19,8 @@ use crate::api::{
 use crate::causality::{SessionPart, SessionToken};
 use crate::hash::{BucketId, Key};
 use crate::limits::{
-    BATCH_KEYS_MAX, CHANGE_TIMEOUT_MS, JSON_DEPTH_MAX, KEYS_LIMIT_DEFAULT, PAGE_KEYS_MAX,
-    VERIFY_TIMEOUT_MS,
+    BATCH_KEYS_MAX, CHANGE_TIMEOUT_MS, COMMAND_KEYS_MAX, JSON_DEPTH_MAX, KEYS_LIMIT_DEFAULT,
+    PAGE_KEYS_MAX, VERIFY_TIMEOUT_MS,
 };
 use crate::time::Mono;
 use crate::wire::call::{self, Call, Walk};
@@ -28,7 +29,7 @@ use crate::wire::stats::CommandId;
 
 /// Commands planned for a later version, each with a workaround.
 const LATER: [(&str, &str); 1] =
-    [("SUBSCRIBE", "events come in a later version; poll with GET until then")];
+    [("SUBSCRIBE", "subscribe with the Redis protocol, on the same port")];
 
 /// Commands that the read role may run; the others need at least the write role.
 const READS: [&str; 15] = [
@@ -301,6 +302,7 @@ impl<'a> Parser<'a> {
             }
         })?;
         conditional::refuse_on_item(&item)?;
+        collection::refuse_on_item(&item)?;
         let key = item.raw(Field::Key).ok_or_else(missing)?;
         let value = item.raw(Field::Value).ok_or_else(missing)?;
         let value = check::value(self.bytes_of(value)?, self.value_bytes_max)?;
@@ -314,8 +316,8 @@ impl<'a> Parser<'a> {
         if raw_keys.is_empty() {
             return Err(bad("No keys provided".to_string()));
         }
-        if raw_keys.len() > BATCH_KEYS_MAX {
-            return Err(check::batch_too_large(raw_keys.len(), self.line.len()));
+        if raw_keys.len() > COMMAND_KEYS_MAX {
+            return Err(Fault::too_many_keys());
         }
         let mut requests = Vec::with_capacity(raw_keys.len());
         let mut keys = Vec::with_capacity(raw_keys.len());

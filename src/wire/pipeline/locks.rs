@@ -4,8 +4,8 @@
 //! | --- | --- |
 //! | a read of named keys | writes of those keys |
 //! | a write of named keys | reads and writes of those keys; reads without keys |
-//! | a read without keys (scan, count, search) | writes |
-//! | a write without keys (bucket change) | calls of any kind, and all later calls wait for it |
+//! | a read without keys (scan, count, search, PUBLISH) | writes |
+//! | a write without keys (bucket change, FLUSHDB) | calls of any kind, and all later calls wait for it |
 //!
 //! A call requests all its locks at once and in the order of the calls, so it only ever waits for
 //! older ones. Keys are told apart by their tokens; a collision only orders two calls needlessly.
@@ -15,8 +15,11 @@ use std::collections::{BTreeMap, VecDeque};
 
 use smallvec::SmallVec;
 
-use crate::api::{Expiry, Op, Request};
+use crate::api::{Command, Expiry, Op, Request};
 use crate::hash::Token;
+
+/// Transactions with a PUBLISH all lock this token, so that their messages keep their order.
+const MESSAGES: Token = Token(0);
 
 /// How a lock is held.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -83,6 +86,13 @@ impl Footprint {
                 tokens.extend(items.iter().map(|item| item.key.token));
             } else if let Some(key) = request.op.key() {
                 tokens.push(key.token);
+            } else if let Op::Conditional(command) = &request.op
+                && command.keys().next().is_some()
+            {
+                tokens.extend(command.keys().map(|key| key.token));
+                if matches!(&**command, Command::Transaction(it) if it.has_publish) {
+                    tokens.push(MESSAGES);
+                }
             } else {
                 return Self { mode, tokens: SmallVec::new() };
             }
@@ -92,6 +102,11 @@ impl Footprint {
             tokens.dedup();
         }
         Self { mode, tokens }
+    }
+
+    /// The footprint of a call that may write any key.
+    pub(super) fn everything() -> Self {
+        Self { mode: Mode::Write, tokens: SmallVec::new() }
     }
 
     pub(super) fn mode(&self) -> Mode {

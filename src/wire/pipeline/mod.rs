@@ -19,6 +19,7 @@ use super::ControlCall;
 use super::call::{Call, reply_bytes};
 use crate::api::{self, Fault, Outcome, Reply, Request};
 use crate::cluster::View;
+use crate::limits::BATCH_KEYS_MAX;
 use crate::marks::sometimes;
 use crate::planted::{Bug, planted};
 use locks::{Footprint, LockTable, Mode};
@@ -99,9 +100,17 @@ impl Pipeline {
                     && !has_primary
                     && !bucket().is_some_and(|bucket| layout.is_linearizable(bucket))
             });
-            let footprint = Footprint::of(entry.call.requests(), is_alone);
-            if has_primary {
-                entry.call.read_as_snapshot();
+            let footprint = if entry.call.is_flush() {
+                Footprint::everything()
+            } else {
+                Footprint::of(entry.call.requests(), is_alone)
+            };
+            // So many requests take far more memory than the command that they came from.
+            if entry.call.requests().len() > BATCH_KEYS_MAX {
+                entry.held_bytes = size_of_val(entry.call.requests());
+            }
+            if let Some(layout) = layout {
+                entry.call.fit_to(layout);
             }
             entry.awaited_locks = self.lock(number, &footprint);
             entry.footprint = Some(footprint);

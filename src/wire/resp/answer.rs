@@ -4,17 +4,22 @@ use std::iter;
 
 use bytes::{Bytes, BytesMut};
 
-use super::commands::Command;
-use super::expiry::Moment;
+use super::broadcast::{self, Sums};
 use super::plan::Client;
+use super::pubsub::Confirmation;
 use super::writer::Writer;
-use super::{Version, cluster, describe, node, own, search};
+use super::{Version, cluster, describe, node, own, search, transaction};
+use crate::api::collection::Kind;
+use crate::api::transaction::Transaction;
 use crate::api::{Denial, Fault, Read, Rejection, Reply, Session, Written};
 use crate::hash::{BucketId, Key, Token};
-use crate::limits::KEYS_LIMIT_DEFAULT;
+use crate::limits::ANSWER_BYTES_MAX;
+use crate::redis::commands::Command;
+use crate::redis::options::Moment;
+use crate::redis::{Value, rejection_line};
 use crate::time::{Mono, Now};
 use crate::wire::Facts;
-use crate::wire::call::{Replies, Walked};
+use crate::wire::call::{self, Replies, Walked};
 use crate::wire::merge::plain;
 
 /// How one command is answered.
@@ -95,6 +100,24 @@ pub(super) enum Body {
     DoneOrNull,
     /// The new value of a counter, or the new length of a value.
     Result,
+    /// A page with only the keys of this type.
+    PageOfKind(Kind),
+    /// The first key that a scan found, or null.
+    AnyKey,
+    Flushed,
+    Reset,
+    Known(Box<Value>),
+    /// The result of a transaction that a shard ran.
+    Evaluated {
+        /// Whether the decoder waits for it.
+        resumes: bool,
+    },
+    /// The result of this transaction on the keys that were read.
+    Computed(Box<Transaction>),
+    /// `+OK` once the versions of these keys are known.
+    Watched(Vec<Key>),
+    Sums(Box<Sums>),
+    Confirmations(Vec<Confirmation>),
 }
 
 /// Appends the answer.
@@ -112,12 +135,13 @@ pub(in crate::wire) fn encode(
             own::put_token(&mut writer, &token.unwrap_or_default());
         }
         Replies::None => immediate(&mut writer, answer.body, facts),
-        Replies::One(reply) => one(&mut writer, answer.body, &reply, session, facts.now),
-        Replies::Many(replies) => many(&mut writer, answer.body, &replies, session, facts.now.mono),
+        Replies::One(reply) => one(&mut writer, answer.body, &reply, session, facts),
+        Replies::Many(replies) => many(&mut writer, answer.body, &replies, session, facts.now),
         Replies::Walked(walked) => keys(&mut writer, &answer.body, *walked),
     }
 }
 
+#[expect(clippy::wildcard_enum_match_arm, reason = "`one` and `many` take the other half")]
 fn immediate(writer: &mut Writer<'_>, body: Body, facts: &Facts<'_>) {
     match body {
         Body::Error(text) => writer.error(&text),
@@ -138,7 +162,10 @@ fn immediate(writer: &mut Writer<'_>, body: Body, facts: &Facts<'_>) {
         Body::Hello => node::put_hello(writer, facts),
         Body::ClientId => writer.number(facts.connection),
         Body::ClientLine(client) => node::put_client(writer, &client, facts),
-        Body::Info(sections) => node::put_info(writer, &sections, facts),
+        Body::Info(sections) => node::put_info(writer, &sections, &[], facts),
+        Body::Reset => writer.simple("RESET"),
+        Body::Known(value) => writer.value(&value),
+        Body::Confirmations(all) => all.iter().for_each(|confirmation| confirmation.put(writer)),
         Body::Settings(patterns) => node::put_settings(writer, &patterns, facts),
         Body::Commands(commands) => describe::put_commands(writer, &commands),
         Body::Manual(commands) => describe::put_manual(writer, &commands),
@@ -152,43 +179,38 @@ fn immediate(writer: &mut Writer<'_>, body: Body, facts: &Facts<'_>) {
         Body::Map(map) => cluster::put(writer, map, facts),
         Body::InBucket(bucket) => {
             let layout = facts.view.layout.as_ref();
-            if layout.is_none_or(|layout| layout.buckets.has(bucket)) {
+            if layout.is_none_or(|layout| layout.buckets.exists(bucket)) {
                 writer.simple("OK");
             } else {
                 put_fault(writer, &Fault::NoBucket);
             }
         }
-        Body::Deleted
-        | Body::ErrorIfPresent(_)
-        | Body::Existing
-        | Body::Value { .. }
-        | Body::Values { .. }
-        | Body::Length
-        | Body::Kind
-        | Body::Size
-        | Body::Page
-        | Body::Keys
-        | Body::Some { .. }
-        | Body::Counted
-        | Body::Siblings
-        | Body::Written
-        | Body::Previous
-        | Body::Explained
-        | Body::Verified
-        | Body::Searched
-        | Body::Conflicts
-        | Body::Outcome
-        | Body::Session
-        | Body::Moment(_)
-        | Body::DoneOrNull
-        | Body::Result
-        | Body::Changed => unreachable!("these commands ask a shard, or are answered before"),
+        _ => unreachable!("the other commands ask a shard, or are answered before"),
     }
 }
 
-fn one(writer: &mut Writer<'_>, body: Body, reply: &Reply, session: &mut Session, now: Now) {
+fn one(
+    writer: &mut Writer<'_>,
+    body: Body,
+    reply: &Reply,
+    session: &mut Session,
+    facts: &Facts<'_>,
+) {
+    let now = facts.now;
     match (body, reply) {
+        // Clients send INFO when they connect, so it does without the counts rather than fail.
+        (Body::Info(sections), _) => {
+            node::put_info(writer, &sections, &broadcast::of(reply), facts)
+        }
+        (Body::Evaluated { .. }, _) => transaction::put_evaluated(writer, reply),
+        (Body::Sums(sums), _) => sums.put(writer, reply),
         (_, Reply::Fault(fault)) => put_fault(writer, fault),
+        (Body::Value { .. } | Body::Length | Body::ErrorIfPresent(_), Reply::Read(read))
+            if is_collection(read) =>
+        {
+            put_fault(writer, &Rejection::WrongType.into())
+        }
+        (Body::Deleted, Reply::BatchWritten { count, .. }) => writer.number((*count).into()),
         (Body::Value { token }, Reply::Read(read)) => {
             put_value(writer, token, read, session, now.mono);
         }
@@ -203,13 +225,19 @@ fn one(writer: &mut Writer<'_>, body: Body, reply: &Reply, session: &mut Session
             writer.number(crate::wire::check::length(length));
         }
         (Body::Kind, Reply::Read(read)) => {
-            writer.simple(if read.siblings.is_empty() { "none" } else { "string" });
+            writer.simple(kind(read).map_or("none", Kind::name));
         }
         (Body::ErrorIfPresent(_), Reply::Read(read)) if read.siblings.is_empty() => writer.null(),
         (Body::ErrorIfPresent(text), Reply::Read(_)) => writer.error(&text),
         (Body::Size, Reply::Count(count)) => writer.number(*count),
         (Body::Page, Reply::Page(page)) => {
             put_page(writer, page.next, page.items.iter().map(|(key, _)| key));
+        }
+        (Body::PageOfKind(wanted), Reply::Page(page)) => {
+            let fits =
+                |(_, read): &&(Key, Option<Read>)| read.as_ref().and_then(kind) == Some(wanted);
+            let keys: Vec<&Key> = page.items.iter().filter(fits).map(|(key, _)| key).collect();
+            put_page(writer, page.next, keys.into_iter());
         }
         (Body::Siblings, Reply::Read(read)) => own::put_siblings(writer, read),
         (Body::Written, Reply::Written(written)) => own::put_written(writer, written),
@@ -228,7 +256,7 @@ fn one(writer: &mut Writer<'_>, body: Body, reply: &Reply, session: &mut Session
         (Body::Changed, Reply::Written(_)) => writer.signed(1),
         (Body::Changed, Reply::Unchanged { .. }) => writer.signed(0),
         (Body::Explained, Reply::Explained(explained)) => {
-            own::put_explained(writer, explained);
+            own::put_explained(writer, explained, None)
         }
         (Body::Searched, Reply::Searched(searched)) => search::put(writer, searched),
         (Body::Verified, Reply::Verified(verified)) => own::put_verified(writer, verified),
@@ -242,8 +270,17 @@ fn one(writer: &mut Writer<'_>, body: Body, reply: &Reply, session: &mut Session
     }
 }
 
+/// The type of the value that was read; `None` if there is none.
+fn kind(read: &Read) -> Option<Kind> {
+    read.siblings.first().map(Kind::of)
+}
+
+fn is_collection(read: &Read) -> bool {
+    kind(read).is_some_and(|kind| kind != Kind::String)
+}
+
 fn put_value(writer: &mut Writer<'_>, token: Token, read: &Read, session: &mut Session, now: Mono) {
-    match plain(read) {
+    match plain(read).filter(|_| !is_collection(read)) {
         Some((value, context)) => {
             session.note_shown(token, context, now);
             writer.bulk(&value);
@@ -252,7 +289,10 @@ fn put_value(writer: &mut Writer<'_>, token: Token, read: &Read, session: &mut S
     }
 }
 
-fn many(writer: &mut Writer<'_>, body: Body, replies: &[Reply], session: &mut Session, now: Mono) {
+fn many(writer: &mut Writer<'_>, body: Body, replies: &[Reply], session: &mut Session, now: Now) {
+    if let Some((explained, members)) = call::explanation(replies) {
+        return own::put_explained(writer, explained, members);
+    }
     let hits = replies.iter().filter(|reply| is_hit(reply)).count();
     let fault = replies.iter().find_map(|reply| match reply {
         Reply::Fault(fault) => Some(fault),
@@ -283,9 +323,11 @@ fn many(writer: &mut Writer<'_>, body: Body, replies: &[Reply], session: &mut Se
             writer.array(replies.len());
             for (key, reply) in keys.iter().zip(replies) {
                 let Reply::Read(read) = reply else { unreachable!("a key was read") };
-                put_value(writer, key.token, read, session, now);
+                put_value(writer, key.token, read, session, now.mono);
             }
         }
+        (Body::Computed(it), None) => transaction::put_computed(writer, &it, replies, now),
+        (Body::Watched(_), None) => writer.simple("OK"),
         (body, None) => unreachable!("{body:?} asks once"),
     }
 }
@@ -311,8 +353,17 @@ fn is_hit(reply: &Reply) -> bool {
 
 /// Writes the result of a multi-page scan.
 fn keys(writer: &mut Writer<'_>, body: &Body, walked: Walked) {
-    if let Some(fault) = walked.fault {
-        return put_fault(writer, &fault);
+    match (body, &walked.fault) {
+        (Body::Flushed, Some(fault)) => {
+            let (line, count) = (error_line(fault), walked.count);
+            return writer.error(&format!("{line}; {count} keys were deleted; repeat the command"));
+        }
+        (_, Some(fault)) => return put_fault(writer, fault),
+        (Body::Flushed, None) => return writer.simple("OK"),
+        (Body::AnyKey, None) => {
+            return writer.value(&Value::optional(walked.items.first().map(|key| &key.bytes)));
+        }
+        _ => {}
     }
     if matches!(body, Body::Counted) {
         return writer.number(walked.count);
@@ -323,7 +374,7 @@ fn keys(writer: &mut Writer<'_>, body: &Body, walked: Walked) {
     } else if walked.next != Token(0) {
         // A truncated array would be mistaken for the complete list.
         return writer.error(&format!(
-            "ERR KEYS found more than {KEYS_LIMIT_DEFAULT} keys; use SCAN instead"
+            "ERR the keys would take more than {ANSWER_BYTES_MAX} bytes; use SCAN instead"
         ));
     }
     writer.array(items.len());
@@ -345,12 +396,12 @@ fn put_page<'k>(
     }
 }
 
-fn put_fault(writer: &mut Writer<'_>, fault: &Fault) {
+pub(super) fn put_fault(writer: &mut Writer<'_>, fault: &Fault) {
     writer.error(&error_line(fault));
 }
 
 /// The error line for a fault: an upper-case prefix, then the description.
-fn error_line(fault: &Fault) -> String {
+pub(super) fn error_line(fault: &Fault) -> String {
     match fault {
         Fault::OutcomeUnknown { request_id, .. } => {
             format!("UNKNOWN request id {request_id}: {fault}")
@@ -362,10 +413,7 @@ fn error_line(fault: &Fault) -> String {
         | Fault::ShuttingDown => {
             format!("UNAVAILABLE {fault}")
         }
-        Fault::Rejected(Rejection::NotPrimary { primary, client_addr }) => format!(
-            "READONLY You can't write against a read only replica. The primary is {primary} at \
-             {client_addr}"
-        ),
+        Fault::Rejected(rejection) => rejection_line(rejection),
         Fault::OutOfMemory => format!("OOM {fault}"),
         Fault::Denied(denial) => denial_line(denial),
         Fault::BadRequest { .. }
@@ -385,7 +433,6 @@ fn error_line(fault: &Fault) -> String {
         | Fault::Damaged { .. }
         | Fault::TooManySiblings { .. }
         | Fault::NoBucket
-        | Fault::Rejected(_)
         | Fault::BadBucket { .. }
         | Fault::TimedOut => format!("ERR {fault}"),
     }

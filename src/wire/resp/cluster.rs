@@ -11,14 +11,13 @@ use std::collections::BTreeMap;
 use std::fmt::Write;
 
 use super::answer::Body;
-use super::arguments::Arguments;
-use super::commands::Command;
 use super::describe;
-use super::plan::{Refusal, not_an_integer};
 use super::writer::Writer;
 use crate::causality::NodeId;
 use crate::cluster::{Layout, Owners, Phase};
 use crate::hash::{SLOTS, slot};
+use crate::redis::commands::Command;
+use crate::redis::{Arguments, Refusal, not_an_integer};
 use crate::wire::Facts;
 use crate::wire::replication::Roles;
 

@@ -8,22 +8,26 @@ use std::ops::Range;
 
 use bytes::{Buf, Bytes, BytesMut};
 
-use super::arguments::Arguments;
 use super::plan::Planner;
-use super::{Version, protocol_error};
+use super::writer::Writer;
+use super::{Answer, Version, protocol_error, pubsub};
 use crate::api::{Fault, Session};
 use crate::limits::{
     BATCH_BYTES_MAX, INLINE_BYTES_MAX, RESP_ARRAY_MAX, RESP_BULK_BYTES_MAX, RESP_NAMES_BYTES_MAX,
     STRANGER_ARGUMENTS_MAX, STRANGER_BYTES_MAX,
 };
+use crate::redis::Arguments;
+use crate::redis::pubsub::{Change, Delivery};
 use crate::time::Mono;
-use crate::wire::call::Call;
+use crate::wire::call::{Call, Replies};
 use crate::wire::{check, sniff};
 
 /// Longest line that announces a length: a sign, 20 digits, and some zeros in front.
 const LENGTH_LINE_BYTES_MAX: usize = 64;
 /// The length of the CRLF after an argument.
 const LINE_END_BYTES: usize = 2;
+/// Arguments for which a connection keeps room between commands.
+const MARKS_KEPT: usize = 4 * 1024;
 
 /// The reading half of a connection that speaks RESP.
 #[derive(Debug)]
@@ -119,6 +123,9 @@ impl Decoder {
         buffer: &mut BytesMut,
         session: &mut Session,
     ) -> Option<Call> {
+        if self.is_paused() {
+            return None;
+        }
         self.is_stranger = !session.access.is_let_in();
         if let Some(length) = self.whole(buffer) {
             let frame = buffer.split_to(length).freeze();
@@ -168,14 +175,42 @@ impl Decoder {
     fn finish(&mut self, frame: &Bytes, session: &mut Session, now: Mono) -> Call {
         let arguments = Arguments { frame, marks: &self.marks, bucket: session.bucket };
         let call = match self.refused.take() {
-            Some(fault) => self.planner.refuse(fault),
+            Some(fault) => {
+                self.planner.transactions.on_refusal();
+                self.planner.refuse(fault)
+            }
             None => self.planner.plan(arguments, session, now),
         };
         self.expects = if call.closes() { Expects::Nothing } else { Expects::Command };
         self.position = 0;
         self.command_bytes = 0;
         self.marks.clear();
+        self.marks.shrink_to(MARKS_KEPT);
         call
+    }
+
+    /// Whether it decodes nothing more until an earlier call is answered.
+    pub(in crate::wire) fn is_paused(&self) -> bool {
+        self.planner.transactions.is_paused()
+    }
+
+    /// The memory that the commands of an open transaction take.
+    pub(in crate::wire) fn queued_bytes(&self) -> usize {
+        self.planner.transactions.queued_bytes()
+    }
+
+    /// Updates the state of the connection from an answer that is about to be encoded.
+    pub(in crate::wire) fn on_answer(&mut self, answer: &Answer, replies: &Replies) {
+        self.planner.transactions.on_answer(&answer.body, replies);
+        self.planner.subscriptions.on_answer(&answer.body);
+    }
+
+    pub(in crate::wire) fn take_subscription_changes(&mut self) -> Vec<Change> {
+        self.planner.subscriptions.take_changes()
+    }
+
+    pub(in crate::wire) fn put_message(&self, delivery: &Delivery, out: &mut BytesMut) {
+        pubsub::put_message(&mut Writer { out, version: self.version() }, delivery);
     }
 
     /// A call that is answered with `fault`.
@@ -235,7 +270,7 @@ impl Decoder {
     }
 
     fn on_array(&mut self, buffer: &mut BytesMut) -> Step {
-        const BAD: Step = Step::Broken("the multibulk length is not a number from 0 to 20001");
+        const BAD: Step = Step::Broken("the multibulk length is not a number from 0 to 1048576");
         let (count, end) = match number_line(buffer, 1) {
             Line::Starved => return Step::Starved,
             Line::Bad => return BAD,

@@ -3,11 +3,10 @@
 use bytes::Bytes;
 
 use super::answer::Body;
-use super::arguments::Arguments;
-use super::commands::{self, Command, Subcommand, TABLE};
 use super::node::put_pair;
-use super::plan::{Refusal, wrong_number};
 use super::writer::Writer;
+use crate::redis::commands::{self, Command, Subcommand, TABLE};
+use crate::redis::{Arguments, Refusal, script, wrong_number};
 
 /// Longest part of an argument that an error quotes, in bytes.
 const NAME_BYTES_MAX: usize = 128;
@@ -81,14 +80,12 @@ fn keys_of(arguments: Arguments<'_>) -> Result<Body, Refusal> {
     if !command.takes(words) {
         return refuse("Invalid number of arguments specified for command");
     }
-    let (first, last, step) = command.keys;
-    if step == 0 {
+    let inner = Arguments { marks: arguments.marks.get(2..).unwrap_or_default(), ..arguments };
+    let keys: Vec<Bytes> = command.key_indexes(inner).map(|index| inner.bytes(index)).collect();
+    if keys.is_empty() && !script::is_call(command.name) {
         return refuse("The command has no key arguments");
     }
-    let first = usize::from(first.unsigned_abs());
-    let end = if last < 0 { words } else { usize::from(last.unsigned_abs()) + 1 };
-    let step = usize::from(step.unsigned_abs());
-    Ok(Body::Bulks((first..end).step_by(step).map(|index| arguments.bytes(index + 2)).collect()))
+    Ok(Body::Bulks(keys))
 }
 
 /// The reply to COMMAND and COMMAND INFO.

@@ -3,17 +3,18 @@
 //! Source: the Redis serialization protocol specification, versions 2 and 3.
 
 mod answer;
-mod arguments;
+mod broadcast;
 mod cluster;
-pub mod commands;
+
 mod conditional;
 mod decoder;
 mod describe;
-mod expiry;
+
 mod inline;
 mod node;
 mod own;
 mod plan;
+mod pubsub;
 mod search;
 mod transaction;
 mod writer;

@@ -7,14 +7,14 @@ use bytes::Bytes;
 
 use super::Version;
 use super::answer::Body;
-use super::arguments::Arguments;
-use super::commands::Command;
-use super::plan::{Client, Refusal, not_supported, syntax_error};
+use super::plan::{Client, not_supported};
 use super::writer::Writer;
 use super::{cluster, describe};
 use crate::api::{Access, Fault, Role};
 use crate::cluster::Phase;
-use crate::limits::RESP_BULK_BYTES_MAX;
+use crate::limits::{DATABASES, RESP_BULK_BYTES_MAX};
+use crate::redis::commands::Command;
+use crate::redis::{Arguments, Refusal, syntax_error};
 use crate::wire::Facts;
 use crate::wire::replication::Roles;
 
@@ -176,11 +176,12 @@ pub(super) fn put_client(writer: &mut Writer<'_>, client: &Client, facts: &Facts
     };
     let text = |bytes: &Bytes| String::from_utf8_lossy(bytes).into_owned();
     let line = format!(
-        "id={} laddr={}:{} name={} db=0 resp={version} lib-name={} lib-ver={}\n",
+        "id={} laddr={}:{} name={} db={} resp={version} lib-name={} lib-ver={}\n",
         facts.connection,
         facts.host,
         facts.port,
         text(&client.name),
+        client.database,
         text(&client.library),
         text(&client.library_version),
     );
@@ -198,7 +199,7 @@ pub(super) fn put_settings(writer: &mut Writer<'_>, patterns: &[Bytes], facts: &
         ("appendfsync", appendfsync.to_string()),
         ("appendonly", "yes".to_string()),
         ("bind", facts.host.to_string()),
-        ("databases", "1".to_string()),
+        ("databases", DATABASES.to_string()),
         ("maxclients", facts.config.connections_max.to_string()),
         ("maxmemory", "0".to_string()),
         ("maxmemory-policy", "noeviction".to_string()),
@@ -229,39 +230,50 @@ fn matches(pattern: &[u8], name: &str) -> bool {
     }
 }
 
-/// The reply to INFO: the requested sections, or all if none is named.
-pub(super) fn put_info(writer: &mut Writer<'_>, sections: &[Bytes], facts: &Facts<'_>) {
-    const SECTIONS: [(&str, Section); 9] = [
-        ("Server", server_section),
-        ("Clients", clients_section),
-        ("Persistence", persistence_section),
-        ("Memory", memory_section),
-        ("Storage", storage_section),
-        ("Replication", replication_section),
-        ("Cluster", cluster_section),
-        ("Peerage", peerage_section),
-        ("Keyspace", keyspace_section),
-    ];
-    let everything = |asked: &Bytes| {
-        ["all", "default", "everything"]
-            .iter()
-            .any(|word| asked.eq_ignore_ascii_case(word.as_bytes()))
-    };
-    let all = sections.is_empty() || sections.iter().any(everything);
-    let mut text = String::new();
-    for (title, section) in SECTIONS {
-        if all || sections.iter().any(|asked| asked.eq_ignore_ascii_case(title.as_bytes())) {
-            if !text.is_empty() {
-                text.push_str("\r\n");
-            }
-            put_line(&mut text, format_args!("# {title}"));
-            section(&mut text, facts);
+/// The reply to INFO: the requested sections, or all if none is named. `keys` counts the keys of
+/// each database on this node.
+pub(super) fn put_info(
+    writer: &mut Writer<'_>,
+    sections: &[Bytes],
+    keys: &[i64],
+    facts: &Facts<'_>,
+) {
+    let keyspace_section = |text: &mut String, _: &Facts<'_>| {
+        for (database, count) in keys.iter().enumerate().filter(|(_, count)| **count > 0) {
+            put_line(text, format_args!("db{database}:keys={count}"));
         }
+    };
+    let all: [(&str, Section<'_>); 10] = [
+        ("Server", &server_section),
+        ("Clients", &clients_section),
+        ("Persistence", &persistence_section),
+        ("Memory", &memory_section),
+        ("Stats", &stats_section),
+        ("Storage", &storage_section),
+        ("Replication", &replication_section),
+        ("Cluster", &cluster_section),
+        ("Peerage", &peerage_section),
+        ("Keyspace", &keyspace_section),
+    ];
+    let mut text = String::new();
+    for (title, section) in all.into_iter().filter(|(title, _)| wants_section(sections, title)) {
+        if !text.is_empty() {
+            text.push_str("\r\n");
+        }
+        put_line(&mut text, format_args!("# {title}"));
+        section(&mut text, facts);
     }
     writer.verbatim(&text);
 }
 
-type Section = fn(&mut String, &Facts<'_>);
+/// Whether an INFO with these arguments asks for the section.
+pub(super) fn wants_section(sections: &[Bytes], title: &str) -> bool {
+    let names = [title, "all", "default", "everything"];
+    let fits = |asked: &Bytes| names.iter().any(|name| asked.eq_ignore_ascii_case(name.as_bytes()));
+    sections.is_empty() || sections.iter().any(fits)
+}
+
+type Section<'a> = &'a dyn Fn(&mut String, &Facts<'_>);
 
 fn put_line(text: &mut String, line: std::fmt::Arguments<'_>) {
     write!(text, "{line}\r\n").expect("a string takes any text");
@@ -280,6 +292,7 @@ fn server_section(text: &mut String, facts: &Facts<'_>) {
 fn clients_section(text: &mut String, facts: &Facts<'_>) {
     put_line(text, format_args!("connected_clients:{}", facts.connections));
     put_line(text, format_args!("maxclients:{}", facts.config.connections_max));
+    put_line(text, format_args!("blocked_clients:0"));
 }
 
 /// Clients wait while `loading` is 1, which it is until the node has joined a cluster.
@@ -290,7 +303,26 @@ fn persistence_section(text: &mut String, facts: &Facts<'_>) {
 }
 
 fn memory_section(text: &mut String, facts: &Facts<'_>) {
+    let gauge =
+        |wanted| facts.gauges.figures().find(|(name, _)| *name == wanted).map_or(0, |it| it.1);
+    let used = gauge("memory_store_bytes").saturating_add(gauge("memory_client_bytes"));
+    for (name, bytes) in [("used_memory", used), ("maxmemory", gauge("memory_budget_bytes"))] {
+        let hundredths = bytes.saturating_mul(100) >> 20;
+        put_line(text, format_args!("{name}:{bytes}"));
+        put_line(text, format_args!("{name}_human:{}.{:02}M", hundredths / 100, hundredths % 100));
+    }
+    put_line(text, format_args!("maxmemory_policy:noeviction"));
     put_gauges(text, facts, "memory_");
+}
+
+fn stats_section(text: &mut String, facts: &Facts<'_>) {
+    let requests = facts.gauges.requests();
+    let commands: u64 = requests.values().flat_map(|command| command.outcomes).sum();
+    let errors: u64 = requests.values().flat_map(|it| it.outcomes.into_iter().skip(1)).sum();
+    put_line(text, format_args!("total_connections_received:{}", facts.gauges.connections()));
+    put_line(text, format_args!("total_commands_processed:{commands}"));
+    put_line(text, format_args!("total_error_replies:{errors}"));
+    put_line(text, format_args!("evicted_keys:0"));
 }
 
 fn storage_section(text: &mut String, facts: &Facts<'_>) {
@@ -349,6 +381,3 @@ fn peerage_section(text: &mut String, facts: &Facts<'_>) {
     put_line(text, format_args!("shards:{}", facts.shards));
     put_line(text, format_args!("detours:{}", facts.detours));
 }
-
-/// Empty: only the whole cluster knows the number of keys, and DBSIZE queries it.
-fn keyspace_section(_text: &mut String, _facts: &Facts<'_>) {}

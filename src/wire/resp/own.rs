@@ -6,9 +6,9 @@ use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use bytes::Bytes;
 
 use super::answer::Body;
-use super::arguments::Arguments;
-use super::plan::{Refusal, bad_cursor, not_an_integer, request, request_id, syntax_error};
+use super::plan::{request, request_id};
 use super::writer::Writer;
+use crate::api::collection::{self, Kind};
 use crate::api::{
     Cause, Conflicts, Expiry, Explained, Holding, Level, Op, Read, Request, Session, VERIFIED_MAX,
     Verified, WriteContext, Written,
@@ -16,6 +16,7 @@ use crate::api::{
 use crate::causality::VersionVector;
 use crate::hash::Token;
 use crate::limits::{PAGE_KEYS_MAX, VERIFY_TIMEOUT_MS};
+use crate::redis::{Arguments, Refusal, bad_cursor, not_an_integer, syntax_error};
 use crate::time::Mono;
 use crate::wire::check;
 
@@ -204,7 +205,7 @@ pub(super) fn put_siblings(writer: &mut Writer<'_>, read: &Read) {
     put_token(writer, &read.context);
     writer.array(read.siblings.len());
     for entry in &read.siblings {
-        writer.bulk(&entry.payload);
+        writer.bulk(&collection::shown(entry));
     }
 }
 
@@ -219,8 +220,12 @@ pub(super) fn put_written(writer: &mut Writer<'_>, written: &Written) {
 }
 
 /// KV.EXPLAIN: a key's placement, and the versions that each replica holds.
-pub(super) fn put_explained(writer: &mut Writer<'_>, explained: &Explained) {
-    writer.map(7);
+pub(super) fn put_explained(
+    writer: &mut Writer<'_>,
+    explained: &Explained,
+    members: Option<(Kind, usize)>,
+) {
+    writer.map(if members.is_some() { 9 } else { 7 });
     writer.bulk(b"key");
     writer.bulk(&explained.key.bytes);
     put_number(writer, "slot", u64::from(explained.slot));
@@ -247,6 +252,10 @@ pub(super) fn put_explained(writer: &mut Writer<'_>, explained: &Explained) {
         put_text(writer, "held_by", &version.held_by.join(" "));
         put_text(writer, "fate", version.fate.name());
         put_text(writer, "why", &version.why);
+    }
+    if let Some((kind, length)) = members {
+        put_text(writer, "type", kind.name());
+        put_number(writer, "length", check::length(length));
     }
 }
 
@@ -313,7 +322,7 @@ pub(super) fn put_conflicts(writer: &mut Writer<'_>, conflicts: &Conflicts) {
         writer.bulk(&key.bytes);
         writer.array(siblings.len());
         for entry in siblings {
-            writer.bulk(&entry.payload);
+            writer.bulk(&collection::shown(entry));
         }
     }
 }

@@ -5,21 +5,26 @@ use std::collections::BTreeSet;
 use bytes::Bytes;
 
 use super::answer::{Answer, Body};
-use super::arguments::Arguments;
-use super::commands::{self, Command, Group, Verb, Verdict};
-use super::conditional::{self, SetCondition};
-use super::expiry::{self, ExpiryOption, Moment};
-use super::transaction::RefusedTransaction;
-use super::{Version, cluster, describe, node, own, search};
+use super::broadcast::check_flush_mode;
+use super::pubsub::Subscriptions;
+use super::transaction::Transactions;
+use super::{Version, cluster, conditional, describe, node, own, search};
+use crate::api::collection::Kind;
 use crate::api::{
     Access, Attempt, BatchKind, Expiry, Fault, Item, Op, Request, RequestId, Role, Scan, Session,
-    WriteContext,
+    WriteContext, databases,
 };
-use crate::hash::{Key, Token};
+use crate::hash::{BucketId, Key, Token, fold};
 use crate::limits::{KEYS_LIMIT_DEFAULT, PAGE_KEYS_MAX};
+use crate::redis::commands::{self, Command, Group, Verb, Verdict};
+use crate::redis::options::{self, ExpiryOption, Moment, SetOptions};
+use crate::redis::{
+    Arguments, Refusal, bad_cursor, error, not_an_integer, syntax_error, wrong_number,
+};
 use crate::time::Mono;
 use crate::wire::call::{self, Call, Walk};
 use crate::wire::check::{self, Doubles};
+use crate::wire::flush::Flush;
 use crate::wire::stats::CommandId;
 
 /// Longest part of an argument that an error quotes, in bytes.
@@ -30,11 +35,12 @@ const SCAN_COUNT_DEFAULT: u32 = 10;
 /// Turns commands into calls, and holds the connection's client settings.
 #[derive(Debug)]
 pub(super) struct Planner {
-    value_bytes_max: usize,
+    pub(super) value_bytes_max: usize,
     client: Client,
     /// The last command looked up; a cache, since clients repeat commands and the table is long.
     last: Option<&'static Command>,
-    transaction: RefusedTransaction,
+    pub(super) transactions: Transactions,
+    pub(super) subscriptions: Subscriptions,
 }
 
 /// The settings that a client chose for its connection.
@@ -44,27 +50,15 @@ pub(super) struct Client {
     pub(super) name: Bytes,
     pub(super) library: Bytes,
     pub(super) library_version: Bytes,
+    pub(super) database: usize,
     /// The request id for the next command, if it is a write.
     pub(super) next_id: Option<(RequestId, Attempt)>,
 }
 
-/// Why a command is answered with an error.
-pub(super) enum Refusal {
-    Fault(Fault),
-    /// The whole error line, its first word being the kind of error.
-    Text(String),
-}
-
-impl From<Fault> for Refusal {
-    fn from(fault: Fault) -> Self {
-        Self::Fault(fault)
-    }
-}
-
 impl Planner {
     pub(super) fn new(value_bytes_max: usize) -> Self {
-        let transaction = RefusedTransaction::default();
-        Self { value_bytes_max, client: Client::default(), last: None, transaction }
+        let (transactions, subscriptions) = (Transactions::default(), Subscriptions::default());
+        Self { value_bytes_max, client: Client::default(), last: None, transactions, subscriptions }
     }
 
     pub(super) fn version(&self) -> Version {
@@ -82,7 +76,11 @@ impl Planner {
         now: Mono,
     ) -> Call {
         let id = self.client.next_id.take();
-        let mut call = match self.try_plan(arguments, session, now) {
+        let planned = self.try_plan(arguments, session, (now, id));
+        if planned.is_err() {
+            self.transactions.on_refusal();
+        }
+        let mut call = match planned {
             Ok(mut call) => {
                 if let Some((id, attempt)) = id {
                     call.name(id, attempt);
@@ -100,13 +98,10 @@ impl Planner {
         &mut self,
         arguments: Arguments<'_>,
         session: &mut Session,
-        now: Mono,
+        (now, id): (Mono, Option<(RequestId, Attempt)>),
     ) -> Result<Call, Refusal> {
         let found = self.find(arguments.at(0));
         guard(found, &session.access)?;
-        if let Some(body) = self.transaction.intercept(found) {
-            return Ok(self.immediate(body));
-        }
         let Some(command) = found else {
             let name = arguments.shown(0, SHOWN_BYTES_MAX);
             return Err(Refusal::Text(format!(
@@ -114,12 +109,32 @@ impl Planner {
             )));
         };
         let verb = verb_of(command, session)?;
+        if !command.takes(arguments.len()) {
+            return Err(wrong_number(command.name));
+        }
+        self.subscriptions.check(command, self.client.version)?;
+        if self.transactions.queues(command) {
+            self.transactions.queue(command, arguments)?;
+            return Ok(self.immediate(Body::Simple("QUEUED")));
+        }
+        if command.name == "multi" {
+            return Ok(self.multi(session, id));
+        }
+        self.by_verb((command, verb), arguments, session, now)
+    }
+
+    fn by_verb(
+        &mut self,
+        (command, verb): (&'static Command, Verb),
+        arguments: Arguments<'_>,
+        session: &mut Session,
+        now: Mono,
+    ) -> Result<Call, Refusal> {
         match verb {
-            _ if !command.takes(arguments.len()) => Err(wrong_number(command.name)),
             Verb::Get => self.get(arguments, session),
             Verb::Getdel => self.getdel(arguments, session),
             Verb::Set => self.set(arguments, session, now),
-            Verb::Conditional => self.conditional(command.name, arguments, session),
+            Verb::ByName => self.by_name(command, arguments, session, now),
             Verb::Setex
             | Verb::Psetex
             | Verb::Getex
@@ -185,13 +200,74 @@ impl Planner {
         Ok(self.one(plain(Op::Get { key }, session), Body::Value { token }))
     }
 
-    fn conditional(
-        &self,
-        name: &str,
+    fn by_name(
+        &mut self,
+        command: &'static Command,
         arguments: Arguments<'_>,
         session: &mut Session,
+        now: Mono,
     ) -> Result<Call, Refusal> {
-        self.asking(conditional::plan(name, arguments, self.value_bytes_max, session)?)
+        let body = match command.name {
+            name @ ("append" | "decr" | "decrby" | "getset" | "incr" | "incrby" | "incrbyfloat"
+            | "setnx") => {
+                return self.asking(conditional::plan(
+                    name,
+                    arguments,
+                    self.value_bytes_max,
+                    session,
+                )?);
+            }
+            "exec" => return self.exec(session),
+            "discard" => return self.discard(),
+            "watch" => return self.watch(arguments, session),
+            "unwatch" => return Ok(self.unwatch()),
+            "publish" => return self.publish(arguments, session),
+            "pubsub" => return self.pubsub(command, arguments, session),
+            "script" => return self.script(command, arguments, session),
+            "flushdb" => return self.flush(arguments, vec![arguments.bucket], session),
+            "flushall" => return self.flush(arguments, databases().to_vec(), session),
+            "randomkey" => {
+                let start = Token(fold(now.0, 0)).block();
+                let walk = walk(whole_bucket(arguments.bucket, start), Some(1), session);
+                return Ok(Call::walk(walk.wrapping(), self.answer(Body::AnyKey)));
+            }
+            name @ ("subscribe" | "psubscribe") => self.subscriptions.subscribe(name, arguments)?,
+            name @ ("unsubscribe" | "punsubscribe") => {
+                self.subscriptions.unsubscribe(name, arguments)?
+            }
+            "function" => match describe::subcommand(command, arguments)? {
+                "flush" => check_flush_mode(arguments, 2).map(|()| Body::Done)?,
+                "list" => Body::Bulks(Vec::new()),
+                _ => Body::Help(command),
+            },
+            _ => return self.single(command, arguments, session),
+        };
+        Ok(self.immediate(body))
+    }
+
+    fn flush(
+        &self,
+        arguments: Arguments<'_>,
+        buckets: Vec<BucketId>,
+        session: &mut Session,
+    ) -> Result<Call, Refusal> {
+        check_flush_mode(arguments, 1)?;
+        session.forget_reads();
+        let template =
+            plain(Op::Delete { key: Key::plain(""), context: WriteContext::Known }, session);
+        let flush = Flush::new(Request { session: None, ..template }, buckets);
+        Ok(Call::flush(flush, self.answer(Body::Flushed)))
+    }
+
+    /// `SELECT 0` keeps a bucket that `KV.BUCKET` chose, because clients send it unasked.
+    fn select(&mut self, arguments: Arguments<'_>, session: &mut Session) -> Result<Body, Refusal> {
+        let database = usize::try_from(arguments.integer(1)?).unwrap_or(usize::MAX);
+        let bucket = databases().get(database).ok_or_else(|| error("DB index is out of range"))?;
+        if database != 0 || databases().contains(&session.bucket) {
+            session.bucket = *bucket;
+        }
+        self.client.database = database;
+        Ok(Body::Done)
     }
 
     fn getdel(&self, arguments: Arguments<'_>, session: &mut Session) -> Result<Call, Refusal> {
@@ -200,12 +276,7 @@ impl Planner {
     }
 
     fn getex(&self, arguments: Arguments<'_>, session: &mut Session) -> Result<Call, Refusal> {
-        let mut option = ExpiryOption::default();
-        let mut index = 2;
-        while index < arguments.len() {
-            index += option.take(arguments, index, "persist")?.ok_or_else(syntax_error)?;
-        }
-        match option.of_getex(arguments) {
+        match ExpiryOption::in_getex(arguments)?.of_getex(arguments) {
             Ok(None) => self.get(arguments, session),
             Ok(Some((expiry, only_if))) => {
                 let key = arguments.key(1)?;
@@ -223,22 +294,8 @@ impl Planner {
         session: &mut Session,
         now: Mono,
     ) -> Result<Call, Refusal> {
-        let (mut option, mut previous) = (ExpiryOption::default(), false);
-        let (mut condition, mut index) = (SetCondition::default(), 3);
-        while index < arguments.len() {
-            if arguments.is(index, "get") {
-                previous = true;
-                index += 1;
-                continue;
-            }
-            index += match option.take(arguments, index, "keepttl")? {
-                Some(words) => words,
-                None if condition.take(arguments, index)? => 1,
-                None => return Err(syntax_error()),
-            };
-        }
-        let expiry = option.of_set(arguments)?;
-        if let Some(condition) = condition.0 {
+        let SetOptions { condition, expiry, previous } = SetOptions::parse(arguments)?;
+        if let Some(condition) = condition {
             let how = (condition, expiry, previous);
             return self.asking(conditional::set(arguments, how, self.value_bytes_max, session)?);
         }
@@ -274,17 +331,17 @@ impl Planner {
         session: &mut Session,
         now: Mono,
     ) -> Result<Call, Refusal> {
-        if let Some(moment) = Moment::of(verb) {
+        if let Some(moment) = Moment::of(arguments) {
             return self.read(arguments, session, Body::Moment(moment));
         }
         if matches!(verb, Verb::Setex | Verb::Psetex) {
-            let expiry = expiry::of_setex(verb, arguments)?;
+            let expiry = options::of_setex(arguments)?;
             return self.put(arguments, 3, expiry, session, now);
         }
         if verb == Verb::Getex {
             return self.getex(arguments, session);
         }
-        let (expiry, only_if) = expiry::of_expire(verb, arguments)?;
+        let (expiry, only_if) = options::of_expire(arguments)?;
         let op = Op::Expire { key: arguments.key(1)?, expiry, only_if };
         check::note_written(session, &op);
         Ok(self.one(request(op, session), Body::Changed))
@@ -357,15 +414,8 @@ impl Planner {
 
     fn scan(&self, arguments: Arguments<'_>, session: &Session) -> Result<Call, Refusal> {
         let cursor = check::place(arguments.cursor(1).ok_or_else(bad_cursor)?)?;
-        let mut scan = Scan {
-            bucket: arguments.bucket,
-            cursor,
-            limit: SCAN_COUNT_DEFAULT,
-            prefix: Bytes::new(),
-            pattern: Bytes::new(),
-            values: false,
-        };
-        let (mut only_strings, mut pattern) = (true, None);
+        let mut scan = Scan { limit: SCAN_COUNT_DEFAULT, ..whole_bucket(arguments.bucket, cursor) };
+        let (mut kind, mut pattern) = (None, None);
         for index in (2..arguments.len()).step_by(2) {
             if index + 1 == arguments.len() {
                 return Err(syntax_error());
@@ -381,30 +431,26 @@ impl Planner {
                 let most = u32::try_from(PAGE_KEYS_MAX).expect("a page is bounded");
                 scan.limit = u32::try_from(count).unwrap_or(most).min(most);
             } else if arguments.is(index, "type") {
-                only_strings = arguments.is(index + 1, "string");
+                kind = Some(Kind::from_name(&arguments.shown(index + 1, SHOWN_BYTES_MAX)));
             } else {
                 return Err(syntax_error());
             }
         }
-        if !only_strings {
-            // Every value is a string, so a scan for another type is empty.
-            return Ok(self.immediate(Body::EmptyPage));
-        }
-        Ok(self.one(request(Op::Scan(scan), session), Body::Page).matching(pattern))
+        let body = match kind {
+            None => Body::Page,
+            Some(Some(kind)) => Body::PageOfKind(kind),
+            // No key has such a type.
+            Some(None) => return Ok(self.immediate(Body::EmptyPage)),
+        };
+        // The type comes with the value.
+        scan.values = kind.is_some();
+        Ok(self.one(request(Op::Scan(scan), session), body).matching(pattern))
     }
 
     fn keys(&self, arguments: Arguments<'_>, session: &Session) -> Result<Call, Refusal> {
         let pattern = check::filter(arguments.bytes(1))?;
-        let scan = Scan {
-            bucket: arguments.bucket,
-            cursor: Token(0),
-            limit: 1,
-            prefix: Bytes::new(),
-            pattern,
-            values: false,
-        };
-        let template = request(Op::Count { bucket: scan.bucket }, session);
-        let walk = Walk::new(template, scan, Some(KEYS_LIMIT_DEFAULT));
+        let scan = Scan { pattern, ..whole_bucket(arguments.bucket, Token(0)) };
+        let walk = walk(scan, Some(usize::MAX), session);
         Ok(Call::walk(walk, self.answer(Body::Keys)).matching(Some(arguments.at(1))))
     }
 
@@ -421,20 +467,12 @@ impl Planner {
             cluster::Asked::Keys(slot, count) => (slot, Some(count.min(KEYS_LIMIT_DEFAULT))),
         };
         let (first, last) = Token::of_slot(slot);
-        let scan = Scan {
-            bucket: arguments.bucket,
-            cursor: first,
-            limit: 1,
-            prefix: Bytes::new(),
-            pattern: Bytes::new(),
-            values: false,
-        };
-        let template = request(Op::Count { bucket: scan.bucket }, session);
-        let walk = Walk::new(template, scan, wanted).up_to(last);
+        let walk = walk(whole_bucket(arguments.bucket, first), wanted, session).up_to(last);
         let body = wanted.map_or(Body::Counted, |count| Body::Some { count });
         Ok(Call::walk(walk, self.answer(body)))
     }
 
+    #[expect(clippy::wildcard_enum_match_arm, reason = "`by_verb` lists the verbs that come here")]
     fn about_connection(
         &mut self,
         command: &'static Command,
@@ -446,78 +484,40 @@ impl Planner {
             Verb::Time => Body::Time,
             Verb::NoRedirect => Body::Done,
             Verb::Ping if arguments.len() > 2 => return Err(wrong_number(command.name)),
+            Verb::Ping if self.subscriptions.restricts(self.client.version) => {
+                Body::Bulks(vec![Bytes::from_static(b"pong"), arguments.bytes(1)])
+            }
             Verb::Ping => Body::Pong((arguments.len() > 1).then(|| arguments.bytes(1))),
             Verb::Echo => Body::Bulk(arguments.bytes(1)),
             Verb::Quit => return Ok(self.immediate(Body::Done).closing()),
-            Verb::Select if arguments.number(1) == Some(0_i64) => Body::Done,
-            Verb::Select if arguments.number::<i64>(1).is_none() => return Err(not_an_integer()),
-            Verb::Select => {
-                let why = "there is only database 0; use KV.BUCKET to select another namespace";
-                return Err(not_supported("SELECT of another database", why).into());
-            }
+            Verb::Select => self.select(arguments, session)?,
             Verb::Reset => {
                 self.client = Client::default();
+                self.transactions = Transactions::default();
+                self.subscriptions.reset();
                 session.reset();
-                Body::Simple("RESET")
+                Body::Reset
             }
             Verb::Hello => node::hello(&mut self.client, &mut session.access, arguments)?,
             Verb::Auth => node::auth(&mut session.access, arguments)?,
             Verb::Client => node::client(&mut self.client, command, arguments)?,
             Verb::Command => describe::command(command, arguments)?,
-            Verb::Info => Body::Info(arguments.bytes_from(1).collect()),
+            Verb::Info => return Ok(self.info(arguments, session)),
             Verb::Config => node::config(command, arguments)?,
             Verb::KvId => {
                 self.client.next_id = Some((request_id(arguments, 1)?, attempt(arguments)?));
                 Body::Done
             }
-            Verb::Get
-            | Verb::Getdel
-            | Verb::Set
-            | Verb::Del
-            | Verb::Exists
-            | Verb::Mget
-            | Verb::Mset
-            | Verb::Strlen
-            | Verb::Type
-            | Verb::Dbsize
-            | Verb::Scan
-            | Verb::Keys
-            | Verb::Cluster
-            | Verb::KvGet
-            | Verb::KvPut
-            | Verb::KvDel
-            | Verb::KvConsistency
-            | Verb::KvSession
-            | Verb::KvBucket
-            | Verb::KvExplain
-            | Verb::KvVerify
-            | Verb::KvSearch
-            | Verb::KvConflicts
-            | Verb::KvOutcome
-            | Verb::Expire
-            | Verb::Pexpire
-            | Verb::Expireat
-            | Verb::Pexpireat
-            | Verb::Persist
-            | Verb::Ttl
-            | Verb::Pttl
-            | Verb::Expiretime
-            | Verb::Pexpiretime
-            | Verb::Getex
-            | Verb::Setex
-            | Verb::Psetex
-            | Verb::Conditional => {
-                unreachable!("commands about keys are planned elsewhere")
-            }
+            _ => unreachable!("commands about keys are planned elsewhere"),
         };
         Ok(self.immediate(body))
     }
 
-    fn immediate(&self, body: Body) -> Call {
+    pub(super) fn immediate(&self, body: Body) -> Call {
         Call::immediate(self.answer(body))
     }
 
-    fn one(&self, request: Request, body: Body) -> Call {
+    pub(super) fn one(&self, request: Request, body: Body) -> Call {
         Call::one(request, self.answer(body))
     }
 
@@ -526,7 +526,7 @@ impl Planner {
         Ok(self.one(request, body))
     }
 
-    fn answer(&self, body: Body) -> call::Answer {
+    pub(super) fn answer(&self, body: Body) -> call::Answer {
         call::Answer::Resp(Answer { version: self.client.version, body })
     }
 }
@@ -570,6 +570,7 @@ fn guard(command: Option<&Command>, access: &Access) -> Result<(), Refusal> {
         Some((Verdict::Served(Verb::Auth | Verb::Hello | Verb::Quit | Verb::Reset), _)) => {
             return Ok(());
         }
+        Some(_) if command.is_some_and(Command::is_for_admins) => Role::Admin,
         // KV.OUTCOME needs the write role: querying a write that is not yet applied blocks it for
         // good.
         Some((Verdict::Served(Verb::KvOutcome), _) | (_, Group::Write | Group::Removal)) => {
@@ -580,6 +581,15 @@ fn guard(command: Option<&Command>, access: &Access) -> Result<(), Refusal> {
         }
     };
     access.require(needed).map_err(|denial| Fault::from(denial).into())
+}
+
+/// A scan of all keys of a bucket from `cursor` on.
+fn whole_bucket(bucket: BucketId, cursor: Token) -> Scan {
+    Scan { bucket, cursor, limit: 1, prefix: Bytes::new(), pattern: Bytes::new(), values: false }
+}
+
+fn walk(scan: Scan, wanted: Option<usize>, session: &Session) -> Walk {
+    Walk::new(request(Op::Count { bucket: scan.bucket }, session), scan, wanted)
 }
 
 pub(super) fn request(op: Op, session: &Session) -> Request {
@@ -593,7 +603,7 @@ pub(super) fn request(op: Op, session: &Session) -> Request {
 }
 
 /// Builds the request for a standard Redis command, whose reply has no context.
-fn plain(op: Op, session: &Session) -> Request {
+pub(super) fn plain(op: Op, session: &Session) -> Request {
     let mut request = request(op, session);
     request.context = false;
     request
@@ -601,21 +611,4 @@ fn plain(op: Op, session: &Session) -> Request {
 
 pub(super) fn not_supported(what: &str, instead: &str) -> Fault {
     Fault::NotSupported { what: what.to_string(), instead: instead.to_string() }
-}
-
-pub(super) fn wrong_number(name: &str) -> Refusal {
-    Refusal::Text(format!("ERR wrong number of arguments for '{name}' command"))
-}
-
-pub(super) fn syntax_error() -> Refusal {
-    Refusal::Text("ERR syntax error".to_string())
-}
-
-pub(super) fn bad_cursor() -> Refusal {
-    let text = "ERR invalid cursor: use 0 or the cursor returned by the previous page";
-    Refusal::Text(text.to_string())
-}
-
-pub(super) fn not_an_integer() -> Refusal {
-    Refusal::Text("ERR value is not an integer or out of range".to_string())
 }

@@ -1,11 +1,11 @@
 //! `KV.SEARCH query [MODE mode] [LIMIT count] [THRESHOLD cosine] [LEVEL level] [FRESH] [PARTIAL]`.
 
 use super::answer::Body;
-use super::arguments::Arguments;
-use super::plan::{Refusal, not_an_integer, request, syntax_error};
+use super::plan::request;
 use super::writer::Writer;
 use crate::api::search::{Goal, Results, Search, Searched, Subject};
 use crate::api::{Fault, Op, Request, Session};
+use crate::redis::{Arguments, Refusal, not_an_integer, syntax_error};
 use crate::wire::check::{self, length};
 use crate::wire::search::{self, decimal};
 

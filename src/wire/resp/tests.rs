@@ -4,12 +4,12 @@ use std::fmt::Write as _;
 
 use bytes::Bytes;
 
-use super::commands::{TABLE, Verdict};
 use crate::api::{Fault, Op, RequestId, WriteContext};
 use crate::hash::Key;
 use crate::limits::{
     BATCH_BYTES_MAX, INLINE_BYTES_MAX, KEY_BYTES_MAX, KEYS_LIMIT_DEFAULT, RESP_ARRAY_MAX,
 };
+use crate::redis::commands::{TABLE, Verdict};
 use crate::wire::testing::{VALUE_BYTES_MAX, World};
 
 /// A command as clients write it: an array of bulk strings.

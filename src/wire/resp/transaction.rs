@@ -1,39 +1,257 @@
-//! A `MULTI` that was refused.
+//! MULTI, EXEC and WATCH, and the single commands that run as transactions: those on hashes and
+//! sets, and scripts.
 //!
-//! Clients pipeline a transaction without waiting for the reply to `MULTI`. If its commands ran one
-//! by one, a client that is told that the transaction failed would find them applied. So everything
-//! up to the `EXEC` or `DISCARD` is refused too.
+//! A transaction that only reads becomes plain reads, and is evaluated when its answer is encoded.
+//! Any other is one request. Two commands pause the decoding until they are answered: WATCH, whose
+//! versions the next EXEC carries, and the first EVAL of a script, which an EVALSHA may name.
 
-use super::answer::Body;
-use super::commands::Command;
+use std::collections::{BTreeMap, VecDeque};
 
-/// Whether a connection is inside a refused transaction.
-#[derive(Clone, Copy, Debug, Default)]
-pub(super) struct RefusedTransaction {
-    is_open: bool,
+use super::answer::{Body, error_line, put_fault};
+use super::plan::{Planner, not_supported, plain, request};
+use super::writer::Writer;
+use crate::api::transaction::{Impact, Transaction};
+use crate::api::{self, Attempt, Fault, Op, Reply, RequestId, Session};
+use crate::causality::Dot;
+use crate::hash::Key;
+use crate::limits::{BATCH_BYTES_MAX, BATCH_KEYS_MAX};
+use crate::redis::commands::Command;
+use crate::redis::eval::{self, Keyspace};
+use crate::redis::transaction::{Builder, only_reads};
+use crate::redis::{Arguments, Evaluated, Refusal, Value, error, script};
+use crate::time::Now;
+use crate::wire::call::{Call, Replies};
+use crate::wire::check;
+
+/// The scripts that a connection remembers having sent.
+const SCRIPTS_REMEMBERED: usize = 64;
+/// The memory that a watched key takes besides its name, in bytes.
+const WATCHED_KEY_BYTES: usize = 128;
+
+/// The transaction state of one connection.
+#[derive(Debug, Default)]
+pub(super) struct Transactions {
+    block: Option<Block>,
+    watched: Watched,
+    /// The digests of the scripts that it sent last.
+    scripts: VecDeque<String>,
+    is_paused: bool,
 }
 
-impl RefusedTransaction {
-    /// Looks at the next command, `None` for an unknown one. Returns its answer if it must not run.
-    pub(super) fn intercept(&mut self, command: Option<&Command>) -> Option<Body> {
-        if !self.is_open {
-            self.is_open = command.is_some_and(|it| !it.is_served() && it.name == "multi");
-            return None;
+/// The commands since MULTI.
+#[derive(Debug)]
+struct Block {
+    /// `None` once a command was refused, so that EXEC applies nothing.
+    builder: Option<Builder>,
+    /// The request id that was given before MULTI.
+    id: Option<(RequestId, Attempt)>,
+}
+
+#[derive(Debug, Default)]
+struct Watched {
+    versions: BTreeMap<Key, Vec<Dot>>,
+    bytes: usize,
+    /// Whether a WATCH failed. Its client may have sent the EXEC without waiting for the reply.
+    has_failed: bool,
+}
+
+impl Transactions {
+    /// Whether a command is to be queued instead of run.
+    pub(super) fn queues(&self, command: &Command) -> bool {
+        self.block.is_some()
+            && !matches!(command.name, "exec" | "discard" | "multi" | "watch" | "quit" | "reset")
+    }
+
+    pub(super) fn queue(
+        &mut self,
+        command: &Command,
+        arguments: Arguments<'_>,
+    ) -> Result<(), Refusal> {
+        if !eval::supports(command.name) {
+            let what = format!("{} in a transaction", command.name.to_ascii_uppercase());
+            return Err(not_supported(&what, "send it before MULTI or after EXEC").into());
         }
-        let name = command.map_or("", |command| command.name);
-        self.is_open = !matches!(name, "exec" | "discard" | "reset");
-        let error = |text: &str| Some(Body::Error(String::from(text)));
-        match name {
-            "reset" | "quit" => None,
-            "discard" => Some(Body::Done),
-            "exec" => error(
-                "EXECABORT Transaction discarded because MULTI is not supported; nothing was \
-                 applied",
-            ),
-            _ => error(
-                "ERR the command was not run, because it follows a MULTI that was refused; send \
-                 DISCARD to go on",
-            ),
+        let builder = self.block.as_mut().and_then(|block| block.builder.as_mut());
+        Ok(builder.map_or(Ok(()), |builder| builder.push(command, arguments))?)
+    }
+
+    /// A command was refused. If that was inside MULTI, the transaction will be too.
+    pub(super) fn on_refusal(&mut self) {
+        if let Some(block) = &mut self.block {
+            block.builder = None;
         }
+    }
+
+    /// Looks at the replies to a call before they are encoded.
+    pub(super) fn on_answer(&mut self, body: &Body, replies: &Replies) {
+        if let (Body::Watched(keys), Replies::Many(replies)) = (body, replies) {
+            for (key, reply) in keys.iter().zip(replies) {
+                if let Reply::Read(read) = reply {
+                    let dots = read.siblings.iter().map(|entry| entry.dot).collect();
+                    self.watched.versions.insert(key.clone(), dots);
+                } else {
+                    self.watched.has_failed = true;
+                }
+            }
+        }
+        self.is_paused &= !matches!(body, Body::Watched(_) | Body::Evaluated { resumes: true });
+    }
+
+    /// Whether the next command must not be decoded yet.
+    pub(super) fn is_paused(&self) -> bool {
+        self.is_paused
+    }
+
+    /// The memory that the queued commands take.
+    pub(super) fn queued_bytes(&self) -> usize {
+        self.block.as_ref().and_then(|block| block.builder.as_ref()).map_or(0, Builder::bytes)
+    }
+
+    pub(super) fn forget_scripts(&mut self) {
+        self.scripts.clear();
+    }
+
+    /// Notes the scripts of a transaction, and returns whether any is new to this connection.
+    fn note_scripts(&mut self, transaction: &Transaction) -> bool {
+        let mut has_new = false;
+        for statement in transaction.statements.iter().filter(|_| transaction.has_script) {
+            let arguments = Arguments::of(statement, transaction.bucket);
+            let digest = script::has_source(arguments).then(|| script::sha1_hex(arguments.at(1)));
+            if let Some(digest) = digest.filter(|digest| !self.scripts.contains(digest)) {
+                self.scripts.truncate(SCRIPTS_REMEMBERED - 1);
+                self.scripts.push_front(digest);
+                has_new = true;
+            }
+        }
+        has_new
+    }
+}
+
+impl Planner {
+    /// `id` is the request id that the client gave just before.
+    pub(super) fn multi(&mut self, session: &Session, id: Option<(RequestId, Attempt)>) -> Call {
+        if self.transactions.block.is_some() {
+            return self.immediate(Body::Error(String::from("ERR MULTI calls can not be nested")));
+        }
+        self.transactions.block = Some(Block { builder: Some(Builder::new(session.bucket)), id });
+        self.immediate(Body::Done)
+    }
+
+    pub(super) fn discard(&mut self) -> Result<Call, Refusal> {
+        self.transactions.block.take().ok_or_else(|| error("DISCARD without MULTI"))?;
+        Ok(self.unwatch())
+    }
+
+    pub(super) fn exec(&mut self, session: &mut Session) -> Result<Call, Refusal> {
+        let block = self.transactions.block.take().ok_or_else(|| error("EXEC without MULTI"))?;
+        let watched = std::mem::take(&mut self.transactions.watched);
+        let text = "EXECABORT Transaction discarded because of previous errors.";
+        let builder = block.builder.ok_or_else(|| Refusal::Text(text.to_owned()))?;
+        if watched.has_failed {
+            return Ok(self.immediate(Body::Known(Box::new(Value::NullArray))));
+        }
+        let mut call =
+            self.run(builder.into_block(watched.versions, self.value_bytes_max), session);
+        if let Some((id, attempt)) = block.id {
+            call.name(id, attempt);
+        }
+        Ok(call)
+    }
+
+    /// Reads the versions through the log, so that every later read of a majority sees them too.
+    pub(super) fn watch(
+        &mut self,
+        arguments: Arguments<'_>,
+        session: &Session,
+    ) -> Result<Call, Refusal> {
+        if self.transactions.block.is_some() {
+            let text = String::from("ERR WATCH inside MULTI is not allowed");
+            return Ok(self.immediate(Body::Error(text)));
+        }
+        let keys = self.transactions.watched.add(arguments);
+        self.transactions.watched.has_failed |= keys.is_err();
+        let keys = keys?;
+        let get = |key: &Key| {
+            plain(Op::Conditional(Box::new(api::Command::Get { key: key.clone() })), session)
+        };
+        self.transactions.is_paused = true;
+        Ok(Call::many(keys.iter().map(get).collect(), self.answer(Body::Watched(keys))))
+    }
+
+    pub(super) fn unwatch(&mut self) -> Call {
+        self.transactions.watched = Watched::default();
+        self.immediate(Body::Done)
+    }
+
+    /// Runs one command as a transaction of its own.
+    pub(super) fn single(
+        &mut self,
+        command: &Command,
+        arguments: Arguments<'_>,
+        session: &mut Session,
+    ) -> Result<Call, Refusal> {
+        let mut builder = Builder::new(arguments.bucket);
+        builder.push(command, arguments)?;
+        Ok(self.run(builder.into_single(self.value_bytes_max), session))
+    }
+
+    fn run(&mut self, transaction: Transaction, session: &mut Session) -> Call {
+        if only_reads(&transaction) {
+            let get = |key: &Key| plain(Op::Get { key: key.clone() }, session);
+            let (reads, is_block) =
+                (transaction.keys.iter().map(get).collect(), transaction.is_block);
+            let call = Call::many(reads, self.answer(Body::Computed(Box::new(transaction))));
+            return if is_block { call.isolated() } else { call };
+        }
+        let resumes = self.transactions.note_scripts(&transaction);
+        self.transactions.is_paused = resumes;
+        let op = Op::Conditional(Box::new(api::Command::Transaction(transaction)));
+        check::note_written(session, &op);
+        self.one(request(op, session), Body::Evaluated { resumes })
+    }
+}
+
+impl Watched {
+    /// The keys of a WATCH that are not watched yet.
+    fn add(&mut self, arguments: Arguments<'_>) -> Result<Vec<Key>, Fault> {
+        let mut keys = arguments.keys_from(1)?;
+        keys.retain(|key| !self.versions.contains_key(key));
+        let more: usize = keys.iter().map(|key| WATCHED_KEY_BYTES + key.bytes.len()).sum();
+        let (count, bytes) = (self.versions.len() + keys.len(), self.bytes + more);
+        if count > BATCH_KEYS_MAX || bytes > BATCH_BYTES_MAX {
+            return Err(check::batch_too_large(count, bytes));
+        }
+        self.bytes = bytes;
+        Ok(keys)
+    }
+}
+
+/// Writes the result of a transaction that a shard ran.
+pub(super) fn put_evaluated(writer: &mut Writer<'_>, reply: &Reply) {
+    match (reply, Evaluated::in_reply(reply)) {
+        (Reply::Fault(fault @ (Fault::ValueTooLarge { .. } | Fault::BatchTooLarge { .. })), _) => {
+            writer.error(&format!("{}; nothing was applied", error_line(fault)));
+        }
+        (Reply::Fault(fault), _) => put_fault(writer, fault),
+        (_, Some(result)) => writer.value(&result.value),
+        (_, None) => writer.error("ERR the result cannot be read; please report this bug"),
+    }
+}
+
+/// Runs a transaction that only reads, on one read for each of its keys.
+pub(super) fn put_computed(
+    writer: &mut Writer<'_>,
+    transaction: &Transaction,
+    reads: &[Reply],
+    now: Now,
+) {
+    debug_assert_eq!(transaction.impact, Impact::Reads, "its effects are dropped");
+    let mut keyspace = Keyspace::new(transaction, (now.unix_ms, now.mono.0), |key| {
+        let read = reads.get(transaction.keys.binary_search(key).ok()?)?;
+        if let Reply::Read(read) = read { read.siblings.first() } else { None }
+    });
+    match eval::run(&mut keyspace, transaction) {
+        Ok(value) => writer.value(&value),
+        Err(fault) => put_fault(writer, &fault),
     }
 }

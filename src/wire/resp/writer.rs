@@ -3,6 +3,7 @@
 use bytes::{BufMut, BytesMut};
 
 use super::Version;
+use crate::redis::Value;
 use crate::wire::write::{put_decimal, put_length};
 
 /// Writes in the version that a connection has agreed on.
@@ -80,6 +81,44 @@ impl Writer<'_> {
         match self.version {
             Version::Two => self.header(b'*', pairs * 2),
             Version::Three => self.header(b'%', pairs),
+        }
+    }
+
+    /// The head of a message that answers no command; its elements follow.
+    pub(super) fn push(&mut self, length: usize) {
+        self.header(if self.version == Version::Two { b'*' } else { b'>' }, length);
+    }
+
+    /// The result of a command.
+    pub(super) fn value(&mut self, value: &Value) {
+        let is_two = self.version == Version::Two;
+        match value {
+            Value::NullArray if is_two => self.out.put_slice(b"*-1\r\n"),
+            Value::Null | Value::NullArray => self.null(),
+            Value::Integer(number) => self.signed(*number),
+            Value::Receivers(_) => self.number(0),
+            Value::Bulk(bytes) => self.bulk(bytes),
+            Value::Simple(text) => self.simple(text),
+            Value::Error(text) => self.error(text),
+            Value::Array(items) | Value::Set(items) => {
+                let head = if matches!(value, Value::Set(_)) { Self::set } else { Self::array };
+                head(self, items.len());
+                for item in items {
+                    self.value(item);
+                }
+            }
+            Value::Map(pairs) | Value::Pairs(pairs) => {
+                let is_nested = matches!(value, Value::Pairs(_)) && !is_two;
+                let head = if is_nested { Self::array } else { Self::map };
+                head(self, pairs.len());
+                for (name, item) in pairs {
+                    if is_nested {
+                        self.array(2);
+                    }
+                    self.value(name);
+                    self.value(item);
+                }
+            }
         }
     }
 

@@ -2,7 +2,7 @@
 //!
 //! | request | masterless | primary-secondary, or a linearizable bucket |
 //! | --- | --- | --- |
-//! | a conditional write | log | log |
+//! | a conditional write; a transaction within a partition | log | log |
 //! | a write that returns the old value | log, unless it works without a majority | log |
 //! | EXPIRE | log if the value came from the log | log |
 //! | another write | plain | log |
@@ -178,16 +178,7 @@ impl Shard {
 
     /// Checks a request, and turns it into a job for the leader.
     fn job(&mut self, origin: Origin, request: Request) -> Result<(KeyPlacement, Job), Fault> {
-        let layout = self.layout().ok_or_else(|| self.no_cluster())?;
-        if !layout.has_level_2() {
-            return Err(Fault::NotSupported {
-                what: String::from("a conditional write"),
-                instead: String::from(
-                    "the cluster still uses the formats of the first release; upgrade every node, \
-                     then run `peerage cluster upgrade`",
-                ),
-            });
-        }
+        let layout = self.upgraded_layout("a conditional write")?;
         let policy = request.op.bucket().and_then(|bucket| layout.buckets.policy(bucket));
         let bucket_bytes_max = policy.and_then(|policy| policy.value_bytes_max);
         let place = self.place_all(origin, &request.op)?;

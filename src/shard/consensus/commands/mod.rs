@@ -3,10 +3,9 @@
 //! Evaluation is a pure function of the command and the keys that were read. A command that fails
 //! writes nothing. To add a command, add its variant to [`Command`] and its arm to [`run`].
 
-mod long_double;
-mod natural;
 #[cfg(test)]
 mod tests;
+mod transaction;
 mod workspace;
 
 use bytes::Bytes;
@@ -14,46 +13,60 @@ use bytes::Bytes;
 pub(super) use workspace::Workspace;
 
 use super::message::payload_bytes;
-use crate::api::{
-    Command, Condition, Expiry, Fault, Item, OnlyIf, Page, Read, Rejection, Reply, Written,
-};
+use crate::api::collection::Kind;
+use crate::api::transaction::Impact;
+use crate::api::{Command, Condition, Expiry, Fault, Item, OnlyIf, Page, Read, Reply, Written};
 use crate::causality::{Dot, Entry, decode_context, encode_context};
 use crate::hash::{Key, Token};
 use crate::limits::ANSWER_BYTES_MAX;
+use crate::redis::numbers;
 
 /// Runs a command. `previous` asks for the old value.
 pub(super) fn run(workspace: &mut Workspace, command: &Command, previous: bool) -> Reply {
     let result = match command {
         Command::Set { key, value, expiry, condition } => {
-            write(workspace, key, Some((value, *expiry)), condition, previous)
+            write(workspace, key, Some((Kind::String, value, *expiry)), condition, previous)
+        }
+        Command::SetCollection { key, kind, payload, expiry, condition } => {
+            write(workspace, key, Some((*kind, payload, *expiry)), condition, previous)
         }
         Command::Delete { key, condition } => write(workspace, key, None, condition, previous),
         Command::Increment { key, by } => update(workspace, key, |old| increment(old, *by)),
         Command::IncrementFloat { key, by } => update(workspace, key, |old| {
-            let sum = Bytes::from(long_double::add(old.map_or(b"0", |old| old), by)?);
+            let sum = Bytes::from(numbers::add_floats(old.map_or(b"0", |old| old), by)?);
             Ok((sum.clone(), sum))
         }),
         Command::Append { key, suffix, bytes_max } => {
             update(workspace, key, |old| append(old.unwrap_or_default(), suffix, *bytes_max))
         }
         Command::Expire { key, expiry, only_if } => {
-            Ok(expire(workspace, key, (*expiry, *only_if), previous))
+            expire(workspace, key, (*expiry, *only_if), previous)
         }
         Command::Get { key } => Ok(Reply::Read(read(workspace, key))),
         Command::GetMany { keys } => read_many(workspace, keys),
         Command::SetMany { items } => Ok(set_many(workspace, items)),
+        Command::DeleteMany { keys } => Ok(delete_many(workspace, keys)),
+        Command::Transaction(it) => transaction::run(workspace, it),
+        Command::Broadcast(_) => Err(Fault::BadRequest { text: "a broadcast uses no log".into() }),
     };
     result.unwrap_or_else(Reply::Fault)
+}
+
+/// The reply that a retry of a command gets, if that is not the first `reply`.
+pub(super) fn reply_for_retries(command: &Command, reply: &Reply) -> Option<Reply> {
+    let may_publish = matches!(command, Command::Transaction(it) if it.may_publish());
+    may_publish.then(|| transaction::for_retries(reply)).flatten()
 }
 
 /// Whether a command looks at the stored values, and not only at their versions.
 pub(super) fn needs_values(command: &Command, previous: bool) -> bool {
     match command {
-        Command::Set { condition, .. } | Command::Delete { condition, .. } => {
-            previous || matches!(condition, Condition::Value(_))
-        }
-        Command::SetMany { .. } => false,
-        Command::Increment { .. }
+        Command::Set { condition, .. }
+        | Command::SetCollection { condition, .. }
+        | Command::Delete { condition, .. } => previous || matches!(condition, Condition::Value(_)),
+        Command::SetMany { .. } | Command::DeleteMany { .. } | Command::Broadcast(_) => false,
+        Command::Transaction(_)
+        | Command::Increment { .. }
         | Command::IncrementFloat { .. }
         | Command::Append { .. }
         | Command::Expire { .. }
@@ -68,14 +81,17 @@ pub(super) fn is_blind(command: &Command, previous: bool) -> bool {
         command,
         Command::Set { condition: Condition::Always, .. }
             | Command::Delete { condition: Condition::Always, .. }
+            | Command::SetCollection { condition: Condition::Always, .. }
             | Command::SetMany { .. }
+            | Command::DeleteMany { .. }
     );
     is_unconditional && !previous
 }
 
 /// Whether a command may store a value, so that a full disk refuses it.
 pub(super) fn adds(command: &Command, unix_ms: u64) -> bool {
-    let removes = matches!(command, Command::Delete { .. })
+    let removes = matches!(command, Command::Delete { .. } | Command::DeleteMany { .. })
+        || matches!(command, Command::Transaction(it) if it.impact != Impact::Adds)
         || matches!(command, Command::Expire { expiry: Expiry::At(ms), .. } if *ms <= unix_ms);
     command.is_write() && !removes
 }
@@ -91,19 +107,19 @@ pub(super) fn answer_too_long() -> Fault {
 fn write(
     workspace: &mut Workspace,
     key: &Key,
-    new: Option<(&Bytes, Expiry)>,
+    new: Option<(Kind, &Bytes, Expiry)>,
     condition: &Condition,
     previous: bool,
 ) -> Result<Reply, Fault> {
-    let old = workspace.value(key);
+    let old = if previous { workspace.string(key)? } else { workspace.value(key) };
     let (existed, shown) = (old.is_some(), old.filter(|_| previous).map(|it| it.payload.clone()));
     if !holds(workspace, key, condition)? {
         return Ok(Reply::Unchanged { existed, shown });
     }
     let dot = match new {
-        Some((value, expiry)) => {
+        Some((kind, value, expiry)) => {
             let expiry_ms = expiry.at_leader(workspace.unix_ms, old);
-            workspace.set(key, value.clone(), expiry_ms)
+            workspace.set(key, (kind, value.clone()), expiry_ms)
         }
         None => workspace.delete(key),
     };
@@ -116,7 +132,7 @@ fn holds(workspace: &Workspace, key: &Key, condition: &Condition) -> Result<bool
         Condition::Always => true,
         Condition::Absent => old.is_none(),
         Condition::Present => old.is_some(),
-        Condition::Value(value) => old.is_some_and(|old| old.payload == *value),
+        Condition::Value(value) => workspace.string(key)?.is_some_and(|old| old.payload == *value),
         Condition::Version(token) => {
             let mut seen = decode_context(workspace.partition, token)
                 .map_err(|error| Fault::BadContext { text: error.to_string() })?;
@@ -139,23 +155,16 @@ fn update(
     key: &Key,
     change: impl FnOnce(Option<&[u8]>) -> Result<(Bytes, Bytes), Fault>,
 ) -> Result<Reply, Fault> {
-    let old = workspace.value(key);
+    let old = workspace.string(key)?;
     let (existed, expiry_ms) = (old.is_some(), old.map_or(0, |old| old.expiry_ms));
     let (value, result) = change(old.map(|old| &old.payload[..]))?;
-    let dot = workspace.set(key, value, expiry_ms);
+    let dot = workspace.set(key, (Kind::String, value), expiry_ms);
     Ok(written(workspace, key, dot, existed, Some(result)))
 }
 
 fn increment(old: Option<&[u8]>, by: i64) -> Result<(Bytes, Bytes), Fault> {
-    let old = old.map_or(Some(0), integer).ok_or(Rejection::NotAnInteger)?;
-    let sum = Bytes::from(old.checked_add(by).ok_or(Rejection::Overflow)?.to_string());
+    let sum = Bytes::from(numbers::increment(old, by)?.to_string());
     Ok((sum.clone(), sum))
-}
-
-/// Redis accepts only the shortest decimal form: no plus sign, no spaces, no leading zeros.
-fn integer(text: &[u8]) -> Option<i64> {
-    let number: i64 = std::str::from_utf8(text).ok()?.parse().ok()?;
-    (number.to_string().as_bytes() == text).then_some(number)
 }
 
 fn append(old: &[u8], suffix: &[u8], max: u64) -> Result<(Bytes, Bytes), Fault> {
@@ -172,16 +181,16 @@ fn expire(
     key: &Key,
     (expiry, only_if): (Expiry, OnlyIf),
     previous: bool,
-) -> Reply {
-    let old = workspace.value(key);
+) -> Result<Reply, Fault> {
+    let old = if previous { workspace.string(key)? } else { workspace.value(key) };
     let shown = old.filter(|_| previous).map(|old| old.payload.clone());
     let expiry_ms = expiry.at_leader(workspace.unix_ms, old);
     let Some(renewed) = old.filter(|old| only_if.allows(old.expiry_ms, expiry_ms)) else {
-        return Reply::Unchanged { existed: old.is_some(), shown };
+        return Ok(Reply::Unchanged { existed: old.is_some(), shown });
     };
     let entry = Entry { expiry_ms, rid: renewed.mark(), ..renewed.clone() };
     let dot = workspace.set_entry(key, entry);
-    written(workspace, key, dot, true, shown)
+    Ok(written(workspace, key, dot, true, shown))
 }
 
 fn read(workspace: &Workspace, key: &Key) -> Read {
@@ -207,10 +216,23 @@ fn set_many(workspace: &mut Workspace, items: &[Item]) -> Reply {
     let mut events = Vec::with_capacity(items.len());
     for Item { key, value, expiry } in items {
         let expiry_ms = expiry.at_leader(workspace.unix_ms, workspace.value(key));
-        events.push((workspace.partition, workspace.set(key, value.clone(), expiry_ms)));
+        events.push((
+            workspace.partition,
+            workspace.set(key, (Kind::String, value.clone()), expiry_ms),
+        ));
     }
     let count = u32::try_from(items.len()).unwrap_or(u32::MAX);
     Reply::BatchWritten { count, isolated: true, events }
+}
+
+fn delete_many(workspace: &mut Workspace, keys: &[Key]) -> Reply {
+    let existing = keys.iter().filter(|key| workspace.value(key).is_some()).count();
+    let events = keys.iter().map(|key| (workspace.partition, workspace.delete(key))).collect();
+    Reply::BatchWritten {
+        count: u32::try_from(existing).unwrap_or(u32::MAX),
+        isolated: true,
+        events,
+    }
 }
 
 /// The leader fills in the number of acknowledgements when it replies.

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use proptest::prelude::*;
 
 use super::*;
+use crate::api::Rejection;
 use crate::causality::{Actor, Object};
 use crate::hash::PartitionId;
 use crate::time::Hlc;
@@ -120,7 +121,7 @@ fn floats_are_added_as_long_doubles_are() {
         ("1e-4940", "1", "1"),
         ("-33.33", "-66.67", "-100"),
     ];
-    let add = |left: &str, right: &str| long_double::add(left.as_bytes(), right.as_bytes());
+    let add = |left: &str, right: &str| numbers::add_floats(left.as_bytes(), right.as_bytes());
     for (left, right, sum) in sums {
         assert_eq!(add(left, right).as_deref(), Ok(sum), "{left} + {right}");
     }
@@ -143,7 +144,7 @@ proptest! {
     /// 64 bits of significand hold every such sum exactly.
     #[test]
     fn integers_are_added_exactly(left: i64, right: i64) {
-        let sum = long_double::add(left.to_string().as_bytes(), right.to_string().as_bytes());
+        let sum = numbers::add_floats(left.to_string().as_bytes(), right.to_string().as_bytes());
         prop_assert_eq!(sum, Ok((i128::from(left) + i128::from(right)).to_string()));
     }
 }

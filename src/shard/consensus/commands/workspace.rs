@@ -8,6 +8,8 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 
+use crate::api::Rejection;
+use crate::api::collection::Kind;
 use crate::causality::{Dot, Entry, Object, VersionVector};
 use crate::hash::{Key, PartitionId};
 use crate::shard::message::ReplicaItem;
@@ -18,15 +20,17 @@ pub(in crate::shard::consensus) struct Workspace {
     pub(super) partition: PartitionId,
     /// The leader's wall clock, by which values expire.
     pub(super) unix_ms: u64,
-    hlc: Hlc,
+    pub(super) hlc: Hlc,
     /// The last dot that was given out.
     last: Dot,
     /// What was read of each key, with its full context, and the writes since.
     objects: BTreeMap<Key, Object>,
     /// The dots of the writes of each key.
     written: BTreeMap<Key, Vec<Dot>>,
-    /// Bytes of the values that commands wrote.
-    bytes: usize,
+    /// Bytes of the values that commands wrote, and of the results of transactions.
+    pub(super) bytes: usize,
+    /// The work of transactions.
+    pub(in crate::shard::consensus) steps: u64,
     adds: bool,
 }
 
@@ -39,7 +43,7 @@ impl Workspace {
         objects: BTreeMap<Key, Object>,
     ) -> Self {
         let written = BTreeMap::new();
-        Self { partition, unix_ms, hlc, last, objects, written, bytes: 0, adds: false }
+        Self { partition, unix_ms, hlc, last, objects, written, bytes: 0, steps: 0, adds: false }
     }
 
     pub(in crate::shard::consensus) fn last(&self) -> Dot {
@@ -68,10 +72,18 @@ impl Workspace {
         self.object(key).live_winner(self.unix_ms)
     }
 
+    /// The same, for a command that needs a string.
+    pub(super) fn string(&self, key: &Key) -> Result<Option<&Entry>, Rejection> {
+        match self.value(key) {
+            Some(entry) if Kind::of(entry) != Kind::String => Err(Rejection::WrongType),
+            value => Ok(value),
+        }
+    }
+
     /// Stores a value. An `expiry_ms` of 0 means none; one in the past deletes the key.
-    pub(super) fn set(&mut self, key: &Key, payload: Bytes, expiry_ms: u64) -> Dot {
+    pub(super) fn set(&mut self, key: &Key, (kind, payload): (Kind, Bytes), expiry_ms: u64) -> Dot {
         let entry = Entry::register(Dot::default(), self.hlc, payload);
-        self.set_entry(key, Entry { expiry_ms, ..entry })
+        self.set_entry(key, Entry { expiry_ms, tag: kind.tag(), ..entry })
     }
 
     /// Stores an entry under the next dot.

@@ -12,7 +12,9 @@ use super::{Leader, Resign, Stage, Waiter};
 use crate::api::{Fault, Reply};
 use crate::causality::{NodeId, Object, merge};
 use crate::hash::Key;
-use crate::limits::{ANSWER_BYTES_MAX, LOG_SLOT_BYTES, LOG_SLOT_REQUESTS_MAX, UNDURABLE_BYTES_MAX};
+use crate::limits::{
+    ANSWER_BYTES_MAX, LOG_SLOT_BYTES, LOG_SLOT_REQUESTS_MAX, TURN_STEPS, UNDURABLE_BYTES_MAX,
+};
 use crate::marks::sometimes;
 use crate::planted::{Bug, planted};
 use crate::shard::Table;
@@ -82,6 +84,10 @@ impl Leader {
         }
         if !env.has_applied(head.last) && !planted(Bug::LogLeadsWithoutCatchUp) {
             return Err(give_way(env, replica));
+        }
+        if env.shard.redis.budget.is_spent(env.now()) {
+            self.next_sweep = self.next_sweep.min(env.now().plus_ms(1));
+            return Ok(false);
         }
         let is_backed_up = env.step.table.undurable_bytes() > UNDURABLE_BYTES_MAX;
         if is_backed_up || !replica.results.load(env, &head) {
@@ -213,6 +219,7 @@ impl Leader {
         };
         let (mut held, mut waiters) = (Vec::new(), round.waiters.into_iter());
         while evaluation.workspace.bytes() < LOG_SLOT_BYTES
+            && evaluation.workspace.steps < TURN_STEPS
             && let Some(Waiter { caller, job }) = waiters.next()
         {
             let is_late = caller.deadline <= env.now();
@@ -230,6 +237,7 @@ impl Leader {
             }
         }
         self.requeue(waiters.collect());
+        env.shard.redis.budget.spend(env.step.now.mono, evaluation.workspace.steps);
         let id = SlotId { ballot: self.ballot, index: head.id.index + 1 };
         let slot = evaluation.into_slot(env, id, &round.unsettled);
         self.replies.push(Batch {

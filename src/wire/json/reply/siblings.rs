@@ -1,7 +1,7 @@
 //! The page of a SCAN with `"siblings":true`: everything that is stored under each key.
 
 use super::{Writer, is_text};
-use crate::api::{Page, Read};
+use crate::api::{Page, Read, collection};
 use crate::causality::Entry;
 use crate::wire::merge::plain;
 
@@ -42,6 +42,7 @@ impl Writer<'_> {
     fn version(&mut self, value: &[u8], entry: &Entry) {
         self.raw(r#""value":"#);
         self.bytes(value);
+        self.kind(Some(entry));
         if entry.expiry_ms != 0 {
             self.number("expires_ms", entry.expiry_ms);
         }
@@ -51,5 +52,5 @@ impl Writer<'_> {
 /// The siblings of a key that has several, the winner first, each as clients see it.
 fn others(read: &Read) -> Vec<(bytes::Bytes, &Entry)> {
     let siblings = read.siblings.iter().filter(|_| read.siblings.len() > 1);
-    siblings.map(|entry| (entry.payload.clone(), entry)).collect()
+    siblings.map(|entry| (collection::shown(entry), entry)).collect()
 }

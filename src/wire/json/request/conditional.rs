@@ -1,7 +1,7 @@
 //! Conditional writes in newline-JSON: `INCR`, `INCRBYFLOAT`, `APPEND`, and the conditions of `SET`
 //! and `DELETE`.
 
-use super::{Parser, not_supported};
+use super::{Parser, collection, not_supported};
 use crate::api::{Command, Condition, Fault, Op};
 use crate::wire::call::Call;
 use crate::wire::check;
@@ -16,6 +16,10 @@ impl Parser<'_> {
     pub(super) fn conditional(&mut self, name: &str) -> Result<Option<Call>, Fault> {
         let previous = || self.fields.flag(Field::Previous);
         let (command, body) = match (name, self.condition()?) {
+            ("SET", condition) if let Some(kind) = collection::kind(self.fields) => {
+                let command = self.set_collection(kind, condition.unwrap_or(Condition::Always))?;
+                (command, Body::Set { previous: previous()? })
+            }
             ("SET", Some(condition)) => {
                 (self.set_if(condition)?, Body::Set { previous: previous()? })
             }

@@ -63,3 +63,22 @@ pub(super) const CONFIG: &[Subcommand] = &[
     ),
     HELP,
 ];
+
+pub(super) const FUNCTION: &[Subcommand] = &[
+    sub("flush", -2, "[ASYNC|SYNC]", "returns OK: there are no functions"),
+    HELP,
+    sub("list", -2, "[option ...]", "returns an empty list"),
+];
+
+pub(super) const PUBSUB: &[Subcommand] = &[
+    HELP,
+    sub("numsub", -2, "[channel ...]", "returns the subscribers of channels, across the cluster"),
+];
+
+pub(super) const SCRIPT: &[Subcommand] = &[
+    sub("exists", -3, "sha1 [sha1 ...]", "returns whether scripts are cached"),
+    sub("flush", -2, "[ASYNC|SYNC]", "empties the cache of every node"),
+    HELP,
+    sub("kill", 2, "", "returns NOTBUSY: a script ends at its instruction limit"),
+    sub("load", 3, "script", "caches a script on every node; returns its digest"),
+];

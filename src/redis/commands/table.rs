@@ -5,13 +5,11 @@
 
 use super::{Command, Group, Verb, later, never, served, subcommands};
 
-const CONDITIONAL: &str = "it comes in a later version; SET with NX or XX, INCR and APPEND are \
-                           atomic on one key, and MSET writes several";
-const SUBSTRING: &str = "it comes in a later version; GET reads the whole value";
-const SETS: &str = "masterless sets come in a later version";
-const HASHES: &str = "masterless hashes come in a later version";
+const SUBSTRING: &str = "it comes in a later version; GETRANGE and SETRANGE work on bytes";
+const COPY: &str = "it comes in a later version; a script can copy a key within its partition";
+const FIELD_TTL: &str = "fields have no TTL of their own; EXPIRE sets one for the whole hash";
 const HYPERLOGLOG: &str = "it comes in a later version";
-const EVENTS: &str = "publish/subscribe and events come in a later version";
+const SHARDED: &str = "use PUBLISH and SUBSCRIBE, which reach all nodes";
 const ACL: &str =
     "access control lists come in a later version; tokens have roles (`peerage token --help`)";
 const ADMIN: &str = "it comes in a later version; use INFO";
@@ -22,10 +20,10 @@ const LISTS: &str = "list positions cannot be merged without a master; use one k
 const SORTED: &str = "it is not planned: ranks cannot be merged without a master";
 const STREAMS: &str = "it is not planned: ordering a stream needs a master; use one key per entry";
 const GEO: &str = "it is not planned; store positions in values";
-const SCRIPTS: &str = "nodes do not run client code; run it in the client";
+const FUNCTIONS: &str = "there are no functions; use EVAL";
 const SORT: &str = "it is not planned; sort in the client";
-const ONE_DATABASE: &str = "there is only one database; use key prefixes to separate data";
-const FLUSH: &str = "no command deletes all keys at once; use SCAN and DEL";
+const DATABASES: &str = "databases are separate buckets, and keys do not move between them";
+
 const REPLICATION: &str = "replication is automatic: each key is stored on its own replica set";
 const DUMPS: &str = "use `peerage export` and `peerage import` to move data";
 const PERSISTENCE: &str = "every acknowledged write is already in the log";
@@ -35,7 +33,7 @@ const MODULES: &str = "it belongs to a Redis module that has no equivalent here"
 /// Sorted by name.
 pub static TABLE: &[Command] = &[
     later("acl", ACL),
-    served("append", Verb::Conditional, 3, Group::Write)
+    served("append", Verb::ByName, 3, Group::Write)
         .keys(1, 1, 1)
         .says("key value", "appends to a value; returns its new length"),
     served("asking", Verb::NoRedirect, 1, Group::Connection)
@@ -47,9 +45,9 @@ pub static TABLE: &[Command] = &[
     never("bgrewriteaof", PERSISTENCE),
     never("bgsave", PERSISTENCE),
     later("bitcount", SUBSTRING),
-    later("bitfield", CONDITIONAL),
+    later("bitfield", SUBSTRING),
     later("bitfield_ro", SUBSTRING),
-    later("bitop", CONDITIONAL),
+    later("bitop", SUBSTRING),
     later("bitpos", SUBSTRING),
     never("blmove", LISTS),
     never("blmpop", LISTS),
@@ -75,27 +73,37 @@ pub static TABLE: &[Command] = &[
     served("config", Verb::Config, -2, Group::Node)
         .with(subcommands::CONFIG)
         .says("SUBCOMMAND [argument ...]", "returns the equivalents of common Redis settings"),
-    later("copy", CONDITIONAL),
+    later("copy", COPY),
     served("dbsize", Verb::Dbsize, 1, Group::Read)
         .says("", "returns the number of keys in the whole cluster"),
     never("debug", PROCESS),
-    served("decr", Verb::Conditional, 2, Group::Write)
+    served("decr", Verb::ByName, 2, Group::Write)
         .keys(1, 1, 1)
         .says("key", "subtracts 1 from a counter; returns its new value"),
-    served("decrby", Verb::Conditional, 3, Group::Write)
+    served("decrby", Verb::ByName, 3, Group::Write)
         .keys(1, 1, 1)
         .says("key decrement", "subtracts from a counter; returns its new value"),
     served("del", Verb::Del, -2, Group::Removal)
         .keys(1, -1, 1)
         .says("key [key ...]", "deletes keys with all their siblings; returns how many existed"),
-    later("discard", CONDITIONAL),
+    served("discard", Verb::ByName, 1, Group::Connection)
+        .says("", "drops the queued commands and the watched keys"),
     never("dump", DUMPS),
     served("echo", Verb::Echo, 2, Group::Connection).says("message", "returns the message"),
-    never("eval", SCRIPTS),
-    never("eval_ro", SCRIPTS),
-    never("evalsha", SCRIPTS),
-    never("evalsha_ro", SCRIPTS),
-    later("exec", CONDITIONAL),
+    served("eval", Verb::ByName, -3, Group::Write).says(
+        "script numkeys [key ...] [argument ...]",
+        "runs a Lua script on keys of one partition",
+    ),
+    served("eval_ro", Verb::ByName, -3, Group::Read)
+        .says("script numkeys [key ...] [argument ...]", "like EVAL, for a script that only reads"),
+    served("evalsha", Verb::ByName, -3, Group::Write)
+        .says("sha1 numkeys [key ...] [argument ...]", "runs a cached script"),
+    served("evalsha_ro", Verb::ByName, -3, Group::Read).says(
+        "sha1 numkeys [key ...] [argument ...]",
+        "like EVALSHA, for a script that only reads",
+    ),
+    served("exec", Verb::ByName, 1, Group::Connection)
+        .says("", "runs the queued commands as one transaction"),
     served("exists", Verb::Exists, -2, Group::Read)
         .keys(1, -1, 1)
         .says("key [key ...]", "returns how many of the keys exist"),
@@ -110,10 +118,12 @@ pub static TABLE: &[Command] = &[
         .keys(1, 1, 1)
         .says("key", "returns a key's expiry time as a Unix timestamp"),
     never("failover", REPLICATION),
-    never("fcall", SCRIPTS),
-    never("fcall_ro", SCRIPTS),
-    never("flushall", FLUSH),
-    never("flushdb", FLUSH),
+    never("fcall", FUNCTIONS),
+    never("fcall_ro", FUNCTIONS),
+    served("flushall", Verb::ByName, -1, Group::Removal)
+        .says("[ASYNC|SYNC]", "deletes the keys of databases 0 to 15"),
+    served("flushdb", Verb::ByName, -1, Group::Removal)
+        .says("[ASYNC|SYNC]", "deletes the keys of the selected database or bucket"),
     later("ft._list", SEARCH),
     later("ft.aggregate", SEARCH),
     later("ft.aliasadd", SEARCH),
@@ -139,7 +149,9 @@ pub static TABLE: &[Command] = &[
     later("ft.syndump", SEARCH),
     later("ft.synupdate", SEARCH),
     later("ft.tagvals", SEARCH),
-    never("function", SCRIPTS),
+    served("function", Verb::ByName, -2, Group::Node)
+        .with(subcommands::FUNCTION)
+        .says("SUBCOMMAND [argument ...]", "reports that there are no functions"),
     never("geoadd", GEO),
     never("geodist", GEO),
     never("geohash", GEO),
@@ -160,47 +172,80 @@ pub static TABLE: &[Command] = &[
     served("getex", Verb::Getex, -2, Group::Write)
         .keys(1, 1, 1)
         .says("key [option ...]", "returns a key's value and changes its expiry time"),
-    later("getrange", SUBSTRING),
-    served("getset", Verb::Conditional, 3, Group::Write)
+    served("getrange", Verb::ByName, 4, Group::Read)
+        .keys(1, 1, 1)
+        .says("key start end", "returns a part of a value"),
+    served("getset", Verb::ByName, 3, Group::Write)
         .keys(1, 1, 1)
         .says("key value", "writes a key; returns the value that it replaced"),
     never("graph.query", MODULES),
-    later("hdel", HASHES),
+    served("hdel", Verb::ByName, -3, Group::Removal)
+        .keys(1, 1, 1)
+        .says("key field [field ...]", "deletes fields; returns how many existed"),
     served("hello", Verb::Hello, -1, Group::Connection).says(
         "[version [AUTH username token] [SETNAME name]]",
         "negotiates the protocol version and returns node information",
     ),
-    later("hexists", HASHES),
-    later("hexpire", HASHES),
-    later("hexpireat", HASHES),
-    later("hexpiretime", HASHES),
-    later("hget", HASHES),
-    later("hgetall", HASHES),
-    later("hincrby", HASHES),
-    later("hincrbyfloat", CONDITIONAL),
-    later("hkeys", HASHES),
-    later("hlen", HASHES),
-    later("hmget", HASHES),
-    later("hmset", HASHES),
-    later("hpersist", HASHES),
-    later("hpexpire", HASHES),
-    later("hpexpireat", HASHES),
-    later("hpexpiretime", HASHES),
-    later("hpttl", HASHES),
-    later("hrandfield", HASHES),
-    later("hscan", HASHES),
-    later("hset", HASHES),
-    later("hsetnx", CONDITIONAL),
-    later("hstrlen", HASHES),
-    later("httl", HASHES),
-    later("hvals", HASHES),
-    served("incr", Verb::Conditional, 2, Group::Write)
+    served("hexists", Verb::ByName, 3, Group::Read)
+        .keys(1, 1, 1)
+        .says("key field", "returns whether a field exists"),
+    later("hexpire", FIELD_TTL),
+    later("hexpireat", FIELD_TTL),
+    later("hexpiretime", FIELD_TTL),
+    served("hget", Verb::ByName, 3, Group::Read)
+        .keys(1, 1, 1)
+        .says("key field", "returns the value of a field, or null"),
+    served("hgetall", Verb::ByName, 2, Group::Read)
+        .keys(1, 1, 1)
+        .says("key", "returns all fields with their values"),
+    served("hincrby", Verb::ByName, 4, Group::Write)
+        .keys(1, 1, 1)
+        .says("key field increment", "adds to a field; returns its new value"),
+    served("hincrbyfloat", Verb::ByName, 4, Group::Write)
+        .keys(1, 1, 1)
+        .says("key field increment", "adds a floating-point number to a field"),
+    served("hkeys", Verb::ByName, 2, Group::Read).keys(1, 1, 1).says("key", "returns all fields"),
+    served("hlen", Verb::ByName, 2, Group::Read)
+        .keys(1, 1, 1)
+        .says("key", "returns the number of fields"),
+    served("hmget", Verb::ByName, -3, Group::Read)
+        .keys(1, 1, 1)
+        .says("key field [field ...]", "returns the values of fields"),
+    served("hmset", Verb::ByName, -4, Group::Write)
+        .keys(1, 1, 1)
+        .says("key field value [field value ...]", "like HSET, but returns OK"),
+    later("hpersist", FIELD_TTL),
+    later("hpexpire", FIELD_TTL),
+    later("hpexpireat", FIELD_TTL),
+    later("hpexpiretime", FIELD_TTL),
+    later("hpttl", FIELD_TTL),
+    served("hrandfield", Verb::ByName, -2, Group::Read)
+        .keys(1, 1, 1)
+        .says("key [count [WITHVALUES]]", "returns random fields"),
+    served("hscan", Verb::ByName, -3, Group::Read).keys(1, 1, 1).says(
+        "key cursor [MATCH pattern] [COUNT count] [NOVALUES]",
+        "returns all matching fields in one page",
+    ),
+    served("hset", Verb::ByName, -4, Group::Write)
+        .keys(1, 1, 1)
+        .says("key field value [field value ...]", "writes fields; returns how many are new"),
+    served("hsetnx", Verb::ByName, 4, Group::Write)
+        .keys(1, 1, 1)
+        .says("key field value", "writes a field that does not exist"),
+    served("hstrlen", Verb::ByName, 3, Group::Read)
+        .keys(1, 1, 1)
+        .says("key field", "returns the length of a field's value"),
+    later("httl", FIELD_TTL),
+    served("hvals", Verb::ByName, 2, Group::Read)
+        .keys(1, 1, 1)
+        .says("key", "returns the values of all fields"),
+    served("incr", Verb::ByName, 2, Group::Write)
         .keys(1, 1, 1)
         .says("key", "adds 1 to a counter; returns its new value"),
-    served("incrby", Verb::Conditional, 3, Group::Write)
+    served("incrby", Verb::ByName, 3, Group::Write)
         .keys(1, 1, 1)
         .says("key increment", "adds to a counter; returns its new value"),
-    served("incrbyfloat", Verb::Conditional, 3, Group::Write)
+    served("incrbyfloat", Verb::ByName, 3, Group::Write)
         .keys(1, 1, 1)
         .says("key increment", "adds to a floating-point number; returns its new value"),
     served("info", Verb::Info, -1, Group::Node)
@@ -212,7 +257,7 @@ pub static TABLE: &[Command] = &[
     never("json.set", MODULES),
     never("json.type", MODULES),
     served("keys", Verb::Keys, 2, Group::Read)
-        .says("pattern", "returns up to 10,000 keys that match a pattern"),
+        .says("pattern", "returns the keys that match a pattern"),
     served("kv.bucket", Verb::KvBucket, 2, Group::Connection)
         .says("name", "selects the bucket for this connection"),
     served("kv.conflicts", Verb::KvConflicts, -1, Group::Read).says(
@@ -275,12 +320,15 @@ pub static TABLE: &[Command] = &[
     never("migrate", DUMPS),
     never("module", PROCESS),
     later("monitor", ADMIN),
-    never("move", ONE_DATABASE),
+    never("move", DATABASES),
     served("mset", Verb::Mset, -3, Group::Write)
         .keys(1, -1, 2)
         .says("key value [key value ...]", "writes keys, all or nothing"),
-    later("msetnx", CONDITIONAL),
-    later("multi", CONDITIONAL),
+    served("msetnx", Verb::ByName, -3, Group::Write)
+        .keys(1, -1, 2)
+        .says("key value [key value ...]", "writes keys of one partition if none of them exists"),
+    served("multi", Verb::ByName, 1, Group::Connection)
+        .says("", "starts queueing the commands of a transaction"),
     later("object", ADMIN),
     served("persist", Verb::Persist, 2, Group::Write)
         .keys(1, 1, 1)
@@ -304,23 +352,32 @@ pub static TABLE: &[Command] = &[
     served("psetex", Verb::Psetex, 4, Group::Write)
         .keys(1, 1, 1)
         .says("key milliseconds value", "like SETEX, in milliseconds"),
-    later("psubscribe", EVENTS),
+    served("psubscribe", Verb::ByName, -2, Group::Connection)
+        .says("pattern [pattern ...]", "receives the messages of matching channels"),
     never("psync", REPLICATION),
     served("pttl", Verb::Pttl, 2, Group::Read)
         .keys(1, 1, 1)
         .says("key", "like TTL, in milliseconds"),
-    later("publish", EVENTS),
-    later("pubsub", EVENTS),
-    later("punsubscribe", EVENTS),
+    served("publish", Verb::ByName, 3, Group::Write)
+        .says("channel message", "sends a message to the subscribers on all nodes"),
+    served("pubsub", Verb::ByName, -2, Group::Node)
+        .with(subcommands::PUBSUB)
+        .says("SUBCOMMAND [argument ...]", "counts subscribers"),
+    served("punsubscribe", Verb::ByName, -1, Group::Connection)
+        .says("[pattern ...]", "ends subscriptions to patterns"),
     served("quit", Verb::Quit, -1, Group::Connection)
         .says("[argument ...]", "closes the connection"),
-    later("randomkey", ADMIN),
+    served("randomkey", Verb::ByName, 1, Group::Read).says("", "returns a random key, or null"),
     served("readonly", Verb::NoRedirect, 1, Group::Connection)
         .says("", "returns OK; every node serves reads"),
     served("readwrite", Verb::NoRedirect, 1, Group::Connection)
         .says("", "returns OK; every node accepts writes"),
-    later("rename", CONDITIONAL),
-    later("renamenx", CONDITIONAL),
+    served("rename", Verb::ByName, 3, Group::Write)
+        .keys(1, 2, 1)
+        .says("key newkey", "renames a key within its partition"),
+    served("renamenx", Verb::ByName, 3, Group::Write)
+        .keys(1, 2, 1)
+        .says("key newkey", "like RENAME, unless the new key exists"),
     never("replconf", REPLICATION),
     never("replicaof", REPLICATION),
     served("reset", Verb::Reset, 1, Group::Connection)
@@ -332,62 +389,106 @@ pub static TABLE: &[Command] = &[
     never("rpoplpush", LISTS),
     never("rpush", LISTS),
     never("rpushx", LISTS),
-    later("sadd", SETS),
+    served("sadd", Verb::ByName, -3, Group::Write)
+        .keys(1, 1, 1)
+        .says("key member [member ...]", "adds members; returns how many are new"),
     never("save", PERSISTENCE),
     served("scan", Verb::Scan, -2, Group::Read).says(
         "cursor [MATCH pattern] [COUNT count] [TYPE type]",
         "returns a page of keys from the whole cluster",
     ),
-    later("scard", SETS),
-    never("script", SCRIPTS),
-    later("sdiff", SETS),
-    later("sdiffstore", SETS),
-    served("select", Verb::Select, 2, Group::Connection).says("index", "accepts only database 0"),
+    served("scard", Verb::ByName, 2, Group::Read)
+        .keys(1, 1, 1)
+        .says("key", "returns the number of members"),
+    served("script", Verb::ByName, -2, Group::Node)
+        .with(subcommands::SCRIPT)
+        .says("SUBCOMMAND [argument ...]", "manages the cache of scripts"),
+    served("sdiff", Verb::ByName, -2, Group::Read)
+        .keys(1, -1, 1)
+        .says("key [key ...]", "returns the members of the first set that the others lack"),
+    served("sdiffstore", Verb::ByName, -3, Group::Write)
+        .keys(1, -1, 1)
+        .says("destination key [key ...]", "stores the result of SDIFF, within a partition"),
+    served("select", Verb::Select, 2, Group::Connection)
+        .says("index", "selects one of the databases 0 to 15"),
     served("set", Verb::Set, -3, Group::Write).keys(1, 1, 1).says(
         "key value [NX] [XX] [GET] [EX seconds] [PX ms] [EXAT second] [PXAT ms] [KEEPTTL]",
         "writes a key, replacing the versions that this connection read, or else all",
     ),
-    later("setbit", CONDITIONAL),
+    later("setbit", SUBSTRING),
     served("setex", Verb::Setex, 4, Group::Write)
         .keys(1, 1, 1)
         .says("key seconds value", "writes a key with a TTL in seconds"),
-    served("setnx", Verb::Conditional, 3, Group::Write)
+    served("setnx", Verb::ByName, 3, Group::Write)
         .keys(1, 1, 1)
         .says("key value", "writes a key that does not exist; returns whether it did"),
-    later("setrange", CONDITIONAL),
+    served("setrange", Verb::ByName, 4, Group::Write)
+        .keys(1, 1, 1)
+        .says("key offset value", "overwrites a part of a value; returns its new length"),
     never("shutdown", PROCESS),
-    later("sinter", SETS),
-    later("sintercard", SETS),
-    later("sinterstore", SETS),
-    later("sismember", SETS),
+    served("sinter", Verb::ByName, -2, Group::Read)
+        .keys(1, -1, 1)
+        .says("key [key ...]", "returns the members that all sets have"),
+    served("sintercard", Verb::ByName, -3, Group::Read)
+        .says("numkeys key [key ...] [LIMIT limit]", "counts the members that all sets have"),
+    served("sinterstore", Verb::ByName, -3, Group::Write)
+        .keys(1, -1, 1)
+        .says("destination key [key ...]", "stores the result of SINTER, within a partition"),
+    served("sismember", Verb::ByName, 3, Group::Read)
+        .keys(1, 1, 1)
+        .says("key member", "returns whether a set has a member"),
     never("slaveof", REPLICATION),
     later("slowlog", ADMIN),
-    later("smembers", SETS),
-    later("smismember", SETS),
-    later("smove", SETS),
+    served("smembers", Verb::ByName, 2, Group::Read)
+        .keys(1, 1, 1)
+        .says("key", "returns all members"),
+    served("smismember", Verb::ByName, -3, Group::Read)
+        .keys(1, 1, 1)
+        .says("key member [member ...]", "like SISMEMBER, for several members"),
+    served("smove", Verb::ByName, 4, Group::Write)
+        .keys(1, 2, 1)
+        .says("source destination member", "moves a member to a set of the same partition"),
     never("sort", SORT),
     never("sort_ro", SORT),
-    later("spop", CONDITIONAL),
-    later("spublish", EVENTS),
-    later("srandmember", SETS),
-    later("srem", SETS),
-    later("sscan", SETS),
-    later("ssubscribe", EVENTS),
+    served("spop", Verb::ByName, -2, Group::Removal)
+        .keys(1, 1, 1)
+        .says("key [count]", "removes random members and returns them"),
+    later("spublish", SHARDED),
+    served("srandmember", Verb::ByName, -2, Group::Read)
+        .keys(1, 1, 1)
+        .says("key [count]", "returns random members"),
+    served("srem", Verb::ByName, -3, Group::Removal)
+        .keys(1, 1, 1)
+        .says("key member [member ...]", "removes members; returns how many existed"),
+    served("sscan", Verb::ByName, -3, Group::Read).keys(1, 1, 1).says(
+        "key cursor [MATCH pattern] [COUNT count]",
+        "returns all matching members in one page",
+    ),
+    later("ssubscribe", SHARDED),
     served("strlen", Verb::Strlen, 2, Group::Read)
         .keys(1, 1, 1)
         .says("key", "returns a value's length in bytes, or 0 for a missing key"),
-    later("subscribe", EVENTS),
-    later("substr", SUBSTRING),
-    later("sunion", SETS),
-    later("sunionstore", SETS),
-    later("sunsubscribe", EVENTS),
-    never("swapdb", ONE_DATABASE),
+    served("subscribe", Verb::ByName, -2, Group::Connection)
+        .says("channel [channel ...]", "receives the messages of channels"),
+    served("substr", Verb::ByName, 4, Group::Read)
+        .keys(1, 1, 1)
+        .says("key start end", "like GETRANGE"),
+    served("sunion", Verb::ByName, -2, Group::Read)
+        .keys(1, -1, 1)
+        .says("key [key ...]", "returns the members of any of the sets"),
+    served("sunionstore", Verb::ByName, -3, Group::Write)
+        .keys(1, -1, 1)
+        .says("destination key [key ...]", "stores the result of SUNION, within a partition"),
+    later("sunsubscribe", SHARDED),
+    never("swapdb", DATABASES),
     never("sync", REPLICATION),
     never("tdigest.create", MODULES),
     served("time", Verb::Time, 1, Group::Node)
         .says("", "returns this node's Unix time as seconds and microseconds"),
     never("topk.add", MODULES),
-    later("touch", ADMIN),
+    served("touch", Verb::Exists, -2, Group::Read)
+        .keys(1, -1, 1)
+        .says("key [key ...]", "like EXISTS; keys are never evicted"),
     never("ts.add", MODULES),
     never("ts.range", MODULES),
     served("ttl", Verb::Ttl, 2, Group::Read)
@@ -395,12 +496,13 @@ pub static TABLE: &[Command] = &[
         .says("key", "returns a key's TTL in seconds; -1 if it has none, -2 if the key is missing"),
     served("type", Verb::Type, 2, Group::Read)
         .keys(1, 1, 1)
-        .says("key", "returns string, or none for a missing key"),
+        .says("key", "returns string, hash or set, or none for a missing key"),
     served("unlink", Verb::Del, -2, Group::Removal)
         .keys(1, -1, 1)
         .says("key [key ...]", "like DEL"),
-    later("unsubscribe", EVENTS),
-    later("unwatch", CONDITIONAL),
+    served("unsubscribe", Verb::ByName, -1, Group::Connection)
+        .says("[channel ...]", "ends subscriptions to channels"),
+    served("unwatch", Verb::ByName, 1, Group::Connection).says("", "forgets the watched keys"),
     later("vadd", SEARCH),
     later("vcard", SEARCH),
     later("vdim", SEARCH),
@@ -414,7 +516,9 @@ pub static TABLE: &[Command] = &[
     later("vsim", SEARCH),
     later("wait", ADMIN),
     later("waitaof", ADMIN),
-    later("watch", CONDITIONAL),
+    served("watch", Verb::ByName, -2, Group::Read)
+        .keys(1, -1, 1)
+        .says("key [key ...]", "makes the next EXEC fail if one of the keys changes"),
     never("xack", STREAMS),
     never("xadd", STREAMS),
     never("xautoclaim", STREAMS),

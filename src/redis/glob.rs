@@ -7,7 +7,7 @@
 
 /// A compiled pattern.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(in crate::shard) struct Glob {
+pub(crate) struct Glob {
     /// For each byte, the bitmap of states that it advances, lowest word first.
     steps: Vec<Vec<u64>>,
     /// States with a self-loop on every byte.
@@ -22,7 +22,7 @@ type Class = [bool; 256];
 impl Glob {
     /// Compiles a pattern. Every byte sequence is valid: an unclosed `[` closes at the end, and a
     /// trailing `\` is a literal.
-    pub(in crate::shard) fn new(pattern: &[u8]) -> Self {
+    pub(crate) fn new(pattern: &[u8]) -> Self {
         let mut classes: Vec<Class> = Vec::new();
         let mut starred: Vec<usize> = Vec::new();
         let mut rest = pattern;
@@ -51,7 +51,7 @@ impl Glob {
     }
 
     /// Whether the pattern matches the whole of `text`.
-    pub(in crate::shard) fn matches(&self, text: &[u8]) -> bool {
+    pub(crate) fn matches(&self, text: &[u8]) -> bool {
         let mut states = vec![0_u64; self.stars.len()];
         states[0] = 1;
         for &byte in text {

@@ -10,6 +10,8 @@ mod table;
 
 pub use table::TABLE;
 
+use super::{Arguments, script};
+
 /// One command.
 #[derive(Debug)]
 pub struct Command {
@@ -126,8 +128,8 @@ pub enum Verb {
     KvId,
     KvOutcome,
     KvSession,
-    /// The commands that read and write one key in one step, such as `SETNX` and `INCR`.
-    Conditional,
+    /// A command that came after the first release, and is told from the others by its name.
+    ByName,
     KvSearch,
 }
 
@@ -141,12 +143,37 @@ impl Command {
     }
 
     /// Whether it may have this number of words, its name included.
-    pub(super) fn takes(&self, words: usize) -> bool {
+    pub(crate) fn takes(&self, words: usize) -> bool {
         fits(self.arity, words)
     }
 
+    /// The positions of the keys among its words. Where their number is an argument, and that is
+    /// wrong, there are none.
+    pub(crate) fn key_indexes(
+        &self,
+        arguments: Arguments<'_>,
+    ) -> impl Iterator<Item = usize> + use<> {
+        let counted = |index: usize| {
+            let count = arguments.number::<usize>(index).filter(|&it| it < arguments.len() - index);
+            (index + 1..index + 1 + count.unwrap_or(0)).step_by(1)
+        };
+        let [first, last, step] =
+            [self.keys.0, self.keys.1, self.keys.2].map(|it| usize::from(it.unsigned_abs()));
+        match step {
+            0 if script::is_call(self.name) => counted(2),
+            0 if self.name == "sintercard" => counted(1),
+            0 => (0..0).step_by(1),
+            _ => (first..if self.keys.1 < 0 { arguments.len() } else { last + 1 }).step_by(step),
+        }
+    }
+
+    /// Whether it needs the admin role.
+    pub(crate) fn is_for_admins(&self) -> bool {
+        matches!(self.name, "flushall" | "flushdb")
+    }
+
     /// The subcommand of this name, in any case.
-    pub(super) fn subcommand(&self, name: &[u8]) -> Option<&'static Subcommand> {
+    pub(crate) fn subcommand(&self, name: &[u8]) -> Option<&'static Subcommand> {
         self.subcommands.iter().find(|sub| name.eq_ignore_ascii_case(sub.name.as_bytes()))
     }
 
@@ -165,14 +192,14 @@ impl Command {
 
 impl Subcommand {
     /// Whether it may have this number of words, both names included.
-    pub(super) fn takes(&self, words: usize) -> bool {
+    pub(crate) fn takes(&self, words: usize) -> bool {
         fits(self.arity, words)
     }
 }
 
 impl Group {
     /// The flags by which clients choose where to send a command, as Redis names them.
-    pub(super) fn flags(self) -> &'static [&'static str] {
+    pub(crate) fn flags(self) -> &'static [&'static str] {
         match self {
             Self::Read => &["readonly", "fast"],
             Self::Write => &["write", "denyoom"],
@@ -182,7 +209,7 @@ impl Group {
     }
 
     /// The ACL categories, as Redis names them.
-    pub(super) fn categories(self) -> &'static [&'static str] {
+    pub(crate) fn categories(self) -> &'static [&'static str] {
         match self {
             Self::Read => &["@read"],
             Self::Write | Self::Removal => &["@write"],
@@ -192,7 +219,7 @@ impl Group {
     }
 
     /// The documentation group, as Redis names it.
-    pub(super) fn title(self) -> &'static str {
+    pub(crate) fn title(self) -> &'static str {
         match self {
             Self::Read | Self::Write => "string",
             Self::Removal => "generic",
@@ -261,7 +288,7 @@ mod tests {
 
     #[test]
     fn the_documentation_names_every_command_and_every_reason() {
-        let document = include_str!("../../../../docs/protocols.md");
+        let document = include_str!("../../../docs/protocols.md");
         for command in TABLE {
             let name = format!("`{}`", command.name.to_ascii_uppercase());
             assert!(document.contains(&name), "{name}");

@@ -25,7 +25,7 @@ struct Float {
 }
 
 /// The sum of two numbers, as Redis stores and returns it.
-pub(super) fn add(left: &[u8], right: &[u8]) -> Result<String, Rejection> {
+pub(crate) fn add(left: &[u8], right: &[u8]) -> Result<String, Rejection> {
     let (left, right) = parse(left)?.zip(parse(right)?).ok_or(Rejection::NotFinite)?;
     let exponent = left.exponent.min(right.exponent);
     let aligned = |it: Float| Natural::new(it.significand).times_two_to(it.exponent - exponent);

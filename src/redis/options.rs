@@ -1,12 +1,12 @@
-//! The expiry (TTL) commands, and the expiry options of SET and GETEX.
+//! The arguments of SET, GETEX, the counters and the expiry (TTL) commands.
 //!
 //! Error messages and rounding match Redis 7.4, because clients depend on them.
 
-use super::arguments::Arguments;
-use super::commands::Verb;
-use super::plan::{Refusal, not_an_integer, syntax_error};
-use crate::api::{ENDS, EXPIRY_MS_MAX, Expiry, OnlyIf};
-use crate::wire::check;
+use super::{Arguments, Refusal, error, not_an_integer, syntax_error};
+use crate::api::{Condition, ENDS, EXPIRY_MS_MAX, Expiry, OnlyIf};
+
+/// Longest part of an argument that an error quotes, in bytes.
+const SHOWN_BYTES_MAX: usize = 128;
 
 /// The longest TTL in milliseconds. It leaves enough margin that the expiry time cannot exceed its
 /// maximum for centuries.
@@ -17,7 +17,7 @@ const LONG_PAST: Expiry = Expiry::At(0);
 
 /// The form in which a reply reports a key's expiry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Moment {
+pub(crate) enum Moment {
     /// The remaining TTL in seconds, rounded.
     SecondsLeft,
     /// The remaining TTL in milliseconds.
@@ -30,18 +30,18 @@ pub(super) enum Moment {
 
 impl Moment {
     /// The form for a command that queries expiry; `None` for other commands.
-    pub(super) fn of(verb: Verb) -> Option<Self> {
-        const MOMENTS: [(Verb, Moment); 4] = [
-            (Verb::Ttl, Moment::SecondsLeft),
-            (Verb::Pttl, Moment::MsLeft),
-            (Verb::Expiretime, Moment::Second),
-            (Verb::Pexpiretime, Moment::Ms),
+    pub(crate) fn of(arguments: Arguments<'_>) -> Option<Self> {
+        const MOMENTS: [(&str, Moment); 4] = [
+            ("ttl", Moment::SecondsLeft),
+            ("pttl", Moment::MsLeft),
+            ("expiretime", Moment::Second),
+            ("pexpiretime", Moment::Ms),
         ];
-        MOMENTS.into_iter().find(|(known, _)| *known == verb).map(|(_, moment)| moment)
+        MOMENTS.into_iter().find(|(name, _)| arguments.is(0, name)).map(|(_, moment)| moment)
     }
 
     /// The integer reply: -2 = no such key, -1 = no expiry.
-    pub(super) fn number(self, expiry_ms: Option<u64>, unix_ms: u64) -> i64 {
+    pub(crate) fn number(self, expiry_ms: Option<u64>, unix_ms: u64) -> i64 {
         let Some(expiry_ms) = expiry_ms else { return -2 };
         if expiry_ms == 0 {
             return -1;
@@ -59,7 +59,7 @@ impl Moment {
 
 /// The unit of an expiry argument, and whether it is absolute or relative.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Unit {
+pub(crate) struct Unit {
     ms: i64,
     absolute: bool,
 }
@@ -89,7 +89,7 @@ impl Unit {
     }
 
     /// Parses the expiry of a new value; the number must be positive.
-    pub(super) fn expiry(
+    fn expiry(
         self,
         arguments: Arguments<'_>,
         index: usize,
@@ -102,28 +102,106 @@ impl Unit {
 }
 
 /// The expiry of a SETEX or PSETEX.
-pub(super) fn of_setex(verb: Verb, arguments: Arguments<'_>) -> Result<Expiry, Refusal> {
+pub(crate) fn of_setex(arguments: Arguments<'_>) -> Result<Expiry, Refusal> {
     let (unit, name) =
-        if verb == Verb::Psetex { (Unit::PX, "psetex") } else { (Unit::EX, "setex") };
+        if arguments.is(0, "psetex") { (Unit::PX, "psetex") } else { (Unit::EX, "setex") };
     unit.expiry(arguments, 2, name)
 }
 
 /// The unit of each EXPIRE variant, and its name for error messages.
-const NAMED: [(Verb, Unit, &str); 4] = [
-    (Verb::Expire, Unit::EX, "expire"),
-    (Verb::Pexpire, Unit::PX, "pexpire"),
-    (Verb::Expireat, Unit::EXAT, "expireat"),
-    (Verb::Pexpireat, Unit::PXAT, "pexpireat"),
+const NAMED: [(Unit, &str); 4] = [
+    (Unit::EX, "expire"),
+    (Unit::PX, "pexpire"),
+    (Unit::EXAT, "expireat"),
+    (Unit::PXAT, "pexpireat"),
 ];
 
 /// Parses the expiry and condition of EXPIRE, PEXPIRE, EXPIREAT, PEXPIREAT or PERSIST.
-pub(super) fn of_expire(verb: Verb, arguments: Arguments<'_>) -> Result<(Expiry, OnlyIf), Refusal> {
-    let named = NAMED.into_iter().find(|(known, ..)| *known == verb);
-    let Some((_, unit, name)) = named else { return Ok((Expiry::Never, ENDS)) };
-    let only_if = check::only_if((3..arguments.len()).map(|index| arguments.at(index)))?;
+pub(crate) fn of_expire(arguments: Arguments<'_>) -> Result<(Expiry, OnlyIf), Refusal> {
+    let named = NAMED.into_iter().find(|(_, name)| arguments.is(0, name));
+    let Some((unit, name)) = named else { return Ok((Expiry::Never, ENDS)) };
+    let words = (3..arguments.len()).map(|index| arguments.at(index));
+    let only_if = only_if(words).map_err(|text| error(&text))?;
     let number = arguments.number(2).ok_or_else(not_an_integer)?;
     let end = unit.end(number).ok_or_else(|| invalid(name))?;
     Ok((end, only_if))
+}
+
+/// Parses the EXPIRE options NX, XX, GT and LT.
+pub(crate) fn only_if<'a>(words: impl Iterator<Item = &'a [u8]>) -> Result<OnlyIf, String> {
+    let (mut never, mut ends, mut later, mut earlier) = (false, false, false, false);
+    for word in words {
+        let option = match word.to_ascii_lowercase().as_slice() {
+            b"nx" => &mut never,
+            b"xx" => &mut ends,
+            b"gt" => &mut later,
+            b"lt" => &mut earlier,
+            _ => {
+                let shown: String =
+                    word.escape_ascii().take(SHOWN_BYTES_MAX).map(char::from).collect();
+                return Err(format!("Unsupported option {shown}"));
+            }
+        };
+        *option = true;
+    }
+    if never && (ends || later || earlier) {
+        return Err(String::from(
+            "NX and XX, GT or LT options at the same time are not compatible",
+        ));
+    }
+    if later && earlier {
+        return Err(String::from("GT and LT options at the same time are not compatible"));
+    }
+    let ends = (never || ends).then_some(ends);
+    Ok(OnlyIf { ends, later: (later || earlier).then_some(later) })
+}
+
+/// The amount that INCR, DECR, INCRBY or DECRBY adds.
+pub(crate) fn of_increment(arguments: Arguments<'_>) -> Result<i64, Refusal> {
+    let amount = if arguments.len() == 2 { 1 } else { arguments.integer(2)? };
+    if arguments.is(0, "incr") || arguments.is(0, "incrby") {
+        return Ok(amount);
+    }
+    amount.checked_neg().ok_or_else(|| error("decrement would overflow"))
+}
+
+/// The options of a `SET`.
+#[derive(Debug, Default)]
+pub(crate) struct SetOptions {
+    /// `NX` or `XX`. As in Redis, one may be repeated, and both are a syntax error.
+    pub(crate) condition: Option<Condition>,
+    pub(crate) expiry: Expiry,
+    /// `GET`.
+    pub(crate) previous: bool,
+}
+
+impl SetOptions {
+    pub(crate) fn parse(arguments: Arguments<'_>) -> Result<Self, Refusal> {
+        let (mut options, mut expiry, mut index) = (Self::default(), ExpiryOption::default(), 3);
+        while index < arguments.len() {
+            if let Some(words) = expiry.take(arguments, index, "keepttl")? {
+                index += words;
+                continue;
+            }
+            match (arguments.at(index).to_ascii_lowercase().as_slice(), &options.condition) {
+                (b"get", _) => options.previous = true,
+                (b"nx", None | Some(Condition::Absent)) => {
+                    options.condition = Some(Condition::Absent)
+                }
+                (b"xx", None | Some(Condition::Present)) => {
+                    options.condition = Some(Condition::Present)
+                }
+                _ => return Err(syntax_error()),
+            }
+            index += 1;
+        }
+        Ok(Self { expiry: expiry.of_set(arguments)?, ..options })
+    }
+
+    /// Whether the write or its reply depends on the old value.
+    pub(crate) fn reads(&self) -> bool {
+        self.condition.is_some() || self.previous
+    }
 }
 
 /// The expiry option of a `SET` or `GETEX`.
@@ -131,7 +209,7 @@ pub(super) fn of_expire(verb: Verb, arguments: Arguments<'_>) -> Result<(Expiry,
 /// As in Redis, one option may be repeated and the last number counts, two different ones are a
 /// syntax error, and the number is looked at only after all options.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(super) enum ExpiryOption {
+pub(crate) enum ExpiryOption {
     #[default]
     None,
     /// `KEEPTTL` or `PERSIST`.
@@ -141,9 +219,18 @@ pub(super) enum ExpiryOption {
 }
 
 impl ExpiryOption {
+    /// Parses the options of a `GETEX`.
+    pub(crate) fn in_getex(arguments: Arguments<'_>) -> Result<Self, Refusal> {
+        let (mut option, mut index) = (Self::default(), 2);
+        while index < arguments.len() {
+            index += option.take(arguments, index, "persist")?.ok_or_else(syntax_error)?;
+        }
+        Ok(option)
+    }
+
     /// Takes the option at `index` if it is a unit or the command's `flag`, and returns how many
     /// arguments it has.
-    pub(super) fn take(
+    fn take(
         &mut self,
         arguments: Arguments<'_>,
         index: usize,
@@ -167,7 +254,7 @@ impl ExpiryOption {
     }
 
     /// The expiry of the value that a `SET` writes.
-    pub(super) fn of_set(self, arguments: Arguments<'_>) -> Result<Expiry, Refusal> {
+    fn of_set(self, arguments: Arguments<'_>) -> Result<Expiry, Refusal> {
         match self {
             Self::None => Ok(Expiry::Never),
             Self::Flag => Ok(Expiry::Kept),
@@ -176,7 +263,7 @@ impl ExpiryOption {
     }
 
     /// The expiry that a `GETEX` sets, and on which condition; `None` = it only reads.
-    pub(super) fn of_getex(
+    pub(crate) fn of_getex(
         self,
         arguments: Arguments<'_>,
     ) -> Result<Option<(Expiry, OnlyIf)>, Refusal> {

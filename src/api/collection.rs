@@ -1,0 +1,282 @@
+//! Hashes and sets: how they are stored, and how they are shown outside the Redis protocol.
+//!
+//! A collection is one value, whose entry has the tag of its [`Kind`]. Only the log of a partition
+//! writes one, so it needs no merge rule. The payload lists the members in ascending order, each as
+//! a varint length and its bytes; in a hash the field's value follows in the same form.
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use serde::{Deserialize, Serialize};
+
+use crate::causality::Entry;
+use crate::encoding::{put_varint, varint};
+
+/// The type of a value.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub enum Kind {
+    /// Bytes.
+    String,
+    /// Fields with a value each.
+    Hash,
+    /// Distinct members.
+    Set,
+}
+
+/// A hash or a set in memory. The members of a set have empty values.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Collection {
+    kind: Kind,
+    members: BTreeMap<Bytes, Bytes>,
+    /// The length of its payload.
+    bytes: usize,
+}
+
+impl Kind {
+    const ALL: [Self; 3] = [Self::String, Self::Hash, Self::Set];
+
+    /// The type of a stored value.
+    pub fn of(entry: &Entry) -> Self {
+        Self::ALL.into_iter().find(|kind| kind.tag() == entry.tag).unwrap_or(Self::String)
+    }
+
+    /// The name that `TYPE` returns.
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::String => "string",
+            Self::Hash => "hash",
+            Self::Set => "set",
+        }
+    }
+
+    /// Parses a name, ignoring case.
+    pub fn from_name(name: &str) -> Option<Self> {
+        Self::ALL.into_iter().find(|kind| kind.name().eq_ignore_ascii_case(name))
+    }
+
+    /// The [`Entry::tag`] of such a value.
+    pub(crate) fn tag(self) -> u8 {
+        match self {
+            Self::String => 0,
+            Self::Hash => 1,
+            Self::Set => 2,
+        }
+    }
+}
+
+impl Collection {
+    pub(crate) fn new(kind: Kind) -> Self {
+        Self { kind, members: BTreeMap::new(), bytes: 0 }
+    }
+
+    /// Reads a payload. The members share its memory.
+    pub(crate) fn decode(kind: Kind, payload: &Bytes) -> Self {
+        let shared = |(name, value)| (payload.slice_ref(name), payload.slice_ref(value));
+        Self { kind, members: members(kind, payload).map(shared).collect(), bytes: payload.len() }
+    }
+
+    pub(crate) fn encode(&self) -> Bytes {
+        let mut payload = Vec::with_capacity(self.bytes);
+        for (name, value) in &self.members {
+            put_part(&mut payload, name);
+            if self.kind == Kind::Hash {
+                put_part(&mut payload, value);
+            }
+        }
+        payload.into()
+    }
+
+    pub(crate) fn kind(&self) -> Kind {
+        self.kind
+    }
+
+    /// The length of its payload, to which `value_bytes_max` applies.
+    pub(crate) fn bytes(&self) -> usize {
+        self.bytes
+    }
+
+    pub(crate) fn len(&self) -> usize {
+        self.members.len()
+    }
+
+    pub(crate) fn is_empty(&self) -> bool {
+        self.members.is_empty()
+    }
+
+    pub(crate) fn get(&self, name: &[u8]) -> Option<&Bytes> {
+        self.members.get(name)
+    }
+
+    pub(crate) fn contains(&self, name: &[u8]) -> bool {
+        self.members.contains_key(name)
+    }
+
+    /// The members with their values, in ascending order.
+    pub(crate) fn iter(&self) -> impl Iterator<Item = (&Bytes, &Bytes)> {
+        self.members.iter()
+    }
+
+    pub(crate) fn names(&self) -> impl Iterator<Item = &Bytes> {
+        self.members.keys()
+    }
+
+    /// Adds a member or replaces its value. Returns whether the member is new.
+    pub(crate) fn insert(&mut self, name: Bytes, value: Bytes) -> bool {
+        let is_new = !self.remove(&name);
+        self.bytes += self.member_bytes(&name, &value);
+        self.members.insert(name, value);
+        is_new
+    }
+
+    /// Removes a member, and returns whether it was there.
+    pub(crate) fn remove(&mut self, name: &[u8]) -> bool {
+        let Some(value) = self.members.remove(name) else { return false };
+        self.bytes -= self.member_bytes(name, &value);
+        true
+    }
+
+    fn member_bytes(&self, name: &[u8], value: &[u8]) -> usize {
+        part_bytes(name) + if self.kind == Kind::Hash { part_bytes(value) } else { 0 }
+    }
+}
+
+/// A value as protocols other than RESP show it: a string as it is, a hash as a JSON object, and a
+/// set as a JSON array. Bytes that are not UTF-8 stay as they are, so nothing is lost.
+pub fn shown(entry: &Entry) -> Bytes {
+    let kind = Kind::of(entry);
+    let (open, close) = match kind {
+        Kind::String => return entry.payload.clone(),
+        Kind::Hash => (b'{', b'}'),
+        Kind::Set => (b'[', b']'),
+    };
+    let mut text = vec![open];
+    for (name, value) in members(kind, &entry.payload) {
+        if text.len() > 1 {
+            text.push(b',');
+        }
+        put_quoted(&mut text, name);
+        if kind == Kind::Hash {
+            text.push(b':');
+            put_quoted(&mut text, value);
+        }
+    }
+    text.push(close);
+    text.into()
+}
+
+/// The text that search indexes: a string itself, the values of a hash, or the members of a set,
+/// one on each line. Those that are not UTF-8 are left out.
+pub(crate) fn searchable(entry: &Entry) -> Bytes {
+    let kind = Kind::of(entry);
+    if kind == Kind::String {
+        return entry.payload.clone();
+    }
+    let part = |(name, value)| if kind == Kind::Hash { value } else { name };
+    let lines = members(kind, &entry.payload).map(part).filter_map(|it| str::from_utf8(it).ok());
+    lines.collect::<Vec<_>>().join("\n").into()
+}
+
+/// The number of fields or members; `None` for a string.
+pub(crate) fn length(entry: &Entry) -> Option<usize> {
+    let kind = Kind::of(entry);
+    (kind != Kind::String).then(|| members(kind, &entry.payload).count())
+}
+
+/// Appends a JSON string.
+pub(crate) fn put_quoted(text: &mut Vec<u8>, bytes: &[u8]) {
+    text.push(b'"');
+    for &byte in bytes {
+        match byte {
+            b'"' | b'\\' => text.extend([b'\\', byte]),
+            b'\n' => text.extend(b"\\n"),
+            ..b' ' => text.extend(format!("\\u{byte:04x}").bytes()),
+            _ => text.push(byte),
+        }
+    }
+    text.push(b'"');
+}
+
+fn members(kind: Kind, mut rest: &[u8]) -> impl Iterator<Item = (&[u8], &[u8])> {
+    std::iter::from_fn(move || {
+        let name = take_part(&mut rest)?;
+        Some((name, if kind == Kind::Hash { take_part(&mut rest)? } else { &[] }))
+    })
+}
+
+fn take_part<'a>(rest: &mut &'a [u8]) -> Option<&'a [u8]> {
+    let (length, start) = varint(rest)?;
+    let (part, after) = rest.get(start..)?.split_at_checked(usize::try_from(length).ok()?)?;
+    *rest = after;
+    Some(part)
+}
+
+fn put_part(payload: &mut Vec<u8>, part: &[u8]) {
+    put_varint(payload, part.len() as u64);
+    payload.extend_from_slice(part);
+}
+
+fn part_bytes(part: &[u8]) -> usize {
+    part.len().max(1).ilog2() as usize / 7 + 1 + part.len()
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+
+    use super::*;
+    use crate::causality::Dot;
+    use crate::time::Hlc;
+
+    fn entry(kind: Kind, members: &[(&'static [u8], &'static [u8])]) -> Entry {
+        let mut collection = Collection::new(kind);
+        for &(name, value) in members {
+            collection.insert(name.into(), value.into());
+        }
+        Entry { tag: kind.tag(), ..Entry::register(Dot::default(), Hlc(0), collection.encode()) }
+    }
+
+    #[test]
+    fn the_stored_form_is_fixed() {
+        let hash = entry(Kind::Hash, &[(b"b", b""), (b"a", b"xy")]);
+        assert_eq!((hash.tag, &hash.payload[..]), (1, &b"\x01a\x02xy\x01b\x00"[..]));
+        let set = entry(Kind::Set, &[(b"b", b""), (b"", b"")]);
+        assert_eq!((set.tag, &set.payload[..]), (2, &b"\x00\x01b"[..]));
+    }
+
+    #[test]
+    fn a_collection_is_shown_as_json_and_searched_by_its_values() {
+        let hash = entry(Kind::Hash, &[(b"a", b"one \"1\"\t"), (b"b", b"\xff"), (b"c", b"two")]);
+        assert_eq!(
+            shown(&hash),
+            &b"{\"a\":\"one \\\"1\\\"\\u0009\",\"b\":\"\xff\",\"c\":\"two\"}"[..]
+        );
+        assert_eq!(searchable(&hash), "one \"1\"\t\ntwo");
+        let set = entry(Kind::Set, &[(b"y", b""), (b"x", b"")]);
+        assert_eq!((shown(&set), searchable(&set)), (r#"["x","y"]"#.into(), "x\ny".into()));
+    }
+
+    proptest! {
+        #![proptest_config(ProptestConfig {
+            rng_seed: prop::test_runner::RngSeed::Fixed(42),
+            failure_persistence: None,
+            ..ProptestConfig::default()
+        })]
+
+        #[test]
+        fn a_hash_knows_its_length_and_survives_encoding(
+            changes in prop::collection::vec((0..8_usize, prop::option::of(120..140_usize)), 0..20),
+        ) {
+            let mut hash = Collection::new(Kind::Hash);
+            for (name, value) in changes {
+                let name = Bytes::from(vec![b'n'; name]);
+                match value {
+                    Some(length) => hash.insert(name, vec![0; length].into()),
+                    None => hash.remove(&name),
+                };
+                prop_assert_eq!(hash.encode().len(), hash.bytes());
+                prop_assert_eq!(&Collection::decode(Kind::Hash, &hash.encode()), &hash);
+            }
+        }
+    }
+}

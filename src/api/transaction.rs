@@ -1,0 +1,134 @@
+//! Transactions and broadcasts: the requests behind MULTI, scripts, hashes, sets and PUBLISH.
+//!
+//! Both are answered with an encoded `redis::Evaluated`: in `Written::previous` if keys were
+//! written, and otherwise in `Unchanged::shown`.
+
+use std::ops::Range;
+
+use bytes::Bytes;
+use serde::{Deserialize, Serialize};
+
+use crate::causality::Dot;
+use crate::hash::{BucketId, Key};
+
+/// Redis commands that run as one unit: a MULTI block, a script, or one command.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Transaction {
+    pub(crate) bucket: BucketId,
+    pub(crate) statements: Vec<Statement>,
+    /// The keys that it names or watches, each once and in ascending order.
+    pub(crate) keys: Vec<Key>,
+    /// The watched keys, each with the versions that it must still have.
+    pub(crate) watched: Vec<(Key, Vec<Dot>)>,
+    /// Whether it is a MULTI block, whose result is an array.
+    pub(crate) is_block: bool,
+    pub(crate) impact: Impact,
+    pub(crate) has_publish: bool,
+    pub(crate) has_script: bool,
+    /// The longest value that it may store.
+    pub(crate) value_bytes_max: u64,
+}
+
+/// One command of a transaction.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Statement {
+    /// Its words, one after the other.
+    pub(crate) frame: Bytes,
+    /// The range of each word in `frame`.
+    pub(crate) marks: Vec<Range<usize>>,
+    /// The source of the script that an EVALSHA names, if the coordinator has it.
+    pub(crate) script: Option<Bytes>,
+}
+
+/// The most that a transaction may do.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub(crate) enum Impact {
+    Reads,
+    /// It is allowed on a full disk.
+    Removes,
+    Adds,
+}
+
+/// Notices for many shards. Each shard answers each notice with a number, and the result is an
+/// array of the sums. Nothing is stored, and nothing is sent twice.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Broadcast {
+    pub(crate) scope: Scope,
+    pub(crate) notices: Vec<Notice>,
+}
+
+/// The shards that a broadcast reaches.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum Scope {
+    Shard,
+    Node,
+    Cluster,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum Notice {
+    /// Delivers a message. Answer: the subscriptions that it matched.
+    Publish {
+        channel: Bytes,
+        message: Bytes,
+    },
+    /// Answer: the subscribers of this channel.
+    CountSubscribers(Bytes),
+    /// Caches a script.
+    LoadScript(Bytes),
+    /// Answer: 1 if the script with this digest is cached.
+    HasScript(Bytes),
+    FlushScripts,
+    /// Answer: the keys of this bucket that the shard stores.
+    CountKeys(BucketId),
+}
+
+impl Transaction {
+    pub(crate) fn may_publish(&self) -> bool {
+        self.has_publish || self.has_script
+    }
+
+    /// Bytes of its commands and scripts.
+    pub(crate) fn bytes(&self) -> usize {
+        let bytes = |it: &Statement| it.frame.len() + it.script.as_ref().map_or(0, Bytes::len);
+        self.statements.iter().map(bytes).sum()
+    }
+
+    /// Whether its keys lie in more than one partition of a ring.
+    pub(crate) fn spans(&self, partitions: u16) -> bool {
+        let partition = |key: &Key| key.token.partition(partitions);
+        self.keys.first().map(partition) != self.keys.last().map(partition)
+    }
+}
+
+impl Statement {
+    /// Copies the words of a command, so that it keeps no larger buffer alive.
+    pub(crate) fn new(words: impl Iterator<Item = impl AsRef<[u8]>>) -> Self {
+        let (mut frame, mut marks) = (Vec::new(), Vec::new());
+        for word in words {
+            let start = frame.len();
+            frame.extend_from_slice(word.as_ref());
+            marks.push(start..frame.len());
+        }
+        Self { frame: frame.into(), marks, script: None }
+    }
+}
+
+impl Broadcast {
+    /// Bytes of its messages and scripts.
+    pub(crate) fn bytes(&self) -> usize {
+        let bytes = |notice: &Notice| match notice {
+            Notice::Publish { channel, message } => channel.len() + message.len(),
+            Notice::CountSubscribers(bytes)
+            | Notice::LoadScript(bytes)
+            | Notice::HasScript(bytes) => bytes.len(),
+            Notice::FlushScripts | Notice::CountKeys(_) => 0,
+        };
+        self.notices.iter().map(bytes).sum()
+    }
+
+    /// Whether it changes the cached scripts, so that later commands must wait for it.
+    pub(crate) fn changes_scripts(&self) -> bool {
+        self.notices.iter().any(|it| matches!(it, Notice::LoadScript(_) | Notice::FlushScripts))
+    }
+}

@@ -1,0 +1,94 @@
+//! What the commands on hashes and on sets have in common.
+
+use bytes::Bytes;
+
+use super::{Keyspace, Outcome};
+use crate::api::collection::{Collection, Kind};
+use crate::hash::Key;
+use crate::redis::{Arguments, Glob, Refusal, Value, bad_cursor, syntax_error};
+
+/// The steps for compiling a pattern, and for each of its bytes.
+const PATTERN_STEPS: u64 = 2_000;
+const PATTERN_BYTE_STEPS: u64 = 100;
+/// The steps for one random pick, which stand for its memory too.
+const PICK_STEPS: u64 = 16;
+
+/// Answers from the collection that the first argument names. An absent one is empty.
+pub(super) fn look(
+    keyspace: &mut Keyspace,
+    (arguments, kind): (Arguments<'_>, Kind),
+    answer: impl FnOnce(&Collection) -> Value,
+) -> Outcome {
+    let empty = Collection::new(kind);
+    Ok(answer(keyspace.collection(&arguments.key(1)?, kind)?.unwrap_or(&empty)))
+}
+
+/// HDEL and SREM.
+pub(super) fn remove(keyspace: &mut Keyspace, arguments: Arguments<'_>, kind: Kind) -> Outcome {
+    let mut removed = 0;
+    keyspace.update(&arguments.key(1)?, kind, |collection| {
+        removed = (2..arguments.len()).filter(|&at| collection.remove(arguments.at(at))).count();
+        removed > 0
+    })?;
+    Ok(Value::count(removed))
+}
+
+/// HSCAN and SSCAN. The first page has all members, as for a small collection in Redis.
+pub(super) fn scan(keyspace: &mut Keyspace, arguments: Arguments<'_>, kind: Kind) -> Outcome {
+    let page = |items| Value::Array(vec![Value::Bulk(Bytes::from("0")), Value::Array(items)]);
+    arguments.cursor(2).ok_or_else(bad_cursor)?;
+    let meter = keyspace.meter();
+    let Some(collection) = keyspace.collection(&arguments.key(1)?, kind)? else {
+        return Ok(page(Vec::new()));
+    };
+    let (mut pattern, mut has_values) = (None, kind == Kind::Hash);
+    let mut indexes = 3..arguments.len();
+    while let Some(index) = indexes.next() {
+        if kind == Kind::Hash && arguments.is(index, "novalues") {
+            has_values = false;
+            continue;
+        }
+        let value = indexes.next().ok_or_else(syntax_error)?;
+        if arguments.is(index, "match") {
+            pattern = Some(arguments.key(value)?.bytes);
+        } else if !arguments.is(index, "count") || arguments.integer(value)? < 1 {
+            return Err(syntax_error());
+        }
+    }
+    if let Some(pattern) = &pattern {
+        let matching = collection.bytes() * (pattern.len() / 64 + 1);
+        meter.spend(PATTERN_STEPS + PATTERN_BYTE_STEPS * pattern.len() as u64 + matching as u64)?;
+    }
+    let glob = pattern.map(|pattern| Glob::new(&pattern));
+    let mut items = Vec::new();
+    for (name, value) in collection.iter() {
+        if glob.as_ref().is_none_or(|glob| glob.matches(name)) {
+            items.push(Value::bulk(name));
+            items.extend(has_values.then(|| Value::bulk(value)));
+        }
+    }
+    Ok(page(items))
+}
+
+/// Up to `count` distinct random members with their values. A negative count picks exactly that
+/// many, and may repeat them.
+pub(super) fn pick(
+    keyspace: &mut Keyspace,
+    (key, kind): (&Key, Kind),
+    count: i64,
+) -> Result<Vec<(Bytes, Bytes)>, Refusal> {
+    let meter = keyspace.meter();
+    let Some(collection) = keyspace.collection(key, kind)? else { return Ok(Vec::new()) };
+    meter.visit(collection.len())?;
+    let owned = |(name, value): (&Bytes, &Bytes)| (name.clone(), value.clone());
+    let mut members: Vec<_> = collection.iter().map(owned).collect();
+    let length = members.len() as u64;
+    let wanted = if count < 0 { count.unsigned_abs() } else { count.unsigned_abs().min(length) };
+    meter.spend(wanted.saturating_mul(PICK_STEPS))?;
+    let one = |_| {
+        let index = keyspace.random_below(members.len() as u64);
+        let index = usize::try_from(index).expect("it is below a length");
+        if count < 0 { members[index].clone() } else { members.swap_remove(index) }
+    };
+    Ok((0..wanted).map(one).collect())
+}

@@ -1,0 +1,139 @@
+//! The commands on hashes.
+
+use bytes::Bytes;
+
+use super::collections::{look, pick, remove, scan};
+use super::strings::sum_of_floats;
+use super::{Handler, Keyspace, Outcome, decimal};
+use crate::api::Rejection;
+use crate::api::collection::Kind::Hash;
+use crate::redis::numbers::increment;
+use crate::redis::{Arguments, Refusal, Value, error, syntax_error, wrong_number};
+
+pub(super) fn handler(name: &str) -> Option<Handler> {
+    Some(match name {
+        "hget" => {
+            |keyspace, it| look(keyspace, (it, Hash), |hash| Value::optional(hash.get(it.at(2))))
+        }
+        "hmget" => |keyspace, it| {
+            look(keyspace, (it, Hash), |hash| {
+                Value::Array(
+                    it.bytes_from(2).map(|name| Value::optional(hash.get(&name))).collect(),
+                )
+            })
+        },
+        "hgetall" => |keyspace, it| {
+            let pair = |(name, value): (&Bytes, &Bytes)| (Value::bulk(name), Value::bulk(value));
+            look(keyspace, (it, Hash), |hash| Value::Map(hash.iter().map(pair).collect()))
+        },
+        "hkeys" => |keyspace, it| {
+            look(keyspace, (it, Hash), |hash| Value::Array(hash.names().map(Value::bulk).collect()))
+        },
+        "hvals" => |keyspace, it| {
+            look(keyspace, (it, Hash), |hash| {
+                Value::Array(hash.iter().map(|(_, value)| Value::bulk(value)).collect())
+            })
+        },
+        "hlen" => |keyspace, it| look(keyspace, (it, Hash), |hash| Value::count(hash.len())),
+        "hexists" => {
+            |keyspace, it| look(keyspace, (it, Hash), |hash| Value::flag(hash.contains(it.at(2))))
+        }
+        "hstrlen" => |keyspace, it| {
+            look(keyspace, (it, Hash), |hash| {
+                Value::count(hash.get(it.at(2)).map_or(0, Bytes::len))
+            })
+        },
+        "hscan" => |keyspace, it| scan(keyspace, it, Hash),
+        "hrandfield" => random_fields,
+        "hset" => |keyspace, it| set(keyspace, it, "hset").map(Value::count),
+        "hmset" => |keyspace, it| set(keyspace, it, "hmset").map(|_| Value::ok()),
+        "hsetnx" => set_if_absent,
+        "hdel" => |keyspace, it| remove(keyspace, it, Hash),
+        "hincrby" => add,
+        "hincrbyfloat" => add_float,
+        _ => return None,
+    })
+}
+
+fn random_fields(keyspace: &mut Keyspace, arguments: Arguments<'_>) -> Outcome {
+    let key = arguments.key(1)?;
+    if arguments.len() == 2 {
+        return Ok(Value::optional(pick(keyspace, (&key, Hash), 1)?.first().map(|(name, _)| name)));
+    }
+    let count = arguments.integer(2)?;
+    let has_values = arguments.len() == 4 && arguments.is(3, "withvalues");
+    if arguments.len() > 3 && !has_values {
+        return Err(syntax_error());
+    }
+    let picked = pick(keyspace, (&key, Hash), count)?.into_iter();
+    Ok(if has_values {
+        Value::Pairs(picked.map(|(name, value)| (Value::Bulk(name), Value::Bulk(value))).collect())
+    } else {
+        Value::Array(picked.map(|(name, _)| Value::Bulk(name)).collect())
+    })
+}
+
+/// Sets fields, and returns how many of them are new.
+fn set(keyspace: &mut Keyspace, arguments: Arguments<'_>, name: &str) -> Result<usize, Refusal> {
+    if !arguments.len().is_multiple_of(2) {
+        return Err(wrong_number(name));
+    }
+    let mut added = 0;
+    keyspace.update(&arguments.key(1)?, Hash, |hash| {
+        let is_new = |&at: &usize| hash.insert(arguments.bytes(at), arguments.bytes(at + 1));
+        added = (2..arguments.len()).step_by(2).filter(is_new).count();
+        true
+    })?;
+    Ok(added)
+}
+
+fn set_if_absent(keyspace: &mut Keyspace, arguments: Arguments<'_>) -> Outcome {
+    let is_absent = field(keyspace, arguments)?.is_none();
+    if is_absent {
+        set_field(keyspace, arguments, arguments.bytes(3))?;
+    }
+    Ok(Value::flag(is_absent))
+}
+
+fn add(keyspace: &mut Keyspace, arguments: Arguments<'_>) -> Outcome {
+    let by = arguments.integer(3)?;
+    let sum = match increment(field(keyspace, arguments)?.as_deref(), by) {
+        Err(Rejection::NotAnInteger) => return Err(error("hash value is not an integer")),
+        sum => sum?,
+    };
+    set_field(keyspace, arguments, decimal(sum))?;
+    Ok(Value::Integer(sum))
+}
+
+fn add_float(keyspace: &mut Keyspace, arguments: Arguments<'_>) -> Outcome {
+    let by = arguments.at(3);
+    // Redis checks the amount before it looks at the key.
+    match sum_of_floats(keyspace, b"0", by)? {
+        Err(Rejection::NotFinite) => return Err(error("value is NaN or Infinity")),
+        checked => checked?,
+    };
+    let old = field(keyspace, arguments)?;
+    let sum = match sum_of_floats(keyspace, old.as_deref().unwrap_or(b"0"), by)? {
+        Err(Rejection::NotAFloat) => return Err(error("hash value is not a float")),
+        sum => sum?,
+    };
+    set_field(keyspace, arguments, sum.clone())?;
+    Ok(Value::Bulk(sum))
+}
+
+/// The value of the field that the second argument names.
+fn field(keyspace: &mut Keyspace, arguments: Arguments<'_>) -> Result<Option<Bytes>, Refusal> {
+    let hash = keyspace.collection(&arguments.key(1)?, Hash)?;
+    Ok(hash.and_then(|hash| hash.get(arguments.at(2))).cloned())
+}
+
+fn set_field(
+    keyspace: &mut Keyspace,
+    arguments: Arguments<'_>,
+    value: Bytes,
+) -> Result<(), Refusal> {
+    keyspace.update(&arguments.key(1)?, Hash, |hash| {
+        hash.insert(arguments.bytes(2), value);
+        true
+    })
+}

@@ -1,0 +1,124 @@
+//! Collects commands into a [`Transaction`], and decides whether one can run across partitions.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
+
+use super::commands::{self, Command, Group};
+use super::options::SetOptions;
+use super::{Arguments, aborted, script};
+use crate::api::Fault;
+use crate::api::transaction::{Impact, Statement, Transaction};
+use crate::causality::Dot;
+use crate::hash::{BucketId, Key};
+use crate::limits::{BATCH_BYTES_MAX, BATCH_KEYS_MAX, TRANSACTION_COMMANDS_MAX};
+
+/// The commands of a transaction so far.
+#[derive(Debug)]
+pub(crate) struct Builder {
+    bucket: BucketId,
+    statements: Vec<Statement>,
+    keys: BTreeSet<Key>,
+    impact: Impact,
+    has_publish: bool,
+    has_script: bool,
+    bytes: usize,
+}
+
+impl Builder {
+    pub(crate) fn new(bucket: BucketId) -> Self {
+        let (statements, keys) = (Vec::new(), BTreeSet::new());
+        let (impact, has_publish, has_script) = (Impact::Reads, false, false);
+        Self { bucket, statements, keys, impact, has_publish, has_script, bytes: 0 }
+    }
+
+    /// Adds a command that [can be evaluated](super::eval::supports). After an error the builder
+    /// must be dropped.
+    pub(crate) fn push(
+        &mut self,
+        command: &Command,
+        arguments: Arguments<'_>,
+    ) -> Result<(), Fault> {
+        let statement = Statement::new((0..arguments.len()).map(|index| arguments.at(index)));
+        let own = Arguments::of(&statement, self.bucket);
+        for index in command.key_indexes(own) {
+            self.keys.insert(own.key(index)?);
+        }
+        self.bytes += statement.frame.len() + statement.marks.len() * size_of::<Range<usize>>();
+        self.statements.push(statement);
+        self.has_publish |= command.name == "publish";
+        self.has_script |= script::is_call(command.name);
+        self.impact = self.impact.max(match command.group {
+            Group::Write if command.name != "publish" => Impact::Adds,
+            Group::Write | Group::Removal => Impact::Removes,
+            Group::Read | Group::Connection | Group::Node | Group::Refused => Impact::Reads,
+        });
+        // One command is bounded by the decoder, and may carry a value of the largest size.
+        let is_too_long = self.bytes > BATCH_BYTES_MAX && self.statements.len() > 1;
+        if self.keys.len() > BATCH_KEYS_MAX || is_too_long {
+            let (keys, bytes) = (self.keys.len() as u64, self.bytes as u64);
+            return Err(Fault::BatchTooLarge { keys, bytes });
+        }
+        if self.statements.len() > TRANSACTION_COMMANDS_MAX {
+            let most = TRANSACTION_COMMANDS_MAX;
+            return Err(aborted(format!("a transaction may have at most {most} commands")));
+        }
+        Ok(())
+    }
+
+    /// The memory that its commands take.
+    pub(crate) fn bytes(&self) -> usize {
+        self.bytes
+    }
+
+    /// The transaction of a single command.
+    pub(crate) fn into_single(self, value_bytes_max: usize) -> Transaction {
+        Transaction { is_block: false, ..self.into_block(BTreeMap::new(), value_bytes_max) }
+    }
+
+    /// The transaction of a MULTI block, which runs only if the `watched` keys are unchanged.
+    pub(crate) fn into_block(
+        mut self,
+        watched: BTreeMap<Key, Vec<Dot>>,
+        value_bytes_max: usize,
+    ) -> Transaction {
+        self.keys.extend(watched.keys().cloned());
+        Transaction {
+            bucket: self.bucket,
+            statements: self.statements,
+            keys: self.keys.into_iter().collect(),
+            watched: watched.into_iter().collect(),
+            is_block: true,
+            impact: self.impact,
+            has_publish: self.has_publish,
+            has_script: self.has_script,
+            value_bytes_max: value_bytes_max as u64,
+        }
+    }
+}
+
+/// Whether a transaction can be answered from a plain read of each of its keys.
+pub(crate) fn only_reads(transaction: &Transaction) -> bool {
+    transaction.impact == Impact::Reads && !transaction.has_script && transaction.watched.is_empty()
+}
+
+/// Whether a transaction writes the same whatever its keys hold, so that it can be a batch.
+pub(crate) fn is_unconditional(transaction: &Transaction) -> bool {
+    let mut replaced = BTreeSet::new();
+    let fits = |statement: &Statement| {
+        let arguments = Arguments::of(statement, transaction.bucket);
+        let Some(command) = commands::find(arguments.at(0)) else { return false };
+        let mut keys = command.key_indexes(arguments).map(|index| arguments.bytes(index));
+        match command.name {
+            "set" if SetOptions::parse(arguments).is_ok_and(|it| it.reads()) => false,
+            "set" | "setex" | "psetex" | "mset" | "del" | "unlink" => {
+                replaced.extend(keys);
+                true
+            }
+            "expire" | "pexpire" | "expireat" | "pexpireat" | "persist" => {
+                keys.all(|key| replaced.contains(&key))
+            }
+            name => keys.next().is_none() && !script::is_call(name),
+        }
+    };
+    transaction.watched.is_empty() && transaction.statements.iter().all(fits)
+}

@@ -1,0 +1,127 @@
+//! The result of a command, independent of the version of the protocol.
+
+use bytes::Bytes;
+use serde::{Deserialize, Serialize};
+
+use crate::api::{Reply, Written};
+use crate::causality::Dot;
+use crate::hash::PartitionId;
+
+/// The bytes that an element of a reply counts as, besides its own.
+const ELEMENT_BYTES: usize = 16;
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum Value {
+    Null,
+    /// The result of an EXEC whose watched keys have changed.
+    NullArray,
+    Integer(i64),
+    Bulk(Bytes),
+    Simple(String),
+    /// The whole error line.
+    Error(String),
+    Array(Vec<Self>),
+    Set(Vec<Self>),
+    Map(Vec<(Self, Self)>),
+    /// An array of pairs in RESP3, and a flat array in RESP2.
+    Pairs(Vec<(Self, Self)>),
+    /// The receivers of the published message with this index, which are counted after the commit.
+    Receivers(usize),
+}
+
+/// What a transaction or a broadcast returns.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Evaluated {
+    pub(crate) value: Value,
+    /// The channels and messages that the coordinator is still to publish.
+    pub(crate) published: Vec<(Bytes, Bytes)>,
+    /// The dots of the writes, for the client's session.
+    pub(crate) events: Vec<(PartitionId, Dot)>,
+}
+
+impl Value {
+    pub(crate) fn ok() -> Self {
+        Self::Simple(String::from("OK"))
+    }
+
+    pub(crate) fn count(count: usize) -> Self {
+        Self::Integer(i64::try_from(count).unwrap_or(i64::MAX))
+    }
+
+    pub(crate) fn flag(is_set: bool) -> Self {
+        Self::Integer(is_set.into())
+    }
+
+    pub(crate) fn bulk(bytes: &Bytes) -> Self {
+        Self::Bulk(bytes.clone())
+    }
+
+    pub(crate) fn optional(bytes: Option<&Bytes>) -> Self {
+        bytes.map_or(Self::Null, Self::bulk)
+    }
+
+    /// About the bytes that it takes in a reply.
+    pub(crate) fn bytes(&self) -> usize {
+        let own = match self {
+            Self::Null | Self::NullArray | Self::Integer(_) | Self::Receivers(_) => 0,
+            Self::Bulk(bytes) => bytes.len(),
+            Self::Simple(text) | Self::Error(text) => text.len(),
+            Self::Array(items) | Self::Set(items) => items.iter().map(Self::bytes).sum(),
+            Self::Map(pairs) | Self::Pairs(pairs) => {
+                pairs.iter().map(|(name, value)| name.bytes() + value.bytes()).sum()
+            }
+        };
+        ELEMENT_BYTES + own
+    }
+}
+
+impl Evaluated {
+    /// A result without writes or messages.
+    pub(crate) fn of(value: Value) -> Self {
+        Self { value, published: Vec::new(), events: Vec::new() }
+    }
+
+    /// The result in a reply; `None` if the reply is a fault.
+    pub(crate) fn in_reply(reply: &Reply) -> Option<Self> {
+        let (Reply::Written(Written { previous: Some(bytes), .. })
+        | Reply::Unchanged { shown: Some(bytes), .. }) = reply
+        else {
+            return None;
+        };
+        postcard::from_bytes(bytes).ok()
+    }
+
+    /// The reply that carries it, which is a `Written` if there are events.
+    pub(crate) fn into_reply(self) -> Reply {
+        let encoded = postcard::to_stdvec(&self).expect("a result can be encoded into memory");
+        let result = Some(Bytes::from(encoded));
+        match self.events.last() {
+            None => Reply::Unchanged { existed: false, shown: result },
+            Some(&(_, dot)) => Reply::Written(Written {
+                dot,
+                existed: false,
+                context: Bytes::new(),
+                acks_home: 0,
+                acks_fallback: 0,
+                siblings: 0,
+                previous: result,
+            }),
+        }
+    }
+
+    /// The sums that a broadcast returned, one for each notice.
+    pub(crate) fn sums(&self) -> Vec<i64> {
+        let Value::Array(items) = &self.value else { return Vec::new() };
+        items.iter().map(|item| if let Value::Integer(sum) = item { *sum } else { 0 }).collect()
+    }
+
+    /// Fills in the receivers of the published messages, as far as they are known.
+    pub(crate) fn count_receivers(&mut self, receivers: &[i64]) {
+        let Value::Array(results) = &mut self.value else { return };
+        for result in results {
+            if let Value::Receivers(index) = result {
+                *result = Value::Integer(receivers.get(*index).copied().unwrap_or(0));
+            }
+        }
+    }
+}

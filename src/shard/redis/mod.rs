@@ -1,0 +1,180 @@
+//! The coordinator's side of Redis transactions, scripts and publish/subscribe.
+//!
+//! | where | what |
+//! | --- | --- |
+//! | `transaction` | sends a transaction to the log of its partition, or writes it as a batch |
+//! | `broadcast` | takes published messages and scripts to every shard of every node |
+//! | `subscriptions`, `scripts` | what a shard keeps for its own connections, in memory only |
+
+mod broadcast;
+mod scripts;
+mod subscriptions;
+mod transaction;
+
+use super::dispatch::Operation;
+use super::message::Message;
+use super::{Origin, Shard, StepContext, Table};
+use crate::api::{Command, Fault, Op, Request};
+use crate::causality::NodeId;
+use crate::cluster::Layout;
+use crate::hash::BucketId;
+use crate::limits::TURN_STEPS;
+use crate::redis::pubsub::{Change, Delivery, Subscriber};
+use crate::time::Mono;
+use broadcast::BroadcastOp;
+use scripts::Scripts;
+use subscriptions::Subscriptions;
+use transaction::TransactionOp;
+
+/// The state of one shard.
+#[derive(Debug)]
+pub(super) struct Redis {
+    /// The number of shards of this node.
+    shards: u16,
+    subscriptions: Subscriptions,
+    scripts: Scripts,
+    pub(super) budget: TurnBudget,
+}
+
+/// The steps that transactions have run for in the current turn. Once there were enough, the next
+/// transactions wait for a later turn, so that a queue of slow scripts cannot stall the shard.
+#[derive(Debug, Default)]
+pub(super) struct TurnBudget {
+    /// Time stands still during a turn, so it names the turn.
+    turn: Mono,
+    steps: u64,
+}
+
+#[derive(Debug)]
+pub(super) enum RedisOperation {
+    Transaction(Box<TransactionOp>),
+    Broadcast(BroadcastOp),
+}
+
+impl Redis {
+    pub(super) fn new(shards: u16) -> Self {
+        let (subscriptions, scripts) = (Subscriptions::default(), Scripts::default());
+        Self { shards, subscriptions, scripts, budget: TurnBudget::default() }
+    }
+}
+
+impl TurnBudget {
+    pub(super) fn is_spent(&self, now: Mono) -> bool {
+        self.turn == now && self.steps >= TURN_STEPS
+    }
+
+    pub(super) fn spend(&mut self, now: Mono, steps: u64) {
+        let before = if self.turn == now { self.steps } else { 0 };
+        *self = Self { turn: now, steps: before.saturating_add(steps) };
+    }
+}
+
+/// Whether a request is one for [`Shard::begin_redis`].
+pub(super) fn is_for_redis(request: &Request) -> bool {
+    matches!(&request.op, Op::Conditional(command)
+        if matches!(**command, Command::Transaction(_) | Command::Broadcast(_)))
+}
+
+impl Shard {
+    /// Changes the subscriptions of a connection.
+    pub(crate) fn change_subscription(&mut self, subscriber: Subscriber, change: Change) {
+        self.redis.subscriptions.change(subscriber, change);
+    }
+
+    /// Takes the messages for this shard's subscribers, in the order of their publication.
+    pub(crate) fn take_deliveries(&mut self) -> Vec<Delivery> {
+        self.redis.subscriptions.take_deliveries()
+    }
+
+    /// Starts a transaction or a broadcast.
+    pub(super) fn begin_redis<T: Table>(
+        &mut self,
+        step: &mut StepContext<'_, T>,
+        origin: Origin,
+        mut request: Request,
+    ) -> Result<(), Fault> {
+        // The rest of the request serves as a template for its parts.
+        let op = std::mem::replace(&mut request.op, Op::Count { bucket: BucketId::default() });
+        let Op::Conditional(command) = op else { unreachable!("the caller matched it") };
+        if let Command::Broadcast(broadcast) = &*command {
+            return self.begin_broadcast(step, origin, broadcast, request.left_ms);
+        }
+        let Command::Transaction(transaction) = *command else {
+            unreachable!("the caller matched it")
+        };
+        self.begin_transaction(step, origin, request, transaction)
+    }
+
+    /// The layout, if the cluster may use what was added after the first release.
+    pub(super) fn upgraded_layout(&self, what: &str) -> Result<&Layout, Fault> {
+        let layout = self.layout().ok_or_else(|| self.no_cluster())?;
+        if layout.has_level_2() {
+            return Ok(layout);
+        }
+        Err(Fault::NotSupported {
+            what: what.to_owned(),
+            instead: String::from(
+                "the cluster still uses the formats of the first release; upgrade every node, then \
+                 run `peerage cluster upgrade`",
+            ),
+        })
+    }
+}
+
+impl RedisOperation {
+    /// The time of the next timer event.
+    pub(super) fn wake(&self) -> Mono {
+        match self {
+            Self::Transaction(operation) => operation.wake(),
+            Self::Broadcast(operation) => operation.wake(),
+        }
+    }
+
+    pub(super) fn on_answer<T: Table>(
+        self,
+        shard: &mut Shard,
+        step: &mut StepContext<'_, T>,
+        (index, from): (usize, NodeId),
+        message: Message,
+    ) -> Option<Operation> {
+        let Message::ForwardReply { reply, .. } = message else {
+            return Some(Operation::Redis(self));
+        };
+        let operation = match self {
+            Self::Transaction(operation) if Some(from) == shard.me() => {
+                operation.on_reply(shard, step, index, *reply).map(Self::Transaction)
+            }
+            Self::Transaction(_) => Some(self),
+            Self::Broadcast(operation) => {
+                operation.on_reply(shard, step, (index, from), &reply).map(Self::Broadcast)
+            }
+        };
+        operation.map(Operation::Redis)
+    }
+
+    pub(super) fn on_timer<T: Table>(
+        self,
+        shard: &mut Shard,
+        step: &mut StepContext<'_, T>,
+    ) -> Option<Operation> {
+        match self {
+            Self::Transaction(operation) => {
+                operation.on_timer(shard, step).map(Self::Transaction).map(Operation::Redis)
+            }
+            Self::Broadcast(operation) => {
+                operation.finish(shard, step);
+                None
+            }
+        }
+    }
+
+    /// The set of reachable nodes may have changed.
+    pub(super) fn on_reach<T: Table>(
+        self,
+        shard: &mut Shard,
+        step: &mut StepContext<'_, T>,
+    ) -> Option<Operation> {
+        let Self::Broadcast(operation) = self else { return Some(Operation::Redis(self)) };
+        operation.advance(shard, step).map(Self::Broadcast).map(Operation::Redis)
+    }
+}

@@ -1,0 +1,338 @@
+//! Coordinates a transaction: decides where it runs, and publishes its messages after the commit.
+//!
+//! | keys | where it runs |
+//! | --- | --- |
+//! | in one partition | at the leader of that partition's log, atomically and in isolation |
+//! | in several partitions | here, if its writes are unconditional; they become one batch |
+//! | none | here |
+//!
+//! A batch deletes by context: the coordinator first reads those keys from a majority, and the
+//! batch log stores their contexts. So a replay deletes the same versions, and no later ones.
+
+use std::collections::BTreeMap;
+
+use rand::RngExt;
+
+use super::RedisOperation;
+use crate::api::transaction::{Broadcast, Impact, Notice, Scope, Transaction};
+use crate::api::{
+    BatchKind, Command, Expiry, Fault, Item, Level, Op, Read, Rejection, Reply, Request,
+};
+use crate::hash::Key;
+use crate::marks::sometimes;
+use crate::redis::eval::{self, Effect, Keyspace};
+use crate::redis::transaction::is_unconditional;
+use crate::redis::{Arguments, Evaluated, Value, script};
+use crate::shard::batch::log::Deletion;
+use crate::shard::coordinator::rest_ms;
+use crate::shard::dispatch::Operation;
+use crate::shard::dispatch::operations::OperationId;
+use crate::shard::{Origin, Seq, Shard, StepContext, Table};
+use crate::time::Mono;
+
+/// Reads in flight at a time; far fewer than may wait for the disk at a shard.
+const READS_MAX: usize = 128;
+/// How long a part of the work may outlast the deadline, so that its own verdict arrives first.
+const GRACE_MS: u32 = 20;
+/// The request indexes of the commit and of the broadcast. Those of the reads follow.
+const COMMIT: usize = 0;
+const BROADCAST: usize = 1;
+const FIRST_READ: usize = 2;
+
+#[derive(Debug)]
+pub(in crate::shard) struct TransactionOp {
+    id: OperationId,
+    origin: Origin,
+    /// The options of the client's request.
+    request: Request,
+    deadline: Mono,
+    /// Scripts that this shard has seen for the first time.
+    notices: Vec<Notice>,
+    stage: Stage,
+}
+
+#[derive(Debug)]
+enum Stage {
+    /// It runs here, once its reads are done and the shard has time for it.
+    Preparing(Preparation),
+    /// The log or a batch is applying it. The result is known already if it ran here.
+    Committing(Option<Evaluated>),
+    /// It is committed, and its messages are on their way.
+    Publishing(Evaluated),
+}
+
+#[derive(Debug)]
+struct Preparation {
+    transaction: Transaction,
+    /// The keys that are read first, by request index, and how many of the reads have begun.
+    keys: Vec<Key>,
+    asked: usize,
+    reads: BTreeMap<Key, Read>,
+    /// When to try again, if the shard had no time for it.
+    resume: Option<Mono>,
+}
+
+impl Shard {
+    pub(super) fn begin_transaction<T: Table>(
+        &mut self,
+        step: &mut StepContext<'_, T>,
+        origin: Origin,
+        mut request: Request,
+        mut transaction: Transaction,
+    ) -> Result<(), Fault> {
+        let layout = self.upgraded_layout("a transaction, script, hash or set")?;
+        let spans = transaction.spans(layout.partitions);
+        if spans && (layout.is_linearizable(transaction.bucket) || !is_unconditional(&transaction))
+        {
+            return Err(Rejection::SeveralPartitions.into());
+        }
+        if let Some(max) =
+            layout.buckets.policy(transaction.bucket).and_then(|it| it.value_bytes_max)
+        {
+            transaction.value_bytes_max = transaction.value_bytes_max.min(max.into());
+        }
+        let Some(notices) = self.resolve_scripts(&mut transaction) else {
+            let result = Evaluated::of(Value::Error(script::NO_SCRIPT.to_owned()));
+            self.answer(step, origin, Seq(0), result.into_reply());
+            return Ok(());
+        };
+        let uses_log = !spans && !transaction.keys.is_empty();
+        if uses_log && !transaction.may_publish() {
+            request.op = Op::Conditional(Box::new(Command::Transaction(transaction)));
+            return self.run_through_log(step, origin, request);
+        }
+        let (id, deadline) =
+            (self.operations.open(), step.now.mono.plus_ms(request.left_ms.into()));
+        let stage = Stage::Committing(None);
+        let mut operation =
+            Box::new(TransactionOp { id, origin, request, deadline, notices, stage });
+        let operation = if uses_log {
+            let op = Op::Conditional(Box::new(Command::Transaction(transaction)));
+            self.run_through_log(step, operation.part(self, COMMIT), operation.request(step, op))?;
+            Some(operation)
+        } else {
+            let keys =
+                if spans { keys_to_read(&transaction, step.now.unix_ms)? } else { Vec::new() };
+            if !keys.is_empty() && operation.request.request_id.is_some() {
+                return Err(Fault::NotSupported {
+                    what: String::from(
+                        "a request id on a transaction that deletes across partitions",
+                    ),
+                    instead: String::from("give its keys one {tag}, or send it without an id"),
+                });
+            }
+            let (asked, reads, resume) = (0, BTreeMap::new(), None);
+            operation.stage =
+                Stage::Preparing(Preparation { transaction, keys, asked, reads, resume });
+            operation.prepare(self, step)
+        };
+        self.wait(id, operation.map(RedisOperation::Transaction).map(Operation::Redis));
+        Ok(())
+    }
+
+    /// Caches the scripts that a transaction carries, and attaches those that it names. Returns the
+    /// notices for the new ones; `None` if it is a single EVALSHA of an unknown script.
+    fn resolve_scripts(&mut self, transaction: &mut Transaction) -> Option<Vec<Notice>> {
+        let (scripts, mut notices) = (&mut self.redis.scripts, Vec::new());
+        for statement in &mut transaction.statements {
+            let arguments = Arguments::of(statement, transaction.bucket);
+            if script::has_source(arguments) && scripts.insert(arguments.at(1)) {
+                notices.push(Notice::LoadScript(arguments.bytes(1)));
+            } else if script::has_digest(arguments) {
+                statement.script = scripts.get(arguments.at(1)).cloned();
+                if statement.script.is_none() && !transaction.is_block {
+                    return None;
+                }
+            }
+        }
+        Some(notices)
+    }
+}
+
+/// The keys that a batch must read first, found by running it on absent keys.
+fn keys_to_read(transaction: &Transaction, unix_ms: u64) -> Result<Vec<Key>, Fault> {
+    let mut keyspace = Keyspace::new(transaction, (unix_ms, 0), |_| None);
+    eval::run(&mut keyspace, transaction)?;
+    Ok(keyspace.dependencies().cloned().collect())
+}
+
+impl TransactionOp {
+    pub(super) fn wake(&self) -> Mono {
+        match &self.stage {
+            Stage::Preparing(preparation) => preparation.resume.unwrap_or(self.deadline),
+            Stage::Committing(_) => self.deadline.plus_ms(GRACE_MS.into()),
+            // A broadcast always answers in time.
+            Stage::Publishing(_) => Mono(u64::MAX),
+        }
+    }
+
+    pub(super) fn on_reply<T: Table>(
+        mut self: Box<Self>,
+        shard: &mut Shard,
+        step: &mut StepContext<'_, T>,
+        index: usize,
+        reply: Reply,
+    ) -> Option<Box<Self>> {
+        match (&mut self.stage, index, reply) {
+            (Stage::Preparing(_), _, Reply::Fault(fault))
+            | (Stage::Committing(_), COMMIT, Reply::Fault(fault)) => self.fail(shard, step, fault),
+            (Stage::Preparing(preparation), _, Reply::Read(read)) => {
+                preparation.reads.insert(preparation.keys[index - FIRST_READ].clone(), read);
+                self.prepare(shard, step)
+            }
+            (Stage::Committing(Some(result)), COMMIT, Reply::BatchWritten { events, .. }) => {
+                let result =
+                    Evaluated { events, ..std::mem::replace(result, Evaluated::of(Value::Null)) };
+                self.publish(shard, step, result)
+            }
+            (Stage::Committing(None), COMMIT, reply) => {
+                let Some(result) = Evaluated::in_reply(&reply) else {
+                    shard.answer(step, self.origin, Seq(0), reply);
+                    return None;
+                };
+                self.publish(shard, step, result)
+            }
+            (Stage::Publishing(result), BROADCAST, reply) => {
+                let receivers = Evaluated::in_reply(&reply).map(|it| it.sums()).unwrap_or_default();
+                let mut result = std::mem::replace(result, Evaluated::of(Value::Null));
+                result.count_receivers(&receivers);
+                shard.answer(step, self.origin, Seq(0), result.into_reply());
+                None
+            }
+            _ => Some(self),
+        }
+    }
+
+    pub(super) fn on_timer<T: Table>(
+        self: Box<Self>,
+        shard: &mut Shard,
+        step: &mut StepContext<'_, T>,
+    ) -> Option<Box<Self>> {
+        if matches!(self.stage, Stage::Preparing(_)) {
+            return self.prepare(shard, step);
+        }
+        let request_id = self.request.request_id.unwrap_or_else(|| shard.new_request_id(step.now));
+        let detail = String::from("the transaction was not confirmed in time");
+        self.fail(shard, step, Fault::OutcomeUnknown { request_id, detail })
+    }
+
+    /// Starts more reads, or runs the transaction once all are done.
+    fn prepare<T: Table>(
+        mut self: Box<Self>,
+        shard: &mut Shard,
+        step: &mut StepContext<'_, T>,
+    ) -> Option<Box<Self>> {
+        let Stage::Preparing(mut it) = std::mem::replace(&mut self.stage, Stage::Committing(None))
+        else {
+            unreachable!("the caller matched the stage")
+        };
+        if rest_ms(step.now.mono, self.deadline) == 0 {
+            return self.fail(shard, step, Fault::TimedOut);
+        }
+        while it.asked < it.keys.len().min(it.reads.len() + READS_MAX) {
+            let get = Request::new(Op::Get { key: it.keys[it.asked].clone() });
+            let left_ms = rest_ms(step.now.mono, self.deadline);
+            let get = Request { level: Level::Quorum, left_ms, ..get };
+            if let Err(fault) =
+                shard.begin_read(step, self.part(shard, FIRST_READ + it.asked), &get)
+            {
+                return self.fail(shard, step, fault);
+            }
+            it.asked += 1;
+        }
+        it.resume = shard.redis.budget.is_spent(step.now.mono).then(|| step.now.mono.plus_ms(1));
+        if it.reads.len() < it.keys.len() || it.resume.is_some() {
+            self.stage = Stage::Preparing(it);
+            return Some(self);
+        }
+        match self.run_here(shard, step, &it) {
+            Ok(None) => Some(self),
+            Ok(Some(result)) => self.publish(shard, step, result),
+            Err(fault) => self.fail(shard, step, fault),
+        }
+    }
+
+    /// Runs the transaction, and starts the batch of its writes. Returns its result if it has none.
+    fn run_here<T: Table>(
+        &mut self,
+        shard: &mut Shard,
+        step: &mut StepContext<'_, T>,
+        Preparation { transaction, reads, .. }: &Preparation,
+    ) -> Result<Option<Evaluated>, Fault> {
+        let time = (step.now.unix_ms, shard.random.random());
+        let mut keyspace = Keyspace::new(transaction, time, |key| reads.get(key)?.siblings.first());
+        let value = eval::run(&mut keyspace, transaction);
+        shard.redis.budget.spend(step.now.mono, keyspace.meter().steps());
+        let result = Evaluated { published: keyspace.take_published(), ..Evaluated::of(value?) };
+        let (mut items, mut deletions) = (Vec::new(), Vec::new());
+        for (key, effect) in keyspace.into_effects() {
+            match (effect, reads.get(&key)) {
+                (Effect::Store { payload, expiry_ms, .. }, _) => {
+                    let expiry = if expiry_ms == 0 { Expiry::Never } else { Expiry::At(expiry_ms) };
+                    items.push(Item { key, value: payload, expiry });
+                }
+                (Effect::Delete, Some(read)) if read.siblings.is_empty() => {}
+                (Effect::Delete, Some(read)) => {
+                    deletions.push(Deletion { key, context: read.context.clone() });
+                }
+                // Its expiry has passed during the reads. An expired value deletes too.
+                (Effect::Delete, None) => {
+                    items.push(Item { expiry: Expiry::At(1), ..Item::new(key, "") });
+                }
+            }
+        }
+        if items.is_empty() && deletions.is_empty() {
+            return Ok(Some(result));
+        }
+        debug_assert_ne!(transaction.impact, Impact::Reads, "only writes change keys");
+        sometimes!("a transaction deleted across partitions", !deletions.is_empty());
+        let request = self.request(step, Op::Batch { items, kind: BatchKind::Any });
+        shard.begin_batch_with(step, self.part(shard, COMMIT), request, deletions)?;
+        self.stage = Stage::Committing(Some(result));
+        Ok(None)
+    }
+
+    /// Sends the messages and the new scripts of a committed transaction, and then replies.
+    fn publish<T: Table>(
+        mut self: Box<Self>,
+        shard: &mut Shard,
+        step: &mut StepContext<'_, T>,
+        mut result: Evaluated,
+    ) -> Option<Box<Self>> {
+        let published = std::mem::take(&mut result.published).into_iter();
+        let published = published.map(|(channel, message)| Notice::Publish { channel, message });
+        let notices: Vec<Notice> = published.chain(self.notices.drain(..)).collect();
+        if !notices.is_empty() {
+            let broadcast = Broadcast { scope: Scope::Cluster, notices };
+            let left_ms = rest_ms(step.now.mono, self.deadline).max(GRACE_MS);
+            if shard.begin_broadcast(step, self.part(shard, BROADCAST), &broadcast, left_ms).is_ok()
+            {
+                self.stage = Stage::Publishing(result);
+                return Some(self);
+            }
+        }
+        shard.answer(step, self.origin, Seq(0), result.into_reply());
+        None
+    }
+
+    /// The origin of a request whose reply comes back to this operation.
+    fn part(&self, shard: &Shard, index: usize) -> Origin {
+        let node = shard.me().expect("a shard that runs a transaction knows its node");
+        Origin::Peer { node, call: shard.operations.call(self.id, index) }
+    }
+
+    /// A request with the client's options and the remaining timeout.
+    fn request<T>(&self, step: &StepContext<'_, T>, op: Op) -> Request {
+        Request { op, left_ms: rest_ms(step.now.mono, self.deadline), ..self.request.clone() }
+    }
+
+    fn fail<T: Table>(
+        &self,
+        shard: &mut Shard,
+        step: &mut StepContext<'_, T>,
+        fault: Fault,
+    ) -> Option<Box<Self>> {
+        shard.fail(step, self.origin, fault);
+        None
+    }
+}
