@@ -116,6 +116,8 @@ pub const NAMES: &[&str] = &[
     "a pipelined command was refused behind a write of unknown outcome",
     // The log of a partition.
     "several requests shared a slot of a log",
+    "a watched key had changed",
+    "a transaction deleted across partitions",
     "the leader of a log was outbid",
     "a new leader of a log had to catch up",
     "a new leader recovered a slot",
