@@ -143,6 +143,11 @@ impl ClientFlags {
 }
 
 impl ReadLevel {
+    /// These flags, with `default` as the level unless one was given.
+    pub(crate) fn or(&self, default: Level) -> Self {
+        Self { level: self.level.or(Some(default)), r: self.r }
+    }
+
     /// `call` with the level, if one was given.
     pub(crate) fn apply(&self, call: Call) -> Call {
         with_level(call, self.level, self.r)
@@ -150,6 +155,11 @@ impl ReadLevel {
 }
 
 impl WriteLevel {
+    /// These flags, with `default` as the level unless one was given.
+    pub(crate) fn or(&self, default: Level) -> Self {
+        Self { level: self.level.or(Some(default)), w: self.w }
+    }
+
     /// `call` with the level, if one was given.
     pub(crate) fn apply(&self, call: Call) -> Call {
         with_level(call, self.level, self.w)
@@ -249,6 +259,11 @@ impl Client {
                 "the request succeeded, but the session could not be saved to {file}: {error}"
             ))
         })
+    }
+
+    /// Waits before a retry.
+    pub(crate) fn pause(&self, time: Duration) {
+        serve::pause(&self.runtime, time);
     }
 
     /// Pipelines the calls over one connection and returns their outcomes.

@@ -5,12 +5,14 @@
 //! 2 bad usage, 3 the outcome of a write is unknown.
 
 mod admin;
+mod backup;
 mod bench;
 mod client;
 mod completions;
 mod data;
 mod dev;
 mod failure;
+mod import;
 mod output;
 mod scratch;
 mod search;
@@ -84,10 +86,12 @@ enum Command {
     Scan(data::scan::Scan),
     /// Find values by their words or their meaning
     Search(search::Search),
-    /// Import keys and values from JSON lines
-    Import(data::import::Import),
+    /// Import keys and values from JSON, CSV, Redis or a Python KV Database
+    Import(import::Import),
     /// Export keys and values as JSON lines
     Export(data::export::Export),
+    /// Create, verify and restore backups of a whole cluster
+    Backup(backup::BackupCommand),
     /// Show the cluster as a node sees it
     Status(admin::status::Status),
     /// Show the ring: partitions and their replica sets
@@ -165,6 +169,7 @@ impl Command {
             Self::Model(command) => command.run(),
             Self::Import(command) => command.run(),
             Self::Export(command) => command.run(),
+            Self::Backup(command) => command.run(),
             Self::Status(command) => command.run(),
             Self::Ring(command) => command.run(),
             Self::Cluster(command) => command.run(),

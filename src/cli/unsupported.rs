@@ -6,12 +6,11 @@ use std::ffi::OsString;
 use super::failure::Failure;
 
 /// Planned commands.
-const COMMANDS: [(&str, &str); 7] = [
+const COMMANDS: [(&str, &str); 6] = [
     ("top", "will show the cluster live; use `peerage status` until then"),
     ("check", "will test a live cluster for what it claims"),
     ("fault", "will inject faults; `peerage dev` has kill, partition and heal at its prompt"),
     ("audit", "will show and verify the audit log"),
-    ("backup", "will copy a cluster; `peerage export` writes all keys and values"),
     ("certs", "will make certificates for TLS; use a tunnel between machines until then"),
     ("man", "will write a manual page; `peerage help COMMAND` shows the same text"),
 ];

@@ -245,7 +245,7 @@ const CRATES: &[(&str, &[&str])] = &[
     ("hyper", &["server"]),
     ("hyper-util", &["server"]),
     ("mlua", &["redis"]),
-    ("percent-encoding", &["server"]),
+    ("percent-encoding", &["cli", "server"]),
     ("prometheus-client", &["server"]),
     ("rcgen", &["cli", "server"]),
     ("tokio-rustls", &[SHELLS]),

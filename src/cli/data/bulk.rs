@@ -1,18 +1,20 @@
 //! `bulk`: writes an atomic batch.
 
 use std::collections::BTreeSet;
-use std::io::{self, BufRead, Write};
+use std::io::{self, Write};
 
 use clap::Args;
 
 use super::json_lines;
-use super::json_lines::{Line, Values};
+use super::json_lines::{Line, Schema, Values};
 use super::request_id::IdFlag;
 use crate::cli::client::{ClientFlags, WriteLevel};
 use crate::cli::failure::Failure;
+use crate::cli::import::input::Input;
 use crate::cli::output::text::{self, counted};
 use crate::cli::output::{Cell, Printer};
 use crate::client::Call;
+use crate::hash::DEFAULT_BUCKET;
 use crate::limits;
 
 /// Arguments of `bulk`.
@@ -50,10 +52,12 @@ pub(crate) struct Bulk {
 impl Bulk {
     pub(crate) fn run(&self) -> Result<(), Failure> {
         let values = Values::from_flag(self.json_values);
-        let lines = read_batch(json_lines::open(&self.file)?, values)?;
+        let lines =
+            read_batch(Input::open(&self.file, None)?, values, self.client.bucket.as_ref())?;
+        let client = ClientFlags { bucket: lines[0].bucket.clone(), ..self.client.clone() };
         let call = self.id.apply(self.level.apply(Call::bulk_set(&lines)))?;
         let call = if self.isolated { call.text("require", "isolated") } else { call };
-        let answer = self.client.client()?.call(&call)?;
+        let answer = client.client()?.call(&call)?;
         let count = answer.number("count").unwrap_or_default();
         let mut out = io::stdout().lock();
         let Some(format) = self.client.output else {
@@ -75,14 +79,27 @@ impl Bulk {
 }
 
 /// Reads the whole batch and checks its limits. Nothing is sent unless every line is valid.
-fn read_batch(mut source: impl BufRead, values: Values) -> Result<Vec<Line>, Failure> {
+fn read_batch(
+    mut input: Input,
+    values: Values,
+    bucket: Option<&String>,
+) -> Result<Vec<Line>, Failure> {
     let mut lines: Vec<Line> = Vec::new();
     let mut seen = BTreeSet::new();
     let mut bytes = 0;
     let mut number = 0;
-    while let Some(line) = json_lines::next_line(&mut source, &mut number)? {
+    let unreadable = |why| Failure::Failed(format!("{why}. Nothing was applied."));
+    while let Some(line) =
+        json_lines::next_line(&mut input.text, b'\n', &mut number).map_err(unreadable)?
+    {
         let wrong = |why| Failure::Failed(format!("line {number}: {why}. Nothing was applied."));
-        let line = line.and_then(|text| Line::parse(&text, values)).map_err(wrong)?;
+        let mut line =
+            line.and_then(|text| Line::parse(&text, Schema::of(values))).map_err(wrong)?;
+        input.meter.on_record(true);
+        line.bucket = line.bucket.or(bucket.cloned()).filter(|name| name != DEFAULT_BUCKET);
+        if line.kind.is_some() || lines.first().is_some_and(|first| first.bucket != line.bucket) {
+            return Err(wrong(String::from("a batch holds strings of one bucket")));
+        }
         let record = &line.record;
         bytes += record.key.len() + record.value.len();
         if !seen.insert(record.key.clone()) {
@@ -109,7 +126,8 @@ mod tests {
     use super::*;
 
     fn batch(lines: &str) -> Result<Vec<Line>, Failure> {
-        read_batch(lines.as_bytes(), Values::Text)
+        let input = Input::of(Box::new(io::Cursor::new(lines.to_owned())), None).unwrap();
+        read_batch(input, Values::Text, None)
     }
 
     #[test]

@@ -1,18 +1,22 @@
 //! `export`: dumps all keys, or those that match a filter, as JSON lines.
 
+use std::collections::BTreeSet;
 use std::fs::{self, File};
 use std::io::{self, BufWriter, IsTerminal, Write};
 use std::path::Path;
 
 use clap::Args;
 
-use super::json_lines::Values;
-use super::pages::{self, Content, Filter};
-use crate::cli::client::{ClientFlags, ReadLevel};
+use super::json_lines::{Record, Values};
+use super::pages::{self, Filter, FullPage, Stored};
+use crate::api::Level;
+use crate::cli::client::{Client, ClientFlags, ReadLevel};
 use crate::cli::failure::Failure;
 use crate::cli::output::progress::Progress;
 use crate::cli::output::text::{self, counted};
 use crate::cli::output::{Cell, Printer};
+use crate::client::Call;
+use crate::hash::DEFAULT_BUCKET;
 use crate::limits;
 
 /// Arguments of `export`.
@@ -29,7 +33,8 @@ Examples:
 
 With --json-values every value must be JSON; use it for data stored by `import --json-values`.
 Other values are reported and skipped, and the exit code is 1.
-Values written during the export may or may not be included.")]
+Values written during the export may or may not be included. An export holds one bucket, and no
+TTLs or siblings; `peerage backup` keeps everything.")]
 pub(crate) struct Export {
     /// File to write; - is stdout
     #[arg(default_value = "-")]
@@ -118,17 +123,21 @@ impl Export {
         let mut client = self.client.client()?;
         let values = Values::from_flag(self.json_values);
         let (mut count, mut left_out) = (0, 0);
-        let mut next = Some(0);
+        let (mut next, mut omissions) = (Some(0), Omissions::default());
         while let Some(cursor) = next {
-            let part = (cursor, limits::PAGE_KEYS_MAX as u64);
-            let content = Content::KeysAndValues;
-            let page = pages::page(&mut client, &self.filter, &self.level, content, part)
-                .map_err(|failure| broken_off(count, failure))?;
+            let scan = pages::with_siblings(Call::scan(cursor, limits::PAGE_KEYS_MAX as u64));
+            let scan = self.filter.apply(self.level.apply(scan))?;
+            let page = client.call(&scan).and_then(|answer| FullPage::of(&answer));
+            let page = page.map_err(|failure| broken_off(count, failure))?;
             let before = count;
-            for record in &page.records {
+            for Stored { key, shown, siblings } in page.records {
+                omissions.ttls += u64::from(shown.expires_ms.is_some());
+                omissions.siblings += u64::from(!siblings.is_empty());
+                let record = Record { key, value: shown.value };
                 match record.line(values) {
                     Ok(line) => {
-                        writeln!(out, "{line}").map_err(Failure::output)?;
+                        writeln!(out, "{}", with_type(line, shown.kind))
+                            .map_err(Failure::output)?;
                         count += 1;
                     }
                     Err(why) => {
@@ -144,8 +153,60 @@ impl Export {
             progress.reach(count - before, next.unwrap_or(u64::MAX) >> TOKEN_SHIFT);
         }
         out.flush().map_err(Failure::output)?;
+        if self.client.bucket.is_none() {
+            omissions.buckets = other_buckets(&mut client);
+        }
+        if let Some(warning) = omissions.warning() {
+            progress.beside(|| eprintln!("export: warning: {warning}"));
+        }
         Ok((count, left_out))
     }
+}
+
+/// What an export does not hold.
+#[derive(Debug, Default)]
+struct Omissions {
+    /// Exported keys that have a TTL.
+    ttls: u64,
+    /// Exported keys that have siblings.
+    siblings: u64,
+    /// Other buckets that hold keys.
+    buckets: Vec<String>,
+}
+
+impl Omissions {
+    fn warning(&self) -> Option<String> {
+        let mut parts = Vec::new();
+        for (what, keys) in [("TTLs", self.ttls), ("siblings", self.siblings)] {
+            parts.extend((keys > 0).then(|| format!("the {what} of {}", counted(keys, "key"))));
+        }
+        if !self.buckets.is_empty() {
+            let names = text::printable_cut(self.buckets.join(", ").as_bytes(), 200);
+            parts.push(format!("the keys of other buckets ({names})"));
+        }
+        let advice = "`peerage backup create` keeps everything";
+        (!parts.is_empty()).then(|| format!("left out {}; {advice}", parts.join(", ")))
+    }
+}
+
+/// The buckets besides `default` that hold keys, as far as the node can say.
+fn other_buckets(client: &mut Client) -> Vec<String> {
+    let listed = client.call(&Call::read("BUCKETS")).ok().and_then(|it| it.objects("buckets"));
+    let listed = listed.into_iter().flatten().filter_map(|bucket| bucket.text("name"));
+    let mut names: BTreeSet<String> = listed.chain(pages::databases()).collect();
+    names.remove(DEFAULT_BUCKET);
+    let count = |name: &String| Call::read("COUNT").level(Level::One).text("bucket", name);
+    let counts = client.pipeline(&names.iter().map(count).collect::<Vec<_>>());
+    let counts = counts.into_iter().map(|answer| answer.ok().and_then(|it| it.number("count")));
+    names.into_iter().zip(counts).filter(|(_, keys)| *keys > Some(0)).map(|it| it.0).collect()
+}
+
+/// Adds the type of a hash or a set to its line.
+fn with_type(mut line: String, kind: Option<String>) -> String {
+    if let Some(kind) = kind {
+        line.insert_str(line.len() - 1, &format!(",\"type\":{}", text::json_string(&kind)));
+    }
+    line
 }
 
 fn create(path: &Path) -> Result<File, Failure> {

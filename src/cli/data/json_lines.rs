@@ -8,26 +8,29 @@
 //!   with their quotes, and exported verbatim. Import followed by export reproduces the lines if
 //!   they are compact, have `key` before `value`, and escape characters as `export` does.
 //!
-//! Bytes that are not UTF-8 use base64 in both directions, in a line with `"encoding":"base64"`. An
-//! input line may have a `ttl`. TTLs are not exported, because they would restart on import.
+//! Bytes that are not UTF-8 use base64 in both directions, in a line with `"encoding":"base64"`. A
+//! hash or a set has its `type`. An input line may also have a `ttl` and a `bucket`. TTLs are not
+//! exported, because they would restart on import.
 
-use std::fs::File;
-use std::io::{self, BufRead, BufReader, Read};
+use std::borrow::Cow;
+use std::fmt;
+use std::io::{BufRead, Read};
 use std::time::Duration;
 
+use serde::de::{MapAccess, Visitor};
 use serde::{Deserialize, Deserializer};
 use serde_json::value::RawValue;
 
-use crate::api::{Expiry, TTL_WORDS};
-use crate::cli::failure::Failure;
+use crate::api::{Expiry, TTL_WORDS, is_bucket_name};
 use crate::cli::output::text;
 use crate::client::Item;
 pub(crate) use crate::client::Record;
 use crate::limits;
 
 /// Maximum line length: the largest value that any node accepts, with each byte escaped as six.
-const LINE_BYTES_MAX: usize = 6 * limits::VALUE_BYTES_CEILING + 64 * 1024;
-const READ_BYTES: usize = 256 * 1024;
+pub(crate) const LINE_BYTES_MAX: usize = 6 * limits::VALUE_BYTES_CEILING + 64 * 1024;
+/// The types besides strings. Any other `type` is a field of the user's own, and is ignored.
+const TYPES: [&str; 2] = ["hash", "set"];
 
 /// The mapping between JSON values and stored bytes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -38,24 +41,44 @@ pub(crate) enum Values {
     Json,
 }
 
-/// An input line of `import` or `bulk`: a record and its TTL.
+/// How a record is read from an object or a row.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Schema<'a> {
+    pub(crate) values: Values,
+    /// The fields or columns of the key and the value, if they are not the usual ones.
+    pub(crate) key: Option<&'a str>,
+    pub(crate) value: Option<&'a str>,
+}
+
+/// An input line of `import` or `bulk`: a record and how to store it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Line {
     pub(crate) record: Record,
     /// `None` means no expiry.
     pub(crate) ttl: Option<Duration>,
+    /// The time of the import from which the TTL runs; `None` means from the write.
+    pub(crate) ttl_since: Option<Duration>,
+    pub(crate) bucket: Option<String>,
+    /// The type of the value; `None` means a string.
+    pub(crate) kind: Option<&'static str>,
 }
 
+/// The fields of an object, as they were written.
+struct Fields<'a>(Vec<(Name<'a>, &'a RawValue)>);
+
 #[derive(Deserialize)]
-struct Fields<'a> {
-    #[serde(borrow, default, deserialize_with = "as_written")]
-    key: Option<&'a RawValue>,
-    #[serde(borrow, default, deserialize_with = "as_written")]
-    value: Option<&'a RawValue>,
-    #[serde(default)]
-    encoding: Option<String>,
-    #[serde(borrow, default, deserialize_with = "as_written")]
-    ttl: Option<&'a RawValue>,
+struct Name<'a>(#[serde(borrow)] Cow<'a, str>);
+
+impl<'a> Schema<'a> {
+    /// The usual fields.
+    pub(crate) const fn of(values: Values) -> Self {
+        Self { values, key: None, value: None }
+    }
+
+    /// The names of the key and of the value.
+    pub(crate) fn names(self) -> (&'a str, &'a str) {
+        (self.key.unwrap_or("key"), self.value.unwrap_or("value"))
+    }
 }
 
 impl Values {
@@ -81,42 +104,106 @@ impl Item for Line {
 
 impl Line {
     /// Parses a line; the error says why it is invalid.
-    pub(crate) fn parse(line: &str, values: Values) -> Result<Self, String> {
+    pub(crate) fn parse(line: &str, schema: Schema<'_>) -> Result<Self, String> {
         let wrong = |why| format!("not a JSON object with key and value{why}");
+        // Files that were joined keep their byte order marks.
+        let line = line.trim_start_matches('\u{feff}');
         if !line.trim_start().starts_with('{') {
             return Err(wrong(String::new()));
         }
-        let line: Fields<'_> =
+        let fields: Fields<'_> =
             serde_json::from_str(line).map_err(|error| wrong(format!(" ({error})")))?;
-        let base64 = match line.encoding.as_deref() {
+        let (key_name, value_name) = schema.names();
+        let extra = |name: &str| -> Result<Option<String>, String> {
+            let is_taken = [key_name, value_name].iter().any(|it| it.eq_ignore_ascii_case(name));
+            let raw = present(fields.get(name)?).filter(|_| !is_taken);
+            let bytes = raw.map(|raw| field(raw, false)).transpose()?;
+            Ok(bytes.map(|bytes| String::from_utf8_lossy(&bytes).into_owned()))
+        };
+        let base64 = match extra("encoding")?.as_deref() {
             None => false,
             Some("base64") => true,
             Some(other) => {
                 return Err(format!("unknown encoding {other:?}; only base64 is supported"));
             }
         };
-        let key = present(line.key).ok_or("missing key")?;
-        let value = match values {
-            Values::Text => present(line.value),
-            Values::Json => line.value,
+        let key = present(fields.get(key_name)?).ok_or_else(|| format!("missing {key_name}"))?;
+        let value = match schema.values {
+            Values::Text => present(fields.get(value_name)?),
+            Values::Json => fields.get(value_name)?,
         };
-        let value = value.ok_or("missing value")?;
-        let (key, value) = (
-            field(key, base64)?,
-            match values {
-                Values::Json if !base64 => text::compact(value.get()).into_bytes(),
-                Values::Json | Values::Text => field(value, base64)?,
-            },
-        );
-        if key.len() > limits::KEY_BYTES_MAX {
+        let value = value.ok_or_else(|| format!("missing {value_name}"))?;
+        let value = match schema.values {
+            Values::Json if !base64 => text::compact(value.get()).into_bytes(),
+            Values::Json | Values::Text => field(value, base64)?,
+        };
+        let record = Record { key: field(key, base64)?, value };
+        let kind = extra("type").ok().flatten();
+        let kind = TYPES.into_iter().find(|name| kind.as_deref() == Some(name));
+        let (ttl, bucket) = (extra("ttl")?, extra("bucket")?);
+        Ok(Self { kind, ..Self::checked(record, ttl.as_deref(), bucket.as_deref())? })
+    }
+
+    /// A string with the TTL and the bucket that its line gives, if all of them are valid.
+    pub(crate) fn checked(
+        record: Record,
+        ttl: Option<&str>,
+        bucket: Option<&str>,
+    ) -> Result<Self, String> {
+        if record.key.len() > limits::KEY_BYTES_MAX {
             let max = limits::KEY_BYTES_MAX;
-            return Err(format!("the key is {} bytes long; the limit is {max}", key.len()));
+            return Err(format!("the key is {} bytes long; the limit is {max}", record.key.len()));
         }
-        let ttl = present(line.ttl).map(|ttl| match Expiry::after_seconds(ttl.get()) {
+        if record.value.len() > limits::VALUE_BYTES_CEILING {
+            let (length, max) = (record.value.len(), limits::VALUE_BYTES_CEILING);
+            return Err(format!("the value is {length} bytes long; no node takes more than {max}"));
+        }
+        // Redis reports -1 for a key without a TTL.
+        let ttl = ttl.map(str::trim).filter(|ttl| !["", "-1", "-1.0"].contains(ttl));
+        let ttl = ttl.map(|ttl| match Expiry::after_seconds(ttl) {
             Some(Expiry::After(ms)) => Ok(Duration::from_millis(ms)),
-            _ => Err(format!("ttl must be {TTL_WORDS}")),
+            _ => Err(format!("ttl must be {TTL_WORDS}, or -1 for none")),
         });
-        Ok(Self { record: Record { key, value }, ttl: ttl.transpose()? })
+        let bucket = bucket.filter(|name| !name.is_empty()).map(str::to_owned);
+        if let Some(name) = bucket.as_ref().filter(|name| !is_bucket_name(name)) {
+            return Err(format!("{} is no bucket name", text::printable_cut(name.as_bytes(), 60)));
+        }
+        Ok(Self { record, ttl: ttl.transpose()?, ttl_since: None, bucket, kind: None })
+    }
+}
+
+impl<'a> Fields<'a> {
+    /// The field of this name, or else the one that differs from it only in case.
+    fn get(&self, name: &str) -> Result<Option<&'a RawValue>, String> {
+        let is_exact = self.0.iter().any(|(found, _)| found.0 == name);
+        let is_it =
+            |found: &str| if is_exact { found == name } else { found.eq_ignore_ascii_case(name) };
+        let mut found = self.0.iter().filter(|(found, _)| is_it(&found.0)).map(|(_, raw)| *raw);
+        match (found.next(), found.next()) {
+            (raw, None) => Ok(raw),
+            (_, Some(_)) => Err(format!("the field {name} appears twice")),
+        }
+    }
+}
+
+impl<'de> Deserialize<'de> for Fields<'de> {
+    fn deserialize<D: Deserializer<'de>>(source: D) -> Result<Self, D::Error> {
+        source.deserialize_map(Self(Vec::new()))
+    }
+}
+
+impl<'de> Visitor<'de> for Fields<'de> {
+    type Value = Self;
+
+    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("an object")
+    }
+
+    fn visit_map<A: MapAccess<'de>>(mut self, mut map: A) -> Result<Self, A::Error> {
+        while let Some(field) = map.next_entry()? {
+            self.0.push(field);
+        }
+        Ok(self)
     }
 }
 
@@ -147,11 +234,6 @@ impl Record {
     }
 }
 
-/// Deserializes a present field as `Some`, even if it is `null`.
-fn as_written<'de, D: Deserializer<'de>>(source: D) -> Result<Option<&'de RawValue>, D::Error> {
-    <&RawValue>::deserialize(source).map(Some)
-}
-
 fn present(raw: Option<&RawValue>) -> Option<&RawValue> {
     raw.filter(|raw| raw.get() != "null")
 }
@@ -164,38 +246,31 @@ fn field(raw: &RawValue, base64: bool) -> Result<Vec<u8>, String> {
     text::from_base64(&String::from_utf8_lossy(&bytes))
 }
 
-/// Opens an input file; `-` is stdin.
-pub(crate) fn open(file: &str) -> Result<Box<dyn BufRead + Send>, Failure> {
-    if file == "-" {
-        return Ok(Box::new(BufReader::with_capacity(READ_BYTES, io::stdin())));
-    }
-    let opened =
-        File::open(file).map_err(|error| Failure::Usage(format!("cannot open {file}: {error}")))?;
-    Ok(Box::new(BufReader::with_capacity(READ_BYTES, opened)))
-}
-
 /// Reads the next non-blank line, or the reason why it is invalid; `None` at end of input. `number`
-/// counts lines from 1, including blank ones.
+/// counts lines from 1, including blank ones. `newline` is the byte that ends a line.
 pub(crate) fn next_line(
     source: &mut impl BufRead,
+    newline: u8,
     number: &mut u64,
-) -> Result<Option<Result<String, String>>, Failure> {
+) -> Result<Option<Result<String, String>>, String> {
     let bound = u64::try_from(LINE_BYTES_MAX).expect("the bound fits 64 bits");
     loop {
         let mut line = Vec::new();
         *number += 1;
-        let failed = |error| Failure::Failed(format!("cannot read line {number}: {error}"));
-        source.by_ref().take(bound).read_until(b'\n', &mut line).map_err(failed)?;
+        let failed = |error| format!("cannot read line {number}: {error}");
+        source.by_ref().take(bound).read_until(newline, &mut line).map_err(failed)?;
         if line.is_empty() {
             return Ok(None);
         }
-        if line.len() == LINE_BYTES_MAX && line.last() != Some(&b'\n') {
-            source.skip_until(b'\n').map_err(failed)?;
+        if line.len() == LINE_BYTES_MAX && line.last() != Some(&newline) {
+            drop(line);
+            source.skip_until(newline).map_err(failed)?;
             return Ok(Some(Err(format!("the line is longer than {LINE_BYTES_MAX} bytes"))));
         }
         if !line.trim_ascii().is_empty() {
-            let text =
-                String::from_utf8(line).map_err(|error| format!("the line is not UTF-8 ({error})"));
+            let text = String::from_utf8(line).map_err(|error| {
+                format!("the line is not UTF-8 ({error}); name its encoding with --encoding")
+            });
             return Ok(Some(text));
         }
     }
@@ -206,7 +281,7 @@ mod tests {
     use super::*;
 
     fn parse(line: &str, values: Values) -> Result<Record, String> {
-        Line::parse(line, values).map(|line| line.record)
+        Line::parse(line, Schema::of(values)).map(|line| line.record)
     }
 
     fn record(key: &[u8], value: &[u8]) -> Record {
@@ -282,11 +357,12 @@ mod tests {
     fn a_line_may_say_how_long_its_value_lasts() {
         let ttl = |text: &str| {
             let line = format!("{{\"key\":\"k\",\"value\":\"v\",\"ttl\":{text}}}");
-            Line::parse(&line, Values::Text).map(|line| line.ttl)
+            Line::parse(&line, Schema::of(Values::Text)).map(|line| line.ttl)
         };
         assert_eq!(ttl("1.5"), Ok(Some(Duration::from_millis(1_500))));
-        assert_eq!(ttl("null"), Ok(None));
-        for text in ["0", "-1", "\"5\"", "1e3"] {
+        assert_eq!(ttl("\"5\""), Ok(Some(Duration::from_secs(5))));
+        assert_eq!(["null", "-1", "\"-1\""].map(ttl), [Ok(None), Ok(None), Ok(None)]);
+        for text in ["0", "-2", "\"soon\"", "1e3"] {
             assert!(ttl(text).is_err_and(|why| why.starts_with("ttl must be")), "{text}");
         }
     }
@@ -295,7 +371,7 @@ mod tests {
     fn lines_are_counted_with_the_blank_ones_and_a_bad_one_stops_nobody() {
         let mut source = &b"a\n\n  \r\n\xff\nlast"[..];
         let mut number = 0;
-        let mut next = || next_line(&mut source, &mut number).unwrap();
+        let mut next = || next_line(&mut source, b'\n', &mut number).unwrap();
         assert_eq!(next(), Some(Ok(String::from("a\n"))));
         assert!(next().unwrap().unwrap_err().starts_with("the line is not UTF-8"));
         assert_eq!(next(), Some(Ok(String::from("last"))));

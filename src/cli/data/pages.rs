@@ -1,13 +1,18 @@
-//! Pagination in token order, shared by `scan` and `export`.
+//! Pagination in token order, shared by `scan`, `export` and `backup`.
 
 use std::ffi::OsString;
 
 use clap::Args;
+use serde::Deserialize;
 
 use super::argument;
 use crate::cli::client::{Client, ReadLevel};
 use crate::cli::failure::Failure;
-use crate::client::{Call, Page};
+use crate::cli::output::text;
+use crate::client::{Answer, Call, Page};
+
+/// The number of Redis databases, of which the first is the bucket `default`.
+const DATABASES: u8 = 16;
 
 /// Key filter flags.
 #[derive(Args, Clone, Debug, Default)]
@@ -33,6 +38,93 @@ pub(crate) enum Content {
     KeysAndValues,
 }
 
+/// Everything that is stored under a key.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Stored {
+    pub(crate) key: Vec<u8>,
+    /// What a plain read returns.
+    pub(crate) shown: Version,
+    /// The siblings, the winner first, if there are several.
+    pub(crate) siblings: Vec<Version>,
+}
+
+/// One value of a key.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Version {
+    /// The name of its type; `None` means a string.
+    pub(crate) kind: Option<String>,
+    /// Its expiry time, in milliseconds since the Unix epoch.
+    pub(crate) expires_ms: Option<u64>,
+    pub(crate) value: Vec<u8>,
+}
+
+/// The reply to a scan [with siblings](with_siblings).
+#[derive(Debug)]
+pub(crate) struct FullPage {
+    pub(crate) records: Vec<Stored>,
+    pub(crate) next: Option<u64>,
+    /// False if the node is too old to report siblings and expiry times.
+    pub(crate) is_full: bool,
+}
+
+/// An item of such a reply, or one of its siblings.
+#[derive(Deserialize)]
+struct Item {
+    #[serde(default)]
+    key: String,
+    value: String,
+    #[serde(rename = "type")]
+    kind: Option<String>,
+    expires_ms: Option<u64>,
+    #[serde(default)]
+    siblings: Vec<Self>,
+}
+
+/// Makes a scan return everything that is stored under its keys.
+pub(crate) fn with_siblings(scan: Call) -> Call {
+    scan.json("values", "true").json("siblings", "true")
+}
+
+/// The buckets of the Redis databases, which exist without being listed.
+pub(crate) fn databases() -> impl Iterator<Item = String> {
+    (1..DATABASES).map(|number| format!("db{number}"))
+}
+
+impl Stored {
+    /// Whether it has siblings, of which one is not a string.
+    pub(crate) fn has_typed_sibling(&self) -> bool {
+        self.siblings.iter().any(|sibling| sibling.kind.is_some())
+    }
+}
+
+impl FullPage {
+    pub(crate) fn of(answer: &Answer) -> Result<Self, Failure> {
+        let is_base64 = answer.text("encoding").as_deref() == Some("base64");
+        let bytes =
+            |it: String| if is_base64 { text::from_base64(&it) } else { Ok(it.into_bytes()) };
+        let version = |Item { value, kind, expires_ms, .. }| {
+            bytes(value).map(|value| Version { kind, expires_ms, value })
+        };
+        let stored = |mut item: Item| -> Result<Stored, String> {
+            let key = bytes(std::mem::take(&mut item.key))?;
+            let siblings = item.siblings.drain(..).map(version).collect::<Result<_, _>>()?;
+            Ok(Stored { key, siblings, shown: version(item)? })
+        };
+        let read = || -> Result<Self, String> {
+            let items = answer.raw("items").ok_or("missing `items`")?.get();
+            let items: Vec<Item> =
+                serde_json::from_str(items).map_err(|error| error.to_string())?;
+            Ok(Self {
+                records: items.into_iter().map(stored).collect::<Result<_, _>>()?,
+                next: Some(answer.number("cursor").ok_or("missing `cursor`")?)
+                    .filter(|&it| it != 0),
+                is_full: answer.claim("siblings"),
+            })
+        };
+        read().map_err(Failure::unreadable)
+    }
+}
+
 /// Fetches the page at `cursor`, with up to about `limit` keys.
 pub(crate) fn page(
     client: &mut Client,
@@ -50,7 +142,8 @@ pub(crate) fn page(
 }
 
 impl Filter {
-    fn apply(&self, call: Call) -> Result<Call, Failure> {
+    /// `call` with the prefix and the pattern that were given.
+    pub(super) fn apply(&self, call: Call) -> Result<Call, Failure> {
         let decoded = |argument: &Option<OsString>| {
             argument.as_ref().map(|argument| argument::bytes(argument, self.base64)).transpose()
         };

@@ -154,7 +154,8 @@ fn nothing_changed(failure: Failure) -> Failure {
     Failure::Failed(format!("{failure} Nothing was changed."))
 }
 
-fn confirm() -> Result<(), Failure> {
+/// Asks the user whether to go ahead.
+pub(in crate::cli) fn confirm() -> Result<(), Failure> {
     eprint!("Go ahead? [y/N] ");
     let mut line = String::new();
     // Input that cannot be read confirms nothing.

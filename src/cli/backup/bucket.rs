@@ -1,0 +1,89 @@
+//! A bucket's definition in a backup, and the requests that give a cluster the same one.
+
+use serde::{Deserialize, Serialize};
+
+use super::retry;
+use crate::cli::client::Client;
+use crate::cli::failure::Failure;
+use crate::client::Call;
+
+/// The payload of a `Bucket` frame.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Bucket {
+    pub(super) name: String,
+    /// `None` for a Redis database, which exists without being created.
+    pub(super) settings: Option<Settings>,
+}
+
+/// The settings of a bucket, as BUCKETS lists them.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Settings {
+    pub(super) level: String,
+    pub(super) r: Option<u64>,
+    pub(super) w: Option<u64>,
+    pub(super) view: String,
+    pub(super) value_bytes_max: Option<u64>,
+    pub(super) linearizable: bool,
+    pub(super) rules: Vec<Rule>,
+    pub(super) search: String,
+    pub(super) language: String,
+    pub(super) embedder: String,
+}
+
+/// A merge rule.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Rule {
+    prefix: String,
+    merge: String,
+}
+
+/// The buckets that a cluster lists.
+pub(super) fn listed(client: &mut Client) -> Result<Vec<Bucket>, Failure> {
+    let answer = retry::call(client, &Call::read("BUCKETS"))?;
+    let bucket = |raw: &serde_json::value::RawValue| {
+        #[derive(Deserialize)]
+        struct Named {
+            name: String,
+        }
+        let Named { name } = serde_json::from_str(raw.get())?;
+        Ok(Bucket { name, settings: Some(serde_json::from_str(raw.get())?) })
+    };
+    let list = answer.list("buckets").unwrap_or_default();
+    let buckets: serde_json::Result<Vec<_>> = list.iter().map(|raw| bucket(raw)).collect();
+    let buckets = buckets.map_err(|error| Failure::unreadable(error.to_string()))?;
+    if buckets.is_empty() {
+        return Err(Failure::Failed(String::from("the node has not joined a cluster yet")));
+    }
+    Ok(buckets)
+}
+
+impl Settings {
+    /// Whether the bucket has a search index.
+    pub(super) fn has_index(&self) -> bool {
+        self.search != "off"
+    }
+
+    /// The requests that change the bucket `name` from the settings `now`, if known, to these.
+    pub(super) fn changes(&self, name: &str, now: Option<&Self>) -> Vec<Call> {
+        if now == Some(self) {
+            return Vec::new();
+        }
+        let set = || Call::write("BUCKET_SET").text("bucket", name);
+        let policy = set().text("level", &self.level).text("view", &self.view);
+        let numbers = [("r", self.r), ("w", self.w), ("value_bytes_max", self.value_bytes_max)];
+        let policy =
+            numbers.iter().fold(policy, |call, (name, it)| call.number(name, it.unwrap_or(0)));
+        let mut policy = policy.json("linearizable", &self.linearizable.to_string());
+        // A cluster at feature level 1 refuses any mention of an index.
+        if self.has_index() || now.is_some_and(Self::has_index) {
+            policy = policy.text("search", &self.search).text("language", &self.language);
+            policy = policy.text("embedder", &self.embedder);
+        }
+        let old = now.map_or(&[][..], |now| &now.rules);
+        let rule = |prefix: &str, merge: &str| set().text("prefix", prefix).text("merge", merge);
+        let gone = old.iter().filter(|old| self.rules.iter().all(|new| new.prefix != old.prefix));
+        let new = self.rules.iter().filter(|new| !old.contains(new));
+        let rules = gone.map(|it| rule(&it.prefix, "none"));
+        rules.chain(new.map(|it| rule(&it.prefix, &it.merge))).chain([policy]).collect()
+    }
+}

@@ -1,0 +1,57 @@
+//! `backup`: copies a running cluster into one file, checks such a file, and restores it.
+//!
+//! All three stream, and use only the newline-JSON protocol. docs/backup.md has the format and the
+//! guarantees.
+
+mod bucket;
+mod create;
+mod file;
+mod keys;
+mod plan;
+mod restore;
+mod retry;
+mod verify;
+mod writer;
+
+use clap::{Args, Subcommand};
+
+use super::failure::Failure;
+
+/// Arguments of `backup`.
+#[derive(Args, Debug)]
+#[command(after_long_help = "\
+A backup holds every bucket with its settings and merge rules, and every key with its type, siblings
+and expiry time. The cluster keeps serving meanwhile. A key that exists throughout is in the backup;
+a write made meanwhile may or may not be. A backup restores into a cluster of any size or mode.
+
+Examples:
+  peerage backup create monday.backup --addr 127.0.0.1:6379,127.0.0.1:6380
+  peerage backup verify monday.backup
+  peerage backup restore monday.backup --yes
+  peerage backup create - | gzip > monday.backup.gz
+
+Exit codes: 1 the backup is damaged, or the command did not finish and can be repeated.")]
+pub(crate) struct BackupCommand {
+    #[command(subcommand)]
+    action: Action,
+}
+
+#[derive(Subcommand, Debug)]
+enum Action {
+    /// Write a backup; an existing file is replaced only when the new one is complete
+    Create(create::Create),
+    /// Check every byte of a backup, and list its buckets; needs no cluster
+    Verify(verify::Verify),
+    /// Verify a backup, then write its buckets and keys; other keys of the cluster stay
+    Restore(restore::Restore),
+}
+
+impl BackupCommand {
+    pub(crate) fn run(&self) -> Result<(), Failure> {
+        match &self.action {
+            Action::Create(command) => command.run(),
+            Action::Verify(command) => command.run(),
+            Action::Restore(command) => command.run(),
+        }
+    }
+}

@@ -1,0 +1,181 @@
+//! What a restore will do to a cluster, worked out before anything is written.
+
+use serde::Deserialize;
+
+use super::bucket::{self, Bucket, Settings};
+use super::retry;
+use super::verify::{Contents, Counts};
+use crate::api::{Level, Mode};
+use crate::cli::client::Client;
+use crate::cli::failure::Failure;
+use crate::cli::output::text::counted;
+use crate::client::Call;
+
+/// The default timeout of each request, in milliseconds. A page or a batch is a lot of work.
+pub(super) const TIMEOUT_MS: u32 = 10_000;
+
+/// The part of STATUS that backups need.
+#[derive(Debug, Deserialize)]
+pub(super) struct Status {
+    pub(super) cluster: String,
+    pub(super) clock: Clock,
+    pub(super) partitions: u16,
+    mode: Mode,
+    feature_level: u32,
+    replicas: u64,
+    owners: u64,
+}
+
+/// The clock of the node that answered.
+#[derive(Debug, Deserialize)]
+pub(super) struct Clock {
+    pub(super) now_ms: u64,
+    suspect: bool,
+}
+
+/// A restore that the cluster can take.
+#[derive(Debug)]
+pub(super) struct Plan {
+    pub(super) status: Status,
+    /// The smallest `value_bytes_max` of the nodes that are written to.
+    pub(super) value_bytes_max: usize,
+    /// The buckets, in the order of the backup.
+    pub(super) buckets: Vec<Target>,
+    /// What the restore replaces or cannot keep. The user must confirm these.
+    pub(super) warnings: Vec<String>,
+}
+
+/// One bucket of the restore.
+#[derive(Debug)]
+pub(super) struct Target {
+    pub(super) name: String,
+    /// Whether its keys can have siblings while they are written.
+    pub(super) keeps_siblings: bool,
+    /// The changes of the bucket before its keys are written, and after.
+    pub(super) before: Vec<Call>,
+    pub(super) after: Vec<Call>,
+}
+
+/// The state of the cluster, if the node that answers is fit for a backup or a restore.
+pub(super) fn status(client: &mut Client) -> Result<Status, Failure> {
+    let answer = client.call(&Call::read("STATUS"))?;
+    let node = answer.text("node").unwrap_or_default();
+    if answer.raw("clock").is_none() {
+        return Err(too_old());
+    } else if answer.raw("cluster").is_none() {
+        return Err(Failure::Failed(format!("{node} has not joined a cluster yet")));
+    }
+    let status: Status = serde_json::from_str(&answer.to_json())
+        .map_err(|error| Failure::unreadable(error.to_string()))?;
+    if status.clock.suspect {
+        let text = format!("the clock of {node} is wrong; correct it, or use another node");
+        return Err(Failure::Failed(text));
+    }
+    Ok(status)
+}
+
+pub(super) fn too_old() -> Failure {
+    Failure::Failed(String::from("a node of --addr is too old for backups; upgrade it first"))
+}
+
+impl Plan {
+    /// Plans the restore of `contents` through the `nodes` addresses of `client`.
+    pub(super) fn new(
+        client: &mut Client,
+        nodes: usize,
+        contents: &Contents,
+    ) -> Result<Self, Failure> {
+        let mut value_bytes_max = u64::MAX;
+        for place in 0..nodes {
+            let mut node = client.apart(place)?;
+            status(&mut node)?;
+            let limit = node.call(&Call::read("INFO"))?.number("value_bytes_max");
+            value_bytes_max = value_bytes_max.min(limit.unwrap_or(u64::MAX));
+        }
+        let mut plan = Self {
+            status: status(client)?,
+            value_bytes_max: usize::try_from(value_bytes_max).unwrap_or(usize::MAX),
+            buckets: Vec::new(),
+            warnings: Vec::new(),
+        };
+        let existing = bucket::listed(client)?;
+        for (bucket, counts) in &contents.buckets {
+            plan.check(bucket, counts)?;
+            let count = Call::read("COUNT").level(Level::Quorum).text("bucket", &bucket.name);
+            let keys = retry::read_bucket(client, &count)?.and_then(|it| it.number("count"));
+            if let Some(keys) = keys.filter(|&keys| keys > 0) {
+                let keys = counted(keys, "key");
+                plan.warn(
+                    bucket,
+                    &format!("it holds {keys}; any that the backup has are replaced"),
+                );
+            }
+            let now = existing.iter().find(|it| it.name == bucket.name);
+            plan.add(bucket, counts, now.and_then(|it| it.settings.as_ref()));
+        }
+        Ok(plan)
+    }
+
+    /// Fails if the cluster cannot hold the bucket.
+    fn check(&self, bucket: &Bucket, counts: &Counts) -> Result<(), Failure> {
+        let is_newer = counts.typed > 0
+            || bucket.settings.as_ref().is_none_or(|it| it.linearizable || it.has_index());
+        let why = if counts.longest_bytes > self.value_bytes_max {
+            format!(
+                "has a value of {0} bytes; start the nodes with --value-bytes-max {0} or more",
+                counts.longest_bytes
+            )
+        } else if is_newer && self.status.feature_level < 2 {
+            String::from("needs feature level 2; run `peerage cluster upgrade`")
+        } else {
+            return Ok(());
+        };
+        Err(Failure::Failed(format!("bucket {} of the backup {why}", bucket.name)))
+    }
+
+    /// Adds a bucket, which has the settings `now` if the cluster lists it.
+    fn add(&mut self, bucket: &Bucket, counts: &Counts, now: Option<&Settings>) {
+        let name = bucket.name.clone();
+        let (mut before, mut after) = (Vec::new(), Vec::new());
+        let mut is_linearizable = now.is_some_and(|it| it.linearizable);
+        if let Some(wanted) = bucket.settings.as_ref().map(|it| self.fitted(bucket, it)) {
+            // These two settings would refuse what the bucket held when they were made.
+            is_linearizable &= wanted.linearizable;
+            let open =
+                Settings { value_bytes_max: None, linearizable: is_linearizable, ..wanted.clone() };
+            before
+                .extend(now.is_none().then(|| Call::write("BUCKET_CREATE").text("bucket", &name)));
+            before.extend(open.changes(&name, now));
+            after = wanted.changes(&name, Some(&open));
+        }
+        let keeps_siblings = self.status.mode == Mode::Masterless && !is_linearizable;
+        let (reduced, why) = if keeps_siblings {
+            (counts.with_typed_siblings, "a hash or a set cannot be written as a sibling")
+        } else {
+            (counts.with_siblings, "its writes are ordered, which leaves no siblings")
+        };
+        if reduced > 0 {
+            let keys = counted(reduced, "key");
+            self.warn(
+                bucket,
+                &format!("{why}; only the value that a read shows is kept for {keys}"),
+            );
+        }
+        self.buckets.push(Target { name, keeps_siblings, before, after });
+    }
+
+    /// The settings with `r` and `w` lowered to the replicas that this cluster has.
+    fn fitted(&mut self, bucket: &Bucket, settings: &Settings) -> Settings {
+        let replicas = self.status.replicas.min(self.status.owners);
+        let [r, w] = [settings.r, settings.w].map(|it| it.map(|number| number.min(replicas)));
+        if (r, w) != (settings.r, settings.w) {
+            let replicas = counted(replicas, "replica");
+            self.warn(bucket, &format!("r and w are lowered to the {replicas} of this cluster"));
+        }
+        Settings { r, w, ..settings.clone() }
+    }
+
+    fn warn(&mut self, bucket: &Bucket, text: &str) {
+        self.warnings.push(format!("bucket {}: {text}", bucket.name));
+    }
+}

@@ -1,0 +1,77 @@
+//! Repeats requests while the cluster is overloaded, short of replicas or changing its primary.
+
+use std::time::Duration;
+
+use crate::cli::client::Client;
+use crate::cli::failure::Failure;
+use crate::client::{Answer, Call, Error};
+
+/// Attempts in a row that may fail: about a minute with the pauses below.
+const ATTEMPTS_MAX: u32 = 36;
+/// The first pause in milliseconds; it doubles up to the longest.
+const PAUSE_MS: u64 = 50;
+const PAUSE_MS_MAX: u64 = 2_000;
+/// The codes of errors that may pass. A new bucket takes a moment to reach every node.
+const PASSING: [&str; 8] = [
+    "overloaded",
+    "unavailable",
+    "no_cluster",
+    "shutting_down",
+    "timed_out",
+    "outcome_unknown",
+    "not_primary",
+    "no_bucket",
+];
+
+/// Runs `attempt` until it succeeds, fails for good, or has failed for about a minute.
+pub(super) fn until_done<T>(
+    client: &mut Client,
+    mut attempt: impl FnMut(&mut Client) -> Result<T, Error>,
+) -> Result<T, Failure> {
+    let mut failures = 0;
+    loop {
+        let error = match attempt(client) {
+            Ok(done) => return Ok(done),
+            Err(error) => error,
+        };
+        failures += 1;
+        if failures == ATTEMPTS_MAX || error.code().is_some_and(|code| !PASSING.contains(&code)) {
+            return Err(Failure::Failed(error.to_string()));
+        }
+        let pause_ms = (PAUSE_MS << (failures - 1).min(10)).max(error.retry_after_ms());
+        client.pause(Duration::from_millis(pause_ms.min(PAUSE_MS_MAX)));
+    }
+}
+
+/// Sends one request that is safe to repeat.
+pub(super) fn call(client: &mut Client, call: &Call) -> Result<Answer, Failure> {
+    until_done(client, |client| once(client, call))
+}
+
+/// Sends one read of a bucket; `None` if there is no such bucket.
+pub(super) fn read_bucket(client: &mut Client, call: &Call) -> Result<Option<Answer>, Failure> {
+    until_done(client, |client| match once(client, call) {
+        Err(error) if error.code() == Some("no_bucket") => Ok(None),
+        answer => answer.map(Some),
+    })
+}
+
+/// Pipelines independent requests that are safe to repeat, until each has succeeded.
+pub(super) fn all(client: &mut Client, mut calls: Vec<Call>) -> Result<(), Failure> {
+    while !calls.is_empty() {
+        until_done(client, |client| {
+            let (count, outcomes) = (calls.len(), client.pipeline(&calls));
+            let mut errors = outcomes.iter().map(Result::is_err);
+            calls.retain(|_| errors.next().unwrap_or(true));
+            match outcomes.into_iter().find_map(Result::err) {
+                Some(error) if calls.len() == count => Err(error),
+                Some(_) | None => Ok(()),
+            }
+        })?;
+    }
+    Ok(())
+}
+
+fn once(client: &mut Client, call: &Call) -> Result<Answer, Error> {
+    client.pipeline(std::slice::from_ref(call)).pop().expect("a request has an outcome")
+}

@@ -1,0 +1,194 @@
+//! `backup verify`, and the pass over a backup that it shares with `backup restore`.
+
+use std::fs::File;
+use std::io::{self, BufReader, Read};
+use std::path::{Path, PathBuf};
+
+use clap::Args;
+use serde::{Deserialize, Serialize};
+
+use super::bucket::Bucket;
+use super::file::{Damage, FrameReader, Kind};
+use super::keys;
+use crate::api::is_bucket_name;
+use crate::cli::data::pages::Stored;
+use crate::cli::failure::Failure;
+use crate::cli::output::progress::Progress;
+use crate::cli::output::text::{counted, utc};
+use crate::cli::output::{Cell, Format, Printer};
+use crate::cli::settings::home;
+
+/// Arguments of `backup verify`.
+#[derive(Args, Debug)]
+pub(super) struct Verify {
+    /// Backup to check; - reads stdin
+    #[arg(value_parser = home::parser())]
+    path: PathBuf,
+    /// Output format [default: table on a terminal, jsonl elsewhere]
+    #[arg(long, short, value_name = "FORMAT", env = "PEERAGE_OUTPUT", hide_env_values = true)]
+    output: Option<Format>,
+    /// Ignored: checking a backup needs no cluster
+    #[arg(long, value_name = "HOST:PORT", hide = true)]
+    addr: Vec<String>,
+}
+
+/// The payload of the `Header` frame.
+#[derive(Debug, Serialize, Deserialize)]
+pub(super) struct Header {
+    /// The version of Peerage that wrote it.
+    pub(super) version: String,
+    /// The id of the cluster.
+    pub(super) cluster: String,
+    /// When the backup began, by the cluster's clock, in milliseconds since the Unix epoch.
+    pub(super) started_ms: u64,
+}
+
+/// What a backup holds.
+#[derive(Debug)]
+pub(super) struct Contents {
+    pub(super) header: Header,
+    pub(super) buckets: Vec<(Bucket, Counts)>,
+}
+
+/// The keys of one bucket, counted.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Counts {
+    pub(super) keys: u64,
+    pub(super) with_siblings: u64,
+    /// Keys with siblings of which one is not a string.
+    pub(super) with_typed_siblings: u64,
+    pub(super) with_ttl: u64,
+    /// Keys that are not strings.
+    pub(super) typed: u64,
+    /// The length of the longest string, in bytes.
+    pub(super) longest_bytes: usize,
+}
+
+/// A backup that is being read.
+pub(super) struct Reader<R> {
+    frames: FrameReader<R>,
+    /// What has been read so far.
+    pub(super) contents: Contents,
+}
+
+impl Verify {
+    pub(super) fn run(&self) -> Result<(), Failure> {
+        let checked = if self.path == Path::new("-") {
+            check(io::stdin().lock(), None)
+        } else {
+            let file = open(&self.path)?;
+            check(&file, file.metadata().ok().map(|about| about.len()))
+        };
+        let path = self.path.display();
+        let contents = checked.map_err(|why| Failure::Failed(format!("{path}: {why}")))?;
+        eprintln!("verify: {path} is intact: {}", contents.summary());
+        contents.show(self.output.unwrap_or_else(Format::default_for_stdout))
+    }
+}
+
+/// Opens a backup.
+pub(super) fn open(path: &Path) -> Result<File, Failure> {
+    let cannot = |error| Failure::Usage(format!("cannot open {}: {error}", path.display()));
+    File::open(path).map_err(cannot)
+}
+
+/// Reads a whole backup of `length` bytes, and returns what it holds.
+pub(super) fn check(input: impl Read, length: Option<u64>) -> Result<Contents, Damage> {
+    let progress = Progress::start("verify", length);
+    let read = || {
+        let mut reader = Reader::new(input)?;
+        while let Some((_, records)) = reader.next()? {
+            progress.reach(records.len() as u64, reader.frames.position());
+        }
+        Ok(reader.contents)
+    };
+    let contents = read();
+    progress.finish();
+    contents
+}
+
+impl<R: Read> Reader<BufReader<R>> {
+    pub(super) fn new(input: R) -> Result<Self, Damage> {
+        let mut frames = FrameReader::new(BufReader::new(input))?;
+        let (kind, payload) = frames.read()?;
+        let header = serde_json::from_slice(&payload).ok().filter(|_| kind == Kind::Header);
+        let header = header.ok_or_else(|| frames.malformed())?;
+        Ok(Self { frames, contents: Contents::new(header) })
+    }
+
+    /// The next records, with the index of their bucket; `None` at the end of the backup.
+    pub(super) fn next(&mut self) -> Result<Option<(usize, Vec<Stored>)>, Damage> {
+        loop {
+            let (kind, payload) = self.frames.read()?;
+            let malformed = || self.frames.malformed();
+            match kind {
+                Kind::Header => return Err(malformed()),
+                Kind::Bucket => {
+                    let bucket = serde_json::from_slice::<Bucket>(&payload).ok();
+                    let bucket = bucket.filter(|it| is_bucket_name(&it.name));
+                    self.contents.begin(bucket.ok_or_else(malformed)?);
+                }
+                Kind::Keys => {
+                    let index = self.contents.buckets.len().checked_sub(1).ok_or_else(malformed)?;
+                    let records = keys::decode(&payload).ok_or_else(malformed)?;
+                    self.contents.add(&records);
+                    return Ok(Some((index, records)));
+                }
+                Kind::End => return Ok(None),
+            }
+        }
+    }
+}
+
+impl Contents {
+    pub(super) fn new(header: Header) -> Self {
+        Self { header, buckets: Vec::new() }
+    }
+
+    /// Starts the next bucket.
+    pub(super) fn begin(&mut self, bucket: Bucket) {
+        self.buckets.push((bucket, Counts::default()));
+    }
+
+    /// Counts records of the last bucket.
+    pub(super) fn add(&mut self, records: &[Stored]) {
+        let (_, counts) = self.buckets.last_mut().expect("keys follow their bucket");
+        for record in records {
+            let versions = || std::iter::once(&record.shown).chain(&record.siblings);
+            counts.keys += 1;
+            counts.with_siblings += u64::from(!record.siblings.is_empty());
+            counts.with_typed_siblings += u64::from(record.has_typed_sibling());
+            counts.with_ttl += u64::from(versions().any(|it| it.expires_ms.is_some()));
+            counts.typed += u64::from(record.shown.kind.is_some());
+            // A merged value is written only where siblings cannot be.
+            let stored = versions().skip(usize::from(!record.siblings.is_empty()));
+            let lengths = stored.filter(|it| it.kind.is_none()).map(|it| it.value.len());
+            counts.longest_bytes = lengths.fold(counts.longest_bytes, usize::max);
+        }
+    }
+
+    /// The number of keys in all buckets.
+    pub(super) fn keys(&self) -> u64 {
+        self.buckets.iter().map(|(_, counts)| counts.keys).sum()
+    }
+
+    /// One line about the backup.
+    pub(super) fn summary(&self) -> String {
+        let Header { cluster, started_ms, .. } = &self.header;
+        let (keys, buckets) = (counted(self.keys(), "key"), counted(self.buckets.len(), "bucket"));
+        format!("{keys} in {buckets}, from cluster {cluster} at {}", utc(*started_ms))
+    }
+
+    /// Prints a row for each bucket.
+    pub(super) fn show(&self, format: Format) -> Result<(), Failure> {
+        let columns = &["bucket", "keys", "with_siblings", "with_ttl", "hashes_and_sets"];
+        let mut printer = Printer::new(format, columns, io::stdout().lock());
+        for (bucket, counts) in &self.buckets {
+            let numbers = [counts.keys, counts.with_siblings, counts.with_ttl, counts.typed];
+            let mut row = vec![Cell::Text(bucket.name.clone())];
+            row.extend(numbers.map(Cell::Number));
+            printer.row(&row).map_err(Failure::output)?;
+        }
+        printer.end().map(drop).map_err(Failure::output)
+    }
+}

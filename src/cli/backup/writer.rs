@@ -1,0 +1,148 @@
+//! Writes the records of a backup with ordinary requests.
+//!
+//! | key | requests |
+//! | --- | --- |
+//! | a string | part of a batch of one partition; a backup is in ring order, so batches are large |
+//! | a hash or a set | one SET with its type |
+//! | siblings | one read, then a SET for each sibling, the oldest first |
+//!
+//! The first sibling is written with the context of the read, which replaces whatever the key held.
+//! The others are written with an empty context, which replaces nothing. The winner comes last, so
+//! it gets the newest timestamp and wins again.
+
+use std::fmt::Write as _;
+
+use bytes::Bytes;
+
+use super::plan::{Plan, Target};
+use super::retry;
+use crate::api::Level;
+use crate::cli::client::{Client, WriteLevel};
+use crate::cli::data::pages::{Stored, Version};
+use crate::cli::failure::Failure;
+use crate::cli::output::text;
+use crate::client::{Answer, Call, Error};
+use crate::hash::{BucketId, Key, PartitionId};
+
+/// Most bytes of one batch, unless the nodes' limit on values is lower.
+const BATCH_BYTES_MAX: usize = 256 * 1024;
+/// What the names and the expiry time of an item add to a batch, in bytes.
+const ITEM_BYTES: usize = 64;
+
+/// Writes keys into one bucket.
+pub(super) struct KeyWriter<'a> {
+    pub(super) plan: &'a Plan,
+    pub(super) bucket: &'a Target,
+    pub(super) level: &'a WriteLevel,
+    /// The cluster's time; versions that have expired by then are left out.
+    pub(super) now_ms: u64,
+}
+
+impl KeyWriter<'_> {
+    /// Writes the records, and returns how many had not expired.
+    pub(super) fn write(&self, client: &mut Client, records: &[Stored]) -> Result<usize, Failure> {
+        let (mut calls, mut strings, mut contended) = (Vec::new(), Vec::new(), Vec::new());
+        for record in records {
+            let key = record.key.as_slice();
+            match self.versions(record)[..] {
+                [] => {}
+                [version] if version.kind.is_none() => strings.push((key, version)),
+                [version] => calls.push(self.set(key, version)),
+                ref siblings => contended.push((key, siblings.to_vec())),
+            }
+        }
+        let count = calls.len() + strings.len() + contended.len();
+        calls.extend(self.batches(&strings));
+        retry::all(client, calls)?;
+        if !contended.is_empty() {
+            retry::until_done(client, |client| self.write_siblings(client, &contended))?;
+        }
+        Ok(count)
+    }
+
+    /// The versions of a key to write, the oldest first.
+    fn versions<'r>(&self, record: &'r Stored) -> Vec<&'r Version> {
+        let is_live = |it: &&Version| it.expires_ms.is_none_or(|ms| ms > self.now_ms);
+        if !record.siblings.is_empty() && self.bucket.keeps_siblings && !record.has_typed_sibling()
+        {
+            return record.siblings.iter().rev().filter(is_live).collect();
+        }
+        std::iter::once(&record.shown).chain(&record.siblings).find(is_live).into_iter().collect()
+    }
+
+    /// Groups neighbours of one partition into batches that the nodes accept.
+    fn batches(&self, items: &[(&[u8], &Version)]) -> Vec<Call> {
+        let bytes_max = BATCH_BYTES_MAX.min(self.plan.value_bytes_max);
+        let bucket = BucketId::named(&self.bucket.name);
+        let (mut calls, mut first, mut bytes, mut last) = (Vec::new(), 0, 0, PartitionId(0));
+        for (index, (key, version)) in items.iter().enumerate() {
+            let token = Key::new(bucket, Bytes::copy_from_slice(key)).token;
+            let partition = token.partition(self.plan.status.partitions);
+            let size = key.len() + version.value.len() + ITEM_BYTES;
+            if index > first && (partition != last || bytes + size > bytes_max) {
+                calls.push(self.batch(&items[first..index]));
+                (first, bytes) = (index, 0);
+            }
+            (last, bytes) = (partition, bytes + size);
+        }
+        calls.extend((first < items.len()).then(|| self.batch(&items[first..])));
+        calls
+    }
+
+    fn batch(&self, items: &[(&[u8], &Version)]) -> Call {
+        if let [(key, version)] = items {
+            return self.set(key, version);
+        }
+        let mut list = String::from("[");
+        for (key, Version { value, expires_ms, .. }) in items {
+            let (key, value) = (text::base64(key), text::base64(value));
+            let written = match expires_ms {
+                Some(ms) => {
+                    write!(list, r#"{{"key":"{key}","value":"{value}","expires_at_ms":{ms}}},"#)
+                }
+                None => write!(list, r#"{{"key":"{key}","value":"{value}"}},"#),
+            };
+            written.expect("a string takes any text");
+        }
+        list.pop();
+        list.push(']');
+        self.addressed(Call::write("BULK_SET").text("encoding", "base64").json("items", &list))
+    }
+
+    fn set(&self, key: &[u8], version: &Version) -> Call {
+        let mut call = self.addressed(Call::set(key, &version.value));
+        if let Some(kind) = &version.kind {
+            call = call.text("type", kind);
+        }
+        if let Some(ms) = version.expires_ms {
+            call = call.number("expires_at_ms", ms);
+        }
+        call
+    }
+
+    fn addressed(&self, call: Call) -> Call {
+        self.level.apply(call).text("bucket", &self.bucket.name)
+    }
+
+    /// One attempt to write keys with siblings. After an error, it must start again from the reads.
+    fn write_siblings(
+        &self,
+        client: &mut Client,
+        keys: &[(&[u8], Vec<&Version>)],
+    ) -> Result<(), Error> {
+        let mut round = |calls: Vec<Call>| -> Result<Vec<Answer>, Error> {
+            client.pipeline(&calls).into_iter().collect()
+        };
+        let read = |key| Call::siblings(key).level(Level::Quorum).text("bucket", &self.bucket.name);
+        let found = round(keys.iter().map(|(key, _)| read(key)).collect())?;
+        let most = keys.iter().map(|(_, siblings)| siblings.len()).max().unwrap_or(0);
+        for place in 0..most {
+            let writes = keys.iter().zip(&found).filter_map(|((key, siblings), found)| {
+                let context = found.text("context").filter(|_| place == 0).unwrap_or_default();
+                Some(self.set(key, siblings.get(place)?).text("context", &context))
+            });
+            round(writes.collect())?;
+        }
+        Ok(())
+    }
+}

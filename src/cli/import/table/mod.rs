@@ -1,0 +1,131 @@
+//! Reads CSV and TSV. Whatever could be read in two ways is an error that names the line.
+
+mod layout;
+mod strict;
+
+use std::io::{self, BufRead, Read};
+use std::rc::Rc;
+
+use csv::{ByteRecord, Reader, ReaderBuilder, Terminator};
+
+pub(super) use layout::Layout;
+
+use super::input::{Input, Meter};
+use super::source::{Entry, Source};
+use crate::cli::data::json_lines::{Line, Record, Values};
+use crate::cli::output::text::{self, counted};
+use strict::Strict;
+
+/// The rows of a table.
+pub(super) struct Table {
+    rows: Reader<Strict<Box<dyn BufRead>>>,
+    row: ByteRecord,
+    layout: Layout,
+    values: Values,
+    meter: Rc<Meter>,
+    /// Bytes of the title and the header that are still to be skipped.
+    to_skip: u64,
+}
+
+impl Table {
+    pub(super) fn new(input: Input, layout: Layout, values: Values) -> Self {
+        let strict = Strict::new(input.text, layout.delimiter, layout.is_padded, layout.top_lines);
+        let (row, to_skip) = (ByteRecord::new(), layout.top_bytes);
+        Self {
+            rows: reader(strict, layout.delimiter),
+            row,
+            layout,
+            values,
+            meter: input.meter,
+            to_skip,
+        }
+    }
+
+    /// Reads the next row that is not empty, and returns the line on which it starts.
+    fn next_row(&mut self) -> Result<Option<u64>, String> {
+        let mut top = self.rows.get_mut().inner().take(std::mem::take(&mut self.to_skip));
+        io::copy(&mut top, &mut io::sink()).map_err(|error| error.to_string())?;
+        while self.rows.read_byte_record(&mut self.row).map_err(|error| error.to_string())? {
+            if !self.row.as_slice().trim_ascii().is_empty() {
+                let inside = self.row.as_slice().split(|&byte| byte == b'\n').count() as u64;
+                return Ok(Some(self.layout.top_lines + self.rows.position().line() - inside));
+            }
+        }
+        Ok(None)
+    }
+
+    /// The cells of the row, unless it casts doubt on how the whole file is read.
+    fn cells(&self) -> Result<Vec<&str>, String> {
+        let Layout { names, width, delimiter, .. } = &self.layout;
+        let cells: Result<Vec<&str>, _> = self.row.iter().map(str::from_utf8).collect();
+        let cells = cells.map_err(
+            |_not_text| "the text is not UTF-8; name its encoding, such as --encoding windows-1252",
+        )?;
+        if cells.iter().skip(*width).any(|cell| !cell.trim().is_empty()) {
+            return Err(format!(
+                "the row has {} fields, but the table has {width}; put quotes around a field that \
+                 contains {:?}",
+                cells.len(),
+                char::from(*delimiter)
+            ));
+        }
+        let is_name = |(name, cell): (&String, &&str)| *name == layout::name_of(cell);
+        if !names.is_empty() && cells.len() >= names.len() && names.iter().zip(&cells).all(is_name)
+        {
+            return Err(String::from("the row repeats the header; remove it"));
+        }
+        match self.layout.ttl.and_then(|column| cells.get(column)) {
+            Some(ttl) if *delimiter != b',' && may_be_thousands(ttl.trim()) => Err(format!(
+                "the dot in the ttl {ttl} may separate thousands or decimals; write whole seconds"
+            )),
+            Some(_) | None => Ok(cells),
+        }
+    }
+
+    fn line(&self, cells: &[&str]) -> Result<Line, String> {
+        let layout = &self.layout;
+        let optional = |column: Option<usize>| {
+            cells.get(column?).map(|cell| cell.trim()).filter(|cell| !cell.is_empty())
+        };
+        let key = cells.get(layout.key).filter(|key| !key.is_empty()).ok_or("missing key")?;
+        let value = cells.get(layout.value).ok_or("missing value")?;
+        let record =
+            if optional(layout.encoding).is_some_and(|it| it.eq_ignore_ascii_case("base64")) {
+                Record { key: text::from_base64(key)?, value: text::from_base64(value)? }
+            } else if self.values == Values::Json {
+                Record { key: key.as_bytes().into(), value: text::json_string(value).into() }
+            } else {
+                Record { key: key.as_bytes().into(), value: value.as_bytes().into() }
+            };
+        Line::checked(record, optional(layout.ttl), optional(layout.bucket))
+    }
+}
+
+impl Source for Table {
+    fn next(&mut self) -> Result<Option<Entry>, String> {
+        let Some(number) = self.next_row()? else { return Ok(None) };
+        let line = self.line(&self.cells().map_err(|why| format!("line {number}: {why}"))?);
+        self.meter.on_record(line.is_ok());
+        Ok(Some(Entry { number, line }))
+    }
+
+    fn notes(&self) -> Vec<String> {
+        let count = self.layout.title_lines;
+        let note = format!("skipped {} above the header", counted(count, "line"));
+        if count > 0 { vec![note] } else { Vec::new() }
+    }
+}
+
+/// A parser of rows that end with a line feed.
+fn reader<R: Read>(text: R, delimiter: u8) -> Reader<R> {
+    let mut builder = ReaderBuilder::new();
+    builder.has_headers(false).flexible(true).terminator(Terminator::Any(b'\n'));
+    builder.delimiter(delimiter).from_reader(text)
+}
+
+/// Whether a number such as 3.600 means 3600 where the decimal sign is a comma.
+fn may_be_thousands(number: &str) -> bool {
+    number.split_once('.').is_some_and(|(whole, rest)| {
+        (1..=3).contains(&whole.len()) && !whole.starts_with('0') && rest.len() == 3
+    })
+}
