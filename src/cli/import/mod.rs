@@ -168,12 +168,8 @@ impl Import {
         progress: &Progress,
     ) -> Result<(), Failure> {
         for count in 0_u64.. {
-<<<<<<< Updated upstream
-            let next = opened.held.pop_front().map_or_else(|| opened.source.next(), |it| Ok(Some(it)));
-=======
             let next =
                 opened.held.pop_front().map_or_else(|| opened.source.next(), |it| Ok(Some(it)));
->>>>>>> Stashed changes
             let Some(Entry { number, line }) = next.map_err(Failure::Failed)? else { break };
             if let Some(meter) = opened.meter.as_ref().filter(|_| count % RECORDS_PER_UPDATE == 0) {
                 progress.reach(0, meter.position());

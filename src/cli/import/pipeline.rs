@@ -10,13 +10,8 @@ use std::sync::{Condvar, Mutex, MutexGuard};
 use std::thread;
 use std::time::Duration;
 
-<<<<<<< Updated upstream
-use super::json_lines::{Line, Record};
-use crate::cli::client::{Client, WriteLevel};
-=======
 use crate::cli::client::{Client, WriteLevel};
 use crate::cli::data::json_lines::Line;
->>>>>>> Stashed changes
 use crate::cli::failure::Failure;
 use crate::cli::output::progress::Progress;
 use crate::client::{Answer, Call, Error};
@@ -93,13 +88,7 @@ struct State {
 #[derive(Debug)]
 struct Item {
     line: u64,
-<<<<<<< Updated upstream
-    bytes: u64,
-    record: Record,
-    ttl: Option<Duration>,
-=======
     write: Line,
->>>>>>> Stashed changes
     /// Whether an earlier attempt may have been applied.
     unknown: bool,
 }
@@ -108,10 +97,6 @@ struct Item {
 #[derive(Debug)]
 pub(crate) struct Feed<'a> {
     shared: &'a Shared,
-<<<<<<< Updated upstream
-    progress: &'a Progress,
-=======
->>>>>>> Stashed changes
     lanes: Vec<SyncSender<Vec<Item>>>,
     chunks: Vec<Vec<Item>>,
 }
@@ -153,11 +138,7 @@ impl<'a> Pipeline<'a> {
                 scope.spawn(move || lane.run(&receiver));
             }
             let chunks = (0..lanes).map(|_| Vec::new()).collect();
-<<<<<<< Updated upstream
-            let mut feed = Feed { shared, progress, lanes: senders, chunks };
-=======
             let mut feed = Feed { shared, lanes: senders, chunks };
->>>>>>> Stashed changes
             let read = read(&mut feed);
             feed.flush();
             read
@@ -214,31 +195,18 @@ impl Shared {
 }
 
 impl Feed<'_> {
-<<<<<<< Updated upstream
-    /// Queues a record from an input line of `bytes` bytes. Returns `false` after an abort.
-    pub(crate) fn give(&mut self, number: u64, bytes: u64, line: Line) -> bool {
-        let Line { record, ttl } = line;
-        let index = usize::from(hash::crc16(&record.key)) % self.lanes.len();
-=======
     /// Queues the record of an input line. Returns `false` after an abort.
     pub(crate) fn give(&mut self, number: u64, write: Line) -> bool {
         let index = usize::from(hash::crc16(&write.record.key)) % self.lanes.len();
->>>>>>> Stashed changes
         let chunk = &mut self.chunks[index];
         if chunk.is_empty() {
             self.shared.lock().pending.insert((number, index));
         }
-<<<<<<< Updated upstream
-        chunk.push(Item { line: number, bytes, record, ttl, unknown: false });
-        let size: usize =
-            chunk.iter().map(|item| item.record.key.len() + item.record.value.len()).sum();
-=======
         chunk.push(Item { line: number, write, unknown: false });
         let size: usize = chunk
             .iter()
             .map(|item| item.write.record.key.len() + item.write.record.value.len())
             .sum();
->>>>>>> Stashed changes
         if chunk.len() >= CHUNK_RECORDS_MAX || size >= CHUNK_BYTES_MAX {
             return self.send(index);
         }
@@ -248,10 +216,6 @@ impl Feed<'_> {
     /// Records an invalid line.
     pub(crate) fn fail(&self, line: u64, why: String) {
         self.shared.fail(line, why);
-<<<<<<< Updated upstream
-        self.progress.advance(0, 0);
-=======
->>>>>>> Stashed changes
     }
 
     fn flush(&mut self) {
@@ -324,22 +288,11 @@ impl Lane<'_> {
         let (mut last, mut longest_ms) = (None, 0);
         for (mut item, verdict) in items.into_iter().zip(verdicts) {
             match verdict {
-<<<<<<< Updated upstream
-                Verdict::Stored if !keys_again.contains(&item.record.key) => {
-                    self.shared.lock().tally.stored += 1;
-                    self.progress.advance(1, item.bytes);
-                }
-                Verdict::Failed(why) => {
-                    self.shared.fail(item.line, why);
-                    self.progress.advance(0, item.bytes);
-                }
-=======
                 Verdict::Stored if !keys_again.contains(&item.write.record.key) => {
                     self.shared.lock().tally.stored += 1;
                     self.progress.advance(1, 0);
                 }
                 Verdict::Failed(why) => self.shared.fail(item.line, why),
->>>>>>> Stashed changes
                 Verdict::Stored => again.push(item),
                 Verdict::Stop(why) => {
                     self.shared.stop(why.clone());
@@ -350,11 +303,7 @@ impl Lane<'_> {
                     last = Some(why);
                     item.unknown |= unknown;
                     longest_ms = longest_ms.max(after_ms);
-<<<<<<< Updated upstream
-                    keys_again.insert(item.record.key.clone());
-=======
                     keys_again.insert(item.write.record.key.clone());
->>>>>>> Stashed changes
                     again.push(item);
                 }
             }
@@ -363,20 +312,13 @@ impl Lane<'_> {
     }
 
     fn send(&mut self, items: &[Item]) -> Vec<Verdict> {
-<<<<<<< Updated upstream
-        let set = |item: &Item| Call::set(&item.record.key, &item.record.value).ttl(item.ttl);
-        let calls: Vec<Call> = items.iter().map(|item| self.level.apply(set(item))).collect();
-=======
         let now = self.progress.elapsed();
         let calls: Vec<Call> =
             items.iter().map(|it| self.level.apply(set(&it.write, now))).collect();
->>>>>>> Stashed changes
         self.client.pipeline(&calls).into_iter().map(judge).collect()
     }
 }
 
-<<<<<<< Updated upstream
-=======
 /// The request that writes a line at the time `now` of the import.
 fn set(line: &Line, now: Duration) -> Call {
     let waited = line.ttl_since.map_or(Duration::ZERO, |since| now.saturating_sub(since));
@@ -387,7 +329,6 @@ fn set(line: &Line, now: Duration) -> Call {
     given.fold(call, |call, (name, text)| call.text(name, text))
 }
 
->>>>>>> Stashed changes
 fn judge(outcome: Result<Answer, Error>) -> Verdict {
     let Err(error) = outcome else { return Verdict::Stored };
     match error.code() {
@@ -412,10 +353,7 @@ mod tests {
     use std::net::{TcpListener, TcpStream};
 
     use super::*;
-<<<<<<< Updated upstream
-=======
     use crate::cli::data::json_lines::Record;
->>>>>>> Stashed changes
 
     /// The keys and values that a mock node received, in order, over all connections.
     type Asked = Mutex<Vec<(String, String)>>;
@@ -458,11 +396,7 @@ mod tests {
         let give = |feed: &mut Feed<'_>| {
             for (line, (key, value)) in (1..).zip(records) {
                 let record = Record { key: (*key).into(), value: (*value).into() };
-<<<<<<< Updated upstream
-                if !feed.give(line, 1, Line { record, ttl: None }) {
-=======
                 if !feed.give(line, Line::checked(record, None, None).unwrap()) {
->>>>>>> Stashed changes
                     break;
                 }
             }
@@ -554,12 +488,8 @@ mod tests {
         let mut lane =
             Lane { index: 0, level: &level, shared: &shared, progress: &progress, client };
         let record = Record { key: "a".into(), value: "1".into() };
-<<<<<<< Updated upstream
-        let item = Item { line: 1, bytes: 1, record, ttl: None, unknown: false };
-=======
         let item =
             Item { line: 1, write: Line::checked(record, None, None).unwrap(), unknown: false };
->>>>>>> Stashed changes
         let (left, _, _) = thread::scope(|scope| {
             scope.spawn(|| serve(&listener, 1, &asked, |_| None));
             lane.round(vec![item])
