@@ -39,6 +39,7 @@ mod shrink;
 mod siblings;
 pub mod strength;
 mod trace;
+mod transactions;
 mod world;
 
 pub use faults::{

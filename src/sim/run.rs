@@ -129,7 +129,9 @@ fn come_to(mut world: World) -> Outcome {
     Outcome {
         violations: world.history.violations().to_vec(),
         tally: world.tally,
-        acknowledged: world.history.acknowledged() + world.ordered.acknowledged,
+        acknowledged: world.history.acknowledged()
+            + world.ordered.acknowledged
+            + world.transactions.acknowledged(),
         contended: world.history.contended(),
         marks: marks::take(),
         born_us: world.born_us,
@@ -278,6 +280,7 @@ impl World {
                 return;
             }
         }
+        self.judge_transactions();
         // Wait for the second round's repairs to reach the disks.
         self.run_until(self.now_us + STRAGGLERS_US);
         self.check_converged();

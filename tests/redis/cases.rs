@@ -7,13 +7,13 @@ use crate::common::{Node, Resp, Value, cli, said, wait_for};
 use crate::{cluster, command, pipeline};
 
 /// Sends commands that are separated by `|` in one write, and returns their replies as text.
-fn replies(client: &mut Resp, commands: &str) -> String {
+pub(crate) fn replies(client: &mut Resp, commands: &str) -> String {
     let commands: Vec<_> = commands.split('|').map(command).collect();
     pipeline(client, &commands).iter().map(text).collect::<Vec<_>>().join(" | ")
 }
 
 /// A reply in short; of an error, its first word.
-fn text(reply: &Value) -> String {
+pub(crate) fn text(reply: &Value) -> String {
     match reply {
         Value::Null => String::from("nil"),
         Value::Int(number) => number.to_string(),
@@ -63,17 +63,6 @@ fn pipelines_take_effect_in_order_through_every_node() {
             assert_eq!((&deleted["deleted"], &read["value"]), (&json!(true), &json!("new")));
         }
     }
-}
-
-#[test]
-fn a_refused_multi_applies_nothing() {
-    let nodes = cluster(1, 1);
-    let mut client = nodes[0].resp();
-    client.say("SET k old");
-    assert_eq!(replies(&mut client, "MULTI | DEL k | DISCARD | GET k"), "ERR | ERR | OK | old");
-    let aborted = replies(&mut client, "MULTI | SET k new | MULTI | FROB | DEL k | EXEC | GET k");
-    assert_eq!(aborted, "ERR | ERR | ERR | ERR | ERR | EXECABORT | old");
-    assert_eq!(replies(&mut client, "MULTI | RESET | DEL k"), "ERR | RESET | 1");
 }
 
 #[test]

@@ -12,15 +12,24 @@
 //! | `$bad` | a number that is malformed, not positive, or too large |
 //! | `$int`, `$float` | an integer, often at the edge of 64 bits; a fraction, or not quite one |
 //! | `$pattern` | a glob |
+//! | `$field` | one of a few names of fields and members |
+//! | `$index` | a small number, often negative |
+//! | `$script`, `$sha` | one of [`SCRIPTS`]; the digest of the last one that was drawn |
+//! | `$local` | the commands of a template that a transaction may contain |
+//! | `$blind`, `$read` | an unconditional write; a read |
+//!
+//! After a template's first word `=`, all its keys lie in one partition.
 
 use rand::RngExt as _;
 use rand::rngs::Xoshiro256PlusPlus;
+use ring::digest::{SHA1_FOR_LEGACY_USE_ONLY, digest};
 
 use crate::common::Value;
 use crate::{Command, command};
 
-/// Each template with its weight. ` ; ` separates commands that follow one another.
-const TEMPLATES: &[(u32, &str)] = &[
+/// Each template with its weight. ` ; ` separates commands that follow one another. These are the
+/// ones that a transaction may contain.
+const LOCAL: &[(u32, &str)] = &[
     (14, "SET $key ($value|$value|$value|\"\")"),
     (8, "SET $key $value (EX $s|PX $ms|EXAT $at_s|PXAT $at_ms|PXAT 1|KEEPTTL|) (GET|get|)"),
     (3, "SET $key $value (GET|KEEPTTL|EX $s|EX $bad|PX $bad|EXAT $bad) (KEEPTTL|EX $s|PX|FOO|)"),
@@ -47,13 +56,95 @@ const TEMPLATES: &[(u32, &str)] = &[
     (2, "(EXPIRE|PEXPIRE|EXPIREAT|PEXPIREAT) $key ($bad|0|-1) (XX|GT|LT|||)"),
     (2, "PERSIST $key"),
     (5, "(TTL|PTTL|EXPIRETIME|PEXPIRETIME) $key"),
+    (3, "(GETRANGE|SUBSTR) $key ($index|$index|$bad) ($index|$int)"),
+    (2, "SETRANGE $key ($index|x) ($value|\"\")"),
+    (1, "TOUCH $key ($key|)"),
+    (2, "= MSETNX $key $value ($key $value|$key|)"),
+    (4, "= (RENAME|RENAMENX) $key $key"),
+    (12, "(DEL $key ; ||)(HSET|HSET|HMSET) $key $field ($value|$int) ($field $float|$field||)"),
+    (2, "HSETNX $key $field $value"),
+    (4, "(HGET|HEXISTS|HSTRLEN) $key $field"),
+    (4, "(HGETALL|HKEYS|HVALS|HLEN) $key"),
+    (4, "(HMGET|HDEL) $key $field ($field|$field $field|)"),
+    (3, "HINCRBY $key $field ($int|$int|$bad)"),
+    (3, "HINCRBYFLOAT $key $field ($float|$int|$bad)"),
+    (2, "(HSCAN|SSCAN) $key (0|0|0|x) (MATCH [ab]*|COUNT 100|COUNT 0|FOO|)"),
+    (1, "HRANDFIELD $key (100|0|x) (WITHVALUES|FOO|)"),
+    (12, "(DEL $key ; ||)SADD $key $field ($field|$field $field|)"),
+    (4, "(SREM|SMISMEMBER) $key $field ($field|)"),
+    (4, "(SMEMBERS $key|SCARD $key|SISMEMBER $key $field)"),
+    (2, "(SPOP|SRANDMEMBER) $key (100|0|x|1 1)"),
+    (3, "(SINTER|SUNION|SDIFF) $key ($key|$key $key|)"),
+    (1, "SINTERCARD (2|2|0|9) $key $key (LIMIT 1|LIMIT 0|LIMIT -1|FOO|)"),
+    (3, "= (SINTERSTORE|SUNIONSTORE|SDIFFSTORE) $key $key ($key|)"),
+    (3, "= SMOVE $key $key $field"),
+    (10, "= (EVAL|EVAL|EVAL|EVAL_RO) $script 2 $key $key ($value|$int) $field"),
+    (1, "EVAL $script (-1|x|9) $key"),
+    (1, "(PUBLISH $field $value|PING|ECHO $value)"),
+];
+
+/// The other templates.
+const TEMPLATES: &[(u32, &str)] = &[
+    (20, "= MULTI ; $local ; ($local ; |$local ; $local ; |)(EXEC|EXEC|EXEC|EXEC|DISCARD)"),
+    (
+        8,
+        "= WATCH $key ($key|) ; (SET $key $value ; |GET $key ; |)(UNWATCH ; |||)\
+         MULTI ; $local ; EXEC",
+    ),
+    (8, "MULTI ; $blind ; $blind ; ($blind ; |)EXEC"),
+    (4, "MULTI ; $read ; $read ; ($read ; |)EXEC"),
+    (2, "(EXEC|DISCARD|MULTI ; EXEC|MULTI ; MULTI ; WATCH $key ; SET $key $value ; EXEC)"),
+    (
+        4,
+        "= SCRIPT LOAD $script ; (SCRIPT FLUSH ; ||)SCRIPT EXISTS $sha x ; \
+         (EVALSHA|EVALSHA_RO) $sha 2 $key $key $value $field",
+    ),
+    (
+        2,
+        "(SUBSCRIBE a ; PUBSUB NUMSUB a ; |PSUBSCRIBE a* ; PING ; |)\
+         UNSUBSCRIBE a ; PUNSUBSCRIBE a*",
+    ),
+    (1, "(PUBSUB NUMSUB b c|FUNCTION FLUSH|FUNCTION LIST|UNSUBSCRIBE|PUNSUBSCRIBE)"),
+    (2, "SELECT (1|15|16|-1) ; $local ; (FLUSHDB|FLUSHDB SYNC|FLUSHDB x|KEYS *) ; SELECT 0"),
+    (1, "(FLUSHALL|FLUSHDB) ; RANDOMKEY ; SET $key $value ; RANDOMKEY"),
+    (1, "DEL one ; SADD one a ; (SPOP|SRANDMEMBER) one (-3|) ; DEL one"),
+    (1, "HSET one a 1 ; HRANDFIELD one (-2|-2 WITHVALUES|) ; DEL one"),
     (2, "KEYS $pattern"),
-    (1, "SCAN 0 COUNT 1000 (MATCH $pattern|TYPE string|TYPE list|TYPE list TYPE string|)"),
+    (
+        1,
+        "SCAN 0 COUNT 1000 (MATCH $pattern|TYPE string|TYPE hash|TYPE set|TYPE list|TYPE list TYPE string|)",
+    ),
     (1, "SCAN (x|0 COUNT +5|0 COUNT 0|0 COUNT|0 FOO 1)"),
     // Redis counts expired keys until a command such as SCAN touches them.
     (1, "SCAN 0 COUNT 1000 ; DBSIZE"),
     (1, "(PING|PING $value|ECHO $value|SELECT 0|SELECT 00|SELECT x)"),
     (1, "(GET|SET $key|MSET $key|MSET $key $value $key|DEL|TTL $key $key|PING a b|ECHO)"),
+];
+
+/// What a transaction across partitions may contain.
+const BLIND: &str = "(SET $key $value|SET $key $value EX $s|\
+                     SET $key $value KEEPTTL|SET $key $value PXAT 1|\
+                     SETEX $key $bad $value|MSET $key $value $key $value|DEL $key|\
+                     UNLINK $key $key|\
+                     SET fresh $value ; EXPIRE fresh $s|PUBLISH c $value)";
+const READ: &str = "(GET $key|MGET $key $key|HGETALL $key|SUNION $key $key|TTL $key|TYPE $key)";
+
+/// Scripts for two keys and two arguments. A tilde stands for a space.
+const SCRIPTS: [&str; 14] = [
+    "return~redis.call('incrby',KEYS[1],ARGV[1])",
+    "return~redis.pcall('hset',KEYS[1],ARGV[2],ARGV[1])",
+    "if~redis.call('get',KEYS[1])==ARGV[1]~then~return~redis.call('del',KEYS[1])~end~return~0",
+    "redis.call('set',KEYS[2],ARGV[1])~return~redis.call('sadd',KEYS[1],ARGV[2],7,0.5)",
+    "return~{redis.call('type',KEYS[1]),#redis.call('hgetall',KEYS[2])}",
+    "return~{1,2.9,'a',true,false,{KEYS[1],{}},nil,5}",
+    "return~redis.call('set',KEYS[1],ARGV[1],'NX')",
+    "return~{redis.status_reply('FINE'),redis.error_reply('BAD~news'),redis.sha1hex(ARGV[1])}",
+    "local~ok,why=pcall(redis.call,'strlen',KEYS[1])~return~{ok,why}",
+    "return~cjson.encode({cjson.decode('[1,null,{\"a\":2.5}]'),ARGV[2],{}})",
+    "return~{ARGV[1]:gsub('%d','<%0>'),ARGV[1]:find('%d+'),('%5s'):format(ARGV[2]),unpack(ARGV)}",
+    "redis.call('append',KEYS[1],'x')~error('stop')",
+    "undefined=redis.call('exists',KEYS[1])",
+    "return~redis.call('get',KEYS[1],{})",
 ];
 
 /// Supported commands whose replies describe the server or the connection, so that they differ.
@@ -110,6 +201,9 @@ pub(crate) struct Generator {
     /// The keys of the current sequence.
     pub(crate) keys: Vec<String>,
     values: u64,
+    /// Whether the keys of the current template must lie in one partition.
+    is_local: bool,
+    script: String,
     /// The multiples of [`TTL_STEP_S`] that this sequence has not used. Two equal TTLs would make
     /// `GT` and `LT` depend on timing.
     ttls: Vec<i64>,
@@ -117,14 +211,15 @@ pub(crate) struct Generator {
 
 impl Generator {
     pub(crate) fn new(random: Xoshiro256PlusPlus) -> Self {
-        Self { random, keys: Vec::new(), values: 0, ttls: Vec::new() }
+        let (keys, script) = (Vec::new(), String::new());
+        Self { random, keys, values: 0, is_local: false, script, ttls: Vec::new() }
     }
 
-    /// Starts a sequence on `count` keys. A few share a hash tag, and one is empty.
+    /// Starts a sequence on `count` keys. Half share a hash tag, and one may be empty.
     pub(crate) fn begin(&mut self, count: usize) {
         let mut key = || match self.random.random_range(0..100) {
             0..4 => String::from("\"\""),
-            number @ 4..20 => format!("{{t}}{number}"),
+            number @ 4..55 => format!("{{t}}{number}"),
             number => format!("k{number}"),
         };
         self.keys = (0..count).map(|_| key()).collect();
@@ -133,16 +228,33 @@ impl Generator {
 
     /// The commands of one random template.
     pub(crate) fn draw(&mut self) -> Vec<Command> {
-        let mut left = self.random.random_range(0..TEMPLATES.iter().map(|it| it.0).sum::<u32>());
+        self.is_local = false;
+        let template = self.weighted(&[LOCAL, TEMPLATES].concat());
+        let with_spaces = |words: Command| words.iter().map(|it| it.replace('~', " ")).collect();
+        self.expand(template).split(" ; ").map(command).map(with_spaces).collect()
+    }
+
+    fn weighted(&mut self, templates: &[(u32, &'static str)]) -> &'static str {
+        let mut left = self.random.random_range(0..templates.iter().map(|it| it.0).sum::<u32>());
         let is_drawn = |(weight, _): &&(u32, &str)| {
             let is_drawn = left < *weight;
             left = left.saturating_sub(*weight);
             is_drawn
         };
-        let (_, template) = TEMPLATES.iter().find(is_drawn).expect("the weights add up");
-        let line = self.choose(template);
+        templates.iter().find(is_drawn).expect("the weights add up").1
+    }
+
+    fn expand(&mut self, template: &str) -> String {
+        self.is_local |= template.starts_with('=');
+        let line = self.choose(template.trim_start_matches('='));
         let words: Vec<String> = line.split_whitespace().map(|word| self.fill(word)).collect();
-        words.join(" ").split(" ; ").map(command).collect()
+        words.join(" ")
+    }
+
+    /// One of the keys of the sequence. For one partition, a key without the tag is given it.
+    fn key(&mut self) -> String {
+        let key = &self.keys[self.random.random_range(0..self.keys.len())];
+        if self.is_local && !key.starts_with('{') { format!("{{t}}{key}") } else { key.clone() }
     }
 
     /// Replaces each group of alternatives by one of them.
@@ -156,7 +268,24 @@ impl Generator {
     fn fill(&mut self, word: &str) -> String {
         const YEAR_2100_S: i64 = 4_102_444_800;
         match word {
-            "$key" => self.keys[self.random.random_range(0..self.keys.len())].clone(),
+            "$key" => self.key(),
+            "$field" => self.pick(&["a", "b", "c", "ab", "\"\""]).to_owned(),
+            "$index" => self.random.random_range(-5..6).to_string(),
+            "$script" => {
+                self.script = self.pick(&SCRIPTS).to_owned();
+                self.script.clone()
+            }
+            "$sha" => {
+                let sha1 =
+                    digest(&SHA1_FOR_LEGACY_USE_ONLY, self.script.replace('~', " ").as_bytes());
+                sha1.as_ref().iter().map(|byte| format!("{byte:02x}")).collect::<Vec<_>>().concat()
+            }
+            "$local" => {
+                let template = self.weighted(LOCAL);
+                self.expand(template)
+            }
+            "$blind" => self.expand(BLIND),
+            "$read" => self.expand(READ),
             "$value" => {
                 self.values += 1;
                 format!("v{}", self.values)
@@ -186,14 +315,27 @@ impl Generator {
 }
 
 /// Whether Peerage's reply to a command agrees with that of Redis. Errors must have the same text,
-/// except that Peerage may add advice, and keys come in any order.
-pub(crate) fn agrees(command: &Command, ours: &Value, redis: &Value) -> bool {
-    let sorted = |keys: &[Value]| {
-        let mut keys: Vec<Vec<u8>> = keys.iter().map(|key| key.bytes().to_vec()).collect();
-        keys.sort();
-        keys
+/// except that Peerage may add advice, and keys and members come in any order. `queued` are the
+/// commands since MULTI.
+pub(crate) fn agrees(command: &Command, queued: &[Command], ours: &Value, redis: &Value) -> bool {
+    let name = command[0].as_str();
+    let has_pairs = matches!(name, "HGETALL" | "HSCAN") || command.contains(&"WITHVALUES".into());
+    let sorted = |items: &[Value]| {
+        let chunks = items.chunks(if has_pairs { 2 } else { 1 });
+        let mut items: Vec<String> = chunks.map(|chunk| format!("{chunk:?}")).collect();
+        items.sort();
+        items
     };
-    match (command[0].as_str(), ours, redis) {
+    match (name, ours, redis) {
+        ("EXEC", Value::Array(ours), Value::Array(redis)) => {
+            let mut results = queued.iter().zip(ours.iter().zip(redis));
+            [ours.len(), redis.len()] == [queued.len(); 2]
+                && results.all(|(command, (ours, redis))| agrees(command, &[], ours, redis))
+        }
+        // The error of a script ends with its position, whose form depends on the version.
+        (_, Value::Error(ours), Value::Error(redis)) if name.starts_with("EVAL") => {
+            ours.split(" script: ").next() == redis.split(" script: ").next()
+        }
         // Redis 7.0 has "invalid DB index" where later versions have the usual text.
         ("SELECT", Value::Error(_), Value::Error(_)) => true,
         (_, Value::Error(ours), Value::Error(redis)) => ours.starts_with(redis),
@@ -205,8 +347,13 @@ pub(crate) fn agrees(command: &Command, ours: &Value, redis: &Value) -> bool {
             };
             (ours - redis).abs() <= slack
         }
-        ("KEYS", Value::Array(ours), Value::Array(redis)) => sorted(ours) == sorted(redis),
-        ("SCAN", Value::Array(ours), Value::Array(redis)) => {
+        (
+            "KEYS" | "HGETALL" | "HKEYS" | "HVALS" | "HRANDFIELD" | "SMEMBERS" | "SPOP"
+            | "SRANDMEMBER" | "SINTER" | "SUNION" | "SDIFF",
+            Value::Array(ours),
+            Value::Array(redis),
+        ) => sorted(ours) == sorted(redis),
+        ("SCAN" | "HSCAN" | "SSCAN", Value::Array(ours), Value::Array(redis)) => {
             ours[0] == redis[0] && sorted(ours[1].array()) == sorted(redis[1].array())
         }
         _ => ours == redis,
@@ -216,7 +363,8 @@ pub(crate) fn agrees(command: &Command, ours: &Value, redis: &Value) -> bool {
 #[test]
 fn every_supported_command_of_redis_is_drawn() {
     let is_drawn = |name: &str| {
-        let mut words = TEMPLATES.iter().flat_map(|(_, line)| line.split([' ', '(', '|', ')']));
+        let mut words =
+            LOCAL.iter().chain(TEMPLATES).flat_map(|(_, line)| line.split([' ', '(', '|', ')']));
         words.any(|word| word == name.to_ascii_uppercase())
     };
     // Debian's Redis has neither the commands of Peerage nor those of the search module.

@@ -4,6 +4,7 @@ use std::fmt::Write as _;
 
 use rand::RngExt as _;
 
+use crate::cases::text;
 use crate::commands::{Generator, agrees};
 use crate::common::{Node, Resp, Value, generator, rounds};
 use crate::reference::Reference;
@@ -95,10 +96,14 @@ fn run(kind: Kind, generator: &mut Generator, nodes: &[Node], reference: &Refere
         let commands: Vec<Command> = (0..length).flat_map(|_| generator.draw()).collect();
         transcript.exchange(index, &mut clients[index], &commands);
     }
-    for name in ["GET", "PEXPIRETIME", "DEL"] {
-        let each = generator.keys.iter().map(|key| command(&format!("{name} {key}")));
-        transcript.exchange(0, &mut clients[0], &each.collect::<Vec<_>>());
+    let mut last = Vec::new();
+    for key in clients[0].redis.say("KEYS *").array() {
+        let key = String::from_utf8_lossy(key.bytes());
+        let names = ["GET", "HGETALL", "SMEMBERS", "PEXPIRETIME"];
+        last.extend(names.map(|name| vec![name.to_owned(), key.to_string()]));
     }
+    last.extend(["KEYS *", "FLUSHALL"].map(command));
+    transcript.exchange(0, &mut clients[0], &last);
     transcript
 }
 
@@ -107,9 +112,15 @@ impl Transcript {
     fn exchange(&mut self, index: usize, client: &mut Client, commands: &[Command]) {
         let ours = pipeline(&mut client.ours, commands);
         let redis = pipeline(&mut client.redis, commands);
+        let mut queued = Vec::new();
         for ((command, ours), redis) in commands.iter().zip(ours).zip(redis) {
             let mut line = format!("  c{index}: {} -> {}", command.join(" "), show(&ours));
-            if !agrees(command, &ours, &redis) {
+            match text(&redis).as_str() {
+                "QUEUED" => queued.push(command.clone()),
+                "OK" if command[0] == "MULTI" => queued.clear(),
+                _ => {}
+            }
+            if !agrees(command, &queued, &ours, &redis) {
                 self.differs = true;
                 line = format!("{line}    BUT REDIS SAYS {}", show(&redis));
             }

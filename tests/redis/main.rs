@@ -11,7 +11,10 @@ mod commands;
 #[path = "../common/mod.rs"]
 mod common;
 mod differential;
+mod pubsub;
 mod reference;
+mod scripts;
+mod transactions;
 
 use common::resp::encode;
 use common::{Node, Resp, Value, wait_for};

@@ -292,9 +292,14 @@ fn show_explained(
     }
     let number = |name: &str| answer.number(name).unwrap_or_default();
     if format == Format::Table {
+        let contents = answer.text("type").map_or_else(String::new, |kind| {
+            let unit = if kind == "hash" { "field" } else { "member" };
+            let plural = if number("length") == 1 { "" } else { "s" };
+            format!("; a {kind} of {} {unit}{plural}", number("length"))
+        });
         writeln!(
             out,
-            "{}: slot {}, token {}, partition {}, layout {}\n",
+            "{}: slot {}, token {}, partition {}, layout {}{contents}\n",
             text::printable_cut(key, 60),
             number("slot"),
             number("token"),

@@ -52,6 +52,7 @@ Examples:
   peerage set user:1 Bob --context ''       an empty context: the value becomes a sibling
   peerage set user:1 Ada --level all        durable on every replica before it is acknowledged
   peerage set session token --ttl 30        expire in 30 seconds
+  peerage set tags '[\"a\",\"b\"]' --type set   a set; a hash is a JSON object
   peerage set lock me --if-absent --ttl 30  take a lock; exit code 1 if it is held
   peerage set user:1 Bob --if-match TOKEN   compare-and-set, with the context of `get --siblings`
 
@@ -72,6 +73,9 @@ pub(crate) struct Set {
     /// Time to live in seconds, with up to three decimals [default: no expiry]
     #[arg(long, value_name = "SECONDS", value_parser = argument::seconds)]
     ttl: Option<String>,
+    /// Store VALUE as a hash or a set, given in JSON as `get` prints one [default: string]
+    #[arg(long = "type", value_name = "TYPE", value_parser = ["string", "hash", "set"])]
+    kind: Option<String>,
     #[command(flatten)]
     condition: SetCondition,
     /// Print the value that was replaced (GETSET)
@@ -202,6 +206,7 @@ impl Set {
         let value = argument::value(self.value.as_ref(), self.value_file.as_ref(), self.base64)?;
         let call = with_context(Call::set(&key, &value), self.context.as_deref());
         let call = self.ttl.iter().fold(call, |call, seconds| call.json("ttl", seconds));
+        let call = self.kind.iter().fold(call, |call, kind| call.text("type", kind));
         let call = self.condition.apply(if self.get { call.previous() } else { call });
         let call = self.id.apply(call)?;
         let answer = self.client.client()?.call(&self.level.apply(call))?;

@@ -56,6 +56,7 @@ const SCENARIOS: &[(&str, &str)] = scenarios![
     "sloppy_quorum_and_hints",
     "slow_disk",
     "stale_context_after_delete",
+    "transactions_through_crashes",
     "value_that_ends",
     "write_while_the_old_value_goes",
     "zombies",

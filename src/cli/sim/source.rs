@@ -29,6 +29,9 @@ pub(super) struct SourceFlags {
     /// Turn search on in every run [default: off, or as the file says]
     #[arg(long)]
     search: bool,
+    /// Add Redis clients that run transactions on hashes and sets to every run
+    #[arg(long)]
+    transactions: bool,
 }
 
 /// The loaded scenario selection.
@@ -41,6 +44,7 @@ pub(super) struct Source {
     /// The mode that random scenarios must have, and whether they must have conditional writes.
     forced: Option<(Mode, bool)>,
     forces_search: bool,
+    adds_transactions: bool,
 }
 
 /// The outcome of a completed run, or its panic message.
@@ -67,9 +71,13 @@ impl SourceFlags {
         if self.search {
             words = format!("{words} --search");
         }
+        if self.transactions {
+            words = format!("{words} --transactions");
+        }
         let mode = self.mode.or(self.conditional.then_some(Mode::Masterless));
         let forced = mode.map(|mode| (mode, self.conditional));
-        Ok(Source { words, scenario, planted, forced, forces_search: self.search })
+        let (forces_search, adds_transactions) = (self.search, self.transactions);
+        Ok(Source { words, scenario, planted, forced, forces_search, adds_transactions })
     }
 
     /// Whether a file was given.
@@ -98,6 +106,9 @@ impl Source {
             }
         };
         scenario.options.search |= self.forces_search;
+        if self.adds_transactions {
+            scenario.options.log.transactions = 3;
+        }
         if self.planted.is_some() {
             scenario.options.planted = self.planted;
         }

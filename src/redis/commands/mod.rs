@@ -310,7 +310,9 @@ mod tests {
                     assert_ne!(command.group, Group::Refused, "{}", command.name);
                     assert!(!command.summary.is_empty(), "{}", command.name);
                     let writes = matches!(command.group, Group::Write | Group::Removal);
-                    assert!(command.keys.2 > 0 || !writes, "{}", command.name);
+                    let is_keyless = command.is_for_admins() || command.name == "publish";
+                    let has_keys = command.keys.2 > 0 || script::is_call(command.name);
+                    assert!(has_keys || is_keyless || !writes, "{}", command.name);
                 }
                 Verdict::Later(why) | Verdict::Never(why) => {
                     assert!(why.len() > 15, "{}", command.name);

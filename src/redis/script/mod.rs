@@ -10,8 +10,6 @@ mod convert;
 mod json;
 mod patterns;
 mod sandbox;
-#[cfg(test)]
-mod tests;
 
 use bytes::Bytes;
 use ring::digest::{SHA1_FOR_LEGACY_USE_ONLY, digest};

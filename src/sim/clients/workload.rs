@@ -23,6 +23,7 @@ impl World {
     /// Starts all clients that generate random operations.
     pub(in crate::sim) fn begin_work(&mut self) {
         self.start_pipelines();
+        self.start_transactions();
         for client in 0..self.clients.len() {
             if self.clients[client].draws {
                 self.think(client);
@@ -52,6 +53,7 @@ impl World {
     /// A client begins its next operation.
     pub(in crate::sim) fn on_client(&mut self, client: usize) {
         if self.poll_pipeline(client)
+            || self.poll_transactions(client)
             || !self.clients[client].draws
             || !self.clients[client].is_idle()
         {

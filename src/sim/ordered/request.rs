@@ -14,6 +14,8 @@ pub struct LogOptions {
     pub mode: Mode,
     /// In masterless mode, the percentage of random operations that are on keys of the log.
     pub conditional: u8,
+    /// Number of Redis clients that run transactions on hashes and sets.
+    pub transactions: u8,
 }
 
 /// A request that needs the log.

@@ -92,7 +92,7 @@ impl Builder<'_> {
             .collect();
         clients.sort_unstable();
         clients.dedup();
-        let piping = usize::from(scenario.options.pipelines) * crate::sim::pipelines::CONNECTIONS;
+        let piping = scenario.options.resp_connections();
         let asking = scenario.clients.len() + scenario.options.clients + piping;
         for client in clients {
             self.lanes.insert(trace::Lane::Client(client), lanes.len());

@@ -29,12 +29,13 @@ use super::oracle::liveness::Retries;
 use super::oracle::write_observer::{PutId, Undurable};
 use super::oracle::{Hinted, History, Layouts, Promises, WriteId};
 use super::ordered::Ordered;
-use super::pipelines::{self, PipelineClient};
+use super::pipelines::PipelineClient;
 use super::scenario::{Action, Operation, Scenario, Step as ScenarioStep};
 use super::search::Found;
 use super::trace::payload;
 use super::trace::payload::Said;
 use super::trace::{EventId, Lane, Trace};
+use super::transactions::Transactions;
 use crate::causality::NodeId;
 use crate::hash::Key;
 use crate::store::{DiskError, DiskOp, IoId, ReadId};
@@ -73,6 +74,8 @@ pub struct World {
     pub(super) clients: Vec<Client>,
     /// The clients that send RESP pipelines; their connections are among `clients`.
     pub(super) pipelines: Vec<PipelineClient>,
+    /// The same for those that run transactions.
+    pub(super) transactions: Transactions,
     pub(super) history: History,
     /// What is known of the keys that a log orders.
     pub(super) ordered: Ordered,
@@ -234,7 +237,7 @@ impl World {
         // Scripted clients first, then random clients, pipeline connections and checker clients.
         let named = scenario.clients.len();
         let drawing = named + options.clients + usize::from(options.search);
-        let piping = usize::from(options.pipelines) * pipelines::CONNECTIONS;
+        let piping = options.resp_connections();
         let clients = (0..drawing + piping + JUDGES)
             .map(|index| Client::new((named..drawing).contains(&index)))
             .collect();
@@ -251,6 +254,7 @@ impl World {
             places,
             clients,
             pipelines: Vec::new(),
+            transactions: Transactions::default(),
             ordered: Ordered::default(),
             history,
             trace: Trace::new(keep_trace),
@@ -564,7 +568,9 @@ impl World {
                     self.schedule(delay, Happening::Turn { place, life, shard });
                 }
             }
-            Effect::Answer(client, bytes) if self.take_pipeline_replies(client, &bytes) => {}
+            Effect::Answer(client, bytes)
+                if self.take_pipeline_replies(client, &bytes)
+                    || self.take_transaction_replies(client, &bytes) => {}
             Effect::Answer(client, bytes) => {
                 let delay = self.wire_us(client);
                 let session = self.clients[client].session;

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use crate::api::{Fault, Op, RequestId, WriteContext};
 use crate::hash::Key;
 use crate::limits::{
-    BATCH_BYTES_MAX, INLINE_BYTES_MAX, KEY_BYTES_MAX, KEYS_LIMIT_DEFAULT, RESP_ARRAY_MAX,
+    ANSWER_BYTES_MAX, BATCH_BYTES_MAX, INLINE_BYTES_MAX, KEY_BYTES_MAX, RESP_ARRAY_MAX,
 };
 use crate::redis::commands::{TABLE, Verdict};
 use crate::wire::testing::{VALUE_BYTES_MAX, World};
@@ -262,9 +262,6 @@ fn every_other_command_says_what_it_will_be_or_why_it_never_will() {
         let answer = world.say(&command(&[entry.name, "k"]));
         let name = entry.name.to_ascii_uppercase();
         assert_eq!(answer, format!("-ERR {name} is not supported: {why}\r\n"));
-        if name == "MULTI" {
-            assert_eq!(world.say(&command(&["discard"])), "+OK\r\n");
-        }
     }
     let unknown = world.say(&command(&["nonsense\r\n", "k"]));
     assert!(unknown.starts_with("-ERR unknown command 'nonsense\\r\\n'"), "{unknown}");
@@ -295,7 +292,7 @@ fn words_that_do_not_fit_are_errors_and_the_connection_stays() {
         ("COMMAND GETKEYS PING", "-ERR The command has no key arguments\r\n"),
     ]);
     for words in [
-        &["SELECT", "1"][..],
+        &["SELECT", "16"][..],
         &["CONFIG", "SET", "a", "b"],
         &["CLIENT", "KILL", "ID", "1"],
         &["CLIENT", "MAINT_NOTIFICATIONS", "ON"],
@@ -421,17 +418,17 @@ fn a_batch_takes_the_last_of_several_values_for_one_key() {
 #[test]
 fn keys_tells_when_there_are_more_than_it_shows() {
     let mut world = World::new();
-    for part in 0..11 {
+    for part in 0..=ANSWER_BYTES_MAX / KEY_BYTES_MAX / 1_000 + 1 {
         let words: Vec<String> = (0..1_000)
-            .flat_map(|index| [format!("{}", part * 1_000 + index), "v".to_string()])
+            .flat_map(|index| [format!("{:KEY_BYTES_MAX$}", part * 1_000 + index), "v".to_string()])
             .collect();
         let mut all = vec!["MSET"];
         all.extend(words.iter().map(String::as_str));
         assert_eq!(world.say(&command(&all)), "+OK\r\n");
     }
     let answer = world.say(&command(&["KEYS", "*"]));
-    let start = format!("-ERR KEYS found more than {KEYS_LIMIT_DEFAULT} keys; use SCAN");
-    assert!(answer.starts_with(&start), "{answer}");
+    let start = format!("-ERR the keys would take more than {ANSWER_BYTES_MAX} bytes; use SCAN");
+    assert!(answer.starts_with(&start), "{answer:.200}");
 }
 
 #[test]
@@ -450,15 +447,18 @@ fn what_is_no_protocol_is_told_so_and_closed() {
     let long = "x".repeat(INLINE_BYTES_MAX);
     let many = format!("*{}\r\n", RESP_ARRAY_MAX + 1);
     for (bytes, text) in [
-        ("*x\r\n", "the multibulk length is not a number from 0 to 20001"),
-        (&many, "the multibulk length is not a number from 0 to 20001"),
-        ("*1\rx", "the multibulk length is not a number from 0 to 20001"),
+        ("*x\r\n", "the multibulk length is not a number from 0 to 1048576"),
+        (&many, "the multibulk length is not a number from 0 to 1048576"),
+        ("*1\rx", "the multibulk length is not a number from 0 to 1048576"),
         ("*1\r\n:1\r\n", "an argument must begin with $"),
         ("*1\r\n$x\r\n", "the bulk length is not a number from 0 to 536870912"),
         ("*1\r\n$-1\r\n", "the bulk length is not a number from 0 to 536870912"),
         ("*1\r\n$536870913\r\n", "the bulk length is not a number from 0 to 536870912"),
         ("*1\r\n$1\r\nab\r\n", "an argument does not match its declared length"),
-        (&format!("*{}", "1".repeat(100)), "the multibulk length is not a number from 0 to 20001"),
+        (
+            &format!("*{}", "1".repeat(100)),
+            "the multibulk length is not a number from 0 to 1048576",
+        ),
         (&long, "the inline command is too long"),
         ("\x16\x03\x01", "this port does not speak TLS"),
     ] {

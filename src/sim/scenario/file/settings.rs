@@ -100,6 +100,7 @@ pub(super) const SETTINGS: &[Setting] = &[
     setting("random", "moves_on", ANY, |o| Slot::Flag(&mut o.moves_on)),
     setting("random", "bulks", (0, 100), |o| Slot::Byte(&mut o.bulks)),
     setting("random", "conditional", (0, 100), |o| Slot::Byte(&mut o.log.conditional)),
+    setting("random", "transactions", (0, 100), |o| Slot::Byte(&mut o.log.transactions)),
     setting("random", "hasty", (0, 10), |o| Slot::Byte(&mut o.hasty)),
     setting("random", "ends", (0, 100), |o| Slot::Byte(&mut o.ends)),
     setting("random", "ttl", (1_000, TIME_US_MAX), |o| Slot::Time(&mut o.ttl_us)),

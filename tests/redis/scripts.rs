@@ -1,0 +1,86 @@
+//! Scripts: their sandbox, their limits and their cache.
+
+use crate::cases::{replies, text};
+use crate::cluster;
+use crate::common::{Resp, Value};
+
+/// Runs a script that declares the key `k`.
+fn eval(client: &mut Resp, source: &str) -> Value {
+    client.call(&[b"EVAL", source.as_bytes(), b"1", b"k"])
+}
+
+#[test]
+fn a_script_that_passes_a_limit_applies_nothing_and_the_node_keeps_serving() {
+    let nodes = cluster(1, 1);
+    let mut client = nodes[0].resp();
+    for (source, reason) in [
+        ("while true do end", "instructions"),
+        ("while true do pcall(function() while true do end end) end", "instructions"),
+        ("xpcall(error, function() while true do end end)", "instructions"),
+        ("local function f() return f() end f()", "instructions"),
+        ("while true do redis.call('incr', KEYS[1]) end", "instructions"),
+        ("local s = ('x'):rep(1e6) while true do local t = s .. s end", "instructions"),
+        ("local s = ('x'):rep(1e6) while true do s:upper() end", "instructions"),
+        ("return (''):rep(2e9)", "instructions"),
+        ("return ('a'):rep(5000):find('.-.-.-.-b')", "instructions"),
+        ("return ('a'):rep(1e5):match(('a?'):rep(1e5))", "too complex"),
+        ("local t = {} for i = 1, 40 do t = {t, t} end return t", "instructions"),
+        ("local t = {} t[1] = t return t", "nested"),
+        ("local t = {} while true do t[#t + 1] = {t, t, t, t, t, t, t, t} end", "memory"),
+        ("local s = 'x' while true do s = s .. s end", "the script"),
+        ("pcall(function() local t while true do t = {t, t, t, t} end end)", "memory"),
+        ("return redis.call('get', 'other')", "'other', which it did not declare"),
+        ("pcall(redis.call, 'del', KEYS[1], 'other')", "did not declare"),
+        ("redis.pcall('lpush', KEYS[1], 1)", "LPUSH is not supported in a script"),
+        ("redis.call('flushall')", "FLUSHALL is not supported in a script"),
+        ("redis.call('setrange', KEYS[1], 2e6, 'x')", "the limit is 1048576"),
+    ] {
+        let reply = eval(&mut client, &format!("redis.call('set', KEYS[1], 1) {source}"));
+        let Value::Error(error) = reply else { panic!("{source}: {reply:?}") };
+        assert!(
+            error.contains(reason) && error.contains("nothing was applied"),
+            "{source}: {error}"
+        );
+        assert_eq!(client.say("GET k"), Value::Null, "{source}");
+    }
+}
+
+#[test]
+fn a_script_sees_nothing_of_the_host_or_of_other_scripts() {
+    let nodes = cluster(1, 1);
+    let mut client = nodes[0].resp();
+    let names = "os io package debug require module dofile loadfile load loadstring print \
+                 getfenv setfenv coroutine newproxy collectgarbage";
+    for name in names.split_whitespace() {
+        let source = format!("return rawget(_G, '{name}') == nil and string.dump == nil");
+        assert_eq!(eval(&mut client, &source), Value::Int(1), "{name}");
+    }
+    eval(&mut client, "rawset(_G, 'left', 1) string.len = nil");
+    assert_eq!(eval(&mut client, "return rawget(_G, 'left') or ('ab'):len()"), Value::Int(2));
+    assert_eq!(text(&eval(&mut client, "\x1bLuaQ")), "ERR");
+    let deep = "local function f(s) return (s:gsub('.', f)) end return f('a')";
+    assert!(
+        matches!(eval(&mut client, deep), Value::Error(it) if it.contains("nested too deeply"))
+    );
+    let large = "local t = {} for i = 1, 100000 do t[i] = 'k' .. i end return #table.concat(t)";
+    assert_eq!(eval(&mut client, large), Value::Int(588_895));
+}
+
+#[test]
+fn a_script_that_one_connection_sent_is_known_to_all() {
+    let nodes = cluster(3, 2);
+    let [mut first, mut second] = [(); 2].map(|()| nodes[0].resp());
+    let mut others = [(); 2].map(|()| nodes[2].resp());
+    let loaded = text(&first.call(&[b"SCRIPT", b"LOAD", b"return 1"]));
+    assert_eq!(loaded, "e0e1f9fabfc9d4800c877a703b823ac0578ff8db");
+    let sent = text(&eval(&mut first, "return redis.sha1hex('return(2)')"));
+    // The EVALSHA must not overtake the EVAL, which waits for the write before it.
+    let pipeline = format!("SET k v | EVAL return(2) 1 k | EVALSHA {sent} 1 other");
+    assert_eq!(replies(&mut first, &pipeline), "OK | 2 | 2");
+    for client in others.iter_mut().chain([&mut second]) {
+        assert_eq!(replies(client, &format!("EVALSHA {loaded} 0 | EVALSHA {sent} 1 k")), "1 | 2");
+    }
+    assert_eq!(replies(&mut first, "SCRIPT FLUSH"), "OK");
+    let gone = format!("EVALSHA {loaded} 1 k | SCRIPT EXISTS {loaded} {sent}");
+    assert_eq!(replies(&mut others[1], &gone), "NOSCRIPT | [0 0]");
+}
