@@ -420,9 +420,11 @@ impl Log {
             self.append.proving =
                 Some(Proof { upto, segment: number, offset: end - to_u64(commit) });
         }
-        let mut at = offset;
+        let shards = writers.iter().filter(|(writer, ..)| *writer != self.control_writer());
+        let holders = shards.count().clamp(1, self.config.shards.into());
+        let (mut at, holders) = (offset, u16::try_from(holders).expect("there are few shards"));
         let pieces = parts.iter().map(|bytes| {
-            let piece = Piece { segment: number, offset: at, bytes: bytes.clone() };
+            let piece = Piece { segment: number, holders, offset: at, bytes: bytes.clone() };
             at += to_u64(bytes.len());
             piece
         });

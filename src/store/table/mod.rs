@@ -31,14 +31,14 @@ use super::messages::{
 use crate::api::Cause;
 use crate::causality::{Dot, Object, PartitionClock};
 use crate::hash::{BucketId, Key, PartitionId, Token};
-use crate::limits::{CACHED_RECORD_BYTES_MAX, HELD_BYTES_MAX, TAIL_BYTES_MAX};
+use crate::limits::{CACHED_RECORD_BYTES_MAX, HELD_BYTES_MAX};
 use crate::marks::sometimes;
 use crate::prefetch::{self, AT_ONCE, FORESEEN_MIN};
 use crate::shard::{Batch, IndexEntry, Lookup, REFUSED_BUCKET, Record, Seq, Table};
 use clock_buffer::ClockBuffer;
 use index::{Entry, Index, Spot};
 use read_cache::Cache;
-use tail_cache::Tail;
+use tail_cache::{Tail, tail_bytes};
 
 /// The in-memory storage of one shard. It hands its writes to the log for durability.
 #[derive(Debug, Default)]
@@ -58,7 +58,7 @@ pub struct Store {
     last_room: Room,
     tail: Tail,
     cache: Cache,
-    /// The read cache's maximum size in bytes.
+    /// The maximum size of both caches together, in bytes.
     cache_max: usize,
     /// Records read from disk, pinned because the cache may not admit them. They stay until the
     /// turn after next, and while more reads are in flight. An input that needs several records
@@ -161,7 +161,7 @@ impl Room {
 
 impl Store {
     pub(super) fn new(parts: TableParts) -> Self {
-        let tail_bytes = TAIL_BYTES_MAX.min(parts.cache_bytes / 2);
+        let tail_bytes = tail_bytes(parts.cache_bytes);
         Self {
             index: parts.index,
             counts: parts.counts,
@@ -169,7 +169,7 @@ impl Store {
             seeds: parts.seeds,
             tail: Tail::new(tail_bytes),
             cache: Cache::new(parts.cache_bytes - tail_bytes),
-            cache_max: parts.cache_bytes - tail_bytes,
+            cache_max: parts.cache_bytes,
             memory_max: parts.memory_bytes,
             memory_reserved: 0,
             damaged: parts.damaged,
@@ -186,11 +186,12 @@ impl Store {
             *older = std::mem::take(recent);
             self.held_bytes = 0;
         }
-        // The cache gets at most half of the remaining memory, so it never causes a write to be
+        // The caches get at most half of the remaining memory, so they never cause a write to be
         // refused.
-        let others = self.memory_bytes() - self.cache.bytes() + self.memory_reserved;
-        let left = self.memory_max.saturating_sub(others);
-        self.cache.limit(self.cache_max.min(left / 2));
+        let others = self.index.about_bytes() + self.pending_bytes + self.memory_reserved;
+        let allowed = self.cache_max.min(self.memory_max.saturating_sub(others) / 2);
+        self.tail.limit(tail_bytes(allowed));
+        self.cache.limit(allowed - tail_bytes(allowed));
         let LogBatch { puts, freed, answers, .. } = &self.outgoing;
         if puts.is_empty() && freed.is_empty() && answers.is_empty() {
             return None;
@@ -219,6 +220,7 @@ impl Store {
             LogNote::Rotten(rotten) => self.on_rotten(&rotten),
             LogNote::Moved(moves) => moves.chunks(AT_ONCE).for_each(|moves| self.on_moved(moves)),
             LogNote::Release { segment } => {
+                self.tail.remove(segment);
                 self.releasing.push(segment);
                 self.answer_releases();
             }
@@ -265,7 +267,7 @@ impl Store {
         let read = keys.iter().filter(|(_, is_read)| *is_read);
         let entries = read.filter_map(|(token, _)| self.index.find(*token).first());
         let places: SmallVec<[Location; AT_ONCE]> = entries.map(|entry| entry.place).collect();
-        self.tail.prefetch(&places);
+        self.tail.prefetch(&places, |place| self.cache.prefetch(place));
     }
 
     /// Number of keys, those without siblings included.

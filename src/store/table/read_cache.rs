@@ -14,6 +14,7 @@ use std::hash::{BuildHasherDefault, Hasher};
 
 use bytes::Bytes;
 
+use crate::prefetch;
 use crate::store::format::codec::{to_u64, to_usize};
 use crate::store::format::location::Location;
 
@@ -77,6 +78,13 @@ impl Cache {
     pub(in crate::store) fn find(&mut self, place: Location) -> Option<&Bytes> {
         let part = self.part_of(place);
         self.parts[part].find(place)
+    }
+
+    /// Prefetches the record at a location into the CPU cache, without counting a hit.
+    pub(in crate::store) fn prefetch(&self, place: Location) {
+        if let Some(slot) = self.parts[self.part_of(place)].slots.get(&place) {
+            prefetch::fetch(&*slot.record);
+        }
     }
 
     /// Inserts a record, which must not share its allocation with other data.

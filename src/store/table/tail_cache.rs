@@ -1,9 +1,12 @@
 //! The tail cache: the newest part of the log, so that recent writes are read from memory.
 //!
 //! The buffers of a commit group are kept as they were written, and records are found by location.
-//! The oldest buffer is evicted first, and the next write reuses its memory. So caching costs a
-//! write no copy, no allocation and no map entry, all of which would be wasted on values that are
-//! overwritten before they are read.
+//! So caching costs a write no copy, no allocation and no map entry, all of which would be wasted
+//! on values that are overwritten before they are read. The oldest buffer is evicted first, and the
+//! next write reuses its memory.
+//!
+//! A compaction's old segments leave the cache, and its new one enters if the live data is small
+//! enough. A store that fits therefore stays in memory as a whole.
 
 use std::collections::VecDeque;
 
@@ -22,16 +25,24 @@ const PAGE_BYTES: u64 = 8 * 1024;
 /// Records that were written last.
 #[derive(Debug, Default)]
 pub(in crate::store) struct Tail {
-    /// In the order of the log.
-    pieces: VecDeque<Piece>,
-    /// The number of evicted pieces, which is also the number of the oldest remaining one.
-    gone: usize,
-    /// Per segment and page, the number of the first piece that ends after the page's start.
-    pages: VecDeque<(u32, Vec<usize>)>,
+    /// In the order of their numbers.
+    segments: VecDeque<CachedSegment>,
     bytes: usize,
     bytes_max: usize,
     /// The buffer of the last evicted piece, for reuse.
     room: BytesMut,
+}
+
+/// The cached pieces of one segment.
+#[derive(Debug, Default)]
+struct CachedSegment {
+    number: u32,
+    /// In the order of their offsets.
+    pieces: VecDeque<Piece>,
+    /// The number of evicted pieces, which is also the number of the oldest remaining one.
+    gone: usize,
+    /// Per page, the number of the first piece that ends after the page's start.
+    pages: Vec<usize>,
 }
 
 /// A buffer of contiguous records.
@@ -39,14 +50,25 @@ pub(in crate::store) struct Tail {
 pub(in crate::store) struct Piece {
     /// The segment that holds them.
     pub(in crate::store) segment: u32,
+    /// The number of shards that cache this buffer. Each accounts for its share of the memory.
+    pub(in crate::store) holders: u16,
     /// Their offset in the segment file.
     pub(in crate::store) offset: u64,
     pub(in crate::store) bytes: Bytes,
 }
 
+/// The part of a cache of this many bytes that is for the tail.
+pub(in crate::store) fn tail_bytes(cache_bytes: usize) -> usize {
+    cache_bytes / 2
+}
+
 impl Piece {
     fn end(&self) -> u64 {
         self.offset + to_u64(self.bytes.len())
+    }
+
+    fn memory_bytes(&self) -> usize {
+        self.bytes.len() / usize::from(self.holders) + OVERHEAD_BYTES
     }
 }
 
@@ -56,25 +78,41 @@ impl Tail {
         Self { bytes_max, ..Self::default() }
     }
 
-    /// Adds the next piece written, evicting the oldest to fit.
+    /// Adds the next piece of a segment, evicting the oldest to fit.
     pub(in crate::store) fn push(&mut self, piece: Piece) {
-        self.bytes += piece.bytes.len() + OVERHEAD_BYTES;
-        if self.pages.back().is_none_or(|(segment, _)| *segment != piece.segment) {
-            self.pages.push_back((piece.segment, Vec::new()));
-        }
-        let (_, pages) = self.pages.back_mut().expect("it was pushed where there was none");
-        pages.resize(to_usize(piece.end().div_ceil(PAGE_BYTES)), self.gone + self.pieces.len());
-        self.pieces.push_back(piece);
-        while self.bytes > self.bytes_max {
-            let oldest = self.pieces.pop_front().expect("what is counted is there");
-            self.gone += 1;
-            self.pages.pop_front_if(|(segment, _)| *segment != oldest.segment);
-            self.bytes -= oldest.bytes.len() + OVERHEAD_BYTES;
+        self.bytes += piece.memory_bytes();
+        let index = self.position(piece.segment).unwrap_or_else(|index| {
+            let segment = CachedSegment { number: piece.segment, ..CachedSegment::default() };
+            self.segments.insert(index, segment);
+            index
+        });
+        let CachedSegment { pieces, gone, pages, .. } = &mut self.segments[index];
+        pages.resize(to_usize(piece.end().div_ceil(PAGE_BYTES)), *gone + pieces.len());
+        pieces.push_back(piece);
+        self.limit(self.bytes_max);
+    }
+
+    /// Sets the capacity, and evicts to fit.
+    pub(in crate::store) fn limit(&mut self, bytes_max: usize) {
+        self.bytes_max = bytes_max;
+        while self.bytes > bytes_max {
+            let segment = self.segments.front_mut().expect("what is counted is there");
+            let oldest = segment.pieces.pop_front().expect("a cached segment has a piece");
+            segment.gone += 1;
+            self.segments.pop_front_if(|segment| segment.pieces.is_empty());
+            self.bytes -= oldest.memory_bytes();
             // Reuse the buffer, unless a reply or another shard still references it.
             if let Ok(mut room) = oldest.bytes.try_into_mut() {
                 room.clear();
                 self.room = room;
             }
+        }
+    }
+
+    /// Drops the pieces of a segment that no index entry points to any more.
+    pub(in crate::store) fn remove(&mut self, segment: u32) {
+        if let Some(removed) = self.position(segment).ok().and_then(|it| self.segments.remove(it)) {
+            self.bytes -= removed.pieces.iter().map(Piece::memory_bytes).sum::<usize>();
         }
     }
 
@@ -89,28 +127,40 @@ impl Tail {
 
     /// The buffer and offset of the record at `place`, if it is cached.
     pub(in crate::store) fn find(&self, place: Location) -> Option<(&Bytes, usize)> {
-        let mut near = (self.first_near(place)?..).map_while(|index| self.pieces.get(index));
-        let is_here = |piece: &&Piece| place.segment() == Some(piece.segment);
-        let piece = near.find(|it| !is_here(it) || place.offset() < it.end()).filter(is_here)?;
+        let (pieces, first) = self.first_near(place)?;
+        let mut near = (first..).map_while(|index| pieces.get(index));
+        let piece = near.find(|piece| place.offset() < piece.end())?;
         Some((&piece.bytes, to_usize(place.offset().checked_sub(piece.offset)?)))
     }
 
-    /// Prefetches the records at these locations into the CPU cache.
-    pub(in crate::store) fn prefetch(&self, places: &[Location]) {
-        let near = places.iter().filter_map(|&place| self.pieces.get(self.first_near(place)?));
-        near.for_each(prefetch::fetch);
+    /// Prefetches the records at these locations into the CPU cache, and calls `missing` for those
+    /// that are not cached.
+    pub(in crate::store) fn prefetch(
+        &self,
+        places: &[Location],
+        mut missing: impl FnMut(Location),
+    ) {
+        let near = places.iter().filter_map(|&place| self.first_near(place));
+        near.filter_map(|(pieces, first)| pieces.get(first)).for_each(prefetch::fetch);
         for &place in places {
-            if let Some((bytes, at)) = self.find(place) {
-                prefetch::fetch(&bytes[at..bytes.len().min(at + to_usize(place.read_bytes()))]);
+            match self.find(place) {
+                Some((bytes, at)) => {
+                    prefetch::fetch(&bytes[at..bytes.len().min(at + to_usize(place.read_bytes()))]);
+                }
+                None => missing(place),
             }
         }
     }
 
-    /// The index of the first piece that may hold `place`.
-    fn first_near(&self, place: Location) -> Option<usize> {
-        let (_, pages) =
-            self.pages.iter().find(|(segment, _)| place.segment() == Some(*segment))?;
-        Some(pages.get(to_usize(place.offset() / PAGE_BYTES))?.saturating_sub(self.gone))
+    /// The pieces of the segment of `place`, and the index of the first that may hold it.
+    fn first_near(&self, place: Location) -> Option<(&VecDeque<Piece>, usize)> {
+        let segment = &self.segments[self.position(place.segment()?).ok()?];
+        let first = segment.pages.get(to_usize(place.offset() / PAGE_BYTES))?;
+        Some((&segment.pieces, first.saturating_sub(segment.gone)))
+    }
+
+    fn position(&self, segment: u32) -> Result<usize, usize> {
+        self.segments.binary_search_by_key(&segment, |cached| cached.number)
     }
 
     /// Bytes of memory.
@@ -128,6 +178,7 @@ mod tests {
         let mut tail = Tail::new(3 * (16 + OVERHEAD_BYTES));
         let piece = |segment, offset| Piece {
             segment,
+            holders: 1,
             offset,
             bytes: (0..16).map(|at| u8::try_from(offset + at).unwrap()).collect(),
         };
@@ -164,7 +215,7 @@ mod tests {
         for segment in 1..=4 {
             let mut offset = 64;
             for length in [40, 8_040, 20_000, 80, 80, 8_192] {
-                tail.push(Piece { segment, offset, bytes: vec![0; length].into() });
+                tail.push(Piece { segment, holders: 1, offset, bytes: vec![0; length].into() });
                 offset += to_u64(length) + 48;
             }
             places.extend((0..=offset).step_by(8).map(|offset| Location::new(segment, offset, 8)));
@@ -173,11 +224,12 @@ mod tests {
                     place.segment() == Some(piece.segment)
                         && (piece.offset..piece.end()).contains(&place.offset())
                 };
-                let expected = tail.pieces.iter().find(holds).map(|piece| piece.bytes.as_ptr());
+                let mut pieces = tail.segments.iter().flat_map(|segment| &segment.pieces);
+                let expected = pieces.find(holds).map(|piece| piece.bytes.as_ptr());
                 assert_eq!(tail.find(place).map(|(bytes, _)| bytes.as_ptr()), expected);
             }
         }
-        assert_eq!(tail.pages.len(), 2);
+        assert_eq!(tail.segments.len(), 2);
     }
 
     #[test]
@@ -185,7 +237,7 @@ mod tests {
         let mut tail = Tail::new(16 + OVERHEAD_BYTES);
         let push = |tail: &mut Tail, offset| {
             let bytes = BytesMut::zeroed(16).freeze();
-            tail.push(Piece { segment: 1, offset, bytes: bytes.clone() });
+            tail.push(Piece { segment: 1, holders: 1, offset, bytes: bytes.clone() });
             (bytes.as_ptr(), bytes)
         };
         let (oldest, held) = push(&mut tail, 64);

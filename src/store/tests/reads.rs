@@ -4,7 +4,7 @@ use super::disk::MemoryDisk;
 use super::node::{Node, config};
 use crate::hash::{Key, Token};
 use crate::shard::{Lookup, Table as _};
-use crate::store::DiskOp;
+use crate::store::{DiskOp, Store};
 
 /// An input that needs several records requests them one by one and restarts after each. The first
 /// ones used to be evicted before the last arrived, so it kept reading until it timed out. Replicas
@@ -37,6 +37,27 @@ fn whoever_reads_several_records_one_after_the_other_has_them_all() {
         node.stores[0].take_batch();
     }
     assert_eq!(node.stores[0].get(&keys[0]).0, Lookup::Cold, "nothing is held when nobody reads");
+}
+
+#[test]
+fn a_store_that_fits_its_cache_stays_in_memory_through_compactions() {
+    let mut settings = config(2, 4096);
+    settings.cache_bytes = 1024 * 1024;
+    let mut node = Node::start(settings, MemoryDisk::default(), 0);
+    let key = |number: u32| Key::plain(format!("key {number}"));
+    // Every tenth write is of a key that is never written again.
+    for number in 0..4_000 {
+        node.put(&key(if number % 10 == 0 { number } else { 1 }), Some(&[7; 150]));
+        node.settle();
+    }
+    let status = node.log.status();
+    assert!(status.appended_bytes > 1024 * 1024 && status.moved_bytes > 0, "{status:?}");
+    for key in (0..4_000).step_by(10).map(key) {
+        let shard = node.shard_of(&key);
+        assert!(matches!(node.stores[shard].get(&key).0, Lookup::Found(_)), "{key:?}");
+    }
+    let memory: usize = node.stores.iter().map(Store::memory_bytes).sum();
+    assert!((memory as u64) < 2 * status.file_bytes, "{memory} bytes for {status:?}");
 }
 
 #[test]

@@ -41,7 +41,8 @@ use crate::store::format::codec::{to_u64, to_usize};
 use crate::store::format::location::Location;
 use crate::store::format::record::{Clocks, HEADER_BYTES, Header, Kind, encode_clock, verify};
 use crate::store::format::segment::SEGMENT_HEADER_BYTES;
-use crate::store::messages::{Ask, Event, Liveness, LogError, LogNote, NewSegment};
+use crate::store::messages::{Ask, Event, Liveness, LogError, LogNote, NewSegment, Placed};
+use crate::store::table::tail_cache::tail_bytes;
 use crate::time::Now;
 use buffer::CopyBuffer;
 use request_ids::{Stamped, decode_stamp, decode_stamped};
@@ -551,7 +552,12 @@ impl Log {
             }
         };
         let salt = self.new_salt();
-        Step::Create(Output::new(number, salt, &keep.records, self.lsns.next), FileStep::Create)
+        let mut output = Output::new(number, salt, &keep.records, self.lsns.next);
+        // The log takes up to twice its live bytes. In a larger store, these old records would only
+        // evict recent writes.
+        let fits = 2 * self.status().live_bytes <= to_u64(tail_bytes(self.config.cache_bytes));
+        output.pieces = fits.then(Vec::new);
+        Step::Create(output, FileStep::Create)
     }
 
     /// Publishes the complete, renamed segment and tells the shards to update their indexes.
@@ -580,7 +586,11 @@ impl Log {
             }
         }
         for (shard, moves) in output.moves {
-            let shard = ShardId(shard);
+            let (upto, shard) = (self.writers.durable[usize::from(shard)], ShardId(shard));
+            if let Some(pieces) = output.pieces.clone() {
+                let note = LogNote::Placed(Placed { upto, places: Vec::new(), pieces });
+                self.events.push(Event::Note { shard, note });
+            }
             for slice in moves.chunks(GROUP_RECORDS) {
                 sometimes!("a compaction moved a live record");
                 let note = LogNote::Moved(slice.to_vec());

@@ -21,6 +21,7 @@ use crate::store::log::bloom::Filter;
 use crate::store::log::live_bitmap::LiveBitmap;
 use crate::store::log::throttle::SLICE_BYTES;
 use crate::store::messages::Move;
+use crate::store::table::tail_cache::Piece;
 use crate::time::Mono;
 
 /// The maximum number of records per group of a cold segment, and per notification to a shard.
@@ -52,6 +53,8 @@ pub(in crate::store) struct Output {
     pub(in crate::store) control_moves: Vec<Move>,
     /// Clock snapshots: partition, LSN covered, and location.
     pub(in crate::store) clocks: Vec<(PartitionId, u64, Location)>,
+    /// The groups written, for the tail caches; `None` if the segment is not to be cached.
+    pub(in crate::store) pieces: Option<Vec<Piece>>,
 }
 
 impl Output {
@@ -97,6 +100,7 @@ impl Output {
             moves: BTreeMap::new(),
             control_moves: Vec::new(),
             clocks: Vec::new(),
+            pieces: None,
         }
     }
 
@@ -125,7 +129,12 @@ impl Output {
     ) -> Vec<Bytes> {
         let (end, mut groups) = (self.at + to_u64(bytes), Vec::new());
         while !self.is_written() && self.at < end {
-            groups.push(self.write_group(keep, shards));
+            let (segment, offset) = (self.segment.number, self.at);
+            let bytes = self.write_group(keep, shards);
+            if let Some(pieces) = &mut self.pieces {
+                pieces.push(Piece { segment, holders: shards, offset, bytes: bytes.clone() });
+            }
+            groups.push(bytes);
         }
         groups
     }
@@ -151,7 +160,9 @@ impl Output {
         let group = &keep.records[self.groups[self.written].clone()];
         // Prefetch, because the records are in memory in read order, not sort order.
         group.iter().map(|kept| keep.bytes(kept)).for_each(prefetch::fetch);
-        let mut out = BytesMut::with_capacity(SLICE_BYTES + SLICE_BYTES / 2);
+        let sum = |of: fn(&CopyEntry) -> u32| group.iter().map(|it| to_usize(of(it).into())).sum();
+        let (records, names): (usize, usize) = (sum(|it| it.length), sum(|it| it.name_bytes));
+        let mut out = BytesMut::with_capacity(records + commit_bytes(names));
         let mut commit = CommitDraft::default();
         let mut starts_group = true;
         for kept in group {
