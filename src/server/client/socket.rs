@@ -27,9 +27,9 @@ use crate::server::os::rcv_lowat::Unheard;
 use crate::server::panic;
 use crate::server::shared::Stage;
 use crate::server::threads::control::ControlMail;
+use crate::server::threads::handoff::Source;
 use crate::server::threads::shard::Shell;
-use crate::shard::Ticket;
-use crate::time::Now;
+use crate::time::{Mono, Now};
 use crate::turn::Worker;
 use crate::wire::{self, ControlAnswer, ControlCall, Facts};
 
@@ -60,7 +60,11 @@ pub(in crate::server) struct ClientSocket {
     /// The connection must close: its socket failed or it timed out.
     pub(in crate::server) broken: Cell<bool>,
     /// The connection is already queued in `stalled` or `touched`.
-    listed: Cell<bool>,
+    pub(in crate::server) listed: Cell<bool>,
+    /// The requests that other shards are working on.
+    pub(in crate::server) handed_off: Cell<u32>,
+    /// Set while finished replies wait for those requests: when they are written anyway.
+    pub(in crate::server) gathers_until: Cell<Option<Mono>>,
     /// The answer that the control plane owes, until the connection's task takes it to wait for it.
     control_answer: Cell<Option<oneshot::Receiver<ControlAnswer>>>,
     pub(in crate::server) bell: Notify,
@@ -99,6 +103,8 @@ impl Shell {
             unheard: Unheard::default(),
             broken: Cell::new(false),
             listed: Cell::new(false),
+            handed_off: Cell::new(0),
+            gathers_until: Cell::new(None),
             control_answer: Cell::new(None),
             bell: Notify::new(),
         });
@@ -115,12 +121,10 @@ impl Shell {
 
     pub(in crate::server) fn reply(
         &self,
-        ticket: Ticket,
+        Source { slot, number, .. }: Source,
         reply: Box<Reply>,
         touched: &mut Vec<u32>,
     ) {
-        let slot = u32::try_from(ticket.0 >> 32).expect("half of 64 bits is 32 bits");
-        let number = u32::try_from(ticket.0 & u64::from(u32::MAX)).expect("masked to 32 bits");
         let Some(socket) = self.socket(slot) else { return };
         let bytes = wire::reply_bytes(&reply);
         let mut client = socket.client.borrow_mut();
@@ -245,7 +249,7 @@ impl Shell {
             socket.is_held_back.set(true);
         }
         for round in 1.. {
-            let submit = |number, request| self.submit(now.mono, slot, number, request);
+            let submit = |number, request| self.submit(now.mono, (socket, slot), number, request);
             client.advance(now.mono, &facts, submit);
             let failures = client.take_failures();
             if failures > 0 {

@@ -1,6 +1,7 @@
 //! The threads of a node (shards, control plane, log, cold readers) and their mailboxes.
 
 pub(super) mod control;
+pub(super) mod handoff;
 pub(super) mod inline_fsync;
 pub(super) mod log;
 pub(super) mod log_driver;

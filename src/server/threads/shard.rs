@@ -17,6 +17,7 @@ use std::sync::Arc;
 use tokio::task::{LocalSet, yield_now};
 
 use super::control::ControlMail;
+use super::handoff::{Handoffs, Replies, Source};
 use super::inline_fsync::{Occasion, SelfSync};
 use super::readers::bytes_of;
 use crate::api::Request;
@@ -28,14 +29,14 @@ use crate::redis::pubsub::{Change, Subscriber};
 use crate::server::client::admission::Permit;
 use crate::server::client::reaper::sweep;
 use crate::server::client::slab::Slab;
-use crate::server::client::socket::{READ_BYTES, drain};
+use crate::server::client::socket::{ClientSocket, READ_BYTES, drain};
 use crate::server::data_dir::files::DiskResult;
 use crate::server::os::sched;
 use crate::server::panic;
 use crate::server::peer::links;
 use crate::server::peer::links::Seat as LinkSeat;
 use crate::server::shared::{Shared, Stage};
-use crate::shard::{Divergence, HintsHeld, Input, Message, ShardId, Ticket};
+use crate::shard::{Divergence, HintsHeld, Input, Message, ShardId};
 use crate::store::{DiskDone, LogNote, ReadId, ReadRequest};
 use crate::time::{ClockCheck, Mono, Now};
 use crate::turn::{Turn, Worker};
@@ -46,6 +47,10 @@ use crate::wire::stats::RequestCounters;
 pub(crate) enum Mail {
     /// Messages from other shards, local or remote.
     Messages(Vec<(NodeId, Message)>),
+    /// Client requests that another shard has handed off, and the view that it had.
+    Requests(Arc<View>, Vec<Input>),
+    /// The replies to requests that this shard has handed off.
+    Replies(Replies),
     /// A notification from the log.
     Logged(LogNote),
     /// A reader fetched a record.
@@ -83,6 +88,7 @@ pub(in crate::server) struct Shell {
     pub(in crate::server) kept: Cell<usize>,
     pub(in crate::server) kept_part: usize,
     self_sync: SelfSync,
+    pub(in crate::server) handoffs: Handoffs,
     /// The commands that this thread has answered.
     pub(in crate::server) requests: Arc<RequestCounters>,
 }
@@ -123,6 +129,7 @@ pub(crate) fn run(shared: &Arc<Shared>, id: ShardId, worker: Worker) -> io::Resu
         kept: Cell::new(0),
         kept_part: shared.memory.budget.clients / 2 / shared.shards.len(),
         self_sync: SelfSync::default(),
+        handoffs: Handoffs::new(shared.shards.len()),
         requests: shared.stats.gauges.add_request_counters(),
     });
     let ended = Arc::clone(shared);
@@ -187,7 +194,7 @@ impl Shell {
             shared.shards[usize::from(self.id.0)].take(mails);
         }
         for mail in mails.drain(..) {
-            self.open(mail, worker);
+            self.open(mail, worker, turn);
         }
         self.take_inputs(taken);
         shared.stats.metrics.turns.increment();
@@ -220,7 +227,10 @@ impl Shell {
         self.deliver(now, turn);
         self.fetch(worker, &mut turn.reads);
         self.resume(now);
-        if worker.has_work() || self.has_work() { Due::Now } else { Due::At(worker.deadline()) }
+        if worker.has_work() || self.has_work() {
+            return Due::Now;
+        }
+        Due::At(worker.deadline().into_iter().chain(self.handoffs.deadline()).min())
     }
 
     /// Runs before the turn's replies leave, so a search finds every acknowledged write queued.
@@ -233,13 +243,28 @@ impl Shell {
         }
     }
 
-    fn open(self: &Rc<Self>, mail: Mail, worker: &mut Worker) {
+    fn open(self: &Rc<Self>, mail: Mail, worker: &mut Worker, turn: &mut Turn) {
         match mail {
             Mail::Messages(messages) => {
                 let mut inbox = self.inbox.borrow_mut();
                 inbox.extend(
                     messages.into_iter().map(|(from, message)| Input::Peer { from, message }),
                 );
+            }
+            Mail::Requests(view, requests) => {
+                // The client may rely on a layout that is still on its way here, for example after
+                // it created a bucket. It is the next one to come, so no view is skipped.
+                let epoch = |view: &View| view.layout.as_ref().map(|layout| layout.epoch);
+                if epoch(&view) > epoch(&self.view.borrow()) {
+                    self.open(Mail::View(view), worker, turn);
+                }
+                self.inbox_bytes
+                    .update(|bytes| bytes + requests.iter().map(input_bytes).sum::<usize>());
+                self.inbox.borrow_mut().extend(requests);
+            }
+            Mail::Replies(mut replies) => {
+                self.on_handed_back(&replies);
+                turn.replies.append(&mut replies);
             }
             Mail::Logged(note) => worker.on_note(note),
             Mail::Fetched(id, result) => {
@@ -286,19 +311,27 @@ impl Shell {
         self.inbox.borrow().len() < INBOX_INPUTS_MAX && self.inbox_bytes.get() < INBOX_BYTES_MAX
     }
 
-    /// Puts a request into the inbox; returns whether there is room for another one.
+    /// Puts a request into the inbox, or hands it off; returns whether there is room for another.
     pub(in crate::server) fn submit(
         &self,
         now: Mono,
-        slot: u32,
+        (socket, slot): (&ClientSocket, u32),
         number: u32,
         request: Box<Request>,
     ) -> bool {
         if !request.op.is_write() {
             self.self_sync.on_read(now);
         }
-        let ticket = Ticket(u64::from(slot) << 32 | u64::from(number));
-        let input = Input::Client { ticket, request };
+        let owner = self.other_owner(&request);
+        let input =
+            Input::Client { ticket: Source { shard: self.id, slot, number }.ticket(), request };
+        if let Some(owner) = owner {
+            socket.handed_off.update(|count| count + 1);
+            if self.handoffs.add_request(owner, input) {
+                self.shared.shards[usize::from(self.id.0)].ring();
+            }
+            return self.has_room();
+        }
         let before = self.inbox_bytes.get();
         debug_assert!(before == 0 || !self.inbox.borrow().is_empty(), "an empty inbox keeps bytes");
         self.inbox_bytes.set(before + input_bytes(&input));
@@ -347,8 +380,13 @@ impl Shell {
         }
         let mut touched = self.touched.take();
         for (ticket, reply) in turn.replies.drain(..) {
-            self.reply(ticket, reply, &mut touched);
+            match Source::of(ticket) {
+                source if source.shard == self.id => self.reply(source, reply, &mut touched),
+                source => self.handoffs.add_reply(source.shard, ticket, reply),
+            }
         }
+        self.hand_off();
+        self.gather_replies(now.mono, &mut touched);
         self.settle_all(now, touched.drain(..));
         self.touched.replace(touched);
     }
