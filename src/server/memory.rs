@@ -14,6 +14,8 @@ use crate::shard::ShardId;
 
 /// The assumed memory size if the system does not report one, in bytes.
 const UNKNOWN_BYTES: u64 = 1024 * 1024 * 1024;
+/// Below this budget in bytes, the allocator trades speed for memory.
+const SMALL_BYTES: usize = 512 * 1024 * 1024;
 /// Clients get at most 1/`CLIENT_SHARE` of the budget.
 const CLIENT_SHARE: usize = 4;
 
@@ -42,6 +44,27 @@ pub(crate) fn give_back() {
     #[expect(unsafe_code, reason = "the allocator has no other interface for it")]
     unsafe {
         libmimalloc_sys::mi_collect(true);
+    }
+}
+
+/// Makes the allocator hold little beyond what is in use, if the budget is small. Its defaults,
+/// huge pages and keeping free memory for a second, are faster but cost a hundred megabytes.
+pub(crate) fn tune_allocator(config: &Config) {
+    /// mimalloc's option `purge_delay`, which its bindings do not name.
+    const PURGE_DELAY: libmimalloc_sys::mi_option_t = 15;
+    if Budget::of(config).total >= SMALL_BYTES {
+        return;
+    }
+    // SAFETY: setting an option races only with its readers, and no other thread allocates yet.
+    #[expect(unsafe_code, reason = "the allocator has no other interface for it")]
+    unsafe {
+        libmimalloc_sys::mi_option_set(PURGE_DELAY, 10);
+    }
+    #[cfg(target_os = "linux")]
+    // SAFETY: this call takes numbers only.
+    #[expect(unsafe_code, reason = "no library in use offers this call")]
+    unsafe {
+        libc::prctl(libc::PR_SET_THP_DISABLE, 1_usize, 0_usize, 0_usize, 0_usize);
     }
 }
 

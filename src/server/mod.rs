@@ -25,6 +25,7 @@ mod threads;
 pub use data_dir::DirectoryError;
 pub use data_dir::identity::IdentityError;
 pub(crate) use extras::Extras;
+pub(crate) use memory::tune_allocator;
 pub use metrics::{Counter, Metrics};
 pub use node::{Failure, Node, NodeOptions, StartError};
 pub(crate) use node::{check_settings, memory_budget, shard_count};

@@ -63,6 +63,7 @@ pub(crate) struct StopSignals {
 impl Serve {
     pub(crate) fn run(&self) -> Result<(), Failure> {
         let Loaded { config, extras, requested, log_format, .. } = self.settings.load()?;
+        server::tune_allocator(&config);
         super::show_logs("info", log_format)?;
         super::warn_of_unknown_variables();
         let options = credentials(&config)?;

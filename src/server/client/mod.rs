@@ -8,6 +8,7 @@
 
 pub(super) mod admission;
 mod buffer;
+pub(super) mod large_writes;
 pub(super) mod per_address;
 pub(super) mod reaper;
 pub(super) mod reject;
@@ -35,6 +36,7 @@ use crate::time::Mono;
 use crate::wire::stats::RequestCounters;
 use crate::wire::{self, ControlCall, Facts, Pipeline, RequestSlot};
 use buffer::Buffer;
+use large_writes::InFlight;
 use timeouts::Activity;
 
 /// The in-flight requests that a connection is always allowed, however large its replies.
@@ -61,6 +63,7 @@ pub(crate) struct Client {
     /// The number of the first of `requests`. Numbering continues across connections that reuse a
     /// slab slot, so a late reply for the previous connection matches nothing.
     first_request: u32,
+    large: InFlight,
     /// A decaying maximum of recent reply sizes. It limits the requests in flight, because all
     /// their replies may arrive at once.
     reply_bytes: usize,
@@ -148,6 +151,7 @@ impl Client {
             pipeline: Pipeline::new(0),
             requests: VecDeque::new(),
             first_request,
+            large: InFlight::default(),
             reply_bytes: CONNECTION_REPLY_BYTES_MAX / REQUESTS_FIRST,
             known_reply_bytes: 0,
             stall: None,
@@ -313,11 +317,16 @@ impl Client {
         }
     }
 
-    /// The memory held in bytes: partial requests, unread replies and expected replies.
+    /// The memory held in bytes: partial and large requests, unread and expected replies.
     pub(crate) fn kept_bytes(&self) -> usize {
-        let expected = self.requests.len() * self.known_reply_bytes;
+        let expected = self.requests.len() * self.known_reply_bytes + self.large.kept_bytes();
         let buffered = self.incoming.kept_bytes() + self.outgoing.kept_bytes();
         buffered + self.pipeline.held_bytes() + self.codec.queued_bytes() + expected
+    }
+
+    /// Whether only more input can free its memory: a request is partial, and nothing else is held.
+    pub(crate) fn only_awaits_input(&self) -> bool {
+        self.activity().is_partial && self.pipeline.is_empty() && self.outgoing.is_empty()
     }
 
     /// Handles the reply to a request. A reply to an unknown request belongs to the slab slot's
@@ -327,6 +336,7 @@ impl Client {
         let Some(request) = self.requests.get_mut(index).and_then(Option::take) else {
             return;
         };
+        self.large.remove(number);
         while self.requests.front() == Some(&None) {
             self.requests.pop_front();
             self.first_request = self.first_request.wrapping_add(1);
@@ -536,6 +546,7 @@ impl Client {
             }
             let number = self.next_request();
             self.requests.push_back(Some(slot));
+            self.large.add(number, &request);
             if !submit(number, request) {
                 return Some(Stall::Inbox);
             }

@@ -41,12 +41,15 @@ pub(in crate::server) async fn sweep(shell: Rc<Shell>) {
             let Some(socket) = shell.socket(slot) else { continue };
             look(&shell, now, slot, &socket, timeouts);
             if !shell.is_pressed() {
+                shell.give_way(slot);
                 resume(&shell, slot, &socket);
-            } else if is_a_burden(&socket, now) {
+            } else if is_a_burden(&socket, now) && !shell.waits_its_turn(&socket, now) {
                 idling.push((slot, socket));
             }
         }
         relieve(&shell, idling, timeouts);
+        // Other threads may have freed memory.
+        shell.wake_line();
     }
 }
 
@@ -112,7 +115,7 @@ fn relieve(shell: &Shell, mut idling: Vec<(u32, Rc<ClientSocket>)>, timeouts: Ti
         socket.watch.borrow_mut().look(now, activity, timeouts);
         // The sweep may have paused, and another connection may have the slot by now.
         let is_open = shell.socket(slot).is_some_and(|open| Rc::ptr_eq(&open, &socket));
-        if !is_open || !is_a_burden(&socket, now) {
+        if !is_open || !is_a_burden(&socket, now) || shell.waits_its_turn(&socket, now) {
             continue;
         }
         if socket.client.borrow_mut().drop_backlog(&shell.view.borrow()) {

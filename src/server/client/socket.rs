@@ -17,6 +17,7 @@ use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
 use tokio::sync::{Notify, oneshot};
 
 use super::admission::Permit;
+use super::large_writes::Place;
 use super::timeouts::Watch;
 use super::{Client, Interest};
 use crate::api::Reply;
@@ -56,6 +57,7 @@ pub(in crate::server) struct ClientSocket {
     pub(in crate::server) kept: Cell<usize>,
     /// Reading is paused because of memory pressure.
     pub(in crate::server) is_held_back: Cell<bool>,
+    pub(super) place: Place,
     unheard: Unheard,
     /// The connection must close: its socket failed or it timed out.
     pub(in crate::server) broken: Cell<bool>,
@@ -100,6 +102,7 @@ impl Shell {
             watch: RefCell::new(Watch::new(self.shared.clock.mono())),
             kept: Cell::new(0),
             is_held_back: Cell::new(false),
+            place: Place::default(),
             unheard: Unheard::default(),
             broken: Cell::new(false),
             listed: Cell::new(false),
@@ -128,6 +131,7 @@ impl Shell {
         let Some(socket) = self.socket(slot) else { return };
         let bytes = wire::reply_bytes(&reply);
         let mut client = socket.client.borrow_mut();
+        let large_bytes = client.large.kept_bytes();
         // The expected reply size is already counted.
         let more = bytes.saturating_sub(client.expected_bytes());
         // Never refuse a write's reply: the write was applied, and the value it replaced is gone.
@@ -136,6 +140,9 @@ impl Shell {
             client.on_out_of_memory(number, bytes);
         } else {
             client.on_reply(number, reply);
+        }
+        if client.large.kept_bytes() < large_bytes {
+            self.on_large_write_done();
         }
         drop(client);
         self.count_kept(&socket);
@@ -186,17 +193,18 @@ impl Shell {
         self.slots.borrow().socket(slot)
     }
 
-    /// How many bytes may be read from a client now; 0 = paused until the memory pressure ends.
-    fn read_bytes(&self, socket: &ClientSocket) -> usize {
-        let is_pressed = self.is_pressed();
-        let is_held_back = is_pressed && socket.kept.get() > PRESSED_READ_BYTES;
-        if is_held_back {
+    /// How many bytes may be read from a client now, and whether that takes the right of way.
+    /// 0 = paused by memory pressure.
+    fn read_bytes(&self, slot: u32, socket: &ClientSocket) -> (usize, bool) {
+        if !self.is_pressed() {
+            (READ_BYTES, false)
+        } else if socket.kept.get() <= PRESSED_READ_BYTES {
+            (PRESSED_READ_BYTES, false)
+        } else if self.may_go_first(slot, socket) {
+            (READ_BYTES, true)
+        } else {
             socket.is_held_back.set(true);
-        }
-        match (is_pressed, is_held_back) {
-            (false, _) => READ_BYTES,
-            (true, false) => PRESSED_READ_BYTES,
-            (true, true) => 0,
+            (0, false)
         }
     }
 
@@ -233,6 +241,9 @@ impl Shell {
             socket.bell.notify_one();
         }
         self.count_kept(socket);
+        if !socket.client.borrow().only_awaits_input() {
+            self.give_way(slot);
+        }
     }
 
     fn settle_rounds(&self, now: Now, slot: u32, socket: &ClientSocket) {
@@ -296,9 +307,14 @@ impl Shell {
     }
 
     /// Reads once; `None` when the connection broke.
-    async fn read(&self, reader: &mut OwnedReadHalf, socket: &ClientSocket) -> Option<()> {
+    async fn read(
+        &self,
+        reader: &mut OwnedReadHalf,
+        slot: u32,
+        socket: &ClientSocket,
+    ) -> Option<()> {
         poll_fn(|context| {
-            let bytes = self.read_bytes(socket);
+            let (bytes, goes_first) = self.read_bytes(slot, socket);
             if bytes == 0 {
                 // The connection's bell wakes it when memory is available.
                 return Poll::Pending;
@@ -309,6 +325,9 @@ impl Shell {
                 Poll::Pending => Poll::Pending,
                 Poll::Ready(Err(_)) => Poll::Ready(None),
                 Poll::Ready(Ok(())) => {
+                    if goes_first {
+                        self.go_first(slot);
+                    }
                     let mut client = socket.client.borrow_mut();
                     if buffer.filled().is_empty() {
                         client.on_end();
@@ -345,7 +364,7 @@ async fn serve(shell: Rc<Shell>, slot: u32, socket: Rc<ClientSocket>, mut reader
                 let mut client = socket.client.borrow_mut();
                 client.control_call().expect("the call waits for this answer").on_answer(answer);
             }
-            read = shell.read(&mut reader, &socket), if interest.read => {
+            read = shell.read(&mut reader, slot, &socket), if interest.read => {
                 if read.is_none() {
                     break;
                 }
@@ -365,6 +384,7 @@ async fn serve(shell: Rc<Shell>, slot: u32, socket: Rc<ClientSocket>, mut reader
     let next_request = socket.client.borrow().next_request();
     shell.note_subscriptions(slot, vec![Change::Leave]);
     shell.forget_kept(&socket);
+    shell.give_way(slot);
     shell.slots.borrow_mut().leave(slot, next_request);
     shell.release_permit(socket.permit);
 }

@@ -27,6 +27,7 @@ use crate::hash::PartitionId;
 use crate::limits::{INBOX_BYTES_MAX, INBOX_INPUTS_MAX, TURN_INPUTS_MAX};
 use crate::redis::pubsub::{Change, Subscriber};
 use crate::server::client::admission::Permit;
+use crate::server::client::large_writes::Line;
 use crate::server::client::reaper::sweep;
 use crate::server::client::slab::Slab;
 use crate::server::client::socket::{ClientSocket, READ_BYTES, drain};
@@ -87,6 +88,7 @@ pub(in crate::server) struct Shell {
     /// threshold, which is half of the node's client budget.
     pub(in crate::server) kept: Cell<usize>,
     pub(in crate::server) kept_part: usize,
+    pub(in crate::server) line: Line,
     self_sync: SelfSync,
     pub(in crate::server) handoffs: Handoffs,
     /// The commands that this thread has answered.
@@ -128,6 +130,7 @@ pub(crate) fn run(shared: &Arc<Shared>, id: ShardId, worker: Worker) -> io::Resu
         scratch: RefCell::new(vec![0; READ_BYTES].into()),
         kept: Cell::new(0),
         kept_part: shared.memory.budget.clients / 2 / shared.shards.len(),
+        line: Line::default(),
         self_sync: SelfSync::default(),
         handoffs: Handoffs::new(shared.shards.len()),
         requests: shared.stats.gauges.add_request_counters(),

@@ -1,0 +1,121 @@
+//! Backpressure for large writes: under memory pressure they arrive one at a time.
+//!
+//! Pressure pauses every connection that holds part of a large request. If all stayed paused, none
+//! could finish and free its memory. So one connection of each thread has the right of way until
+//! its request is complete, and the others wait in line. They are not taken for stalled clients
+//! while large writes keep completing.
+
+use std::cell::{Cell, RefCell};
+use std::collections::VecDeque;
+
+use super::socket::ClientSocket;
+use crate::api::Request;
+use crate::limits::{PRESSED_MS, PRESSED_READ_BYTES, WRITE_TIMEOUT_MS};
+use crate::server::threads::shard::Shell;
+use crate::time::Mono;
+
+/// A write in flight counts as this many times its size: the request, and its copies for the log
+/// and the replicas, which live shorter.
+const COPIES: usize = 2;
+/// The line counts as moving for this long after a large write completed, in milliseconds.
+const MOVING_MS: u64 = WRITE_TIMEOUT_MS as u64 + PRESSED_MS;
+
+/// The large requests of one connection that await their replies: number and size.
+#[derive(Debug, Default)]
+pub(super) struct InFlight {
+    requests: VecDeque<(u32, usize)>,
+    bytes: usize,
+}
+
+/// The connections of one thread that wait to send the rest of a large request.
+#[derive(Debug, Default)]
+pub(in crate::server) struct Line {
+    /// The slot of the connection that has the right of way.
+    first: Cell<Option<u32>>,
+    waiting: RefCell<Vec<u32>>,
+    /// When a large write last completed.
+    moved: Cell<Option<Mono>>,
+}
+
+/// One connection's place in the line.
+#[derive(Debug, Default)]
+pub(super) struct Place {
+    is_in_line: Cell<bool>,
+    /// When it was last told to wait.
+    refused: Cell<Option<Mono>>,
+}
+
+impl InFlight {
+    pub(super) fn add(&mut self, number: u32, request: &Request) {
+        let bytes = request.op.bytes();
+        if bytes > PRESSED_READ_BYTES {
+            self.requests.push_back((number, bytes));
+            self.bytes += bytes;
+        }
+    }
+
+    pub(super) fn remove(&mut self, number: u32) {
+        let index = self.requests.iter().position(|(other, _)| *other == number);
+        self.bytes -= index.and_then(|index| self.requests.remove(index)).map_or(0, |it| it.1);
+    }
+
+    /// The memory that the requests take, in bytes.
+    pub(super) fn kept_bytes(&self) -> usize {
+        COPIES * self.bytes
+    }
+}
+
+impl Shell {
+    /// Whether a connection that holds much may read on under pressure. If not, it joins the line.
+    pub(super) fn may_go_first(&self, slot: u32, socket: &ClientSocket) -> bool {
+        let is_allowed = match self.line.first.get() {
+            Some(first) => first == slot && !self.is_full(0),
+            // The last quarter of the budget is for this request, and for replies.
+            None => !self.is_full(self.shared.memory.budget.clients / 4),
+        };
+        let may_go = is_allowed && socket.client.borrow().only_awaits_input();
+        if !may_go {
+            socket.place.refused.set(Some(self.shared.clock.mono()));
+            if !socket.place.is_in_line.replace(true) {
+                self.line.waiting.borrow_mut().push(slot);
+            }
+        }
+        may_go
+    }
+
+    /// Gives the right of way to a connection that has used it.
+    pub(super) fn go_first(&self, slot: u32) {
+        self.line.first.set(Some(slot));
+    }
+
+    /// Ends a connection's right of way, if it has it.
+    pub(super) fn give_way(&self, slot: u32) {
+        if self.line.first.get() == Some(slot) {
+            self.line.first.set(None);
+            self.wake_line();
+        }
+    }
+
+    /// A large write has its reply, so its memory is free.
+    pub(super) fn on_large_write_done(&self) {
+        self.line.moved.set(Some(self.shared.clock.mono()));
+        self.wake_line();
+    }
+
+    /// Lets the waiting connections try again, in the order in which they came.
+    pub(super) fn wake_line(&self) {
+        for socket in self.line.waiting.take().into_iter().filter_map(|slot| self.socket(slot)) {
+            socket.place.is_in_line.set(false);
+            socket.bell.notify_one();
+        }
+    }
+
+    /// Whether a connection is silent only because the node makes it wait its turn.
+    pub(super) fn waits_its_turn(&self, socket: &ClientSocket, now: Mono) -> bool {
+        let is_within = |at: Option<Mono>, ms| at.is_some_and(|at| now.ms_since(at) < ms);
+        let Place { is_in_line, refused } = &socket.place;
+        // One whose turn has just come gets the usual time to use it.
+        (is_in_line.get() || is_within(refused.get(), PRESSED_MS))
+            && is_within(self.line.moved.get(), MOVING_MS)
+    }
+}

@@ -1,0 +1,204 @@
+//! Backups of running clusters, restored into clusters of other sizes and modes.
+//!
+//! Clusters are compared with single reads, which share no code with the scans of a backup.
+
+use std::fs;
+use std::process::{Command, Stdio};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+
+use serde_json::{Value, json};
+
+use crate::common::{Node, binary, cli, folder, wait_for};
+use crate::{Process, ends, has, run};
+
+const PLAIN_KEYS: usize = 400;
+
+/// Sends a request that is safe to repeat, until it succeeds.
+fn call(node: &Node, request: &Value) -> Value {
+    wait_for(&request.to_string(), || Some(node.json().call(request)).filter(|it| it["ok"] == true))
+}
+
+fn cluster(count: usize, options: &[&str]) -> Vec<Node> {
+    Node::cluster(count, &[&["--partitions", "16"], options].concat())
+}
+
+/// Fills a cluster with every kind of bucket and value, and returns a read of each key.
+fn fill(node: &Node) -> Vec<Value> {
+    for change in [
+        json!({"cmd": "BUCKET_CREATE", "bucket": "carts", "view": "siblings", "level": "strict"}),
+        json!({"cmd": "BUCKET_SET", "bucket": "carts", "prefix": "cart/", "merge": "union"}),
+        json!({"cmd": "BUCKET_CREATE", "bucket": "locks", "linearizable": true}),
+        json!({"cmd": "BUCKET_CREATE", "bucket": "notes", "search": "text", "language": "english"}),
+        json!({"cmd": "BUCKET_CREATE", "bucket": "empty", "r": 1, "w": 1}),
+    ] {
+        call(node, &change);
+    }
+    let item = |number: usize| {
+        let ttl = number.is_multiple_of(3).then_some(3_600 + number);
+        json!({"key": format!("k{number}"), "value": number, "ttl": ttl})
+    };
+    let items: Vec<Value> = (0..PLAIN_KEYS).map(item).collect();
+    call(node, &json!({"cmd": "BULK_SET", "items": items, "timeout_ms": 15_000}));
+    let writes = [
+        json!({"bucket": "carts", "key": "cart/7", "value": "[\"milk\"]", "context": ""}),
+        json!({"bucket": "carts", "key": "cart/7", "value": "[\"tea\"]", "context": "", "ttl": 7200}),
+        json!({"bucket": "carts", "key": "cart/7", "value": "[\"jam\"]", "context": ""}),
+        json!({"key": "twice", "value": "loser", "context": "", "ttl": 9000}),
+        json!({"key": "twice", "value": "winner", "context": ""}),
+        json!({"key": "/wA=", "value": "/v8=", "encoding": "base64"}),
+        json!({"key": "", "value": ""}),
+        json!({"key": "large", "value": "x".repeat(300_000)}),
+        json!({"key": "hash", "value": "{\"f\":\"v\"}", "type": "hash", "ttl": 5000}),
+        json!({"bucket": "db1", "key": "set", "value": "[\"m\"]", "type": "set"}),
+        json!({"bucket": "db1", "key": "k1", "value": "in database 1"}),
+        json!({"bucket": "locks", "key": "one", "value": "ada", "ttl": 4000}),
+        json!({"bucket": "locks", "key": "two", "value": "bob"}),
+        json!({"bucket": "notes", "key": "note", "value": "running water"}),
+    ];
+    for (number, write) in writes.iter().enumerate() {
+        let mut write = write.clone();
+        (write["cmd"], write["request_id"]) = (json!("SET"), json!(format!("{:032x}", number + 1)));
+        call(node, &write);
+    }
+    // The bucket keeps a value that its new limit would refuse.
+    call(node, &json!({"cmd": "BUCKET_SET", "bucket": "notes", "value_bytes_max": 4}));
+    let read = |it: &Value| json!({"cmd": "GET", "bucket": it["bucket"], "key": it["key"], "encoding": it["encoding"]});
+    items.iter().chain(&writes).map(read).collect()
+}
+
+/// The buckets, and what each read returns: value, type and expiry, and those of all siblings.
+fn contents(node: &Node, reads: &[Value], with_siblings: bool) -> Vec<Value> {
+    let mut found = vec![call(node, &json!({"cmd": "BUCKETS"}))["buckets"].clone()];
+    for read in reads {
+        let plain = call(node, read);
+        let mut all = json!([read, plain["value"], plain["type"], plain["expires_ms"]]);
+        if with_siblings && !plain["siblings"].is_null() {
+            let mut read = read.clone();
+            read["siblings"] = json!(true);
+            let siblings = call(node, &read);
+            all = json!([all, siblings["values"], siblings["expires_ms"]]);
+        }
+        found.push(all);
+    }
+    found
+}
+
+#[track_caller]
+fn assert_same(found: &[Value], expected: &[Value]) {
+    for (found, expected) in found.iter().zip(expected) {
+        assert_eq!(found, expected);
+    }
+}
+
+#[test]
+fn a_backup_of_three_nodes_under_load_restores_into_one_into_five_and_into_another_mode() {
+    let folder = folder();
+    let path = folder.path().join("backup");
+    let path = path.to_str().unwrap();
+    let source = cluster(3, &[]);
+    let reads = fill(&source[0]);
+    let [whole, shown] = [true, false].map(|siblings| contents(&source[0], &reads, siblings));
+    assert_eq!(whole[PLAIN_KEYS + 1][1], json!(["[\"jam\"]", "[\"tea\"]", "[\"milk\"]"]));
+    let (is_done, writes) = (AtomicBool::new(false), AtomicUsize::new(0));
+    let created = std::thread::scope(|scope| {
+        scope.spawn(|| {
+            let mut client = source[1].json();
+            while !is_done.load(Ordering::Relaxed) {
+                let number = writes.fetch_add(1, Ordering::Relaxed);
+                let command = if number % 3 == 0 { "DELETE" } else { "SET" };
+                client.call(
+                    &json!({"cmd": command, "key": format!("busy{}", number % 50), "value": 1}),
+                );
+            }
+        });
+        wait_for("load", || (writes.load(Ordering::Relaxed) > 20).then_some(()));
+        let created = run(&source[2], &["backup", "create", path]);
+        is_done.store(true, Ordering::Relaxed);
+        created
+    });
+    ends(0, &created);
+    drop(source);
+    let listed = ends(0, &cli(&["backup", "verify", path, "-o", "csv"]));
+    has(&listed, "carts,1,1,1,0,\n");
+    has(&listed, "db1,2,0,0,1,\n");
+
+    for count in [1, 5] {
+        let target = cluster(count, &[]);
+        let restore = ["backup", "restore", path];
+        ends(0, &run(&target[0], &restore));
+        assert_same(&contents(&target[0], &reads, true), &whole);
+        call(&target[0], &json!({"cmd": "SET", "key": "twice", "value": "later", "context": ""}));
+        has(&ends(2, &run(&target[0], &restore)), "add --yes");
+        ends(0, &run(&target[count - 1], &[&restore[..], &["--yes"]].concat()));
+        assert_same(&contents(&target[0], &reads, true), &whole);
+        assert_eq!(target[0].resp().say("HGET hash f").bytes(), b"v");
+    }
+
+    let target = Node::cluster(3, &["--mode", "primary-secondary"]);
+    let said = ends(0, &run(&target[1], &["backup", "restore", path, "--yes"]));
+    has(&said, "only the value that a read shows is kept for 1 key");
+    assert_same(&contents(&target[1], &reads, true), &shown);
+}
+
+#[test]
+fn a_backup_that_is_damaged_or_does_not_fit_is_refused_before_anything_is_written() {
+    let folder = folder();
+    let file = folder.path().join("backup");
+    let path = file.to_str().unwrap();
+    let (source, target) = (cluster(1, &[]), cluster(1, &["--value-bytes-max", "1kB"]));
+    fill(&source[0]);
+    ends(0, &run(&source[0], &["backup", "create", path]));
+    let whole = fs::read(&file).unwrap();
+    let mut altered = whole.clone();
+    altered[whole.len() - 100] ^= 1;
+    for (bytes, cause) in [
+        (&whole[..whole.len() - 37], "truncated"),
+        (&whole[..whole.len() / 2], "truncated"),
+        (&altered, "altered"),
+        (b"{\"key\":\"k\",\"value\":\"v\"}\n", "not a Peerage backup"),
+    ] {
+        fs::write(&file, bytes).unwrap();
+        has(&ends(1, &cli(&["backup", "verify", path])), cause);
+        has(&ends(1, &run(&target[0], &["backup", "restore", path, "--yes"])), cause);
+    }
+    fs::write(&file, &whole).unwrap();
+    let said = ends(1, &run(&target[0], &["backup", "restore", path, "--yes"]));
+    has(&said, "--value-bytes-max 300000 or more. Nothing was written.");
+    assert_eq!(target[0].resp().say("DBSIZE").int(), 0);
+    assert_eq!(
+        call(&target[0], &json!({"cmd": "BUCKETS"}))["buckets"].as_array().unwrap().len(),
+        1
+    );
+}
+
+#[test]
+fn an_interrupted_backup_leaves_the_last_one_and_an_interrupted_restore_is_repeated() {
+    let folder = folder();
+    let (file, part) = (folder.path().join("backup"), folder.path().join("backup.part"));
+    let path = file.to_str().unwrap();
+    let (source, target) = (cluster(1, &[]).remove(0), cluster(1, &[]).remove(0));
+    let reads = fill(&source);
+    let start = |node: &Node, action: &str| {
+        let mut command = Command::new(binary());
+        Process::start(
+            command.args(["backup", action, path, "--addr", &node.addr()]).stderr(Stdio::null()),
+        )
+    };
+    ends(0, &run(&source, &["backup", "create", path]));
+    let last = fs::read(&file).unwrap();
+    source.signal("-STOP");
+    let backup = start(&source, "create");
+    wait_for("the backup to begin", || part.exists().then_some(()));
+    drop(backup);
+    source.signal("-CONT");
+    assert!(fs::read(&file).unwrap() == last);
+    ends(0, &run(&source, &["backup", "create", path]));
+    assert!(!part.exists());
+
+    let restore = start(&target, "restore");
+    let buckets = || call(&target, &json!({"cmd": "BUCKETS"}))["buckets"].as_array().unwrap().len();
+    wait_for("the restore to begin", || (buckets() > 1).then_some(()));
+    drop(restore);
+    ends(0, &run(&target, &["backup", "restore", path, "--yes"]));
+    assert_same(&contents(&target, &reads, true), &contents(&source, &reads, true));
+}

@@ -1,0 +1,76 @@
+//! A node whose wall clock is wrong. Only that process's clock is shifted, by a preloaded library.
+
+use std::fs::File;
+use std::os::unix::fs::FileExt;
+use std::process::{Command, Stdio};
+use std::time::Duration;
+
+use serde_json::{Value, json};
+
+use crate::common::{Node, folder, let_pass, wait_for};
+use crate::{Process, ends, has, run};
+
+#[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "the clock is shifted with LD_PRELOAD")]
+fn a_clock_that_is_two_hours_ahead_is_reported_expires_nothing_and_recovers() {
+    let folder = folder();
+    let (library, shift) = (folder.path().join("clock.so"), folder.path().join("shift"));
+    let source = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/operations/shifted_clock.c");
+    let mut compiler = Command::new("cc");
+    compiler.args(["-shared", "-fPIC", source, "-ldl", "-o"]).arg(&library);
+    assert!(compiler.status().unwrap().success());
+    let file = File::create(&shift).unwrap();
+    let set_shift = |seconds: i64| file.write_all_at(bytes_of(seconds).as_slice(), 0).unwrap();
+    set_shift(0);
+    let mut nodes = Node::cluster(3, &["--partitions", "16"]);
+    assert!(nodes[2].stop().success());
+    let mut command = nodes[2].command();
+    command.env("LD_PRELOAD", &library).env("CLOCK_SHIFT_FILE", &shift);
+    let _process = Process::start(command.stdout(Stdio::null()).stderr(Stdio::null()));
+    let (right, wrong) = (&nodes[0], &nodes[2]);
+    wrong.wait_ready();
+    let until_ok = |node: &Node, request: Value| {
+        wait_for("a request", || Some(node.json().call(&request)).filter(|it| it["ok"] == true))
+    };
+    until_ok(right, json!({"cmd": "SET", "key": "old", "value": 1, "ttl": 3600, "level": "all"}));
+    wait_for("the clocks to be compared", || {
+        let status = wrong.status();
+        status["members"].as_array()?.iter().all(|it| it["clock_offset_ms"].is_i64()).then_some(())
+    });
+
+    set_shift(7_200);
+    wait_for("suspicion", || (wrong.status()["clock"]["suspect"] == true).then_some(()));
+    has(&ends(0, &run(wrong, &["status", "-o", "table"])), "s ahead of the majority's");
+    wait_for("a warning", || right.said().contains("the clock of n3 is 7").then_some(()));
+    has(&right.status()["notes"].to_string(), "the clock of n3");
+    let backup = folder.path().join("backup");
+    has(&ends(1, &run(wrong, &["backup", "create", backup.to_str().unwrap()])), "clock of n3");
+    until_ok(wrong, json!({"cmd": "SET", "key": "single", "value": 1, "ttl": 3600}));
+    until_ok(
+        wrong,
+        json!({"cmd": "BULK_SET", "items": [{"key": "batch", "value": 1}], "ttl": 3600}),
+    );
+    until_ok(
+        wrong,
+        json!({"cmd": "SET", "key": "log", "value": 1, "ttl": 3600, "if_absent": true}),
+    );
+    until_ok(wrong, json!({"cmd": "SET", "key": "no ttl", "value": 1}));
+    // A node looks for expired values every five seconds.
+    let_pass(Duration::from_secs(6));
+
+    set_shift(0);
+    wait_for("trust", || (wrong.status()["clock"]["suspect"] == false).then_some(()));
+    for key in ["old", "single", "batch", "log"] {
+        let ttl = until_ok(right, json!({"cmd": "TTL", "key": key, "level": "all"}));
+        assert!((3_000_000..=3_600_000).contains(&ttl["ttl_ms"].as_u64().unwrap()), "{key}: {ttl}");
+    }
+    until_ok(wrong, json!({"cmd": "SET", "key": "new", "value": 1, "level": "all"}));
+    let explained = until_ok(right, json!({"cmd": "EXPLAIN", "key": "new"}));
+    let now_ms = right.status()["clock"]["now_ms"].as_u64().unwrap();
+    assert!(explained["versions"][0]["written_ms"].as_u64().unwrap() <= now_ms, "{explained}");
+}
+
+#[expect(clippy::host_endian_bytes, reason = "a process on this machine maps the file")]
+fn bytes_of(seconds: i64) -> [u8; 8] {
+    seconds.to_ne_bytes()
+}
