@@ -145,7 +145,7 @@ pub struct NewSegment {
 pub struct Placed {
     /// The newest put among them.
     pub(super) upto: Seq,
-    /// The location of each record, in put order.
+    /// The location of each record, in put order. Empty if a compaction wrote the pieces.
     pub(super) places: Vec<Location>,
     /// The bytes written, including other shards' records, for the tail cache.
     pub(super) pieces: Vec<Piece>,

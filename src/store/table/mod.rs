@@ -211,7 +211,7 @@ impl Store {
     /// passed to the shard as `Input::Durable`.
     pub fn on_note(&mut self, note: LogNote) -> Option<Seq> {
         match note {
-            LogNote::Placed(placed) => return Some(self.on_placed(placed)),
+            LogNote::Placed(placed) => return self.on_placed(placed),
             LogNote::Space { full } => self.full = full,
             LogNote::Segment(NewSegment { number, seed }) => {
                 self.seeds.insert(number, seed);
@@ -290,7 +290,7 @@ impl Store {
         self.damaged_reads
     }
 
-    fn on_placed(&mut self, placed: Placed) -> Seq {
+    fn on_placed(&mut self, placed: Placed) -> Option<Seq> {
         for piece in placed.pieces {
             self.tail.push(piece);
         }
@@ -300,7 +300,7 @@ impl Store {
             }
             self.place(places);
         }
-        placed.upto
+        (!placed.places.is_empty()).then_some(placed.upto)
     }
 
     /// Prefetches the `count` oldest pending records, which are about to get their locations.
