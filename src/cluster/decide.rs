@@ -335,8 +335,11 @@ impl Cluster {
         let trusted = mine.layout.roles.contains_key(&from);
         let next = mine.layout.epoch + 1;
         let begins = chain.first().map_or(next, |layout| layout.epoch);
-        if begins > next && !(trusted && asked_from == Some(next)) {
-            self.tell(from, Message::LayoutPull { from_epoch: next }, out);
+        if begins > next && asked_from != Some(next) {
+            return self.tell(from, Message::LayoutPull { from_epoch: next }, out);
+        }
+        if begins > next && !trusted {
+            // It joined after the gap, so asking it again is useless. Gossip finds an older member.
             return;
         }
         if begins > next {

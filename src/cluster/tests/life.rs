@@ -1,7 +1,10 @@
 //! Membership over time: nodes that fail, join, or return at another address.
 
-use super::super::{Phase, Recall};
+use std::sync::Arc;
+
+use super::super::{Message, Output, Phase, Recall};
 use super::world::{World, addr, settings};
+use crate::causality::NodeId;
 
 /// A bootstrapped cluster in which every node has every node as a seed.
 pub(super) fn born(count: usize) -> World {
@@ -259,4 +262,23 @@ fn who_was_there_first_goes_on_though_a_member_met_its_copy_before() {
     assert!(text.starts_with("identity_cloned"), "{text}");
     assert!(world.is_up(1), "{}", world.describe());
     assert!(world.reaches(2, 1) && world.reaches(0, 1), "{}", world.describe());
+}
+
+/// The two used to exchange the same request and answer without pause, and each gossip round
+/// started another such exchange.
+#[test]
+fn a_newer_member_that_lacks_the_missing_layouts_is_asked_once() {
+    let mut world = born(3);
+    let mine = Arc::clone(world.layout(0).unwrap());
+    let (newcomer, chain) = (NodeId([9; 16]), [Arc::new(mine.successor().successor())]);
+    world.update(0, |cluster| {
+        let mut out = Output::default();
+        cluster.on_chain(newcomer, None, &chain, &mut out);
+        let [(_, _, Message::LayoutPull { from_epoch })] = out.messages[..] else {
+            panic!("{:?}", out.messages)
+        };
+        cluster.on_chain(newcomer, Some(from_epoch), &chain, &mut out);
+        assert_eq!(out.messages.len(), 1);
+    });
+    assert_eq!(world.layout(0), Some(&mine));
 }
