@@ -31,6 +31,7 @@ pub mod sim;
 #[doc(hidden)]
 pub mod store;
 pub mod time;
+mod tls;
 #[doc(hidden)]
 pub mod turn;
 #[doc(hidden)]

@@ -345,6 +345,15 @@ pub const INDEX_COMMIT_CHANGES: usize = 5_000;
 /// Memory of tantivy's writer, in bytes.
 pub const INDEX_WRITER_BYTES: usize = 16 * 1024 * 1024;
 
+/// Connections to the HTTP port, besides those reserved for loopback.
+pub const HTTP_CONNECTIONS_MAX: usize = 1_024;
+/// Those of them that one address may have.
+pub const HTTP_CONNECTIONS_PER_ADDRESS_MAX: usize = 256;
+/// Bytes of an HTTP request line and its headers: room for the longest key and context, encoded.
+pub const HTTP_HEAD_BYTES_MAX: usize = 64 * 1024;
+/// Bytes of all HTTP bodies that are being received or wait to be read.
+pub const HTTP_BUFFER_BYTES_MAX: usize = 128 * 1024 * 1024;
+
 const _: () = {
     assert!(EXPIRED_KEPT_MS + EXPIRED_LOOK_MS < 60_000);
     assert!(VALUE_BYTES_MAX_DEFAULT <= VALUE_BYTES_CEILING);

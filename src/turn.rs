@@ -21,8 +21,8 @@ use crate::prefetch::{self, AT_ONCE, FORESEEN_MIN};
 use crate::redis::pubsub::{Change, Delivery, Subscriber};
 use crate::search::Job;
 use crate::shard::{
-    Batch, Divergence, HintsHeld, IndexEntry, Input, Late, Lookup, Message, Output, Seq, Shard,
-    Table, Ticket,
+    Batch, Counters, Divergence, HintsHeld, IndexEntry, Input, Late, Lookup, Message, Output, Seq,
+    Shard, Table, Ticket,
 };
 use crate::store::{DiskDone, DiskError, LogBatch, LogNote, ReadId, ReadRequest, Store};
 use crate::time::{ClockCheck, Mono, Now};
@@ -152,6 +152,11 @@ impl Worker {
     /// replica.
     pub fn take_detours(&mut self) -> u64 {
         self.shard.take_detours()
+    }
+
+    /// The shard's counters since it started.
+    pub(crate) fn counters(&self) -> Counters {
+        self.shard.counters()
     }
 
     /// The losing values that writes led by this shard have dropped since it started.

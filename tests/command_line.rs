@@ -60,8 +60,8 @@ fn a_misspelt_setting_is_refused_in_the_file_and_told_as_a_variable() {
 
 #[test]
 fn what_comes_later_is_refused_by_name_and_help_is_no_failure() {
-    let text = ends(2, &["serve", "--http-port", "8379"]);
-    assert!(text.contains("--http-port is not in this version"), "{text}");
+    let text = ends(2, &["top"]);
+    assert!(text.contains("`peerage top` is not in this version"), "{text}");
     let text = ends(2, &["serve", "--segment-bytes", "4294967296"]);
     assert!(text.contains("segment-bytes must be 1048576 to 1073741824"), "{text}");
     let text = ends(0, &["help", "import"]);

@@ -31,6 +31,10 @@ pub(crate) struct ClientFlags {
     #[arg(long, value_name = "FILE", env = "PEERAGE_TOKEN_FILE", hide_env_values = true)]
     #[arg(value_parser = home::parser())]
     pub(crate) token_file: Option<PathBuf>,
+    /// Connect with TLS, and trust the CAs in this PEM file
+    #[arg(long, value_name = "FILE", env = "PEERAGE_TLS_CA_FILE", hide_env_values = true)]
+    #[arg(value_parser = home::parser())]
+    pub(crate) tls_ca_file: Option<PathBuf>,
     /// File that carries a session across commands, so that no read returns older data than before,
     /// on any node; created if missing
     #[arg(long, value_name = "FILE", env = "PEERAGE_SESSION_FILE", hide_env_values = true)]
@@ -107,6 +111,12 @@ impl ClientFlags {
     pub(crate) fn client(&self) -> Result<Client, Failure> {
         let token = super::admin::token::to_show(self.token_file.as_deref())?;
         let mut client = Client::new(&self.addr, self.timeout_ms)?;
+        if let Some(file) = &self.tls_ca_file {
+            let tls = client::Tls::from_ca_file(file).map_err(|error| {
+                Failure::Usage(format!("cannot use {}: {error}", file.display()))
+            })?;
+            client.library = client.library.with_tls(tls);
+        }
         if let Some(bucket) = &self.bucket {
             client.library = client.library.with_bucket(bucket);
         }
@@ -297,6 +307,7 @@ fn next_step(code: &str) -> &'static str {
         "no_cluster" => "; `peerage status` shows what it is waiting for",
         "bad_level" => "; use a number from 1 to the replication factor, or --level all",
         "not_authenticated" => " (set PEERAGE_TOKEN or use --token-file)",
+        "tls_required" => " (set PEERAGE_TLS_CA_FILE or use --tls-ca-file)",
         "wrong_token" => "; check PEERAGE_TOKEN or --token-file",
         "damaged" => "; `peerage explain KEY` shows what each replica holds",
         _ => "",

@@ -13,6 +13,7 @@ mod data;
 mod dev;
 mod failure;
 mod import;
+mod man;
 mod output;
 mod scratch;
 mod search;
@@ -120,12 +121,16 @@ enum Command {
     Secret(admin::secret::SecretCommand),
     /// Create and list client authentication tokens
     Token(admin::token::TokenCommand),
+    /// Create a CA and node certificates for TLS
+    Certs(admin::certs::CertsCommand),
     /// Benchmark throughput, or test durability under kill -9
     Bench(bench::Bench),
     /// Run deterministic cluster simulations with fault injection
     Sim(sim::Sim),
     /// Generate a shell completion script
     Completions(completions::Completions),
+    /// Generate manual pages
+    Man(man::Man),
 }
 
 /// Runs the command line of this process and returns its exit code.
@@ -182,9 +187,11 @@ impl Command {
             Self::Config(command) => command.run(),
             Self::Secret(command) => command.run(),
             Self::Token(command) => command.run(),
+            Self::Certs(command) => command.run(),
             Self::Bench(command) => command.run(),
             Self::Sim(command) => command.run(),
             Self::Completions(command) => command.run(),
+            Self::Man(command) => command.run(),
         }
     }
 }

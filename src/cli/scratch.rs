@@ -79,6 +79,20 @@ pub(crate) fn ports(first: u16, count: usize) -> Result<Vec<(u16, u16)>, Failure
     Ok(held.chunks(2).map(|pair| (pair[0].0, pair[1].0)).collect())
 }
 
+/// The port `wanted` if it is free, or else any free one. It is none of `taken`.
+pub(crate) fn spare_port(wanted: Option<u16>, taken: &[u16]) -> Result<u16, Failure> {
+    // Each listener stays open, so that its port is not offered again.
+    let mut held = Vec::new();
+    for port in wanted.into_iter().chain(std::iter::repeat_n(0, taken.len() + 1)) {
+        let Ok(listener) = TcpListener::bind((Ipv4Addr::LOCALHOST, port)) else { continue };
+        match listener.local_addr() {
+            Ok(addr) if !taken.contains(&addr.port()) => return Ok(addr.port()),
+            Ok(_) | Err(_) => held.push(listener),
+        }
+    }
+    Err(Failure::Failed(String::from("no free port")))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -6,15 +6,15 @@
 use std::io;
 use std::time::Duration;
 
-use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
+use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader, ReadHalf, WriteHalf};
 use tokio::net::TcpStream;
-use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
 use tokio::time::timeout;
 
 use super::answer::Answer;
 use super::error::Reason;
-use super::json;
+use super::{Tls, json};
 use crate::limits;
+use crate::tls::Io;
 
 /// Connect timeout.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
@@ -26,21 +26,33 @@ const READ_BYTES: usize = 64 * 1024;
 /// Bytes of a malformed reply to quote in the error.
 const SHOWN_BYTES: usize = 60;
 
+type Reader = BufReader<ReadHalf<Box<dyn Io>>>;
+
 /// An open connection.
 #[derive(Debug)]
 pub(super) struct Connection {
     node: String,
-    reader: BufReader<OwnedReadHalf>,
-    writer: OwnedWriteHalf,
+    reader: Reader,
+    writer: WriteHalf<Box<dyn Io>>,
 }
 
 impl Connection {
     /// Connects to `node` (HOST:PORT), and authenticates if there is a token.
-    pub(super) async fn open(node: &str, token: Option<&str>) -> Result<Self, Reason> {
+    pub(super) async fn open(
+        node: &str,
+        tls: Option<&Tls>,
+        token: Option<&str>,
+    ) -> Result<Self, Reason> {
         let silent = |error: io::Error| Reason::silent(node, &error);
         let stream = within(CONNECT_TIMEOUT, TcpStream::connect(node)).await.map_err(silent)?;
         stream.set_nodelay(true).map_err(silent)?;
-        let (reader, writer) = stream.into_split();
+        let stream: Box<dyn Io> = match tls {
+            Some(tls) => {
+                within(CONNECT_TIMEOUT, tls.connect(node, stream)).await.map_err(silent)?
+            }
+            None => Box::new(stream),
+        };
+        let (reader, writer) = tokio::io::split(stream);
         let reader = BufReader::with_capacity(READ_BYTES, reader);
         let mut connection = Self { node: node.to_owned(), reader, writer };
         if let Some(token) = token {
@@ -77,7 +89,10 @@ impl Connection {
         answers: &mut Vec<Answer>,
     ) -> io::Result<()> {
         let Self { reader, writer, .. } = self;
-        let sent = within(patience, writer.write_all(lines));
+        let sent = within(patience, async {
+            writer.write_all(lines).await?;
+            writer.flush().await
+        });
         let received = async {
             for _ in 0..count {
                 answers.push(within(patience, receive(reader)).await?);
@@ -93,10 +108,14 @@ async fn within<T>(time: Duration, work: impl Future<Output = io::Result<T>>) ->
     timeout(time, work).await.map_err(late)?
 }
 
-async fn receive(reader: &mut BufReader<OwnedReadHalf>) -> io::Result<Answer> {
+async fn receive(reader: &mut Reader) -> io::Result<Answer> {
     let mut line = Vec::new();
     let bound = u64::try_from(REPLY_BYTES_MAX).expect("the bound fits 64 bits");
-    reader.take(bound).read_until(b'\n', &mut line).await?;
+    match reader.take(bound).read_until(b'\n', &mut line).await {
+        // A node that dies sends no closing alert of TLS; the line shows how far it got.
+        Err(error) if error.kind() != io::ErrorKind::UnexpectedEof => return Err(error),
+        Ok(_) | Err(_) => {}
+    }
     let invalid = |text: String| io::Error::new(io::ErrorKind::InvalidData, text);
     let cut = |text: &str| io::Error::new(io::ErrorKind::UnexpectedEof, text);
     match line.last() {

@@ -50,6 +50,7 @@ mod scan;
 mod search;
 #[cfg(test)]
 mod tests;
+mod tls;
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -62,6 +63,7 @@ pub use id::new_request_id;
 pub use request::{Context, Deleted, Request, Siblings, Written};
 pub use scan::{Page, Record, Scan};
 pub use search::{Hit, Hits};
+pub use tls::Tls;
 
 use crate::causality::SessionToken;
 use crate::limits;
@@ -81,6 +83,7 @@ pub struct Client {
     timeout: Option<Duration>,
     /// The authentication token, sent first on every connection.
     token: Option<String>,
+    tls: Option<Tls>,
     /// The bucket, if it is not `default`.
     bucket: Option<String>,
     /// The session token, if sessions are enabled.
@@ -109,7 +112,7 @@ impl Client {
         let nodes: Vec<String> = nodes.into_iter().map(Into::into).collect();
         assert!(!nodes.is_empty(), "a client has at least one address");
         let (timeout, token, bucket, session) = (None, None, None, None);
-        Self { nodes, first: 0, timeout, token, bucket, session, connection: None }
+        Self { nodes, first: 0, timeout, token, tls: None, bucket, session, connection: None }
     }
 
     /// Uses this bucket, which must exist.
@@ -145,6 +148,12 @@ impl Client {
         self.token = Some(token.into());
         self.connection = None;
         self
+    }
+
+    /// Connects with TLS, and never without it.
+    #[must_use]
+    pub fn with_tls(self, tls: Tls) -> Self {
+        Self { tls: Some(tls), connection: None, ..self }
     }
 
     /// Starts with the node at this index, modulo the number of nodes.
@@ -303,7 +312,7 @@ impl Client {
         let open = self.connection.take().filter(|connection| connection.node() == node);
         let mut connection = match open {
             Some(connection) => connection,
-            None => match Connection::open(&node, self.token.as_deref()).await {
+            None => match Connection::open(&node, self.tls.as_ref(), self.token.as_deref()).await {
                 Ok(connection) => connection,
                 Err(reason) if reason.is_of_this_node() => return Attempt::Elsewhere(reason),
                 Err(reason) => return Attempt::Over(Error::Refused(Refused::from(reason))),
@@ -342,7 +351,7 @@ impl Client {
         let mut reasons = Vec::new();
         for _ in 0..self.nodes.len() {
             let node = &self.nodes[self.first];
-            match Connection::open(node, self.token.as_deref()).await {
+            match Connection::open(node, self.tls.as_ref(), self.token.as_deref()).await {
                 Ok(connection) => return Ok(connection),
                 // Retrying a wrong token would only lock out other clients at this address.
                 Err(reason) if !reason.is_of_this_node() => return Err(Refused::from(reason)),
@@ -362,6 +371,7 @@ impl Clone for Client {
             first: self.first,
             timeout: self.timeout,
             token: self.token.clone(),
+            tls: self.tls.clone(),
             bucket: self.bucket.clone(),
             session: self.session.clone(),
             connection: None,

@@ -127,6 +127,11 @@ impl Feed {
 }
 
 impl Inbox {
+    /// The number of changes and other items that wait.
+    pub(crate) fn backlog(&self) -> usize {
+        self.feed.len()
+    }
+
     /// A queue that drops changes while it holds `bytes_max` bytes. Other items are never dropped:
     /// the number of slots and of walks bounds them.
     pub(crate) fn new(bytes_max: usize) -> Self {

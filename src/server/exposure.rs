@@ -36,7 +36,7 @@ impl Exposure {
     }
 
     /// The security warnings to log at startup and every minute.
-    pub(super) fn warnings(self) -> Vec<&'static str> {
+    pub(super) fn warnings(self, requires_tls: bool) -> Vec<&'static str> {
         let mut warnings = Vec::new();
         if self.is_exposed && !self.has_secret {
             warnings.push(
@@ -50,10 +50,10 @@ impl Exposure {
                  read and write all data (no tokens)",
             );
         }
-        if self.is_exposed {
+        if self.is_exposed && !requires_tls {
             warnings.push(
-                "traffic is not encrypted: anyone who can observe the network can read keys, \
-                 values and tokens; this version has no TLS, so use a tunnel or a private network",
+                "traffic is not encrypted, or need not be: anyone who can observe the network may \
+                 read keys, values and tokens; require TLS (see `peerage certs`)",
             );
         }
         warnings
@@ -90,7 +90,7 @@ pub(super) fn advertised_host(config: &Config) -> Result<String, StartError> {
 
 /// Whether `name` is a valid host name: labels of letters, digits, hyphens and underscores, with or
 /// without a final dot.
-fn is_host_name(name: &str) -> bool {
+pub(super) fn is_host_name(name: &str) -> bool {
     let is_label = |label: &str| {
         (1..=63).contains(&label.len())
             && label.bytes().all(|byte| byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'_'))
@@ -165,7 +165,8 @@ mod tests {
             let exposure = Exposure::of(&config, has_secret, has_tokens);
             match (exposure.check(&config), expected) {
                 (Ok(()), Ok(count)) => {
-                    assert_eq!(exposure.warnings().len(), count, "{host} {exposure:?}");
+                    assert_eq!(exposure.warnings(false).len(), count, "{host} {exposure:?}");
+                    assert_eq!(exposure.warnings(true).len(), count.saturating_sub(1));
                 }
                 (Err(error), Err(missing)) => {
                     let text = error.to_string();

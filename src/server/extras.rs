@@ -2,6 +2,7 @@
 
 use std::path::PathBuf;
 
+use super::TlsOptions;
 use crate::cluster;
 
 /// How long an empty node with seeds listens for members of an existing cluster before it
@@ -21,6 +22,11 @@ pub(crate) struct Extras {
     pub(crate) redirect: bool,
     /// The folder of the embedding model; `None` = where `peerage model fetch` puts it.
     pub(crate) model_dir: Option<PathBuf>,
+    /// The port for HTTP, where 0 picks a free one; `None` = no HTTP.
+    pub(crate) http_port: Option<u16>,
+    /// The host names that HTTP requests may use besides the advertised one.
+    pub(crate) http_hosts: Vec<String>,
+    pub(crate) tls: TlsOptions,
 }
 
 impl Default for Extras {
@@ -34,6 +40,9 @@ impl Default for Extras {
             advertise_cluster_port: None,
             redirect: false,
             model_dir: None,
+            http_port: None,
+            http_hosts: Vec::new(),
+            tls: TlsOptions::default(),
         }
     }
 }

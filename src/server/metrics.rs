@@ -1,6 +1,13 @@
 //! Metrics counters of one node. They are independent relaxed atomics, not a consistent snapshot.
 
+mod exposition;
+mod scrape;
+mod shard;
+
 use std::sync::atomic::{AtomicU64, Ordering};
+
+pub(super) use scrape::scrape;
+pub(super) use shard::ShardMetrics;
 
 /// A monotonically increasing counter.
 #[derive(Debug, Default)]

@@ -9,6 +9,7 @@ mod data_dir;
 mod exposure;
 mod extras;
 mod fault_injection;
+mod http;
 pub(crate) mod logging;
 mod memory;
 mod metrics;
@@ -21,6 +22,7 @@ mod shared;
 #[cfg(test)]
 mod tests;
 mod threads;
+mod tls;
 
 pub use data_dir::DirectoryError;
 pub use data_dir::identity::IdentityError;
@@ -31,3 +33,4 @@ pub use node::{Failure, Node, NodeOptions, StartError};
 pub(crate) use node::{check_settings, memory_budget, shard_count};
 pub use peer::link_control::LinkControl;
 pub(crate) use search::default_model_dir;
+pub(crate) use tls::{TlsMode, TlsOptions};

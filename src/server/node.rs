@@ -7,7 +7,7 @@ use std::num::NonZeroUsize;
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicU64, AtomicUsize};
 use std::sync::mpsc::{self, Receiver};
-use std::sync::{Arc, Mutex, PoisonError, RwLock};
+use std::sync::{Arc, PoisonError, RwLock};
 use std::thread::JoinHandle;
 use std::time::Duration;
 
@@ -21,9 +21,10 @@ use super::client::admission::{Admission, Bounds};
 use super::client::per_address::Failures;
 use super::data_dir::files::Files;
 use super::data_dir::{Directory, DirectoryError};
-use super::exposure::{Exposure, advertised_host};
+use super::exposure::{Exposure, advertised_host, is_host_name};
 use super::extras::Extras;
 use super::fault_injection::Injection;
+use super::http;
 use super::memory::{Budget, Memory};
 use super::metrics::Metrics;
 use super::os::clock::Clock;
@@ -42,15 +43,16 @@ use super::threads::log::{LogQueue, OpenLog};
 use super::threads::mailbox::Mailbox;
 use super::threads::readers;
 use super::threads::readers::{READERS, Readers};
+use super::tls::Tls;
 use crate::api::{Mode, Replication, Tokens};
 use crate::causality::NodeId;
 use crate::cluster::{Cluster, GOSSIP_MS_DEFAULT, Phase, Recall, Secret, Settings, View};
 use crate::config::Config;
 use crate::limits;
-use crate::shard::{self, Divergence, HintBytes, Shard, ShardConfig, ShardId, SyncConfig};
+use crate::shard::{self, HintBytes, Shard, ShardConfig, ShardId, SyncConfig};
 use crate::store::{LogConfig, LogError, LogStatus, Recovered, RecoveredShard};
 use crate::turn::Worker;
-use crate::wire::{Facts, Gauges};
+use crate::wire::Facts;
 
 /// Startup options that a node may share with other nodes in its process.
 #[derive(Clone, Debug, Default)]
@@ -70,6 +72,7 @@ pub struct Node {
     threads: Vec<JoinHandle<()>>,
     /// Signals once the peers have been told of the shutdown.
     told: Option<Receiver<()>>,
+    http: Option<http::Server>,
     /// Held until every thread has ended.
     _directory: Directory,
 }
@@ -168,10 +171,10 @@ impl Node {
         options: NodeOptions,
         extras: &Extras,
     ) -> Result<Self, StartError> {
-        check_settings(&config, &options)?;
+        check_settings(&config, &options, extras)?;
         super::memory::warn_if_over_limit(&config);
         let clock = Clock::start();
-        let addresses = Addresses::bind(&config, extras)?;
+        let addresses = Addresses::bind(&config, extras, clock)?;
         let directory = Directory::open(
             &config.data_dir,
             config.node_id.as_deref(),
@@ -195,12 +198,16 @@ impl Node {
             shared: Arc::new(shared),
             threads: Vec::new(),
             told: None,
+            http: addresses.http,
             _directory: directory,
         };
         node.start_log(log)?;
         node.start_shards(recovered, extras)?;
         node.start_index(extras)?;
         node.start_control(cluster, addresses.sockets)?;
+        if let Some(http) = &node.http {
+            http.attach(Arc::clone(&node.shared));
+        }
         super::memory::give_back();
         Ok(node)
     }
@@ -213,6 +220,12 @@ impl Node {
     /// The address for other nodes.
     pub fn cluster_addr(&self) -> SocketAddr {
         self.shared.cluster_addr
+    }
+
+    /// The URL of the console, if the node serves HTTP.
+    pub(crate) fn http_url(&self) -> Option<String> {
+        let scheme = if self.shared.security.tls.is_some() { "https" } else { "http" };
+        Some(format!("{scheme}://{}/", self.http.as_ref()?.addr))
     }
 
     /// The node's name, unique in the cluster.
@@ -248,6 +261,11 @@ impl Node {
         }
     }
 
+    /// Reads the TLS files again, for new connections. `None` if the node has no certificate.
+    pub(crate) fn reload_certificates(&self) -> Option<Result<(), String>> {
+        self.shared.security.tls.as_deref().map(Tls::reload)
+    }
+
     /// The failure that stopped the node; `None` while it runs.
     pub fn failed(&self) -> Option<Failure> {
         self.shared.failure.borrow().clone()
@@ -273,6 +291,9 @@ impl Node {
     pub fn shutdown(mut self) {
         self.shared.advance(Stage::Draining);
         if !self.shared.has_ended() {
+            if let Some(http) = &self.http {
+                http.drain(DRAIN_PATIENCE);
+            }
             self.shared.admission.wait_until_none(DRAIN_PATIENCE);
             if let Some(told) = self.told.take() {
                 // After a timeout, the peers' failure detectors notice instead.
@@ -405,11 +426,19 @@ const NAME_BYTES_MAX: usize = 64;
 /// The default cluster port is the client port plus this offset.
 const CLUSTER_PORT_OFFSET: u16 = 1_000;
 
-/// Everything that a start checks before it opens a port or a file.
-pub(crate) fn check_settings(config: &Config, options: &NodeOptions) -> Result<(), StartError> {
+/// Everything that a start checks before it opens a port or its data directory.
+pub(crate) fn check_settings(
+    config: &Config,
+    options: &NodeOptions,
+    extras: &Extras,
+) -> Result<(), StartError> {
     check(config)?;
     exposure(config, options).check(config)?;
-    advertised_host(config)?;
+    load_tls(extras, &advertised_host(config)?)?;
+    if let Some(name) = extras.http_hosts.iter().find(|name| !is_host_name(name)) {
+        let text = format!("http-hosts takes host names without a scheme or port, not {name:?}");
+        return Err(StartError::BadConfig { text });
+    }
     let shares = fd_limit::shares();
     if shares.clients(shard_count(config)).is_none() {
         let text = format!(
@@ -496,6 +525,11 @@ fn check_clients(config: &Config) -> Result<(), StartError> {
     Err(StartError::BadConfig { text: wrong })
 }
 
+fn load_tls(extras: &Extras, host: &str) -> Result<Option<Arc<Tls>>, StartError> {
+    let tls = Tls::load(&extras.tls, host).map_err(|text| StartError::BadConfig { text })?;
+    Ok(tls.map(Arc::new))
+}
+
 fn exposure(config: &Config, options: &NodeOptions) -> Exposure {
     Exposure::of(config, options.secret.is_some(), options.tokens.is_some())
 }
@@ -518,7 +552,8 @@ fn random() -> Result<u64, StartError> {
         .map_err(|error| StartError::System { what: "randomness", source: io::Error::other(error) })
 }
 
-/// A node's addresses and its sockets, which are bound but not listening yet.
+/// A node's addresses and its sockets, which are bound but not listening yet. Only the HTTP port
+/// answers already.
 struct Addresses {
     clients: SocketAddr,
     peers: SocketAddr,
@@ -528,10 +563,12 @@ struct Addresses {
     client_port: u16,
     cluster_port: u16,
     sockets: Sockets,
+    tls: Option<Arc<Tls>>,
+    http: Option<http::Server>,
 }
 
 impl Addresses {
-    fn bind(config: &Config, extras: &Extras) -> Result<Self, StartError> {
+    fn bind(config: &Config, extras: &Extras, clock: Clock) -> Result<Self, StartError> {
         let host = advertised_host(config)?;
         let cluster_port = match (config.cluster_port, config.port) {
             (Some(port), _) => port,
@@ -543,7 +580,15 @@ impl Addresses {
         let sockets = Sockets { clients: client_socket, peers: peer_socket };
         let client_port = extras.advertise_port.unwrap_or(clients.port());
         let cluster_port = extras.advertise_cluster_port.unwrap_or(peers.port());
-        Ok(Self { clients, peers, host, client_port, cluster_port, sockets })
+        let tls = load_tls(extras, &host)?;
+        let http = extras.http_port.map(|port| {
+            let hosts = [&extras.http_hosts[..], std::slice::from_ref(&host)].concat();
+            let connections_max = http_connections(config);
+            let settings = http::Settings { hosts, tls: tls.clone(), connections_max, clock };
+            http::Server::start(bind("HTTP", config.host, port)?, config, settings)
+        });
+        let http = http.transpose()?;
+        Ok(Self { clients, peers, host, client_port, cluster_port, sockets, tls, http })
     }
 
     /// The advertised HOST:PORT of a bound socket.
@@ -554,6 +599,12 @@ impl Addresses {
             format!("{}:{port}", self.host)
         }
     }
+}
+
+/// The connections of an HTTP port: at most a quarter of the descriptors that clients may have.
+fn http_connections(config: &Config) -> usize {
+    let clients = fd_limit::shares().clients(shard_count(config)).unwrap_or(0);
+    limits::HTTP_CONNECTIONS_MAX.min(clients / 4)
 }
 
 fn open_log(
@@ -636,7 +687,8 @@ fn share(
         members: BTreeMap::new(),
     };
     let exposure = exposure(&config, &options);
-    let admission = Admission::new(Bounds::of(&config, shards));
+    let for_http = addresses.http.as_ref().map_or(0, |_| http_connections(&config));
+    let admission = Admission::new(Bounds::of(&config, shards, for_http));
     let memory = Memory::new(Budget::of(&config), shards);
     Shared {
         host: addresses.host.clone(),
@@ -653,15 +705,11 @@ fn share(
         security: Security {
             secret: options.secret,
             tokens: options.tokens.map(RwLock::new),
+            tls: addresses.tls.clone(),
             exposure,
             failures: Failures::default(),
         },
-        stats: Stats {
-            metrics: Metrics::default(),
-            log_status: Mutex::default(),
-            gauges: Gauges::default(),
-            divergence: Mutex::new(vec![Divergence::default(); usize::from(shards)]),
-        },
+        stats: Stats::new(shards),
         stage: watch::Sender::new(Stage::Running),
         failure: watch::Sender::new(None),
         view: watch::Sender::new(Arc::new(view)),

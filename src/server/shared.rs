@@ -11,7 +11,7 @@ use super::data_dir::files::Files;
 use super::data_dir::identity::Identity;
 use super::exposure::Exposure;
 use super::memory::Memory;
-use super::metrics::Metrics;
+use super::metrics::{Counter, Metrics, ShardMetrics};
 use super::os::clock::Clock;
 use super::peer::links::Peers;
 use super::search::IndexQueue;
@@ -20,6 +20,7 @@ use super::threads::log::LogQueue;
 use super::threads::mailbox::Mailbox;
 use super::threads::readers::Readers;
 use super::threads::shard::Mail;
+use super::tls::Tls;
 use super::{Failure, LinkControl};
 use crate::api::{Replication, Tokens};
 use crate::cluster::{Secret, View};
@@ -27,7 +28,9 @@ use crate::config::Config;
 use crate::shard::message::Route;
 use crate::shard::{Divergence, Message, ShardId};
 use crate::store::LogStatus;
-use crate::wire::Gauges;
+use crate::time::Now;
+use crate::wire::stats::Histogram;
+use crate::wire::{Facts, Gauges};
 
 /// The node's lifecycle stage, which only moves forward.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -82,6 +85,8 @@ pub(crate) struct Security {
     pub(crate) secret: Option<Secret>,
     /// The accepted client tokens; `None` disables client authentication. A reload replaces them.
     pub(crate) tokens: Option<RwLock<Arc<Tokens>>>,
+    /// The node's certificate; `None` disables TLS.
+    pub(crate) tls: Option<Arc<Tls>>,
     /// The source of the security warnings logged every minute.
     pub(crate) exposure: Exposure,
     /// Failed client authentication attempts.
@@ -97,6 +102,27 @@ pub(crate) struct Stats {
     pub(crate) log_status: Mutex<LogStatus>,
     /// How far other replicas are behind each shard.
     pub(crate) divergence: Mutex<Vec<Divergence>>,
+    pub(crate) shards: Vec<ShardMetrics>,
+    /// The durations of log fsyncs, written by the thread that holds the log.
+    pub(crate) fsyncs: Histogram,
+    /// Elections of a primary, and ring changes, that this node has seen end.
+    pub(crate) elections: Counter,
+    pub(crate) ring_changes: Counter,
+}
+
+impl Stats {
+    pub(crate) fn new(shards: u16) -> Self {
+        Self {
+            metrics: Metrics::default(),
+            gauges: Gauges::default(),
+            log_status: Mutex::default(),
+            divergence: Mutex::new(vec![Divergence::default(); usize::from(shards)]),
+            shards: (0..shards).map(|_| ShardMetrics::default()).collect(),
+            fsyncs: Histogram::default(),
+            elections: Counter::default(),
+            ring_changes: Counter::default(),
+        }
+    }
 }
 
 impl Security {
@@ -134,9 +160,39 @@ impl Shared {
         }
         let view = Arc::clone(&self.view.borrow());
         if let Some(role) = primary.and_then(|node| view.layout.as_ref()?.roles.get(&node)) {
+            self.stats.elections.increment();
             tracing::info!(node = %self.name, "{} is the primary in term {term}", role.name);
         } else {
             tracing::info!(node = %self.name, "there is no primary; an election needs a majority");
+        }
+    }
+
+    /// Publishes the control plane's new view.
+    pub(crate) fn set_view(&self, view: Arc<View>) {
+        let has_change = |view: &View| view.layout.as_ref().is_some_and(|it| it.stage().is_some());
+        let is_changing = has_change(&view);
+        if has_change(&self.view.send_replace(view)) && !is_changing {
+            self.stats.ring_changes.increment();
+        }
+    }
+
+    /// What the answers on a connection may show of the node.
+    pub(crate) fn facts<'a>(&'a self, now: Now, view: &'a View, connection: u64) -> Facts<'a> {
+        Facts {
+            now,
+            view,
+            config: &self.config,
+            host: &self.host,
+            port: self.advertised_port,
+            cluster_port: self.advertised_cluster_port,
+            started_unix_ms: self.started_unix_ms,
+            connection,
+            connections: self.admission.count(),
+            shards: self.shard_count(),
+            detours: self.stats.metrics.detours.count(),
+            debug_writes: &self.debug_writes,
+            write_seq: &self.write_seq,
+            gauges: &self.stats.gauges,
         }
     }
 

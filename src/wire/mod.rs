@@ -22,6 +22,7 @@ mod check;
 mod facts;
 mod flush;
 mod gauges;
+mod health;
 mod json;
 mod merge;
 pub mod peer;
@@ -43,6 +44,7 @@ use bytes::BytesMut;
 pub use call::{Call, detach, reply_bytes};
 pub use facts::Facts;
 pub use gauges::Gauges;
+pub(crate) use health::Readiness;
 pub(crate) use json::{ControlAnswer, ControlCall, ControlRequest};
 pub(crate) use pipeline::{Pipeline, RequestSlot};
 
@@ -104,6 +106,11 @@ impl Connection {
     /// Checks the connection against the tokens that are valid now.
     pub(crate) fn use_tokens(&mut self, tokens: Arc<Tokens>) {
         self.session.access.use_tokens(tokens);
+    }
+
+    /// Takes over an authentication that another protocol has done.
+    pub(crate) fn set_access(&mut self, access: Access) {
+        self.session.access = access;
     }
 
     /// Whether the client is authenticated, or need not be. Until then, tight size limits apply.
@@ -268,6 +275,16 @@ pub fn too_many_clients(first: &[u8]) -> BytesMut {
         out.extend_from_slice(b"-ERR max number of clients reached\r\n");
     }
     out
+}
+
+/// The error for a client without TLS where it is required, in the protocol of its `first` bytes.
+pub(crate) fn tls_required(first: &[u8]) -> &'static str {
+    if first.trim_ascii_start().starts_with(b"{") {
+        "{\"ok\":false,\"error\":\"this node requires TLS\",\"code\":\"tls_required\",\
+         \"outcome\":\"refused\"}\n"
+    } else {
+        "-ERR this node requires TLS\r\n"
+    }
 }
 
 /// The error for a client over the per-address limit, in the protocol of its `first` bytes.

@@ -63,7 +63,7 @@ impl IndexGauges {
     }
 
     /// Each figure with its name.
-    pub(super) fn figures(&self) -> impl Iterator<Item = (&'static str, usize)> {
+    pub(crate) fn figures(&self) -> impl Iterator<Item = (&'static str, usize)> {
         NAMES.into_iter().zip(self.load())
     }
 

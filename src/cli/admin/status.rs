@@ -38,10 +38,14 @@ static MEMBER_COLUMNS: [&str; 13] = [
 Examples:
   peerage status
   peerage status --addr 127.0.0.1:6381 -o json   that node's raw reply
+  peerage status --check                         for scripts and container health checks
 
 Shows the cluster as one node sees it; query another node to compare. It counts the copies that
 are complete and can be reached, and shows the progress of a ring change.")]
 pub(crate) struct Status {
+    /// Print one sentence, and exit with 1 unless the node can serve quorum requests for every key
+    #[arg(long)]
+    check: bool,
     #[command(flatten)]
     client: ClientFlags,
 }
@@ -106,7 +110,16 @@ impl Status {
     pub(crate) fn run(&self) -> Result<(), Failure> {
         let answer = self.client.client()?.call(&Call::read("STATUS"))?;
         let mut out = io::stdout().lock();
-        show_status(&answer, self.client.format(), &mut out)
+        if !self.check {
+            return show_status(&answer, self.client.format(), &mut out);
+        }
+        let Some(summary) = answer.text("summary") else {
+            return Err(Failure::Failed(String::from("this node is too old to report its health")));
+        };
+        if !answer.claim("ready") {
+            return Err(Failure::Failed(format!("not ready: {summary}")));
+        }
+        writeln!(out, "ready: {summary}").map_err(Failure::output)
     }
 }
 
@@ -139,7 +152,8 @@ pub(crate) fn show_status(
             ),
             phase => format!("{} is {phase}: {}", words("node"), words("detail")),
         };
-        writeln!(out, "{head}\n").map_err(Failure::output)?;
+        let summary = answer.text("summary").map_or_else(String::new, |text| text + "\n");
+        writeln!(out, "{head}\n{summary}").map_err(Failure::output)?;
     }
     let columns = &MEMBER_COLUMNS[..MEMBER_COLUMNS.len() - if has_primary { 0 } else { 3 }];
     let mut printer = Printer::new(format, columns, &mut *out);

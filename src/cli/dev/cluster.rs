@@ -10,7 +10,7 @@ use super::Dev;
 use crate::api::Mode;
 use crate::cli::client::Client;
 use crate::cli::failure::Failure;
-use crate::cli::scratch::{Directory, ports};
+use crate::cli::scratch::{Directory, ports, spare_port};
 use crate::cli::serve::mode_settings::{ModeWord, too_many_members};
 use crate::cli::serve::{standing, start_failure};
 use crate::client;
@@ -21,6 +21,8 @@ use crate::server::{Extras, LinkControl, Node, NodeOptions};
 
 /// Log segment size: small, because several nodes share a laptop's disk.
 const SEGMENT_BYTES: u64 = 8 * 1024 * 1024;
+/// Offset from a node's client port to its default HTTP port.
+const HTTP_PORT_OFFSET: u16 = 2_000;
 /// Timeout for the nodes to become ready.
 const READY_WITHIN: Duration = Duration::from_secs(20);
 /// Interval between readiness probes.
@@ -39,6 +41,8 @@ pub(crate) struct Cluster {
     is_new: bool,
     /// The client port of the first node; 0 = every node takes free ports.
     first_port: u16,
+    /// The value of `--http-port`.
+    first_http_port: Option<u16>,
     /// The value of `--mode`.
     mode: Option<Mode>,
 }
@@ -46,6 +50,8 @@ pub(crate) struct Cluster {
 /// A node's settings, and the node itself while it runs.
 struct Slot {
     config: Config,
+    /// Chosen at its first start.
+    http_port: Option<u16>,
     node: Option<Node>,
     /// Whether it takes the place of a dead member when it starts with an empty directory.
     replaces: bool,
@@ -54,7 +60,7 @@ struct Slot {
 
 impl Slot {
     fn new(config: Config) -> Self {
-        Self { config, node: None, replaces: false, is_removed: false }
+        Self { config, http_port: None, node: None, replaces: false, is_removed: false }
     }
 }
 
@@ -95,6 +101,7 @@ impl Cluster {
             cut: None,
             directory,
             first_port: dev.port,
+            first_http_port: dev.http_port,
             mode,
         })
     }
@@ -118,14 +125,15 @@ impl Cluster {
 
     /// Starts the stopped node `number` (counted from 1).
     pub(crate) fn restart(&mut self, number: usize) -> Result<(), Failure> {
-        let (links, mode) = (self.links.clone(), self.mode);
+        let (links, mode, http_port) = (self.links.clone(), self.mode, self.http_port(number)?);
         let slot = self.slot(number)?;
         if slot.node.as_ref().is_some_and(|node| node.failed().is_none()) {
             return Err(Failure::Failed(format!("n{number} is already running; kill it first")));
         }
         // A failed node holds its directory lock until it is dropped.
         slot.node = None;
-        let mut extras = Extras::default();
+        slot.http_port = Some(http_port);
+        let mut extras = Extras { http_port: slot.http_port, ..Extras::default() };
         (extras.cluster.replace, extras.cluster.bootstrap_delay_ms) = (slot.replaces, 0);
         extras.cluster.mode = mode;
         extras.cluster.prefers_primary = number == 1 && mode == Some(Mode::PrimarySecondary);
@@ -193,6 +201,22 @@ impl Cluster {
         std::fs::remove_dir_all(path)
             .map_err(|error| Failure::Failed(format!("{}: {error}", path.display())))?;
         Ok(slot)
+    }
+
+    fn http_port(&mut self, number: usize) -> Result<u16, Failure> {
+        let Slot { config: Config { port, .. }, http_port, .. } = *self.slot(number)?;
+        let wanted = match (http_port, self.first_http_port) {
+            (Some(chosen), _) => return Ok(chosen),
+            (None, Some(first @ 1..)) => {
+                return u16::try_from(usize::from(first) + number - 1).map_err(|_too_high| {
+                    Failure::Usage(String::from("not enough ports; use a lower --http-port"))
+                });
+            }
+            (None, None) if self.first_port != 0 => port.checked_add(HTTP_PORT_OFFSET),
+            (None, Some(0) | None) => None,
+        };
+        let of = |slot: &Slot| [Some(slot.config.port), slot.config.cluster_port, slot.http_port];
+        spare_port(wanted, &self.slots.iter().flat_map(of).flatten().collect::<Vec<_>>())
     }
 
     fn seeds(&self) -> Vec<String> {
@@ -296,8 +320,13 @@ impl Cluster {
         let mut text = format!("a cluster of {} is ready:\n", self.slots.len());
         for node in self.running() {
             let (clients, nodes) = (node.client_addr(), node.cluster_addr());
-            writeln!(text, "  {}  clients {clients}  nodes {nodes}", node.name())
-                .expect("a string takes any text");
+            let console = node.http_url().unwrap_or_default();
+            writeln!(
+                text,
+                "  {}  clients {clients}  nodes {nodes}  console {console}",
+                node.name()
+            )
+            .expect("a string takes any text");
         }
         let port = self.slots[0].config.port;
         let path = self.directory.path().display();

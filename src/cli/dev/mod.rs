@@ -39,6 +39,10 @@ pub(crate) struct Dev {
     /// higher. 0 picks free ports
     #[arg(long, default_value_t = 6379)]
     port: u16,
+    /// HTTP port of the first node, for the console; the others count up from it. 0 picks free
+    /// ports [default: 2000 above each client port if that is free, else any free port]
+    #[arg(long, value_name = "PORT")]
+    http_port: Option<u16>,
     /// Data directory of the nodes [default: a temporary directory, removed on exit]
     #[arg(long, value_name = "DIR")]
     data_dir: Option<PathBuf>,

@@ -2,10 +2,12 @@
 
 pub(super) mod client_limits;
 mod cluster_settings;
+mod http_settings;
 pub(super) mod log_settings;
 pub(super) mod mode_settings;
 mod reload;
 pub(super) mod settings;
+mod tls_settings;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -46,7 +48,7 @@ Examples:
 Precedence, highest first: flags, PEERAGE_* variables, the settings file, defaults.
 SIGTERM or Ctrl-C shuts down gracefully: requests in flight finish and the log is synced. A second
 signal stops the node immediately, which is as safe as a power loss.
-SIGHUP reloads the tokens file.
+SIGHUP reloads the tokens file and the TLS certificates.
 Sizes and durations take units, such as 512MiB and 30s; `peerage config check` checks the settings.
 Exit codes: 1 the node could not start or continue, 2 invalid settings.")]
 pub(crate) struct Serve {
@@ -74,6 +76,9 @@ impl Serve {
             let mut reloader = Reloader::new(config.clone())?;
             let node = start(config.clone(), options, extras).await?;
             logging::status(&start_line(&node, &config));
+            if let Some(url) = node.http_url() {
+                logging::status(&format!("console, HTTP API and metrics at {url}"));
+            }
             let ended = watch_node(&node, requested, &mut signals, &mut reloader).await;
             if ended.is_ok() {
                 logging::status(

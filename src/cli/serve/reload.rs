@@ -28,6 +28,13 @@ impl Reloader {
         self.hangup.recv().await;
         tracing::info!(node = %node.name(), "reloading on SIGHUP");
         self.reload_tokens(node);
+        match node.reload_certificates() {
+            None => {}
+            Some(Ok(())) => tracing::info!(node = %node.name(), "certificates reloaded"),
+            Some(Err(why)) => {
+                tracing::warn!(node = %node.name(), "the old certificates stay: {why}")
+            }
+        }
     }
 
     fn reload_tokens(&self, node: &Node) {

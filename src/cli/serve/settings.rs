@@ -8,8 +8,10 @@ use clap::{Args, ValueEnum};
 
 use super::client_limits::ClientSettings;
 use super::cluster_settings::{ClusterSettings, Requested};
+use super::http_settings::HttpSettings;
 use super::log_settings::{self, LogSettings};
 use super::mode_settings::ModeSettings;
+use super::tls_settings::TlsSettings;
 use crate::cli::failure::Failure;
 use crate::cli::search::model::SearchSettings;
 use crate::cli::settings::{home, text_file, units};
@@ -115,6 +117,10 @@ pub(crate) struct Settings {
     #[command(flatten)]
     search: SearchSettings,
     #[command(flatten)]
+    http: HttpSettings,
+    #[command(flatten)]
+    tls: TlsSettings,
+    #[command(flatten)]
     clients: ClientSettings,
 }
 
@@ -154,6 +160,8 @@ impl Settings {
         let mut config = self.over(base);
         self.cluster.apply(&mut extras)?;
         self.search.apply(&mut extras);
+        self.http.apply(&mut extras);
+        extras.tls = self.tls.over(extras.tls);
         expand_paths(&mut config, &mut extras)?;
         let log_format = self.logs.over(log_format);
         let requested = Requested {
@@ -216,8 +224,14 @@ impl DurabilityWord {
 
 /// Expands `~` in every path, wherever it was given.
 fn expand_paths(config: &mut Config, extras: &mut Extras) -> Result<(), Failure> {
-    let optional =
-        [&mut config.cluster_secret_file, &mut config.tokens_file, &mut extras.model_dir];
+    let optional = [
+        &mut config.cluster_secret_file,
+        &mut config.tokens_file,
+        &mut extras.model_dir,
+        &mut extras.tls.cert_file,
+        &mut extras.tls.key_file,
+        &mut extras.tls.ca_file,
+    ];
     for path in optional.into_iter().flatten().chain([&mut config.data_dir]) {
         *path = home::expand(path).map_err(Failure::Usage)?;
     }
@@ -240,12 +254,14 @@ fn parse_file(path: &Path, text: &str) -> Result<Loaded, Failure> {
     let mut extras = Extras::default();
     toml::from_str::<ClusterSettings>(text).map_err(bad)?.apply(&mut extras)?;
     toml::from_str::<SearchSettings>(text).map_err(bad)?.apply(&mut extras);
+    toml::from_str::<HttpSettings>(text).map_err(bad)?.apply(&mut extras);
+    extras.tls = toml::from_str::<TlsSettings>(text).map_err(bad)?.over(extras.tls);
     // `Config` refuses keys that it does not know. Only errors from the text have line numbers.
     let mut table: toml::Table = toml::from_str(text).map_err(bad)?;
     let count = table.len();
-    table.retain(|key, _| {
-        !ClusterSettings::KEYS.contains(&key) && !ModeSettings::KEYS.contains(&key)
-    });
+    let others: [&[&str]; 4] =
+        [&ClusterSettings::KEYS, &ModeSettings::KEYS, &HttpSettings::KEYS, &TlsSettings::KEYS];
+    table.retain(|key, _| !others.iter().any(|keys| keys.contains(&key)));
     table.remove(SearchSettings::KEY);
     table.remove(log_settings::KEY);
     let config = if table.len() == count { toml::from_str(text) } else { table.try_into() };

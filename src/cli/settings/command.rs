@@ -41,7 +41,7 @@ impl ConfigCommand {
         let (Action::Check(settings) | Action::Show(settings)) = &self.action;
         let loaded = settings.load()?;
         if matches!(self.action, Action::Check(_)) {
-            server::check_settings(&loaded.config, &credentials(&loaded.config)?)
+            server::check_settings(&loaded.config, &credentials(&loaded.config)?, &loaded.extras)
                 .map_err(|error| Failure::Usage(error.to_string()))?;
             print("# the settings are valid\n")?;
         }
@@ -73,6 +73,13 @@ fn effective(loaded: &Loaded) -> Result<Map<String, Value>, Failure> {
         "primary": cluster.prefers_primary,
         "redirect": extras.redirect,
         "model_dir": text(&extras.model_dir.clone().unwrap_or_else(default_model_dir))?,
+        "http_port": extras.http_port,
+        "http_hosts": extras.http_hosts,
+        "tls_cert_file": extras.tls.cert_file.as_deref().map(text).transpose()?,
+        "tls_key_file": extras.tls.key_file.as_deref().map(text).transpose()?,
+        "tls_ca_file": extras.tls.ca_file.as_deref().map(text).transpose()?,
+        "tls_mode": extras.tls.mode,
+        "tls_client_mode": extras.tls.client_mode,
         log_settings::KEY: loaded.log_format,
     });
     let parts = [serde_json::to_value(config).map_err(not_text)?, more];

@@ -54,10 +54,11 @@ struct Taken {
 }
 
 impl Bounds {
-    /// The configured limits, capped by the available file descriptors.
-    pub(crate) fn of(config: &Config, shards: u16) -> Self {
+    /// The configured limits, capped by the file descriptors that `http_connections` leave.
+    pub(crate) fn of(config: &Config, shards: u16, http_connections: usize) -> Self {
         let shares = fd_limit::shares();
-        let connections_max = config.connections_max.min(shares.clients(shards).unwrap_or(0));
+        let left = shares.clients(shards).unwrap_or(0).saturating_sub(http_connections);
+        let connections_max = config.connections_max.min(left);
         if connections_max < config.connections_max {
             tracing::warn!(
                 "the limit of {} open files allows {connections_max} clients instead of {}",
@@ -120,6 +121,11 @@ impl Admission {
         if taken.count == 0 {
             self.empty.notify_all();
         }
+    }
+
+    /// The most connections, besides those reserved for loopback.
+    pub(crate) fn limit(&self) -> usize {
+        self.bounds.connections_max
     }
 
     /// The number of open connections.

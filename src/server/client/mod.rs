@@ -18,6 +18,7 @@ mod subscribers;
 #[cfg(test)]
 mod tests;
 pub(super) mod timeouts;
+mod transport;
 
 use std::collections::VecDeque;
 use std::io;

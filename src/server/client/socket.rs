@@ -5,6 +5,7 @@
 
 use std::cell::{Cell, RefCell};
 use std::future::poll_fn;
+use std::io;
 use std::pin::Pin;
 use std::rc::Rc;
 use std::sync::Arc;
@@ -19,9 +20,9 @@ use tokio::sync::{Notify, oneshot};
 use super::admission::Permit;
 use super::large_writes::Place;
 use super::timeouts::Watch;
+use super::transport::Transport;
 use super::{Client, Interest};
 use crate::api::Reply;
-use crate::cluster::View;
 use crate::limits::PRESSED_READ_BYTES;
 use crate::redis::pubsub::Change;
 use crate::server::os::rcv_lowat::Unheard;
@@ -29,10 +30,11 @@ use crate::server::panic;
 use crate::server::shared::Stage;
 use crate::server::threads::control::ControlMail;
 use crate::server::threads::handoff::Source;
+use crate::server::threads::local::LOCAL_SLOT;
 use crate::server::threads::shard::Shell;
 use crate::time::{Mono, Now};
 use crate::turn::Worker;
-use crate::wire::{self, ControlAnswer, ControlCall, Facts};
+use crate::wire::{self, ControlAnswer, ControlCall};
 
 /// Bytes that one read of a socket takes at most.
 pub(in crate::server) const READ_BYTES: usize = 64 * 1024;
@@ -49,6 +51,8 @@ pub(in crate::server) struct ClientSocket {
     connection: u64,
     permit: Permit,
     writer: OwnedWriteHalf,
+    /// `None` if the node has no certificate.
+    transport: Option<RefCell<Transport>>,
     pub(in crate::server) client: RefCell<Client>,
     interest: Cell<Interest>,
     /// The timeout state.
@@ -97,6 +101,7 @@ impl Shell {
             connection,
             permit,
             writer,
+            transport: self.shared.security.tls.clone().map(Transport::new).map(RefCell::new),
             interest: Cell::new(client.interest()),
             client: RefCell::new(client),
             watch: RefCell::new(Watch::new(self.shared.clock.mono())),
@@ -128,6 +133,9 @@ impl Shell {
         reply: Box<Reply>,
         touched: &mut Vec<u32>,
     ) {
+        if slot == LOCAL_SLOT {
+            return self.local.borrow_mut().answer(number, reply);
+        }
         let Some(socket) = self.socket(slot) else { return };
         let bytes = wire::reply_bytes(&reply);
         let mut client = socket.client.borrow_mut();
@@ -248,7 +256,7 @@ impl Shell {
 
     fn settle_rounds(&self, now: Now, slot: u32, socket: &ClientSocket) {
         let view = self.view.borrow();
-        let facts = self.facts(now, &view, socket.connection);
+        let facts = self.shared.facts(now, &view, socket.connection);
         let mut client = socket.client.borrow_mut();
         let shared = &self.shared;
         if let Some(tokens) = shared.security.tokens() {
@@ -266,7 +274,7 @@ impl Shell {
             if failures > 0 {
                 shared.security.failures.add(socket.permit.origin, failures, now.mono);
             }
-            if client.flush(|bytes| socket.writer.try_write(bytes)).is_err() {
+            if socket.flush(&mut client).is_err() {
                 socket.broken.set(true);
                 return;
             }
@@ -283,27 +291,9 @@ impl Shell {
                 break;
             }
         }
-        socket.interest.set(client.interest());
-    }
-
-    fn facts<'a>(&'a self, now: Now, view: &'a View, connection: u64) -> Facts<'a> {
-        let shared = &self.shared;
-        Facts {
-            now,
-            view,
-            config: &shared.config,
-            host: &shared.host,
-            port: shared.advertised_port,
-            cluster_port: shared.advertised_cluster_port,
-            started_unix_ms: shared.started_unix_ms,
-            connection,
-            connections: shared.admission.count(),
-            shards: shared.shard_count(),
-            detours: shared.stats.metrics.detours.count(),
-            debug_writes: &shared.debug_writes,
-            write_seq: &shared.write_seq,
-            gauges: &shared.stats.gauges,
-        }
+        let mut interest = client.interest();
+        interest.write |= socket.transport.as_ref().is_some_and(|it| it.borrow().wants_write());
+        socket.interest.set(interest);
     }
 
     /// Reads once; `None` when the connection broke.
@@ -329,12 +319,7 @@ impl Shell {
                         self.go_first(slot);
                     }
                     let mut client = socket.client.borrow_mut();
-                    if buffer.filled().is_empty() {
-                        client.on_end();
-                    } else {
-                        client.on_bytes(buffer.filled());
-                    }
-                    Poll::Ready(Some(()))
+                    Poll::Ready(socket.receive(buffer.filled(), &mut client).ok())
                 }
             }
         })
@@ -381,6 +366,9 @@ async fn serve(shell: Rc<Shell>, slot: u32, socket: Rc<ClientSocket>, mut reader
             shell.turn(Worker::step_ahead);
         }
     }
+    if let Some(transport) = &socket.transport {
+        transport.borrow_mut().close(socket.writer.as_ref());
+    }
     let next_request = socket.client.borrow().next_request();
     shell.note_subscriptions(slot, vec![Change::Leave]);
     shell.forget_kept(&socket);
@@ -400,6 +388,26 @@ pub(in crate::server) async fn drain(shell: Rc<Shell>) {
 }
 
 impl ClientSocket {
+    /// Hands the result of one read to the client; no bytes mean the end of its input.
+    fn receive(&self, bytes: &[u8], client: &mut Client) -> io::Result<()> {
+        match &self.transport {
+            _ if bytes.is_empty() => client.on_end(),
+            None => client.on_bytes(bytes),
+            Some(transport) => {
+                transport.borrow_mut().receive(bytes, client, self.writer.as_ref())?
+            }
+        }
+        Ok(())
+    }
+
+    /// Writes as much of the client's output as the socket takes.
+    fn flush(&self, client: &mut Client) -> io::Result<()> {
+        match &self.transport {
+            None => client.flush(|bytes| self.writer.try_write(bytes)),
+            Some(transport) => transport.borrow_mut().flush(client, self.writer.as_ref()),
+        }
+    }
+
     /// Adds the connection to those that are settled after this turn, unless it is listed already.
     pub(super) fn list_in(&self, slot: u32, touched: &mut Vec<u32>) {
         if !self.listed.replace(true) {
@@ -409,7 +417,10 @@ impl ClientSocket {
 
     /// Raises the socket's low-water mark to the bytes needed for progress.
     pub(in crate::server) fn gather(&self) {
-        self.unheard.gather(self.writer.as_ref(), self.client.borrow().awaited_bytes());
+        // With TLS, some of those bytes may already wait in an incomplete record.
+        if self.transport.as_ref().is_none_or(|transport| transport.borrow().is_plain()) {
+            self.unheard.gather(self.writer.as_ref(), self.client.borrow().awaited_bytes());
+        }
     }
 
     /// Resets the low-water mark so that buffered bytes are read. Returns whether it was raised.

@@ -10,10 +10,10 @@ use bytes::BytesMut;
 use rand::TryRng;
 use rand::rngs::SysRng;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::net::TcpStream;
 
 use crate::cluster::{Claim, Exchange, Nonce, NotProven, Refusal, SECRET_BYTES, Said};
 use crate::server::threads::control::Control;
+use crate::tls::Io;
 use crate::wire::peer::{self, Entry, Frame};
 
 /// The other side has not proven that it holds the secret.
@@ -24,7 +24,7 @@ const CODE_NO_SECRET: &str = "no_secret";
 /// A connection that is not authenticated yet.
 pub(in crate::server) struct AuthStream<'a> {
     pub(in crate::server) control: &'a Control,
-    pub(in crate::server) stream: &'a mut TcpStream,
+    pub(in crate::server) stream: &'a mut dyn Io,
     pub(in crate::server) received: &'a mut BytesMut,
 }
 

@@ -13,46 +13,34 @@
 //! id; both sides decide this independently. A connection from a newer generation of a node (after
 //! a restart) replaces all connections of the older one.
 
-use std::io;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::BytesMut;
-use socket2::{SockRef, TcpKeepalive};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::net::{TcpStream, lookup_host};
+use tokio::net::TcpStream;
 use tokio::time::timeout;
 
-use super::auth;
 use super::auth::AuthStream;
 use super::links::{self, Link, PeerLinks, Seat};
+use super::{auth, transport};
 use crate::causality::NodeId;
 use crate::cluster::{Hello, Input, Refusal};
 use crate::server::panic;
 use crate::server::threads::control::Control;
 use crate::server::threads::shard::Mail;
+use crate::server::tls::Stream;
 use crate::wire::peer::{self, Frame, FrameError, Greeting, Link as Lane};
 
-/// The TCP connect timeout.
-const CONNECT_PATIENCE: Duration = Duration::from_secs(2);
 /// The handshake timeout.
 const GREETING_PATIENCE: Duration = Duration::from_secs(5);
 /// The maximum number of data links between two nodes.
 const LANES_MAX: u16 = 4;
-/// TCP keepalive, to detect dead links. Heartbeats cover only the control link, and a firewall may
-/// have dropped the state of a data link.
-const KEEPALIVE: TcpKeepalive = TcpKeepalive::new()
-    .with_time(Duration::from_secs(5))
-    .with_interval(Duration::from_secs(2))
-    .with_retries(3);
-/// `TCP_USER_TIMEOUT`: detects a dead link that has unacknowledged data.
-#[cfg(target_os = "linux")]
-const UNACKNOWLEDGED: Duration = Duration::from_secs(10);
 
 /// A connection that has completed the handshake.
 struct Acquaintance {
-    stream: TcpStream,
+    stream: Stream,
     received: BytesMut,
     hello: Hello,
     /// The version of the peer protocol that both ends speak.
@@ -95,12 +83,13 @@ pub(in crate::server) async fn dial(control: &Rc<Control>, addr: &str) -> Result
 }
 
 /// Runs the handshake on an incoming connection.
-pub(in crate::server) async fn answer(control: Rc<Control>, mut stream: TcpStream) {
-    if watch(&stream).is_err() {
-        return;
-    }
-    let greeted = timeout(GREETING_PATIENCE, listen(&control, &mut stream)).await;
-    let (hello, protocol, lane, received) = match greeted {
+pub(in crate::server) async fn answer(control: Rc<Control>, stream: TcpStream) {
+    let greeting = async {
+        let mut stream = transport::accept(control.shared.security.tls.as_deref(), stream).await?;
+        listen(&control, &mut stream).await.map(|greeted| (greeted, stream))
+    };
+    let greeted = timeout(GREETING_PATIENCE, greeting).await;
+    let ((hello, protocol, lane, received), stream) = match greeted {
         Ok(Ok(greeted)) => greeted,
         Ok(Err(reason)) => {
             tracing::debug!(node = %control.shared.name, reason, "handshake with a peer failed");
@@ -135,33 +124,9 @@ async fn keep_lane(control: Rc<Control>, addr: String, parent: Arc<Link>, lane: 
     }
 }
 
-/// Enables TCP keepalive and user timeout, so that the kernel closes a dead connection.
-fn watch(stream: &TcpStream) -> io::Result<()> {
-    let socket = SockRef::from(stream);
-    #[cfg(target_os = "linux")]
-    socket.set_tcp_user_timeout(Some(UNACKNOWLEDGED))?;
-    socket.set_tcp_keepalive(&KEEPALIVE)
-}
-
-/// Connects to the first address of `addr` that answers. The lookup has the timeouts of the
-/// resolver and each address has its own, so neither can use up the time of the others.
-async fn connect(addr: &str) -> Result<TcpStream, String> {
-    let found = lookup_host(addr).await.map_err(|error| error.to_string())?;
-    let mut reason = String::from("the name has no address");
-    for addr in found {
-        match timeout(CONNECT_PATIENCE, TcpStream::connect(addr)).await {
-            Ok(Ok(stream)) => return Ok(stream),
-            Ok(Err(error)) => reason = error.to_string(),
-            Err(_) => reason = String::from("connection timed out"),
-        }
-    }
-    Err(reason)
-}
-
 /// Connects and runs the handshake.
 async fn meet(control: &Rc<Control>, addr: &str, lane: Lane) -> Result<Acquaintance, String> {
-    let mut stream = connect(addr).await?;
-    watch(&stream).and_then(|()| stream.set_nodelay(true)).map_err(|error| error.to_string())?;
+    let mut stream = transport::dial(control.shared.security.tls.as_deref(), addr).await?;
     let greeted = timeout(GREETING_PATIENCE, introduce(control, &mut stream, addr, lane)).await;
     let (hello, protocol, received) =
         greeted.unwrap_or_else(|_| Err(String::from("handshake timed out")))?;
@@ -178,13 +143,13 @@ async fn meet(control: &Rc<Control>, addr: &str, lane: Lane) -> Result<Acquainta
 /// The dialler's half of the handshake.
 async fn introduce(
     control: &Rc<Control>,
-    stream: &mut TcpStream,
+    stream: &mut Stream,
     addr: &str,
     lane: Lane,
 ) -> Result<(Hello, u8, BytesMut), String> {
     let dialed = (lane == Lane::Control).then(|| addr.to_owned());
     let mut received = BytesMut::new();
-    let mut door = AuthStream { control, stream, received: &mut received };
+    let mut door = AuthStream { control, stream: stream.io(), received: &mut received };
     let claim = match auth::prove_dialled(&mut door).await {
         Ok(claim) => claim,
         Err(closed) => {
@@ -212,6 +177,7 @@ async fn introduce(
     if claim.is_some_and(|claim| !claim.is_of(&hello)) {
         return Err(not_as_proven(&hello));
     }
+    check_certificate(control, stream, &hello)?;
     if let Err(refusal) = control.admit(&hello, protocol) {
         // Best effort: the peer may be gone, and this side closes either way.
         let _ = say(stream, Frame::Refusal(refusal.clone())).await;
@@ -230,10 +196,10 @@ async fn introduce(
 /// The answerer's half of the handshake.
 async fn listen(
     control: &Rc<Control>,
-    stream: &mut TcpStream,
+    stream: &mut Stream,
 ) -> Result<(Hello, u8, Lane, BytesMut), String> {
     let mut received = BytesMut::new();
-    let mut door = AuthStream { control, stream, received: &mut received };
+    let mut door = AuthStream { control, stream: stream.io(), received: &mut received };
     let claim = auth::prove_answering(&mut door).await.map_err(|closed| closed.to_string())?;
     let Frame::Hello(greeting) = hear(stream, &mut received).await? else {
         return Err(out_of_turn());
@@ -242,6 +208,7 @@ async fn listen(
     if claim.is_some_and(|claim| !claim.is_of(&hello)) {
         return Err(not_as_proven(&hello));
     }
+    check_certificate(control, stream, &hello)?;
     if let Err(refusal) = control.admit(&hello, protocol) {
         let _ = say(stream, Frame::Refusal(refusal.clone())).await;
         if lane == Lane::Control {
@@ -266,6 +233,12 @@ async fn listen(
     }
 }
 
+/// Refuses a peer whose certificate is not valid for the address that it advertises.
+fn check_certificate(control: &Control, stream: &Stream, hello: &Hello) -> Result<(), String> {
+    let Some(tls) = &control.shared.security.tls else { return Ok(()) };
+    stream.is_of(&hello.cluster_addr).inspect_err(|reason| tls.note_failure(&hello.name, reason))
+}
+
 fn agreed(greeting: &Greeting) -> Result<u8, String> {
     peer::agree(greeting.protocol_min, greeting.protocol_max).map_err(|error| error.to_string())
 }
@@ -278,13 +251,14 @@ fn not_as_proven(hello: &Hello) -> String {
     format!("{} is not the node that authenticated", hello.name)
 }
 
-async fn say(stream: &mut TcpStream, frame: Frame) -> Result<(), String> {
+async fn say(stream: &mut Stream, frame: Frame) -> Result<(), String> {
     let mut out = BytesMut::new();
     peer::encode(&frame, &mut out).map_err(|error| error.to_string())?;
-    stream.write_all(&out).await.map_err(|error| error.to_string())
+    stream.io().write_all(&out).await.map_err(|error| error.to_string())?;
+    stream.io().flush().await.map_err(|error| error.to_string())
 }
 
-async fn hear(stream: &mut TcpStream, received: &mut BytesMut) -> Result<Frame, String> {
+async fn hear(stream: &mut Stream, received: &mut BytesMut) -> Result<Frame, String> {
     loop {
         match peer::decode_greeting(received) {
             Ok(Some(frame)) => return Ok(frame),
@@ -297,7 +271,7 @@ async fn hear(stream: &mut TcpStream, received: &mut BytesMut) -> Result<Frame, 
                 return Err(error.to_string());
             }
         }
-        let count = stream.read_buf(received).await.map_err(|error| error.to_string())?;
+        let count = stream.io().read_buf(received).await.map_err(|error| error.to_string())?;
         if count == 0 {
             return Err(String::from("connection closed during the handshake"));
         }
@@ -323,7 +297,7 @@ fn refusal_of(error: &FrameError) -> Option<Refusal> {
 /// Registers a connection as a link, unless a preferred one exists.
 fn seat(control: &Rc<Control>, met: Acquaintance) -> Seating {
     let Acquaintance { stream, received, hello, protocol, lane, dialer } = met;
-    let Ok(stream) = stream.into_std() else { return Seating::Stale };
+    let Ok(stream) = stream.detach() else { return Seating::Stale };
     let link = Arc::new(Link::new(control.next_link(), &hello, lane, dialer, protocol));
     let me = control.shared.identity.node;
     let seating = control

@@ -11,9 +11,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 
 use bytes::{Buf, Bytes, BytesMut};
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::net::TcpStream;
-use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::sync::Notify;
 use tokio::time::{Duration, timeout};
 
@@ -24,6 +22,7 @@ use crate::server::metrics::Metrics;
 use crate::server::shared::Shared;
 use crate::server::threads::control::ControlMail;
 use crate::server::threads::shard::Mail;
+use crate::server::tls::{Detached, Stream};
 use crate::shard::{Message, ShardId};
 use crate::wire::peer::{self, Frame};
 
@@ -71,7 +70,7 @@ struct Queue {
 #[derive(Debug)]
 pub(crate) struct Seat {
     pub(crate) link: Arc<Link>,
-    pub(crate) stream: std::net::TcpStream,
+    pub(crate) stream: Detached,
     /// Bytes already read past the handshake.
     pub(crate) received: BytesMut,
 }
@@ -241,21 +240,29 @@ impl Link {
 /// that owns the link.
 pub(crate) async fn serve(shared: Arc<Shared>, seat: Seat) {
     let Seat { link, stream, received } = seat;
-    let reason = match TcpStream::from_std(stream) {
+    let reason = match stream.attach() {
         Err(error) => error.to_string(),
-        Ok(stream) => {
-            let (reader, writer) = stream.into_split();
-            tokio::select! {
-                biased;
-                () = link.closing.notified() => String::from("replaced by another link"),
-                () = cut(&shared, &link) => String::from("cut"),
-                reason = read(&shared, &link, reader, received) => reason,
-                error = write(&link, writer) => error.to_string(),
-            }
-        }
+        Ok(Stream::Plain(stream)) => carry(&shared, &link, stream.into_split(), received).await,
+        Ok(Stream::Tls(stream)) => carry(&shared, &link, tokio::io::split(stream), received).await,
     };
     link.close();
     shared.control.post(ControlMail::LinkClosed { link, reason }, 0);
+}
+
+/// Moves frames both ways, and returns why that ended.
+async fn carry(
+    shared: &Shared,
+    link: &Link,
+    (reader, writer): (impl AsyncRead + Unpin, impl AsyncWrite + Unpin),
+    received: BytesMut,
+) -> String {
+    tokio::select! {
+        biased;
+        () = link.closing.notified() => String::from("replaced by another link"),
+        () = cut(shared, link) => String::from("cut"),
+        reason = read(shared, link, reader, received) => reason,
+        error = write(link, writer) => error.to_string(),
+    }
 }
 
 /// Waits until a simulated partition cuts the link.
@@ -265,7 +272,7 @@ async fn cut(shared: &Shared, link: &Link) {
     let _ = groups.wait_for(|groups| !groups.connects(&shared.name, &link.name)).await;
 }
 
-async fn write(link: &Link, mut writer: OwnedWriteHalf) -> io::Error {
+async fn write(link: &Link, mut writer: impl AsyncWrite + Unpin) -> io::Error {
     loop {
         link.bell.notified().await;
         let mut chunks = {
@@ -283,7 +290,7 @@ async fn write(link: &Link, mut writer: OwnedWriteHalf) -> io::Error {
 }
 
 /// Writes all chunks, with one system call where the socket takes them.
-async fn write_all(writer: &mut OwnedWriteHalf, chunks: &mut [Bytes]) -> io::Result<()> {
+async fn write_all(writer: &mut (impl AsyncWrite + Unpin), chunks: &mut [Bytes]) -> io::Result<()> {
     let mut first = 0;
     while first < chunks.len() {
         let slices: Vec<IoSlice<'_>> =
@@ -302,13 +309,14 @@ async fn write_all(writer: &mut OwnedWriteHalf, chunks: &mut [Bytes]) -> io::Res
             chunk.advance(written);
         }
     }
-    Ok(())
+    // TLS may hold back ciphertext that the socket did not take.
+    writer.flush().await
 }
 
 async fn read(
     shared: &Shared,
     link: &Link,
-    mut reader: OwnedReadHalf,
+    mut reader: impl AsyncRead + Unpin,
     mut received: BytesMut,
 ) -> String {
     let mut post = Post::new(shared, link);
@@ -339,6 +347,10 @@ async fn read(
         };
         match read {
             Ok(Ok(0)) => return String::from("closed by the peer"),
+            // Links end without the closing alert of TLS; every frame has its own length.
+            Ok(Err(error)) if error.kind() == io::ErrorKind::UnexpectedEof => {
+                return String::from("closed by the peer");
+            }
             Ok(Ok(_)) => {}
             Ok(Err(error)) => return error.to_string(),
             Err(_) => return String::from("silence"),
@@ -397,6 +409,8 @@ impl<'a> Post<'a> {
 
 #[cfg(test)]
 mod tests {
+    use tokio::net::TcpStream;
+
     use super::*;
 
     fn link(lane: peer::Link) -> Link {

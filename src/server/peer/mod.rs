@@ -6,3 +6,4 @@ pub(super) mod link_control;
 pub(super) mod links;
 pub(super) mod pending;
 pub(super) mod seeds;
+mod transport;

@@ -88,6 +88,11 @@ impl IndexQueue {
         }
     }
 
+    /// The number of changes that wait for the index.
+    pub(crate) fn backlog(&self) -> usize {
+        self.waiting.lock().unwrap_or_else(PoisonError::into_inner).0.backlog()
+    }
+
     /// The memory of the index, its queue, its vectors and the model.
     pub(crate) fn memory_bytes(&self) -> usize {
         self.memory_bytes.load(Ordering::Relaxed)

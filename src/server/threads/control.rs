@@ -37,6 +37,7 @@ use crate::server::peer::links::{Link, Peers};
 use crate::server::peer::pending::PendingPeers;
 use crate::server::peer::{handshake, seeds};
 use crate::server::shared::{Shared, Stage};
+use crate::server::tls::Tls;
 use crate::server::{Failure, StartError};
 use crate::server::{logging, panic};
 use crate::shard::{Seq, ShardId};
@@ -255,7 +256,8 @@ async fn warn_each_minute(shared: Arc<Shared>) {
     let (mut told, mut told_pushed_out) = (0, 0);
     loop {
         minutes.tick().await;
-        for warning in shared.security.exposure.warnings() {
+        let tls = shared.security.tls.as_deref().inspect(|tls| tls.forget_failures());
+        for warning in shared.security.exposure.warnings(tls.is_some_and(Tls::is_required)) {
             tracing::warn!(node = %shared.name, "{warning}");
         }
         let strangers = shared.stats.metrics.strangers.count();
@@ -339,7 +341,8 @@ async fn accept_peers(control: Rc<Control>, listener: TcpListener) {
     }
 }
 
-async fn accept(listener: &TcpListener) -> (TcpStream, SocketAddr) {
+/// Waits for a connection, through any errors.
+pub(in crate::server) async fn accept(listener: &TcpListener) -> (TcpStream, SocketAddr) {
     loop {
         match listener.accept().await {
             Ok((stream, addr)) => {
@@ -400,7 +403,7 @@ impl Control {
             for mailbox in &self.shared.shards {
                 mailbox.post(Mail::View(Arc::clone(&view)), 0);
             }
-            self.shared.view.send_replace(view);
+            self.shared.set_view(view);
         }
         for (node, digests) in output.digests.drain(..) {
             for mailbox in &self.shared.shards {

@@ -21,7 +21,7 @@ use crate::time::Mono;
 const GATHER_MS: u64 = 2;
 
 /// The bits of a ticket that hold the number of a connection's slot; the shard's are above them.
-const SLOT_BITS: u32 = 26;
+pub(super) const SLOT_BITS: u32 = 26;
 
 /// What a shard thread has yet to send to each of the others.
 #[derive(Debug)]

@@ -68,7 +68,9 @@ impl LogDisk {
         for (id, sync) in self.syncs.drain(..) {
             let began = shared.clock.mono();
             self.done.push_back((id, self.files.perform(sync)));
-            shared.log.note_sync(shared.clock.mono().0 - began.0);
+            let took_us = shared.clock.mono().0 - began.0;
+            shared.log.note_sync(took_us);
+            shared.stats.fsyncs.observe(took_us);
         }
     }
 }

@@ -3,6 +3,7 @@
 pub(super) mod control;
 pub(super) mod handoff;
 pub(super) mod inline_fsync;
+pub(super) mod local;
 pub(super) mod log;
 pub(super) mod log_driver;
 pub(super) mod mailbox;

@@ -19,6 +19,7 @@ use tokio::task::{LocalSet, yield_now};
 use super::control::ControlMail;
 use super::handoff::{Handoffs, Replies, Source};
 use super::inline_fsync::{Occasion, SelfSync};
+use super::local::{LOCAL_SLOT, LocalRequests, ReplySender};
 use super::readers::bytes_of;
 use crate::api::Request;
 use crate::causality::NodeId;
@@ -64,6 +65,8 @@ pub(crate) enum Mail {
     Digests(NodeId, Arc<[(PartitionId, u64)]>),
     /// A client connected.
     Client { stream: std::net::TcpStream, connection: u64, permit: Permit },
+    /// A request of an HTTP client.
+    Local(Box<Request>, ReplySender),
     /// A data link to another node is to be served here.
     Link(LinkSeat),
 }
@@ -90,6 +93,7 @@ pub(in crate::server) struct Shell {
     pub(in crate::server) kept_part: usize,
     pub(in crate::server) line: Line,
     self_sync: SelfSync,
+    pub(in crate::server) local: RefCell<LocalRequests>,
     pub(in crate::server) handoffs: Handoffs,
     /// The commands that this thread has answered.
     pub(in crate::server) requests: Arc<RequestCounters>,
@@ -132,6 +136,7 @@ pub(crate) fn run(shared: &Arc<Shared>, id: ShardId, worker: Worker) -> io::Resu
         kept_part: shared.memory.budget.clients / 2 / shared.shards.len(),
         line: Line::default(),
         self_sync: SelfSync::default(),
+        local: RefCell::default(),
         handoffs: Handoffs::new(shared.shards.len()),
         requests: shared.stats.gauges.add_request_counters(),
     });
@@ -209,6 +214,7 @@ impl Shell {
         if worker.conflicts_dropped() > dropped {
             shared.stats.gauges.add_conflicts_dropped(worker.conflicts_dropped() - dropped);
         }
+        shared.stats.shards[usize::from(self.id.0)].publish(&worker.counters());
         shared.stats.metrics.detours.add(worker.take_detours());
         shared.memory.set_store(self.id, worker.memory_bytes());
         shared.memory.set_clients(self.id, self.kept.get());
@@ -285,6 +291,14 @@ impl Shell {
             Mail::Client { stream, connection, permit } => {
                 self.accept(stream, connection, permit);
             }
+            Mail::Local(request, sender) => {
+                let number = self.local.borrow_mut().add(sender);
+                if !request.op.is_write() {
+                    self.self_sync.on_read(self.shared.clock.mono());
+                }
+                let ticket = Source { shard: self.id, slot: LOCAL_SLOT, number }.ticket();
+                self.enqueue(Input::Client { ticket, request });
+            }
             Mail::Link(slot) => {
                 let shared = Arc::clone(&self.shared);
                 panic::spawn(&self.shared, "a data link", links::serve(shared, slot));
@@ -333,8 +347,13 @@ impl Shell {
             if self.handoffs.add_request(owner, input) {
                 self.shared.shards[usize::from(self.id.0)].ring();
             }
-            return self.has_room();
+        } else {
+            self.enqueue(input);
         }
+        self.has_room()
+    }
+
+    fn enqueue(&self, input: Input) {
         let before = self.inbox_bytes.get();
         debug_assert!(before == 0 || !self.inbox.borrow().is_empty(), "an empty inbox keeps bytes");
         self.inbox_bytes.set(before + input_bytes(&input));
@@ -346,7 +365,6 @@ impl Shell {
         if first {
             self.shared.shards[usize::from(self.id.0)].ring();
         }
-        self.has_room()
     }
 
     /// Serves reads from the page cache directly, and sends the rest to the reader threads.
@@ -382,7 +400,9 @@ impl Shell {
             self.shared.control.post(ControlMail::Change(change, left_ms), 0);
         }
         let mut touched = self.touched.take();
+        let metrics = &self.shared.stats.shards[usize::from(self.id.0)];
         for (ticket, reply) in turn.replies.drain(..) {
+            metrics.on_reply(&reply);
             match Source::of(ticket) {
                 source if source.shard == self.id => self.reply(source, reply, &mut touched),
                 source => self.handoffs.add_reply(source.shard, ticket, reply),

@@ -11,7 +11,7 @@ use crate::causality::NodeId;
 use crate::cluster::ring::Status;
 use crate::cluster::{ClockReport, Health, Layout, Phase};
 use crate::hash::BucketId;
-use crate::wire::{Facts, replication};
+use crate::wire::{Facts, Readiness, replication};
 
 /// INFO: this node in one flat object.
 pub(super) fn put_info(out: &mut BytesMut, facts: &Facts<'_>) {
@@ -132,12 +132,16 @@ pub(super) fn put_status(out: &mut BytesMut, facts: &Facts<'_>, ring: Option<&St
     if owned == Some(0) {
         notes.insert(0, control::owns_nothing(&view.name, ring));
     }
+    let readiness = Readiness::of(view, facts.gauges, ring);
     let mut status = json!({
         "ok": true,
         "node": view.name,
         "id": view.me.to_string(),
         "phase": phase,
         "detail": detail,
+        "ready": readiness.is_ready(),
+        "health": readiness.state(),
+        "summary": readiness.summary,
         "cluster": layout.map(|layout| layout.cluster.to_string()),
         "epoch": layout.map_or(0, |layout| layout.epoch),
         "partitions": layout.map(|layout| layout.partitions),

@@ -1,0 +1,205 @@
+//! `certs`: creates a certificate authority for a cluster, and certificates for its nodes.
+
+use std::fs::{self, OpenOptions};
+use std::io::Write;
+use std::os::unix::fs::OpenOptionsExt;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use clap::{Args, Subcommand};
+use rcgen::{
+    BasicConstraints, CertificateParams, DistinguishedName, DnType, ExtendedKeyUsagePurpose, IsCa,
+    Issuer, KeyPair, KeyUsagePurpose, PKCS_ECDSA_P256_SHA256,
+};
+use rustls::pki_types::UnixTime;
+
+use super::secret::{print, random, read_private};
+use crate::api::is_bucket_name as is_file_name;
+use crate::cli::failure::Failure;
+use crate::cli::settings::home;
+use crate::encoding::Hex;
+use crate::tls::server_name;
+
+const DAY: Duration = Duration::from_hours(24);
+/// The lifetime of a CA, in days.
+const CA_DAYS: u32 = 3_650;
+/// Certificates are valid from this long ago, for machines whose clocks are behind.
+const BACKDATED: Duration = Duration::from_hours(1);
+/// Every certificate is valid for these, so that tools on the node's own machine can connect.
+const LOOPBACK: [&str; 3] = ["localhost", "127.0.0.1", "::1"];
+
+/// Arguments of `certs`.
+#[derive(Args, Debug)]
+#[command(after_long_help = "\
+The first run creates the CA (ca.crt and ca.key); later runs use it. Each node gets NAME.crt and
+NAME.key, valid for its name, its hosts and loopback. Give a node those two files and ca.crt, and
+give clients ca.crt. Keep ca.key away from both: whoever has it can make a node's certificate.
+
+Examples:
+  peerage certs create n1 n2 n3                            for nodes on this machine
+  peerage certs create n4=10.0.0.4,db4.example             include the node's --advertise-host
+  peerage certs create n4=10.0.0.4,db4.example --renew     then send the node SIGHUP
+  peerage serve --tls-cert-file certs/n1.crt --tls-key-file certs/n1.key \\
+    --tls-ca-file certs/ca.crt")]
+pub(crate) struct CertsCommand {
+    #[command(subcommand)]
+    action: Action,
+}
+
+#[derive(Subcommand, Debug)]
+enum Action {
+    /// Create certificates for nodes, and a CA unless the folder has one
+    Create(Create),
+}
+
+#[derive(Args, Debug)]
+struct Create {
+    /// Nodes, each with the addresses and host names at which it is reached
+    #[arg(value_name = "NAME[=HOST,...]", required = true, value_parser = parse_subject)]
+    nodes: Vec<Subject>,
+    /// Folder of the CA and the certificates
+    #[arg(long, value_name = "DIR", default_value = "certs", value_parser = home::parser())]
+    dir: PathBuf,
+    /// Lifetime of the node certificates
+    #[arg(long, value_name = "N", default_value_t = 365)]
+    #[arg(value_parser = clap::value_parser!(u32).range(1..=i64::from(CA_DAYS)))]
+    days: u32,
+    /// Replace the certificates and keys that these nodes already have
+    #[arg(long)]
+    renew: bool,
+}
+
+/// A node, and the hosts for which its certificate is valid.
+#[derive(Clone, Debug)]
+struct Subject {
+    name: String,
+    hosts: Vec<String>,
+}
+
+impl CertsCommand {
+    pub(crate) fn run(&self) -> Result<(), Failure> {
+        let Action::Create(create) = &self.action;
+        create.run()
+    }
+}
+
+impl Create {
+    fn run(&self) -> Result<(), Failure> {
+        for (index, node) in self.nodes.iter().enumerate() {
+            if self.nodes[..index].iter().any(|earlier| earlier.name == node.name) {
+                return Err(Failure::Usage(format!("{} is named twice", node.name)));
+            }
+            if let Some(path) = self.paths(&node.name).iter().find(|it| !self.renew && it.exists())
+            {
+                return Err(Failure::Failed(format!(
+                    "{} exists; nothing was written. Add --renew to replace it",
+                    path.display()
+                )));
+            }
+        }
+        fs::create_dir_all(&self.dir).map_err(|error| cannot_write(&self.dir, &error))?;
+        let issuer = self.authority()?;
+        for node in &self.nodes {
+            let mut params = params(&node.name, node.hosts.clone(), self.days)?;
+            params.is_ca = IsCa::ExplicitNoCa;
+            params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
+            // A node presents its certificate when it dials another, too.
+            params.extended_key_usages =
+                vec![ExtendedKeyUsagePurpose::ServerAuth, ExtendedKeyUsagePurpose::ClientAuth];
+            params.use_authority_key_identifier_extension = true;
+            let key = new_key()?;
+            let certificate = params.signed_by(&key, &issuer).map_err(cannot_create)?;
+            let what = format!("{} days, for {}", self.days, node.hosts.join(", "));
+            self.save(&node.name, &certificate.pem(), &key, &what)?;
+        }
+        Ok(())
+    }
+
+    /// The folder's CA, which is created if there is none.
+    fn authority(&self) -> Result<Issuer<'static, KeyPair>, Failure> {
+        let [cert_path, key_path] = self.paths("ca");
+        if cert_path.exists() || key_path.exists() {
+            let unusable = |path: &Path, why: &dyn std::fmt::Display| {
+                Failure::Usage(format!("cannot use {}: {why}", path.display()))
+            };
+            let key = KeyPair::from_pem(&read_private(&key_path)?)
+                .map_err(|error| unusable(&key_path, &error))?;
+            let pem =
+                fs::read_to_string(&cert_path).map_err(|error| unusable(&cert_path, &error))?;
+            return Issuer::from_ca_cert_pem(&pem, key)
+                .map_err(|error| unusable(&cert_path, &error));
+        }
+        // A name of its own lets a node tell a foreign CA from a forged signature.
+        let name = format!("Peerage CA {}", Hex(&random()?[..4]));
+        let mut params = params(&name, Vec::new(), CA_DAYS)?;
+        params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
+        params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
+        let key = new_key()?;
+        let certificate = params.self_signed(&key).map_err(cannot_create)?;
+        self.save("ca", &certificate.pem(), &key, "a new CA; keep its key secret")?;
+        Ok(Issuer::new(params, key))
+    }
+
+    fn save(&self, name: &str, pem: &str, key: &KeyPair, what: &str) -> Result<(), Failure> {
+        let [cert_path, key_path] = self.paths(name);
+        replace(&key_path, &key.serialize_pem(), 0o600)?;
+        replace(&cert_path, pem, 0o644)?;
+        print(&format!("{} and {}: {what}\n", cert_path.display(), key_path.display()))
+    }
+
+    /// The files of a certificate and of its key.
+    fn paths(&self, name: &str) -> [PathBuf; 2] {
+        ["crt", "key"].map(|extension| self.dir.join(format!("{name}.{extension}")))
+    }
+}
+
+fn parse_subject(text: &str) -> Result<Subject, String> {
+    let (name, hosts) = text.split_once('=').map_or((text, None), |(name, it)| (name, Some(it)));
+    if !is_file_name(name) || name.eq_ignore_ascii_case("ca") {
+        return Err(String::from("a name has letters, digits, '.', '_' and '-', and is not `ca`"));
+    }
+    let own = server_name(name).is_ok().then_some(name);
+    let mut all: Vec<String> = Vec::new();
+    for host in
+        own.into_iter().chain(hosts.into_iter().flat_map(|it| it.split(','))).chain(LOOPBACK)
+    {
+        server_name(host.strip_prefix("*.").unwrap_or(host))?;
+        let host = host.trim_matches(['[', ']']).trim_end_matches('.').to_owned();
+        if !all.contains(&host) {
+            all.push(host);
+        }
+    }
+    Ok(Subject { name: name.to_owned(), hosts: all })
+}
+
+fn params(name: &str, hosts: Vec<String>, days: u32) -> Result<CertificateParams, Failure> {
+    let mut params = CertificateParams::new(hosts).map_err(cannot_create)?;
+    params.distinguished_name = DistinguishedName::new();
+    params.distinguished_name.push(DnType::CommonName, name);
+    let now = rcgen::date_time_ymd(1970, 1, 1) + Duration::from_secs(UnixTime::now().as_secs());
+    (params.not_before, params.not_after) = (now - BACKDATED, now + DAY * days);
+    Ok(params)
+}
+
+fn new_key() -> Result<KeyPair, Failure> {
+    KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256).map_err(cannot_create)
+}
+
+/// Writes a file under another name first, so that a node never reads half of it.
+fn replace(path: &Path, text: &str, mode: u32) -> Result<(), Failure> {
+    let partial = path.with_added_extension("partial");
+    let _ = fs::remove_file(&partial);
+    let file = OpenOptions::new().write(true).create_new(true).mode(mode).open(&partial);
+    file.and_then(|mut file| file.write_all(text.as_bytes()).and_then(|()| file.sync_all()))
+        .and_then(|()| fs::rename(&partial, path))
+        .map_err(|error| cannot_write(path, &error))
+}
+
+fn cannot_write(path: &Path, error: &std::io::Error) -> Failure {
+    Failure::Failed(format!("cannot write {}: {error}", path.display()))
+}
+
+#[expect(clippy::needless_pass_by_value, reason = "it takes the place of the error")]
+fn cannot_create(error: rcgen::Error) -> Failure {
+    Failure::Failed(format!("cannot create a certificate: {error}"))
+}

@@ -1,0 +1,103 @@
+//! The memory of request and response bodies, which all connections share, and the reading of a
+//! request's body within its limits.
+
+use std::future::poll_fn;
+use std::pin::Pin;
+use std::sync::Arc;
+use std::time::Duration;
+
+use axum::body::{Body, HttpBody};
+use axum::http::StatusCode;
+use bytes::Bytes;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tokio::time::timeout_at;
+
+use super::App;
+use super::problem::Problem;
+use crate::api::Fault;
+use crate::limits::{HTTP_BUFFER_BYTES_MAX, SLOW_BYTES_PER_MS};
+
+/// The retry-after hint when the memory is used up, in milliseconds.
+const RETRY_MS: u32 = 1_000;
+
+/// One permit for each byte.
+#[derive(Debug)]
+pub(super) struct Buffers(Arc<Semaphore>);
+
+/// Bytes that count against the buffers until they are dropped.
+#[derive(Debug)]
+struct Charged<T> {
+    bytes: T,
+    _charge: OwnedSemaphorePermit,
+}
+
+impl Default for Buffers {
+    fn default() -> Self {
+        Self(Arc::new(Semaphore::new(HTTP_BUFFER_BYTES_MAX)))
+    }
+}
+
+impl Buffers {
+    /// The same bytes, charged for as long as they exist.
+    pub(super) fn hold(&self, bytes: Bytes) -> Result<Bytes, Problem> {
+        Ok(Bytes::from_owner(Charged { _charge: self.charge(bytes.len())?, bytes }))
+    }
+
+    fn charge(&self, bytes: usize) -> Result<OwnedSemaphorePermit, Problem> {
+        let permits = u32::try_from(bytes).unwrap_or(u32::MAX);
+        Arc::clone(&self.0).try_acquire_many_owned(permits).map_err(|_used_up| {
+            let what = String::from("too much memory is held by HTTP requests and responses");
+            Fault::Overloaded { what, retry_after_ms: RETRY_MS }.into()
+        })
+    }
+}
+
+impl<T: AsRef<[u8]>> AsRef<[u8]> for Charged<T> {
+    fn as_ref(&self) -> &[u8] {
+        self.bytes.as_ref()
+    }
+}
+
+/// The extra time that a client gets for so many bytes.
+pub(super) fn transfer_time(bytes: u64) -> Duration {
+    Duration::from_millis(bytes / SLOW_BYTES_PER_MS)
+}
+
+impl App {
+    /// Reads a body of at most `bytes_max` bytes. `too_large` gets the least size of a longer one.
+    /// Memory grows with the bytes that arrive, never with the length that is announced.
+    pub(super) async fn read_body(
+        &self,
+        mut body: Body,
+        bytes_max: usize,
+        too_large: impl Fn(u64) -> Problem,
+    ) -> Result<Bytes, Problem> {
+        let clock = self.settings.clock;
+        let deadline = clock.instant(clock.mono()) + self.request_time;
+        let (mut bytes, mut charge) = (Vec::new(), self.buffers.charge(0)?);
+        loop {
+            let received = bytes.len() as u64;
+            let expected = received.saturating_add(body.size_hint().lower());
+            if expected > bytes_max as u64 {
+                return Err(too_large(expected));
+            }
+            let next = poll_fn(|context| Pin::new(&mut body).poll_frame(context));
+            match timeout_at(deadline + transfer_time(received), next).await {
+                Ok(None) => return Ok(Bytes::from_owner(Charged { bytes, _charge: charge })),
+                Ok(Some(Ok(frame))) => {
+                    let data = frame.into_data().unwrap_or_default();
+                    charge.merge(self.buffers.charge(data.len())?);
+                    bytes.extend_from_slice(&data);
+                }
+                Ok(Some(Err(error))) => {
+                    return Err(Problem::bad_request(format!("cannot read the body: {error}")));
+                }
+                Err(_) => {
+                    let text = "timed out waiting for the rest of the body; nothing was applied";
+                    let problem = Problem::refusal("timed_out", text);
+                    return Err(problem.with_status(StatusCode::REQUEST_TIMEOUT));
+                }
+            }
+        }
+    }
+}

@@ -1,0 +1,198 @@
+//! The client of one request: its authentication, and the commands that it runs on the node.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+
+use axum::extract::FromRequestParts;
+use axum::http::header::AUTHORIZATION;
+use axum::http::request::Parts;
+use bytes::{Bytes, BytesMut};
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+use tokio::sync::oneshot;
+
+use super::App;
+use super::connection::Remote;
+use super::problem::{Details, Problem};
+use crate::api::{Access, Denial, Fault, Reply, Request, Role};
+use crate::cluster::ring::Status;
+use crate::limits::{INBOX_BYTES_MAX, INBOX_INPUTS_MAX};
+use crate::server::shared::{Shared, Stage};
+use crate::server::threads::control::ControlMail;
+use crate::server::threads::shard::Mail;
+use crate::wire::stats::RequestCounters;
+use crate::wire::{self, ControlAnswer, ControlCall, ControlRequest};
+
+/// The least weight of a request in a shard's mailbox, so that its byte limit bounds their number.
+const REQUEST_WEIGHT_MIN: usize = INBOX_BYTES_MAX / INBOX_INPUTS_MAX;
+
+/// The node behind the HTTP port.
+#[derive(Debug)]
+pub(super) struct Backend {
+    pub(super) shared: Arc<Shared>,
+    counters: Arc<RequestCounters>,
+    /// Counts requests, which go to the shards in turn.
+    submitted: AtomicUsize,
+}
+
+/// A client that has sent a valid token or none. Its role is checked for each command.
+#[derive(Debug)]
+pub(super) struct Caller {
+    pub(super) app: Arc<App>,
+    pub(super) shared: Arc<Shared>,
+    access: Access,
+}
+
+/// A line of newline-JSON. A field that is null counts as missing.
+#[derive(Serialize)]
+struct Line<'a, T> {
+    cmd: &'a str,
+    #[serde(flatten)]
+    fields: T,
+}
+
+impl FromRequestParts<Arc<App>> for Caller {
+    type Rejection = Problem;
+
+    async fn from_request_parts(parts: &mut Parts, app: &Arc<App>) -> Result<Self, Problem> {
+        let shared = Arc::clone(&app.backend()?.shared);
+        let (security, now) = (&shared.security, shared.clock.mono());
+        let mut access = Access::new(security.tokens());
+        if let Some(header) = parts.headers.get(AUTHORIZATION).filter(|_| !access.is_let_in()) {
+            let (scheme, token) = header.to_str().unwrap_or_default().split_once(' ').unzip();
+            let token =
+                token.filter(|_| scheme.is_some_and(|it| it.eq_ignore_ascii_case("bearer")));
+            let token = token.ok_or(Denial::NotAuthenticated)?.trim();
+            let origin = parts.extensions.get::<Remote>().expect("a request has its remote").origin;
+            access.deny_for(security.failures.denied_ms(origin, now));
+            let granted = access.authenticate(None, token.as_bytes());
+            if let failures @ 1.. = access.take_failures() {
+                security.failures.add(origin, failures, now);
+            }
+            granted?;
+        }
+        Ok(Self { app: Arc::clone(app), shared, access })
+    }
+}
+
+impl Caller {
+    /// Fails unless the client has at least this role. Handlers call it before they read a body.
+    pub(super) fn require(&self, role: Role) -> Result<(), Problem> {
+        Ok(self.access.require(role)?)
+    }
+
+    /// The highest role that the client has.
+    pub(super) fn role(&self) -> Option<Role> {
+        Role::ALL.into_iter().rev().find(|role| self.access.require(*role).is_ok())
+    }
+
+    /// Runs a newline-JSON command, and returns the fields of its reply.
+    pub(super) async fn run<T: DeserializeOwned>(
+        &self,
+        cmd: &str,
+        fields: impl Serialize,
+    ) -> Result<T, Problem> {
+        Ok(self.read(cmd, fields).await?.0)
+    }
+
+    /// The same, and the causal context of the key that the command has read, if any.
+    pub(super) async fn read<T: DeserializeOwned>(
+        &self,
+        cmd: &str,
+        fields: impl Serialize,
+    ) -> Result<(T, Bytes), Problem> {
+        self.require(Role::Read)?;
+        let mut line = serde_json::to_vec(&Line { cmd, fields }).expect("the fields are an object");
+        // JSON that was passed through may have line breaks between its tokens.
+        line.iter_mut().filter(|byte| **byte == b'\n').for_each(|byte| *byte = b' ');
+        line.push(b'\n');
+        let (reply, context) = self.exchange(Bytes::from(line).into()).await?;
+        let unreadable = |error| Problem::unknown(format!("unexpected reply to {cmd}: {error}"));
+        if !reply.starts_with(br#"{"ok":true"#) {
+            return Err(serde_json::from_slice::<Details>(&reply).map_err(unreadable)?.into());
+        }
+        Ok((serde_json::from_slice(&reply).map_err(unreadable)?, context))
+    }
+
+    async fn exchange(&self, mut line: BytesMut) -> Result<(BytesMut, Bytes), Problem> {
+        let (backend, shared) = (self.app.backend()?, &self.shared);
+        let mut codec = wire::Connection::new(shared.config.value_bytes_max);
+        codec.set_access(self.access.clone());
+        codec.count_in(Arc::clone(&backend.counters));
+        let mut call = codec.decode(shared.clock.mono(), &mut line).expect("the line is complete");
+        let mut context = Bytes::new();
+        while let Some((slot, request)) = call.next_request() {
+            let reply = backend.submit(request).await?;
+            if let Reply::Read(read) = &*reply {
+                context = read.context.clone();
+            }
+            call.on_reply(slot, reply);
+        }
+        if let Some(request) = call.control_mut().and_then(ControlCall::take_request) {
+            let answer = self.app.ask_control(request).await?;
+            call.control_mut().expect("the call has asked").on_answer(answer);
+        }
+        let (view, mut reply) = (shared.view.borrow().clone(), BytesMut::new());
+        codec.encode(call, &shared.facts(shared.clock.now(), &view, 0), &mut reply);
+        Ok((reply, context))
+    }
+}
+
+impl App {
+    /// The state of the ring; `None` before the node is a member.
+    pub(super) async fn ring_status(&self) -> Result<Option<Status>, Problem> {
+        match self.ask_control(ControlRequest::Status).await? {
+            ControlAnswer::Status(ring) => Ok(ring),
+            ControlAnswer::Plan(_) => unreachable!("a status request gets a status"),
+        }
+    }
+
+    async fn ask_control(&self, request: ControlRequest) -> Result<ControlAnswer, Problem> {
+        let _turn = self.control_turn.lock().await;
+        let backend = self.backend()?;
+        let (sender, receiver) = oneshot::channel();
+        backend.shared.control.post(ControlMail::Operator(request, sender), 0);
+        backend.answer(receiver).await.ok_or_else(|| Fault::ShuttingDown.into())
+    }
+}
+
+impl Backend {
+    /// Call it once for a node. The counters are then written only by the HTTP thread.
+    pub(super) fn new(shared: Arc<Shared>) -> Self {
+        let counters = shared.stats.gauges.add_request_counters();
+        Self { shared, counters, submitted: AtomicUsize::new(0) }
+    }
+
+    pub(super) fn check_running(&self) -> Result<(), Fault> {
+        if *self.shared.stage.borrow() == Stage::Running {
+            Ok(())
+        } else {
+            Err(Fault::ShuttingDown)
+        }
+    }
+
+    async fn submit(&self, request: Box<Request>) -> Result<Box<Reply>, Problem> {
+        let shards = &self.shared.shards;
+        let mailbox = &shards[self.submitted.fetch_add(1, Ordering::Relaxed) % shards.len()];
+        mailbox.room(INBOX_BYTES_MAX).await;
+        let (is_write, weight) = (request.op.is_write(), request.op.bytes());
+        let (sender, receiver) = oneshot::channel();
+        mailbox.post(Mail::Local(request, sender), weight.max(REQUEST_WEIGHT_MIN));
+        self.answer(receiver).await.ok_or_else(|| {
+            if is_write {
+                Problem::unknown("the node stopped; the write may or may not have been applied")
+            } else {
+                Fault::ShuttingDown.into()
+            }
+        })
+    }
+
+    /// Waits for another thread's answer; `None` if the node ends first.
+    async fn answer<T>(&self, receiver: oneshot::Receiver<T>) -> Option<T> {
+        tokio::select! {
+            biased;
+            answer = receiver => answer.ok(),
+            () = self.shared.stage_reached(Stage::Ended) => None,
+        }
+    }
+}

@@ -1,0 +1,137 @@
+//! Accepts and serves HTTP/1.1 connections, with limits on their number and on slow clients.
+
+use std::io::Write;
+use std::pin::pin;
+use std::sync::Arc;
+use std::time::Duration;
+
+use axum::Router;
+use axum::body::HttpBody;
+use hyper::Request;
+use hyper::body::Incoming;
+use hyper::server::conn::http1;
+use hyper::service::{Service, service_fn};
+use hyper_util::rt::{TokioIo, TokioTimer};
+use hyper_util::service::TowerToHyperService;
+use tokio::net::{TcpListener, TcpStream};
+use tokio::sync::watch;
+use tokio::time::timeout;
+
+use super::buffers::transfer_time;
+use super::{App, routes};
+use crate::limits::HTTP_HEAD_BYTES_MAX;
+use crate::server::client::admission::Permit;
+use crate::server::client::per_address::Origin;
+use crate::server::os::notsent_lowat;
+use crate::server::shared::Stage;
+use crate::server::threads::control;
+use crate::server::tls::{Stream, TlsMode, begins_handshake};
+
+/// The answer to a connection beyond the limits, which is not worth reading a request for.
+const TOO_MANY: &str = concat!(
+    "HTTP/1.1 503 Service Unavailable\r\ncontent-type: application/problem+json\r\n",
+    "retry-after: 1\r\nconnection: close\r\n\r\n",
+    r#"{"title":"Service Unavailable","status":503,"detail":"too many HTTP connections","#,
+    r#""code":"overloaded","outcome":"refused"}"#,
+);
+
+/// The other end of a request's connection.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Remote {
+    pub(super) origin: Origin,
+    pub(super) is_encrypted: bool,
+}
+
+/// A connection's place among the admitted ones, returned on drop.
+struct Admitted(Arc<App>, Permit);
+
+/// Serves the port for ever.
+pub(super) async fn accept(app: &Arc<App>, listener: &TcpListener) {
+    let router = routes::router(Arc::clone(app));
+    loop {
+        let (stream, addr) = control::accept(listener).await;
+        let Ok(stream) = stream.into_std() else { continue };
+        let Ok(permit) = app.admission.enter(Origin::of(addr.ip())) else {
+            // Best effort: the connection closes either way.
+            let _ = (&stream).write(TOO_MANY.as_bytes());
+            continue;
+        };
+        let admitted = Admitted(Arc::clone(app), permit);
+        if let Ok(stream) = notsent_lowat::bound(&stream).and_then(|()| TcpStream::from_std(stream))
+        {
+            tokio::spawn(serve(admitted, router.clone(), stream));
+        }
+    }
+}
+
+async fn serve(admitted: Admitted, router: Router, stream: TcpStream) {
+    let Admitted(app, permit) = &admitted;
+    // A connection that is made during shutdown, such as a probe, gets one answer.
+    let is_late = *app.stage.borrow() > Stage::Running;
+    let mut stream = tokio::select! {
+        Ok(Some(stream)) = timeout(app.request_time, open(app, stream)) => stream,
+        () = app.stage_reached(Stage::Draining), if !is_late => return,
+        else => return,
+    };
+    let remote = Remote { origin: permit.origin, is_encrypted: matches!(stream, Stream::Tls(_)) };
+    let (allowance, allowed) = watch::channel(None);
+    let routes = TowerToHyperService::new(router);
+    let service = service_fn(|mut request: Request<Incoming>| {
+        request.extensions_mut().insert(remote);
+        allowance.send_replace(None);
+        let (response, allowance) = (routes.call(request), &allowance);
+        async move {
+            response.await.inspect(|response| {
+                let bytes = response.body().size_hint().lower();
+                allowance.send_replace(Some(app.unread_time + transfer_time(bytes)));
+            })
+        }
+    });
+    let mut connection = pin!(
+        http1::Builder::new()
+            .timer(TokioTimer::new())
+            .header_read_timeout(app.request_time)
+            .max_header_size(HTTP_HEAD_BYTES_MAX)
+            .max_buf_size(2 * HTTP_HEAD_BYTES_MAX)
+            // Bodies are not copied, so they stay charged to the buffers until they are written.
+            .writev(true)
+            .keep_alive(!is_late)
+            .serve_connection(TokioIo::new(stream.io()), service)
+    );
+    tokio::select! {
+        _ = &mut connection => {}
+        () = overdue(allowed) => {}
+        () = app.stage_reached(Stage::Draining), if !is_late => {
+            connection.as_mut().graceful_shutdown();
+            let _ = connection.await;
+        }
+    }
+}
+
+/// Runs the TLS handshake, if the node has a certificate and the client begins one.
+async fn open(app: &App, stream: TcpStream) -> Option<Stream> {
+    let Some(tls) = &app.settings.tls else { return Some(Stream::Plain(stream)) };
+    if begins_handshake(&stream).await.ok()? {
+        return tls.accept_client(stream).await.ok();
+    }
+    if tls.client_mode == TlsMode::Optional {
+        tls.plaintext.increment();
+    }
+    Some(Stream::Plain(stream))
+}
+
+/// Ends when a client has not begun its next request within the time allowed for a response.
+async fn overdue(mut allowed: watch::Receiver<Option<Duration>>) {
+    loop {
+        let allowance = allowed.borrow_and_update().unwrap_or(Duration::MAX);
+        if !matches!(timeout(allowance, allowed.changed()).await, Ok(Ok(()))) {
+            return;
+        }
+    }
+}
+
+impl Drop for Admitted {
+    fn drop(&mut self) {
+        self.0.admission.leave(self.1);
+    }
+}

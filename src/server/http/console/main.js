@@ -1,0 +1,82 @@
+// Signs the user in, and shows the page that the address names.
+
+import { get, setToken } from "./api.js";
+import { card, h, notice, show } from "./dom.js";
+import { keyPage } from "./key.js";
+import { conflictsPage, keysPage } from "./keys.js";
+import { overviewPage } from "./overview.js";
+
+const PAGES = new Map([["keys", keysPage], ["conflicts", conflictsPage], ["key", keyPage]]);
+const RETRY_MS = 2000;
+
+const [main, bucketBox, queryBox, signOut] =
+  ["page", "bucket", "query", "sign-out"].map((id) => document.getElementById(id));
+
+function address() {
+  const [name, query] = location.hash.slice(2).split("?");
+  return [name, new URLSearchParams(query)];
+}
+
+function go(name, parameters) {
+  const hash = `#/${name}?${new URLSearchParams(parameters)}`;
+  if (hash === location.hash) route();
+  else location.hash = hash;
+}
+
+/** Each visit draws into an element of its own, so a late answer cannot touch the next page. */
+async function route() {
+  const [name, parameters] = address();
+  const root = h("div", { class: "page" });
+  show(main, root);
+  for (const link of document.querySelectorAll("nav a")) {
+    link.classList.toggle("current", link.dataset.page === (name === "key" ? "keys" : name));
+  }
+  try {
+    const { tokens, role } = await get("v1/access");
+    signOut.hidden = !(tokens && role);
+    if (!role) return signIn(root);
+    const { buckets } = await get("v1/buckets");
+    const bucket = parameters.get("bucket") ?? bucketBox.value;
+    const names = new Set(["default", ...buckets.map((it) => it.name), bucket]);
+    show(bucketBox, [...names].map((it) => h("option", {}, it)));
+    bucketBox.value = bucket;
+    if (name === "keys") queryBox.value = parameters.get("q") ?? "";
+    const isIndexed = buckets.some((it) => it.name === bucket && it.search !== "off");
+    const visit = { bucket, parameters, isIndexed, mayWrite: role !== "read", restart: route };
+    await (PAGES.get(name) ?? overviewPage)(root, visit);
+  } catch (error) {
+    if (error.status === 401 || error.status === 429) return signIn(root, error.message);
+    show(root, notice("bad", `This page cannot be shown: ${error.message}.`));
+    if (!(error.status < 500)) setTimeout(() => root.isConnected && route(), RETRY_MS);
+  }
+}
+
+function signIn(root, why) {
+  setToken(null);
+  const input = h("input", { id: "token", type: "password", "aria-label": "Token", required: "" });
+  const onsubmit = (event) => {
+    event.preventDefault();
+    setToken(input.value.trim());
+    route();
+  };
+  root.classList.add("narrow");
+  show(root, card("Sign in", null,
+    h("p", {}, "This node requires a token. ", h("code", {}, "peerage token create"), " makes one."),
+    why && notice("bad", why),
+    h("form", { class: "actions", onsubmit }, input, h("button", { class: "primary" }, "Sign in"))));
+  input.focus();
+}
+
+document.getElementById("search").addEventListener("submit", (event) => {
+  event.preventDefault();
+  go("keys", { bucket: bucketBox.value, q: queryBox.value });
+});
+bucketBox.addEventListener("change", () => {
+  go(address()[0] === "conflicts" ? "conflicts" : "keys", { bucket: bucketBox.value });
+});
+signOut.addEventListener("click", () => {
+  setToken(null);
+  route();
+});
+addEventListener("hashchange", route);
+route();

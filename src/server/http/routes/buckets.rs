@@ -1,0 +1,273 @@
+//! The routes over many keys of a bucket: batches, scans, searches and conflicts.
+
+use axum::Json;
+use axum::body::Body;
+use serde::{Deserialize, Serialize};
+use serde_json::Number;
+use serde_json::value::RawValue;
+use utoipa::{IntoParams, ToSchema};
+
+use super::parameters::{Encoding, Level, NoFields, Parameters};
+use crate::api::Role;
+use crate::limits::HTTP_BUFFER_BYTES_MAX;
+use crate::server::http::caller::Caller;
+use crate::server::http::problem::Problem;
+
+/// A batch's body may be this many times the largest value, like a line of newline-JSON.
+const BATCH_VALUES: usize = 8;
+
+/// Keys to write together.
+#[derive(Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+struct Batch {
+    /// The default is `default`.
+    bucket: Option<String>,
+    /// If a key appears twice, its last value is written.
+    items: Vec<Item>,
+    /// Seconds until the values expire, unless an item has its own.
+    #[schema(value_type = Option<f64>)]
+    ttl: Option<Number>,
+    level: Option<Level>,
+    /// The replicas that must store the batch, overriding the level.
+    w: Option<u8>,
+    /// `isolated`: refuse the batch unless no reader can see a part of it.
+    require: Option<String>,
+    /// A UUID that makes the batch safe to retry.
+    request_id: Option<String>,
+    /// The request's timeout, 1 to 60000.
+    timeout_ms: Option<u32>,
+    encoding: Option<Encoding>,
+}
+
+#[derive(Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+struct Item {
+    key: String,
+    /// A string is stored as its characters, and any other value as its JSON text.
+    #[schema(value_type = Value)]
+    value: Box<RawValue>,
+    /// Seconds until the value expires.
+    #[schema(value_type = Option<f64>)]
+    ttl: Option<Number>,
+}
+
+#[derive(Serialize, Deserialize, ToSchema)]
+pub(super) struct BatchWritten {
+    count: u64,
+    /// False if the keys lie in several replica sets, so that a reader may briefly see only some.
+    #[serde(default = "yes")]
+    isolated: bool,
+}
+
+#[derive(Serialize, Deserialize, IntoParams)]
+#[serde(deny_unknown_fields)]
+#[into_params(parameter_in = Query)]
+pub(super) struct ScanOptions {
+    /// The default is `default`.
+    bucket: Option<String>,
+    /// Only keys that begin with this.
+    prefix: Option<String>,
+    /// Only keys that match this Redis glob.
+    pattern: Option<String>,
+    /// The cursor of the previous page.
+    cursor: Option<String>,
+    /// Keys per page, up to 1000.
+    limit: Option<u32>,
+    /// Return `items` with values instead of `keys`.
+    values: Option<bool>,
+    level: Option<Level>,
+    /// The request's timeout, 1 to 60000.
+    timeout_ms: Option<u32>,
+    encoding: Option<Encoding>,
+}
+
+/// A page of keys, in the order of the ring.
+#[derive(Serialize, Deserialize, ToSchema)]
+pub(super) struct Page {
+    #[serde(skip_serializing_if = "Option::is_none")]
+    keys: Option<Vec<String>>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    items: Option<Vec<Record>>,
+    /// Where the next page begins; `0` after the last. A page before the last may be empty.
+    cursor: String,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    encoding: Option<Encoding>,
+}
+
+#[derive(Serialize, Deserialize, ToSchema)]
+struct Record {
+    key: String,
+    value: String,
+    /// `hash` or `set` if the value is the JSON text of one.
+    #[serde(rename = "type", skip_serializing_if = "Option::is_none")]
+    kind: Option<String>,
+}
+
+#[derive(Serialize, Deserialize, IntoParams)]
+#[serde(deny_unknown_fields)]
+#[into_params(parameter_in = Query)]
+pub(super) struct SearchOptions {
+    /// Words, "phrases", prefix*, OR, NOT and brackets. The parameter may be called `q`.
+    #[serde(alias = "q")]
+    query: String,
+    /// The default is `default`. It must have a search index.
+    bucket: Option<String>,
+    /// `text` (the default), `any`, `phrase`, `prefix`, `semantic` or `hybrid`.
+    mode: Option<String>,
+    /// Hits to return, 1 to 1000; the default is 10.
+    limit: Option<u32>,
+    /// Wait until the index has every acknowledged write.
+    fresh: Option<bool>,
+    /// Answer even if some partitions cannot be searched.
+    allow_partial: Option<bool>,
+    level: Option<Level>,
+    /// The request's timeout, 1 to 60000.
+    timeout_ms: Option<u32>,
+    /// Applies to the keys and values of the hits, not to the query.
+    encoding: Option<Encoding>,
+}
+
+#[derive(Serialize, Deserialize, ToSchema)]
+pub(super) struct Hits {
+    /// The best first.
+    hits: Vec<Hit>,
+    /// The number of values that match.
+    total: u64,
+    /// Whether some partitions were not searched.
+    #[serde(default)]
+    partial: bool,
+    /// Problems in the query that were tolerated.
+    #[serde(default)]
+    warnings: Vec<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    encoding: Option<Encoding>,
+}
+
+#[derive(Serialize, Deserialize, ToSchema)]
+struct Hit {
+    key: String,
+    score: f64,
+    /// A part of the value, always as text.
+    snippet: String,
+    /// The start and end of each match in the snippet, in Unicode code points.
+    highlights: Vec<Vec<u32>>,
+    value: String,
+}
+
+#[derive(Serialize, Deserialize, IntoParams)]
+#[serde(deny_unknown_fields)]
+#[into_params(parameter_in = Query)]
+pub(super) struct ConflictOptions {
+    /// The default is `default`.
+    bucket: Option<String>,
+    /// The cursor of the previous page.
+    cursor: Option<String>,
+    /// Keys per page, up to 1000.
+    limit: Option<u32>,
+    /// The request's timeout, 1 to 60000.
+    timeout_ms: Option<u32>,
+    encoding: Option<Encoding>,
+}
+
+#[derive(Serialize, Deserialize, ToSchema)]
+pub(super) struct Conflicts {
+    conflicts: Vec<Conflict>,
+    /// Where the next page begins; `0` after the last.
+    cursor: String,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    encoding: Option<Encoding>,
+}
+
+#[derive(Serialize, Deserialize, ToSchema)]
+struct Conflict {
+    key: String,
+    /// The winner first.
+    siblings: Vec<Sibling>,
+}
+
+#[derive(Serialize, Deserialize, ToSchema)]
+struct Sibling {
+    value: String,
+    /// The id of the write.
+    dot: String,
+    written_ms: u64,
+}
+
+#[derive(Serialize, Deserialize, ToSchema)]
+pub(super) struct Buckets {
+    buckets: Vec<Bucket>,
+}
+
+#[derive(Serialize, Deserialize, ToSchema)]
+struct Bucket {
+    name: String,
+    level: Level,
+    /// `winner` or `siblings`.
+    view: String,
+    linearizable: bool,
+    /// `off`, `text` or `semantic`.
+    search: String,
+}
+
+/// Write several keys: all of them, or none
+#[utoipa::path(post, path = "/v1/batch", tag = "buckets", security(("token" = ["write"])),
+    request_body = Batch,
+    responses((status = 200, description = "Every key is stored", body = BatchWritten)))]
+pub(super) async fn batch(
+    caller: Caller,
+    Parameters(NoFields {}): Parameters<NoFields>,
+    body: Body,
+) -> Result<Json<BatchWritten>, Problem> {
+    caller.require(Role::Write)?;
+    let max = (BATCH_VALUES * caller.shared.config.value_bytes_max).min(HTTP_BUFFER_BYTES_MAX / 2);
+    let too_large = |_| {
+        let detail = format!("the body is longer than {max} bytes; split the batch");
+        Problem::refusal("batch_too_large", detail)
+    };
+    let body = caller.app.read_body(body, max, too_large).await?;
+    let batch: Batch = serde_json::from_slice(&body)
+        .map_err(|error| Problem::bad_request(format!("the body is not a batch: {error}")))?;
+    caller.run("BULK_SET", batch).await.map(Json)
+}
+
+/// List a page of keys
+#[utoipa::path(get, path = "/v1/scan", tag = "buckets", security(("token" = ["read"])),
+    params(ScanOptions), responses((status = 200, description = "One page", body = Page)))]
+pub(super) async fn scan(
+    caller: Caller,
+    Parameters(options): Parameters<ScanOptions>,
+) -> Result<Json<Page>, Problem> {
+    caller.run("SCAN", options).await.map(Json)
+}
+
+/// Find values by their words or their meaning
+#[utoipa::path(get, path = "/v1/search", tag = "buckets", security(("token" = ["read"])),
+    params(SearchOptions), responses((status = 200, description = "The best hits", body = Hits)))]
+pub(super) async fn search(
+    caller: Caller,
+    Parameters(options): Parameters<SearchOptions>,
+) -> Result<Json<Hits>, Problem> {
+    caller.run("SEARCH", options).await.map(Json)
+}
+
+/// List the keys that have siblings
+#[utoipa::path(get, path = "/v1/conflicts", tag = "buckets", security(("token" = ["read"])),
+    params(ConflictOptions), responses((status = 200, description = "One page", body = Conflicts)))]
+pub(super) async fn conflicts(
+    caller: Caller,
+    Parameters(options): Parameters<ConflictOptions>,
+) -> Result<Json<Conflicts>, Problem> {
+    caller.run("CONFLICTS", options).await.map(Json)
+}
+
+/// List the buckets
+#[utoipa::path(get, path = "/v1/buckets", operation_id = "buckets", tag = "buckets",
+    security(("token" = ["read"])),
+    responses((status = 200, description = "Every bucket", body = Buckets)))]
+pub(super) async fn list(caller: Caller) -> Result<Json<Buckets>, Problem> {
+    caller.run("BUCKETS", NoFields {}).await.map(Json)
+}
+
+fn yes() -> bool {
+    true
+}

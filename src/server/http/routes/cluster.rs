@@ -1,0 +1,133 @@
+//! The routes that describe the cluster, and the caller's access to it.
+
+use axum::Json;
+use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
+
+use super::parameters::NoFields;
+use crate::api::Role;
+use crate::server::http::caller::Caller;
+use crate::server::http::problem::Problem;
+
+/// The cluster as one node sees it. Before the node has joined, most fields are null.
+#[derive(Serialize, Deserialize, ToSchema)]
+pub(super) struct Cluster {
+    /// The node that answers.
+    node: String,
+    /// Whether it can serve quorum requests, as `/health/ready` says.
+    ready: bool,
+    /// `healthy`, `degraded` or `unavailable`.
+    health: String,
+    /// The same in one sentence.
+    summary: String,
+    /// What a node that has not joined is waiting for.
+    detail: Option<String>,
+    /// The cluster's id.
+    #[serde(rename = "cluster")]
+    id: Option<String>,
+    /// `masterless` or `primary-secondary`.
+    mode: String,
+    primary: Option<String>,
+    /// The number of the layout.
+    epoch: u64,
+    partitions: Option<u16>,
+    /// The replication factor.
+    replicas: Option<u8>,
+    /// The fewest complete copies that any key has on reachable nodes.
+    copies: Option<u8>,
+    members: Vec<Member>,
+    change: Option<Change>,
+    /// Ring changes that have not begun.
+    #[serde(default)]
+    queued: Vec<String>,
+    /// What holds up a ring change.
+    #[serde(default)]
+    waits_for: Vec<String>,
+    /// What an operator should know about this node.
+    notes: Vec<String>,
+}
+
+#[derive(Serialize, Deserialize, ToSchema)]
+struct Member {
+    name: String,
+    id: String,
+    client_addr: String,
+    cluster_addr: String,
+    /// Whether it is the node that answers.
+    me: bool,
+    reachable: bool,
+    /// When that last changed, in Unix milliseconds.
+    since_ms: u64,
+    /// `alive`, `suspect`, `down` or `left`.
+    health: String,
+    zone: Option<String>,
+    /// `owner`, `standby`, `queued`, `joining` or `leaving`.
+    ring: Option<String>,
+    /// `primary` or `secondary`, in that mode.
+    role: Option<String>,
+    /// The partitions that it serves.
+    partitions: u16,
+    /// The partitions that it is rebuilding or receiving.
+    rebuilding: Option<u16>,
+}
+
+/// The running ring change.
+#[derive(Serialize, Deserialize, ToSchema)]
+struct Change {
+    /// Such as `n4 joins`.
+    what: String,
+    /// `copying`, then `handing over`.
+    phase: String,
+    /// Partition replicas that are done in this phase.
+    done: u32,
+    total: u32,
+}
+
+#[derive(Serialize, Deserialize, ToSchema)]
+pub(super) struct Ring {
+    /// The number of the layout.
+    epoch: u64,
+    partitions: u16,
+    arcs: Vec<RingArc>,
+}
+
+/// Adjacent partitions with the same replica set.
+#[derive(Serialize, Deserialize, ToSchema)]
+struct RingArc {
+    /// The first and the last.
+    partitions: Vec<u16>,
+    /// The first and the last Redis hash slot.
+    slots: Vec<u16>,
+    /// In preference order.
+    owners: Vec<String>,
+}
+
+#[derive(Serialize, ToSchema)]
+pub(super) struct Access {
+    /// Whether the node requires a token.
+    tokens: bool,
+    /// `read`, `write` or `admin`; null if a token is required and none was sent.
+    role: Option<String>,
+}
+
+/// Show the members, their health and any ring change
+#[utoipa::path(get, path = "/v1/cluster", tag = "cluster", security(("token" = ["read"])),
+    responses((status = 200, description = "This node's view", body = Cluster)))]
+pub(super) async fn cluster(caller: Caller) -> Result<Json<Cluster>, Problem> {
+    caller.run("STATUS", NoFields {}).await.map(Json)
+}
+
+/// Show the replica set of each partition
+#[utoipa::path(get, path = "/v1/ring", tag = "cluster", security(("token" = ["read"])),
+    responses((status = 200, description = "The ring", body = Ring)))]
+pub(super) async fn ring(caller: Caller) -> Result<Json<Ring>, Problem> {
+    caller.run("RING", NoFields {}).await.map(Json)
+}
+
+/// Show the caller's role
+#[utoipa::path(get, path = "/v1/access", tag = "node", security((), ("token" = [])),
+    responses((status = 200, description = "What the caller may do", body = Access)))]
+pub(super) async fn access(caller: Caller) -> Json<Access> {
+    let role = caller.role().map(Role::name).map(str::to_owned);
+    Json(Access { tokens: caller.shared.security.tokens.is_some(), role })
+}

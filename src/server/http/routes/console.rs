@@ -1,0 +1,36 @@
+//! The console: static files that are built into the binary and use the API like any client.
+
+use std::sync::Arc;
+
+use axum::Router;
+use axum::http::header::{CONTENT_SECURITY_POLICY, CONTENT_TYPE};
+use axum::routing::get;
+
+use crate::server::http::App;
+
+/// The page may load and call only this node. Trusted types make the browser refuse to parse any
+/// string as HTML, so a mistake in a script cannot turn a key into markup.
+const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; \
+                      connect-src 'self'; base-uri 'none'; form-action 'none'; \
+                      frame-ancestors 'none'; require-trusted-types-for 'script'";
+const SCRIPT: &str = "text/javascript; charset=utf-8";
+
+/// The path, media type and content of each file.
+const FILES: [(&str, &str, &str); 9] = [
+    ("/", "text/html; charset=utf-8", include_str!("../console/index.html")),
+    ("/console/style.css", "text/css; charset=utf-8", include_str!("../console/style.css")),
+    ("/console/icon.svg", "image/svg+xml", include_str!("../console/icon.svg")),
+    ("/console/main.js", SCRIPT, include_str!("../console/main.js")),
+    ("/console/api.js", SCRIPT, include_str!("../console/api.js")),
+    ("/console/dom.js", SCRIPT, include_str!("../console/dom.js")),
+    ("/console/overview.js", SCRIPT, include_str!("../console/overview.js")),
+    ("/console/keys.js", SCRIPT, include_str!("../console/keys.js")),
+    ("/console/key.js", SCRIPT, include_str!("../console/key.js")),
+];
+
+pub(super) fn router() -> Router<Arc<App>> {
+    FILES.into_iter().fold(Router::new(), |router, (path, media_type, content)| {
+        let headers = [(CONTENT_TYPE, media_type), (CONTENT_SECURITY_POLICY, POLICY)];
+        router.route(path, get(move || std::future::ready((headers.clone(), content))))
+    })
+}

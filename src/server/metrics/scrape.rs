@@ -1,0 +1,256 @@
+//! Collects every metric of a node for `/metrics`. docs/monitoring.md lists them.
+//!
+//! Invariant: labels hold command names, error codes and node names, and never keys or values.
+
+use std::collections::BTreeMap;
+use std::sync::PoisonError;
+use std::sync::atomic::Ordering;
+
+use prometheus_client::metrics::MetricType::{Counter, Gauge, Histogram};
+
+use super::ShardMetrics;
+use super::exposition::{Exposition, Labels, Sample};
+use crate::cluster::View;
+use crate::cluster::ring::Status;
+use crate::server::logging;
+use crate::server::shared::{Shared, Stage};
+use crate::shard::Divergence;
+use crate::wire::Readiness;
+use crate::wire::stats::{Answered, Distribution};
+
+/// The error codes that alert rules watch. They start at 0, so that their first increase shows.
+const WATCHED_CODES: [&str; 7] = [
+    "damaged",
+    "disk_full",
+    "out_of_memory",
+    "outcome_unknown",
+    "overloaded",
+    "timed_out",
+    "unavailable",
+];
+
+/// The node's metrics as text. It reads the file system, so it may block.
+pub(in crate::server) fn scrape(shared: &Shared, ring: Option<&Status>, http: u64) -> String {
+    let view = shared.view.borrow().clone();
+    let mut out = Exposition::default();
+    process(&mut out, shared);
+    requests(&mut out, shared);
+    connections(&mut out, shared, http);
+    tls(&mut out, shared);
+    memory(&mut out, shared);
+    storage(&mut out, shared);
+    replication(&mut out, shared);
+    membership(&mut out, shared, &view, ring);
+    ring_changes(&mut out, shared, ring);
+    search(&mut out, shared);
+    out.into_text()
+}
+
+fn process(out: &mut Exposition, shared: &Shared) {
+    let labels = vec![("node", shared.name.clone()), ("version", env!("CARGO_PKG_VERSION").into())];
+    out.family(Gauge, "peerage_node_info", "The node's name and version.", [(labels, true.into())]);
+    let started = shared.started_unix_ms / 1_000;
+    out.gauge("process_start_time_seconds", "When the node started, in Unix time.", started);
+    if let Some(bytes) = resident_bytes() {
+        out.gauge("process_resident_memory_bytes", "Resident memory of the process.", bytes);
+    }
+    let dropped = logging::dropped_lines();
+    out.counter("peerage_log_lines_dropped_total", "Log lines that were not written.", dropped);
+}
+
+fn requests(out: &mut Exposition, shared: &Shared) {
+    let commands = shared.stats.gauges.requests();
+    let outcomes = commands.iter().flat_map(|(command, stats)| {
+        Answered::ALL.into_iter().zip(stats.outcomes).map(|(outcome, count)| {
+            let labels = [label("command", command), label("outcome", outcome.name())].concat();
+            (labels, count.into())
+        })
+    });
+    out.family(Counter, "peerage_requests_total", "Commands answered.", outcomes);
+    let latencies = commands
+        .into_iter()
+        .map(|(command, stats)| (label("command", command), Sample::Histogram(stats.latency)));
+    let help = "Time from decoding a command to encoding its answer.";
+    out.family(Histogram, "peerage_request_duration_seconds", help, latencies);
+
+    let mut faults = BTreeMap::from(WATCHED_CODES.map(|code| (code, 0)));
+    shared.stats.shards.iter().for_each(|shard| shard.add_faults_to(&mut faults));
+    let faults = faults.into_iter().map(|(code, count)| (label("code", code), count.into()));
+    out.family(Counter, "peerage_faults_total", "Well-formed requests that failed.", faults);
+    let detours = shared.stats.metrics.detours.count();
+    out.counter("peerage_forwarded_requests_total", "Requests for keys held elsewhere.", detours);
+}
+
+fn connections(out: &mut Exposition, shared: &Shared, http: u64) {
+    let metrics = &shared.stats.metrics;
+    let open = [("client", shared.admission.count()), ("http", http)];
+    out.family(Gauge, "peerage_connections", "Open connections.", by("port", open));
+    let most = shared.admission.limit();
+    out.gauge("peerage_connections_limit", "The most client connections.", most);
+    let accepted = metrics.connections.count();
+    out.counter("peerage_connections_accepted_total", "Client connections accepted.", accepted);
+    let dropped = [
+        ("limit", metrics.connections_refused.count()),
+        ("timeout", metrics.connections_overdue.count()),
+        ("memory", metrics.connections_pressed_out.count()),
+    ];
+    let help = "Client connections that the node refused or closed.";
+    out.family(Counter, "peerage_connections_dropped_total", help, by("reason", dropped));
+    out.counter("peerage_peer_links_total", "Peer links established.", metrics.links.count());
+    let help = "Connections to the cluster port that lacked the secret.";
+    out.counter("peerage_peer_auth_failures_total", help, metrics.strangers.count());
+    let help = "Messages to other nodes that were dropped.";
+    out.counter("peerage_peer_messages_dropped_total", help, metrics.messages_dropped.count());
+}
+
+fn tls(out: &mut Exposition, shared: &Shared) {
+    let Some(tls) = &shared.security.tls else { return };
+    let help = "TLS handshakes that failed.";
+    out.counter("peerage_tls_handshake_failures_total", help, tls.failures.count());
+    let help = "Connections accepted without TLS, where it is optional.";
+    out.counter("peerage_tls_plaintext_connections_total", help, tls.plaintext.count());
+    if let Some(expiry) = tls.expiry_unix_seconds() {
+        let help = "When the node's certificate expires, in Unix time.";
+        out.gauge("peerage_tls_certificate_expiry_timestamp_seconds", help, expiry);
+    }
+}
+
+fn memory(out: &mut Exposition, shared: &Shared) {
+    let memory = &shared.memory;
+    out.gauge("peerage_memory_budget_bytes", "The memory budget.", memory.budget.total);
+    let used = [
+        ("store", memory.stores()),
+        ("clients", memory.clients()),
+        ("search", shared.index.memory_bytes()),
+    ];
+    out.family(Gauge, "peerage_memory_used_bytes", "Use of the memory budget.", by("use", used));
+}
+
+fn storage(out: &mut Exposition, shared: &Shared) {
+    let log = *shared.stats.log_status.lock().unwrap_or_else(PoisonError::into_inner);
+    if let Ok(disk) = rustix::fs::statvfs(&shared.config.data_dir) {
+        let bytes = |blocks: u64| blocks.saturating_mul(disk.f_frsize);
+        out.gauge("peerage_disk_size_bytes", "Size of the file system.", bytes(disk.f_blocks));
+        out.gauge("peerage_disk_free_bytes", "Free space on it.", bytes(disk.f_bavail));
+    }
+    out.gauge("peerage_disk_full", "1 while new values are refused for lack of space.", log.full);
+    out.gauge("peerage_storage_file_bytes", "Size of all segments.", log.file_bytes);
+    out.gauge("peerage_storage_live_bytes", "Size of the records in use.", log.live_bytes);
+    out.gauge("peerage_storage_segments", "Segment files.", log.segments);
+    out.counter("peerage_storage_appended_bytes_total", "Bytes appended.", log.appended_bytes);
+    let help = "Corrupt regions that the scrub has found.";
+    out.counter("peerage_storage_corrupt_regions_total", help, log.damaged_regions);
+    let cold_reads = shared.stats.metrics.cold_reads.count();
+    out.counter("peerage_storage_disk_reads_total", "Records read from disk.", cold_reads);
+    let mut fsyncs = Distribution::default();
+    fsyncs.add(&shared.stats.fsyncs);
+    let fsyncs = [(Labels::new(), Sample::Histogram(fsyncs))];
+    out.family(Histogram, "peerage_fsync_duration_seconds", "Duration of log fsyncs.", fsyncs);
+    out.gauge("peerage_compaction_running", "1 during a compaction.", log.is_compacting);
+    out.counter("peerage_compaction_segments_total", "Segments compacted.", log.compactions);
+    let help = "Bytes that compactions rewrote.";
+    out.counter("peerage_compaction_moved_bytes_total", help, log.moved_bytes);
+}
+
+fn replication(out: &mut Exposition, shared: &Shared) {
+    let stats = &shared.stats;
+    let sum = |of: fn(&ShardMetrics) -> u64| stats.shards.iter().map(of).sum::<u64>();
+    let hints = stats.gauges.hints();
+    out.gauge("peerage_hints_pending", "Hints stored for other nodes.", hints.hints);
+    out.gauge("peerage_hints_pending_bytes", "Size of those hints.", hints.bytes);
+    out.counter("peerage_hints_delivered_total", "Hints handed off.", hints.delivered);
+    let repairs = sum(|shard| shard.read_repairs.load(Ordering::Relaxed));
+    out.counter("peerage_read_repairs_total", "Stale replicas that reads repaired.", repairs);
+    let hedges = sum(|shard| shard.hedges.load(Ordering::Relaxed));
+    out.counter("peerage_hedged_reads_total", "Extra reads sent after a late reply.", hedges);
+    let expired = sum(|shard| shard.expired.load(Ordering::Relaxed));
+    out.counter("peerage_expired_values_total", "Expired values that were purged.", expired);
+
+    let divergence = stats.divergence.lock().unwrap_or_else(PoisonError::into_inner).clone();
+    let lag = |of: fn(&Divergence) -> u64| divergence.iter().map(of).sum::<u64>();
+    let help = "Writes of this node that other replicas lack.";
+    out.gauge("peerage_anti_entropy_lag_writes", help, lag(|shard| shard.events));
+    let help = "Partitions in which another replica is behind this node.";
+    out.gauge("peerage_anti_entropy_lag_partitions", help, lag(|shard| shard.partitions));
+    let synced = sum(|shard| shard.synced.load(Ordering::Relaxed));
+    out.counter("peerage_anti_entropy_keys_total", "Keys that anti-entropy sent.", synced);
+
+    let help = "Reads that found siblings.";
+    out.counter("peerage_sibling_reads_total", help, sum(|shard| shard.sibling_reads.get()));
+    let help = "Writes that left siblings.";
+    out.counter("peerage_sibling_writes_total", help, sum(|shard| shard.sibling_writes.get()));
+    let help = "Concurrent values dropped at the limits on losing siblings.";
+    out.counter("peerage_conflicts_dropped_total", help, stats.gauges.conflicts_dropped());
+}
+
+fn membership(out: &mut Exposition, shared: &Shared, view: &View, ring: Option<&Status>) {
+    let gauges = &shared.stats.gauges;
+    let is_running = *shared.stage.borrow() == Stage::Running;
+    let is_ready = is_running && Readiness::of(view, gauges, ring).is_ready();
+    out.gauge("peerage_ready", "1 while the node can serve quorum requests.", is_ready);
+    let peers = view.members.values().map(|member| (member.name.as_str(), member.reachable));
+    out.family(Gauge, "peerage_peer_reachable", "1 if the peer answers.", by("peer", peers));
+    let clocks = gauges.clocks();
+    let help = "How far this node's clock is ahead of the cluster's median.";
+    out.gauge("peerage_clock_skew_seconds", help, Sample::milliseconds(clocks.skew_ms));
+    let help = "1 while a majority contradicts this node's clock.";
+    out.gauge("peerage_clock_suspect", help, clocks.is_suspect);
+    let primary = gauges.replication().unwrap_or_default();
+    let help = "Elections of a primary that this node has seen end.";
+    out.counter("peerage_elections_total", help, shared.stats.elections.count());
+    out.gauge("peerage_term", "The term of the newest election.", primary.term);
+    out.gauge(
+        "peerage_primary",
+        "1 if this node is the primary.",
+        primary.primary == Some(view.me),
+    );
+}
+
+fn ring_changes(out: &mut Exposition, shared: &Shared, ring: Option<&Status>) {
+    let help = "Ring changes that this node has seen end.";
+    out.counter("peerage_ring_changes_total", help, shared.stats.ring_changes.count());
+    let Some(ring) = ring else { return };
+    out.gauge("peerage_ring_members", "Members of the cluster.", ring.members.len());
+    let wanted = u64::from(ring.owners.min(ring.replicas.into()));
+    out.gauge("peerage_ring_replicas", "The copies that each key should have.", wanted);
+    let help = "The fewest complete copies of any key on reachable nodes.";
+    out.gauge("peerage_ring_copies", help, u64::from(ring.copies));
+    out.gauge("peerage_ring_change_running", "1 during a ring change.", ring.change.is_some());
+    let help = "1 while a ring change waits for an operator.";
+    out.gauge("peerage_ring_change_blocked", help, !ring.waits_for.is_empty());
+    let left = ring.change.as_ref().map_or(0, |change| change.total.saturating_sub(change.done));
+    let help = "Partition replicas left in the current phase of a ring change.";
+    out.gauge("peerage_ring_change_pending_replicas", help, u64::from(left));
+}
+
+fn search(out: &mut Exposition, shared: &Shared) {
+    let figures: BTreeMap<&str, usize> = shared.stats.gauges.index.figures().collect();
+    let figure = |name: &str| figures.get(name).copied().unwrap_or(0);
+    let backlog = shared.index.backlog();
+    out.gauge("peerage_index_lag_changes", "Changes that wait for the search index.", backlog);
+    let building = figure("partitions").saturating_sub(figure("partitions_current"));
+    out.gauge("peerage_index_lag_partitions", "Partitions that are being indexed.", building);
+    let help = "Values that wait to be embedded.";
+    out.gauge("peerage_index_unembedded_values", help, figure("unembedded"));
+    out.gauge("peerage_index_values", "Values in the search index.", figure("values"));
+    out.gauge("peerage_index_failed", "1 while a failed index is rebuilt.", figure("failed"));
+}
+
+fn label(name: &'static str, value: &str) -> Labels {
+    vec![(name, value.to_owned())]
+}
+
+/// Samples that differ in one label.
+fn by<'a, T: Into<Sample>>(
+    name: &'static str,
+    samples: impl IntoIterator<Item = (&'a str, T)>,
+) -> impl Iterator<Item = (Labels, Sample)> {
+    samples.into_iter().map(move |(value, sample)| (label(name, value), sample.into()))
+}
+
+/// The resident set size, where the system has `/proc`.
+fn resident_bytes() -> Option<u64> {
+    let status = std::fs::read_to_string("/proc/self/status").ok()?;
+    let line = status.lines().find_map(|line| line.strip_prefix("VmRSS:"))?;
+    Some(line.trim().strip_suffix(" kB")?.parse::<u64>().ok()? * 1_024)
+}

@@ -1,0 +1,51 @@
+//! The counters that one shard thread publishes for `/metrics`.
+
+use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Mutex, PoisonError};
+
+use crate::api::Reply;
+use crate::shard::Counters;
+use crate::wire::stats::Tally;
+
+/// Written only by its shard's thread, and aligned so that no two share a cache line.
+#[derive(Debug, Default)]
+#[repr(align(128))]
+pub(crate) struct ShardMetrics {
+    pub(super) read_repairs: AtomicU64,
+    pub(super) synced: AtomicU64,
+    pub(super) hedges: AtomicU64,
+    pub(super) expired: AtomicU64,
+    pub(super) sibling_reads: Tally,
+    pub(super) sibling_writes: Tally,
+    /// Failed requests by error code. Only a failure or a scrape takes the lock.
+    faults: Mutex<BTreeMap<&'static str, u64>>,
+}
+
+impl ShardMetrics {
+    /// Publishes the core's counters.
+    pub(in crate::server) fn publish(&self, counters: &Counters) {
+        self.read_repairs.store(counters.read_repairs, Ordering::Relaxed);
+        self.synced.store(counters.synced, Ordering::Relaxed);
+        self.hedges.store(counters.hedges, Ordering::Relaxed);
+        self.expired.store(counters.expired, Ordering::Relaxed);
+    }
+
+    /// Counts what is notable about a reply to a client.
+    pub(in crate::server) fn on_reply(&self, reply: &Reply) {
+        if matches!(reply, Reply::Read(read) if read.siblings.len() > 1) {
+            self.sibling_reads.add(1);
+        } else if matches!(reply, Reply::Written(written) if written.siblings > 1) {
+            self.sibling_writes.add(1);
+        } else if let Reply::Fault(fault) = reply {
+            let mut faults = self.faults.lock().unwrap_or_else(PoisonError::into_inner);
+            *faults.entry(fault.code()).or_default() += 1;
+        }
+    }
+
+    pub(super) fn add_faults_to(&self, totals: &mut BTreeMap<&'static str, u64>) {
+        for (code, count) in &*self.faults.lock().unwrap_or_else(PoisonError::into_inner) {
+            *totals.entry(code).or_default() += count;
+        }
+    }
+}

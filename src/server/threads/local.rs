@@ -1,0 +1,36 @@
+//! Requests that another thread of the node submits to a shard on behalf of its own clients.
+
+use std::collections::BTreeMap;
+
+use tokio::sync::oneshot;
+
+use super::handoff::SLOT_BITS;
+use crate::api::Reply;
+
+/// The slot in the tickets of such requests. No client connection has it.
+pub(in crate::server) const LOCAL_SLOT: u32 = (1 << SLOT_BITS) - 1;
+
+/// Where a reply goes. A sender that has gone away does not receive it.
+pub(crate) type ReplySender = oneshot::Sender<Box<Reply>>;
+
+/// The requests that wait for their reply, by the number in their ticket.
+#[derive(Debug, Default)]
+pub(in crate::server) struct LocalRequests {
+    waiting: BTreeMap<u32, ReplySender>,
+    last: u32,
+}
+
+impl LocalRequests {
+    /// Returns the number for a new request.
+    pub(super) fn add(&mut self, sender: ReplySender) -> u32 {
+        self.last = self.last.wrapping_add(1);
+        self.waiting.insert(self.last, sender);
+        self.last
+    }
+
+    pub(in crate::server) fn answer(&mut self, number: u32, reply: Box<Reply>) {
+        if let Some(sender) = self.waiting.remove(&number) {
+            let _ = sender.send(reply);
+        }
+    }
+}

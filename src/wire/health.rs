@@ -1,0 +1,126 @@
+//! The health of the cluster as one node sees it: whether the node is ready, and a sentence for
+//! the operator. STATUS, `/health/ready` and the metrics all report this one judgement.
+//!
+//! A node is ready if it can serve a quorum read and a quorum write of every key.
+
+use super::Gauges;
+use crate::api::Mode;
+use crate::causality::NodeId;
+use crate::cluster::ring::Status;
+use crate::cluster::{Layout, Phase, Recall, View};
+
+/// The most nodes that the summary names.
+const NAMES_MAX: usize = 3;
+
+/// One node's judgement.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Readiness {
+    /// Why the node is not ready, without names or addresses; `None` if it is ready.
+    pub(crate) obstacle: Option<String>,
+    /// Whether nothing needs attention.
+    is_healthy: bool,
+    /// One sentence.
+    pub(crate) summary: String,
+}
+
+impl Readiness {
+    /// `ring` tells which replicas are being rebuilt. O(partitions).
+    pub(crate) fn of(view: &View, gauges: &Gauges, ring: Option<&Status>) -> Self {
+        let Some(layout) = view.layout.as_deref().filter(|_| view.phase == Phase::Member) else {
+            return Self::not_ready(String::from("this node is not a member of a cluster"), None);
+        };
+        let absent = absent_members(view);
+        if let Some(obstacle) = obstacle(view, layout, gauges, ring) {
+            return Self::not_ready(obstacle, absent);
+        }
+        let wanted = layout.table.iter().map(|replicas| replicas.len()).min().unwrap_or(0);
+        let copies = ring.map_or(wanted, |ring| usize::from(ring.copies));
+        let is_full = gauges.figures().any(|(name, figure)| name == "storage_full" && figure > 0);
+        let everyone = match layout.roles.len() {
+            1 => String::from("The only node is up"),
+            count => format!("All {count} nodes are up"),
+        };
+        let is_healthy = absent.is_none() && !is_full && copies >= wanted;
+        let summary = match (absent, ring.and_then(|ring| ring.change.as_ref())) {
+            _ if is_full => {
+                String::from("The disk of this node is full, so it stores no new values.")
+            }
+            (Some(absent), _) => format!("{absent}, but every key can still be read and written."),
+            (None, _) if copies < wanted => {
+                format!("{everyone}, but some keys have only {copies} of {wanted} copies so far.")
+            }
+            (None, Some(change)) => {
+                format!("{everyone}, and the ring is changing: {}.", change.what)
+            }
+            (None, None) if copies == 1 => format!("{everyone}, and every key has one copy."),
+            (None, None) => format!("{everyone}, and every key has {copies} copies."),
+        };
+        Self { obstacle: None, is_healthy, summary }
+    }
+
+    pub(crate) fn is_ready(&self) -> bool {
+        self.obstacle.is_none()
+    }
+
+    /// `healthy`, `degraded` or `unavailable`.
+    pub(super) fn state(&self) -> &'static str {
+        match (self.is_ready(), self.is_healthy) {
+            (true, true) => "healthy",
+            (true, false) => "degraded",
+            (false, _) => "unavailable",
+        }
+    }
+
+    fn not_ready(obstacle: String, absent: Option<String>) -> Self {
+        let summary = match absent {
+            Some(absent) => format!("{absent}, and {obstacle}."),
+            None => format!("Quorum requests fail: {obstacle}."),
+        };
+        Self { obstacle: Some(obstacle), is_healthy: false, summary }
+    }
+}
+
+fn obstacle(
+    view: &View,
+    layout: &Layout,
+    gauges: &Gauges,
+    ring: Option<&Status>,
+) -> Option<String> {
+    if view.recall == Recall::Asking {
+        return Some(String::from("this node is still starting"));
+    }
+    let lacks_quorum = |replicas: &[NodeId]| {
+        replicas.iter().filter(|&&node| view.reaches(node)).count() <= replicas.len() / 2
+    };
+    let short = layout
+        .partition_ids()
+        .filter(|&id| {
+            lacks_quorum(layout.row(id)) || layout.joint_row(id).is_some_and(lacks_quorum)
+        })
+        .count();
+    let replicas = layout.table.iter().map(|replicas| replicas.len()).min().unwrap_or(0);
+    let has_primary = gauges.replication().is_some_and(|state| state.primary.is_some());
+    if short > 0 {
+        Some(format!("{short} of {} partitions have no quorum", layout.partitions))
+    } else if ring.is_some_and(|ring| usize::from(ring.copies) <= replicas / 2) {
+        Some(String::from("some partitions have no quorum until their replicas are rebuilt"))
+    } else if layout.mode() == Mode::PrimarySecondary && !has_primary {
+        Some(String::from("there is no primary"))
+    } else {
+        None
+    }
+}
+
+/// The members that this node cannot reach, as the start of a sentence.
+fn absent_members(view: &View) -> Option<String> {
+    let absent = view.members.values().filter(|member| !member.reachable);
+    let mut names: Vec<&str> = absent.map(|member| member.name.as_str()).collect();
+    names.sort_unstable();
+    Some(match names.split_last()? {
+        (only, []) => format!("Node {only} is unreachable"),
+        (last, others) if names.len() <= NAMES_MAX => {
+            format!("Nodes {} and {last} are unreachable", others.join(", "))
+        }
+        _ => format!("{} nodes are unreachable", names.len()),
+    })
+}
