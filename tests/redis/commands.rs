@@ -101,7 +101,7 @@ const TEMPLATES: &[(u32, &str)] = &[
     ),
     (
         2,
-        "(SUBSCRIBE a ; PUBSUB NUMSUB a ; |PSUBSCRIBE a* ; PING ; |)\
+        "(SUBSCRIBE a ; GET a ; |PSUBSCRIBE a* ; PING ; |)\
          UNSUBSCRIBE a ; PUNSUBSCRIBE a*",
     ),
     (1, "(PUBSUB NUMSUB b c|FUNCTION FLUSH|FUNCTION LIST|UNSUBSCRIBE|PUNSUBSCRIBE)"),

@@ -26,15 +26,18 @@ fn across_partitions_a_transaction_is_a_batch_or_reads_or_refused() {
         assert_eq!(exec(&mut other, reads), "[[nil new 1 nil] 0 -1 1]");
         assert!(other.say("TTL d").int() > 800);
         for refused in
-            ["DEL b | INCR d", "DEL b | GET d", "DEL b | EXPIRE d 1", "DEL b | SET f 1 NX"]
+            ["DEL b | INCR d", "DEL b | GET d", "DEL b | EXPIRE d 1", "DEL b | SET far 1 NX"]
         {
             assert_eq!(exec(&mut client, refused), "CROSSSLOT", "{refused}");
         }
-        assert_eq!(replies(&mut client, "RENAME b f | MSETNX f 1 g 1"), "CROSSSLOT | CROSSSLOT");
+        assert_eq!(
+            replies(&mut client, "RENAME b far | MSETNX far 1 d 1"),
+            "CROSSSLOT | CROSSSLOT"
+        );
         client.say("WATCH d");
         assert_eq!(replies(&mut client, "MULTI | DEL b"), "OK | QUEUED");
         assert!(matches!(client.say("EXEC"), Value::Error(error) if error.contains("{tag}")));
-        assert_eq!(replies(&mut other, "MGET b d f"), "[new 1 nil]");
+        assert_eq!(replies(&mut other, "MGET b d far"), "[new 1 nil]");
     }
 }
 

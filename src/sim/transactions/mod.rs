@@ -80,18 +80,15 @@ impl World {
         }
     }
 
-    /// Takes the bytes that a node writes to a connection, if that is one of these clients'.
+    /// Takes the bytes that a node writes to a connection, if one of these clients awaits them.
     pub(in crate::sim) fn take_transaction_replies(
         &mut self,
         connection: usize,
         bytes: &[u8],
     ) -> bool {
         let client = self.transactions.clients.iter_mut().find(|it| it.connection == connection);
-        let Some(client) = client else { return false };
-        if let Some(sent) = &mut client.sent {
-            sent.replies.extend(replies::parse(bytes));
-        }
-        true
+        let sent = client.and_then(|client| client.sent.as_mut());
+        sent.map(|sent| sent.replies.extend(replies::parse(bytes))).is_some()
     }
 
     /// Lets the client with this connection go on, if there is one.
@@ -128,6 +125,7 @@ impl World {
             }
             self.run_until(self.now_us + POLL_US);
         }
+        self.hang_up_transactions(0);
         if let Some(read) = self.transactions.last_reads.last() {
             let text = format!("{read:?} got no result: {}", self.states());
             self.complain("V1 a mended cluster answers", text);

@@ -151,7 +151,7 @@ class CeleryResults(unittest.TestCase):
         app = celery.Celery(broker="memory://", backend=url(node, 2))
         app.conf.broker_transport_options = {"polling_interval": 0.05}
 
-        @app.task(name="divide")
+        @app.task(name="divide", shared=False)
         def divide(left, right):
             return left / right
 
