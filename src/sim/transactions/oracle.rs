@@ -1,15 +1,15 @@
 //! Judges transactions by what their clients sent and were told.
 //!
-//! - T1: no reader sees a part of a transaction, and no part of one is applied alone or twice.
-//! - T2: a field or member is there from its acknowledgement until it is removed, and never if it
+//! - M1: no reader sees a part of a transaction, and no part of one is applied alone or twice.
+//! - M2: a field or member is there from its acknowledgement until it is removed, and never if it
 //!   was refused.
-//! - T3: of two transactions that watched the same value of a key, at most one commits.
+//! - M3: of two transactions that watched the same value of a key, at most one commits.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-pub(super) const ATOMIC: &str = "T1 transactions are all or nothing";
-pub(super) const NOTHING_LOST: &str = "T2 no field is lost";
-pub(super) const WATCHED: &str = "T3 WATCH prevents lost updates";
+pub(super) const ATOMIC: &str = "M1 transactions are all or nothing";
+pub(super) const NOTHING_LOST: &str = "M2 no field is lost";
+pub(super) const WATCHED: &str = "M3 WATCH prevents lost updates";
 
 /// What the clients share.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
