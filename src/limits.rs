@@ -250,7 +250,7 @@ pub const SCRUB_MS: u64 = 7 * 24 * 3600 * 1000;
 pub const CALM_MS: u64 = 10_000;
 /// Value caches take at most 1/`CACHE_SHARE` of the stores' memory budget.
 pub const CACHE_SHARE: usize = 4;
-/// Size of a shard's tail cache of recent writes in bytes, capped at half of its cache memory.
+/// Not used, and kept for programs that name it. The tail cache takes half of the cache memory.
 pub const TAIL_BYTES_MAX: usize = 64 * 1024 * 1024;
 /// Longest record that a cache takes, in bytes.
 pub const CACHED_RECORD_BYTES_MAX: usize = 4 * 1024;
