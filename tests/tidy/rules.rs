@@ -114,6 +114,7 @@ const LAYERS: &[(&str, &[&str])] = &[
         "server",
         &[
             ANY_BELOW_SHELL,
+            "prefetch",
             "tls",
             "redis",
             "search",

@@ -13,6 +13,7 @@ use std::sync::Arc;
 
 use super::shard::{Mail, Shell};
 use crate::api::{Reply, Request};
+use crate::prefetch;
 use crate::shard::{Input, ShardId, Ticket};
 use crate::time::Mono;
 
@@ -120,6 +121,7 @@ impl Shell {
 
     /// Notes that another shard has answered these requests.
     pub(in crate::server) fn on_handed_back(&self, replies: &Replies) {
+        prefetch_replies(replies);
         for socket in replies.iter().filter_map(|(it, _)| self.socket(Source::of(*it).slot)) {
             // The reply may be for an earlier connection in this slot.
             socket.handed_off.set(socket.handed_off.get().saturating_sub(1));
@@ -158,6 +160,27 @@ impl Shell {
             gathering.pop_front();
         }
     }
+}
+
+/// Fetches requests from the CPU cache of the core that made them, all at the same time.
+pub(in crate::server) fn prefetch_requests(inputs: &[Input]) {
+    for input in inputs {
+        if let Input::Client { request, .. } = input {
+            prefetch::fetch(&**request);
+        }
+    }
+}
+
+/// The same for replies, and for the values that they refer to.
+fn prefetch_replies(replies: &Replies) {
+    for (_, reply) in replies {
+        prefetch::fetch(&**reply);
+    }
+    let siblings = replies.iter().filter_map(|(_, reply)| {
+        if let Reply::Read(read) = &**reply { Some(read.siblings.as_slice()) } else { None }
+    });
+    siblings.clone().for_each(prefetch::fetch);
+    siblings.filter_map(<[_]>::first).for_each(|winner| prefetch::fetch(&*winner.payload));
 }
 
 /// Takes a batch unless it is empty, and leaves room for the next, which will be of similar size.

@@ -17,7 +17,7 @@ use std::sync::Arc;
 use tokio::task::{LocalSet, yield_now};
 
 use super::control::ControlMail;
-use super::handoff::{Handoffs, Replies, Source};
+use super::handoff::{Handoffs, Replies, Source, prefetch_requests};
 use super::inline_fsync::{Occasion, SelfSync};
 use super::local::{LOCAL_SLOT, LocalRequests, ReplySender};
 use super::readers::bytes_of;
@@ -267,8 +267,9 @@ impl Shell {
                 if epoch(&view) > epoch(&self.view.borrow()) {
                     self.open(Mail::View(view), worker, turn);
                 }
-                self.inbox_bytes
-                    .update(|bytes| bytes + requests.iter().map(input_bytes).sum::<usize>());
+                prefetch_requests(&requests);
+                let more: usize = requests.iter().map(input_bytes).sum();
+                self.inbox_bytes.update(|bytes| bytes + more);
                 self.inbox.borrow_mut().extend(requests);
             }
             Mail::Replies(mut replies) => {
