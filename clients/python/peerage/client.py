@@ -33,6 +33,7 @@ from .connection import Address, Deadline
 from .errors import PeerageError
 from .results import Conflict, Siblings, T, Version, Written
 from .search import SearchMethods
+from .tls import Tls, tls_context
 from .transport import Patience, Transport, turn
 from .wire import (
     IN_SESSION,
@@ -98,6 +99,8 @@ class BaseClient(ConditionalWrites[T], SearchMethods[T]):
     :param retry_writes: False = writes have no id, and are not repeated once they may have arrived.
     :param rounds: how often the addresses are gone through; 1 = each is tried once.
     :param token: shown to every node first; the variable PEERAGE_TOKEN unless given.
+    :param tls: a PEM file with the CAs to trust, True for the system's CAs, an SSLContext, or False
+        for plaintext; the file in PEERAGE_TLS_CA_FILE unless given, and without one plaintext.
     :raises UnreachableError: when no address takes a connection.
     """
 
@@ -115,6 +118,7 @@ class BaseClient(ConditionalWrites[T], SearchMethods[T]):
         retry_writes: bool = True,
         session: Union[bool, str] = False,
         bucket: Optional[str] = None,
+        tls: Tls = None,
     ) -> None:
         if addresses is None:
             addresses = [(host or HOST, PORT if port is None else port)]
@@ -131,6 +135,7 @@ class BaseClient(ConditionalWrites[T], SearchMethods[T]):
         self._transport = Transport(
             [_address(one) for one in addresses],
             os.environ.get("PEERAGE_TOKEN") or None if token is None else token,
+            tls_context(tls),
         )
         self._transport.connect(self._patience)
 

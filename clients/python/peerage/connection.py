@@ -11,6 +11,7 @@ from __future__ import annotations
 
 import json
 import socket
+import ssl
 import time
 from typing import Any, Dict, NamedTuple, Optional
 
@@ -20,7 +21,7 @@ REPLY_BYTES_MAX = 256 * 1024 * 1024
 _CHUNK_BYTES = 64 * 1024
 _GREETING = b'{"cmd":"PING"}\n'
 #: Codes with which a node closes a connection that it has no room for.
-_TURNED_AWAY = ("overloaded", "shutting_down")
+_TURNED_AWAY = ("overloaded", "shutting_down", "tls_required")
 
 
 class NotSent(Exception):
@@ -64,7 +65,11 @@ class Connection:
     """An open connection, with at most one request under way."""
 
     def __init__(
-        self, address: Address, deadline: Deadline, token: Optional[str] = None
+        self,
+        address: Address,
+        deadline: Deadline,
+        token: Optional[str] = None,
+        tls: Optional[ssl.SSLContext] = None,
     ) -> None:
         self.address = address
         self._out_of_step = False
@@ -74,6 +79,8 @@ class Connection:
             raise NotSent(f"no connection: {error}") from error
         try:
             self._socket.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+            if tls is not None:
+                self._encrypt(tls, deadline)
             self._greet(deadline, token)
         except BaseException:
             self.close()
@@ -88,8 +95,9 @@ class Connection:
             return False
         self._socket.settimeout(0)
         try:
-            self._socket.recv(1, socket.MSG_PEEK)
-        except BlockingIOError:
+            # TLS cannot peek. A connection that has a byte to read is dropped in any case.
+            self._socket.recv(1)
+        except (BlockingIOError, ssl.SSLWantReadError):
             return True
         except OSError:
             return False
@@ -103,6 +111,13 @@ class Connection:
     def close(self) -> None:
         """Closes this end."""
         self._socket.close()
+
+    def _encrypt(self, tls: ssl.SSLContext, deadline: Deadline) -> None:
+        try:
+            self._await(deadline)
+            self._socket = tls.wrap_socket(self._socket, server_hostname=self.address.host)
+        except OSError as error:
+            raise NotSent(f"TLS handshake failed: {error}") from error
 
     def _greet(self, deadline: Deadline, token: Optional[str]) -> None:
         greeting = _GREETING

@@ -19,6 +19,7 @@ that answered last is asked first.
 from __future__ import annotations
 
 import random
+import ssl
 import threading
 import time
 from contextlib import contextmanager
@@ -78,11 +79,17 @@ class Transport:
     A lock lets one call through at a time, so that no thread is given the reply of another.
     """
 
-    def __init__(self, addresses: Sequence[Address], token: Optional[str] = None) -> None:
+    def __init__(
+        self,
+        addresses: Sequence[Address],
+        token: Optional[str] = None,
+        tls: Optional[ssl.SSLContext] = None,
+    ) -> None:
         if not addresses:
             raise ValueError("there must be at least one address")
         self.addresses = tuple(addresses)
         self._token = token
+        self._tls = tls
         self._current = 0
         self._connection: Optional[Connection] = None
         self._lock = threading.Lock()
@@ -188,7 +195,7 @@ class Transport:
         if self._connection is None:
             address = self.addresses[self._current]
             until = Deadline(min(patience.per_node, deadline.left()))
-            self._connection = Connection(address, until, self._token)
+            self._connection = Connection(address, until, self._token, self._tls)
         return self._connection
 
     def _no_reply(self, request: Request, error: NoReply) -> PeerageError:
