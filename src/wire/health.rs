@@ -38,6 +38,7 @@ impl Readiness {
         let is_full = gauges.figures().any(|(name, figure)| name == "storage_full" && figure > 0);
         let everyone = match layout.roles.len() {
             1 => String::from("The only node is up"),
+            2 => String::from("Both nodes are up"),
             count => format!("All {count} nodes are up"),
         };
         let is_healthy = absent.is_none() && !is_full && copies >= wanted;

@@ -68,11 +68,11 @@ async fn serve(admitted: Admitted, router: Router, stream: TcpStream) {
     let Admitted(app, permit) = &admitted;
     // A connection that is made during shutdown, such as a probe, gets one answer.
     let is_late = *app.stage.borrow() > Stage::Running;
-    let mut stream = tokio::select! {
-        Ok(Some(stream)) = timeout(app.request_time, open(app, stream)) => stream,
+    let opened = tokio::select! {
+        opened = timeout(app.request_time, open(app, stream)) => opened,
         () = app.stage_reached(Stage::Draining), if !is_late => return,
-        else => return,
     };
+    let Ok(Some(mut stream)) = opened else { return };
     let remote = Remote { origin: permit.origin, is_encrypted: matches!(stream, Stream::Tls(_)) };
     let (allowance, allowed) = watch::channel(None);
     let routes = TowerToHyperService::new(router);

@@ -403,9 +403,11 @@ impl Shell {
         let mut touched = self.touched.take();
         let metrics = &self.shared.stats.shards[usize::from(self.id.0)];
         for (ticket, reply) in turn.replies.drain(..) {
-            metrics.on_reply(&reply);
             match Source::of(ticket) {
-                source if source.shard == self.id => self.reply(source, reply, &mut touched),
+                source if source.shard == self.id => {
+                    metrics.on_reply(&reply);
+                    self.reply(source, reply, &mut touched);
+                }
                 source => self.handoffs.add_reply(source.shard, ticket, reply),
             }
         }

@@ -20,9 +20,10 @@ export async function keyPage(root, visit, message = null) {
     .catch((error) => ({ error }));
 
   // The context makes the write replace the values on this page, and no later ones.
-  async function resolve(body) {
+  async function resolve(body, expiresMs) {
     for (const button of root.querySelectorAll("button")) button.disabled = true;
     const options = { context: read.context, encoding: "base64" };
+    if (expiresMs) options.ttl = Math.max(expiresMs - Date.now(), 1) / 1000;
     const outcome = await call(`v1/kv/${path}`, options, { method: "PUT", body }).then(
       (response) => response.headers.has("Peerage-Siblings")
         ? notice("warn", "Saved, but another write arrived meanwhile.")
@@ -51,7 +52,8 @@ function valuesCard({ values, expires_ms: expiries, type }, resolve) {
     h("div", { class: "actions" },
       index === 0 ? badge("good", "winner") : badge("warn", "sibling"),
       h("small", {}, facts(index)),
-      resolve && h("button", { onclick: () => resolve(bytesOf(value)) }, "Keep this value")),
+      resolve && h("button",
+        { onclick: () => resolve(bytesOf(value), expiries?.[index]) }, "Keep this value")),
     shown(value)));
   const editor = h("textarea", { id: "merged", rows: 3, "aria-label": "Merged value" },
     textOf(bytesOf(values[0])) ?? "");
@@ -61,7 +63,7 @@ function valuesCard({ values, expires_ms: expiries, type }, resolve) {
     h("div", { class: "siblings" }, siblings),
     resolve
       ? [editor, h("div", { class: "actions" }, save,
-        h("small", {}, "Resolving replaces all of the values above, and sets no expiry."))]
+        h("small", {}, "It replaces all of the values above, and does not expire."))]
       : empty(type ? `The next write to this ${type} keeps the winner and drops the others.`
         : "Resolving them needs a token with the write role."));
 }

@@ -53,7 +53,8 @@ async function route() {
 
 function signIn(root, why) {
   setToken(null);
-  const input = h("input", { id: "token", type: "password", "aria-label": "Token", required: "" });
+  const input = h("input",
+    { id: "token", type: "password", autocomplete: "off", "aria-label": "Token", required: "" });
   const onsubmit = (event) => {
     event.preventDefault();
     setToken(input.value.trim());

@@ -93,10 +93,23 @@ function nodesCard(cluster) {
     table(["Node", "State", "Partitions", "Zone", "Address"], rows));
 }
 
-/** One track for each position in a replica set, the first replica outermost. */
+/** Gathers the partitions of each replica set, which are scattered too finely to be drawn. */
+function byReplicaSet(arcs) {
+  const sets = new Map();
+  for (const { partitions: [first, last], owners } of arcs) {
+    const set = JSON.stringify(owners.toSorted());
+    sets.set(set, (sets.get(set) ?? 0) + last + 1 - first);
+  }
+  let end = 0;
+  return [...sets.keys()].sort().map((set) =>
+    ({ owners: JSON.parse(set), start: end, end: (end += sets.get(set)) }));
+}
+
+/** One sector for each replica set, with one track for each of its nodes. */
 function ringCard(cluster, { arcs, partitions }) {
   if (arcs.length === 0) return card("Ring", null, empty("There is no ring yet."));
-  const tracks = Math.max(...arcs.map((arc) => arc.owners.length));
+  const sectors = byReplicaSet(arcs);
+  const tracks = Math.max(...sectors.map((sector) => sector.owners.length));
   const width = Math.min(14, 46 / tracks);
   const paths = new Map(cluster.members.map((member) => [member.name, []]));
   for (let track = 0; track < tracks; track++) {
@@ -106,9 +119,9 @@ function ringCard(cluster, { arcs, partitions }) {
       return `${(radius * Math.sin(angle)).toFixed(2)} ${(-radius * Math.cos(angle)).toFixed(2)}`;
     };
     const to = (partition) => `A${radius} ${radius} 0 0 1 ${point(partition)}`;
-    for (const { partitions: [first, last], owners } of arcs) {
+    for (const { owners, start, end } of sectors) {
       // Two halves, because one SVG arc cannot be a whole circle.
-      paths.get(owners[track])?.push(`M${point(first)}${to((first + last + 1) / 2)}${to(last + 1)}`);
+      paths.get(owners[track])?.push(`M${point(start)}${to((start + end) / 2)}${to(end)}`);
     }
   }
   const shapes = cluster.members.map(({ name, reachable }) => svg("path", {
@@ -117,7 +130,7 @@ function ringCard(cluster, { arcs, partitions }) {
     stroke: colorOf(cluster, name),
     "stroke-width": width - 2,
   }, svg("title", {}, reachable ? name : `${name} (unreachable)`)));
-  return card("Ring", "one track per replica",
+  return card("Ring", "grouped by replica set",
     svg("svg", { class: "ring", viewBox: "-100 -100 200 200", role: "img", "aria-label": "Ring" },
       shapes,
       svg("text", { class: "count", y: 2 }, number(partitions)),
