@@ -1,0 +1,172 @@
+# Prometheus alert rules for Peerage. They assume that the scrape job is named `peerage`.
+groups:
+  - name: peerage
+    rules:
+      - alert: PeerageNodeDown
+        expr: up{job="peerage"} == 0
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} does not answer scrapes."
+          description: "Start it, or replace it if it is gone for good."
+
+      - alert: PeerageNotReady
+        expr: peerage_ready == 0
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} cannot serve quorum requests."
+          description: "`peerage status --check` says why."
+
+      - alert: PeeragePeerUnreachable
+        expr: peerage_peer_reachable == 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} cannot reach {{ $labels.peer }}."
+          description: "Check that node, the network between the two, and their certificates."
+
+      - alert: PeerageUnderReplicated
+        expr: peerage_ring_copies < peerage_ring_replicas
+        for: 30m
+        labels: {severity: warning}
+        annotations:
+          summary: "Some keys have too few copies, as {{ $labels.instance }} sees it."
+          description: "Restore, replace or remove the missing node."
+
+      - alert: PeerageRequestsFailing
+        expr: |
+          sum without (code) (rate(peerage_faults_total{code=~"unavailable|timed_out|outcome_unknown|overloaded"}[5m]))
+            > 0.01 * sum without (command, outcome) (rate(peerage_requests_total[5m]))
+        for: 5m
+        labels: {severity: critical}
+        annotations:
+          summary: "More than 1 % of the requests at {{ $labels.instance }} fail."
+          description: "Look at peerage_faults_total by code."
+
+      - alert: PeerageSlowRequests
+        expr: |
+          histogram_quantile(0.99, sum without (command)
+            (rate(peerage_request_duration_seconds_bucket{command=~"get|set"}[5m]))) > 0.25
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "One GET or SET in a hundred takes over 250 ms at {{ $labels.instance }}."
+          description: "Compare with the fsync durations of all nodes."
+
+      - alert: PeerageSlowFsync
+        expr: histogram_quantile(0.99, rate(peerage_fsync_duration_seconds_bucket[5m])) > 0.1
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "One fsync in a hundred takes over 100 ms on {{ $labels.instance }}."
+          description: "The disk is overloaded or failing."
+
+      - alert: PeerageDiskFilling
+        expr: peerage_disk_free_bytes < 0.15 * peerage_disk_size_bytes
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "The disk of {{ $labels.instance }} is over 85 % full."
+          description: "Enlarge it, delete keys or add a node."
+
+      - alert: PeerageDiskFull
+        expr: peerage_disk_full == 1
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} refuses new values because its disk is full."
+          description: "Free some space; writes then resume."
+
+      - alert: PeerageMemoryFilling
+        expr: sum without (use) (peerage_memory_used_bytes) > 0.95 * peerage_memory_budget_bytes
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} uses over 95 % of its memory budget."
+          description: "Raise memory_bytes or add a node."
+
+      - alert: PeerageOutOfMemory
+        expr: increase(peerage_faults_total{code="out_of_memory"}[5m]) > 0
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} refuses new values for lack of memory."
+          description: "Raise memory_bytes or delete keys."
+
+      - alert: PeerageCorruption
+        expr: |
+          increase(peerage_storage_corrupt_regions_total[1h]) > 0
+            or increase(peerage_faults_total{code="damaged"}[1h]) > 0
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} has found corrupt data."
+          description: "Check the disks, and run `peerage verify --keys`."
+
+      - alert: PeerageConnectionsRunningOut
+        expr: peerage_connections{port="client"} > ignoring (port) 0.9 * peerage_connections_limit
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} has over 90 % of its connections in use."
+          description: "Look for a client that leaks them, or raise connections_max."
+
+      - alert: PeerageHintsPending
+        expr: peerage_hints_pending > 0
+        for: 1h
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} has held hints for an hour."
+          description: "The nodes that they are for are down or cannot keep up."
+
+      - alert: PeerageReplicasBehind
+        expr: peerage_anti_entropy_lag_writes > 10000
+        for: 30m
+        labels: {severity: warning}
+        annotations:
+          summary: "Other replicas lack many writes of {{ $labels.instance }}."
+          description: "`peerage verify` shows which; sync_bytes_per_s may be too low."
+
+      - alert: PeerageConflictsDropped
+        expr: increase(peerage_conflicts_dropped_total[1h]) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} has dropped concurrent values."
+          description: "Write with contexts, or give the bucket the view siblings."
+
+      - alert: PeerageRingChangeBlocked
+        expr: peerage_ring_change_blocked == 1
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "A ring change is stuck, as {{ $labels.instance }} sees it."
+          description: "`peerage status` says what it waits for."
+
+      - alert: PeerageFrequentElections
+        expr: increase(peerage_elections_total[15m]) > 3
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} has seen repeated elections."
+          description: "The primary is overloaded, or the network is unstable."
+
+      - alert: PeerageIndexBehind
+        expr: |
+          peerage_index_lag_changes > 10000 or peerage_index_lag_partitions > 0 or peerage_index_failed > 0
+        for: 30m
+        labels: {severity: warning}
+        annotations:
+          summary: "The search index of {{ $labels.instance }} is behind."
+          description: "`peerage index status` shows its progress."
+
+      - alert: PeerageClockSkew
+        expr: abs(peerage_clock_skew_seconds) > 1
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "The clock of {{ $labels.instance }} is over a second off."
+          description: "Check its time synchronisation; TTLs depend on it."
+
+      - alert: PeerageCertificateExpiring
+        expr: peerage_tls_certificate_expiry_timestamp_seconds - time() < 21 * 86400
+        labels: {severity: warning}
+        annotations:
+          summary: "The certificate of {{ $labels.instance }} expires within three weeks."
+          description: "Run `peerage certs create --renew`, and send the node SIGHUP."
