@@ -1,0 +1,69 @@
+# For `promtool test rules`: every rule fires for the node `sick`, and none for the node `well`.
+rule_files: [../../dist/monitoring/alerts.yml]
+tests:
+  - interval: 1m
+    input_series:
+      - {series: 'up{instance="sick",job="peerage"}', values: "0+0x70"}
+      - {series: 'up{instance="well",job="peerage"}', values: "1+0x70"}
+      - {series: 'peerage_ready{instance="sick"}', values: "0+0x70"}
+      - {series: 'peerage_ready{instance="well"}', values: "1+0x70"}
+      - {series: 'peerage_peer_reachable{instance="sick",peer="n2"}', values: "0+0x70"}
+      - {series: 'peerage_peer_reachable{instance="well",peer="n2"}', values: "1+0x70"}
+      - {series: 'peerage_ring_copies{instance="sick"}', values: "2+0x70"}
+      - {series: 'peerage_ring_copies{instance="well"}', values: "3+0x70"}
+      - {series: 'peerage_ring_replicas{instance="sick"}', values: "3+0x70"}
+      - {series: 'peerage_ring_replicas{instance="well"}', values: "3+0x70"}
+      - {series: 'peerage_requests_total{instance="sick",command="get",outcome="ok"}', values: "0+1000x70"}
+      - {series: 'peerage_requests_total{instance="well",command="get",outcome="ok"}', values: "0+1000x70"}
+      - {series: 'peerage_faults_total{instance="sick",code="unavailable"}', values: "0+50x70"}
+      - {series: 'peerage_faults_total{instance="well",code="unavailable"}', values: "0+1x70"}
+      - {series: 'peerage_faults_total{instance="sick",code="out_of_memory"}', values: "0+1x70"}
+      - {series: 'peerage_faults_total{instance="well",code="out_of_memory"}', values: "0+0x70"}
+      - {series: 'peerage_request_duration_seconds_bucket{instance="sick",command="get",le="0.1"}', values: "0+50x70"}
+      - {series: 'peerage_request_duration_seconds_bucket{instance="well",command="get",le="0.1"}', values: "0+100x70"}
+      - {series: 'peerage_request_duration_seconds_bucket{instance="sick",command="get",le="1.0"}', values: "0+100x70"}
+      - {series: 'peerage_request_duration_seconds_bucket{instance="well",command="get",le="1.0"}', values: "0+100x70"}
+      - {series: 'peerage_request_duration_seconds_bucket{instance="sick",command="get",le="+Inf"}', values: "0+100x70"}
+      - {series: 'peerage_request_duration_seconds_bucket{instance="well",command="get",le="+Inf"}', values: "0+100x70"}
+      - {series: 'peerage_fsync_duration_seconds_bucket{instance="sick",le="0.01"}', values: "0+50x70"}
+      - {series: 'peerage_fsync_duration_seconds_bucket{instance="well",le="0.01"}', values: "0+100x70"}
+      - {series: 'peerage_fsync_duration_seconds_bucket{instance="sick",le="1.0"}', values: "0+100x70"}
+      - {series: 'peerage_fsync_duration_seconds_bucket{instance="well",le="1.0"}', values: "0+100x70"}
+      - {series: 'peerage_fsync_duration_seconds_bucket{instance="sick",le="+Inf"}', values: "0+100x70"}
+      - {series: 'peerage_fsync_duration_seconds_bucket{instance="well",le="+Inf"}', values: "0+100x70"}
+      - {series: 'peerage_disk_free_bytes{instance="sick"}', values: "10+0x70"}
+      - {series: 'peerage_disk_free_bytes{instance="well"}', values: "50+0x70"}
+      - {series: 'peerage_disk_size_bytes{instance="sick"}', values: "100+0x70"}
+      - {series: 'peerage_disk_size_bytes{instance="well"}', values: "100+0x70"}
+      - {series: 'peerage_disk_full{instance="sick"}', values: "1+0x70"}
+      - {series: 'peerage_disk_full{instance="well"}', values: "0+0x70"}
+      - {series: 'peerage_memory_used_bytes{instance="sick",use="store"}', values: "97+0x70"}
+      - {series: 'peerage_memory_used_bytes{instance="well",use="store"}', values: "50+0x70"}
+      - {series: 'peerage_memory_budget_bytes{instance="sick"}', values: "100+0x70"}
+      - {series: 'peerage_memory_budget_bytes{instance="well"}', values: "100+0x70"}
+      - {series: 'peerage_storage_corrupt_regions_total{instance="sick"}', values: "0+1x70"}
+      - {series: 'peerage_storage_corrupt_regions_total{instance="well"}', values: "0+0x70"}
+      - {series: 'peerage_connections{instance="sick",port="client"}', values: "95+0x70"}
+      - {series: 'peerage_connections{instance="well",port="client"}', values: "5+0x70"}
+      - {series: 'peerage_connections_limit{instance="sick"}', values: "100+0x70"}
+      - {series: 'peerage_connections_limit{instance="well"}', values: "100+0x70"}
+      - {series: 'peerage_hints_pending{instance="sick"}', values: "7+0x70"}
+      - {series: 'peerage_hints_pending{instance="well"}', values: "0+0x70"}
+      - {series: 'peerage_anti_entropy_lag_writes{instance="sick"}', values: "20000+0x70"}
+      - {series: 'peerage_anti_entropy_lag_writes{instance="well"}', values: "3+0x70"}
+      - {series: 'peerage_conflicts_dropped_total{instance="sick"}', values: "0+1x70"}
+      - {series: 'peerage_conflicts_dropped_total{instance="well"}', values: "0+0x70"}
+      - {series: 'peerage_ring_change_blocked{instance="sick"}', values: "1+0x70"}
+      - {series: 'peerage_ring_change_blocked{instance="well"}', values: "0+0x70"}
+      - {series: 'peerage_elections_total{instance="sick"}', values: "0+1x70"}
+      - {series: 'peerage_elections_total{instance="well"}', values: "1+0x70"}
+      - {series: 'peerage_index_lag_changes{instance="sick"}', values: "20000+0x70"}
+      - {series: 'peerage_index_lag_changes{instance="well"}', values: "3+0x70"}
+      - {series: 'peerage_clock_skew_seconds{instance="sick"}', values: "-5+0x70"}
+      - {series: 'peerage_clock_skew_seconds{instance="well"}', values: "0.01+0x70"}
+      - {series: 'peerage_tls_certificate_expiry_timestamp_seconds{instance="sick"}', values: "86400+0x70"}
+      - {series: 'peerage_tls_certificate_expiry_timestamp_seconds{instance="well"}', values: "8640000+0x70"}
+    promql_expr_test:
+      - expr: count by (instance) (count by (instance, alertname) (ALERTS{alertstate="firing"}))
+        eval_time: 65m
+        exp_samples: [{labels: '{instance="sick"}', value: 21}]

@@ -1,0 +1,358 @@
+"""The HTTP API: every response is checked against the node's own OpenAPI document."""
+
+import base64
+import json
+import re
+import socket
+import uuid
+from urllib.parse import parse_qsl, quote, urlsplit
+
+import jsonschema
+import openapi_spec_validator
+import redis
+from harness import PATIENCE, ROLES, Case, cli, wait_for
+
+BATCH = json.dumps({"items": [{"key": "k", "value": "v"}]})
+#: A request for each operation, and the least role that it needs.
+OPERATIONS = {
+    "getKey": ("GET", "/v1/kv/default/present", None, "read"),
+    "putKey": ("PUT", "/v1/kv/default/k", "v", "write"),
+    "deleteKey": ("DELETE", "/v1/kv/default/k", None, "write"),
+    "explainKey": ("GET", "/v1/explain/default/present", None, "read"),
+    "batch": ("POST", "/v1/batch", BATCH, "write"),
+    "scan": ("GET", "/v1/scan", None, "read"),
+    "search": ("GET", "/v1/search?query=here", None, "read"),
+    "conflicts": ("GET", "/v1/conflicts", None, "read"),
+    "buckets": ("GET", "/v1/buckets", None, "read"),
+    "cluster": ("GET", "/v1/cluster", None, "read"),
+    "ring": ("GET", "/v1/ring", None, "read"),
+    "metrics": ("GET", "/metrics", None, "read"),
+    "access": ("GET", "/v1/access", None, None),
+    "live": ("GET", "/health/live", None, None),
+    "ready": ("GET", "/health/ready", None, None),
+    "openapi": ("GET", "/openapi.json", None, None),
+}
+
+
+class Api(Case):
+    """A node, and calls that are checked against its document."""
+
+    token = None
+
+    @classmethod
+    def start(cls, count, *flags):
+        cls.nodes = cls.cluster(count, *flags)
+        cls.document = cls.nodes[0].get("/openapi.json").json
+        cls.operations = [
+            (re.sub(r"\{\w+\}", "[^/]*", path.replace("{key}", ".*")), method.upper(), operation)
+            for path, item in cls.document["paths"].items()
+            for method, operation in item.items()
+        ]
+
+    def call(self, status, method, target, body=None, headers=None, node=0, **options):
+        options.setdefault("token", self.token)
+        response = self.nodes[node].request(method, target, body, headers, **options)
+        self.assertEqual(response.status, status, f"{method} {target[:80]}: {response.body[:300]}")
+        url = urlsplit(target)
+        (operation,) = (
+            operation
+            for pattern, known, operation in self.operations
+            if known == method and re.fullmatch(pattern, url.path)
+        )
+        responses = operation["responses"]
+        documented = responses.get(str(status)) or responses[f"{status // 100}XX"]
+        if status < 400:
+            names = {parameter["name"] for parameter in operation.get("parameters", [])}
+            self.assertLessEqual({name for name, _ in parse_qsl(url.query)}, names)
+            if method == "POST":
+                self.validate(json.loads(body), operation["requestBody"], "application/json")
+            own = {name.lower() for name in response.headers if name.lower().startswith("peerage-")}
+            self.assertLessEqual(own, {name.lower() for name in documented.get("headers", {})})
+        if "content" not in documented:
+            self.assertEqual(response.body, b"")
+            return response
+        media_type = response.headers.get_content_type()
+        self.assertIn(media_type, documented["content"])
+        if media_type.endswith("json"):
+            self.validate(response.json, documented, media_type)
+        return response
+
+    def validate(self, value, described, media_type):
+        schema = described["content"][media_type]["schema"]
+        validator = jsonschema.Draft202012Validator
+        validator({**schema, "components": self.document["components"]}).validate(value)
+
+    def refused(self, status, code, *request, **options):
+        problem = self.call(status, *request, **options).json
+        self.assertEqual((problem["status"], problem["code"]), (status, code), problem)
+        return problem
+
+
+class Operations(Api):
+    @classmethod
+    def setUpClass(cls):
+        super().setUpClass()
+        cls.start(3, "--shards", 2)
+        for node in cls.nodes:
+            cli("bucket", "set", "default", "--search", "text", "--addr", node.addr)
+        cls.redis = redis.Redis(port=cls.nodes[0].port)
+        cls.addClassCleanup(cls.redis.close)
+
+    def test_the_document_is_valid(self):
+        openapi_spec_validator.validate(self.document)
+
+    def test_any_bytes_are_the_same_key_and_value_as_in_resp(self):
+        value = bytes(range(256)) * 300
+        for key in [b"", b"a/b", b"a+b c?#%", b"\r\nSet-Cookie: x", b"\xff\x00", b"k" * 4096]:
+            target = f"/v1/kv/default/{quote(key, safe='')}"
+            self.call(204, "PUT", target, value)
+            self.assertEqual(self.call(200, "GET", target, node=1).body, value)
+            self.assertEqual(self.redis.get(key), value)
+            encoded = base64.urlsafe_b64encode(key).decode()
+            self.call(200, "GET", f"/v1/kv/default/{encoded}?encoding=base64")
+            self.assertEqual(self.call(204, "DELETE", target).headers["Peerage-Deleted"], "true")
+            self.refused(404, "not_found", "GET", target, node=2)
+        self.call(204, "PUT", "/v1/kv/default/x/y", b"")
+        self.assertEqual(self.redis.get("x/y"), b"")
+
+    def test_level_and_ttl_are_parameters(self):
+        self.call(204, "PUT", "/v1/kv/default/brief?ttl=900.5&level=all", "v")
+        self.assertTrue(700_000 < self.redis.pttl("brief") <= 900_500)
+        found = self.call(200, "GET", "/v1/kv/default/brief?level=one", node=2)
+        self.assertEqual(int(found.headers["Peerage-Expires-Ms"]), self.redis.pexpiretime("brief"))
+        self.refused(400, "bad_level", "GET", "/v1/kv/default/brief?r=4")
+
+    def test_entity_tags_make_requests_conditional(self):
+        key = "/v1/kv/default/tagged"
+        self.refused(412, "condition_failed", "PUT", key, "0", {"If-Match": "*"})
+        self.refused(412, "condition_failed", "PUT", key, "0", {"If-Match": '""'})
+        first = self.call(204, "PUT", key, "1", {"If-None-Match": "*"}).headers["ETag"]
+        self.refused(412, "condition_failed", "PUT", key, "2", {"If-None-Match": "*"})
+        for node in range(3):
+            self.assertEqual(self.call(200, "GET", key, node=node).headers["ETag"], first)
+            self.call(304, "GET", key, None, {"If-None-Match": f'"x", W/{first}'}, node=node)
+        second = self.call(204, "PUT", key, "2", {"If-Match": first}, node=1).headers["ETag"]
+        for stale in [first, '"nonsense"', f"W/{second}"]:
+            for method, body in [("PUT", "3"), ("DELETE", None), ("GET", None)]:
+                self.refused(412, "condition_failed", method, key, body, {"If-Match": stale})
+        self.assertEqual(self.call(200, "GET", key, None, {"If-None-Match": first}).body, b"2")
+        self.refused(400, "not_supported", "PUT", key, "3", {"If-None-Match": first})
+        self.call(204, "DELETE", key, None, {"If-Match": second})
+        self.refused(404, "not_found", "GET", key)
+
+    def test_siblings_are_json_on_request_and_a_context_resolves_them(self):
+        key = "/v1/kv/default/cart"
+        self.assertEqual(self.call(200, "GET", f"{key}?siblings=true").json["values"], [])
+        self.call(204, "PUT", f"{key}?context=&level=all", "milk")
+        written = self.call(204, "PUT", f"{key}?context=&level=all", "tea", node=1)
+        self.assertEqual(written.headers["Peerage-Siblings"], "2")
+        self.assertEqual(self.call(200, "GET", key).headers["Peerage-Siblings"], "2")
+        seen = self.call(200, "GET", f"{key}?siblings=true").json
+        self.assertEqual(sorted(seen["values"]), ["milk", "tea"])
+        conflicts = self.call(200, "GET", "/v1/conflicts").json["conflicts"]
+        self.assertIn("cart", [conflict["key"] for conflict in conflicts])
+        replicas = self.call(200, "GET", "/v1/explain/default/cart").json["replicas"]
+        self.assertEqual([len(replica["versions"]) for replica in replicas], [2, 2, 2])
+        self.call(204, "PUT", f"{key}?context=&level=all", b"\xff")
+        self.call(204, "PUT", f"{key}?context={seen['context']}&level=all", "milk,tea")
+        left = self.call(200, "GET", f"{key}?siblings=true").json
+        self.assertEqual(left["encoding"], "base64")
+        self.assertEqual({base64.b64decode(it) for it in left["values"]}, {b"\xff", b"milk,tea"})
+
+    def test_a_request_id_makes_a_retry_safe(self):
+        target = f"/v1/kv/default/once?request_id={uuid.uuid4()}"
+        for node in range(2):
+            self.call(204, "PUT", target, "1", {"If-None-Match": "*"}, node=node)
+
+    def test_a_batch_is_found_by_scan_and_search(self):
+        items = [{"key": f"fruit:{n}", "value": f"ripe plum {n}"} for n in range(25)]
+        body = json.dumps({"items": items, "level": "all"})
+        self.assertEqual(self.call(200, "POST", "/v1/batch", body).json["count"], 25)
+        found, cursor = [], "0"
+        while not found or cursor != "0":
+            target = f"/v1/scan?prefix=fruit:&values=true&limit=10&cursor={cursor}"
+            page = self.call(200, "GET", target, node=1).json
+            found, cursor = found + page["items"], page["cursor"]
+        self.assertCountEqual(found, items)
+        wait_for("the index", lambda: self.nodes[2].get("/v1/search?q=plum").status == 200)
+        hits = self.call(200, "GET", "/v1/search?query=plum+17&fresh=true", node=2).json["hits"]
+        self.assertEqual([hit["key"] for hit in hits], ["fruit:17"])
+
+    def test_a_batch_keeps_json_values_as_written(self):
+        body = '{"items": [\n{"key": "big", "value": {"n":\n12345678901234567890123}, "ttl": 900}]}'
+        self.call(200, "POST", "/v1/batch", body)
+        self.assertEqual(self.redis.get("big"), b'{"n":12345678901234567890123}')
+        self.assertGreater(self.redis.ttl("big"), 0)
+
+    def test_a_hash_is_read_as_json(self):
+        self.redis.hset("user", "name", "Ada")
+        found = self.call(200, "GET", "/v1/kv/default/user")
+        self.assertEqual((found.headers["Peerage-Type"], found.json), ("hash", {"name": "Ada"}))
+
+    def test_the_cluster_and_its_ring_are_described(self):
+        cluster = self.call(200, "GET", "/v1/cluster", node=1).json
+        self.assertEqual((cluster["node"], len(cluster["members"])), ("n2", 3))
+        self.assertEqual(cluster["summary"], "All 3 nodes are up, and every key has 3 copies.")
+        arcs = self.call(200, "GET", "/v1/ring").json["arcs"]
+        self.assertEqual(sum(arc["partitions"][1] - arc["partitions"][0] + 1 for arc in arcs), 32)
+
+    def test_bad_requests_are_problems_and_apply_nothing(self):
+        key = "/v1/kv/default/untouched"
+        for query in ["ttl=0", "ttl=NaN", "ttl=soon", "level=most", "tll=5", "w=1&w=2", "ttl=%FF"]:
+            problem = self.refused(400, "bad_request", "PUT", f"{key}?{query}", "v")
+            self.assertEqual(problem["outcome"], "refused")
+        self.refused(400, "bad_context", "PUT", f"{key}?context=AAAA", "v")
+        self.refused(400, "bad_request", "PUT", "/v1/kv/default/100%", "v")
+        self.refused(400, "key_too_large", "PUT", f"/v1/kv/default/{'k' * 4097}", "v")
+        self.refused(404, "no_bucket", "PUT", "/v1/kv/missing/k", "v")
+        self.refused(400, "bad_cursor", "GET", "/v1/scan?cursor=x")
+        self.refused(400, "bad_request", "GET", "/v1/search")
+        item = {"key": "untouched", "value": "v"}
+        for items in [[], [item, {"key": "k"}], [{**item, "if_absent": True}]]:
+            self.refused(400, "bad_request", "POST", "/v1/batch", json.dumps({"items": items}))
+        for body in ["{", "[" * 100_000, json.dumps({"items": [item], "cmd": "BUCKET_SET"})]:
+            self.refused(400, "bad_request", "POST", "/v1/batch", body)
+        self.refused(404, "not_found", "GET", key)
+        for method, target, status in [("GET", "/v2", 404), ("POST", key, 405)]:
+            response = self.nodes[0].request(method, target)
+            self.assertEqual(response.headers.get_content_type(), "application/problem+json")
+            self.assertEqual(response.json["status"], status)
+
+    def test_a_value_is_never_served_as_html(self):
+        html = {"Content-Type": "text/html", "Accept": "text/html"}
+        self.call(204, "PUT", "/v1/kv/default/page.html", "<script>alert(1)</script>", html)
+        headers = self.call(200, "GET", "/v1/kv/default/page.html", None, html).headers
+        self.assertEqual(headers["Content-Type"], "application/octet-stream")
+        self.assertEqual(headers["X-Content-Type-Options"], "nosniff")
+        self.assertIn("sandbox", headers["Content-Security-Policy"])
+
+
+class Access(Api):
+    @classmethod
+    def setUpClass(cls):
+        super().setUpClass()
+        flags, cls.by_role = cls.tokens()
+        cls.token = cls.by_role["admin"]
+        cls.start(1, *flags, "--http-hosts", "db.example")
+        node = cls.nodes[0]
+        search = ("bucket", "set", "default", "--search", "text", "--addr", node.addr)
+        cli(*search, env={"PEERAGE_TOKEN": cls.token})
+        node.put("present", "here", token=cls.token)
+        wait_for("the index", lambda: node.get("/v1/search?q=x", token=cls.token).status == 200)
+
+    def test_every_role_against_every_operation(self):
+        documented = {operation["operationId"]: operation for *_, operation in self.operations}
+        self.assertEqual(documented.keys(), OPERATIONS.keys())
+        for name, (method, target, body, needed) in OPERATIONS.items():
+            security = documented[name].get("security", [{}])[0]
+            self.assertEqual(security.get("token"), needed and [needed], name)
+            success = int(min(documented[name]["responses"]))
+            for role in (None, *ROLES):
+                with self.subTest(operation=name, role=role):
+                    request, token = (method, target, body), self.by_role.get(role)
+                    if needed and not role:
+                        self.refused(401, "not_authenticated", *request, token=None)
+                    elif needed and ROLES.index(role) < ROLES.index(needed):
+                        self.refused(403, "not_permitted", *request, token=token)
+                    else:
+                        self.call(success, *request, token=token)
+        for role in (None, *ROLES):
+            access = self.call(200, "GET", "/v1/access", token=self.by_role.get(role)).json
+            self.assertEqual(access, {"tokens": True, "role": role})
+
+    def test_other_sites_are_refused_on_every_operation(self):
+        own = f"127.0.0.1:{self.nodes[0].http_port}"
+        foreign = [{"Origin": it} for it in ("http://other.example", "null", "http://127.0.0.1:1")]
+        foreign += [{"Sec-Fetch-Site": site} for site in ("cross-site", "same-site")]
+        rebound = {"Host": "other.example", "Origin": "http://other.example"}
+        for method, target, body, _ in OPERATIONS.values():
+            for headers in foreign:
+                self.refused(403, "cross_origin", method, target, body, headers)
+            if not target.startswith("/health"):
+                self.refused(403, "unknown_host", method, target, body, rebound)
+        for host in (own, "localhost:1", "DB.example", "[::1]:80"):
+            self.call(200, "GET", "/v1/ring", None, {"Host": host, "Origin": f"https://{host}"})
+        for host in ("localhost.other.example", "127.0.0.1.other.example", "a b"):
+            self.refused(403, "unknown_host", "GET", "/v1/ring", None, {"Host": host})
+        linked = self.nodes[0].get("/", headers={"Sec-Fetch-Site": "cross-site"})
+        self.assertEqual(linked.status, 200)
+
+    def test_wrong_tokens_lock_the_address_out_of_every_protocol(self):
+        (node,) = self.cluster(1, "--tokens-file", self.folder / "tokens")
+        codes = [node.get("/v1/ring", token="wrong").json["code"] for _ in range(6)]
+        self.assertEqual(codes, ["wrong_token"] * 5 + ["too_many_failures"])
+        with redis.Redis(port=node.port, password=self.token, retry=None) as client:
+            self.assertRaisesRegex(redis.RedisError, "too many failed", client.ping)
+
+
+class Limits(Case):
+    @classmethod
+    def setUpClass(cls):
+        super().setUpClass()
+        (cls.server,) = cls.cluster(1, "--request-ms", "3s", "--value-bytes-max", "64KiB")
+
+    def connect(self, server=None):
+        address = ("127.0.0.1", (server or self.server).http_port)
+        connection = socket.create_connection(address, PATIENCE)
+        self.addCleanup(connection.close)
+        return connection
+
+    def answer(self, request):
+        connection = self.connect()
+        connection.sendall(request)
+        return connection.recv(4096).decode()
+
+    def test_bodies_and_headers_are_bounded(self):
+        put = b"PUT /v1/kv/default/k HTTP/1.1\r\nHost: localhost\r\n"
+        self.server.put("fits", b"v" * 65536)
+        self.assertIn("value_too_large", self.answer(put + b"Content-Length: 999999999999\r\n\r\n"))
+        chunks = (b"8000\r\n" + b"v" * 0x8000 + b"\r\n") * 2 + b"1\r\nv\r\n"
+        self.assertIn(" 413 ", self.answer(put + b"Transfer-Encoding: chunked\r\n\r\n" + chunks))
+        batch = b"POST /v1/batch HTTP/1.1\r\nHost: localhost\r\nContent-Length: 600000\r\n\r\n"
+        self.assertIn("batch_too_large", self.answer(batch))
+        self.assertIn(" 431 ", self.answer(put + b"X: " + b"x" * 66000 + b"\r\n\r\n"))
+        self.assertIn(" 400 ", self.answer(b"*1\r\n$4\r\nPING\r\n"))
+        self.assertEqual(self.server.get("/v1/kv/default/k").status, 404)
+
+    def test_slow_requests_are_closed_and_apply_nothing(self):
+        put = b"PUT /v1/kv/default/slow HTTP/1.1\r\nHost: localhost\r\n"
+        silent, in_head, in_body = self.connect(), self.connect(), self.connect()
+        in_head.sendall(put)
+        in_body.sendall(put + b"Content-Length: 10\r\n\r\nhalf")
+        self.assertEqual(self.server.get("/health/ready").status, 200)
+        self.assertIn(b" 408 ", in_body.recv(4096))
+        self.assertEqual((silent.recv(4096), in_head.recv(4096)), (b"", b""))
+        self.assertEqual(self.server.get("/v1/kv/default/slow").status, 404)
+
+    def test_connections_are_bounded_and_leave_the_client_port_alone(self):
+        (server,) = self.cluster(1)
+        held = [self.connect(server) for _ in range(256 + 16)]
+        self.assertIn(b"too many HTTP connections", self.connect(server).recv(4096))
+        cli("status", "--check", "--addr", server.addr)
+        held[0].close()
+        server.wait_ready()
+
+    def test_unread_responses_hold_bounded_memory(self):
+        (server,) = self.cluster(1, "--value-bytes-max", "4MiB", "--unread-ms", "10min")
+        server.put("large", b"v" * (4 << 20))
+        held, statuses = [], []
+        for _ in range(33):
+            held.append(self.connect(server))
+            held[-1].sendall(b"GET /v1/kv/default/large HTTP/1.1\r\nHost: localhost\r\n\r\n")
+            statuses.append(held[-1].recv(12))
+        self.assertEqual(statuses, [b"HTTP/1.1 200"] * 32 + [b"HTTP/1.1 503"])
+        held[0].close()
+        wait_for("memory", lambda: server.get("/v1/kv/default/large").status == 200)
+
+    def test_a_request_in_flight_is_answered_at_shutdown(self):
+        (server,) = self.cluster(1)
+        connection = self.connect(server)
+        head = b"PUT /v1/kv/default/k HTTP/1.1\r\nHost: localhost\r\nContent-Length: 1\r\n"
+        connection.sendall(head + b"Expect: 100-continue\r\n\r\n")
+        self.assertIn(b" 100 ", connection.recv(4096))
+        server.process.terminate()
+        wait_for("shutdown", lambda: server.get("/health/ready").status == 503)
+        self.assertEqual(server.get("/health/live").status, 200)
+        connection.sendall(b"v")
+        self.assertIn(b"shutting_down", connection.recv(4096))
+        self.assertEqual(server.process.wait(PATIENCE), 0)

@@ -1,0 +1,88 @@
+"""The service files, as far as they can be checked without systemd, Docker or Kubernetes."""
+
+import os
+import re
+import subprocess
+import sys
+from pathlib import Path
+from urllib.request import ProxyHandler, build_opener
+
+import yaml
+from harness import PEERAGE, ROOT, Case, cli, run
+
+DIST = ROOT / "dist"
+
+
+class Packages(Case):
+    def setUp(self):
+        self.etc = self.folder / self.id()
+        self.etc.mkdir()
+        self.path = {"PATH": f"{Path(PEERAGE).parent}:{os.environ['PATH']}"}
+
+    def check_settings(self, variables):
+        """Has the binary check a container's variables, on top of those of the image."""
+        image = re.findall(r"(PEERAGE_\w+)=(\S+)", (DIST / "docker" / "Dockerfile").read_text())
+        variables = {**dict(image), **variables}
+        here = {name: it.replace("/etc/peerage", str(self.etc)) for name, it in variables.items()}
+        self.assertIn("the settings are valid", cli("config", "check", env=here))
+        usage = cli("serve", "--help")
+        for name in variables:
+            self.assertTrue(not name.startswith("PEERAGE_") or f"{name}]" in usage, name)
+
+    def credentials(self, subject):
+        cli("secret", self.etc / "cluster.secret")
+        cli("token", "create", "app", "--role", "write", "--tokens-file", self.etc / "tokens")
+        cli("certs", "create", subject, "--dir", self.etc)
+
+    def test_the_systemd_unit_and_the_example_settings(self):
+        unit = self.etc / "peerage.service"
+        text = (DIST / "debian" / "peerage.service").read_text()
+        unit.write_text(text.replace("/usr/bin/peerage", PEERAGE))
+        self.assertNotIn("peerage", run("systemd-analyze", "verify", "--man=no", unit))
+        example = DIST / "debian" / "peerage.toml"
+        cli("config", "check", "--config", example)
+        self.credentials("n1=n1.example")
+        complete = re.sub(r"^#(?=\w)", "", example.read_text(), flags=re.MULTILINE)
+        (self.etc / "all.toml").write_text(complete.replace("/etc/peerage", str(self.etc)))
+        self.assertIn("tls_ca_file = ", cli("config", "check", "--config", self.etc / "all.toml"))
+
+    def test_the_compose_file(self):
+        services = yaml.safe_load((DIST / "docker" / "compose.yaml").read_text())["services"]
+        setup = services.pop("setup")
+        for _ in range(2):
+            run(*setup["entrypoint"], *setup["command"], cwd=self.etc, env=self.path)
+        self.assertEqual(len(services), 3)
+        for service in services.values():
+            self.check_settings(service["environment"])
+
+    def test_the_kubernetes_manifest(self):
+        manifest = DIST / "kubernetes" / "peerage.yaml"
+        said = run(Path(sys.executable).parent / "kubernetes-validate", "--strict", manifest)
+        self.assertEqual(said.count("passed for"), 4, said)
+        *_, stateful_set = yaml.safe_load_all(manifest.read_text())
+        (container,) = stateful_set["spec"]["template"]["spec"]["containers"]
+        variables = {
+            it["name"]: it["value"].replace("$(POD)", "peerage-0").replace("$(NAMESPACE)", "default")
+            for it in container["env"]
+            if "value" in it
+        }
+        self.credentials("peerage=*.peerage-nodes.default.svc,peerage.default.svc")
+        self.check_settings(variables)
+
+    def test_every_command_has_a_manual_page(self):
+        cli("man", self.etc)
+        listing = cli("--help").split("Commands:")[1].split("Options:")[0]
+        for command in set(re.findall(r"^  (\w+)", listing, re.MULTILINE)) - {"help"}:
+            self.assertIn(".TH", (self.etc / f"peerage-{command}.1").read_text())
+        self.assertIn("tls\\-cert\\-file", (self.etc / "peerage-serve.1").read_text())
+
+    def test_dev_serves_the_console_outside_the_checkout(self):
+        command = [PEERAGE, "dev", "--nodes", "2", "--port", "0"]
+        pipes = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE, "text": True}
+        with subprocess.Popen(command, cwd=self.etc, **pipes) as dev:
+            lines = [dev.stdout.readline() for _ in range(3)]
+            for line in lines[1:]:
+                with build_opener(ProxyHandler({})).open(line.split("console ")[1]) as page:
+                    self.assertIn(b"<title>Peerage</title>", page.read())
+            dev.communicate("quit\n")
+        self.assertEqual(dev.returncode, 0)
