@@ -179,7 +179,7 @@ fn with_few_open_files_a_node_serves_fewer_clients_or_does_not_start() {
 #[test]
 fn many_large_writes_wait_their_turn_and_stay_within_the_memory_budget() {
     const BUDGET_KIB: u64 = 64 * 1024;
-    let node = Node::cluster(1, &["--memory-bytes", "64MiB", "--shards", "1"]).remove(0);
+    let node = Node::cluster(1, &["--memory-bytes", "64MiB", "--shards", "2"]).remove(0);
     let status = format!("/proc/{}/status", node.pid());
     let anonymous_kib = || {
         let text = fs::read_to_string(Path::new(&status)).unwrap_or_default();

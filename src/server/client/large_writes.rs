@@ -10,7 +10,7 @@ use std::collections::VecDeque;
 
 use super::socket::ClientSocket;
 use crate::api::Request;
-use crate::limits::{PRESSED_MS, PRESSED_READ_BYTES, WRITE_TIMEOUT_MS};
+use crate::limits::{PRESSED_MS, PRESSED_READ_BYTES, SWEEP_MS, WRITE_TIMEOUT_MS};
 use crate::server::threads::shard::Shell;
 use crate::time::Mono;
 
@@ -25,6 +25,8 @@ const MOVING_MS: u64 = WRITE_TIMEOUT_MS as u64 + PRESSED_MS;
 pub(super) struct InFlight {
     requests: VecDeque<(u32, usize)>,
     bytes: usize,
+    /// One has arrived that the line has not yet counted as progress.
+    is_new: Cell<bool>,
 }
 
 /// The connections of one thread that wait to send the rest of a large request.
@@ -33,7 +35,9 @@ pub(in crate::server) struct Line {
     /// The slot of the connection that has the right of way.
     first: Cell<Option<u32>>,
     waiting: RefCell<Vec<u32>>,
-    /// When a large write last completed.
+    /// When the right of way was last given.
+    granted: Cell<Option<Mono>>,
+    /// When a large write last arrived whole or completed.
     moved: Cell<Option<Mono>>,
 }
 
@@ -51,6 +55,7 @@ impl InFlight {
         if bytes > PRESSED_READ_BYTES {
             self.requests.push_back((number, bytes));
             self.bytes += bytes;
+            self.is_new.set(true);
         }
     }
 
@@ -68,14 +73,17 @@ impl InFlight {
 impl Shell {
     /// Whether a connection that holds much may read on under pressure. If not, it joins the line.
     pub(super) fn may_go_first(&self, slot: u32, socket: &ClientSocket) -> bool {
+        let now = self.shared.clock.mono();
         let is_allowed = match self.line.first.get() {
             Some(first) => first == slot && !self.is_full(0),
+            // Neither other threads nor the paused requests themselves may starve this line.
+            None if !is_within(self.line.granted.get(), now, SWEEP_MS) => !self.is_full(0),
             // The last quarter of the budget is for this request, and for replies.
             None => !self.is_full(self.shared.memory.budget.clients / 4),
         };
         let may_go = is_allowed && socket.client.borrow().only_awaits_input();
         if !may_go {
-            socket.place.refused.set(Some(self.shared.clock.mono()));
+            socket.place.refused.set(Some(now));
             if !socket.place.is_in_line.replace(true) {
                 self.line.waiting.borrow_mut().push(slot);
             }
@@ -85,7 +93,9 @@ impl Shell {
 
     /// Gives the right of way to a connection that has used it.
     pub(super) fn go_first(&self, slot: u32) {
-        self.line.first.set(Some(slot));
+        if self.line.first.replace(Some(slot)).is_none() {
+            self.line.granted.set(Some(self.shared.clock.mono()));
+        }
     }
 
     /// Ends a connection's right of way, if it has it.
@@ -93,6 +103,17 @@ impl Shell {
         if self.line.first.get() == Some(slot) {
             self.line.first.set(None);
             self.wake_line();
+        }
+    }
+
+    /// Ends the right of way of a connection that no longer needs it.
+    pub(super) fn review_way(&self, slot: u32, socket: &ClientSocket, now: Mono) {
+        let client = socket.client.borrow();
+        if client.large.is_new.take() {
+            self.line.moved.set(Some(now));
+        }
+        if self.line.first.get() == Some(slot) && !client.only_awaits_input() {
+            self.give_way(slot);
         }
     }
 
@@ -112,10 +133,13 @@ impl Shell {
 
     /// Whether a connection is silent only because the node makes it wait its turn.
     pub(super) fn waits_its_turn(&self, socket: &ClientSocket, now: Mono) -> bool {
-        let is_within = |at: Option<Mono>, ms| at.is_some_and(|at| now.ms_since(at) < ms);
         let Place { is_in_line, refused } = &socket.place;
         // One whose turn has just come gets the usual time to use it.
-        (is_in_line.get() || is_within(refused.get(), PRESSED_MS))
-            && is_within(self.line.moved.get(), MOVING_MS)
+        (is_in_line.get() || is_within(refused.get(), now, PRESSED_MS))
+            && is_within(self.line.moved.get(), now, MOVING_MS)
     }
+}
+
+fn is_within(event: Option<Mono>, now: Mono, ms: u64) -> bool {
+    event.is_some_and(|at| now.ms_since(at) < ms)
 }

@@ -64,8 +64,8 @@ fn look(shell: &Shell, now: Mono, slot: u32, socket: &ClientSocket, timeouts: Ti
     let Some(overdue) = socket.watch.borrow_mut().look(now, activity, timeouts) else {
         return socket.gather();
     };
-    if overdue == Overdue::Request && socket.hear() {
-        // Bytes waiting below the low-water mark count as progress, so the next sweep decides.
+    if overdue == Overdue::Request && (socket.hear() || shell.waits_its_turn(socket, now)) {
+        // Bytes that the node has left unread count as progress, so the next sweep decides.
         return;
     }
     shell.shared.stats.metrics.connections_overdue.increment();

@@ -249,9 +249,7 @@ impl Shell {
             socket.bell.notify_one();
         }
         self.count_kept(socket);
-        if !socket.client.borrow().only_awaits_input() {
-            self.give_way(slot);
-        }
+        self.review_way(slot, socket, now.mono);
     }
 
     fn settle_rounds(&self, now: Now, slot: u32, socket: &ClientSocket) {
