@@ -82,7 +82,8 @@ pub struct Request {
     /// Whether another attempt of this request may have been applied.
     pub attempt: Attempt,
     /// Whether the reply to a single-key write includes the replaced value (for [`Op::Expire`], the
-    /// current value).
+    /// current value). [`Op::Count`] then takes each partition's largest count, which may include
+    /// deleted keys.
     pub previous: bool,
     /// Whether the reply includes the context token and vector clock. Building them costs as much
     /// as the read, and plain commands need neither. Not sent to other nodes, which always build

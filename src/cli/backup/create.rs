@@ -68,9 +68,11 @@ impl Create {
         let (mut total, mut existing) = (0, Vec::new());
         for bucket in buckets {
             let count = level.apply(Call::read("COUNT")).text("bucket", &bucket.name);
-            let count = retry::read_bucket(client, &count)?;
-            if count.is_some() || bucket.settings.is_some() {
-                total += count.and_then(|answer| answer.number("count")).unwrap_or(0);
+            let count = retry::read_bucket(client, &count.json("upper_bound", "true"))?;
+            let count = count.and_then(|answer| answer.number("count")).unwrap_or(0);
+            // A scan reads the records of all buckets, so unused databases are not scanned.
+            if count > 0 || bucket.settings.is_some() {
+                total += count;
                 existing.push(bucket);
             }
         }

@@ -4,6 +4,9 @@
 //! consistency level requires, the one with the most events wins, and ties go to the larger count.
 //! The sum is exact if every replica has all acknowledged writes. Otherwise the error is at most
 //! what each partition's most up-to-date replica lacks.
+//!
+//! For an upper bound the largest count wins instead. A bound of zero proves that a scan of the
+//! same replicas would find nothing.
 
 use std::collections::BTreeMap;
 
@@ -29,6 +32,7 @@ pub(in crate::shard) struct CountOp {
     bucket: BucketId,
     level: Level,
     r: Option<u8>,
+    is_upper_bound: bool,
     deadline: Mono,
     /// When to ask additional replicas in place of silent ones.
     next_ask: Mono,
@@ -71,6 +75,7 @@ impl Shard {
             bucket,
             level: request.level,
             r: request.r,
+            is_upper_bound: request.previous,
             deadline: step.now.mono.plus_ms(u64::from(request.left_ms)),
             next_ask: step.now.mono.plus_ms(MEMBER_PATIENCE_MS),
             silent: Vec::new(),
@@ -129,7 +134,7 @@ impl CountOp {
         tally.waiting.remove(index);
         if let (Some(count), events) = answer {
             tally.answers += 1;
-            tally.best = tally.best.max((events, count));
+            tally.best = tally.best.max((if self.is_upper_bound { 0 } else { events }, count));
         }
         if tally.answers < tally.needed && tally.lacks() == 0 {
             return Some(self);

@@ -186,6 +186,9 @@ fn the_copy_of_a_member_that_missed_a_delete_is_not_shown_by_a_majority() {
     }
     let stale = page(&mut world, 2, Level::One, scan(Token(0), 1_000));
     assert_eq!(stale.items.len(), held.len(), "one member alone shows what it holds");
+    let count = Request::new(Op::Count { bucket: BucketId(0) });
+    let bound = world.call(0, Request { level: Level::All, previous: true, ..count });
+    assert_eq!(bound, Reply::Count(u64::try_from(held.len()).unwrap()), "any replica's key counts");
 }
 
 #[test]

@@ -48,6 +48,7 @@ pub(super) enum Field {
     Type,
     Ttl,
     ExpiresAtMs,
+    UpperBound,
     IfMatch,
     IfAbsent,
     IfValue,
@@ -77,7 +78,7 @@ pub(super) enum Field {
 }
 
 /// Fields in the order of their slots, with their names.
-const FIELDS: [(Field, &str); 51] = [
+const FIELDS: [(Field, &str); 52] = [
     (Field::Cmd, "cmd"),
     (Field::Key, "key"),
     (Field::Value, "value"),
@@ -103,6 +104,7 @@ const FIELDS: [(Field, &str); 51] = [
     (Field::Type, "type"),
     (Field::Ttl, "ttl"),
     (Field::ExpiresAtMs, "expires_at_ms"),
+    (Field::UpperBound, "upper_bound"),
     (Field::IfMatch, "if_match"),
     (Field::IfAbsent, "if_absent"),
     (Field::IfValue, "if_value"),

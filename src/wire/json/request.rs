@@ -348,7 +348,8 @@ impl<'a> Parser<'a> {
     fn count(&self) -> Result<Call, Fault> {
         let scan = self.scan_of(1, false)?;
         if scan.prefix.is_empty() && self.pattern()?.is_none() {
-            let request = self.request(Op::Count { bucket: scan.bucket })?;
+            let mut request = self.request(Op::Count { bucket: scan.bucket })?;
+            request.previous = self.fields.flag(Field::UpperBound)?;
             return Ok(Call::one(request, self.answer(Body::Count)?));
         }
         self.walk(None, Body::Count)
