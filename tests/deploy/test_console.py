@@ -14,8 +14,11 @@ from selenium import webdriver
 from selenium.webdriver.common.by import By
 from selenium.webdriver.common.keys import Keys
 
-FLAGS = """--headless --disable-gpu --disable-quic --no-first-run --disable-background-networking
---disable-component-update --disable-sync --no-proxy-server --window-size=1200,860""".split()
+FLAGS = [
+    *("--headless", "--disable-gpu", "--window-size=1200,860", "--no-first-run"),
+    *("--disable-quic", "--disable-background-networking", "--disable-component-update"),
+    *("--disable-sync", "--no-proxy-server"),
+]
 
 
 def start_browser():

@@ -132,7 +132,7 @@ class Health(Case):
 
     def test_elections_and_ring_changes_are_counted(self):
         nodes = self.cluster(3, "--mode", "primary-secondary")
-        primary = wait_for("a primary", lambda: [n for n in nodes if n.metrics()["peerage_primary"]])
+        primary = wait_for("a leader", lambda: [n for n in nodes if n.metrics()["peerage_primary"]])
         other = next(node for node in nodes if node not in primary)
         before = other.metrics()
         primary[0].kill()

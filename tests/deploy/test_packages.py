@@ -62,7 +62,7 @@ class Packages(Case):
         *_, stateful_set = yaml.safe_load_all(manifest.read_text())
         (container,) = stateful_set["spec"]["template"]["spec"]["containers"]
         variables = {
-            it["name"]: it["value"].replace("$(POD)", "peerage-0").replace("$(NAMESPACE)", "default")
+            it["name"]: it["value"].replace("$(POD)", "pod-0").replace("$(NAMESPACE)", "default")
             for it in container["env"]
             if "value" in it
         }

@@ -11,7 +11,7 @@ now=$PEERAGE
 server_tls=(--tls-cert-file "$work/certs/n1.crt" --tls-key-file "$work/certs/n1.key"
     --tls-ca-file "$work/certs/ca.crt" --tls-mode optional)
 
-cpu_ns() { cat /proc/"${pids[n1]}"/task/*/schedstat | awk '{ sum += $1 } END { printf "%.0f", sum }'; }
+cpu_ns() { awk '{ sum += $1 } END { printf "%.0f", sum }' /proc/"${pids[n1]}"/task/*/schedstat; }
 
 measure() { # LABEL BINARY [tls]: appends "LABEL COMMAND PIPELINE NANOSECONDS" to the results
     local label=$1 server=() client=() command depth count before

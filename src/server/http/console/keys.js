@@ -20,7 +20,7 @@ export async function keysPage(root, { bucket, parameters, isIndexed }) {
     h("h1", {}, query ? ["Results for ", h("q", {}, query)] : `Keys in ${bucket}`),
     query !== "" && card("Values", "by their words", values),
     card("Keys", query ? "that begin with it" : "in the order of the ring", keys,
-      query !== "" && h("p", {}, h("a", { href: keyLink(bucket, prefix) }, "Open this exact key"))));
+      query !== "" && h("p", {}, h("a", { href: keyLink(bucket, prefix) }, "Open this key"))));
   await Promise.all([
     query && searchValues(values, bucket, query, isIndexed),
     paged(keys, ["Key", "Value"], "No keys.", async (cursor, limit) => {

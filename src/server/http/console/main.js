@@ -62,9 +62,10 @@ function signIn(root, why) {
   };
   root.classList.add("narrow");
   show(root, card("Sign in", null,
-    h("p", {}, "This node requires a token. ", h("code", {}, "peerage token create"), " makes one."),
+    h("p", {}, "This node requires a token from ", h("code", {}, "peerage token create"), "."),
     why && notice("bad", why),
-    h("form", { class: "actions", onsubmit }, input, h("button", { class: "primary" }, "Sign in"))));
+    h("form", { class: "actions", onsubmit },
+      input, h("button", { class: "primary" }, "Sign in"))));
   input.focus();
 }
 

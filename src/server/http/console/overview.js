@@ -9,7 +9,7 @@ const REFRESH_MS = 1000;
 const HISTORY = 60;
 const COLORS = ["#4269d0", "#2ca58d", "#e9a425", "#a463f2", "#3fb6dc", "#e46fae", "#9c6b4e",
   "#8fb339", "#5d6b98"];
-/** The commands that this page sends itself, which would otherwise be all of an idle node's load. */
+/** The commands that this page sends itself, which the rates leave out. */
 const OWN_COMMANDS = /command="(status|ring|buckets)"/;
 
 export async function overviewPage(root, { restart }) {

@@ -168,8 +168,8 @@ struct Written {
 #[utoipa::path(get, path = "/v1/kv/{bucket}/{key}", operation_id = "getKey", tag = "keys",
     security(("token" = ["read"])),
     params(KeyPath, ReadOptions,
-        ("If-None-Match" = Option<String>, Header, description = "Answer 304 if the ETag is listed"),
-        ("If-Match" = Option<String>, Header, description = "Answer 412 unless it is listed")),
+        ("If-None-Match" = Option<String>, Header, description = "Answer 304 if it has the ETag"),
+        ("If-Match" = Option<String>, Header, description = "Answer 412 unless it has the ETag")),
     responses(
         (status = 200, description = "The value, or with `siblings` all values",
             content((Octets = "application/octet-stream"), (Siblings = "application/json")),

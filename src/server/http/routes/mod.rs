@@ -24,7 +24,7 @@ use super::{App, guard};
 
 #[derive(OpenApi)]
 #[openapi(
-    info(title = "Peerage", description = "The HTTP API of a Peerage node. Any node serves any key."),
+    info(title = "Peerage", description = "The HTTP API. Any node serves any key."),
     paths(
         keys::get,
         keys::put,
