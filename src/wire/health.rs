@@ -33,7 +33,7 @@ impl Readiness {
         if let Some(obstacle) = obstacle(view, layout, gauges, ring) {
             return Self::not_ready(obstacle, absent);
         }
-        let wanted = layout.table.iter().map(|replicas| replicas.len()).min().unwrap_or(0);
+        let wanted = smallest_replica_set(layout);
         let copies = ring.map_or(wanted, |ring| usize::from(ring.copies));
         let is_full = gauges.figures().any(|(name, figure)| name == "storage_full" && figure > 0);
         let everyone = match layout.roles.len() {
@@ -99,7 +99,7 @@ fn obstacle(
             lacks_quorum(layout.row(id)) || layout.joint_row(id).is_some_and(lacks_quorum)
         })
         .count();
-    let replicas = layout.table.iter().map(|replicas| replicas.len()).min().unwrap_or(0);
+    let replicas = smallest_replica_set(layout);
     let has_primary = gauges.replication().is_some_and(|state| state.primary.is_some());
     if short > 0 {
         Some(format!("{short} of {} partitions have no quorum", layout.partitions))
@@ -110,6 +110,10 @@ fn obstacle(
     } else {
         None
     }
+}
+
+fn smallest_replica_set(layout: &Layout) -> usize {
+    layout.partition_ids().map(|id| layout.row(id).len()).min().unwrap_or(0)
 }
 
 /// The members that this node cannot reach, as the start of a sentence.

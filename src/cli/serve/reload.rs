@@ -32,7 +32,7 @@ impl Reloader {
             None => {}
             Some(Ok(())) => tracing::info!(node = %node.name(), "certificates reloaded"),
             Some(Err(why)) => {
-                tracing::warn!(node = %node.name(), "the old certificates stay: {why}")
+                tracing::warn!(node = %node.name(), "the old certificates stay: {why}");
             }
         }
     }

@@ -392,7 +392,7 @@ impl ClientSocket {
             _ if bytes.is_empty() => client.on_end(),
             None => client.on_bytes(bytes),
             Some(transport) => {
-                transport.borrow_mut().receive(bytes, client, self.writer.as_ref())?
+                transport.borrow_mut().receive(bytes, client, self.writer.as_ref())?;
             }
         }
         Ok(())

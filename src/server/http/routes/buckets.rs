@@ -128,7 +128,7 @@ pub(super) struct SearchOptions {
 }
 
 #[derive(Serialize, Deserialize, ToSchema)]
-pub(super) struct Hits {
+pub(super) struct SearchResults {
     /// The best first.
     hits: Vec<Hit>,
     /// The number of values that match.
@@ -170,7 +170,7 @@ pub(super) struct ConflictOptions {
 }
 
 #[derive(Serialize, Deserialize, ToSchema)]
-pub(super) struct Conflicts {
+pub(super) struct ConflictPage {
     conflicts: Vec<Conflict>,
     /// Where the next page begins; `0` after the last.
     cursor: String,
@@ -242,21 +242,21 @@ pub(super) async fn scan(
 
 /// Find values by their words or their meaning
 #[utoipa::path(get, path = "/v1/search", tag = "buckets", security(("token" = ["read"])),
-    params(SearchOptions), responses((status = 200, description = "The best hits", body = Hits)))]
+    params(SearchOptions), responses((status = 200, description = "The best hits", body = SearchResults)))]
 pub(super) async fn search(
     caller: Caller,
     Parameters(options): Parameters<SearchOptions>,
-) -> Result<Json<Hits>, Problem> {
+) -> Result<Json<SearchResults>, Problem> {
     caller.run("SEARCH", options).await.map(Json)
 }
 
 /// List the keys that have siblings
 #[utoipa::path(get, path = "/v1/conflicts", tag = "buckets", security(("token" = ["read"])),
-    params(ConflictOptions), responses((status = 200, description = "One page", body = Conflicts)))]
+    params(ConflictOptions), responses((status = 200, description = "One page", body = ConflictPage)))]
 pub(super) async fn conflicts(
     caller: Caller,
     Parameters(options): Parameters<ConflictOptions>,
-) -> Result<Json<Conflicts>, Problem> {
+) -> Result<Json<ConflictPage>, Problem> {
     caller.run("CONFLICTS", options).await.map(Json)
 }
 
