@@ -116,6 +116,9 @@ impl World {
         if self.transactions.clients.is_empty() {
             return;
         }
+        // The final reads of other keys use every connection, and one may still be under way here.
+        let connection = self.transactions.clients[0].connection;
+        self.wait_long(TIMEOUT_US, |world| world.clients[connection].is_idle());
         self.transactions.last_reads = Operation::last_reads(&self.transactions.facts);
         let end_us = self.now_us + VERDICT_US;
         while self.now_us < end_us {
