@@ -41,7 +41,8 @@ fn fill(node: &Node) -> Vec<Value> {
     call(node, &json!({"cmd": "BULK_SET", "items": items, "timeout_ms": 15_000}));
     let writes = [
         json!({"bucket": "carts", "key": "cart/7", "value": "[\"milk\"]", "context": ""}),
-        json!({"bucket": "carts", "key": "cart/7", "value": "[\"tea\"]", "context": "", "ttl": 7200}),
+        json!({"bucket": "carts", "key": "cart/7", "value": "[\"tea\"]", "context": "",
+               "ttl": 7200}),
         json!({"bucket": "carts", "key": "cart/7", "value": "[\"jam\"]", "context": ""}),
         json!({"key": "twice", "value": "loser", "context": "", "ttl": 9000}),
         json!({"key": "twice", "value": "winner", "context": ""}),

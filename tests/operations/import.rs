@@ -43,7 +43,8 @@ fn files_of_every_kind_are_stored_with_their_ttls_in_their_buckets() {
         assert_eq!(get(&node, "default", key)["value"], "\u{e9}", "{key}");
     }
     let lines = "\u{feff}{\"key\":\"a\",\"value\":1,\"ttl\":\"3600\",\"bucket\":\"carts\"}\n\
-                 {\"key\":\"b\",\"value\":2,\"ttl\":-1}\n{\"key\":\"c\",\"value\":3,\"bucket\":\"none\"}";
+                 {\"key\":\"b\",\"value\":2,\"ttl\":-1}\n\
+                 {\"key\":\"c\",\"value\":3,\"bucket\":\"none\"}";
     has(&ends(1, &import(&node, lines, &["--bucket", "db1"])), "line 3: no such bucket");
     let (a, b) = (get(&node, "carts", "a"), get(&node, "db1", "b"));
     assert!(a["value"] == "1" && a["expires_ms"].is_u64(), "{a}");

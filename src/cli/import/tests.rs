@@ -46,8 +46,10 @@ fn gzip(bytes: &[u8]) -> Vec<u8> {
 fn every_format_gives_the_same_records_in_every_encoding() {
     let formats = [
         "{\"key\":\"a\",\"value\":\"x,;\\t\\\"\"}\n{\"Key\":\"\u{e9}\",\"VALUE\":\"\u{1f980}\"}\n",
-        "[\n{\"key\":\"a\",\"value\":\"x,;\\t\\\"\"},\n{\"key\":\"\u{e9}\",\"value\":\"\u{1f980}\"}\n]\n",
-        "{\n\"key\":\"a\",\n\"value\":\"x,;\\t\\\"\"\n}\n{\n\"key\":\"\u{e9}\",\"value\":\"\u{1f980}\"}",
+        "[\n{\"key\":\"a\",\"value\":\"x,;\\t\\\"\"},\n\
+         {\"key\":\"\u{e9}\",\"value\":\"\u{1f980}\"}\n]\n",
+        "{\n\"key\":\"a\",\n\"value\":\"x,;\\t\\\"\"\n}\n\
+         {\n\"key\":\"\u{e9}\",\"value\":\"\u{1f980}\"}",
         "key,value\na,\"x,;\t\"\"\"\n\u{e9},\u{1f980}\n",
         "sep=;\n\"Q3\" report;\n;\n VALUE ;Key;note\n\"x,;\t\"\"\";a;\n;;\n\n\u{1f980};\u{e9}",
         "[draft] list\n\nkey\tvalue\t\na\t\"x,;\t\"\"\"\t\n\u{e9}\t\u{1f980}\n",

@@ -63,9 +63,9 @@ impl Layout {
         }
         let (key, value) = options.schema.names();
         Err(format!(
-            "it is not JSON, and no header names the columns {key:?} and {value:?} (the widest line \
-             is: {}). Name the columns with --key-column and --value-column; if there is no header, \
-             add --no-header and give their numbers",
+            "it is not JSON, and no header names the columns {key:?} and {value:?} (the widest \
+             line is: {}). Name the columns with --key-column and --value-column; if there is no \
+             header, add --no-header and give their numbers",
             printable_cut(widest.1, 200)
         ))
     }
