@@ -296,7 +296,7 @@ pub const PRIMARY_SILENCE_MS: u64 = 2_000;
 pub const DATABASES: usize = 16;
 /// Most commands of one transaction, and most messages that it may publish.
 pub const TRANSACTION_COMMANDS_MAX: usize = 100_000;
-/// Work after which a script or a transaction is aborted, in Lua instructions: about 0.1 s. Commands
+/// Work after which a script or transaction is aborted, in Lua instructions: about 0.1 s. Commands
 /// and library functions count as the instructions that would take as long.
 pub const TRANSACTION_STEPS_MAX: u64 = 20_000_000;
 /// Such work in one turn of a shard after which further transactions wait for the next turn.

@@ -110,10 +110,8 @@ const TEMPLATES: &[(u32, &str)] = &[
     (1, "DEL one ; SADD one a ; (SPOP|SRANDMEMBER) one (-3|) ; DEL one"),
     (1, "HSET one a 1 ; HRANDFIELD one (-2|-2 WITHVALUES|) ; DEL one"),
     (2, "KEYS $pattern"),
-    (
-        1,
-        "SCAN 0 COUNT 1000 (MATCH $pattern|TYPE string|TYPE hash|TYPE set|TYPE list|TYPE list TYPE string|)",
-    ),
+    (1, "SCAN 0 COUNT 1000 (MATCH $pattern|TYPE list TYPE string|)"),
+    (1, "SCAN 0 COUNT 1000 TYPE (string|hash|set|list)"),
     (1, "SCAN (x|0 COUNT +5|0 COUNT 0|0 COUNT|0 FOO 1)"),
     // Redis counts expired keys until a command such as SCAN touches them.
     (1, "SCAN 0 COUNT 1000 ; DBSIZE"),

@@ -274,7 +274,7 @@ mod tests {
         ) {
             let (lua, pattern, meter) = (mlua::Lua::new(), items.concat(), Meter::default());
             let ours = Search::new(b"all", (&text, pattern.as_bytes()), &meter).count_matches(1);
-            let gsub = lua.load("local text, pattern = ... return select(2, text:gsub(pattern, ''))");
+            let gsub = lua.load("local text, sought = ... return select(2, text:gsub(sought, ''))");
             let theirs = gsub.call::<usize>((lua.create_string(&text).unwrap(), pattern.as_str()));
             if let Ok(theirs) = theirs {
                 prop_assert_eq!(ours, Ok(theirs), "{}", pattern);

@@ -5,7 +5,7 @@
 //! | a read of named keys | writes of those keys |
 //! | a write of named keys | reads and writes of those keys; reads without keys |
 //! | a read without keys (scan, count, search, PUBLISH) | writes |
-//! | a write without keys (bucket change, FLUSHDB) | calls of any kind, and all later calls wait for it |
+//! | a write without keys (bucket change, FLUSHDB) | all calls, and all later calls wait for it |
 //!
 //! A call requests all its locks at once and in the order of the calls, so it only ever waits for
 //! older ones. Keys are told apart by their tokens; a collision only orders two calls needlessly.
