@@ -186,10 +186,10 @@ impl SetOptions {
             match (arguments.at(index).to_ascii_lowercase().as_slice(), &options.condition) {
                 (b"get", _) => options.previous = true,
                 (b"nx", None | Some(Condition::Absent)) => {
-                    options.condition = Some(Condition::Absent)
+                    options.condition = Some(Condition::Absent);
                 }
                 (b"xx", None | Some(Condition::Present)) => {
-                    options.condition = Some(Condition::Present)
+                    options.condition = Some(Condition::Present);
                 }
                 _ => return Err(syntax_error()),
             }

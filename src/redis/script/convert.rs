@@ -29,7 +29,7 @@ pub(super) fn statement(words: &MultiValue) -> Result<Statement, &'static str> {
         return Err("Please specify at least one argument for this redis lib call");
     }
     let bytes: usize =
-        words.iter().flat_map(|it| it.as_string()).map(|it| it.as_bytes().len()).sum();
+        words.iter().filter_map(mlua::Value::as_string).map(|it| it.as_bytes().len()).sum();
     if bytes > ANSWER_BYTES_MAX {
         return Err("the arguments of the command are too long");
     }
@@ -110,9 +110,10 @@ pub(super) fn error(raised: &mlua::Value) -> String {
     if let Some(line) = raised.as_table().and_then(|table| line_in(table, "err")) {
         return line;
     }
-    let text = match raised {
-        mlua::Value::Error(failure) => first_line(failure),
-        other => other.as_string().map_or_else(|| format!("a {}", other.type_name()), line),
+    let text = if let mlua::Value::Error(failure) = raised {
+        first_line(failure)
+    } else {
+        raised.as_string().map_or_else(|| format!("a {}", raised.type_name()), line)
     };
     format!("ERR {text}")
 }

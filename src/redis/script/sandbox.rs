@@ -209,9 +209,10 @@ fn host_functions(lua: &Lua, guard: &Rc<Guard>) -> mlua::Result<Table> {
     host.raw_set("spend_on_pattern", lua.create_function(spend_on_pattern)?)?;
     let it = Rc::clone(guard);
     let rethrow_abort = move |_: &Lua, caught: mlua::Value| {
-        let is_out_of_memory = match &caught {
-            mlua::Value::Error(failure) => is_out_of_memory(failure),
-            other => other.as_string().is_some_and(|text| *text == "not enough memory"),
+        let is_out_of_memory = if let mlua::Value::Error(failure) = &caught {
+            is_out_of_memory(failure)
+        } else {
+            caught.as_string().is_some_and(|text| *text == "not enough memory")
         };
         it.check(if is_out_of_memory { Err(out_of_memory()) } else { Ok(()) })?;
         // Raising and catching an error takes about this long.

@@ -121,8 +121,7 @@ impl Shard {
                 operation.on_ack(self, step, index, from, refusal).map(Operation::Write)
             }
             (Operation::Read(operation), Message::ReadReply { answer, witness, .. }) => {
-                let answered = (answer, witness);
-                operation.on_answer(self, step, index, from, answered).map(Operation::Read)
+                operation.on_answer(self, step, index, from, (answer, witness)).map(Operation::Read)
             }
             (Operation::Read(operation), Message::ReplicateAck { refusal, .. }) => {
                 operation.on_ack(self, step, index, from, refusal).map(Operation::Read)

@@ -200,7 +200,7 @@ fn one(
     match (body, reply) {
         // Clients send INFO when they connect, so it does without the counts rather than fail.
         (Body::Info(sections), _) => {
-            node::put_info(writer, &sections, &broadcast::of(reply), facts)
+            node::put_info(writer, &sections, &broadcast::of(reply), facts);
         }
         (Body::Evaluated { .. }, _) => transaction::put_evaluated(writer, reply),
         (Body::Sums(sums), _) => sums.put(writer, reply),
@@ -208,7 +208,7 @@ fn one(
         (Body::Value { .. } | Body::Length | Body::ErrorIfPresent(_), Reply::Read(read))
             if is_collection(read) =>
         {
-            put_fault(writer, &Rejection::WrongType.into())
+            put_fault(writer, &Rejection::WrongType.into());
         }
         (Body::Deleted, Reply::BatchWritten { count, .. }) => writer.number((*count).into()),
         (Body::Value { token }, Reply::Read(read)) => {
@@ -224,9 +224,7 @@ fn one(
             let length = plain(read).map_or(0, |(value, _)| value.len());
             writer.number(crate::wire::check::length(length));
         }
-        (Body::Kind, Reply::Read(read)) => {
-            writer.simple(kind(read).map_or("none", Kind::name));
-        }
+        (Body::Kind, Reply::Read(read)) => writer.simple(kind(read).map_or("none", Kind::name)),
         (Body::ErrorIfPresent(_), Reply::Read(read)) if read.siblings.is_empty() => writer.null(),
         (Body::ErrorIfPresent(text), Reply::Read(_)) => writer.error(&text),
         (Body::Size, Reply::Count(count)) => writer.number(*count),
@@ -256,16 +254,14 @@ fn one(
         (Body::Changed, Reply::Written(_)) => writer.signed(1),
         (Body::Changed, Reply::Unchanged { .. }) => writer.signed(0),
         (Body::Explained, Reply::Explained(explained)) => {
-            own::put_explained(writer, explained, None)
+            own::put_explained(writer, explained, None);
         }
         (Body::Searched, Reply::Searched(searched)) => search::put(writer, searched),
         (Body::Verified, Reply::Verified(verified)) => own::put_verified(writer, verified),
         (Body::Outcome, Reply::Outcome(settled)) => {
             writer.bulk(settled.known.name().as_bytes());
         }
-        (Body::Conflicts, Reply::Conflicts(conflicts)) => {
-            own::put_conflicts(writer, conflicts);
-        }
+        (Body::Conflicts, Reply::Conflicts(conflicts)) => own::put_conflicts(writer, conflicts),
         (body, reply) => unreachable!("{body:?} is not answered by {reply:?}"),
     }
 }
