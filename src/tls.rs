@@ -5,7 +5,7 @@ use std::fmt::Debug;
 use std::io;
 use std::sync::Arc;
 
-use rustls::crypto::{CryptoProvider, ring};
+use rustls::crypto::CryptoProvider;
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, ServerName};
 use rustls::{AlertDescription, CertificateError, Error, RootCertStore};
@@ -19,7 +19,7 @@ impl<T: AsyncRead + AsyncWrite + Debug + Unpin + Send + Sync> Io for T {}
 /// The cryptography of every connection.
 #[expect(deprecated, reason = "ring has no post-quantum key exchange, as docs/tls.md says")]
 pub(crate) fn provider() -> Arc<CryptoProvider> {
-    Arc::new(ring::default_provider())
+    Arc::new(rustls::crypto::ring::default_provider())
 }
 
 /// The certificates in a PEM text, of which there must be at least one.

@@ -242,7 +242,8 @@ pub(super) async fn scan(
 
 /// Find values by their words or their meaning
 #[utoipa::path(get, path = "/v1/search", tag = "buckets", security(("token" = ["read"])),
-    params(SearchOptions), responses((status = 200, description = "The best hits", body = SearchResults)))]
+    params(SearchOptions),
+    responses((status = 200, description = "The best hits", body = SearchResults)))]
 pub(super) async fn search(
     caller: Caller,
     Parameters(options): Parameters<SearchOptions>,
@@ -252,7 +253,8 @@ pub(super) async fn search(
 
 /// List the keys that have siblings
 #[utoipa::path(get, path = "/v1/conflicts", tag = "buckets", security(("token" = ["read"])),
-    params(ConflictOptions), responses((status = 200, description = "One page", body = ConflictPage)))]
+    params(ConflictOptions),
+    responses((status = 200, description = "One page", body = ConflictPage)))]
 pub(super) async fn conflicts(
     caller: Caller,
     Parameters(options): Parameters<ConflictOptions>,
