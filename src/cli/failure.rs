@@ -57,7 +57,7 @@ impl Failure {
         match self {
             Self::OutputClosed => {}
             Self::Failed(_) | Self::Usage(_) | Self::Unknown(_) => {
-                logging::error(&self.to_string())
+                logging::error(&self.to_string());
             }
         }
         ExitCode::from(self.code())

@@ -141,9 +141,9 @@ impl Read for Metered {
                 "the input goes on and on without a valid record; a line may be too long",
             ));
         }
-        let count = self.inner.read(buffer).map_err(|error| match error.kind() {
-            io::ErrorKind::UnexpectedEof => io::Error::other("the gzip stream is truncated"),
-            _ => error,
+        let count = self.inner.read(buffer).map_err(|error| {
+            let is_truncated = error.kind() == io::ErrorKind::UnexpectedEof;
+            if is_truncated { io::Error::other("the gzip stream is truncated") } else { error }
         })?;
         gap.set(gap.get() + count as u64);
         if self.is_file {

@@ -141,7 +141,8 @@ fn endless_input_is_refused() {
             self.0.read(buffer)
         }
     }
-    let line = Cursor::new(gzip(b"{\"key\":")).chain(Endless(Cursor::new(gzip(&[b'x'; 1 << 16]))));
+    let filler = Endless(Cursor::new(gzip(&b"x".repeat(1 << 16))));
+    let line = Cursor::new(gzip(b"{\"key\":")).chain(filler);
     assert!(read_with(line, DEFAULT).unwrap_err().contains("without a valid record"));
     let row = b"key,value\n".chain(io::repeat(b','));
     assert!(read_with(row, DEFAULT).unwrap_err().contains("line 2: the row is too long"));

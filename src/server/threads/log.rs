@@ -238,10 +238,10 @@ impl OpenLog {
     pub(crate) fn open(config: LogConfig, files: Files, clock: Clock) -> Result<Self, LogError> {
         let mut log = Log::new(config);
         files.check_access();
-        let mut disk = LogDisk::new(files.clone());
+        let (watched, mut disk) = (files.clone(), LogDisk::new(files));
         loop {
             log.pump(clock.now(), &mut disk);
-            if let Some(error) = files.unreadable() {
+            if let Some(error) = watched.unreadable() {
                 return Err(error);
             }
             let Some((id, result)) = disk.done.pop_front() else {

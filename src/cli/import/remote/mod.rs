@@ -117,9 +117,9 @@ impl Connection {
     fn line(&mut self, bytes_max: usize) -> io::Result<Vec<u8>> {
         let mut line = Vec::new();
         let read = self.0.by_ref().take(bytes_max as u64).read_until(b'\n', &mut line);
-        read.map_err(|error| match error.kind() {
-            io::ErrorKind::WouldBlock => io::Error::other("the server does not answer"),
-            _ => error,
+        read.map_err(|error| {
+            let is_timeout = error.kind() == io::ErrorKind::WouldBlock;
+            if is_timeout { io::Error::other("the server does not answer") } else { error }
         })?;
         if line.len() == bytes_max {
             return Err(io::Error::other(format!("a reply is longer than {bytes_max} bytes")));
