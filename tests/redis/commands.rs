@@ -129,7 +129,8 @@ const READ: &str = "(GET $key|MGET $key $key|HGETALL $key|SUNION $key $key|TTL $
 
 /// Scripts for two keys and two arguments. A tilde stands for a space.
 const SCRIPTS: [&str; 14] = [
-    "return~redis.call('incrby',KEYS[1],ARGV[1])",
+    // Redis converts 2^63 to an integer with a C cast, whose result depends on the processor.
+    "return~math.min(redis.call('incrby',KEYS[1],ARGV[1]),2^62)",
     "return~redis.pcall('hset',KEYS[1],ARGV[2],ARGV[1])",
     "if~redis.call('get',KEYS[1])==ARGV[1]~then~return~redis.call('del',KEYS[1])~end~return~0",
     "redis.call('set',KEYS[2],ARGV[1])~return~redis.call('sadd',KEYS[1],ARGV[2],7,0.5)",
