@@ -63,7 +63,10 @@ fn fill(node: &Node) -> Vec<Value> {
     }
     // The bucket keeps a value that its new limit would refuse.
     call(node, &json!({"cmd": "BUCKET_SET", "bucket": "notes", "value_bytes_max": 4}));
-    let read = |it: &Value| json!({"cmd": "GET", "bucket": it["bucket"], "key": it["key"], "encoding": it["encoding"]});
+    let read = |it: &Value| {
+        let (bucket, key, encoding) = (&it["bucket"], &it["key"], &it["encoding"]);
+        json!({"cmd": "GET", "bucket": bucket, "key": key, "encoding": encoding})
+    };
     items.iter().chain(&writes).map(read).collect()
 }
 
