@@ -28,7 +28,8 @@ for port in "${ports[@]}"; do
 done
 
 echo "== Python"
-PEERAGE_PORTS="${ports[*]}" "$libraries/venv/bin/python" -B "$here/libraries/python_apps.py" -v ||
+PEERAGE_PORTS="${ports[*]}" PEERAGE_OPTIONS="$*" \
+    "$libraries/venv/bin/python" -B "$here/libraries/python_apps.py" -v ||
     fail "the Python libraries"
 echo "== Node"
 (cd "$libraries" && timeout 120 node node_apps.cjs "${ports[@]}") || fail "the Node libraries"
