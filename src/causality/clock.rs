@@ -188,6 +188,12 @@ impl PartitionClock {
         self
     }
 
+    /// Drops the events of every actor of one node.
+    pub(crate) fn without_node(mut self, node: super::NodeTag) -> Self {
+        self.0.retain(|(actor, _)| actor.tag() != node);
+        self
+    }
+
     /// The newest actor of the partition's Paxos log that the clock knows.
     pub(crate) fn newest_log_actor(&self) -> Option<Actor> {
         self.0.iter().map(|(actor, _)| *actor).rfind(|actor| actor.is_log())

@@ -2,13 +2,13 @@
 //!
 //! Quorum writes are with the new owners by then. This is about the rest: writes at level `one`,
 //! and attempts whose outcome is unknown. The old owner coordinates no write any more, so it notes
-//! its clock once and waits until a majority of the new owners know as much. Anti-entropy sends
+//! its clock and waits until a majority of the new owners know as much. Anti-entropy sends
 //! them what they lack.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::{Coverage, RETRY_MS, RingMessage};
-use crate::causality::{NodeId, PartitionClock};
+use crate::causality::{Actor, NodeId, PartitionClock};
 use crate::hash::PartitionId;
 use crate::marks::sometimes;
 use crate::shard::message::Message;
@@ -24,11 +24,22 @@ pub(super) const ASKED_MAX: usize = 256;
 pub(super) struct Handovers {
     open: BTreeMap<PartitionId, Coverage>,
     done: BTreeSet<PartitionId>,
+    /// The last dot that had been minted here when each handover began.
+    minted: BTreeMap<PartitionId, (Option<Actor>, u64)>,
 }
 
 impl Handovers {
     pub(super) fn is_done(&self, partition: PartitionId) -> bool {
         self.done.contains(&partition)
+    }
+
+    /// Begins a handover again if a merge has minted a dot since, to spread the removal of a value.
+    fn renew(&mut self, owned: &Partition) {
+        let (id, minted) = (owned.id(), owned.last_minted());
+        if self.minted.insert(id, minted) != Some(minted) {
+            self.open.remove(&id);
+            self.done.remove(&id);
+        }
     }
 }
 
@@ -60,11 +71,13 @@ impl Shard {
     pub(super) fn handovers_on_time<T: Table>(&mut self, step: &mut StepContext<'_, T>) {
         let Some(view) = self.view.clone() else { return };
         let Some(layout) = view.layout.as_deref() else { return };
-        let is_open = |id: &PartitionId| {
-            layout.must_hand_over(view.me, *id) && !self.ring.handovers.is_done(*id)
-        };
-        let ready = self.partitions.iter().filter(|owned| owned.is_ready());
-        let open: Vec<PartitionId> = ready.map(Partition::id).filter(is_open).collect();
+        let is_due =
+            |owned: &&Partition| owned.is_ready() && layout.must_hand_over(view.me, owned.id());
+        let mut open = Vec::new();
+        for owned in self.partitions.iter().filter(is_due) {
+            self.ring.handovers.renew(owned);
+            open.extend((!self.ring.handovers.is_done(owned.id())).then_some(owned.id()));
+        }
         let mut asked = 0;
         for id in open {
             // A batch that was admitted before the move may still mint here.

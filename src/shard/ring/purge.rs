@@ -3,6 +3,9 @@
 //! The log keeps a partition's clock for ever, and a clock without its keys says that they were
 //! deleted. That is harmless only if every later source of the partition knows those events too.
 //! So nothing is deleted until every current owner's clock covers the one stored here.
+//!
+//! This node's own events are exempt. The handover took its writes to a majority of the owners.
+//! What it minted as a mere holder of the partition names no value, and may reach nobody.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -71,7 +74,8 @@ impl Shard {
                     step.table.page(first, last, 1, &mut found);
                 }
                 if !found.is_empty() {
-                    let coverage = Coverage::of(self.ownership.stored_clock(id));
+                    let coverage =
+                        Coverage::of(self.ownership.stored_clock(id).without_node(view.me.tag()));
                     self.ring.purges.leftovers.insert(id, coverage);
                 }
             }
