@@ -258,6 +258,10 @@ impl Replica {
             let is_starting = env.now().ms_since(self.following_since) < NEW_BALLOT_GRACE_MS
                 && self.election.live_leader(env) == Some(last);
             if last != env.me && is_usable && (is_starting || !avoid.contains(&last)) {
+                if self.election.live_leader(env) != Some(last) {
+                    // It may have lost its own ballot in a crash, and refer the caller back here.
+                    env.send(last, Body::Outbid { by: self.highest });
+                }
                 return waiter.caller.answer(env, Done::Elsewhere(Some(last)));
             }
             if self.may_lead(env) && (waiter.job.task == Task::Barrier || env.reaches_majority()) {

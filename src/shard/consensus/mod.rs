@@ -29,6 +29,8 @@ mod message;
 mod nudges;
 mod quorums;
 mod results;
+#[cfg(test)]
+mod tests;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::mem;

@@ -5,7 +5,7 @@
 mod batch;
 mod buckets;
 mod expire;
-mod harness;
+pub(super) mod harness;
 mod hints;
 mod left_behind;
 mod levels;

@@ -120,6 +120,8 @@ impl World {
             }
             (Op::Batch { items, .. }, reply) => self.on_batch_reply(items, reply, &open.request),
             (Op::Expire { .. }, Reply::Written(_) | Reply::Unchanged { .. } | Reply::Fault(_))
+            // The oracle has no model of the log, so those tests check their own results.
+            | (Op::Conditional(_), _)
             | (Op::Scan(_), Reply::Page(_))
             | (Op::Count { .. }, Reply::Count(_))
             | (Op::Explain { .. }, Reply::Explained(_))
@@ -136,7 +138,6 @@ impl World {
                 | Op::Outcome { .. }
                 | Op::Search(_)
                 | Op::Define(_)
-                | Op::Conditional(_)
                 | Op::Conflicts { .. },
                 Reply::Fault(fault),
             ) => {

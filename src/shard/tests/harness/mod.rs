@@ -4,4 +4,4 @@ pub(super) mod judge;
 pub(super) mod oracle;
 pub(super) mod random;
 pub(super) mod table;
-pub(super) mod world;
+pub(in crate::shard) mod world;

@@ -1,0 +1,72 @@
+//! Directed tests of the log in states that random runs rarely reach.
+
+use std::sync::Arc;
+
+use super::Envelope;
+use super::message::{Ballot, Body};
+use crate::api::{Command, Expiry, OnlyIf, Op, Reply, Request, RequestId, WriteContext};
+use crate::cluster::LEVEL_2;
+use crate::hash::{Key, PartitionId};
+use crate::shard::tests::harness::world::{Faults, World, expire, get, node_id, put};
+use crate::shard::{Input, Message};
+
+/// Three nodes with one partition, at the feature level that has the log.
+fn world(sync_us: u64) -> World {
+    let faults = Faults { delay_us: 200, sync_us, ..Faults::default() };
+    let mut world = World::new(1, 3, 1, 3, 1, faults);
+    Arc::make_mut(&mut world.layout).feature_level = LEVEL_2;
+    world.publish();
+    world
+}
+
+fn increment() -> Request {
+    let command = Command::Increment { key: Key::plain("counter"), by: 1 };
+    Request::new(Op::Conditional(Box::new(command)))
+}
+
+/// Each candidate crashed before its own promise was durable, so only another replica remembers its
+/// ballot. Requests used to be referred from one to the next until they timed out.
+#[test]
+fn replicas_that_each_take_another_for_the_leader_elect_one() {
+    let mut world = world(200);
+    for node in 0..3 {
+        let from = node_id((node + 1) % 3);
+        let ballot = Ballot { epoch: 0, round: node as u64 + 1, node: from, incarnation: 0 };
+        let envelope = Envelope { partition: PartitionId(0), body: Body::Prepare { ballot } };
+        world.step(node, 0, Input::Peer { from, message: Message::Consensus(Box::new(envelope)) });
+    }
+    world.run_until(world.now.mono.plus_ms(10_000));
+    let reply = world.call(0, increment());
+    assert!(matches!(reply, Reply::Written(_)), "{reply:?}");
+}
+
+/// A campaign outlasts the patience of coordinators, which then ask other replicas to lead.
+#[test]
+fn leaders_on_slow_disks_do_not_outbid_each_other_for_ever() {
+    let mut world = world(300_000);
+    let mut tickets = Vec::new();
+    for turn in 0..100 {
+        tickets.push(world.ask(turn % 3, 0, increment()));
+        world.run_until(world.now.mono.plus_ms(100));
+    }
+    world.run_until(world.now.mono.plus_ms(10_000));
+    for ticket in &tickets[50..] {
+        assert!(matches!(world.replies[ticket], Reply::Written(_)), "{:?}", world.replies[ticket]);
+    }
+}
+
+/// An earlier attempt may have gone through the log, and was then acknowledged before the SET.
+#[test]
+fn a_stalled_expire_leaves_a_later_value_alone() {
+    let (mut world, key) = (world(200), Key::plain("counter"));
+    assert!(matches!(world.call(0, increment()), Reply::Written(_)));
+    let request_id = Some(RequestId::of_node(world.now.unix_ms, 7));
+    world.run_until(world.now.mono.plus_ms(1_000));
+    world.call(0, put(&key, "later", WriteContext::Known));
+    world.run_until(world.now.mono.plus_ms(2_000));
+    let stalled = expire(&key, Expiry::After(60_000), OnlyIf { ends: None, later: None });
+    let reply = world.call(1, Request { request_id, ..stalled });
+    assert!(matches!(reply, Reply::Fault(_)), "{reply:?}");
+    let Reply::Read(read) = world.call(2, get(&key)) else { panic!("the key is readable") };
+    assert_eq!((&*read.siblings[0].payload, read.siblings[0].expiry_ms), (&b"later"[..], 0));
+}
