@@ -59,7 +59,7 @@ impl Ledger {
         }
     }
 
-    /// Records that a process put a dot of its own actor. Returns whether it skipped an earlier one.
+    /// Records that a process put a dot of its own actor. Returns whether it skipped one.
     pub(in crate::sim) fn skips_a_dot(&mut self, life: u64, (partition, dot): Event) -> bool {
         let highest = self.minted.entry((life, partition, dot.actor)).or_insert(dot.seq);
         let before = std::mem::replace(highest, dot.seq.max(*highest));
