@@ -253,7 +253,6 @@ const CRATES: &[(&str, &[&str])] = &[
     ("prometheus-client", &["server"]),
     ("rcgen", &["cli", "server"]),
     ("tokio-rustls", &[SHELLS]),
-    ("tracing-appender", &["cli", "server"]),
     ("utoipa", &["server"]),
 ];
 const SHELLS: &str = "shells";
