@@ -1,4 +1,4 @@
-//! Mixed loads with skewed keys, like workloads A and B of YCSB (Cooper et al., SoCC 2010).
+//! Mixed loads with skewed keys, like workloads A and B of YCSB (Cooper et al., 2010).
 //!
 //! The popularity of keys follows Zipf's law. Every system hashes or sorts keys in its own way, so
 //! the popular ones need no scrambling.

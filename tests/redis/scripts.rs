@@ -21,6 +21,8 @@ fn a_script_that_passes_a_limit_applies_nothing_and_the_node_keeps_serving() {
         ("while true do redis.call('incr', KEYS[1]) end", "instructions"),
         ("local s = ('x'):rep(1e6) while true do local t = s .. s end", "instructions"),
         ("local s = ('x'):rep(1e6) while true do s:upper() end", "instructions"),
+        ("local s = ('x'):rep(1e6) while not (s < s) do end", "instructions"),
+        ("local s = ('x'):rep(1e6) while true do table.sort({s, s, s}) end", "instructions"),
         ("return (''):rep(2e9)", "instructions"),
         ("return ('a'):rep(5000):find('.-.-.-.-b')", "instructions"),
         ("return ('a'):rep(1e5):match(('a?'):rep(1e5))", "too complex"),

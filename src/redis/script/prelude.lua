@@ -73,7 +73,13 @@ meter(string, "byte", nil, many_results)
 meter(_G, "unpack", nil, many_results)
 meter(_G, "tonumber", first_string)
 meter(table, "concat", function(list) spend(4 * size(list)) end, long_result)
-meter(table, "sort", function(list) spend(64 * size(list)) end)
+meter(table, "sort", function(list)
+  local bytes = 0
+  for index = 1, type(list) == "table" and #list or 0 do
+    if type(list[index]) == "string" then bytes = bytes + #list[index] end
+  end
+  spend(64 * size(list) + bytes / 16)
+end)
 meter(table, "insert", function(list, index, value)
   if value ~= nil then shifted(list, index) end
 end)

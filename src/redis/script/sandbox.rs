@@ -27,10 +27,9 @@ use crate::redis::{Arguments, Refusal, Value, aborted, error};
 const START_STEPS: u64 = 10_000;
 /// Instructions between two checks of the limit.
 const HOOK_INSTRUCTIONS: u32 = 100;
-/// Joining two strings is one instruction, and allocates nothing if the result exists already. So
-/// a script that has the operator pays one more step per instruction for so many bytes of its
-/// longest string.
-const JOINED_BYTES: usize = 4 * 1024;
+/// Joining or comparing two strings is one instruction, and need not allocate. So a script that has
+/// such an operator pays one more step per instruction for so many bytes of its longest string.
+const SCANNED_BYTES: usize = 4 * 1024;
 /// Longest part of a key that an error quotes, in bytes.
 const SHOWN_BYTES_MAX: usize = 128;
 
@@ -55,7 +54,7 @@ pub(super) struct Guard {
     meter: Meter,
     /// Why the script is being aborted. Once set, every way of going on fails.
     fault: RefCell<Option<Fault>>,
-    joins_strings: bool,
+    scans_strings: bool,
     longest_string: Cell<usize>,
     /// The memory in use at the last check.
     memory_bytes: Cell<usize>,
@@ -74,7 +73,10 @@ impl Script<'_> {
         let guard = Rc::new(Guard {
             meter,
             fault: RefCell::new(None),
-            joins_strings: self.source.windows(2).any(|pair| pair == b".."),
+            scans_strings: self
+                .source
+                .windows(2)
+                .any(|pair| matches!(pair, b".." | [b'<' | b'>', _])),
             longest_string: Cell::new(self.arguments.iter().map(Bytes::len).max().unwrap_or(0)),
             memory_bytes: Cell::new(0),
         });
@@ -180,7 +182,7 @@ impl Guard {
             self.longest_string.set(self.longest_string.get().max(now / 2));
         }
         let surcharge =
-            if self.joins_strings { self.longest_string.get() / JOINED_BYTES } else { 0 };
+            if self.scans_strings { self.longest_string.get() / SCANNED_BYTES } else { 0 };
         self.spend(u64::from(HOOK_INSTRUCTIONS) * (1 + surcharge as u64))?;
         Ok(VmState::Continue)
     }
