@@ -17,7 +17,7 @@ use crate::causality::{Actor, Dot, NodeId};
 use crate::hash::{Key, PartitionId};
 #[cfg(test)]
 use crate::shard::message::ReplicaItem;
-use crate::shard::{BATCH_LOG_BUCKET, Record, hinted};
+use crate::shard::{ACCEPTOR_BUCKET, BATCH_LOG_BUCKET, Record, hinted};
 use crate::sim::world::disk::SimDisk;
 use crate::sim::world::network::Place;
 use crate::store::FileName;
@@ -506,6 +506,9 @@ fn events_in<'a>(records: impl Iterator<Item = &'a Inspected>) -> Option<Vec<Eve
             // The key of a write that no disk holds any more is excused. But losing a batch log
             // loses half of the batch, whose keys then look untouched.
             InspectedKind::Key(record) if is_log_of_batch(record) => return None,
+            // Paxos cannot survive an acceptor that forgets a vote and does not notice. The votes
+            // of the control plane are spared below for the same reason.
+            InspectedKind::Key(record) if record.key.bucket == ACCEPTOR_BUCKET => return None,
             InspectedKind::Key(record) => {
                 events.extend(record.dots.iter().map(|&dot| (record.partition, dot)));
                 let kept = hinted(record).map(|item| item.dots).unwrap_or_default();
