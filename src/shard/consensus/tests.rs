@@ -45,12 +45,14 @@ fn replicas_that_each_take_another_for_the_leader_elect_one() {
 fn leaders_on_slow_disks_do_not_outbid_each_other_for_ever() {
     let mut world = world(300_000);
     let mut tickets = Vec::new();
-    for turn in 0..100 {
-        tickets.push(world.ask(turn % 3, 0, increment()));
+    for turn in 0..100_u8 {
+        // Only a request with an id is sent to another replica.
+        let request_id = Some(RequestId(u128::from(turn + 1) << 64));
+        tickets.push(world.ask(usize::from(turn % 3), 0, Request { request_id, ..increment() }));
         world.run_until(world.now.mono.plus_ms(100));
     }
     world.run_until(world.now.mono.plus_ms(10_000));
-    for ticket in &tickets[50..] {
+    for ticket in &tickets {
         assert!(matches!(world.replies[ticket], Reply::Written(_)), "{:?}", world.replies[ticket]);
     }
 }
