@@ -51,7 +51,11 @@ impl ReadOp {
         step: &mut StepContext<'_, T>,
         merged: Object,
     ) -> Option<Self> {
-        let durable = self.count(|answer| matches!(answer, Answer::Object(_) | Answer::Repaired));
+        // The answer to a hedged request may have come after the repairs were sent, and be stale.
+        let durable = self.count(|answer| {
+            matches!(answer, Answer::Repaired)
+                || matches!(answer, Answer::Object(object) if self.is_same(object, &merged))
+        });
         let repairing = self.count(|answer| matches!(answer, Answer::Repairing));
         if durable >= self.durable_on {
             return self.conclude(shard, step, merged);
