@@ -33,7 +33,7 @@ const LOOPBACK: [&str; 3] = ["localhost", "127.0.0.1", "::1"];
 #[command(after_long_help = "\
 The first run creates the CA (ca.crt and ca.key); later runs use it. Each node gets NAME.crt and
 NAME.key, valid for its name, its hosts and loopback. Give a node those two files and ca.crt, and
-give clients ca.crt. Keep ca.key away from both: whoever has it can make a node's certificate.
+give clients ca.crt. Keep ca.key away from both: its holder can make a node's certificate.
 
 Examples:
   peerage certs create n1 n2 n3                            for nodes on this machine
