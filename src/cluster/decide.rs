@@ -9,8 +9,7 @@ use rand::RngExt;
 use super::journal::AcceptorRecord;
 use super::message::{Ballot, CODE_MEMORY_LOST, CODE_REMOVED};
 use super::paxos::{Progress, Proposal, Vote};
-use super::versions::Version;
-use super::{Cluster, ClusterId, LEVEL_1, Layout, Message, Output, Refusal, Role, Severity, birth};
+use super::{Cluster, ClusterId, Layout, Message, Output, Refusal, Role, Severity, birth};
 use crate::causality::NodeId;
 use crate::marks::sometimes;
 use crate::planted::{Bug, planted};
@@ -75,8 +74,8 @@ impl Cluster {
             let roles: BTreeMap<NodeId, Role> =
                 members.iter().map(|&id| (id, self.role_of(id))).collect();
             let cluster = ClusterId(self.rng.random());
-            let has_old = members.iter().any(|&id| self.version_of(id) == Version::Old);
-            let level = if has_old { LEVEL_1 } else { self.options.bootstrap_level };
+            let levels = members.iter().filter_map(|&id| self.highest_level_of(id));
+            let level = levels.fold(self.options.bootstrap_level, u32::min);
             Arc::new(self.first_layout(cluster, roles, level))
         });
         let proposal = Proposal::birth(self.next_ballot(), members, own);

@@ -1,7 +1,7 @@
 //! Feature levels, and the part of a layout that exists from level 2 on.
 //!
 //! A level-1 layout is encoded exactly as the first release encoded it, so its hash never changes.
-//! A level-2 layout is the same bytes followed by the [`Extension`].
+//! A layout of level 2 or 3 is the same bytes followed by the [`Extension`].
 
 use std::collections::BTreeSet;
 
@@ -17,8 +17,10 @@ use crate::hash::BucketId;
 pub const LEVEL_1: u32 = 1;
 /// The feature level that adds the [`Extension`], and with it ring changes.
 pub const LEVEL_2: u32 = 2;
+/// The feature level that adds shard messages and records. Its layout is encoded like level 2.
+pub(crate) const LEVEL_3: u32 = 3;
 /// The newest level that this version reads. New clusters start at it.
-pub const LEVEL_MAX: u32 = LEVEL_2;
+pub const LEVEL_MAX: u32 = LEVEL_3;
 
 /// The fields of a layout that exist from feature level 2 on. A level-1 layout has the default.
 ///

@@ -14,7 +14,7 @@ use serde::{Deserialize, Serialize};
 use super::addresses::Moved;
 use super::amnesia::Healing;
 use super::message::{Ballot, Refusal, Remembered};
-use super::{ClusterId, ControlRecord, LEVEL_2, Layout, Output};
+use super::{ClusterId, ControlRecord, Layout, Output};
 use crate::causality::NodeId;
 use crate::seq::Seq;
 
@@ -28,6 +28,8 @@ const SLOT_ACCEPTOR: u8 = 1;
 const SLOT_ASKED: u8 = 2;
 const SLOT_HEALING: u8 = 3;
 const SLOT_OTHERS: u8 = 4;
+/// Comes before the first record that holds a level-3 layout. It makes the log move to format 4.
+pub(crate) const SLOT_LOG_FORMAT_4: u8 = 13;
 /// Written only from feature level 2 on.
 const SLOT_MOVED: u8 = 14;
 /// Comes before the first record that holds a level-2 layout. It makes the log move to format 3.
@@ -62,8 +64,8 @@ pub(super) struct Recovered {
 pub(super) struct Journal {
     newest: Seq,
     durable: Seq,
-    /// Whether this process has written [`SLOT_LOG_FORMAT`].
-    has_raised_format: bool,
+    /// The highest feature level whose log format this process has announced.
+    announced_level: u32,
 }
 
 impl Journal {
@@ -117,9 +119,10 @@ impl Journal {
     }
 
     fn raise_format_for(&mut self, layout: &Layout, out: &mut Output) {
-        if layout.feature_level >= LEVEL_2 && !self.has_raised_format {
-            self.has_raised_format = true;
-            self.write(SLOT_LOG_FORMAT, &(), out);
+        if layout.has_level_2() && layout.feature_level > self.announced_level {
+            self.announced_level = layout.feature_level;
+            let slot = if layout.has_level_3() { SLOT_LOG_FORMAT_4 } else { SLOT_LOG_FORMAT };
+            self.write(slot, &(), out);
         }
     }
 
@@ -143,7 +146,7 @@ impl Recovered {
                 SLOT_HEALING => recovered.healing = decode(slot, body)?,
                 SLOT_OTHERS => recovered.others = decode(slot, body)?,
                 SLOT_MOVED => recovered.moved = decode(slot, body)?,
-                SLOT_LOG_FORMAT => decode::<()>(slot, body)?,
+                SLOT_LOG_FORMAT | SLOT_LOG_FORMAT_4 => decode::<()>(slot, body)?,
                 SLOT_CHAIN.. => recovered.chain.push(Arc::new(decode(slot, body)?)),
                 _ => return Err(newer(slot)),
             }

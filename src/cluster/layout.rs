@@ -13,7 +13,7 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use sha2::{Digest, Sha256};
 use smallvec::SmallVec;
 
-use super::extension::{Extension, LEVEL_1, LEVEL_2, LEVEL_MAX};
+use super::extension::{Extension, LEVEL_1, LEVEL_2, LEVEL_3, LEVEL_MAX};
 use super::identity::node_id;
 use super::placement;
 use crate::api::Buckets;
@@ -127,6 +127,14 @@ impl Layout {
     #[inline]
     pub fn has_level_2(&self) -> bool {
         self.feature_level >= LEVEL_2
+    }
+
+    /// Whether the features of level 3 are on. Until then nothing may be written or sent that the
+    /// second release cannot read. Members adopt a layout at different times, so a node checks its
+    /// own before it stores something new, even if a peer has sent it.
+    #[inline]
+    pub(crate) fn has_level_3(&self) -> bool {
+        self.feature_level >= LEVEL_3
     }
 
     /// The next link of the chain, with nothing changed yet.

@@ -45,10 +45,11 @@ use rand::rngs::Xoshiro256PlusPlus;
 use rand::{RngExt, SeedableRng};
 
 pub(crate) use clocks::ClockReport;
+pub(crate) use extension::LEVEL_3;
 pub use extension::{Extension, LEVEL_1, LEVEL_2, LEVEL_MAX};
 pub use gossip::GOSSIP_MS_DEFAULT;
 pub use identity::{Settings, node_id};
-pub(crate) use journal::SLOT_LOG_FORMAT;
+pub(crate) use journal::{SLOT_LOG_FORMAT, SLOT_LOG_FORMAT_4};
 pub use layout::{CAPACITY_DEFAULT, ClusterId, Layout, LayoutHash, Owners, Role};
 pub use message::{Hello, Message, Refusal};
 pub use mode::Intent;
@@ -226,8 +227,8 @@ pub struct Cluster {
     unborn: Unborn,
     seeds: seeds::Seeds,
     moved: addresses::Moved,
-    /// Linked nodes that run the first release.
-    old_peers: BTreeSet<NodeId>,
+    /// Linked nodes that run an earlier release, with the highest feature level of each.
+    old_peers: BTreeMap<NodeId, u32>,
     /// How linked nodes that are about to bootstrap or join were started.
     intents: BTreeMap<NodeId, Intent>,
     newcomers: Newcomers,
@@ -298,7 +299,7 @@ impl Cluster {
             unborn: Unborn::remembering(recovered.asked),
             seeds: seeds::Seeds::new(now.mono),
             moved: recovered.moved,
-            old_peers: BTreeSet::new(),
+            old_peers: BTreeMap::new(),
             intents: BTreeMap::new(),
             newcomers: Newcomers::default(),
             wishes: Wishes::default(),

@@ -9,8 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::{Deserialize, Serialize};
 
 use super::message::CODE_MODE_DIFFERS;
-use super::versions::Version;
-use super::{Cluster, ClusterId, Layout, Message, Output, Refusal, Role};
+use super::{Cluster, ClusterId, LEVEL_2, Layout, Message, Output, Refusal, Role};
 use crate::api::{BucketChange, Fault, Mode};
 use crate::causality::NodeId;
 use crate::hash::BucketId;
@@ -81,7 +80,7 @@ impl Cluster {
 
     /// Tells another node how this one was started, if it was given a mode.
     pub(super) fn tell_intent(&mut self, node: NodeId, out: &mut Output) {
-        if self.options.mode.is_some() && self.version_of(node) == Version::Current {
+        if self.options.mode.is_some() && self.highest_level_of(node) >= Some(LEVEL_2) {
             self.tell(node, Message::Intent(self.intent_of(self.me)), out);
         }
     }

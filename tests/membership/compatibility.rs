@@ -82,5 +82,5 @@ fn directories_of_the_first_release_open_whole_and_keep_their_format() {
 
 #[test]
 fn a_new_cluster_starts_in_the_newest_format() {
-    assert_eq!(log_format(&Node::cluster(1, &[])[0]), 3);
+    assert_eq!(log_format(&Node::cluster(1, &[])[0]), 4);
 }

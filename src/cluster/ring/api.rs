@@ -4,7 +4,7 @@ use serde::{Deserialize, Serialize};
 
 /// The cluster is at feature level 1, which has no ring changes.
 pub const CODE_NOT_UPGRADED: &str = "not_upgraded";
-/// A member runs a version without feature level 2, or cannot be asked for its version.
+/// A member runs a version without the newest feature level, or cannot be asked for its version.
 pub const CODE_OLD_MEMBER: &str = "old_member";
 /// Another change is running or queued.
 pub const CODE_CHANGE_RUNNING: &str = "change_running";

@@ -11,8 +11,7 @@ use super::{
 };
 use crate::api::Mode;
 use crate::causality::NodeId;
-use crate::cluster::versions::Version;
-use crate::cluster::{Cluster, Layout, Refusal};
+use crate::cluster::{Cluster, LEVEL_MAX, Layout, Refusal};
 use crate::limits::REPLICAS_MAX;
 
 /// A command that may be proposed.
@@ -66,28 +65,29 @@ impl Cluster {
     fn upgrade(&self, next: &mut Layout, without: &[String]) -> Result<Plan, Refusal> {
         let excepted = without.iter().map(|name| member(next, name));
         let excepted = excepted.collect::<Result<BTreeSet<_>, _>>()?;
-        if next.has_level_2() {
+        if next.has_level_3() {
             return Ok(noop(format!("the cluster is at feature level {}", next.feature_level)));
         }
         for (&node, role) in &next.roles {
             let name = &role.name;
-            let text = match self.version_of(node) {
-                Version::Old => format!(
-                    "{name} runs the previous release; restart it with this one, then run the \
+            let text = match self.highest_level_of(node) {
+                Some(..LEVEL_MAX) => format!(
+                    "{name} runs an earlier release; restart it with this one, then run the \
                      command again"
                 ),
-                Version::Unknown if !excepted.contains(&node) => format!(
+                None if !excepted.contains(&node) => format!(
                     "{name} cannot be reached, so its version is unknown; start it, or run \
                      `peerage cluster upgrade --without {name}` if it is gone for good"
                 ),
-                Version::Current | Version::Unknown => continue,
+                Some(_) | None => continue,
             };
             return Err(Refusal::new(CODE_OLD_MEMBER, text));
         }
+        let had_fixed_ring = !next.has_level_2();
         next.upgrade();
         let mut plan = summary(format!("raise the feature level to {}", next.feature_level));
-        plan.warnings.push("the previous release cannot run on this cluster afterwards".into());
-        for role in next.roles.values().filter(|role| role.capacity == 0) {
+        plan.warnings.push("earlier releases cannot run on this cluster afterwards".into());
+        for role in next.roles.values().filter(|role| had_fixed_ring && role.capacity == 0) {
             let name = &role.name;
             plan.warnings.push(format!("{name} owns nothing until `peerage cluster add {name}`"));
         }

@@ -6,8 +6,7 @@ use super::commands::{check_copies, member, not_upgraded};
 use super::state::Departure;
 use super::{CODE_MEMBER_ALIVE, CODE_UNKNOWN_MEMBER};
 use crate::causality::NodeId;
-use crate::cluster::versions::Version;
-use crate::cluster::{Cluster, Health, Layout, Message, Refusal, Role};
+use crate::cluster::{Cluster, Health, LEVEL_1, LEVEL_2, Layout, Message, Refusal, Role};
 
 /// How a node wants to join. See [`Options`](crate::cluster::Options).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -28,10 +27,10 @@ impl Cluster {
     pub(in crate::cluster) fn join_request(&self, member: NodeId) -> Result<Message, Refusal> {
         let (auto_join, replace) = (self.options.auto_join, self.options.replace);
         let options = JoinOptions { auto_join, replace };
-        match self.version_of(member) {
-            Version::Old if replace => Err(not_upgraded()),
-            Version::Current if options != JoinOptions::default() => Ok(Message::JoinAs(options)),
-            Version::Current | Version::Old | Version::Unknown => Ok(Message::JoinRequest),
+        match self.highest_level_of(member) {
+            Some(LEVEL_1) if replace => Err(not_upgraded()),
+            Some(LEVEL_2..) if options != JoinOptions::default() => Ok(Message::JoinAs(options)),
+            Some(_) | None => Ok(Message::JoinRequest),
         }
     }
 

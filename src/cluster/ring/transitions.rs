@@ -6,12 +6,15 @@ use std::mem;
 use super::Report;
 use super::state::{Change, Departure, OtherTable, Stage, meets_every_majority};
 use crate::causality::NodeId;
-use crate::cluster::{CAPACITY_DEFAULT, Layout, Owners, placement};
+use crate::cluster::{CAPACITY_DEFAULT, LEVEL_1, LEVEL_MAX, Layout, Owners, placement};
 
 impl Layout {
-    /// Turns on feature level 2. Members that own nothing wait for `cluster add`.
+    /// Turns on the newest feature level. Members that own nothing at level 1 wait for
+    /// `cluster add`.
     pub(super) fn upgrade(&mut self) {
-        self.feature_level = crate::cluster::LEVEL_2;
+        if mem::replace(&mut self.feature_level, LEVEL_MAX) > LEVEL_1 {
+            return;
+        }
         let owners: BTreeSet<NodeId> = self.table.iter().flatten().copied().collect();
         for (_, role) in self.roles.iter_mut().filter(|(node, _)| !owners.contains(node)) {
             role.capacity = 0;

@@ -257,3 +257,32 @@ fn an_old_cluster_changes_only_after_its_upgrade() {
     settle(&mut world);
     assert!(world.owned(newcomer) > 0);
 }
+
+#[test]
+fn level_3_waits_for_members_of_the_second_release_and_then_refuses_them() {
+    let mut world = World::new(1, &[&[1], &[0], &[0]]);
+    for node in 0..3 {
+        world.nodes[node].options.bootstrap_level = 2;
+        world.start(node);
+    }
+    world.run_ms(8_000);
+    settle(&mut world);
+    let (old, hello) = (world.id(2), world.hello(2));
+    let admitted = |world: &mut World| {
+        let mut protocols = vec![1, 2, 3];
+        world
+            .update(0, |cluster| protocols.retain(|&it| cluster.admit_version(&hello, it).is_ok()));
+        protocols
+    };
+    let upgrade = || Command::Upgrade { without: vec![name("n2")] };
+    assert_eq!(admitted(&mut world), [2, 3]);
+    world.update(0, |cluster| cluster.note_protocol(old, 2));
+    assert_eq!(refused(&mut world, 0, upgrade()), ring::CODE_OLD_MEMBER);
+
+    world.update(0, |cluster| cluster.note_protocol(old, 3));
+    let before = world.layout(0).unwrap().clone();
+    assert!(!run(&mut world, 0, upgrade()).unwrap().is_noop);
+    assert_eq!(**world.layout(2).unwrap(), before.successor().at_level(3));
+    assert_eq!(admitted(&mut world), [3]);
+    assert!(run(&mut world, 0, upgrade()).unwrap().is_noop);
+}

@@ -200,7 +200,8 @@ impl Link {
     /// Queues whole frames of the newest protocol version, to be sent in that of this link.
     /// Returns whether they were queued.
     pub(crate) fn push(&self, frames: Bytes) -> bool {
-        let frames = if self.protocol == 1 { peer::to_version_1(&frames) } else { frames };
+        let is_older = self.protocol < peer::PROTOCOL_MAX;
+        let frames = if is_older { peer::to_version(self.protocol, &frames) } else { frames };
         if frames.is_empty() {
             return false;
         }

@@ -19,8 +19,8 @@ use crate::store::messages::LogError;
 pub(in crate::store) const SEGMENT_HEADER_BYTES: usize = 64;
 /// The format of segments and sidecars, and of MANIFEST at feature level 1: the oldest one read.
 pub(in crate::store) const FORMAT: u16 = 2;
-/// The format of MANIFEST once the log may hold something that the first release cannot read.
-pub(in crate::store) const FORMAT_MAX: u16 = 3;
+/// The format of MANIFEST at feature level 3. At level 2 it is 3.
+pub(in crate::store) const FORMAT_MAX: u16 = 4;
 
 const SEGMENT_MAGIC: [u8; 8] = *b"PEERSEG1";
 const MANIFEST_MAGIC: [u8; 8] = *b"PEERMAN1";

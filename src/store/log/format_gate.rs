@@ -1,13 +1,17 @@
-//! The step from log format 2 to 3, which makes the first release refuse a data directory.
+//! The steps to newer log formats, which make earlier releases refuse a data directory.
 //!
-//! The control plane announces the step with a record in [`SLOT_LOG_FORMAT`]. That record and all
-//! later control records wait until a MANIFEST of format 3 is durable. Shards write nothing new
-//! before their layout is durable, so nothing new is ever in a log whose MANIFEST says format 2.
+//! The control plane announces a step with a record in one of the slots of [`STEPS`]. That record
+//! and all later control records wait until a MANIFEST of the new format is durable. Shards write
+//! nothing new before their layout is durable, so a log never holds anything newer than its
+//! MANIFEST says.
 
 use super::Log;
 use super::queue::Put;
-use crate::cluster::SLOT_LOG_FORMAT;
-use crate::store::format::segment::{FORMAT, FORMAT_MAX};
+use crate::cluster::{SLOT_LOG_FORMAT, SLOT_LOG_FORMAT_4};
+use crate::store::format::segment::FORMAT;
+
+/// Each control slot that announces a format, with that format.
+const STEPS: [(u8, u16); 2] = [(SLOT_LOG_FORMAT, 3), (SLOT_LOG_FORMAT_4, 4)];
 
 /// The format of MANIFEST, and the control records that wait for a newer one.
 #[derive(Debug)]
@@ -37,15 +41,16 @@ impl Log {
     /// MANIFEST was lost.
     pub(super) fn recover_format(&mut self, manifest_format: u16) {
         self.format = FormatGate::new(manifest_format);
-        if self.control.durable.contains_key(&SLOT_LOG_FORMAT) {
-            self.format.wanted = FORMAT_MAX;
-        }
+        let announced = STEPS.iter().filter(|(slot, _)| self.control.durable.contains_key(slot));
+        self.format.wanted = announced.map(|&(_, format)| format).fold(manifest_format, u16::max);
     }
 
     /// Queues a control record, or holds it back until MANIFEST has the format that it needs.
     pub(super) fn queue_control(&mut self, slot: u8, put: Put) {
-        if slot == SLOT_LOG_FORMAT && self.format.wanted < FORMAT_MAX {
-            self.format.wanted = FORMAT_MAX;
+        if let Some(&(_, format)) = STEPS.iter().find(|step| step.0 == slot)
+            && self.format.wanted < format
+        {
+            self.format.wanted = format;
             // A new log writes its first MANIFEST when it has a segment.
             self.maintenance.dirty |= !self.segments.files.is_empty();
         }

@@ -1,8 +1,8 @@
-//! Log formats: when MANIFEST becomes format 3, and records that only a newer version can read.
+//! Log formats: when MANIFEST gets a newer format, and records that only a newer version can read.
 
 use super::disk::MemoryDisk;
 use super::node::{Node, config};
-use crate::cluster::SLOT_LOG_FORMAT;
+use crate::cluster::{SLOT_LOG_FORMAT, SLOT_LOG_FORMAT_4};
 use crate::hash::Key;
 use crate::shard::Seq;
 use crate::store::format::record::{Kind, checksum};
@@ -61,6 +61,24 @@ fn format_3_stays_through_restarts_and_the_loss_of_manifest() {
 }
 
 #[test]
+fn format_4_follows_format_2_or_3_and_is_never_lowered() {
+    let (third, fourth) = (SLOT_LOG_FORMAT, SLOT_LOG_FORMAT_4);
+    for slots in [&[fourth][..], &[third, fourth], &[fourth, third]] {
+        let mut node = node_with_a_key();
+        for (seq, &slot) in (1..).zip(slots) {
+            node.put_control(Seq(seq), slot, b"marker");
+            node.turn();
+        }
+        let mut node = node.restart();
+        assert_eq!(manifest_format(&node), 4, "{slots:?}");
+        node.disk.lose_file(FileName::Manifest);
+        let mut node = Node::start(config(1, SEGMENT_BYTES), node.disk, 3);
+        node.settle();
+        assert_eq!(manifest_format(&node), 4, "{slots:?}");
+    }
+}
+
+#[test]
 fn a_record_of_an_unknown_kind_with_a_valid_checksum_is_a_newer_format_and_stays() {
     let node = node_with_a_key();
     let file = FileName::Segment(1);
@@ -80,7 +98,7 @@ fn a_record_of_an_unknown_kind_with_a_valid_checksum_is_a_newer_format_and_stays
         });
         let before = disk.bytes(file).to_vec();
         let refused = Node::start(config(1, SEGMENT_BYTES), disk, 2);
-        assert_eq!(refused.fatal, Some(LogError::NewerFormat { file, found: 4, known: 3 }));
+        assert_eq!(refused.fatal, Some(LogError::NewerFormat { file, found: 5, known: 4 }));
         assert_eq!(refused.disk.bytes(file), before);
     }
 }

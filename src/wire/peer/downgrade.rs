@@ -1,8 +1,9 @@
-//! Frames for a link whose other end speaks only version 1 of the peer protocol.
+//! Frames for a link whose other end speaks only an earlier version of the peer protocol.
 //!
-//! Version 2 only adds frame kinds, message variants and header fields, so a frame that version 1
-//! knows differs in nothing but its version byte and checksum. Nodes encode in the newest version,
-//! and a version-1 link rewrites what it sends. Such links exist only during a rolling upgrade.
+//! Later versions only add frame kinds, message variants and header fields, so a frame that an
+//! earlier version knows differs in nothing but its version byte and checksum. Nodes encode in the
+//! newest version, and an older link rewrites what it sends. Such links exist only during a rolling
+//! upgrade. What version 3 adds is sent only at feature level 3, where no older link is open.
 
 use bytes::{BufMut, Bytes, BytesMut};
 
@@ -13,18 +14,18 @@ const CLUSTER_VARIANTS: u8 = 22;
 /// Variants of `shard::Message` in version 1. Frozen.
 const SHARD_VARIANTS: u8 = 25;
 
-/// Rewrites whole frames that this node encoded in version 1. Frames that version 1 does not have
-/// are left out, because the other side would close the link.
-pub(crate) fn to_version_1(frames: &[u8]) -> Bytes {
+/// Rewrites whole frames that this node encoded in an earlier `version`. Frames that version 1
+/// does not have are left out of it, because the other side would close the link.
+pub(crate) fn to_version(version: u8, frames: &[u8]) -> Bytes {
     let (mut rest, mut out) = (BytesMut::from(frames), BytesMut::with_capacity(frames.len()));
     while let Some((header, payload)) =
         take_body(&mut rest, FRAME_BYTES_MAX).expect("this node encoded the frames")
     {
-        if is_in_version_1(header, &payload) {
+        if version > 1 || is_in_version_1(header, &payload) {
             let start = out.len();
             out.put_bytes(0, PREFIX_BYTES);
             // Greetings and refusals carry version 0.
-            put_header(Header { version: header.version.min(1), ..header }, &mut out);
+            put_header(Header { version: header.version.min(version), ..header }, &mut out);
             out.put_slice(&payload);
             seal(start, &mut out).expect("the frame keeps its length");
         }
@@ -71,7 +72,7 @@ mod tests {
             let frame = decode(&mut BytesMut::from(&bytes[..])).unwrap().unwrap();
             let mut again = BytesMut::new();
             encode(&frame, &mut again).unwrap();
-            assert_eq!(to_version_1(&again), bytes, "{frame:?}");
+            assert_eq!(to_version(1, &again), bytes, "{frame:?}");
         }
     }
 
@@ -111,7 +112,7 @@ mod tests {
         let last = Frame::Cluster(Message::Remembers(Remembered::default()));
         encode(&last, &mut frames).unwrap();
         assert_eq!(frames[PREFIX_BYTES + 1], PROTOCOL_MAX);
-        let mut kept = BytesMut::from(&to_version_1(&frames)[..]);
+        let mut kept = BytesMut::from(&to_version(1, &frames)[..]);
         assert_eq!(kept[PREFIX_BYTES + 1], 1);
         assert_eq!(decode(&mut kept), Ok(Some(last)));
         assert!(kept.is_empty());

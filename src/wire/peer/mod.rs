@@ -32,7 +32,7 @@ use bytes::{Buf, BufMut, Bytes, BytesMut};
 use thiserror::Error;
 
 pub use crate::cluster::Refusal;
-pub(crate) use downgrade::to_version_1;
+pub(crate) use downgrade::to_version;
 pub use entry::{Entry, decode_entry, encode_entry};
 pub use greeting::{Greeting, Link, PROTOCOL_MAX, PROTOCOL_MIN, agree};
 

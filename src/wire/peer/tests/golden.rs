@@ -8,7 +8,7 @@ use super::*;
 fn version_1_keeps_its_bytes() {
     let mut golden = String::new();
     for (name, frame) in golden_frames().into_iter().chain(golden_sessions()) {
-        let hex = to_version_1(&encoded(&frame)).iter().fold(String::new(), |mut hex, byte| {
+        let hex = to_version(1, &encoded(&frame)).iter().fold(String::new(), |mut hex, byte| {
             write!(hex, "{byte:02x}").unwrap();
             hex
         });
