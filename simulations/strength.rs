@@ -50,8 +50,8 @@ fn stories_of_bugs_end_badly_with_them() {
         let story = text.replace("\n# ", " ");
         let Some((_, rest)) = story.split_once(RED) else { continue };
         let name = rest.split('.').next().expect("a sentence ends");
-        let mut scenario = Scenario::from_toml(&text).expect("it is a scenario");
-        scenario.options.planted = Some(Bug::from_name(name).expect("there is such a bug"));
+        let text = format!("planted = \"{name}\"\n{text}");
+        let scenario = Scenario::from_toml(&text).expect("it is a scenario, and the bug exists");
         told += 1;
         if catch_unwind(|| run(scenario, false)).is_ok_and(|outcome| outcome.violations.is_empty())
         {

@@ -1,36 +1,39 @@
 //! Planted bugs: mutation testing that measures whether the simulator finds real mistakes.
 //!
-//! Each bug is written as `if planted(Bug::...)` at the line where a programmer would make it. In
-//! the default build `planted` is a constant false, so the core's machine code is unaffected. With
-//! the Cargo feature `planted-bugs`, a simulated run can enable one bug. This is the only file
-//! whose code depends on a feature, which `tests/tidy` enforces.
+//! Each bug is written as `if planted(Bug::...)` or `if planted(ExtraBug::...)` at the line where a
+//! programmer would make it. In the default build `planted` is a constant false, so the core's
+//! machine code is unaffected. With the Cargo feature `planted-bugs`, a simulated run can enable
+//! one bug. This is the only file whose code depends on a feature, which `tests/tidy` enforces.
 //!
 //! Source: the idea of mutation testing; bugs taken from the literature cite their source.
 
-/// Declares the bugs with their names, in one list.
+/// Declares a list of bugs with their names.
 macro_rules! bugs {
-    ($($(#[doc = $about:literal])+ $bug:ident = $name:literal,)+) => {
-        /// A bug that can be planted.
+    (
+        $(#[doc = $doc:literal])+ $vis:vis enum $list:ident;
+        $($(#[doc = $about:literal])+ $bug:ident = $name:literal,)*
+    ) => {
+        $(#[doc = $doc])+
         #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-        pub enum Bug {
-            $($(#[doc = $about])+ $bug,)+
+        $vis enum $list {
+            $($(#[doc = $about])+ $bug,)*
         }
 
-        impl Bug {
-            /// Every bug, in the order of the code that they break: causality to disk.
-            pub const ALL: &[Self] = &[$(Self::$bug),+];
+        impl $list {
+            /// Every bug of this list.
+            $vis const ALL: &[Self] = &[$(Self::$bug),*];
 
             /// The bug's name on the command line and in scenario files.
-            pub const fn name(self) -> &'static str {
+            $vis const fn name(self) -> &'static str {
                 match self {
-                    $(Self::$bug => $name,)+
+                    $(Self::$bug => $name,)*
                 }
             }
 
             /// A description of the bug, and the oracles that should detect it.
-            pub const fn about(self) -> &'static str {
+            $vis const fn about(self) -> &'static str {
                 match self {
-                    $(Self::$bug => concat!($($about),+),)+
+                    $(Self::$bug => concat!($($about),+),)*
                 }
             }
         }
@@ -38,6 +41,9 @@ macro_rules! bugs {
 }
 
 bugs! {
+    /// A bug that can be planted. This list is public and exhaustive, so it never grows.
+    pub enum Bug;
+
     /// Objects are filled with each actor's highest event in the clock, ignoring gaps, so a write
     /// still in flight counts as seen and is dropped on arrival. D1.
     FillBeyondBase = "fill-beyond-base",
@@ -228,10 +234,63 @@ bugs! {
     IndexOverflowForgotten = "index-overflow-forgotten",
 }
 
+bugs! {
+    /// A bug that is not part of the public API. Add new bugs here.
+    pub(crate) enum ExtraBug;
+}
+
+/// A bug of either list.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum AnyBug {
+    Public(Bug),
+    Extra(ExtraBug),
+}
+
 impl Bug {
     /// The bug of this name.
     pub fn from_name(name: &str) -> Option<Self> {
         Self::ALL.iter().copied().find(|bug| bug.name() == name)
+    }
+}
+
+impl AnyBug {
+    pub(crate) fn all() -> impl Iterator<Item = Self> {
+        let public = Bug::ALL.iter().copied().map(Self::Public);
+        public.chain(ExtraBug::ALL.iter().copied().map(Self::Extra))
+    }
+
+    pub(crate) fn names() -> Vec<&'static str> {
+        Self::all().map(Self::name).collect()
+    }
+
+    pub(crate) fn from_name(name: &str) -> Option<Self> {
+        Self::all().find(|bug| bug.name() == name)
+    }
+
+    pub(crate) fn name(self) -> &'static str {
+        match self {
+            Self::Public(bug) => bug.name(),
+            Self::Extra(bug) => bug.name(),
+        }
+    }
+
+    pub(crate) fn about(self) -> &'static str {
+        match self {
+            Self::Public(bug) => bug.about(),
+            Self::Extra(bug) => bug.about(),
+        }
+    }
+}
+
+impl From<Bug> for AnyBug {
+    fn from(bug: Bug) -> Self {
+        Self::Public(bug)
+    }
+}
+
+impl From<ExtraBug> for AnyBug {
+    fn from(bug: ExtraBug) -> Self {
+        Self::Extra(bug)
     }
 }
 
@@ -241,21 +300,21 @@ pub const AVAILABLE: bool = cfg!(feature = "planted-bugs");
 /// Whether `bug` is enabled on this thread.
 #[cfg(not(feature = "planted-bugs"))]
 #[inline]
-pub(crate) const fn planted(_bug: Bug) -> bool {
+pub(crate) const fn planted(_bug: impl Into<AnyBug> + Copy) -> bool {
     false
 }
 
 /// Whether `bug` is enabled on this thread.
 #[cfg(feature = "planted-bugs")]
-pub(crate) fn planted(bug: Bug) -> bool {
-    soil::holds(bug)
+pub(crate) fn planted(bug: impl Into<AnyBug> + Copy) -> bool {
+    soil::holds(bug.into())
 }
 
 /// Runs `act` with a bug planted in this thread, or with none.
 ///
 /// # Panics
 /// When a bug is named in a build that cannot plant it: the run would prove nothing.
-pub(crate) fn with<T>(bug: Option<Bug>, act: impl FnOnce() -> T) -> T {
+pub(crate) fn with<T>(bug: Option<AnyBug>, act: impl FnOnce() -> T) -> T {
     assert!(AVAILABLE || bug.is_none(), "this build has no planted bugs; see AVAILABLE");
     #[cfg(feature = "planted-bugs")]
     let _guard = soil::plant(bug);
@@ -267,20 +326,20 @@ pub(crate) fn with<T>(bug: Option<Bug>, act: impl FnOnce() -> T) -> T {
 mod soil {
     use std::cell::Cell;
 
-    use crate::planted::Bug;
+    use crate::planted::AnyBug;
 
     thread_local! {
-        static PLANTED: Cell<Option<Bug>> = const { Cell::new(None) };
+        static PLANTED: Cell<Option<AnyBug>> = const { Cell::new(None) };
     }
 
     /// Removes the bug on drop, even if the run panics.
-    pub(super) struct Guard(Option<Bug>);
+    pub(super) struct Guard(Option<AnyBug>);
 
-    pub(super) fn plant(bug: Option<Bug>) -> Guard {
+    pub(super) fn plant(bug: Option<AnyBug>) -> Guard {
         Guard(PLANTED.replace(bug))
     }
 
-    pub(super) fn holds(bug: Bug) -> bool {
+    pub(super) fn holds(bug: AnyBug) -> bool {
         PLANTED.get() == Some(bug)
     }
 
@@ -297,8 +356,8 @@ mod tests {
 
     #[test]
     fn names_are_different_and_lead_back() {
-        for &bug in Bug::ALL {
-            assert_eq!(Bug::from_name(bug.name()), Some(bug));
+        for bug in AnyBug::all() {
+            assert_eq!(AnyBug::from_name(bug.name()), Some(bug));
             assert!(bug.about().trim().ends_with('.'), "{} is described", bug.name());
         }
         assert_eq!(Bug::from_name("none"), None);
@@ -307,7 +366,7 @@ mod tests {
     #[test]
     fn a_bug_is_there_only_while_its_run_lasts() {
         let bug = Bug::TornFill;
-        let planted_inside = with(AVAILABLE.then_some(bug), || planted(bug));
+        let planted_inside = with(AVAILABLE.then_some(bug.into()), || planted(bug));
         assert_eq!(planted_inside, AVAILABLE);
         assert!(!planted(bug));
     }

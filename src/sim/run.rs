@@ -68,7 +68,7 @@ pub struct Outcome {
 ///
 /// When its options name a bug in a build that has none.
 pub fn run(scenario: Scenario, keep_trace: bool) -> Outcome {
-    planted::with(scenario.options.planted, || carry_out(World::new(scenario, keep_trace)))
+    planted::with(scenario.options.bug(), || carry_out(World::new(scenario, keep_trace)))
 }
 
 /// Runs a scenario whose clients an application drives. Also returns the application and the final
@@ -87,7 +87,7 @@ pub(super) fn run_with(
 
 /// Runs a scenario until it violates the invariant `promise`, and returns that violation, if any.
 pub(super) fn break_promise(scenario: Scenario, promise: &'static str) -> Option<Violation> {
-    let violations = planted::with(scenario.options.planted, || {
+    let violations = planted::with(scenario.options.bug(), || {
         let mut world = World::new(scenario, false);
         world.wanted = Some(promise);
         carry_out(world).violations

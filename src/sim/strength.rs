@@ -13,7 +13,7 @@ use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
 
 use super::{Options, Scenario, run};
-use crate::planted::Bug;
+use crate::planted::{AnyBug, Bug};
 
 /// The invariant name reported when an assertion in the core detects a bug.
 pub const ASSERTION: &str = "an assertion of the core";
@@ -55,8 +55,12 @@ impl Measured {
 ///
 /// When this build has no planted bugs.
 pub fn try_seed(bug: Bug, seed: u64) -> Measured {
+    try_seed_with(bug.into(), seed)
+}
+
+fn try_seed_with(bug: AnyBug, seed: u64) -> Measured {
     let mut scenario = Scenario::random(seed);
-    scenario.options.planted = Some(bug);
+    scenario.options.plant(bug);
     let names = match catch_unwind(AssertUnwindSafe(|| run(scenario, false))) {
         Ok(outcome) => outcome.violations.iter().map(|broken| broken.invariant).collect(),
         // An assertion in the core caught the bug.
@@ -74,12 +78,17 @@ pub fn try_seed(bug: Bug, seed: u64) -> Measured {
 ///
 /// When this build has no planted bugs.
 pub fn measure(bug: Bug, seeds: Range<u64>, enough: u64) -> Measured {
+    measure_any(bug.into(), seeds, enough)
+}
+
+/// [`measure`] for a bug of either list.
+pub(crate) fn measure_any(bug: AnyBug, seeds: Range<u64>, enough: u64) -> Measured {
     let mut measured = Measured::default();
     for seed in seeds {
         if measured.found >= enough {
             break;
         }
-        measured.join(&try_seed(bug, seed));
+        measured.join(&try_seed_with(bug, seed));
     }
     measured
 }

@@ -256,24 +256,26 @@ fn every_fault_code_is_documented() {
 fn every_planted_bug_stands_in_the_core_and_none_in_the_default_build() {
     let text = read("src/planted.rs");
     let never = "#[cfg(not(feature = \"planted-bugs\"))]\n#[inline]\n\
-                 pub(crate) const fn planted(_bug: Bug) -> bool {\n    false\n}";
+                 pub(crate) const fn planted(_bug: impl Into<AnyBug> + Copy) -> bool {\n    \
+                 false\n}";
     assert!(text.contains(never), "without the feature planted() is a constant false");
     let manifest = read("Cargo.toml");
     let enables = |line: &&str| line.contains("\"planted-bugs\"") && !line.starts_with("required");
     assert_eq!(manifest.lines().find(enables), None, "no other feature enables planted bugs");
-    let list = text.split("\nbugs! {").nth(1).and_then(|rest| rest.split("\n}").next());
-    let rows = list.expect("planted.rs lists the bugs").lines();
+    let lists = text.split("\nbugs! {").skip(1).filter_map(|rest| rest.split("\n}").next());
+    let rows = lists.flat_map(str::lines);
     let bugs: Vec<&str> =
         rows.filter_map(|row| row.trim().split_once(" = \"")).map(|r| r.0).collect();
     assert!(bugs.len() >= 14, "the scan found {bugs:?}");
     let core: Vec<File> = tree().into_iter().filter(File::is_pure).collect();
     for bug in bugs {
-        let site = format!("planted(Bug::{bug})");
-        assert!(core.iter().any(|file| file.shipped.contains(&site)), "{bug} is planted nowhere");
+        let sites = ["Bug", "ExtraBug"].map(|list| format!("planted({list}::{bug})"));
+        let has_site = |file: &File| sites.iter().any(|site| file.shipped.contains(site));
+        assert!(core.iter().any(has_site), "{bug} is planted nowhere");
     }
     let elsewhere = tree().into_iter().filter(|file| !file.is_pure());
-    let outside: Vec<_> =
-        elsewhere.filter(|f| f.shipped.contains("planted(Bug::")).map(|f| f.path).collect();
+    let plants = |text: &str| text.contains("planted(Bug::") || text.contains("planted(ExtraBug::");
+    let outside: Vec<_> = elsewhere.filter(|f| plants(&f.shipped)).map(|f| f.path).collect();
     assert!(outside.is_empty(), "bugs are planted in the core only, not in {outside:?}");
 }
 

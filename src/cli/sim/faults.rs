@@ -6,7 +6,7 @@ use clap::Args;
 
 use crate::cli::failure::Failure;
 use crate::cli::output::{Cell, Format, Printer};
-use crate::planted::Bug;
+use crate::planted::AnyBug;
 use crate::sim::{Area, CATALOGUE, Context, Kind};
 
 /// Arguments of `sim list-faults`.
@@ -38,7 +38,7 @@ impl ListFaults {
         let text = |words: &str| Cell::Text(String::from(words));
         if self.planted {
             let mut printer = Printer::new(format, &["name", "does"], io::stdout().lock());
-            for bug in Bug::ALL {
+            for bug in AnyBug::all() {
                 printer.row(&[text(bug.name()), text(bug.about().trim())])?;
             }
             printer.end()?;

@@ -9,7 +9,7 @@ use clap::Args;
 use super::builtin;
 use crate::api::Mode;
 use crate::cli::failure::Failure;
-use crate::planted::{self, Bug};
+use crate::planted::{self, AnyBug};
 use crate::sim::{self, Options, Outcome, Scenario};
 
 /// Flags that select the scenario.
@@ -40,7 +40,7 @@ pub(super) struct Source {
     /// The arguments that reproduce this selection, with a leading space.
     words: String,
     scenario: Option<Scenario>,
-    planted: Option<Bug>,
+    planted: Option<AnyBug>,
     /// The mode that random scenarios must have, and whether they must have conditional writes.
     forced: Option<(Mode, bool)>,
     forces_search: bool,
@@ -109,8 +109,8 @@ impl Source {
         if self.adds_transactions {
             scenario.options.log.transactions = 3;
         }
-        if self.planted.is_some() {
-            scenario.options.planted = self.planted;
+        if let Some(bug) = self.planted {
+            scenario.options.plant(bug);
         }
         scenario
     }
@@ -151,7 +151,7 @@ pub(super) fn load(path: &Path) -> Result<Scenario, Failure> {
             complaints.iter().map(|complaint| format!("{name}:{complaint}")).collect();
         Failure::Usage(format!("{}\n  nothing was run", lines.join("\n")))
     })?;
-    if let Some(bug) = scenario.options.planted {
+    if let Some(bug) = scenario.options.bug() {
         available(bug)?;
     }
     Ok(scenario)
@@ -161,19 +161,18 @@ fn mode(name: &str) -> Result<Mode, &'static str> {
     Mode::from_name(name).ok_or("the modes are masterless and primary-secondary")
 }
 
-fn planted_bug(name: &str) -> Result<Bug, Failure> {
-    let bug = Bug::from_name(name).ok_or_else(|| {
-        let names: Vec<&str> = Bug::ALL.iter().map(|bug| bug.name()).collect();
+fn planted_bug(name: &str) -> Result<AnyBug, Failure> {
+    let bug = AnyBug::from_name(name).ok_or_else(|| {
         Failure::Usage(format!(
             "unknown planted bug {name}; the known bugs are {}",
-            names.join(", ")
+            AnyBug::names().join(", ")
         ))
     })?;
     available(bug)
 }
 
 /// Fails unless this build has the `planted-bugs` feature; production builds omit that code.
-fn available(bug: Bug) -> Result<Bug, Failure> {
+fn available(bug: AnyBug) -> Result<AnyBug, Failure> {
     if planted::AVAILABLE {
         return Ok(bug);
     }

@@ -4,6 +4,7 @@ use bytes::Bytes;
 
 use crate::api::Mode;
 use crate::hash::Key;
+use crate::sim::scenario::extras::Extras;
 
 /// How a simulated cluster uses the Paxos log.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -16,6 +17,7 @@ pub struct LogOptions {
     pub conditional: u8,
     /// Number of Redis clients that run transactions on hashes and sets.
     pub transactions: u8,
+    pub(crate) extras: Extras,
 }
 
 /// A request that needs the log.

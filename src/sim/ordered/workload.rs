@@ -18,8 +18,8 @@ impl Options {
     /// masterless mode `is_conditional` puts most operations on keys of the log.
     pub fn swarm_in(seed: u64, mode: Mode, is_conditional: bool) -> Self {
         let mut options = Self::swarm(seed);
-        options.log =
-            LogOptions { mode, conditional: if is_conditional { 70 } else { 0 }, transactions: 0 };
+        let conditional = if is_conditional { 70 } else { 0 };
+        options.log = LogOptions { mode, conditional, ..LogOptions::default() };
         if mode == Mode::PrimarySecondary {
             options.nodes = [3, 5, 3, 4, 3, 5, 3, 2][usize::from(seed.to_le_bytes()[0] % 8)];
             options.newcomers = options.newcomers.min(options.nodes - 1);

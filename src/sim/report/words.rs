@@ -82,7 +82,7 @@ pub(super) fn options_in_words(options: &Options) -> Vec<(&'static str, String)>
     for (name, every_us) in rates.into_iter().filter(|(_, every_us)| *every_us > 0) {
         words.push((name, span(every_us)));
     }
-    if let Some(bug) = options.planted {
+    if let Some(bug) = options.bug() {
         words.push(("planted bug", bug.name().to_owned()));
     }
     words

@@ -4,6 +4,7 @@
 //! scenario, which replays the run. So a failing run can be minimised by dropping steps, and saved
 //! as a file.
 
+pub(super) mod extras;
 pub(super) mod file;
 pub(super) mod options;
 

@@ -12,7 +12,7 @@ use super::literals::TIME_US_MAX;
 use super::settings;
 use crate::api::Level;
 use crate::hash::Key;
-use crate::planted::Bug;
+use crate::planted::AnyBug;
 use crate::sim::scenario::{
     Action, Answered, Context, Expectation, ONLY_IF, Operation, Request, Scenario, Step,
 };
@@ -55,9 +55,9 @@ pub(super) fn scenario<'t>(table: &'t DeTable<'t>, desk: &Desk<'t>) -> Scenario 
     let name = top.need(desk, "name").and_then(|value| desk.name(value)).unwrap_or_default();
     let mut options = settings::silent();
     settings::read(desk, "", &mut top, &mut options);
-    if let Some(value) = top.take("planted") {
-        let names: Vec<&str> = Bug::ALL.iter().map(|bug| bug.name()).collect();
-        options.planted = desk.word(value, "mistake", &names).and_then(Bug::from_name);
+    let bug = top.take("planted").and_then(|value| desk.word(value, "mistake", &AnyBug::names()));
+    if let Some(bug) = bug.and_then(AnyBug::from_name) {
+        options.plant(bug);
     }
     let level = sections(desk, &mut top, &mut options);
     let (nodes, duration_us) = (options.nodes, options.duration_us);

@@ -11,7 +11,7 @@ use super::literals::TIME_US_MAX;
 use super::settings;
 use crate::api::Level;
 use crate::hash::Key;
-use crate::planted::Bug;
+use crate::planted::AnyBug;
 use crate::sim::scenario::{
     Action, Answered, Context, Expectation, ONLY_IF, Operation, Request, Step,
 };
@@ -102,7 +102,9 @@ fn scenario() -> impl Strategy<Value = Scenario> {
         |(name, (seed, swarms, clients), steps, end)| {
             let mut options = if swarms { Options::swarm(seed) } else { Options::calm(seed) };
             options.clients = clients;
-            options.planted = Bug::ALL.get(clients).copied();
+            if let Some(bug) = AnyBug::all().nth(usize::from(seed.to_le_bytes()[0])) {
+                options.plant(bug);
+            }
             options.nodes = NODES;
             let mut steps: Vec<Step> =
                 steps.into_iter().map(|(at_us, action)| Step { at_us, action }).collect();

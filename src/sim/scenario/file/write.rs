@@ -24,7 +24,7 @@ pub(super) fn scenario(scenario: &Scenario) -> String {
     for line in settings.get("").into_iter().flatten() {
         writeln!(text, "{line}").expect("a string takes any text");
     }
-    if let Some(bug) = scenario.options.planted {
+    if let Some(bug) = scenario.options.bug() {
         writeln!(text, "planted = {}", quoted(bug.name())).expect("a string takes any text");
     }
     if !scenario.clients.is_empty() {

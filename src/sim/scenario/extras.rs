@@ -1,0 +1,28 @@
+//! The options of a run that are not part of the public API.
+//!
+//! [`Options`] is public and exhaustive, so it cannot gain fields. It reaches these through
+//! `log.extras`.
+
+use super::options::Options;
+use crate::planted::{AnyBug, ExtraBug};
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Extras {
+    /// The planted bug, if `Options::planted` cannot name it.
+    planted: Option<ExtraBug>,
+}
+
+impl Options {
+    /// The planted bug.
+    pub(crate) fn bug(&self) -> Option<AnyBug> {
+        self.planted.map(AnyBug::Public).or(self.log.extras.planted.map(AnyBug::Extra))
+    }
+
+    /// Plants this bug in place of any other.
+    pub(crate) fn plant(&mut self, bug: AnyBug) {
+        (self.planted, self.log.extras.planted) = match bug {
+            AnyBug::Public(bug) => (Some(bug), None),
+            AnyBug::Extra(bug) => (None, Some(bug)),
+        };
+    }
+}
