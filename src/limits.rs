@@ -285,6 +285,17 @@ pub const LOG_QUEUE_BYTES_MAX: usize = 64 * 1024 * 1024;
 pub const LOG_RESULT_BYTES_MAX: usize = 48 * 1024 * 1024;
 /// How long a log keeps a result although other logs need the memory, in milliseconds.
 pub const LOG_RESULT_MS_MIN: u64 = 10_000;
+/// How long replicas keep the result of a write without a request id, in milliseconds, ...
+pub(crate) const LOG_RECENT_MS: u64 = WRITE_TIMEOUT_MS as u64 + 1_000;
+/// ... and the most bytes of such results in one shard.
+pub(crate) const LOG_RECENT_BYTES_MAX: usize = 4 * 1024 * 1024;
+/// The deletes that the leaders of all partitions together remember for WATCH.
+pub(crate) const LOG_DELETIONS_MAX: usize = 65_536;
+/// Time without a new slot after which a replica drops the values of its last one, or asks for its
+/// fate, in milliseconds.
+pub(crate) const LOG_QUIET_MS: u64 = 700;
+/// Time after which a leader whose put is not durable takes its disk for stalled, in milliseconds.
+pub(crate) const LOG_DISK_STALL_MS: u64 = 1_000;
 /// Time between two heartbeats of a primary, in milliseconds.
 pub const HEARTBEAT_MS: u64 = 100;
 /// Silence of the primary after which a secondary seeks an election, in milliseconds.

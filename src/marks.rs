@@ -125,6 +125,12 @@ pub const NAMES: &[&str] = &[
     "a replica that had lost its log record got its vote back",
     "a retry through the log returned the first result",
     "the outcome of a write through the log was unknown",
+    "a coordinator's retry through the log returned the first result",
+    "the leader of a log read a key a second time",
+    "a replica asked for the fate of a pending slot",
+    "a stopping node handed a log over",
+    "a full node handed a log over",
+    "a node with a stalled disk handed a log over",
     "a secondary stood for election after a failure",
     // Search.
     "a search was answered",
@@ -167,6 +173,7 @@ pub const NAMES: &[&str] = &[
     "a compaction gave a damaged segment up",
     // Recovery.
     "a torn tail was cut off",
+    "a flipped bit in the last commit group was repaired",
     "the last group was written once more",
     "the end of a log was lost of which a compaction had copied something",
     "a stray file was taken away",

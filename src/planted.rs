@@ -237,6 +237,25 @@ bugs! {
 bugs! {
     /// A bug that is not part of the public API. Add new bugs here.
     pub(crate) enum ExtraBug;
+
+    /// The leader of a log keeps the lead although its disk is full or stalled. V2.
+    LogLeaderNeverYields = "log-leader-never-yields",
+    /// A new leader does not look for the result of a coordinator's first attempt. L1.
+    LogRetryAppliedTwice = "log-retry-applied-twice",
+    /// Recovery discards the last commit group for one flipped bit, and a vote with it. L1 and L2.
+    RotTakenForTornTail = "rot-taken-for-torn-tail",
+    /// DEL and EXPIRE take the plain path, and are not ordered with conditional writes. K1.
+    DeleteBypassesLog = "delete-bypasses-log",
+    /// A write of the log is timestamped now, and hides a plain write that it did not see. K1.
+    LogWriteTakesOwnTimestamp = "log-write-takes-own-timestamp",
+    /// The leader of a log trusts answers that were given at different moments. K1.
+    LogReadsOnce = "log-reads-once",
+    /// A value from the log reappears when the plain write that hid it expires. K1.
+    LogLoserOutlivesExpiry = "log-loser-outlives-expiry",
+    /// A slot whose leader failed waits for the next write of its partition. K1.
+    LogSlotLeftPending = "log-slot-left-pending",
+    /// A plain write is timestamped by its leader's own wall clock, however slow. K1.
+    SetTrustsOwnClock = "set-trusts-own-clock",
 }
 
 /// A bug of either list.

@@ -194,6 +194,21 @@ impl Worker {
         self.shard.set_clock_check(check);
     }
 
+    /// See [`Shard::report_fastest_clock`].
+    pub(crate) fn report_fastest_clock(&mut self, origin_us: i64) {
+        self.shard.report_fastest_clock(origin_us);
+    }
+
+    /// See [`Shard::begin_stop`].
+    pub(crate) fn begin_stop(&mut self) {
+        self.shard.begin_stop();
+    }
+
+    /// See [`Shard::is_ready_to_stop`].
+    pub(crate) fn is_ready_to_stop(&self) -> bool {
+        self.shard.is_ready_to_stop()
+    }
+
     /// The newest put that the log has confirmed as durable.
     pub fn durable(&self) -> Seq {
         self.durable

@@ -8,6 +8,7 @@ use std::ops::Range;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
+use super::Read;
 use crate::causality::Dot;
 use crate::hash::{BucketId, Key};
 
@@ -18,7 +19,7 @@ pub struct Transaction {
     pub(crate) statements: Vec<Statement>,
     /// The keys that it names or watches, each once and in ascending order.
     pub(crate) keys: Vec<Key>,
-    /// The watched keys, each with the versions that it must still have.
+    /// The watched keys, each with the [versions](watched_versions) that it must still have.
     pub(crate) watched: Vec<(Key, Vec<Dot>)>,
     /// Whether it is a MULTI block, whose result is an array.
     pub(crate) is_block: bool,
@@ -99,6 +100,22 @@ impl Transaction {
         let partition = |key: &Key| key.token.partition(partitions);
         self.keys.first().map(partition) != self.keys.last().map(partition)
     }
+}
+
+/// What a transaction carries of a key that WATCH has read: the dots of its versions, or if it has
+/// none, the zero dot and then the position of the partition's log.
+pub(crate) fn watched_versions(read: &Read) -> Vec<Dot> {
+    if !read.siblings.is_empty() {
+        return read.siblings.iter().map(|entry| entry.dot).collect();
+    }
+    let dots = read.vector_clock.iter().map(|(actor, seq)| Dot { actor, seq });
+    vec![Dot::default(), dots.filter(|dot| dot.actor.is_log()).max().unwrap_or_default()]
+}
+
+/// The position of the log at which a watched key was absent, if it was.
+pub(crate) fn absent_at(versions: &[Dot]) -> Option<Dot> {
+    let [first, position] = versions else { return None };
+    (*first == Dot::default()).then_some(*position)
 }
 
 impl Statement {

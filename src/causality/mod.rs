@@ -7,6 +7,7 @@
 
 #![warn(clippy::indexing_slicing, clippy::as_conversions)]
 
+mod backdating;
 mod clock;
 mod context;
 mod dot;
@@ -14,6 +15,7 @@ mod object;
 mod retry;
 mod session;
 
+pub(crate) use backdating::{backdated, written_ms};
 pub use clock::PartitionClock;
 pub use context::{ContextError, decode_context, encode_context};
 pub use dot::{Actor, Dot, Dots, NodeId, NodeTag, VersionVector};

@@ -12,8 +12,13 @@ use serde::{Deserialize, Serialize};
 
 use super::{Dot, PartitionClock, VersionVector};
 use crate::limits::RETRY_NOTES_MAX;
-use crate::planted::{Bug, planted};
+use crate::planted::{Bug, ExtraBug, planted};
 use crate::time::Hlc;
+
+/// The `path` of an overwrite: a value with an expiry, written without a context where plain and
+/// conditional writes are put into one order. A value from the log that loses against it is ordered
+/// before it. That loser is never shown, and expires with the overwrite instead of reappearing.
+const OVERWRITE: &[u8] = &[0];
 
 /// One sibling.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
@@ -29,7 +34,8 @@ pub struct Entry {
     pub rid: u64,
     /// Kind of value; 0 = plain register.
     pub tag: u8,
-    /// The position inside a composite value; empty for plain registers.
+    /// The position inside a composite value. For a plain register it is empty, or one zero byte if
+    /// the register hides the conditional writes that lose against it, even after it expires.
     pub path: Bytes,
     /// The value itself.
     pub payload: Bytes,
@@ -62,6 +68,23 @@ impl Entry {
     /// Whether the entry has expired at `unix_ms`. The expiry time itself counts as expired.
     pub fn is_over(&self, unix_ms: u64) -> bool {
         self.expiry_ms != 0 && self.expiry_ms <= unix_ms
+    }
+
+    /// The order of siblings, in which the last one wins.
+    pub(crate) fn rank(&self) -> (Hlc, Dot) {
+        (self.hlc, self.dot)
+    }
+
+    /// Makes this an [overwrite](OVERWRITE), if it has an expiry.
+    pub(crate) fn mark_as_overwrite(&mut self) {
+        if self.expiry_ms != 0 && !planted(ExtraBug::LogLoserOutlivesExpiry) {
+            self.path = Bytes::from_static(OVERWRITE);
+        }
+    }
+
+    /// Whether this is an [overwrite](OVERWRITE) that hides `other`.
+    pub(crate) fn overwrites(&self, other: &Self) -> bool {
+        other.dot.actor.is_log() && self.path == OVERWRITE && self.rank() > other.rank()
     }
 
     /// The fingerprint that distinguishes this value from an equal one: that of its request id, or
@@ -110,20 +133,30 @@ impl Object {
 
     /// The sibling that plain reads show: highest timestamp, then highest dot.
     pub fn winner(&self) -> Option<&Entry> {
-        self.entries.iter().max_by_key(|entry| (entry.hlc, entry.dot))
+        self.entries.iter().max_by_key(|entry| entry.rank())
     }
 
     /// The sibling that plain reads show at `unix_ms`: the winner among those not yet expired.
     pub(crate) fn live_winner(&self, unix_ms: u64) -> Option<&Entry> {
-        let live = self.entries.iter().filter(|entry| !entry.is_over(unix_ms));
-        live.max_by_key(|entry| (entry.hlc, entry.dot))
+        self.live(unix_ms).max_by_key(|entry| entry.rank())
+    }
+
+    /// The siblings that have neither expired at `unix_ms` nor been overwritten.
+    pub(crate) fn live(&self, unix_ms: u64) -> impl Iterator<Item = &Entry> + Clone {
+        self.entries.iter().filter(move |it| !it.is_over(unix_ms) && !self.is_overwritten(it))
+    }
+
+    /// Whether a sibling is hidden by an [overwrite](OVERWRITE).
+    fn is_overwritten(&self, entry: &Entry) -> bool {
+        self.entries.iter().any(|other| other.overwrites(entry))
     }
 
     /// The siblings that a reader sees: the winner, then the losers in the same order. Of several
     /// copies of one value, only the newest is included.
     pub fn shown(&self) -> Vec<&Entry> {
-        let mut shown: Vec<&Entry> = self.entries.iter().collect();
-        shown.sort_unstable_by_key(|entry| Reverse((entry.hlc, entry.dot)));
+        let mut shown: Vec<&Entry> =
+            self.entries.iter().filter(|entry| !self.is_overwritten(entry)).collect();
+        shown.sort_unstable_by_key(|entry| Reverse(entry.rank()));
         let mut index = 0;
         while let Some((entry, later)) = shown.get(index).zip(shown.get(..index)) {
             if later.iter().any(|other| other.is_copy_of(entry)) {
@@ -140,10 +173,11 @@ impl Object {
         self.entries.iter().any(|entry| entry.expiry_ms != 0)
     }
 
-    /// Removes the siblings that have expired at `unix_ms`. For display only: other replicas still
-    /// hold them.
+    /// Removes the siblings that have expired at `unix_ms`, and those that they had overwritten.
+    /// For display only: other replicas still hold them.
     pub fn hide_expired(&mut self, unix_ms: u64) {
-        self.entries.retain(|entry| !entry.is_over(unix_ms));
+        let expired: Vec<Entry> = self.entries.extract_if(.., |it| it.is_over(unix_ms)).collect();
+        self.entries.retain(|entry| !expired.iter().any(|other| other.overwrites(entry)));
     }
 
     /// The dots of the siblings, in order.

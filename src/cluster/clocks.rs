@@ -52,6 +52,10 @@ pub(super) struct Clocks {
     has_news: bool,
     report: ClockReport,
     has_report: bool,
+    /// The least origin that the fastest clock in this round's answers can have, in microseconds.
+    fastest_us: Option<i64>,
+    /// That of the last round, until the shell has passed it on.
+    fastest_news: Option<i64>,
 }
 
 #[derive(Debug, Default)]
@@ -74,6 +78,8 @@ impl Clocks {
             has_news: true,
             report: ClockReport::default(),
             has_report: false,
+            fastest_us: None,
+            fastest_news: None,
         }
     }
 
@@ -86,6 +92,8 @@ impl Clocks {
         let Some(peer) = self.peers.get_mut(&from).filter(|peer| peer.asked == Some(asked)) else {
             return;
         };
+        let read_us = i64::try_from(unix_ms.saturating_mul(1_000)).unwrap_or(i64::MAX);
+        self.fastest_us = self.fastest_us.max(Some(read_us.saturating_sub_unsigned(now.0)));
         // A slow answer says little about when the clock was read.
         if now.ms_since(asked) > INTERVAL_MS {
             return;
@@ -102,6 +110,12 @@ impl Cluster {
     /// The check for the shards, if it has changed. Pass it on before the view of the same step.
     pub(crate) fn take_clock_check(&mut self) -> Option<ClockCheck> {
         std::mem::take(&mut self.clocks.has_news).then_some(self.clocks.check)
+    }
+
+    /// For the shards, if there are new readings: the fastest other clock's time at monotonic time
+    /// 0, in microseconds.
+    pub(crate) fn take_fastest_clock(&mut self) -> Option<i64> {
+        self.clocks.fastest_news.take()
     }
 
     /// The report of the last round, if it has not been taken.
@@ -128,6 +142,7 @@ impl Cluster {
             return;
         }
         self.clocks.next_round = now.plus_ms(ROUND_MS);
+        self.clocks.fastest_news = self.clocks.fastest_us.take();
         self.clocks.peers.retain(|node, _| roles.contains_key(node));
         if link.layout.has_level_2() {
             let mut questions = 0;

@@ -287,7 +287,8 @@ impl Node {
     }
 
     /// Shuts down gracefully: stops accepting connections, drains in-flight requests (10 s at
-    /// most), tells the other nodes and fsyncs the log. Blocks until every thread has exited.
+    /// most), hands the lead of its partitions to other nodes, tells them and fsyncs the log.
+    /// Blocks until every thread has exited.
     pub fn shutdown(mut self) {
         self.shared.advance(Stage::Draining);
         if !self.shared.has_ended() {
@@ -417,8 +418,8 @@ impl Failure {
 
 /// The timeout for draining client requests at shutdown.
 const DRAIN_PATIENCE: Duration = Duration::from_secs(10);
-/// The timeout for notifying peers at shutdown.
-const TELL_PATIENCE: Duration = Duration::from_secs(1);
+/// The timeout for handing logs over and notifying peers at shutdown.
+const TELL_PATIENCE: Duration = Duration::from_secs(2);
 /// The timeout for the final fsync at shutdown.
 const SYNC_PATIENCE: Duration = Duration::from_secs(30);
 /// The maximum length of a node name, which appears in tables and in every handshake.

@@ -39,7 +39,7 @@ use serde::{Deserialize, Serialize};
 
 pub use batch::log::BATCH_LOG_BUCKET;
 pub use consensus::Envelope;
-pub(crate) use consensus::{ACCEPTOR_BUCKET, RESULT_BUCKET, accepted_after};
+pub(crate) use consensus::{ACCEPTOR_BUCKET, AcceptedSlot, RESULT_BUCKET};
 pub use dedup::requests::REFUSED_BUCKET;
 pub use hints::{HINT_BUCKET, HintBytes, HintsHeld, hinted};
 pub use message::Message;
@@ -76,6 +76,7 @@ use ownership::Ownership;
 use partition::owned::Partitions;
 use replica::range_read::Pages;
 use replica_set::{REPLICA_SET_MAX, ReplicaSet};
+use write::clock::WriteClock;
 
 /// Identifies one client request between shell and shard. Each ticket gets exactly one reply.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -243,6 +244,7 @@ pub struct Shard {
     ownership: Ownership,
     partitions: Partitions,
     clock: HlcClock,
+    write_clock: WriteClock,
     clock_check: ClockCheck,
     random: Xoshiro256PlusPlus,
     operations: Operations,
@@ -303,6 +305,7 @@ impl Shard {
             ownership: Ownership::new(recovered.clocks, recovered.rebuilding),
             partitions,
             clock: HlcClock::default(),
+            write_clock: WriteClock::default(),
             clock_check: ClockCheck::default(),
             operations: Operations::new(shard, random.random()),
             random,

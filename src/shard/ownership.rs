@@ -54,6 +54,7 @@ impl Shard {
     pub(super) fn on_view<T: Table>(&mut self, step: &mut StepContext<'_, T>, view: &Arc<View>) {
         let is_lost = self.notice_data_loss(view);
         let before = self.view.replace(Arc::clone(view));
+        self.write_clock.on_view(before.as_deref(), view, step.now.mono);
         let was_on_trial = before.as_ref().is_some_and(|view| view.recall == Recall::Asking);
         let is_on_trial = view.recall == Recall::Asking;
         let before = before.and_then(|view| view.layout.clone());

@@ -1,12 +1,16 @@
-//! What a shard does while a majority of the members contradicts its node's wall clock.
+//! How a shard copes with wall clocks that are wrong, its own or another node's.
 //!
-//! Expiry is the only thing that a wrong clock can destroy. So a suspect node purges nothing, leads
-//! no write that sets or judges an expiry, and leads no partition's log. Other replicas take over.
+//! Writes are timestamped by the fastest clock (`write/clock.rs`). Expiry follows the local one. So
+//! a node whose clock a majority contradicts is *suspect*: it purges nothing, leads no write that
+//! sets or judges an expiry, and leads no partition's log. Other replicas take over.
 
 use super::Shard;
 use crate::api::{Expiry, Fault, Op};
+use crate::cluster::Layout;
+use crate::hash::Key;
 use crate::marks::sometimes;
-use crate::time::{ClockCheck, Now};
+use crate::planted::{ExtraBug, planted};
+use crate::time::{ClockCheck, Hlc, Now};
 
 impl Shard {
     /// Takes what the control plane knows about this node's clock.
@@ -19,6 +23,35 @@ impl Shard {
         if self.clock.is_far_ahead(now) && !self.clock_check.is_suspect(now) {
             self.clock.reset();
         }
+        self.write_clock.advance(now);
+    }
+
+    /// Takes the origin of the fastest clock among the other members (`write/clock.rs`).
+    pub(crate) fn report_fastest_clock(&mut self, origin_us: i64) {
+        self.write_clock.report(origin_us);
+    }
+
+    /// The timestamp for a write that this shard leads.
+    pub(super) fn timestamp(&mut self, now: Now) -> Hlc {
+        let hlc = self.clock.tick(now);
+        if self.follows_fastest_clock() { hlc.max(self.write_clock.read(now)) } else { hlc }
+    }
+
+    /// Takes the timestamp of a replicated write. Returns whether it is near the wall clock.
+    pub(super) fn observe_timestamp(&mut self, hlc: Hlc, now: Now) -> bool {
+        self.write_clock.observe(hlc, now);
+        self.clock.observe(hlc, now)
+    }
+
+    /// Whether a write of this key must read a majority to be sure that its timestamp is the latest.
+    pub(super) fn doubts_timestamp(&self, key: &Key, now: Now) -> bool {
+        self.write_clock.is_unsure(now.mono)
+            && self.follows_fastest_clock()
+            && self.orders_writes(key)
+    }
+
+    fn follows_fastest_clock(&self) -> bool {
+        self.layout().is_some_and(Layout::has_level_3) && !planted(ExtraBug::SetTrustsOwnClock)
     }
 
     /// Refuses to lead a write that depends on a suspect clock. Another replica may lead it.

@@ -6,7 +6,9 @@ mod commands;
 #[path = "../common/mod.rs"]
 mod common;
 mod failover;
+mod leaders;
 mod members;
+mod one_order;
 mod races;
 mod startup;
 

@@ -62,6 +62,8 @@ const KEEPALIVE: TcpKeepalive = TcpKeepalive::new()
 
 /// The poll interval while waiting for the last messages to be sent, in milliseconds.
 const FLUSH_PAUSE_MS: u64 = 5;
+/// The longest wait for the shards to hand their logs over at shutdown.
+const HANDOFF_PATIENCE: Duration = Duration::from_secs(1);
 /// Time that a removed node stays, so that its last messages and replies are sent.
 const REMOVED_GRACE: Duration = Duration::from_secs(1);
 
@@ -239,9 +241,17 @@ async fn keep_time(control: Rc<Control>) {
     }
 }
 
-/// Tells the peers when the node starts shutting down.
+/// When the node starts shutting down, lets the shards hand their logs over and then tells the
+/// peers.
 async fn stop(control: Rc<Control>, told: Sender<()>) {
     control.shared.stage_reached(Stage::Draining).await;
+    let (waiting, mut shards) = tokio::sync::mpsc::channel(1);
+    for mailbox in &control.shared.shards {
+        mailbox.post(Mail::Stop(waiting.clone()), 0);
+    }
+    drop(waiting);
+    // After a timeout, coordinators retry with new leaders instead.
+    let _ = tokio::time::timeout(HANDOFF_PATIENCE, shards.recv()).await;
     control.step(Input::Stop);
     while !control.shared.peers.are_flushed() {
         sleep(Duration::from_millis(FLUSH_PAUSE_MS)).await;
@@ -421,6 +431,11 @@ impl Control {
         if let Some(check) = cluster.take_clock_check() {
             for mailbox in &self.shared.shards {
                 mailbox.post(Mail::Clock(check), 0);
+            }
+        }
+        if let Some(origin_us) = cluster.take_fastest_clock() {
+            for mailbox in &self.shared.shards {
+                mailbox.post(Mail::FastestClock(origin_us), 0);
             }
         }
         if let Some(report) = cluster.take_clock_report() {

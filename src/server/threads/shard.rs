@@ -14,6 +14,7 @@ use std::pin::pin;
 use std::rc::Rc;
 use std::sync::Arc;
 
+use tokio::sync::mpsc;
 use tokio::task::{LocalSet, yield_now};
 
 use super::control::ControlMail;
@@ -61,6 +62,10 @@ pub(crate) enum Mail {
     View(Arc<View>),
     /// The control plane has compared clocks.
     Clock(ClockCheck),
+    /// The origin of the fastest clock among the other members, in microseconds.
+    FastestClock(i64),
+    /// The node is stopping. The shard drops the sender once it has handed its logs over.
+    Stop(mpsc::Sender<()>),
     /// A peer's partition digests.
     Digests(NodeId, Arc<[(PartitionId, u64)]>),
     /// A client connected.
@@ -93,6 +98,8 @@ pub(in crate::server) struct Shell {
     pub(in crate::server) kept_part: usize,
     pub(in crate::server) line: Line,
     self_sync: SelfSync,
+    /// See [`Mail::Stop`].
+    stopping: RefCell<Option<mpsc::Sender<()>>>,
     pub(in crate::server) local: RefCell<LocalRequests>,
     pub(in crate::server) handoffs: Handoffs,
     /// The commands that this thread has answered.
@@ -136,6 +143,7 @@ pub(crate) fn run(shared: &Arc<Shared>, id: ShardId, worker: Worker) -> io::Resu
         kept_part: shared.memory.budget.clients / 2 / shared.shards.len(),
         line: Line::default(),
         self_sync: SelfSync::default(),
+        stopping: RefCell::default(),
         local: RefCell::default(),
         handoffs: Handoffs::new(shared.shards.len()),
         requests: shared.stats.gauges.add_request_counters(),
@@ -234,6 +242,7 @@ impl Shell {
         }
         self.deliver_messages(&worker.take_deliveries(), &mut self.touched.borrow_mut());
         self.deliver(now, turn);
+        self.stopping.borrow_mut().take_if(|_| worker.is_ready_to_stop());
         self.fetch(worker, &mut turn.reads);
         self.resume(now);
         if worker.has_work() || self.has_work() {
@@ -286,6 +295,11 @@ impl Shell {
                 self.inbox.borrow_mut().push_back(Input::View(view));
             }
             Mail::Clock(check) => worker.set_clock_check(check),
+            Mail::FastestClock(origin_us) => worker.report_fastest_clock(origin_us),
+            Mail::Stop(waiting) => {
+                worker.begin_stop();
+                self.stopping.replace(Some(waiting));
+            }
             Mail::Digests(node, digests) => {
                 self.inbox.borrow_mut().push_back(Input::Digests { node, digests });
             }

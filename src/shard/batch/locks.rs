@@ -94,11 +94,12 @@ impl Shard {
                         // have replaced, and they may be wrong.
                         BatchKind::Finish(logged) => (Seen::Upto(VersionVector::new()), logged),
                         BatchKind::Any | BatchKind::Isolated | BatchKind::Part => {
-                            (Seen::All, self.clock.tick(step.now))
+                            (Seen::All, self.timestamp(step.now))
                         }
                     };
                     let named = given.map(|id| Named::of_item(id, kind, &key, &value));
-                    let keeps_losers = self.keeps_losers(&key);
+                    let (keeps_losers, is_ordered) =
+                        (self.keeps_losers(&key), self.orders_writes(&key));
                     let (value, done, keeps_value) = (Some(value), None, false);
                     let write = Write {
                         key,
@@ -112,6 +113,7 @@ impl Shard {
                         done,
                         keeps_value,
                         keeps_losers,
+                        is_ordered,
                     };
                     Change::Put(partition, write)
                 })
@@ -269,7 +271,7 @@ impl Shard {
             }
             Change::Merge(_, item) => {
                 let newest = item.object.entries.iter().map(|entry| entry.hlc).max();
-                if newest.is_some_and(|hlc| !self.clock.observe(hlc, step.now)) {
+                if newest.is_some_and(|hlc| !self.observe_timestamp(hlc, step.now)) {
                     self.counters.clock_skews += 1;
                 }
                 (self.absorb(step.now.mono, partition, Some(stored.clone()), item), None)
@@ -482,6 +484,7 @@ mod tests {
                 done,
                 keeps_value,
                 keeps_losers,
+                is_ordered: false,
             };
             let later = Entry::register(dot, Hlc(2), Bytes::from_static(b"later"));
             let mut stored = Object { entries: vec![later], ..Object::default() };

@@ -261,7 +261,7 @@ impl Shard {
         // A request without an id cannot be retried.
         let Request { request_id: given, attempt, .. } = request;
         let quorum = Quorum::of_write(&request);
-        let reads = PreReads::of(self, &request, step.now.mono);
+        let reads = PreReads::of(self, &request, step.now);
         let request_id = given.unwrap_or_else(|| self.new_request_id(step.now));
         let Op::Batch { items, kind } = request.op else {
             unreachable!("the caller matched a batch")

@@ -3,7 +3,8 @@
 //! Like a single write with a TTL (`write/pre_read.rs`), such an item must supersede the values
 //! that its leader has missed, or they would reappear when it expires. So before the leader locks
 //! any key, it reads those keys from a majority and merges the results into its own replicas. The
-//! reads are best effort, and each ends with one `ReplicateAck` to the batch.
+//! reads are best effort, and each ends with one `ReplicateAck` to the batch. A leader that is
+//! unsure of its timestamps (`write/clock.rs`) reads every key.
 
 use crate::api::{BatchKind, Expiry, Item, Level, Op, Request, RequestId};
 use crate::hash::Key;
@@ -12,7 +13,7 @@ use crate::planted::{Bug, planted};
 use crate::shard::coordinator::{needed, rest_ms};
 use crate::shard::message::CallId;
 use crate::shard::{Origin, Shard, StepContext, Table};
-use crate::time::Mono;
+use crate::time::{Mono, Now};
 
 /// Reads in flight at a time; far fewer than may wait for the disk at a shard.
 const WINDOW: usize = 128;
@@ -31,14 +32,17 @@ pub(super) struct PreReads {
 
 impl PreReads {
     /// The reads that a batch needs; `None` = it needs none.
-    pub(super) fn of(shard: &Shard, request: &Request, now: Mono) -> Option<Self> {
+    pub(super) fn of(shard: &Shard, request: &Request, now: Now) -> Option<Self> {
         let Op::Batch { items, kind } = &request.op else { return None };
         // A replayed batch supersedes nothing.
         if matches!(kind, BatchKind::Finish(_)) || planted(Bug::OverwrittenReturns) {
             return None;
         }
-        let expires = |item: &&Item| item.expiry != Expiry::Never && !shard.keeps_losers(&item.key);
-        let left: Vec<Key> = items.iter().filter(expires).map(|item| item.key.clone()).collect();
+        let needs_read = |item: &&Item| {
+            item.expiry != Expiry::Never && !shard.keeps_losers(&item.key)
+                || request.level != Level::One && shard.doubts_timestamp(&item.key, now)
+        };
+        let left: Vec<Key> = items.iter().filter(needs_read).map(|item| item.key.clone()).collect();
         let replica_set = shard.place(left.first()?).ok()?.replica_set;
         let majority = Level::Quorum.required(replica_set.len());
         // A batch that cannot be acknowledged without a majority gains nothing by giving up early.
@@ -47,7 +51,7 @@ impl PreReads {
         } else {
             request.left_ms.div_ceil(2).min(PRE_READ_PATIENCE_MS)
         };
-        let until = now.plus_ms(u64::from(patience_ms));
+        let until = now.mono.plus_ms(u64::from(patience_ms));
         (majority > 1).then_some(Self { left, in_flight: 0, until, request_id: request.request_id })
     }
 

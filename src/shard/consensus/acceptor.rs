@@ -9,6 +9,8 @@
 //! that ticket. Such a leader began its ballot after the loss, with promises from enough other
 //! replicas to meet every majority, so it knows everything that the forgotten votes could decide.
 
+use std::sync::Arc;
+
 use bytes::Bytes;
 use rand::RngExt;
 use serde::{Deserialize, Serialize};
@@ -20,7 +22,7 @@ use crate::hash::{BucketId, Key};
 use crate::marks::sometimes;
 use crate::planted::{Bug, planted};
 use crate::shard::{Lookup, Record, Table};
-use crate::time::Hlc;
+use crate::time::{Hlc, Mono};
 
 /// The bucket of acceptor records. No client can name it, and replicas never compare it.
 pub(crate) const ACCEPTOR_BUCKET: BucketId = BucketId(u32::MAX - 16);
@@ -32,6 +34,9 @@ pub(super) struct Acceptor {
     is_lost: bool,
     #[serde(skip)]
     ticket: u64,
+    /// When it accepted its slot, or read the record.
+    #[serde(skip)]
+    voted_at: Mono,
 }
 
 impl Acceptor {
@@ -51,7 +56,7 @@ impl Acceptor {
         };
         let is_corrupt = found.is_none();
         let mut acceptor = found.unwrap_or_default();
-        acceptor.ticket = env.shard.random.random();
+        (acceptor.ticket, acceptor.voted_at) = (env.shard.random.random(), env.now());
         if planted(Bug::LogPromiseVolatile) {
             acceptor.promised = Ballot::default();
         }
@@ -67,6 +72,10 @@ impl Acceptor {
 
     pub(super) fn vote(&self) -> Option<&Vote> {
         self.vote.as_ref()
+    }
+
+    pub(super) fn voted_at(&self) -> Mono {
+        self.voted_at
     }
 
     /// The ticket that readmits it, if it has no vote.
@@ -113,7 +122,15 @@ impl Acceptor {
         assert!(vote.0 >= self.promised, "a promise is never taken back");
         if self.vote.as_ref().is_none_or(|old| rank(old) < rank(&vote)) {
             self.promised = vote.0;
-            self.vote = Some(vote);
+            (self.vote, self.voted_at) = (Some(vote), env.now());
+            self.store(env);
+        }
+    }
+
+    /// Keeps only the head of its slot, which is applied here or can no longer be chosen.
+    pub(super) fn drop_values<T: Table>(&mut self, env: &mut Env<'_, '_, T>) {
+        if let Some((_, slot)) = &mut self.vote {
+            *slot = Arc::new(slot.without_values());
             self.store(env);
         }
     }
@@ -127,12 +144,6 @@ impl Acceptor {
         let record = Record::without_event(key(env), env.partition, object);
         env.shard.partitions.store(env.step.table, [Box::new(record)].into(), None);
     }
-}
-
-/// The last dot before the slot that an acceptor record holds. For observers.
-pub(crate) fn accepted_after(record: &Record) -> Option<Dot> {
-    let acceptor: Acceptor = postcard::from_bytes(&record.object.entries.first()?.payload).ok()?;
-    Some(acceptor.vote?.1.head.before)
 }
 
 /// The order in which a new leader prefers votes.

@@ -20,6 +20,8 @@ use crate::time::Mono;
 const GONE_TIMEOUT_MS: u64 = 100;
 /// How long the first election waits for the node that was started with `--primary`.
 const PREFERENCE_MS: u64 = 3_000;
+/// How much longer a replica that is unfit to lead leaves the election to the others.
+const UNFIT_DELAY_MS: u64 = 1_500;
 /// The random part of a timeout, and the shortest time between two polls, in milliseconds.
 const JITTER_MS: u64 = 200;
 
@@ -29,6 +31,8 @@ pub(super) struct Election {
     speaker: Option<NodeId>,
     /// When that was, or when this replica started.
     heard: Mono,
+    /// The replica in whose favour the speaker has stepped down, if it has.
+    successor: Option<NodeId>,
     jitter_ms: u64,
     next_poll: Mono,
     supporters: BTreeSet<NodeId>,
@@ -37,19 +41,26 @@ pub(super) struct Election {
 impl Election {
     pub(super) fn new<T: Table>(env: &mut Env<'_, '_, T>) -> Self {
         let (now, jitter_ms) = (env.now(), env.shard.random.random_range(0..JITTER_MS));
-        Self { speaker: None, heard: now, jitter_ms, next_poll: now, supporters: BTreeSet::new() }
+        let (speaker, successor, supporters) = (None, None, BTreeSet::new());
+        Self { speaker, heard: now, successor, jitter_ms, next_poll: now, supporters }
     }
 
     /// A leader or candidate with the highest ballot has spoken.
     pub(super) fn hear(&mut self, from: NodeId, now: Mono) {
-        (self.speaker, self.heard) = (Some(from), now);
+        (self.speaker, self.heard, self.successor) = (Some(from), now, None);
         self.supporters.clear();
+    }
+
+    /// The leader with the highest ballot has stepped down.
+    pub(super) fn on_hand_off(&mut self, from: NodeId, successor: NodeId, now: Mono) {
+        self.hear(from, now);
+        self.successor = Some(successor);
     }
 
     /// The other node that leads or campaigns, as far as this replica can tell.
     pub(super) fn live_leader<T: Table>(&self, env: &Env<'_, '_, T>) -> Option<NodeId> {
         let is_recent = env.now().ms_since(self.heard) < ELECTION_TIMEOUT_MS;
-        self.speaker.filter(|&node| is_recent && !is_gone(env, node))
+        self.speaker.filter(|&node| is_recent && !self.is_gone(env, node))
     }
 
     pub(super) fn on_support(&mut self, from: NodeId) {
@@ -71,14 +82,17 @@ impl Election {
             _ if env.quorums.is_single() => 0,
             (None, Some(node)) if node == env.me => 0,
             (None, Some(_)) => PREFERENCE_MS + self.jitter_ms,
-            (Some(node), _) if is_gone(env, node) => GONE_TIMEOUT_MS + self.jitter_ms,
+            (Some(node), _) if self.is_gone(env, node) => GONE_TIMEOUT_MS + self.jitter_ms,
             (Some(_) | None, _) => ELECTION_TIMEOUT_MS + self.jitter_ms,
         };
         let (now, quorums) = (env.now(), env.quorums);
-        if now.ms_since(self.heard) < timeout_ms {
+        let is_unfit = env.unfit().is_some() && !quorums.is_single();
+        let is_named = self.successor == Some(env.me) && !is_unfit;
+        let delay_ms = if is_unfit { UNFIT_DELAY_MS } else { 0 };
+        if !is_named && now.ms_since(self.heard) < timeout_ms + delay_ms {
             return false;
         }
-        if quorums.count(|node| self.supporters.contains(&node)) >= quorums.promises() {
+        if is_named || quorums.count(|it| self.supporters.contains(&it)) >= quorums.promises() {
             self.jitter_ms = env.shard.random.random_range(0..JITTER_MS);
             self.hear(env.me, now);
             return true;
@@ -94,9 +108,12 @@ impl Election {
         }
         false
     }
-}
 
-/// Whether a former leader certainly does not lead any more, or cannot be followed from here.
-fn is_gone<T: Table>(env: &Env<'_, '_, T>, node: NodeId) -> bool {
-    node == env.me || !env.shard.reaches(node) || !env.quorums.current.contains(&node)
+    /// Whether the speaker certainly does not lead any more, or cannot be followed from here.
+    fn is_gone<T: Table>(&self, env: &Env<'_, '_, T>, node: NodeId) -> bool {
+        self.successor.is_some()
+            || node == env.me
+            || !env.shard.reaches(node)
+            || !env.quorums.current.contains(&node)
+    }
 }

@@ -3,6 +3,7 @@
 use super::message::{Body, Envelope, Slot};
 use super::quorums::Quorums;
 use crate::causality::{Actor, Dot, NodeId, Object};
+use crate::cluster::Layout;
 use crate::hash::{Key, PartitionId, Token};
 use crate::shard::message::{Message, ReadAnswer, ReplicaItem};
 use crate::shard::partition::Partition;
@@ -39,6 +40,10 @@ impl<T: Table> Env<'_, '_, T> {
 
     pub(super) fn owned(&self) -> &Partition {
         self.shard.partitions.owned(self.partition).expect("a log runs at a replica")
+    }
+
+    pub(super) fn has_level_3(&self) -> bool {
+        self.shard.layout().is_some_and(Layout::has_level_3)
     }
 
     pub(super) fn reaches_majority(&self) -> bool {

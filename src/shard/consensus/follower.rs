@@ -14,6 +14,7 @@ use super::message::{
     Append, Ballot, Body, Head, Phase, Progress, ReadSet, Slot, SlotId, Standing, Vote,
     payload_bytes,
 };
+use super::recent::RecentResults;
 use crate::causality::{Dot, NodeId, Object};
 use crate::hash::Key;
 use crate::limits::ANSWER_BYTES_MAX;
@@ -38,6 +39,7 @@ pub(super) struct Follower {
     decided: VecDeque<Arc<Slot>>,
     /// The newest slot that was queued there.
     learned: Option<Head>,
+    pub(super) recent: RecentResults,
     read: Option<Read>,
     owes_answer: bool,
     next_catch_up: Mono,
@@ -108,7 +110,8 @@ impl Follower {
     }
 
     /// Queues a slot that is known to be decided.
-    pub(super) fn learn(&mut self, slot: Arc<Slot>) {
+    pub(super) fn learn(&mut self, slot: Arc<Slot>, now: Mono) {
+        self.recent.learn(&slot, now);
         if self.learned.replace(slot.head) != Some(slot.head) {
             if self.decided.len() == DECIDED_MAX {
                 self.decided.pop_front();
@@ -118,12 +121,14 @@ impl Follower {
     }
 
     fn learn_by_id<T: Table>(&mut self, env: &Env<'_, '_, T>, acceptor: &Acceptor, id: SlotId) {
-        let offered = self.offered.as_ref().filter(|(_, slot)| has_room(env, slot));
-        let mut known = acceptor.vote().into_iter().chain(offered);
-        if let Some((_, slot)) = known.find(|(_, slot)| slot.head.id == id)
-            && !env.has_applied(slot.head.last)
-        {
-            self.learn(Arc::clone(slot));
+        let is_named = |(_, slot): &&Vote| slot.head.id == id;
+        let accepted = acceptor.vote().filter(is_named);
+        let Some((_, slot)) = accepted.or(self.offered.as_ref().filter(is_named)) else { return };
+        let slot = Arc::clone(slot);
+        if !env.has_applied(slot.head.last) && (accepted.is_some() || has_room(env, &slot)) {
+            self.learn(slot, env.now());
+        } else {
+            self.recent.learn(&slot, env.now());
         }
     }
 
@@ -138,6 +143,9 @@ impl Follower {
     pub(super) fn advance<T: Table>(&mut self, env: &mut Env<'_, '_, T>, acceptor: &mut Acceptor) {
         let newest = env.owned().newest();
         self.advance_slots(env, acceptor);
+        // A decided slot that this replica could not accept comes back through anti-entropy.
+        let decided = self.latest().filter(|it| it.phase == Phase::Decided).map(|it| it.head.id);
+        self.offered.take_if(|(_, slot)| Some(slot.head.id) == decided);
         let objects = self.advance_read(env);
         let has_news = objects.is_some() || env.owned().newest() != newest;
         if std::mem::take(&mut self.owes_answer) || has_news {
@@ -211,7 +219,7 @@ impl Follower {
             standing,
             accepted: vote.map(|(_, slot)| slot.head.id.index),
             applied: env.owned().clock().base_of(latest.head.last.actor),
-            is_full: env.step.table.is_full() || env.step.table.is_out_of_memory(),
+            is_full: env.is_full(),
             clock: is_behind.then(|| env.owned().clock().clone()),
             objects,
         };
@@ -234,7 +242,5 @@ fn fetch_news<T: Table>(env: &mut Env<'_, '_, T>, key: &Key, known: &[Dot]) -> F
 }
 
 fn has_room<T: Table>(env: &Env<'_, '_, T>, slot: &Slot) -> bool {
-    let table = &env.step.table;
-    table.undurable_bytes() <= REPLICATED_BYTES_MAX
-        && !(slot.adds && (table.is_full() || table.is_out_of_memory()))
+    env.step.table.undurable_bytes() <= REPLICATED_BYTES_MAX && !(slot.adds && env.is_full())
 }

@@ -10,12 +10,13 @@ use super::acceptor::Acceptor;
 use super::election::Election;
 use super::env::Env;
 use super::follower::Follower;
+use super::last_vote::{self, LastVote};
 use super::leader::{Caller, Leader, POLL_MS, Resign, Waiter};
 use super::message::{Append, Ballot, Body, Done, Phase, Standing, Task};
 use super::quorums::Quorums;
 use super::results::ResultCache;
 use crate::api::{Lag, Replication};
-use crate::causality::{Dot, NodeId};
+use crate::causality::{Dot, NodeId, PartitionClock};
 use crate::limits::LOG_QUEUE_REQUESTS_MAX;
 use crate::marks::sometimes;
 use crate::shard::Table;
@@ -59,6 +60,9 @@ pub(super) struct Replica {
     pub(super) results: ResultCache,
     /// The highest ballot that it has heard of. It is never below the promise.
     pub(super) highest: Ballot,
+    /// The last ballot whose leader stepped down, and the successor that it named.
+    handed_off: Option<(Ballot, NodeId)>,
+    last_vote: LastVote,
     /// When it last began to follow a new ballot.
     following_since: Mono,
     election: Election,
@@ -106,23 +110,51 @@ impl Log {
         if let Some(leader) = self.leader.take_if(|_| has_suspect_clock(env)) {
             leader.resign(env, None);
         }
-        if let Some(mut leader) = self.leader.take() {
-            match leader.advance(env, replica) {
-                Ok(()) => self.leader = Some(leader),
-                Err(Resign(next)) => leader.resign(env, next),
-            }
-        }
+        self.leader = self.leader.take().and_then(|leader| replica.lead(env, leader));
         if self.leader.is_none() && !has_primary {
             replica.results = ResultCache::default();
         }
         let leading = self.leader.as_ref().and_then(|leader| leader.deadline(has_primary));
         let watching = (has_primary && self.leader.is_none()).then(|| env.now().plus_ms(POLL_MS));
-        [leading, watching, replica.nudge(env)].into_iter().flatten().min()
+        replica.last_vote = last_vote::settle(env, &mut replica.acceptor, &replica.follower);
+        let settling = match replica.last_vote {
+            LastVote::Recent(due) => Some(due),
+            LastVote::Settled | LastVote::Pending => None,
+        };
+        let evicting = replica.follower.recent.evict(env.now(), env.shard.consensus.recent_bytes);
+        env.time_disk();
+        [leading, watching, settling, evicting, replica.nudge(env)].into_iter().flatten().min()
     }
 
-    /// Bytes of the results that it keeps in memory.
+    /// Bytes of the result records that it keeps in memory.
     pub(super) fn result_bytes(&self) -> usize {
         self.replica.as_ref().map_or(0, |replica| replica.results.bytes())
+    }
+
+    /// Bytes of the results that exist only in memory.
+    pub(super) fn recent_bytes(&self) -> usize {
+        self.replica.as_ref().map_or(0, |replica| replica.follower.recent.bytes())
+    }
+
+    #[cfg(test)]
+    pub(super) fn has_leader(&self) -> bool {
+        self.leader.is_some()
+    }
+
+    /// Whether it has a leader that is finishing its slot in order to step down.
+    pub(super) fn is_handing_off(&self) -> bool {
+        self.leader.as_ref().is_some_and(Leader::is_leaving)
+    }
+
+    /// Whether no request and no slot is under way here. `clock` is that of the partition.
+    pub(super) fn is_quiet(&self, clock: &PartitionClock) -> bool {
+        let is_applied = |replica: &Replica| {
+            let last = replica.acceptor.vote().map(|(_, slot)| slot.head.last);
+            last.is_none_or(|last| clock.base_of(last.actor) >= last.seq)
+        };
+        self.inbox.is_empty()
+            && self.replica.as_ref().is_some_and(is_applied)
+            && self.leader.as_ref().is_none_or(Leader::is_quiet)
     }
 
     /// Whether this replica has its vote, and knows that the log was handed over in this epoch.
@@ -132,7 +164,8 @@ impl Log {
             .is_some_and(|it| it.handed_over == epoch && it.acceptor.ticket().is_none())
     }
 
-    /// Whether this replica lacks its vote, or a ring change waits for the handover.
+    /// Whether this replica lacks its vote or the fate of its slot, or a ring change waits for the
+    /// handover.
     pub(super) fn needs_ballot(&self, quorums: &Quorums) -> bool {
         self.replica.as_ref().is_some_and(|replica| replica.needs_ballot(quorums))
     }
@@ -174,6 +207,8 @@ impl Replica {
             follower: Follower::default(),
             results: ResultCache::default(),
             election: Election::new(env),
+            handed_off: None,
+            last_vote: LastVote::default(),
             following_since: Mono(0),
             resting_until: Mono(0),
             next_nudge: Mono(0),
@@ -199,6 +234,40 @@ impl Replica {
         self.resting_until = now.plus_ms(STAND_BACK_MS);
     }
 
+    /// Lets this replica's leader work. Returns it, unless it has stepped down.
+    fn lead<T: Table>(&mut self, env: &mut Env<'_, '_, T>, mut leader: Leader) -> Option<Leader> {
+        let mut handoff = leader.hand_off(env);
+        if handoff.is_none() {
+            if let Err(Resign(next)) = leader.advance(env, self) {
+                leader.resign(env, next);
+                return None;
+            }
+            handoff = leader.hand_off(env);
+        }
+        let Some((ballot, successor)) = handoff else { return Some(leader) };
+        self.on_hand_off(ballot, successor, env.now());
+        if env.has_level_3() {
+            let (quorums, me) = (env.quorums, env.me);
+            for node in quorums.members().filter(|&node| node != me) {
+                env.send(node, Body::HandOff { ballot, successor });
+            }
+        }
+        leader.resign(env, Some(successor));
+        None
+    }
+
+    fn on_hand_off(&mut self, ballot: Ballot, successor: NodeId, now: Mono) {
+        if ballot >= self.highest && self.handed_off != Some((ballot, successor)) {
+            (self.highest, self.handed_off) = (ballot, Some((ballot, successor)));
+            self.election.on_hand_off(ballot.node, successor, now);
+        }
+    }
+
+    /// The successor, if the leader with the highest ballot has stepped down.
+    fn successor(&self) -> Option<NodeId> {
+        self.handed_off.filter(|(ballot, _)| *ballot == self.highest).map(|(_, node)| node)
+    }
+
     fn on_message<T: Table>(
         &mut self,
         env: &mut Env<'_, '_, T>,
@@ -212,7 +281,8 @@ impl Replica {
                 self.on_submit(env, leader, Waiter { caller, job }, &avoid);
             }
             Body::Poll { position } => {
-                let is_ahead = self.may_lead(env) && env.position() > position;
+                let is_ahead =
+                    self.may_lead(env) && env.unfit().is_none() && env.position() > position;
                 let is_led = leader.is_some() || self.election.live_leader(env).is_some();
                 if !is_ahead && !is_led && env.owned().is_ready() {
                     env.send(from, Body::Support);
@@ -222,7 +292,7 @@ impl Replica {
             Body::Prepare { ballot } => self.on_prepare(env, from, ballot),
             Body::Promise { ballot, vote, is_trusted } => {
                 if let Some(leader) = leader {
-                    leader.on_promise(from, ballot, (vote, is_trusted));
+                    leader.on_promise((from, at), ballot, (vote, is_trusted));
                 }
             }
             Body::Append(append) => self.on_append(env, from, append),
@@ -236,11 +306,12 @@ impl Replica {
             }
             Body::Outbid { .. } => {}
             Body::CatchUp { clock } => {
-                if from == self.highest.node {
+                if from == self.highest.node && self.successor().is_none() {
                     self.election.hear(from, env.now());
                 }
                 env.shard.push_missing(env.step, (env.partition, from), &clock);
             }
+            Body::HandOff { ballot, successor } => self.on_hand_off(ballot, successor, env.now()),
             Body::Done { .. } => unreachable!("the coordinator takes these"),
         }
     }
@@ -253,7 +324,7 @@ impl Replica {
         avoid: &[NodeId],
     ) {
         if leader.is_none() && !env.quorums.has_primary {
-            let last = self.highest.node;
+            let last = self.successor().unwrap_or(self.highest.node);
             let is_usable = env.quorums.current.contains(&last) && env.shard.reaches(last);
             let is_starting = env.now().ms_since(self.following_since) < NEW_BALLOT_GRACE_MS
                 && self.election.live_leader(env) == Some(last);
@@ -264,7 +335,11 @@ impl Replica {
                 }
                 return waiter.caller.answer(env, Done::Elsewhere(Some(last)));
             }
-            if self.may_lead(env) && (waiter.job.task == Task::Barrier || env.reaches_majority()) {
+            let is_untried =
+                |node| node != env.me && env.shard.reaches(node) && !avoid.contains(&node);
+            let declines = env.unfit().is_some() && env.quorums.count(is_untried) > 0;
+            let is_possible = waiter.job.task == Task::Barrier || env.reaches_majority();
+            if self.may_lead(env) && is_possible && !declines {
                 *leader = Some(Leader::new(env, self));
             }
         }
@@ -290,7 +365,9 @@ impl Replica {
             self.following_since = env.now();
         }
         self.highest = ballot;
-        self.election.hear(from, env.now());
+        if self.successor().is_none() {
+            self.election.hear(from, env.now());
+        }
         true
     }
 
@@ -342,18 +419,20 @@ impl Replica {
 
     fn needs_ballot(&self, quorums: &Quorums) -> bool {
         let awaits_handover = quorums.target.is_some() && self.handed_over != quorums.joint_epoch();
-        self.acceptor.ticket().is_some() || awaits_handover
+        self.acceptor.ticket().is_some() || awaits_handover || self.last_vote == LastVote::Pending
     }
 
-    /// Makes an idle log run a ballot, if this replica lacks its vote or a ring change waits for
-    /// the handover. A primary does both by itself. Returns when to check again.
+    /// Makes an idle log run a ballot, if this replica needs one. A primary needs no such request.
+    /// Returns when to check again.
     fn nudge<T: Table>(&mut self, env: &mut Env<'_, '_, T>) -> Option<Mono> {
         let quorums = env.quorums;
         if quorums.has_primary || !self.needs_ballot(&quorums) {
             return None;
         }
         let now = env.now();
+        let is_pending = self.last_vote == LastVote::Pending;
         let awaits_owners = self.acceptor.ticket().is_none()
+            && !is_pending
             && quorums.current.contains(&env.me)
             && quorums.members().count() > quorums.current.len();
         let interval_ms = if awaits_owners { OLD_OWNER_NUDGE_MS } else { NUDGE_MS.into() };
@@ -365,6 +444,7 @@ impl Replica {
             && quorums.count(|node| env.shard.reaches(node)) >= quorums.promises();
         if is_possible && now >= self.next_nudge {
             self.next_nudge = now.plus_ms(interval_ms);
+            sometimes!("a replica asked for the fate of a pending slot", is_pending);
             env.shard.consensus.nudges.request(env.partition);
         }
         Some(self.next_nudge.max(now.plus_ms(READY_CHECK_MS)))

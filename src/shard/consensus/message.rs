@@ -61,7 +61,7 @@ pub(super) struct Window {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Slot {
     pub(super) head: Head,
-    /// One item for each key that it writes.
+    /// One item for each key that it writes, and perhaps one for its results (`recent.rs`).
     pub(super) items: Vec<ReplicaItem>,
     /// Whether it stores new values, which a full disk refuses.
     pub(super) adds: bool,
@@ -102,6 +102,9 @@ pub(super) enum Body {
     Outbid { by: Ballot },
     /// A new leader asks for the decided writes that it lacks.
     CatchUp { clock: PartitionClock },
+    /// The leader of this ballot has stepped down in favour of `successor`. Sent from feature
+    /// level 3 on.
+    HandOff { ballot: Ballot, successor: NodeId },
 }
 
 /// A request as the leader sees it.
@@ -220,6 +223,7 @@ impl Envelope {
             Body::Progress(_) => "log progress",
             Body::Outbid { .. } => "outbid",
             Body::CatchUp { .. } => "log catch-up",
+            Body::HandOff { .. } => "log handoff",
         }
     }
 
@@ -241,13 +245,30 @@ impl Append {
 }
 
 impl Slot {
+    /// The same decided slot without its writes. It counts them among those of the earlier slots,
+    /// so a leader that recovers it, and every replica that accepts it, must have applied them.
+    pub(super) fn without_values(&self) -> Self {
+        Self { head: Head { before: self.head.last, ..self.head }, items: Vec::new(), adds: false }
+    }
+
     /// Bytes of its keys and values.
     pub(super) fn bytes(&self) -> usize {
         self.items.iter().map(|item| item.key.bytes.len() + payload_bytes(&item.object)).sum()
     }
 }
 
+impl Job {
+    /// Whether its id was made by a node, and so is not sent again after the request's deadline.
+    pub(super) fn has_node_id(&self) -> bool {
+        self.id.is_some_and(|id| !id.is_given())
+    }
+}
+
 impl Task {
+    pub(super) fn has_script(&self) -> bool {
+        matches!(self.command(), Some(Command::Transaction(it)) if it.has_script)
+    }
+
     pub(super) fn command(&self) -> Option<&Command> {
         if let Self::Run(command) = self { Some(command) } else { None }
     }

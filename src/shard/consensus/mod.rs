@@ -10,8 +10,10 @@
 //! | `client/` | the coordinator: which requests use the log, and finding the leader |
 //! | `leader/` | winning a ballot, reading and evaluating requests, holding replies back |
 //! | `commands/` | what each command does, as a pure function of the keys that it reads |
-//! | `acceptor`, `follower` | what every replica does |
-//! | `election`, `quorums`, `results` | failover; ring changes; retries |
+//! | `acceptor`, `follower`, `last_vote` | what every replica does |
+//! | `election`, `fitness` | failover; when a node should not lead |
+//! | `quorums` | ring changes |
+//! | `results`, `recent` | retries by clients; retries by coordinators |
 //!
 //! Messages are queued as they arrive and handled at the end of the turn, so that the requests of
 //! one turn share a slot. Source: Lamport, "Paxos Made Simple", 2001; the pre-vote is from Ongaro,
@@ -22,12 +24,16 @@ mod client;
 mod commands;
 mod election;
 mod env;
+mod fitness;
 mod follower;
+mod inspect;
+mod last_vote;
 mod leader;
 mod log;
 mod message;
 mod nudges;
 mod quorums;
+mod recent;
 mod results;
 #[cfg(test)]
 mod tests;
@@ -35,7 +41,8 @@ mod tests;
 use std::collections::{BTreeMap, BTreeSet};
 use std::mem;
 
-pub(crate) use acceptor::{ACCEPTOR_BUCKET, accepted_after};
+pub(crate) use acceptor::ACCEPTOR_BUCKET;
+pub(crate) use inspect::AcceptedSlot;
 pub use message::Envelope;
 pub(crate) use results::RESULT_BUCKET;
 
@@ -47,6 +54,7 @@ use crate::hash::{PartitionId, Token};
 use crate::time::Mono;
 use client::Client;
 use env::Env;
+use fitness::Fitness;
 use leader::POLL_MS;
 use log::Log;
 use message::{Body, Done};
@@ -68,8 +76,11 @@ pub(super) struct Consensus {
     has_started: bool,
     /// Tokens of corrupt records, until the layout says whether they are acceptor records.
     damaged: Vec<Token>,
-    /// Bytes of the results in memory, without those of the log that is running.
+    /// Bytes of the result records in memory, without those of the log that is running.
     result_bytes: usize,
+    /// The same for the results that exist only in memory.
+    recent_bytes: usize,
+    fitness: Fitness,
     replication: Option<Replication>,
     has_replication_news: bool,
 }
@@ -99,6 +110,19 @@ impl Shard {
     /// Makes a secondary refuse writes with the name of the primary, instead of forwarding them.
     pub fn set_redirect(&mut self, redirects: bool) {
         self.consensus.client.redirects = redirects;
+    }
+
+    /// Makes this shard hand the logs that it leads to other replicas, because its node is about to
+    /// stop. It serves requests as before.
+    pub(crate) fn begin_stop(&mut self) {
+        self.consensus.fitness.is_stopping = true;
+        self.consensus.due.extend(self.consensus.logs.keys());
+    }
+
+    /// After [`Shard::begin_stop`]: whether every log that can be handed over has been.
+    pub(crate) fn is_ready_to_stop(&self) -> bool {
+        let Consensus { due, logs, .. } = &self.consensus;
+        due.is_empty() && !logs.values().any(|log| log.is_handing_off())
     }
 
     /// What this shard knows about the primary. `None` in masterless mode, on every shard but the
@@ -205,6 +229,7 @@ impl Shard {
             self.consensus.timers.remove(&(at, partition));
         }
         self.consensus.result_bytes -= log.result_bytes();
+        self.consensus.recent_bytes -= log.recent_bytes();
         let Some((quorums, me)) = self.log_quorums(partition).zip(self.me()) else {
             for (caller, result) in log.close() {
                 let body = Body::Done { call: caller.call, result };
@@ -225,6 +250,7 @@ impl Shard {
         if log.is_used || log.wake.is_some() {
             self.consensus.timers.extend(log.wake.map(|at| (at, partition)));
             self.consensus.result_bytes += log.result_bytes();
+            self.consensus.recent_bytes += log.recent_bytes();
             self.consensus.logs.insert(partition, log);
         }
     }

@@ -17,6 +17,8 @@ const RUNNING_MAX: usize = 32;
 pub(super) struct Nudges {
     queue: VecDeque<PartitionId>,
     queued: BTreeSet<PartitionId>,
+    /// Those of them that a coordinator asked for, whatever the local replica needs.
+    unconditional: BTreeSet<PartitionId>,
     running: usize,
 }
 
@@ -25,6 +27,13 @@ impl Nudges {
         if self.queued.insert(partition) {
             self.queue.push_back(partition);
         }
+    }
+
+    /// A request to this log has ended without an answer. A new ballot replaces a silent leader,
+    /// and decides whether its last slot counts.
+    pub(super) fn request_after_silence(&mut self, partition: PartitionId) {
+        self.unconditional.insert(partition);
+        self.request(partition);
     }
 
     pub(super) fn can_start(&self) -> bool {
@@ -46,7 +55,8 @@ impl Shard {
             self.consensus.nudges.queued.remove(&partition);
             let log = self.consensus.logs.get(&partition).map(Box::as_ref);
             let needs_ballot = |quorums| log.is_some_and(|log: &Log| log.needs_ballot(&quorums));
-            if self.log_quorums(partition).is_some_and(needs_ballot) {
+            let is_needed = self.log_quorums(partition).is_some_and(needs_ballot);
+            if self.consensus.nudges.unconditional.remove(&partition) || is_needed {
                 self.consensus.nudges.running += 1;
                 self.nudge_log(step, partition);
                 self.run_loopback(step);

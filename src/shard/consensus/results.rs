@@ -14,12 +14,15 @@ use serde::{Deserialize, Serialize};
 use super::commands::{self, Workspace};
 use super::env::{COLD_READS_MAX, Env, Fetch};
 use super::message::{Head, Job, Task, Window};
+use super::recent::{self, RecentResults};
 use crate::api::{Command, Fault, Known, Reply, RequestId, Settled};
-use crate::causality::{Actor, Object};
+use crate::causality::{Actor, Dot, Object};
 use crate::hash::{BucketId, Fingerprint, Key, Token, fold};
 use crate::limits::{LOG_RESULT_BYTES_MAX, LOG_RESULT_MS_MIN, REQUEST_MEMORY_MS};
 use crate::marks::sometimes;
+use crate::planted::{ExtraBug, planted};
 use crate::shard::Table;
+use crate::shard::message::ReplicaItem;
 use crate::time::Mono;
 
 /// The bucket of result records. It is replicated, and no client can name it.
@@ -36,10 +39,10 @@ const ID_LEAD_MS_MAX: u64 = 60_000;
 type Name = (RequestId, Token);
 
 /// The results of one record, or of all.
-pub(super) type Results = BTreeMap<Name, Remembered>;
+type Results = BTreeMap<Name, Remembered>;
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub(super) struct Remembered {
+struct Remembered {
     kind: Kind,
     /// Tells the request from another one under the same id.
     print: u64,
@@ -76,6 +79,19 @@ struct Cached {
     bytes: usize,
     /// When it was loaded. Its age is measured from there, so that no wall clock can shorten it.
     since: Mono,
+}
+
+/// The results that one round looks up and adds.
+#[derive(Debug)]
+pub(super) struct RoundResults<'a> {
+    cache: &'a ResultCache,
+    recent: &'a RecentResults,
+    head: Head,
+    uses_recent: bool,
+    /// The results for the slot's record.
+    fresh: Results,
+    /// Those that only travel with the slot.
+    carried: recent::Replies,
 }
 
 impl ResultCache {
@@ -118,50 +134,8 @@ impl ResultCache {
         true
     }
 
-    /// The reply that a write gets without being evaluated, because of its id. `fresh` holds the
-    /// results of the slot that is being built.
-    pub(super) fn replay(&self, fresh: &Results, window: &Window, job: &Job) -> Option<Reply> {
-        let (id, command) = (job.id?, job.task.command()?);
-        let own = name(id, command).1;
-        for (token, other) in self.of_id(fresh, id) {
-            let is_same = match other.kind {
-                Kind::Barred if command.keys().any(|key| key.token == token) => true,
-                Kind::Barred => continue,
-                Kind::Delete if token != own && kind(command) == Kind::Delete => continue,
-                Kind::Single | Kind::Delete | Kind::Batch => other.print == print(command),
-            };
-            sometimes!("a retry through the log returned the first result", is_same);
-            let reused = || Reply::Fault(Fault::RequestIdReused { request_id: id });
-            return Some(if is_same { other.decode(id) } else { reused() });
-        }
-        (job.is_retry && self.may_have_dropped(window, id) == Some(true)).then(|| {
-            let detail = String::from("the results of requests as old as this one were dropped");
-            Reply::Fault(Fault::OutcomeUnknown { request_id: id, detail })
-        })
-    }
-
-    /// Answers OUTCOME. An id that was certainly never applied is barred from now on.
-    pub(super) fn outcome(&self, fresh: &mut Results, window: &Window, name: Name) -> Settled {
-        let (id, token) = name;
-        let is_meant = |(of, it): &(Token, &Remembered)| *of == token || it.kind == Kind::Batch;
-        let found = self.of_id(fresh, id).find(is_meant).map(|(_, it)| it.decode(id));
-        let (known, detail) = match found {
-            Some(Reply::Written(_) | Reply::BatchWritten { .. }) => {
-                (Known::Applied, "the log holds its result")
-            }
-            Some(_) => (Known::NotApplied, "it changed nothing, and no retry of it will"),
-            None if self.may_have_dropped(window, id) == Some(false) => {
-                let reply = encode(&Reply::Fault(Fault::RequestIdRefused { request_id: id }));
-                fresh.insert(name, Remembered { kind: Kind::Barred, print: 0, reply });
-                (Known::NotApplied, "no replica knows of it, and none will take it any more")
-            }
-            None => (Known::Unknown, "no replica knows of it, but some may have forgotten it"),
-        };
-        Settled { known, detail: String::from(detail) }
-    }
-
     /// Adds the results of a slot to it, deletes old records, and returns the new window.
-    pub(super) fn write<T: Table>(
+    fn write<T: Table>(
         &self,
         env: &Env<'_, '_, T>,
         workspace: &mut Workspace,
@@ -218,11 +192,6 @@ impl ResultCache {
         all.map(|((_, token), result)| (*token, result))
     }
 
-    /// Whether the result of an id may have been dropped. `None` if the id carries no time.
-    fn may_have_dropped(&self, window: &Window, id: RequestId) -> Option<bool> {
-        Some(made_ms(id)? <= window.forgotten_ms.max(self.gap_ms))
-    }
-
     /// Records are spread over the tokens of their partition, but for the first one.
     fn key<T: Table>(&self, env: &Env<'_, '_, T>, number: u64) -> Key {
         let (first, last) = env.tokens();
@@ -232,22 +201,136 @@ impl ResultCache {
     }
 }
 
-impl Remembered {
-    fn decode(&self, request_id: RequestId) -> Reply {
-        postcard::from_bytes(&self.reply).unwrap_or_else(|error| {
-            let detail = format!("its first result cannot be read: {error}");
-            Reply::Fault(Fault::OutcomeUnknown { request_id, detail })
+impl<'a> RoundResults<'a> {
+    /// The results of a round that follows the slot `head`. With `uses_recent`, those of a
+    /// coordinator's first attempts need no record.
+    pub(super) fn new(
+        cache: &'a ResultCache,
+        recent: &'a RecentResults,
+        head: Head,
+        uses_recent: bool,
+    ) -> Self {
+        Self { cache, recent, head, uses_recent, fresh: Results::new(), carried: Vec::new() }
+    }
+
+    /// Whether it needs no slot of its own.
+    pub(super) fn is_empty(&self) -> bool {
+        self.fresh.is_empty()
+    }
+
+    /// The reply that a write gets without being evaluated, because of its id.
+    pub(super) fn replay(&self, job: &Job) -> Option<Reply> {
+        let (id, command) = (job.id?, job.task.command()?);
+        let own = name(id, command).1;
+        for (token, other) in self.cache.of_id(&self.fresh, id) {
+            let is_same = match other.kind {
+                Kind::Barred if command.keys().any(|key| key.token == token) => true,
+                Kind::Barred => continue,
+                Kind::Delete if token != own && kind(command) == Kind::Delete => continue,
+                Kind::Single | Kind::Delete | Kind::Batch => other.print == print(command),
+            };
+            sometimes!("a retry through the log returned the first result", is_same);
+            let reused = || Reply::Fault(Fault::RequestIdReused { request_id: id });
+            return Some(if is_same { decode(&other.reply, id) } else { reused() });
+        }
+        if !job.is_retry {
+            return None;
+        }
+        if let Some(reply) = self.in_memory(id) {
+            sometimes!("a coordinator's retry through the log returned the first result");
+            return Some(reply);
+        }
+        (self.may_have_dropped(id) == Some(true)).then(|| {
+            let detail = String::from("the results of requests as old as this one were dropped");
+            Reply::Fault(Fault::OutcomeUnknown { request_id: id, detail })
         })
+    }
+
+    /// Answers OUTCOME. An id that was certainly never applied is barred from now on.
+    pub(super) fn outcome(&mut self, name: Name) -> Settled {
+        let (id, token) = name;
+        let is_meant = |(of, it): &(Token, &Remembered)| *of == token || it.kind == Kind::Batch;
+        let recorded = self.cache.of_id(&self.fresh, id).find(is_meant);
+        let found = recorded.map(|(_, it)| decode(&it.reply, id)).or_else(|| self.in_memory(id));
+        let (known, detail) = match found {
+            Some(reply) if has_written(&reply) => (Known::Applied, "the log holds its result"),
+            Some(_) => (Known::NotApplied, "it changed nothing, and no retry of it will"),
+            None if self.may_have_dropped(id) == Some(false) => {
+                let reply = encode(&Reply::Fault(Fault::RequestIdRefused { request_id: id }));
+                self.fresh.insert(name, Remembered { kind: Kind::Barred, print: 0, reply });
+                (Known::NotApplied, "no replica knows of it, and none will take it any more")
+            }
+            None => (Known::Unknown, "no replica knows of it, but some may have forgotten it"),
+        };
+        Settled { known, detail: String::from(detail) }
+    }
+
+    /// Notes the result of a write that was just evaluated, if it has an id.
+    pub(super) fn remember(&mut self, job: &Job, reply: &Reply) {
+        let (Some(id), Task::Run(command)) = (job.id, &job.task) else { return };
+        if self.uses_recent && job.has_node_id() && !job.is_retry {
+            self.carried.extend(has_written(reply).then(|| (id, encode(reply))));
+            return;
+        }
+        // A coordinator acts on one reply only, so its retry gets the whole of it.
+        let for_retries = commands::reply_for_retries(command, reply).filter(|_| id.is_given());
+        let reply = encode(for_retries.as_ref().unwrap_or(reply));
+        let result = Remembered { kind: kind(command), print: print(command), reply };
+        self.fresh.insert(name(id, command), result);
+    }
+
+    /// Writes the records of the slot. Returns its window, and the item for the other results.
+    pub(super) fn write<T: Table>(
+        self,
+        env: &Env<'_, '_, T>,
+        workspace: &mut Workspace,
+    ) -> (Window, Option<ReplicaItem>) {
+        let earlier = self.head.window;
+        let mut window = self.cache.write(env, workspace, &self.fresh, earlier);
+        let times = self.carried.iter().filter_map(|(id, _)| made_ms(*id));
+        window.newest_ms = times.fold(window.newest_ms, u64::max);
+        (window, (!self.carried.is_empty()).then(|| recent::item(earlier.newest_ms, &self.carried)))
+    }
+
+    /// The result of a coordinator's first attempt.
+    fn in_memory(&self, id: RequestId) -> Option<Reply> {
+        if id.is_given() || planted(ExtraBug::LogRetryAppliedTwice) {
+            return None;
+        }
+        let carried = self.carried.iter().find(|(other, _)| *other == id);
+        let reply = carried.map(|(_, reply)| reply.clone()).or_else(|| self.recent.find(id))?;
+        Some(decode(&reply, id))
+    }
+
+    /// Whether the result of an id may have been dropped. `None` if the id carries no time.
+    fn may_have_dropped(&self, id: RequestId) -> Option<bool> {
+        let in_memory = if id.is_given() { 0 } else { self.recent.forgotten_ms(&self.head) };
+        Some(made_ms(id)? <= self.head.window.forgotten_ms.max(self.cache.gap_ms).max(in_memory))
     }
 }
 
-/// Notes the result of a write that was just evaluated, if it has an id.
-pub(super) fn remember(fresh: &mut Results, job: &Job, reply: &Reply) {
-    if let (Some(id), Task::Run(command)) = (job.id, &job.task) {
-        let reply = encode(commands::reply_for_retries(command, reply).as_ref().unwrap_or(reply));
-        let result = Remembered { kind: kind(command), print: print(command), reply };
-        fresh.insert(name(id, command), result);
-    }
+/// The single writes that an item records, if it is a result record.
+pub(super) fn requests_in(item: &ReplicaItem) -> Vec<(Dot, RequestId)> {
+    let is_record = item.key.bucket == RESULT_BUCKET && !item.dots.is_empty();
+    let entry = item.object.entries.first().filter(|_| is_record);
+    let results: Option<Results> = entry.and_then(|it| postcard::from_bytes(&it.payload).ok());
+    let written = results.into_iter().flatten().filter_map(|((id, _), result)| {
+        let Reply::Written(written) = decode(&result.reply, id) else { return None };
+        Some((written.dot, id))
+    });
+    written.collect()
+}
+
+/// Whether a reply is that of a command which changed a key.
+pub(super) fn has_written(reply: &Reply) -> bool {
+    matches!(reply, Reply::Written(_) | Reply::BatchWritten { .. })
+}
+
+fn decode(reply: &[u8], request_id: RequestId) -> Reply {
+    postcard::from_bytes(reply).unwrap_or_else(|error| {
+        let detail = format!("its first result cannot be read: {error}");
+        Reply::Fault(Fault::OutcomeUnknown { request_id, detail })
+    })
 }
 
 /// Only the log writes these keys, so the new dot alone supersedes the old record.
@@ -288,10 +371,10 @@ fn print(command: &Command) -> u64 {
     print.finish()
 }
 
-fn made_ms(id: RequestId) -> Option<u64> {
+pub(super) fn made_ms(id: RequestId) -> Option<u64> {
     id.unix_ms().or_else(|| id.unix_ms_of_node())
 }
 
-fn encode(value: &impl Serialize) -> Bytes {
+pub(super) fn encode(value: &impl Serialize) -> Bytes {
     postcard::to_stdvec(value).expect("a result can be encoded into memory").into()
 }

@@ -7,7 +7,7 @@
 //! other replicas whether one of them has already applied it.
 
 use super::requests::{Named, Tried};
-use crate::api::{Fault, Level, Request, RequestId};
+use crate::api::{Fault, Level, Request};
 use crate::causality::Object;
 use crate::hash::Token;
 use crate::limits::MEMBER_PATIENCE_MS;
@@ -55,6 +55,13 @@ impl Shard {
                 Err(Fault::RequestIdRefused { request_id: named.id })
             }
         }
+    }
+
+    /// Whether this shard remembers a plain write under the id: an earlier attempt, or another
+    /// request.
+    pub(in crate::shard) fn has_plain_record(&self, token: Token, named: Option<Named>) -> bool {
+        let tried = named.map(|named| self.dedup.requests.tried(token, named));
+        matches!(tried, Some(Tried::Done(_) | Tried::Other))
     }
 
     /// The idempotency record of an earlier attempt of this write, if any.
@@ -207,12 +214,16 @@ impl LateWrite {
 /// The timestamp for a forwarded write. A long-delayed write is backdated so that it cannot hide
 /// later writes that its leader has not seen. A write that arrives before any retry could have
 /// started gets the current time, because clocks differ.
-pub(in crate::shard) fn dated(now: Hlc, request: &Request, stored: &Object) -> Hlc {
-    let made_ms = request.request_id.and_then(RequestId::unix_ms_of_node);
-    let late_ms = made_ms.map(|made_ms| now.unix_ms().saturating_sub(made_ms));
-    let Some(made_ms) = made_ms.filter(|_| late_ms >= Some(PATIENCE_MS_MIN)) else { return now };
+pub(in crate::shard) fn dated(now: Hlc, unix_ms: u64, request: &Request, stored: &Object) -> Hlc {
+    let Some(made_ms) = delayed_since(unix_ms, request) else { return now };
     let held = stored.entries.iter().map(|entry| entry.hlc.0 + 1).max().unwrap_or(0);
     now.min(Hlc::from_unix_ms(made_ms + 1).max(Hlc(held)))
+}
+
+/// When a forwarded write began, if its coordinator may have retried it elsewhere by `unix_ms`.
+pub(in crate::shard) fn delayed_since(unix_ms: u64, request: &Request) -> Option<u64> {
+    let made_ms = request.request_id?.unix_ms_of_node()?;
+    (unix_ms.saturating_sub(made_ms) >= PATIENCE_MS_MIN).then_some(made_ms)
 }
 
 /// The deduplication identity of a write that may be retried.

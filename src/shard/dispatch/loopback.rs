@@ -22,6 +22,11 @@ impl Loopback {
         self.pending.push_back((depends_on, message));
     }
 
+    /// The newest put that is known to be durable.
+    pub(in crate::shard) fn durable(&self) -> Seq {
+        self.durable
+    }
+
     /// Records that every put up to `upto` is durable, and releases the messages that waited.
     pub(in crate::shard) fn on_durable(&mut self, upto: Seq) {
         self.durable = self.durable.max(upto);

@@ -340,10 +340,9 @@ impl Partition {
     /// that the clock now covers; `None` if there is nothing to remove. The clock also covers the
     /// removed values, so other replicas cannot bring them back.
     pub(super) fn tidied(&self, key: Key, stored: &Object, unix_ms: u64) -> Option<Record> {
-        let is_over = |entry: &&Entry| entry.is_over(unix_ms);
-        let removed: Dots = stored.entries.iter().filter(is_over).map(|entry| entry.dot).collect();
         let mut left = self.filled(key.token, stored.clone());
         left.hide_expired(unix_ms);
+        let removed = missing(stored, &left);
         self.retries.strip(key.token, &mut left.ctx);
         assert!(removed.iter().all(|&dot| left.ctx.covers(dot)), "what goes stays covered");
         let object = strip(left, &self.clock);

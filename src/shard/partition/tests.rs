@@ -26,6 +26,7 @@ fn a_damaged_record_is_healed_and_deletes_nothing() {
         done: None,
         keeps_value: false,
         keeps_losers: false,
+        is_ordered: false,
     };
     let mut leader = ready();
     let minted = leader.mint(Object::default(), write, 0);
@@ -112,7 +113,20 @@ fn write(value: &'static str, expiry: Expiry) -> Write {
     let (seen, hlc) = (Seen::All, Hlc(1));
     let (rid, named, done, keeps_value, keeps_losers) = (0, None, None, false, false);
     let attempt = Attempt::First;
-    Write { key, value, expiry, seen, hlc, rid, named, attempt, done, keeps_value, keeps_losers }
+    Write {
+        key,
+        value,
+        expiry,
+        seen,
+        hlc,
+        rid,
+        named,
+        attempt,
+        done,
+        keeps_value,
+        keeps_losers,
+        is_ordered: false,
+    }
 }
 
 fn record(minted: &Minted) -> &Record {

@@ -55,6 +55,8 @@ pub(in crate::shard) struct Write {
     pub keeps_value: bool,
     /// Whether losing siblings are kept regardless of their number and age.
     pub keeps_losers: bool,
+    /// Whether the key's plain and conditional writes are put into one order.
+    pub is_ordered: bool,
 }
 
 /// The result of applying a write.
@@ -197,14 +199,17 @@ impl Partition {
         let shown = held.live_winner(unix_ms);
         let (existed, expiry_ms) = (shown.is_some(), write.expiry.at_leader(unix_ms, shown));
         write.overwrite(&held, expiry_ms);
-        let Write { key, value, seen, hlc, rid, named, keeps_losers, .. } = write;
+        let Write { key, value, seen, hlc, rid, named, keeps_losers, is_ordered, .. } = write;
         // A write with a context never discards a value that it has not seen.
         let keeps_losers = keeps_losers || matches!(seen, Seen::Upto(_));
         let stamp = named.map(|named| stamp_of(named, dot, existed, unix_ms));
         let previous = replaced(&held, &seen, unix_ms);
         // A value that is already expired leaves only its dot behind.
         let register = |payload| Entry { expiry_ms, rid, ..Entry::register(dot, hlc, payload) };
-        let entry = value.map(register).filter(|entry| !entry.is_over(unix_ms));
+        let mut entry = value.map(register).filter(|entry| !entry.is_over(unix_ms));
+        if is_ordered && !keeps_losers {
+            entry.iter_mut().for_each(Entry::mark_as_overwrite);
+        }
         let by_token = matches!(&seen, Seen::Upto(known) if !known.is_empty());
         let tries = (entry.is_none() && !is_repeated)
             .then(|| held.delete_tries(|entry| seen.replaces(entry), &of_token));

@@ -14,7 +14,7 @@ use std::collections::BTreeMap;
 use rand::RngExt;
 
 use super::RedisOperation;
-use crate::api::transaction::{Broadcast, Impact, Notice, Scope, Transaction};
+use crate::api::transaction::{Broadcast, Impact, Notice, Scope, Transaction, absent_at};
 use crate::api::{
     BatchKind, Command, Expiry, Fault, Item, Level, Op, Read, Rejection, Reply, Request,
 };
@@ -90,6 +90,11 @@ impl Shard {
             layout.buckets.policy(transaction.bucket).and_then(|it| it.value_bytes_max)
         {
             transaction.value_bytes_max = transaction.value_bytes_max.min(max.into());
+        }
+        if !layout.has_level_3() {
+            // An older leader knows only that an absent key has no versions.
+            let watched = transaction.watched.iter_mut().map(|(_, versions)| versions);
+            watched.filter(|versions| absent_at(versions).is_some()).for_each(Vec::clear);
         }
         let Some(notices) = self.resolve_scripts(&mut transaction) else {
             let result = Evaluated::of(Value::Error(script::NO_SCRIPT.to_owned()));

@@ -70,7 +70,7 @@ impl Shard {
             }
         };
         let newest = items.iter().flat_map(|item| &item.object.entries).map(|entry| entry.hlc);
-        if newest.max().is_some_and(|hlc| !self.clock.observe(hlc, step.now)) {
+        if newest.max().is_some_and(|hlc| !self.observe_timestamp(hlc, step.now)) {
             sometimes!("a timestamp too far ahead was not adopted");
             self.counters.clock_skews += 1;
         }

@@ -78,6 +78,7 @@ impl Shard {
             Consult::Versions => (None, true),
             Consult::Nobody(found) => (found, false),
         };
+        let has_read = found.is_some();
         // Also before a pre-read: a write that this replica must refuse costs the others nothing.
         let Some(held) = self.load(step, &admitted, request, found)? else {
             return Ok(Led::Blocked);
@@ -102,7 +103,7 @@ impl Shard {
         {
             return Err(Rejection::WrongType.into());
         }
-        let (goal, write) = self.prepare(step, admitted, request, &held.0);
+        let (goal, write) = self.prepare(step, admitted, request, (&held.0, has_read));
         self.commit(step, &request.op, goal, write, held);
         Ok(Led::Done)
     }
@@ -156,7 +157,9 @@ impl Shard {
         let is_late = || write.needed > 1 && may_be_done(step.now, write.named, &write.place);
         Ok(match asked {
             Asked::What(found) => Consult::Nobody(Some(found)),
-            Asked::Nothing if self.must_learn(request, &write.place, write.keeps_losers)? => {
+            Asked::Nothing
+                if self.must_learn(step.now, request, &write.place, write.keeps_losers)? =>
+            {
                 Consult::Versions
             }
             Asked::Nothing | Asked::InVain if is_late() => Consult::EarlierAttempts,
@@ -228,7 +231,7 @@ impl Shard {
         step: &StepContext<'_, T>,
         admitted: Admitted,
         request: &mut Request,
-        stored: &Object,
+        (stored, has_read): (&Object, bool),
     ) -> (Goal, Write) {
         let Admitted { origin, place, needed, seen, named, done, keeps_losers } = admitted;
         let request_id = match request.request_id {
@@ -237,8 +240,12 @@ impl Shard {
             None if needed == 1 => RequestId(0),
             None => self.new_request_id(step.now),
         };
-        let hlc = dated(self.clock.tick(step.now), request, stored);
         let (key, value) = take_parts(&mut request.op);
+        let (mut hlc, is_ordered) = (self.timestamp(step.now), self.orders_writes(&key));
+        // A pre-read would have reported another attempt that was acknowledged.
+        if !(has_read && is_ordered) {
+            hlc = dated(hlc, step.now.unix_ms, request, stored);
+        }
         let write = Write {
             key,
             value,
@@ -251,6 +258,7 @@ impl Shard {
             done,
             keeps_value: false,
             keeps_losers,
+            is_ordered,
         };
         let Request { left_ms, previous, context, .. } = *request;
         let quorum = Quorum::of_write(request);

@@ -10,6 +10,9 @@
 //! whatever its level. A value that it missed would stay as a losing sibling and reappear when the
 //! new value expires. This read is best effort: without a majority the write goes ahead, so it is
 //! as available as any other. It makes no other request wait, so a hot key keeps its group commit.
+//!
+//! Any other plain write makes that read only if its timestamp might lose against an acknowledged
+//! write: its leader is unsure of its clock (`clock.rs`), or it was forwarded and has come late.
 
 use super::{Led, parts};
 use crate::api::{Cause, Expiry, Fault, Level, Op, Request, RequestId, WriteContext};
@@ -19,11 +22,11 @@ use crate::limits::PRE_READ_PATIENCE_MS;
 use crate::marks::sometimes;
 use crate::planted::{Bug, planted};
 use crate::shard::coordinator::{KeyPlacement, needed, rest_ms};
-use crate::shard::dedup::late_writes::LATE_MS;
+use crate::shard::dedup::late_writes::{LATE_MS, delayed_since};
 use crate::shard::dispatch::parked::{Queue, Waiting};
 use crate::shard::message::{Message, ReplicaItem};
 use crate::shard::{Origin, Seq, Shard, StepContext, Table};
-use crate::time::Mono;
+use crate::time::{Mono, Now};
 
 /// The queries that a write's leader has already made to other replicas.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -76,15 +79,19 @@ impl Shard {
     /// Whether a write depends on versions of its key that only other replicas may hold.
     pub(in crate::shard) fn must_learn(
         &self,
+        now: Now,
         request: &Request,
         place: &KeyPlacement,
         keeps_losers: bool,
     ) -> Result<bool, Fault> {
         let replica_set = &place.replica_set;
-        if let Op::Put { expiry, .. } = request.op {
-            let expires = expiry != Expiry::Never && !planted(Bug::OverwrittenReturns);
+        if let Op::Put { key, expiry, .. } = &request.op {
+            let expires = *expiry != Expiry::Never && !planted(Bug::OverwrittenReturns);
             let majority = Level::Quorum.required(replica_set.len());
-            return Ok((expires || request.previous)
+            let may_lose = (self.doubts_timestamp(key, now)
+                || delayed_since(now.unix_ms, request).is_some() && self.orders_writes(key))
+                && needed("w", request.w, request, replica_set)? >= majority;
+            return Ok((expires || request.previous || may_lose)
                 && !keeps_losers
                 && majority > 1
                 && self.check_reach(replica_set, majority).is_ok());

@@ -172,7 +172,7 @@ impl World {
     }
 
     /// The write that has this value.
-    fn write_of(&self, key: &Key, value: &Bytes) -> Option<WriteId> {
+    pub(in crate::sim) fn write_of(&self, key: &Key, value: &Bytes) -> Option<WriteId> {
         self.values.get(&(key.clone(), value.clone())).copied()
     }
 

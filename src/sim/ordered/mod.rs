@@ -8,11 +8,13 @@
 //! - L2: a dot of a log names one write.
 //! - L3: a replica accepts a slot only when its disk holds the earlier ones.
 
+mod causal_keys;
 mod client;
 mod request;
 mod workload;
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::rc::Rc;
 
 use bytes::Bytes;
 
@@ -29,7 +31,7 @@ use crate::causality::Dot;
 use crate::cluster;
 use crate::hash::{BucketId, Key};
 use crate::limits::CHANGE_TIMEOUT_MS;
-use crate::shard::{ACCEPTOR_BUCKET, RESULT_BUCKET, Record, accepted_after};
+use crate::shard::{ACCEPTOR_BUCKET, AcceptedSlot, RESULT_BUCKET, Record};
 use client::Running;
 
 /// The buckets of ordered keys in masterless mode. A key's name begins with that of its bucket.
@@ -58,6 +60,8 @@ pub(super) struct Ordered {
     expiring: BTreeSet<(Key, Dot)>,
     /// Accepted slots that are not durable yet, each with the last dot before it.
     votes: BTreeMap<PutId, Event>,
+    /// For each dot of a log on a key of the causal oracle, until it is stored: its slot.
+    proposals: BTreeMap<Event, Rc<AcceptedSlot>>,
     /// Writes whose clients were told that they took effect.
     pub(super) acknowledged: usize,
 }
@@ -133,8 +137,11 @@ impl World {
     pub(super) fn observe_ordered(&mut self, put: PutId, record: &Record) -> bool {
         let (key, partition) = (&record.key, record.partition);
         if key.bucket == ACCEPTOR_BUCKET {
-            let before = accepted_after(record).filter(|before| before.seq > 0);
-            self.ordered.votes.extend(before.map(|before| (put, (partition, before))));
+            if let Some(slot) = AcceptedSlot::of(record) {
+                let before = Some(slot.before).filter(|before| before.seq > 0);
+                self.ordered.votes.extend(before.map(|before| (put, (partition, before))));
+                self.on_proposal(partition, slot);
+            }
             return true;
         }
         let dots = record.dots.iter().copied().chain(record.object.dots());
@@ -155,6 +162,9 @@ impl World {
             self.ordered.stored_keys.insert(key.clone());
             let expiring = record.object.entries.iter().filter(|entry| entry.expiry_ms != 0);
             self.ordered.expiring.extend(expiring.map(|entry| (key.clone(), entry.dot)));
+        }
+        if !is_ordered {
+            self.observe_decided(put.0, record);
         }
         is_ordered || key.bucket == RESULT_BUCKET
     }

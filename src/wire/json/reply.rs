@@ -23,7 +23,7 @@ use crate::api::{
     Conflicts, Explained, Fault, Holding, Level, Outcome, Page, Read, Rejection, Reply, Role,
     Session, Settled, Verified, Version, Written,
 };
-use crate::causality::{Entry, SessionToken, VersionVector};
+use crate::causality::{Entry, SessionToken, VersionVector, written_ms};
 use crate::hash::{Key, Token};
 use crate::time::Mono;
 use crate::wire::call::{self, Replies, Walked};
@@ -471,7 +471,7 @@ impl Writer<'_> {
                     self.comma(index);
                     self.raw(r#"{"dot":"#);
                     put_string(self.out, &dot.to_string());
-                    self.number("written_ms", hlc.unix_ms());
+                    self.number("written_ms", written_ms(*dot, *hlc));
                     self.number("bytes", *bytes);
                     self.raw("}");
                 }
@@ -489,7 +489,7 @@ impl Writer<'_> {
             self.comma(index);
             self.raw(r#"{"dot":"#);
             put_string(self.out, &version.dot.to_string());
-            self.number("written_ms", version.hlc.unix_ms());
+            self.number("written_ms", written_ms(version.dot, version.hlc));
             if let Some(leader) = &version.leader {
                 self.raw(r#","leader":"#);
                 put_string(self.out, leader);
@@ -559,7 +559,7 @@ impl Writer<'_> {
                 self.kind(Some(entry));
                 self.raw(r#","dot":"#);
                 put_string(self.out, &entry.dot.to_string());
-                self.number("written_ms", entry.hlc.unix_ms());
+                self.number("written_ms", written_ms(entry.dot, entry.hlc));
                 self.raw("}");
             }
             self.raw("]}");

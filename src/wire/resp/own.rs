@@ -13,7 +13,7 @@ use crate::api::{
     Cause, Conflicts, Expiry, Explained, Holding, Level, Op, Read, Request, Session, VERIFIED_MAX,
     Verified, WriteContext, Written,
 };
-use crate::causality::VersionVector;
+use crate::causality::{VersionVector, written_ms};
 use crate::hash::Token;
 use crate::limits::{PAGE_KEYS_MAX, VERIFY_TIMEOUT_MS};
 use crate::redis::{Arguments, Refusal, bad_cursor, not_an_integer, syntax_error};
@@ -279,7 +279,7 @@ fn put_holding(writer: &mut Writer<'_>, holding: Option<&Holding>) {
     for (dot, hlc, bytes) in siblings {
         writer.map(3);
         put_text(writer, "dot", &dot.to_string());
-        put_number(writer, "written_ms", hlc.unix_ms());
+        put_number(writer, "written_ms", written_ms(*dot, *hlc));
         put_number(writer, "bytes", *bytes);
     }
     writer.bulk(b"vclock");

@@ -10,7 +10,7 @@ use std::collections::{BTreeMap, VecDeque};
 use super::answer::{Body, error_line, put_fault};
 use super::plan::{Planner, not_supported, plain, request};
 use super::writer::Writer;
-use crate::api::transaction::{Impact, Transaction};
+use crate::api::transaction::{Impact, Transaction, watched_versions};
 use crate::api::{self, Attempt, Fault, Op, Reply, RequestId, Session};
 use crate::causality::Dot;
 use crate::hash::Key;
@@ -87,8 +87,7 @@ impl Transactions {
         if let (Body::Watched(keys), Replies::Many(replies)) = (body, replies) {
             for (key, reply) in keys.iter().zip(replies) {
                 if let Reply::Read(read) = reply {
-                    let dots = read.siblings.iter().map(|entry| entry.dot).collect();
-                    self.watched.versions.insert(key.clone(), dots);
+                    self.watched.versions.insert(key.clone(), watched_versions(read));
                 } else {
                     self.watched.has_failed = true;
                 }

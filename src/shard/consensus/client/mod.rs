@@ -1,9 +1,10 @@
 //! The coordinator's side of the log: it finds the leader and waits for its answer.
 //!
 //! A request goes to the replica that led the partition last. One that does not lead names another.
-//! Reads, and writes with an id, are sent again when the leader is silent or gone. A write without
-//! an id is sent again only after an answer which says that it was not applied. The client gets a
-//! refusal only if every attempt was answered so; otherwise the outcome is unknown.
+//! Reads, and writes with an id, are sent again when the leader is silent or gone. From feature
+//! level 3 on every write has an id, the client's or the coordinator's. One without is sent again
+//! only after an answer which says that it was not applied. The client gets a refusal only if every
+//! attempt was answered so; otherwise the outcome is unknown.
 
 mod routing;
 
@@ -13,10 +14,12 @@ use rand::RngExt;
 
 use super::message::{Body, Done, Envelope, Job, Task};
 use super::quorums::Quorums;
-use crate::api::{Fault, Rejection};
+use super::results::has_written;
+use crate::api::{Fault, Rejection, Reply};
 use crate::causality::NodeId;
 use crate::hash::PartitionId;
 use crate::marks::sometimes;
+use crate::planted::{ExtraBug, planted};
 use crate::shard::coordinator::{byte, rest_ms};
 use crate::shard::dispatch::operations::OperationId;
 use crate::shard::message::CallId;
@@ -26,6 +29,11 @@ use routing::Then;
 
 /// Time after which a silent leader is asked again, in milliseconds.
 const PATIENCE_MS: u64 = 250;
+/// The same for a write whose client did not ask for retries by giving an id. It is longer, because
+/// a retry adds work for a leader that may only be busy.
+const UNNAMED_PATIENCE_MS: u64 = 500;
+/// The same for a script. It outlasts any script, which so never runs on a second node meanwhile.
+const SCRIPT_PATIENCE_MS: u64 = 1_500;
 /// Shortest pause before another attempt, once a request has been passed on twice.
 const BACKOFF_MS: u64 = 20;
 /// The leader gives up this much earlier, so that its refusal arrives in time.
@@ -56,6 +64,8 @@ struct Submission {
     open: Vec<(u16, NodeId)>,
     /// Whether an attempt that is not open any more may have been applied.
     is_uncertain: bool,
+    /// The first attempt that was sent while an earlier one may have been applied.
+    first_retry: Option<u16>,
     /// Replicas that were silent or could not lead.
     avoid: Vec<NodeId>,
     /// The replica that named the current leader. If it is named in turn, neither of them leads.
@@ -104,6 +114,7 @@ impl Shard {
             attempts: 0,
             open: Vec::new(),
             is_uncertain: false,
+            first_retry: None,
             avoid: Vec::new(),
             referrer: None,
             refusal: None,
@@ -177,6 +188,9 @@ impl Submission {
         }
         let node = self.choose(shard, &quorums);
         let left_ms = rest_ms(now, self.deadline);
+        if self.may_be_applied() {
+            self.first_retry.get_or_insert(self.attempts);
+        }
         let body = Body::Submit {
             call: shard.operations.call(self.id, self.attempts.into()),
             left_ms: left_ms - MARGIN_MS.min(left_ms / 4),
@@ -188,8 +202,25 @@ impl Submission {
         self.attempts += 1;
         // Asking another replica starts a takeover in masterless mode, so patience grows there.
         let doublings = if quorums.has_primary { 0 } else { (self.open.len() - 1).min(8) };
-        let again = self.is_repeatable().then(|| now.plus_ms(PATIENCE_MS << doublings));
+        let again = self.is_repeatable().then(|| now.plus_ms(self.patience_ms() << doublings));
         self.wait_until(shard, again);
+    }
+
+    fn patience_ms(&self) -> u64 {
+        if self.job.task.has_script() {
+            SCRIPT_PATIENCE_MS
+        } else if self.job.has_node_id() {
+            UNNAMED_PATIENCE_MS
+        } else {
+            PATIENCE_MS
+        }
+    }
+
+    /// Whether the reply to an attempt holds for all attempts. The leader does not keep the result
+    /// of a coordinator's first attempt that wrote nothing, so a retry may still write.
+    fn is_final(&self, attempt: u16, reply: &Reply) -> bool {
+        let is_overtaken = self.first_retry.is_some_and(|retry| attempt < retry);
+        !is_overtaken || !self.job.has_node_id() || has_written(reply)
     }
 
     /// The replica to ask. At least one can be reached.
@@ -228,6 +259,9 @@ impl Submission {
         self.open.remove(position);
         let is_latest = asked.0 + 1 == self.attempts;
         match result {
+            Done::Reply(reply) if !self.is_final(asked.0, &reply) && self.may_be_applied() => {
+                shard.consensus.client.wait(self);
+            }
             Done::Reply(reply) => {
                 shard.consensus.client.note_leader(self.partition, asked.1);
                 self.then.finish(shard, step, &self.job, *reply);
@@ -332,6 +366,15 @@ impl Submission {
             shard.consensus.client.leaders.remove(&self.partition);
         }
         let quorums = self.quorums(shard);
+        let is_unanswered = self.is_uncertain || !self.open.is_empty();
+        if is_unanswered
+            && !quorums.has_primary
+            && !matches!(self.then, Then::Nothing)
+            && !planted(ExtraBug::LogSlotLeftPending)
+            && shard.check_reach(&quorums.current, quorums.majority()).is_ok()
+        {
+            shard.consensus.nudges.request_after_silence(self.partition);
+        }
         let leader = if quorums.has_primary { "primary" } else { "leader of its partition" };
         let fault = if self.may_be_applied() {
             sometimes!("the outcome of a write through the log was unknown");

@@ -4,10 +4,13 @@
 //! | --- | --- | --- |
 //! | a conditional write; a transaction within a partition | log | log |
 //! | a write that returns the old value | log, unless it works without a majority | log |
-//! | EXPIRE | log if the value came from the log | log |
+//! | a delete without a context; EXPIRE | log, unless it works without a majority | log |
 //! | another write | plain | log |
 //! | a read of a key | plain | log; in a primary's ordinary buckets, local at level `one` |
 //! | a scan or a count | plain | plain; with a primary, after the log is applied on a majority |
+//!
+//! Deletes and EXPIRE stay plain where [`Shard::orders_writes`] is false, except for an EXPIRE of a
+//! value that came from the log.
 
 use crate::api::{
     Attempt, Command, Condition, Fault, Known, Level, Mode, Op, Outcome, Rejection, Reply, Request,
@@ -16,11 +19,13 @@ use crate::api::{
 use crate::causality::{PartitionClock, decode_context};
 use crate::cluster::Layout;
 use crate::hash::{BucketId, Key, PartitionId};
+use crate::planted::{ExtraBug, planted};
 use crate::shard::consensus::log::NUDGE_MS;
 use crate::shard::consensus::message::{Job, Task, reads};
 use crate::shard::coordinator::{KeyPlacement, byte, needed, rest_ms};
+use crate::shard::dedup::late_writes::named;
 use crate::shard::{Origin, Seq, Shard, StepContext, Table, Ticket};
-use crate::time::Mono;
+use crate::time::{Mono, Now};
 
 /// What the coordinator does with the result of a request.
 #[derive(Debug)]
@@ -54,9 +59,15 @@ impl Shard {
             Op::Conditional(_) => true,
             Op::Get { .. } => has_primary && request.level != Level::One || is_linearizable(),
             Op::Put { context, .. } | Op::Delete { context, .. } => {
-                has_primary || is_linearizable() || self.swaps_through_log(request, context)
+                has_primary
+                    || is_linearizable()
+                    || self.swaps_through_log(request, context)
+                    || *context == WriteContext::Known && self.changes_through_log(request)
             }
-            Op::Expire { .. } | Op::Batch { .. } => has_primary || is_linearizable(),
+            Op::Expire { .. } => {
+                has_primary || is_linearizable() || self.changes_through_log(request)
+            }
+            Op::Batch { .. } => has_primary || is_linearizable(),
             Op::Scan(_) | Op::Count { .. } | Op::Conflicts { .. } => {
                 has_primary && request.level != Level::One
             }
@@ -84,7 +95,7 @@ impl Shard {
             let then = Then::Resume(Plain { ticket, request, deadline });
             self.submit(step, (PartitionId(0), left_ms), Job::internal(Task::Barrier, 1), then);
         } else if self.may_fall_back(&request) {
-            let (place, job) = self.job(origin, (*request).clone())?;
+            let (place, job) = self.job(step.now, origin, (*request).clone())?;
             let then = Then::AnswerOrFallBack(Plain { ticket, request, deadline });
             self.submit(step, (place.partition, left_ms.div_ceil(2)), job, then);
         } else {
@@ -101,7 +112,7 @@ impl Shard {
         request: Request,
     ) -> Result<(), Fault> {
         let (left_ms, seen) = (request.left_ms, request.session.as_ref().map(|it| it.seen.clone()));
-        let (place, job) = self.job(origin, request)?;
+        let (place, job) = self.job(step.now, origin, request)?;
         self.submit(step, (place.partition, left_ms), job, Then::Answer { origin, seen });
         Ok(())
     }
@@ -141,6 +152,46 @@ impl Shard {
         self.layout().is_some_and(|layout| layout.is_linearizable(bucket))
     }
 
+    /// Whether the plain and the conditional writes of a key are put into one order: in a bucket of
+    /// a masterless cluster that shows one winner and has no merge rule for the key.
+    pub(in crate::shard) fn orders_writes(&self, key: &Key) -> bool {
+        self.layout().is_some_and(Layout::has_level_3)
+            && !key.bucket.is_own()
+            && !self.has_primary()
+            && !self.is_linearizable(key.bucket)
+            && !self.keeps_losers(key)
+    }
+
+    /// Whether a request is a delete or EXPIRE that needs a majority anyway, and must be ordered
+    /// with the conditional writes of its key.
+    fn changes_through_log(&self, request: &Request) -> bool {
+        let (Op::Delete { key, .. } | Op::Expire { key, .. }) = &request.op else { return false };
+        let Ok(place) = self.place(key) else { return false };
+        let majority = Level::Quorum.required(place.replica_set.len());
+        let is_majority =
+            |number| needed("", number, request, &place.replica_set).is_ok_and(|it| it >= majority);
+        // All attempts of a request with an id must take the same path, or none finds the others.
+        let may_skip_log = || request.request_id.is_none() && self.is_alone_and_quiet(&place);
+        self.orders_writes(key)
+            && is_majority(request.r)
+            && is_majority(request.w)
+            && !may_skip_log()
+            && !self.has_plain_record(key.token, named(request))
+            && !planted(ExtraBug::DeleteBypassesLog)
+    }
+
+    /// Whether this shard has the only replica of a partition and its log has nothing under way. A
+    /// plain write is then ordered with the log as it is, and saves an fsync.
+    fn is_alone_and_quiet(&self, place: &KeyPlacement) -> bool {
+        let log = self.consensus.logs.get(&place.partition);
+        place.replica_set.len() == 1
+            && !self.is_joint(place.partition)
+            && self.serves(place.partition)
+            && self.partitions.owned(place.partition).is_some_and(|owned| {
+                owned.is_ready() && log.is_none_or(|log| log.is_quiet(owned.clock()))
+            })
+    }
+
     fn has_primary(&self) -> bool {
         self.layout().is_some_and(|layout| layout.mode() == Mode::PrimarySecondary)
     }
@@ -177,22 +228,35 @@ impl Shard {
     }
 
     /// Checks a request, and turns it into a job for the leader.
-    fn job(&mut self, origin: Origin, request: Request) -> Result<(KeyPlacement, Job), Fault> {
+    fn job(
+        &mut self,
+        now: Now,
+        origin: Origin,
+        request: Request,
+    ) -> Result<(KeyPlacement, Job), Fault> {
         let layout = self.upgraded_layout("a conditional write")?;
+        let names_writes = layout.has_level_3();
         let policy = request.op.bucket().and_then(|bucket| layout.buckets.policy(bucket));
         let bucket_bytes_max = policy.and_then(|policy| policy.value_bytes_max);
         let place = self.place_all(origin, &request.op)?;
-        let replicas = needed("w", request.w, &request, &place.replica_set)?;
-        needed("r", request.r, &request, &place.replica_set)?;
+        let mut replicas = needed("w", request.w, &request, &place.replica_set)?;
+        let readers = needed("r", request.r, &request, &place.replica_set)?;
+        if self.changes_through_log(&request) {
+            // The leader reads as many replicas as must apply the write.
+            replicas = replicas.max(readers);
+            self.check_reach(&place.replica_set, replicas)?;
+        }
         let mut command = command(request.op, place.partition)?;
         if let (Command::Append { bytes_max, .. }, Some(max)) = (&mut command, bucket_bytes_max) {
             *bytes_max = (*bytes_max).min(max.into());
         }
         let is_write = command.is_write();
         let wants_more = is_write && replicas > Level::Quorum.required(place.replica_set.len());
+        let own_id = || (is_write && names_writes).then(|| self.new_request_id(now));
+        let id = request.request_id.filter(|_| is_write).or_else(own_id);
         let job = Job {
             task: Task::Run(command),
-            id: request.request_id.filter(|_| is_write),
+            id,
             is_retry: request.attempt == Attempt::Again,
             previous: request.previous,
             has_session: request.session.is_some(),

@@ -3,6 +3,7 @@
 //! Evaluation is a pure function of the command and the keys that were read. A command that fails
 //! writes nothing. To add a command, add its variant to [`Command`] and its arm to [`run`].
 
+mod deletions;
 #[cfg(test)]
 mod tests;
 mod transaction;
@@ -10,19 +11,23 @@ mod workspace;
 
 use bytes::Bytes;
 
+pub(super) use deletions::Deletions;
+use workspace::Growth;
 pub(super) use workspace::Workspace;
 
 use super::message::payload_bytes;
 use crate::api::collection::Kind;
-use crate::api::transaction::Impact;
 use crate::api::{Command, Condition, Expiry, Fault, Item, OnlyIf, Page, Read, Reply, Written};
-use crate::causality::{Dot, Entry, decode_context, encode_context};
+use crate::causality::{Dot, decode_context, encode_context};
 use crate::hash::{Key, Token};
 use crate::limits::ANSWER_BYTES_MAX;
 use crate::redis::numbers;
 
 /// Runs a command. `previous` asks for the old value.
 pub(super) fn run(workspace: &mut Workspace, command: &Command, previous: bool) -> Reply {
+    if let Some(fault) = workspace.refusal(growth(command, workspace.unix_ms)) {
+        return Reply::Fault(fault);
+    }
     let result = match command {
         Command::Set { key, value, expiry, condition } => {
             write(workspace, key, Some((Kind::String, value, *expiry)), condition, previous)
@@ -88,12 +93,24 @@ pub(super) fn is_blind(command: &Command, previous: bool) -> bool {
     is_unconditional && !previous
 }
 
-/// Whether a command may store a value, so that a full disk refuses it.
-pub(super) fn adds(command: &Command, unix_ms: u64) -> bool {
-    let removes = matches!(command, Command::Delete { .. } | Command::DeleteMany { .. })
-        || matches!(command, Command::Transaction(it) if it.impact != Impact::Adds)
-        || matches!(command, Command::Expire { expiry: Expiry::At(ms), .. } if *ms <= unix_ms);
-    command.is_write() && !removes
+/// The room that a command needs before it runs. A transaction is judged by its effects instead.
+fn growth(command: &Command, unix_ms: u64) -> Growth {
+    match command {
+        Command::Expire { expiry: Expiry::At(ms), .. } if *ms <= unix_ms => Growth::None,
+        Command::Expire { .. } => Growth::Disk,
+        Command::Set { .. }
+        | Command::SetCollection { .. }
+        | Command::SetMany { .. }
+        | Command::Increment { .. }
+        | Command::IncrementFloat { .. }
+        | Command::Append { .. } => Growth::DiskAndMemory,
+        Command::Delete { .. }
+        | Command::DeleteMany { .. }
+        | Command::Get { .. }
+        | Command::GetMany { .. }
+        | Command::Transaction(_)
+        | Command::Broadcast(_) => Growth::None,
+    }
 }
 
 /// The refusal of a read whose answer would be too long.
@@ -137,8 +154,7 @@ fn holds(workspace: &Workspace, key: &Key, condition: &Condition) -> Result<bool
             let mut seen = decode_context(workspace.partition, token)
                 .map_err(|error| Fault::BadContext { text: error.to_string() })?;
             seen.drop_notes(|_| true);
-            let entries = workspace.object(key).entries.iter();
-            let live = entries.filter(|entry| !entry.is_over(workspace.unix_ms));
+            let live = workspace.object(key).live(workspace.unix_ms);
             // A token covers every earlier dot of its actors, so one dot must match exactly: the
             // token of another key in the partition would pass otherwise.
             let is_named = live.clone().any(|entry| seen.get(entry.dot.actor) == entry.dot.seq);
@@ -188,8 +204,7 @@ fn expire(
     let Some(renewed) = old.filter(|old| only_if.allows(old.expiry_ms, expiry_ms)) else {
         return Ok(Reply::Unchanged { existed: old.is_some(), shown });
     };
-    let entry = Entry { expiry_ms, rid: renewed.mark(), ..renewed.clone() };
-    let dot = workspace.set_entry(key, entry);
+    let dot = workspace.renew(key, renewed.clone(), expiry_ms);
     Ok(written(workspace, key, dot, true, shown))
 }
 

@@ -6,7 +6,8 @@ use proptest::prelude::*;
 
 use super::*;
 use crate::api::Rejection;
-use crate::causality::{Actor, Object};
+use crate::api::transaction::{Impact, Statement, Transaction};
+use crate::causality::{Actor, Entry, Object};
 use crate::hash::PartitionId;
 use crate::time::Hlc;
 
@@ -147,4 +148,29 @@ proptest! {
         let sum = numbers::add_floats(left.to_string().as_bytes(), right.to_string().as_bytes());
         prop_assert_eq!(sum, Ok((i128::from(left) + i128::from(right)).to_string()));
     }
+}
+
+#[test]
+fn on_a_full_disk_a_script_is_refused_only_if_it_stores_something() {
+    let script = |source: &str| {
+        let mut workspace = holding(Some("mine"), 0);
+        workspace.no_room = Some(Fault::DiskFull);
+        let transaction = Transaction {
+            bucket: key().bucket,
+            statements: vec![Statement::new(["EVAL", source, "1", "k"].into_iter())],
+            keys: vec![key()],
+            watched: Vec::new(),
+            is_block: false,
+            impact: Impact::Adds,
+            has_publish: false,
+            has_script: true,
+            value_bytes_max: 1_000,
+        };
+        let reply = run(&mut workspace, &Command::Transaction(transaction), false);
+        (reply == Reply::Fault(Fault::DiskFull), workspace.value(&key()).is_some())
+    };
+    assert_eq!(script("return redis.call('GET', KEYS[1])"), (false, true));
+    assert_eq!(script("return redis.call('DEL', KEYS[1])"), (false, false));
+    let replace = "redis.call('DEL', KEYS[1]) return redis.call('SADD', KEYS[1], 'a')";
+    assert_eq!(script(replace), (true, true));
 }

@@ -1,7 +1,8 @@
 //! Runs a Redis transaction on the keys of a slot, and writes its effects only if all of it ran.
 
-use super::Workspace;
-use crate::api::transaction::Transaction;
+use super::{Growth, Workspace};
+use crate::api::collection::Kind;
+use crate::api::transaction::{Transaction, absent_at};
 use crate::api::{Fault, Reply};
 use crate::causality::{Dot, Entry};
 use crate::hash::{Key, fold};
@@ -11,6 +12,11 @@ use crate::redis::{Evaluated, Value};
 
 pub(super) fn run(workspace: &mut Workspace, transaction: &Transaction) -> Result<Reply, Fault> {
     let has_changed = |(key, seen): &(Key, Vec<Dot>)| {
+        if let Some(position) = absent_at(seen) {
+            // WATCH has deleted what had expired, so even an expired value is new.
+            return !workspace.object(key).entries.is_empty()
+                || workspace.deletions.may_include(key.token, position);
+        }
         !super::read(workspace, key).siblings.iter().map(|entry| &entry.dot).eq(seen)
     };
     if transaction.watched.iter().any(has_changed) {
@@ -23,9 +29,14 @@ pub(super) fn run(workspace: &mut Workspace, transaction: &Transaction) -> Resul
     workspace.steps += keyspace.meter().steps();
     let (value, published) = (value?, keyspace.take_published());
     workspace.bytes += value.bytes() + published.iter().map(|it| it.1.len()).sum::<usize>();
+    let effects: Vec<(Key, Effect)> = keyspace.into_effects().collect();
+    let needed = effects.iter().map(|(key, effect)| growth(workspace, key, effect)).max();
+    if let Some(fault) = needed.and_then(|needed| workspace.refusal(needed)) {
+        return Err(fault);
+    }
     let partition = workspace.partition;
     let write = |(key, effect)| (partition, apply(workspace, &key, effect));
-    let events = keyspace.into_effects().map(write).collect();
+    let events = effects.into_iter().map(write).collect();
     Ok(Evaluated { value, published, events }.into_reply())
 }
 
@@ -34,13 +45,24 @@ pub(super) fn for_retries(reply: &Reply) -> Option<Reply> {
     Some(Evaluated { published: Vec::new(), ..Evaluated::in_reply(reply)? }.into_reply())
 }
 
+/// The room that an effect needs. Removing members from a hash or set counts as a delete.
+fn growth(workspace: &Workspace, key: &Key, effect: &Effect) -> Growth {
+    let Effect::Store { kind, payload, keeps_value, .. } = effect else { return Growth::None };
+    let is_shrunk = |old: &Entry| Kind::of(old) == *kind && payload.len() < old.payload.len();
+    if *keeps_value {
+        Growth::Disk
+    } else if *kind != Kind::String && workspace.value(key).is_some_and(is_shrunk) {
+        Growth::None
+    } else {
+        Growth::DiskAndMemory
+    }
+}
+
 fn apply(workspace: &mut Workspace, key: &Key, effect: Effect) -> Dot {
     match (effect, workspace.value(key)) {
         (Effect::Delete, _) => workspace.delete(key),
-        // As with EXPIRE, the value keeps its timestamp, so that a concurrent plain write wins.
         (Effect::Store { keeps_value: true, expiry_ms, .. }, Some(old)) => {
-            let entry = Entry { expiry_ms, rid: old.mark(), ..old.clone() };
-            workspace.set_entry(key, entry)
+            workspace.renew(key, old.clone(), expiry_ms)
         }
         (Effect::Store { kind, payload, expiry_ms, .. }, _) => {
             workspace.set(key, (kind, payload), expiry_ms)

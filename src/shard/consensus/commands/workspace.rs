@@ -3,17 +3,33 @@
 //! Commands run one after the other and see each other's writes. Each write takes the next dot of
 //! the log and replaces every version that was read. Nothing here touches the store: the writes
 //! become the items of a slot, and count only once that slot is decided.
+//!
+//! Where plain writes share a key with the log, a write of the log is ordered directly after the
+//! version that it read, and so takes that version's timestamp. A plain write that the log missed
+//! then wins or loses against it exactly as it would have against that version. Source: the
+//! carstamps of Burke et al., "Gryff: Unifying Consensus and Shared Registers", NSDI 2020.
 
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
 
-use crate::api::Rejection;
+use super::Deletions;
 use crate::api::collection::Kind;
-use crate::causality::{Dot, Entry, Object, VersionVector};
+use crate::api::{Fault, Rejection};
+use crate::causality::{Dot, Entry, Object, VersionVector, backdated};
 use crate::hash::{Key, PartitionId};
+use crate::planted::{ExtraBug, planted};
 use crate::shard::message::ReplicaItem;
 use crate::time::Hlc;
+
+/// What a write needs more of.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Growth {
+    None,
+    /// It stores a value again, under a key that is in memory already.
+    Disk,
+    DiskAndMemory,
+}
 
 #[derive(Debug)]
 pub(in crate::shard::consensus) struct Workspace {
@@ -32,6 +48,11 @@ pub(in crate::shard::consensus) struct Workspace {
     /// The work of transactions.
     pub(in crate::shard::consensus) steps: u64,
     adds: bool,
+    /// Why new values are refused now, if they are.
+    pub(in crate::shard::consensus) no_room: Option<Fault>,
+    /// Whether the keys of the current command are ordered with plain writes.
+    pub(in crate::shard::consensus) meets_plain_writes: bool,
+    pub(in crate::shard::consensus) deletions: Deletions,
 }
 
 impl Workspace {
@@ -42,8 +63,27 @@ impl Workspace {
         last: Dot,
         objects: BTreeMap<Key, Object>,
     ) -> Self {
-        let written = BTreeMap::new();
-        Self { partition, unix_ms, hlc, last, objects, written, bytes: 0, steps: 0, adds: false }
+        Self {
+            partition,
+            unix_ms,
+            hlc,
+            last,
+            objects,
+            written: BTreeMap::new(),
+            bytes: 0,
+            steps: 0,
+            adds: false,
+            no_room: None,
+            meets_plain_writes: false,
+            deletions: Deletions::default(),
+        }
+    }
+
+    /// The refusal of a write that needs room which is not there.
+    pub(super) fn refusal(&self, growth: Growth) -> Option<Fault> {
+        let fault = self.no_room.as_ref()?;
+        let lacking = if *fault == Fault::DiskFull { Growth::Disk } else { Growth::DiskAndMemory };
+        (growth >= lacking).then(|| fault.clone())
     }
 
     pub(in crate::shard::consensus) fn last(&self) -> Dot {
@@ -82,12 +122,26 @@ impl Workspace {
 
     /// Stores a value. An `expiry_ms` of 0 means none; one in the past deletes the key.
     pub(super) fn set(&mut self, key: &Key, (kind, payload): (Kind, Bytes), expiry_ms: u64) -> Dot {
-        let entry = Entry::register(Dot::default(), self.hlc, payload);
+        let mut hlc = self.hlc;
+        if self.meets_plain_writes && !planted(ExtraBug::LogWriteTakesOwnTimestamp) {
+            let oldest = backdated(hlc);
+            let object = self.objects.get_mut(key).expect("a key is read before it is written");
+            hlc = object.winner().map_or(oldest, |read| read.hlc.max(oldest));
+            // Another attempt of what was read must not come back on top of this write.
+            object.delete_tries(|_| true, &VersionVector::new());
+        }
+        let entry = Entry::register(Dot::default(), hlc, payload);
         self.set_entry(key, Entry { expiry_ms, tag: kind.tag(), ..entry })
     }
 
+    /// Stores a value again with another expiry. It keeps its timestamp, so that a concurrent plain
+    /// write wins over it.
+    pub(super) fn renew(&mut self, key: &Key, old: Entry, expiry_ms: u64) -> Dot {
+        self.set_entry(key, Entry { expiry_ms, rid: old.mark(), path: Bytes::new(), ..old })
+    }
+
     /// Stores an entry under the next dot.
-    pub(super) fn set_entry(&mut self, key: &Key, entry: Entry) -> Dot {
+    fn set_entry(&mut self, key: &Key, entry: Entry) -> Dot {
         let entry = Some(entry).filter(|entry| !entry.is_over(self.unix_ms));
         self.adds |= entry.is_some();
         self.bytes += key.bytes.len() + entry.as_ref().map_or(0, |entry| entry.payload.len());
@@ -125,6 +179,9 @@ impl Workspace {
     }
 
     fn replace(&mut self, key: &Key, entry: Option<Entry>) -> Dot {
+        if entry.is_none() && !key.bucket.is_own() && self.value(key).is_some() {
+            self.deletions.note(Dot { seq: self.last.seq + 1, ..self.last }, key.token);
+        }
         let (dot, object) = self.next_dot(key);
         if entry.is_none() {
             object.delete_tries(|_| true, &VersionVector::new());

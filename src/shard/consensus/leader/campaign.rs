@@ -16,11 +16,13 @@ use crate::marks::sometimes;
 use crate::planted::{Bug, planted};
 use crate::shard::Table;
 use crate::shard::consensus::acceptor::rank;
+use crate::shard::consensus::commands::Deletions;
 use crate::shard::consensus::env::Env;
 use crate::shard::consensus::log::Replica;
 use crate::shard::consensus::message::{
     Ballot, Body, Head, Phase, Slot, SlotId, Standing, Vote, Window,
 };
+use crate::time::Mono;
 
 #[derive(Debug, Default)]
 pub(super) struct Campaign {
@@ -33,13 +35,16 @@ pub(super) struct Campaign {
 impl Leader {
     pub(in crate::shard::consensus) fn on_promise(
         &mut self,
-        from: NodeId,
+        (from, at): (NodeId, Mono),
         ballot: Ballot,
         promise: (Option<Vote>, bool),
     ) {
         if let Stage::Campaign(campaign) = &mut self.stage
             && ballot == self.ballot
         {
+            if promise.1 {
+                self.members.entry(from).or_default().heard = Some(at);
+            }
             campaign.promises.insert(from, promise);
         }
     }
@@ -111,6 +116,7 @@ impl Leader {
             let applied = env.owned().clock().base_of(slot.head.last.actor);
             self.handover =
                 if env.quorums.current.len() == 2 { applied } else { slot.head.last.seq };
+            self.deletions = Deletions::new(slot.head.last, env.quorums.partitions);
             self.replies.keep_only(env, slot.head.id);
             return self.propose(env, replica, (slot, Phase::Establishing));
         }
@@ -148,10 +154,12 @@ impl Campaign {
             return Some(restart(env, ballot, None));
         };
         let head = slot.head;
+        // A slot that has lost its values was applied, and so decided.
+        let is_decided = |id| head.parent == Some(id) || head.id == id && slot.items.is_empty();
         if let Some((_, own)) = replica.acceptor.vote()
-            && head.parent == Some(own.head.id)
+            && is_decided(own.head.id)
         {
-            replica.follower.learn(Arc::clone(own));
+            replica.follower.learn(Arc::clone(own), env.now());
             replica.follower.apply(env);
         }
         let applied = env.owned().clock().base_of(head.last.actor);
@@ -165,7 +173,7 @@ impl Campaign {
         let has_gap = !env.has_applied(head.before) && !planted(Bug::LogLeadsWithoutCatchUp);
         if !is_certain || has_gap && quorums.is_single() && !replica.follower.is_applying() {
             // The slot may have been acknowledged, and nobody can tell any more: keep its writes.
-            replica.follower.learn(slot);
+            replica.follower.learn(slot, env.now());
             replica.follower.apply(env);
             return Some(restart(env, ballot, Some(head)));
         }

@@ -1,13 +1,17 @@
 //! The leader of a partition's log: Multi-Paxos with one slot in flight.
 //!
 //! A leader wins a ballot (`campaign.rs`), then works in rounds (`round.rs`): it reads the keys of
-//! all waiting requests, evaluates them, and proposes their writes as one slot. Replies wait until
-//! they are safe (`replies.rs`). This file tracks the replicas and sends to them (`broadcast`).
+//! all waiting requests (`majority_read.rs`), runs them (`evaluation.rs`), and proposes their writes
+//! as one slot. Replies wait until they are safe (`replies.rs`). A leader that is unfit steps down
+//! (`handoff.rs`). This file tracks the replicas and sends to them (`broadcast`).
 //!
 //! In masterless mode an idle leader has no timer and sends nothing. A primary sends heartbeats,
 //! and steps down when a majority stops answering them.
 
 mod campaign;
+mod evaluation;
+mod handoff;
+mod majority_read;
 mod replies;
 mod round;
 
@@ -16,16 +20,17 @@ use std::sync::Arc;
 
 pub(super) use replies::{Caller, Waiter};
 
+use super::commands::Deletions;
 use super::env::Env;
 use super::log::Replica;
 use super::message::{Append, Ballot, Body, Done, Phase, Progress, Slot, Standing, Task};
-use crate::api::Lag;
+use crate::api::{Command, Lag};
 use crate::causality::NodeId;
 use crate::limits::{
     HEARTBEAT_MS, LOG_QUEUE_BYTES_MAX, LOG_QUEUE_REQUESTS_MAX, PRIMARY_SILENCE_MS,
 };
 use crate::marks::sometimes;
-use crate::planted::{Bug, planted};
+use crate::planted::{Bug, ExtraBug, planted};
 use crate::shard::Table;
 use crate::shard::coordinator::overloaded;
 use crate::time::Mono;
@@ -59,21 +64,28 @@ pub(super) struct Leader {
     last_request: Mono,
     round: Option<Round>,
     replies: Replies,
+    deletions: Deletions,
+    /// Whether it has run a single read, as WATCH makes.
+    has_watchers: bool,
     /// The number of the last broadcast.
     serial: u64,
     /// When the next broadcast is due.
     next_broadcast: Option<Mono>,
     next_heartbeat: Mono,
     next_sweep: Mono,
+    /// The number of the last dot before its newest slot, against which lags are measured.
+    lag_base: u64,
     /// How far a majority of a new replica set must apply the log before it is handed over.
     handover: u64,
     is_handed_over: bool,
+    /// When it steps down at the latest, if it is finishing its slot in order to do so.
+    leaves_by: Option<Mono>,
 }
 
 #[derive(Debug)]
 enum Stage {
     Campaign(Campaign),
-    /// Its newest slot, and how far that is.
+    /// Its newest slot, and how far that is. A decided one is kept without its values.
     Leading(Arc<Slot>, Phase),
 }
 
@@ -110,12 +122,16 @@ impl Leader {
             last_request: now,
             round: None,
             replies: Replies::default(),
+            deletions: Deletions::default(),
+            has_watchers: false,
             serial: 0,
             next_broadcast: None,
             next_heartbeat: now,
             next_sweep: now,
+            lag_base: 0,
             handover: 0,
             is_handed_over: false,
+            leaves_by: None,
         };
         leader.begin_ballot(env, replica, false);
         leader
@@ -124,6 +140,7 @@ impl Leader {
     /// Queues a request.
     pub(super) fn submit<T: Table>(&mut self, env: &mut Env<'_, '_, T>, waiter: Waiter) {
         self.last_request = env.now();
+        self.has_watchers |= matches!(waiter.job.task, Task::Run(Command::Get { .. }));
         let is_full =
             self.queue.len() >= LOG_QUEUE_REQUESTS_MAX || self.queued_bytes > LOG_QUEUE_BYTES_MAX;
         if is_full {
@@ -203,6 +220,11 @@ impl Leader {
         !self.queue.is_empty() || self.round.is_some() || !self.replies.is_empty()
     }
 
+    /// Whether it is idle, and no WATCH relies on it to see every delete.
+    pub(super) fn is_quiet(&self) -> bool {
+        self.is_idle() && !self.has_watchers
+    }
+
     fn is_idle(&self) -> bool {
         matches!(self.stage, Stage::Leading(_, Phase::Decided)) && !self.has_requests()
     }
@@ -234,7 +256,9 @@ impl Leader {
             Stage::Campaign(_) => now.ms_since(self.since) >= GIVE_UP_MS,
             // Its own replica is silent if its disk is stuck.
             Stage::Leading(..) if env.quorums.has_primary => {
-                !self.has_quorum(env, is_recent) || !is_recent(self.member(env.me))
+                let is_silent = !is_recent(self.member(env.me));
+                !self.has_quorum(env, is_recent)
+                    || is_silent && !planted(ExtraBug::LogLeaderNeverYields)
             }
             Stage::Leading(..) => {
                 !self.is_idle()
@@ -256,9 +280,10 @@ impl Leader {
         (slot, phase): (Arc<Slot>, Phase),
     ) {
         if planted(Bug::LogAppliedBeforeDecided) {
-            replica.follower.learn(Arc::clone(&slot));
+            replica.follower.learn(Arc::clone(&slot), env.now());
             replica.follower.apply(env);
         }
+        self.lag_base = slot.head.before.seq;
         self.stage = Stage::Leading(slot, phase);
         self.send_to_all(env.now());
     }
@@ -282,12 +307,12 @@ impl Leader {
         if !self.has_quorum(env, |member| member.accepted >= Some(slot.head.id.index)) {
             return;
         }
-        replica.follower.learn(Arc::clone(&slot));
+        replica.follower.learn(Arc::clone(&slot), env.now());
         replica.follower.apply(env);
         self.replies.on_decided(slot.head.id);
         let is_awaited = !env.quorums.has_primary || self.replies.awaits_copies();
         self.broadcast_by(env.now().plus_ms(if is_awaited { 0 } else { NOTICE_MS }));
-        self.stage = Stage::Leading(slot, Phase::Decided);
+        self.stage = Stage::Leading(Arc::new(slot.without_values()), Phase::Decided);
     }
 
     fn note_handover<T: Table>(&mut self, env: &Env<'_, '_, T>) {
@@ -325,7 +350,7 @@ impl Leader {
                 readmitted: self.tickets.values().copied().collect(),
                 is_handed_over: self.is_handed_over,
                 read: None,
-                lags: is_heartbeat.then(|| self.lags(env, slot.head.before.seq)),
+                lags: is_heartbeat.then(|| self.lags(env, self.lag_base)),
             };
             let quorums = env.quorums;
             for node in quorums.members() {
@@ -357,9 +382,7 @@ impl Leader {
             bytes = slot.bytes();
             append.slot = Some(Arc::clone(slot));
         }
-        if node != env.me {
-            append.read = self.round.as_ref().and_then(|round| round.read_for(node));
-        }
+        append.read = self.round.as_ref().and_then(|round| round.read_for(node));
         member.resend = env.now().plus_ms(RESEND_MS + (bytes / RESEND_BYTES_PER_MS) as u64);
         append
     }

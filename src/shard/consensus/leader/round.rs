@@ -4,27 +4,24 @@
 //! plain writes bypass the log, so the leader also reads a majority. The same answers confirm its
 //! ballot.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use super::evaluation::Evaluation;
+use super::majority_read::{MajorityRead, Snapshot};
 use super::replies::{Batch, Held, too_slow};
 use super::{Leader, Resign, Stage, Waiter};
-use crate::api::{Fault, Reply};
-use crate::causality::{NodeId, Object, merge};
+use crate::api::Fault;
+use crate::causality::{NodeId, Object};
 use crate::hash::Key;
-use crate::limits::{
-    ANSWER_BYTES_MAX, LOG_SLOT_BYTES, LOG_SLOT_REQUESTS_MAX, TURN_STEPS, UNDURABLE_BYTES_MAX,
-};
+use crate::limits::{ANSWER_BYTES_MAX, LOG_SLOT_BYTES, LOG_SLOT_REQUESTS_MAX, UNDURABLE_BYTES_MAX};
 use crate::marks::sometimes;
 use crate::planted::{Bug, planted};
 use crate::shard::Table;
-use crate::shard::consensus::commands::{self, Workspace};
+use crate::shard::consensus::commands;
 use crate::shard::consensus::env::{COLD_READS_MAX, Env, Fetch};
 use crate::shard::consensus::log::Replica;
-use crate::shard::consensus::message::{
-    Done, Head, Job, Phase, ReadSet, Slot, SlotId, Task, payload_bytes,
-};
-use crate::shard::consensus::results::{self, ResultCache, Results};
+use crate::shard::consensus::message::{Done, Head, Job, Phase, ReadSet, SlotId, payload_bytes};
 use crate::time::{Hlc, Mono};
 
 #[derive(Debug, Default)]
@@ -32,19 +29,14 @@ pub(super) struct Round {
     waiters: Vec<Waiter>,
     /// The keys whose values are needed, and not only their versions.
     wanted: BTreeSet<Key>,
-    objects: BTreeMap<Key, Object>,
+    snapshot: Snapshot,
     /// Bytes of the values that were read.
     bytes: usize,
     /// Keys whose only copy is corrupt.
     corrupt: BTreeSet<Key>,
-    /// The timestamp of its writes, set when the local reads are done. A plain write that this
-    /// replica takes later is newer, and so it wins.
+    /// The time of the round, set when the local reads are done.
     hlc: Option<Hlc>,
-    /// The majority read, with the first broadcast that carries it.
-    read: Option<(u64, ReadSet)>,
-    answers: BTreeMap<NodeId, Vec<Object>>,
-    /// Keys of which a majority does not hold what was read.
-    unsettled: BTreeSet<Key>,
+    read: Option<MajorityRead>,
 }
 
 /// The state of the local reads.
@@ -58,18 +50,6 @@ enum Gathered {
     Corrupt,
 }
 
-/// The evaluation of a round.
-struct Evaluation<'a> {
-    workspace: Workspace,
-    head: Head,
-    cache: &'a ResultCache,
-    fresh: Results,
-    /// The keys that commands have looked at.
-    seen: BTreeSet<Key>,
-    /// Why new values are refused now, if they are.
-    no_room: Option<Fault>,
-}
-
 impl Leader {
     /// Moves the current round on, or begins one. Returns whether to call it again.
     pub(super) fn advance_round<T: Table>(
@@ -80,6 +60,9 @@ impl Leader {
         let Stage::Leading(slot, Phase::Decided) = &self.stage else { return Ok(false) };
         let head = slot.head;
         if self.round.is_none() && self.queue.is_empty() || replica.follower.is_applying() {
+            return Ok(false);
+        }
+        if self.holds_requests(env) {
             return Ok(false);
         }
         if !env.has_applied(head.last) && !planted(Bug::LogLeadsWithoutCatchUp) {
@@ -98,7 +81,9 @@ impl Leader {
             match round.gather(env) {
                 Gathered::Requests(count) => {
                     self.requeue(round.waiters.split_off(count));
-                    self.begin_majority_read(env, &mut round);
+                    round.hlc = Some(env.shard.timestamp(env.step.now));
+                    round.read =
+                        (!env.quorums.has_primary).then(|| self.begin_read(env, &round.snapshot));
                 }
                 Gathered::Waiting => {}
                 Gathered::TooLarge(index) => {
@@ -113,11 +98,13 @@ impl Leader {
                 }
             }
         }
-        let Some(hlc) = round.hlc.filter(|_| self.has_read_majority(env, &round)) else {
+        let wants = round.waiters.iter().map(|waiter| usize::from(waiter.job.copies)).max();
+        let wanted = (&mut round.snapshot, wants.unwrap_or(0));
+        let is_read = round.read.as_mut().is_none_or(|read| self.advance_read(env, read, wanted));
+        let Some(hlc) = round.hlc.filter(|_| is_read) else {
             self.round = Some(round);
             return Ok(false);
         };
-        self.merge_answers(env, &mut round);
         self.evaluate(env, replica, round, (head, hlc));
         Ok(true)
     }
@@ -159,47 +146,6 @@ impl Leader {
         round
     }
 
-    fn begin_majority_read<T: Table>(&mut self, env: &mut Env<'_, '_, T>, round: &mut Round) {
-        round.hlc = Some(env.shard.clock.tick(env.step.now));
-        if !env.quorums.has_primary {
-            let keys = round.objects.iter().map(|(key, it)| (key.clone(), it.dots().collect()));
-            round.read = Some((self.serial + 1, Arc::new(keys.collect())));
-            self.send_to_all(env.now());
-        }
-    }
-
-    /// This replica's own answer says that what it read here is durable.
-    fn has_read_majority<T: Table>(&self, env: &Env<'_, '_, T>, round: &Round) -> bool {
-        round.read.as_ref().is_none_or(|(serial, _)| {
-            let has_answered = |node| node == env.me || round.answers.contains_key(&node);
-            self.member(env.me).confirmed >= *serial
-                && env.quorums.is_quorum(self.ballot, has_answered)
-        })
-    }
-
-    fn merge_answers<T: Table>(&self, env: &Env<'_, '_, T>, round: &mut Round) {
-        if round.answers.is_empty() || planted(Bug::LogWithoutMajorityRead) {
-            return;
-        }
-        for (index, (key, own)) in round.objects.iter_mut().enumerate() {
-            let theirs = round.answers.values().map(|objects| &objects[index]);
-            let merged = theirs.fold(own.clone(), |merged, object| merge(&merged, object));
-            // Two empty answers can hide a plain delete that only one replica has seen.
-            let is_exact = !merged.entries.is_empty() || env.shard.is_linearizable(key.bucket);
-            let agrees = |node| {
-                let answer = round.answers.get(&node).map(|objects| &objects[index]);
-                answer.or((node == env.me).then_some(&*own)).is_some_and(|object| {
-                    object.dots().eq(merged.dots())
-                        && (is_exact || object.ctx.dominates(&merged.ctx))
-                })
-            };
-            if !env.quorums.is_quorum(self.ballot, agrees) && !planted(Bug::LogReadNotWrittenBack) {
-                round.unsettled.insert(key.clone());
-            }
-            *own = merged;
-        }
-    }
-
     /// Runs the requests of a round, and proposes what they wrote.
     fn evaluate<T: Table>(
         &mut self,
@@ -208,18 +154,10 @@ impl Leader {
         round: Round,
         (head, hlc): (Head, Hlc),
     ) {
-        let time = (env.step.now.unix_ms, hlc);
-        let mut evaluation = Evaluation {
-            workspace: Workspace::new(env.partition, time, head.last, round.objects),
-            head,
-            cache: &replica.results,
-            fresh: Results::new(),
-            seen: BTreeSet::new(),
-            no_room: self.no_room(env),
-        };
+        let state = (self.no_room(env), std::mem::take(&mut self.deletions));
+        let mut evaluation = Evaluation::new(env, replica, (head, hlc), round.snapshot, state);
         let (mut held, mut waiters) = (Vec::new(), round.waiters.into_iter());
-        while evaluation.workspace.bytes() < LOG_SLOT_BYTES
-            && evaluation.workspace.steps < TURN_STEPS
+        while evaluation.takes_more()
             && let Some(Waiter { caller, job }) = waiters.next()
         {
             let is_late = caller.deadline <= env.now();
@@ -237,13 +175,14 @@ impl Leader {
             }
         }
         self.requeue(waiters.collect());
-        env.shard.redis.budget.spend(env.step.now.mono, evaluation.workspace.steps);
+        self.deletions = evaluation.take_deletions();
+        env.shard.redis.budget.spend(env.step.now.mono, evaluation.steps());
         let id = SlotId { ballot: self.ballot, index: head.id.index + 1 };
-        let slot = evaluation.into_slot(env, id, &round.unsettled);
+        let slot = evaluation.into_slot(env, id);
         self.replies.push(Batch {
             held,
             slot: slot.as_ref().map(|_| id),
-            serial: round.read.map_or(self.serial + 1, |(serial, _)| serial),
+            serial: round.read.map_or(self.serial + 1, |read| read.serial),
             is_safe: false,
             upto: slot.as_ref().map_or(head.last, |slot| slot.head.last),
         });
@@ -255,11 +194,13 @@ impl Leader {
     }
 
     fn no_room<T: Table>(&self, env: &Env<'_, '_, T>) -> Option<Fault> {
-        if env.step.table.is_out_of_memory() {
-            return Some(Fault::OutOfMemory);
+        if env.step.table.is_full() {
+            Some(Fault::DiskFull)
+        } else if env.step.table.is_out_of_memory() {
+            Some(Fault::OutOfMemory)
+        } else {
+            (!self.has_quorum(env, |member| !member.is_full)).then_some(Fault::DiskFull)
         }
-        let has_room = !env.step.table.is_full() && self.has_quorum(env, |member| !member.is_full);
-        (!has_room).then_some(Fault::DiskFull)
     }
 }
 
@@ -270,13 +211,12 @@ impl Round {
 
     /// The majority read, unless this replica has answered it.
     pub(super) fn read_for(&self, node: NodeId) -> Option<(u64, ReadSet)> {
-        self.read.clone().filter(|_| !self.answers.contains_key(&node))
+        self.read.as_ref()?.for_replica(node)
     }
 
-    pub(super) fn on_objects(&mut self, from: NodeId, (serial, objects): (u64, Vec<Object>)) {
-        if self.read.as_ref().is_some_and(|read| read.0 == serial && read.1.len() == objects.len())
-        {
-            self.answers.insert(from, objects);
+    pub(super) fn on_objects(&mut self, from: NodeId, answer: (u64, Vec<Object>)) {
+        if let Some(read) = &mut self.read {
+            read.on_answer(from, answer);
         }
     }
 
@@ -288,7 +228,7 @@ impl Round {
                 break;
             }
             for key in waiter.job.task.keys() {
-                if self.objects.contains_key(key) {
+                if self.snapshot.objects.contains_key(key) {
                     continue;
                 }
                 if self.bytes > 2 * ANSWER_BYTES_MAX {
@@ -308,76 +248,11 @@ impl Round {
                     }
                 };
                 self.bytes += payload_bytes(&object);
-                self.objects.insert(key.clone(), object);
+                self.snapshot.objects.insert(key.clone(), object);
             }
             count += 1;
         }
         if waiting > 0 { Gathered::Waiting } else { Gathered::Requests(count) }
-    }
-}
-
-impl Evaluation<'_> {
-    /// Evaluates one request. An error refuses this attempt only, and is not remembered.
-    fn run<T: Table>(
-        &mut self,
-        env: &Env<'_, '_, T>,
-        job: &Job,
-        corrupt: &BTreeSet<Key>,
-    ) -> Result<Reply, Fault> {
-        let window = &self.head.window;
-        let command = match &job.task {
-            Task::Run(command) => command,
-            Task::Outcome { key, id } => {
-                let settled = self.cache.outcome(&mut self.fresh, window, (*id, key.token));
-                return Ok(Reply::Outcome(settled));
-            }
-            Task::Barrier => return Ok(Reply::Count(0)),
-        };
-        if let Some(reply) = self.cache.replay(&self.fresh, window, job)
-            && !planted(Bug::LogResultForgotten)
-        {
-            return Ok(reply);
-        }
-        if let Some(fault) = &self.no_room
-            && commands::adds(command, env.step.now.unix_ms)
-        {
-            return Err(fault.clone());
-        }
-        let is_blind = commands::is_blind(command, job.previous);
-        if !is_blind && command.keys().any(|key| corrupt.contains(key)) {
-            return Err(Fault::Damaged { damaged: 1 });
-        }
-        let mut reply = commands::run(&mut self.workspace, command, job.previous);
-        if !is_blind {
-            self.seen.extend(command.keys().cloned());
-        }
-        if !job.has_session
-            && let Reply::BatchWritten { events, .. } = &mut reply
-        {
-            *events = Vec::new();
-        }
-        results::remember(&mut self.fresh, job, &reply);
-        Ok(reply)
-    }
-
-    /// The slot of the round. `None` = nothing was written.
-    fn into_slot<T: Table>(
-        self,
-        env: &Env<'_, '_, T>,
-        id: SlotId,
-        unsettled: &BTreeSet<Key>,
-    ) -> Option<Slot> {
-        let Self { mut workspace, head, cache, fresh, seen, .. } = self;
-        for key in &seen {
-            workspace.settle(key, !unsettled.contains(key));
-        }
-        if workspace.last() == head.last && fresh.is_empty() {
-            return None;
-        }
-        let window = cache.write(env, &mut workspace, &fresh, head.window);
-        let (before, last) = (head.last, workspace.last());
-        let head = Head { id, parent: Some(head.id), before, last, window };
-        Some(Slot { head, adds: workspace.adds(), items: workspace.into_items() })
     }
 }
 

@@ -11,7 +11,7 @@
 use bytes::Bytes;
 
 use super::{Claim, Dots, Facts, History, Reader, Write};
-use crate::causality::{Dot, Object};
+use crate::causality::{Dot, Entry, Object};
 use crate::hash::{Key, PartitionId};
 use crate::limits::RETRY_NOTES_MAX;
 
@@ -53,8 +53,11 @@ impl History {
         let Some(facts) = self.keys.get_mut(key) else { return };
         facts.was_crowded |= object.ctx.notes().count() >= RETRY_NOTES_MAX;
         object.ctx.notes().for_each(|note| facts.notes.raise_to(note));
-        for entry in &object.entries {
-            facts.entries.entry(entry.dot).or_insert_with(|| entry.clone());
+        let is_new = |entry: &&Entry| !facts.entries.contains_key(&entry.dot);
+        let new: Vec<&Entry> = object.entries.iter().filter(is_new).collect();
+        facts.entries.extend(new.iter().map(|&entry| (entry.dot, entry.clone())));
+        for entry in new {
+            self.end_overwritten(key, entry);
         }
     }
 

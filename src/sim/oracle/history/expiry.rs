@@ -9,7 +9,7 @@ use bytes::Bytes;
 
 use super::{Dots, Event, History, Reader};
 use crate::api::RequestId;
-use crate::causality::Dot;
+use crate::causality::{Dot, Entry};
 use crate::hash::{Key, PartitionId};
 
 const E1: &str = "E1 nothing is shown after its time";
@@ -41,6 +41,23 @@ impl History {
             facts.over.insert(dot);
             facts.deleted.insert(dot);
             facts.deleted.extend(minted.past.iter().chain(&minted.copies).chain(&minted.perhaps));
+        }
+    }
+
+    /// Treats a value from the log as expired once it loses against a concurrent overwrite, which is
+    /// ordered after it (docs/conditional-writes.md). `new` may be either of the two.
+    pub(super) fn end_overwritten(&mut self, key: &Key, new: &Entry) {
+        let Some((facts, home)) = self.keys.get(key).and_then(|it| Some((it, it.home?))) else {
+            return;
+        };
+        let pairs = facts.entries.values().flat_map(|other| [(new, other), (other, new)]);
+        let is_concurrent = |winner: &Entry, loser: &Entry| {
+            self.events.get(&(home, winner.dot)).is_some_and(|it| !it.past.contains(&loser.dot))
+        };
+        let hidden = pairs
+            .filter(|(winner, loser)| winner.overwrites(loser) && is_concurrent(winner, loser));
+        for dot in hidden.map(|(_, loser)| loser.dot).collect::<Vec<_>>() {
+            self.end((home, dot));
         }
     }
 

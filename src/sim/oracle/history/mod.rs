@@ -429,6 +429,11 @@ impl History {
         seen
     }
 
+    /// Whether a client has begun a write of this key.
+    pub(in crate::sim) fn has_key(&self, key: &Key) -> bool {
+        self.keys.contains_key(key)
+    }
+
     /// Every event of a key.
     pub(in crate::sim) fn events_of(&self, key: &Key) -> Vec<Dot> {
         self.keys.get(key).map(|facts| facts.dots.iter().copied().collect()).unwrap_or_default()

@@ -1,11 +1,14 @@
 //! Directed tests of the log in states that random runs rarely reach.
 
+mod leaders;
+mod one_order;
+
 use std::sync::Arc;
 
 use super::Envelope;
 use super::message::{Ballot, Body};
 use crate::api::{Command, Expiry, OnlyIf, Op, Reply, Request, RequestId, WriteContext};
-use crate::cluster::LEVEL_2;
+use crate::cluster::{LEVEL_2, LEVEL_3};
 use crate::hash::{Key, PartitionId};
 use crate::shard::tests::harness::world::{Faults, World, expire, get, node_id, put};
 use crate::shard::{Input, Message};
@@ -19,8 +22,47 @@ fn world(sync_us: u64) -> World {
     world
 }
 
+/// The same at the newest level, with a counter of 1 whose log node 0 leads, and settled clocks.
+fn upgraded_world(seed: u64) -> World {
+    let faults = Faults { delay_us: 200, sync_us: 200, ..Faults::default() };
+    let mut world = World::new(seed, 3, 1, 3, 1, faults);
+    Arc::make_mut(&mut world.layout).feature_level = LEVEL_3;
+    world.publish();
+    assert_eq!(count(&world.call(0, increment())), 1);
+    pass(&mut world, 4_000);
+    assert_eq!(leaders(&world), [0]);
+    world
+}
+
+fn pass(world: &mut World, ms: u64) {
+    world.run_until(world.now.mono.plus_ms(ms));
+}
+
+/// The nodes that take themselves for the leader.
+fn leaders(world: &World) -> Vec<usize> {
+    let logs = |node: usize| world.nodes[node].units[0].shard.consensus.logs.values();
+    (0..3).filter(|&node| logs(node).any(|log| log.has_leader())).collect()
+}
+
+/// The result of an increment.
+fn count(reply: &Reply) -> u64 {
+    let Reply::Written(written) = reply else { panic!("{reply:?}") };
+    str::from_utf8(written.previous.as_ref().unwrap()).unwrap().parse().unwrap()
+}
+
+fn counter() -> Key {
+    Key::plain("counter")
+}
+
+/// The value of the counter on a node. The harness judges reads without knowing the log's writes.
+fn value(world: &mut World, node: usize) -> Option<String> {
+    let object = world.table(node, &counter()).holds(&counter());
+    let live = object.live_winner(world.now.unix_ms);
+    live.map(|entry| String::from_utf8(entry.payload.to_vec()).unwrap())
+}
+
 fn increment() -> Request {
-    let command = Command::Increment { key: Key::plain("counter"), by: 1 };
+    let command = Command::Increment { key: counter(), by: 1 };
     Request::new(Op::Conditional(Box::new(command)))
 }
 

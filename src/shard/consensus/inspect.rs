@@ -1,0 +1,39 @@
+//! What the simulator's oracles may know about an acceptor record.
+
+use std::sync::Arc;
+
+use super::acceptor::Acceptor;
+use super::message::Ballot;
+use super::results;
+use crate::api::RequestId;
+use crate::causality::Dot;
+use crate::shard::Record;
+use crate::shard::message::ReplicaItem;
+
+/// A slot that a replica has accepted.
+#[derive(Clone, Debug)]
+pub(crate) struct AcceptedSlot {
+    ballot: Ballot,
+    /// The last dot of the earlier slots.
+    pub(crate) before: Dot,
+    pub(crate) items: Vec<ReplicaItem>,
+    /// The request behind each dot, where the slot records it.
+    pub(crate) requests: Vec<(Dot, RequestId)>,
+}
+
+impl AcceptedSlot {
+    /// The slot in an acceptor record, unless it has no writes or has dropped them.
+    pub(crate) fn of(record: &Record) -> Option<Self> {
+        let acceptor: Acceptor =
+            postcard::from_bytes(&record.object.entries.first()?.payload).ok()?;
+        let (ballot, slot) = acceptor.vote().cloned().filter(|(_, slot)| !slot.items.is_empty())?;
+        let slot = Arc::unwrap_or_clone(slot);
+        let requests = slot.items.iter().flat_map(results::requests_in).collect();
+        Some(Self { ballot, before: slot.head.before, items: slot.items, requests })
+    }
+
+    /// Of two slots with the same dots, only the one with the higher ballot can be decided.
+    pub(crate) fn outbids(&self, other: &Self) -> bool {
+        self.ballot > other.ballot
+    }
+}

@@ -1,0 +1,85 @@
+//! How a leader that is [unfit](Unfit) hands its log to another replica.
+//!
+//! It does so only if the other replicas form a healthy majority without it; otherwise it is still
+//! the best leader for reads and deletes. It first finishes the slot in flight, so that no outcome
+//! becomes unknown. Then it names the most advanced replica as its successor, which need not wait
+//! for a timeout. Source: leadership transfer in Ongaro, "Consensus: Bridging Theory and Practice".
+
+use super::{Leader, Member, Stage};
+use crate::causality::NodeId;
+use crate::marks::sometimes;
+use crate::planted::{ExtraBug, planted};
+use crate::shard::Table;
+use crate::shard::consensus::env::Env;
+use crate::shard::consensus::fitness::Unfit;
+use crate::shard::consensus::message::{Ballot, Phase};
+
+/// How long a leader tries to finish its slot before it steps down anyway, in milliseconds.
+const FINISH_MS: u64 = 500;
+/// How long a new leader without room waits to hear whether the others have any, in milliseconds.
+const INQUIRY_MS: u64 = 200;
+
+impl Leader {
+    /// Its ballot and its successor, if it is to step down now.
+    pub(in crate::shard::consensus) fn hand_off<T: Table>(
+        &mut self,
+        env: &Env<'_, '_, T>,
+    ) -> Option<(Ballot, NodeId)> {
+        let unfit = env.unfit().filter(|_| !planted(ExtraBug::LogLeaderNeverYields));
+        let Some((unfit, successor)) = unfit.and_then(|it| Some((it, self.successor(env, it)?)))
+        else {
+            self.leaves_by = None;
+            return None;
+        };
+        self.abandon_round();
+        let leaves_by = *self.leaves_by.get_or_insert(env.now().plus_ms(FINISH_MS));
+        let is_proposing = matches!(self.stage, Stage::Leading(_, Phase::Proposed));
+        let is_finished = !is_proposing && self.replies.is_empty();
+        let is_stalled = matches!(unfit, Unfit::Stalled(_));
+        if !is_finished && !is_stalled && env.now() < leaves_by {
+            return None;
+        }
+        sometimes!("a stopping node handed a log over", unfit == Unfit::Stopping);
+        sometimes!("a full node handed a log over", unfit == Unfit::Full);
+        sometimes!("a node with a stalled disk handed a log over", is_stalled);
+        Some((self.ballot, successor))
+    }
+
+    /// Whether it is finishing its slot in order to step down.
+    pub(in crate::shard::consensus) fn is_leaving(&self) -> bool {
+        self.leaves_by.is_some()
+    }
+
+    /// Whether requests stay queued, because a successor may soon run them.
+    pub(super) fn holds_requests<T: Table>(&self, env: &Env<'_, '_, T>) -> bool {
+        let is_unheard = |node| env.shard.reaches(node) && self.member(node).answered == 0;
+        let is_inquiring = env.is_full()
+            && env.now().ms_since(self.since) < INQUIRY_MS
+            && env.quorums.count(is_unheard) > 0;
+        self.is_leaving() || is_inquiring
+    }
+
+    /// The most advanced of the other replicas, if enough of them are better off than this one.
+    fn successor<T: Table>(&self, env: &Env<'_, '_, T>, unfit: Unfit) -> Option<NodeId> {
+        let own = self.member(env.me);
+        let is_better = |member: Member| match unfit {
+            Unfit::Stopping => true,
+            Unfit::Full => member.answered > 0 && member.heard.is_some() && !member.is_full,
+            Unfit::Stalled(since) => {
+                let is_campaign = matches!(self.stage, Stage::Campaign(_));
+                member.heard >= Some(since) && (is_campaign || member.answered > own.answered)
+            }
+        };
+        let is_healthy =
+            |node| node != env.me && env.shard.reaches(node) && is_better(self.member(node));
+        if env.quorums.count(is_healthy) < env.quorums.majority() {
+            return None;
+        }
+        let healthy = env.quorums.current.iter().copied().filter(|&node| is_healthy(node));
+        // Of equals the first one, which coordinators try first too.
+        healthy.rev().max_by_key(|&node| {
+            let member = self.member(node);
+            (!member.is_full, member.accepted, member.applied)
+        })
+    }
+}

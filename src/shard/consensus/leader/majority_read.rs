@@ -1,0 +1,176 @@
+//! The read with which a masterless leader learns of plain writes, which bypass its log.
+//!
+//! Replicas answer at different moments. So the answers may show a plain write but miss an earlier
+//! one that was acknowledged in between, which would then outlive the log's write. If the answers
+//! hold a version that the leader did not have when it began, it therefore reads those keys a second
+//! time, and adds what is older than the winner. Newer versions are ordered after the round.
+//! Source: the double collect of Afek et al., "Atomic Snapshots of Shared Memory", 1993.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use super::Leader;
+use crate::causality::{Dot, Entry, NodeId, Object, merge};
+use crate::hash::Key;
+use crate::limits::MEMBER_PATIENCE_MS;
+use crate::marks::sometimes;
+use crate::planted::{Bug, ExtraBug, planted};
+use crate::shard::Table;
+use crate::shard::consensus::env::Env;
+use crate::shard::consensus::message::ReadSet;
+use crate::time::Mono;
+
+/// What a round knows about its keys.
+#[derive(Debug, Default)]
+pub(super) struct Snapshot {
+    /// What commands see of each key.
+    pub(super) objects: BTreeMap<Key, Object>,
+    /// Keys of which a majority does not hold that.
+    pub(super) unsettled: BTreeSet<Key>,
+    /// The result of the second read, for the keys that had one.
+    pub(super) later: BTreeMap<Key, Object>,
+}
+
+/// A read in progress.
+#[derive(Debug)]
+pub(super) struct MajorityRead {
+    /// The first broadcast that carries it.
+    pub(super) serial: u64,
+    began: Mono,
+    keys: ReadSet,
+    /// The leader, if the snapshot holds its answer already, as in the first read.
+    included: Option<NodeId>,
+    answers: BTreeMap<NodeId, Vec<Object>>,
+}
+
+impl MajorityRead {
+    /// The read, unless this replica has answered it.
+    pub(super) fn for_replica(&self, node: NodeId) -> Option<(u64, ReadSet)> {
+        (!self.has_answered(node)).then(|| (self.serial, Arc::clone(&self.keys)))
+    }
+
+    pub(super) fn on_answer(&mut self, from: NodeId, (serial, objects): (u64, Vec<Object>)) {
+        if serial == self.serial && objects.len() == self.keys.len() {
+            self.answers.insert(from, objects);
+        }
+    }
+
+    fn has_answered(&self, node: NodeId) -> bool {
+        self.included == Some(node) || self.answers.contains_key(&node)
+    }
+
+    /// All answers about the key at `index`, merged into `own`.
+    fn merged(&self, index: usize, own: &Object) -> Object {
+        self.answers.values().fold(own.clone(), |merged, theirs| merge(&merged, &theirs[index]))
+    }
+}
+
+impl Leader {
+    /// Asks the other replicas for the keys that were read here.
+    pub(super) fn begin_read<T: Table>(
+        &mut self,
+        env: &Env<'_, '_, T>,
+        snapshot: &Snapshot,
+    ) -> MajorityRead {
+        self.ask(env.now(), snapshot.objects.iter(), Some(env.me))
+    }
+
+    /// Merges the answers once they suffice. Returns whether the snapshot is complete. A request
+    /// that `wants` more replicas than a majority is waited for briefly.
+    pub(super) fn advance_read<T: Table>(
+        &mut self,
+        env: &Env<'_, '_, T>,
+        read: &mut MajorityRead,
+        (snapshot, wants): (&mut Snapshot, usize),
+    ) -> bool {
+        let has_answered = |node| read.has_answered(node);
+        let is_awaited = |node| !has_answered(node) && env.shard.reaches(node);
+        let lacks_some = env.quorums.count(has_answered) < wants
+            && env.quorums.count(is_awaited) > 0
+            && env.now().ms_since(read.began) < MEMBER_PATIENCE_MS;
+        // This replica's own answer says that what it read here is durable.
+        if self.member(env.me).confirmed < read.serial
+            || !env.quorums.is_quorum(self.ballot, has_answered)
+            || lacks_some
+        {
+            return false;
+        }
+        if planted(Bug::LogWithoutMajorityRead) {
+            return true;
+        }
+        if read.included.is_none() {
+            add_older_versions(read, snapshot);
+            return true;
+        }
+        let changed = self.merge_answers(env, read, snapshot);
+        if changed.is_empty() || planted(ExtraBug::LogReadsOnce) {
+            return true;
+        }
+        sometimes!("the leader of a log read a key a second time");
+        *read = self.ask(env.now(), changed.iter().map(|key| (key, &snapshot.objects[key])), None);
+        false
+    }
+
+    fn ask<'a>(
+        &mut self,
+        now: Mono,
+        objects: impl Iterator<Item = (&'a Key, &'a Object)>,
+        included: Option<NodeId>,
+    ) -> MajorityRead {
+        let keys = objects.map(|(key, object)| (key.clone(), object.dots().collect())).collect();
+        self.send_to_all(now);
+        let (serial, answers) = (self.serial + 1, BTreeMap::new());
+        MajorityRead { serial, began: now, keys: Arc::new(keys), included, answers }
+    }
+
+    /// Merges the answers to the first read. Returns the keys that need a second one.
+    fn merge_answers<T: Table>(
+        &self,
+        env: &Env<'_, '_, T>,
+        read: &MajorityRead,
+        snapshot: &mut Snapshot,
+    ) -> Vec<Key> {
+        let mut changed = Vec::new();
+        if read.answers.is_empty() {
+            return changed;
+        }
+        for (index, (key, own)) in snapshot.objects.iter_mut().enumerate() {
+            let merged = read.merged(index, own);
+            // Two empty answers can hide a plain delete that only one replica has seen.
+            let is_exact = !merged.entries.is_empty() || env.shard.is_linearizable(key.bucket);
+            let agrees = |node| {
+                let answer = read.answers.get(&node).map(|objects| &objects[index]);
+                answer.or((node == env.me).then_some(&*own)).is_some_and(|object| {
+                    object.dots().eq(merged.dots())
+                        && (is_exact || object.ctx.dominates(&merged.ctx))
+                })
+            };
+            if !env.quorums.is_quorum(self.ballot, agrees) && !planted(Bug::LogReadNotWrittenBack) {
+                snapshot.unsettled.insert(key.clone());
+            }
+            let is_new = |dot: Dot| !own.ctx.covers(dot);
+            if merged.dots().any(is_new) && env.shard.orders_writes(key) {
+                changed.push(key.clone());
+            }
+            *own = merged;
+        }
+        changed
+    }
+}
+
+/// Takes from the second read the versions that lose against the winner of the first.
+fn add_older_versions(read: &MajorityRead, snapshot: &mut Snapshot) {
+    for (index, (key, _)) in read.keys.iter().enumerate() {
+        let object = snapshot.objects.get_mut(key).expect("the keys are those of the snapshot");
+        let later = read.merged(index, object);
+        let winner = object.winner().map(Entry::rank);
+        let is_older = |it: &&Entry| !object.ctx.covers(it.dot) && Some(it.rank()) < winner;
+        let older: Vec<Entry> = later.entries.iter().filter(is_older).cloned().collect();
+        for entry in older {
+            object.ctx.raise_to(entry.dot);
+            object.entries.push(entry);
+        }
+        object.entries.sort_unstable_by_key(|entry| entry.dot);
+        snapshot.later.insert(key.clone(), later);
+    }
+}

@@ -1,0 +1,119 @@
+//! The results of recent writes that have no request id from their client.
+//!
+//! A coordinator gives such a write an id of its own, so that it can retry after a change of
+//! leader. Retries are rare and end at the request's deadline, so these results are not worth a
+//! record. They travel in their slot, as an item without dots that no replica applies, and every
+//! replica keeps them in memory for a few seconds. A replica that has missed or dropped a slot
+//! notes how new its ids may have been, and answers their retries as unknown.
+//!
+//! Only first attempts that wrote something are kept here. The result of a retry is a record
+//! (`results.rs`), because it must stop a first attempt that arrives much later.
+
+use std::collections::VecDeque;
+
+use bytes::Bytes;
+
+use super::message::{Head, Slot, SlotId};
+use super::results::{RESULT_BUCKET, encode, made_ms};
+use crate::api::RequestId;
+use crate::causality::{Dot, Entry, Object};
+use crate::hash::{Key, Token};
+use crate::limits::{LOG_RECENT_BYTES_MAX, LOG_RECENT_MS};
+use crate::shard::message::ReplicaItem;
+use crate::time::{Hlc, Mono};
+
+/// The memory that a slot's results take besides their encoding, in bytes.
+const OVERHEAD_BYTES: usize = 96;
+
+/// The encoded replies of one slot, by request id.
+pub(super) type Replies = Vec<(RequestId, Bytes)>;
+
+/// The results of the last decided slots of one log.
+#[derive(Debug, Default)]
+pub(super) struct RecentResults {
+    /// Oldest first.
+    slots: VecDeque<Kept>,
+    bytes: usize,
+    /// The newest slot that was taken in.
+    last: Option<SlotId>,
+    /// Results of ids made up to this Unix time, in milliseconds, may be missing.
+    forgotten_ms: u64,
+}
+
+#[derive(Debug)]
+struct Kept {
+    /// See [`item`].
+    payload: Bytes,
+    /// No id in this slot or an earlier one was made after this Unix time, in milliseconds.
+    newest_ms: u64,
+    expiry: Mono,
+}
+
+impl RecentResults {
+    pub(super) fn bytes(&self) -> usize {
+        self.bytes
+    }
+
+    /// Takes in a decided slot.
+    pub(super) fn learn(&mut self, slot: &Slot, now: Mono) {
+        let Head { id, parent, window, .. } = slot.head;
+        if self.last.is_some_and(|last| last == id || last.index > id.index) {
+            return;
+        }
+        let carrier = slot.items.last().filter(|item| item.dots.is_empty());
+        let payload = carrier.and_then(|item| Some(&item.object.entries.first()?.payload));
+        if parent.is_none() || parent != self.last || slot.items.is_empty() {
+            let earlier = payload.and_then(|it| postcard::take_from_bytes::<u64>(it).ok());
+            let missed_ms = earlier.map_or(window.newest_ms, |(earlier_ms, _)| earlier_ms);
+            self.forgotten_ms = self.forgotten_ms.max(missed_ms);
+        }
+        self.last = Some(id);
+        if let Some(payload) = payload {
+            self.bytes += OVERHEAD_BYTES + payload.len();
+            // A copy, so that the buffer of a large slot is not kept alive.
+            let (payload, expiry) = (Bytes::copy_from_slice(payload), now.plus_ms(LOG_RECENT_MS));
+            self.slots.push_back(Kept { payload, newest_ms: window.newest_ms, expiry });
+        }
+    }
+
+    /// The encoded reply to a request, if a slot has it.
+    pub(super) fn find(&self, id: RequestId) -> Option<Bytes> {
+        let made_ms = made_ms(id)?;
+        let slots = self.slots.iter().rev().take_while(|kept| kept.newest_ms >= made_ms);
+        let decoded =
+            slots.filter_map(|it| postcard::from_bytes::<(u64, Replies)>(&it.payload).ok());
+        decoded.flat_map(|(_, replies)| replies).find(|it| it.0 == id).map(|(_, reply)| reply)
+    }
+
+    /// The newest time of an id that a slot up to `head` may hold and that `find` does not know.
+    pub(super) fn forgotten_ms(&self, head: &Head) -> u64 {
+        let missed_ms = if self.last == Some(head.id) { 0 } else { head.window.newest_ms };
+        self.forgotten_ms.max(missed_ms)
+    }
+
+    /// Drops the results that are old, or too many beside the `other_bytes` of the shard's other
+    /// logs. Returns when the newest ones expire.
+    pub(super) fn evict(&mut self, now: Mono, other_bytes: usize) -> Option<Mono> {
+        loop {
+            let is_crowded = self.bytes + other_bytes > LOG_RECENT_BYTES_MAX;
+            let Some(kept) = self.slots.pop_front_if(|it| is_crowded || it.expiry <= now) else {
+                break;
+            };
+            self.bytes -= OVERHEAD_BYTES + kept.payload.len();
+            self.forgotten_ms = self.forgotten_ms.max(kept.newest_ms);
+        }
+        if self.slots.is_empty() {
+            self.slots.shrink_to_fit();
+        }
+        self.slots.back().map(|kept| kept.expiry)
+    }
+}
+
+/// The last item of a slot, which carries its replies. `earlier_ms` is the time of the newest id in
+/// the slots before it.
+pub(super) fn item(earlier_ms: u64, replies: &Replies) -> ReplicaItem {
+    let entry = Entry::register(Dot::default(), Hlc(0), encode(&(earlier_ms, replies)));
+    let object = Object { entries: vec![entry], ..Object::default() };
+    let key = Key::at(Token(0), RESULT_BUCKET, Bytes::new());
+    ReplicaItem { key, object, dots: Vec::new(), stamp: None }
+}

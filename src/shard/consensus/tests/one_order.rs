@@ -1,0 +1,55 @@
+//! A plain write races with an increment, at every distance in events and through every node.
+
+use super::{count, counter, increment, pass, upgraded_world, value};
+use crate::api::{Expiry, Op, Reply, Request, WriteContext};
+use crate::shard::tests::harness::world::{delete, put};
+
+/// The results of the race: the reply to `plain`, that to the increment of a counter at 1, and the
+/// value two seconds later.
+fn races(plain: impl Fn() -> Request) -> Vec<(Reply, u64, Option<String>)> {
+    let race = |seed: u64| {
+        let mut world = upgraded_world(seed);
+        let (via, events) = (usize::try_from(seed % 3).unwrap(), seed / 6);
+        let mut requests = [(via, plain()), (2, increment())];
+        requests.rotate_left(usize::try_from(seed / 3 % 2).unwrap());
+        let mut tickets = requests.map(|(node, request)| {
+            let ticket = world.ask(node, 0, request);
+            (0..events).for_each(|_| _ = world.step_once());
+            ticket
+        });
+        tickets.rotate_left(usize::try_from(seed / 3 % 2).unwrap());
+        pass(&mut world, 2_000);
+        let [plain, increment] = tickets.map(|ticket| world.replies[&ticket].clone());
+        (plain, count(&increment), value(&mut world, 1))
+    };
+    (0..120).map(race).collect()
+}
+
+/// Checks that exactly the two serial orders occur.
+fn check(results: &[(Reply, u64, Option<String>)], orders: [(u64, Option<&str>); 2]) {
+    for (seed, (plain, count, value)) in results.iter().enumerate() {
+        assert!(matches!(plain, Reply::Written(it) if it.existed), "{plain:?}");
+        assert!(orders.contains(&(*count, value.as_deref())), "seed {seed}: {count}, {value:?}");
+    }
+    assert!(orders.iter().all(|order| results.iter().any(|result| result.1 == order.0)));
+}
+
+#[test]
+fn a_delete_is_ordered_with_an_increment() {
+    check(&races(|| delete(&counter())), [(2, None), (1, Some("1"))]);
+}
+
+#[test]
+fn a_set_is_ordered_with_an_increment() {
+    let set = || put(&counter(), "100", WriteContext::Known);
+    check(&races(set), [(2, Some("100")), (101, Some("101"))]);
+}
+
+#[test]
+fn an_increment_that_lost_against_a_set_does_not_return_when_that_expires() {
+    let set = || {
+        let (value, context, expiry) = ("100".into(), WriteContext::Known, Expiry::After(1_000));
+        Request::new(Op::Put { key: counter(), value, context, expiry })
+    };
+    check(&races(set), [(2, None), (101, None)]);
+}

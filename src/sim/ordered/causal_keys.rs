@@ -1,0 +1,60 @@
+//! Tells the causal oracle what the log does to its keys: their deletes and changes of expiry.
+//!
+//! Such a write becomes an event when a replica first stores it, which proves that it was decided.
+//! What it replaced is read from its slot, because a stored record has lost most of its context.
+
+use std::rc::Rc;
+
+use crate::causality::Dot;
+use crate::hash::PartitionId;
+use crate::shard::{AcceptedSlot, Record};
+use crate::sim::oracle::Mint;
+use crate::sim::world::World;
+use crate::sim::world::network::Place;
+
+impl World {
+    /// Remembers a slot that a replica has accepted.
+    pub(super) fn on_proposal(&mut self, partition: PartitionId, slot: AcceptedSlot) {
+        let slot = Rc::new(slot);
+        for item in slot.items.iter().filter(|item| self.history.has_key(&item.key)) {
+            for &dot in &item.dots {
+                let known = self.ordered.proposals.entry((partition, dot));
+                let known = known.or_insert_with(|| Rc::clone(&slot));
+                if slot.outbids(known) {
+                    *known = Rc::clone(&slot);
+                }
+            }
+        }
+    }
+
+    /// Records the events of the log that a record is the first to store.
+    pub(super) fn observe_decided(&mut self, place: Place, record: &Record) {
+        let (partition, key) = (record.partition, &record.key);
+        for &stored in record.dots.iter().filter(|dot| dot.actor.is_log()) {
+            let Some(slot) = self.ordered.proposals.remove(&(partition, stored)) else { continue };
+            let Some(item) = slot.items.iter().find(|item| item.key == *key) else { continue };
+            // Only the last value of the slot is known. Earlier ones differ in their expiry.
+            let entry = item.object.entries.iter().find(|entry| item.dots.contains(&entry.dot));
+            for &dot in &item.dots {
+                let events = self.history.events_of(key);
+                if events.contains(&dot) {
+                    continue;
+                }
+                let is_replaced = |other: &Dot| item.object.supersedes(*other);
+                let replaced: Vec<Dot> = events.into_iter().filter(is_replaced).collect();
+                self.history.minted(Mint {
+                    place,
+                    partition,
+                    dot,
+                    key,
+                    value: entry.map(|entry| &entry.payload),
+                    expiry_ms: entry.map_or(0, |entry| entry.expiry_ms),
+                    replaced: &replaced,
+                    at_the_cap: false,
+                    request: slot.requests.iter().find(|it| it.0 == dot).map(|it| it.1),
+                    write: entry.and_then(|entry| self.write_of(key, &entry.payload)),
+                });
+            }
+        }
+    }
+}

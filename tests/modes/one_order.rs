@@ -1,0 +1,71 @@
+//! Masterless mode: two commands race on one key, and the result is that of one of their two orders.
+
+use crate::common::resp::encode;
+use crate::common::{Node, Resp, Value, rounds};
+
+/// The command before the race, the two that race, and one that reads the result.
+const RACES: [[&str; 4]; 6] = [
+    ["HSET k user ada", "DEL k", "HSET k seen 1", "HGETALL k"],
+    ["INCRBY k 100", "DEL k", "INCR k", "GET k"],
+    ["SET k token", "DEL k", "DEL k", "GET k"],
+    ["SET k ada EX 1000", "DEL k", "EXPIRE k 1000", "GET k"],
+    ["INCRBY k 100", "SET k 0", "INCR k", "GET k"],
+    ["DEL k", "SET k fresh", "SET k stale NX", "GET k"],
+];
+
+fn send(client: &mut Resp, command: &str, key: &str) {
+    let words = command.split(' ').map(|word| if word == "k" { key } else { word }.as_bytes());
+    client.send(&encode(&words.collect::<Vec<_>>()));
+}
+
+fn say(client: &mut Resp, command: &str, key: &str) -> Value {
+    send(client, command, key);
+    client.reply()
+}
+
+#[test]
+fn racing_plain_and_conditional_writes_match_a_serial_order() {
+    for count in [1, 3] {
+        let nodes = Node::cluster(count, &["--partitions", "16"]);
+        let [mut ours, mut theirs] =
+            [(); 2].map(|()| nodes.iter().map(Node::resp).collect::<Vec<_>>());
+        for (number, [before, first, second, after]) in RACES.into_iter().enumerate() {
+            let serial = [false, true].map(|is_swapped| {
+                let key = format!("serial:{number}:{is_swapped}");
+                let mut commands = [before, first, second, after];
+                commands[1..3].rotate_left(is_swapped.into());
+                let mut replies = commands.map(|command| say(&mut ours[0], command, &key));
+                replies[1..3].rotate_left(is_swapped.into());
+                replies
+            });
+            for trial in 0..rounds(40, 1_000) {
+                let key = format!("race:{number}:{trial}");
+                let (one, other) = (&mut ours[trial % count], &mut theirs[trial / 3 % count]);
+                let before = say(one, before, &key);
+                send(other, second, &key);
+                send(one, first, &key);
+                let replies = [before, one.reply(), other.reply(), say(one, after, &key)];
+                assert!(serial.contains(&replies), "{first} and {second}: {replies:?}");
+            }
+        }
+    }
+}
+
+#[test]
+fn watch_notices_a_key_that_came_and_went_but_not_another_one() {
+    for count in [1, 3] {
+        let nodes = Node::cluster(count, &["--partitions", "16"]);
+        let (mut watcher, mut other) = (nodes[0].resp(), nodes[count - 1].resp());
+        for (meanwhile, commits) in [("{k}other", true), ("k", false)] {
+            watcher.say("WATCH k");
+            other.say("DEL k");
+            other.say(&format!("SET {meanwhile} 1"));
+            assert_eq!(other.say(&format!("DEL {meanwhile}")), Value::Int(1));
+            watcher.say("MULTI");
+            watcher.say("INCR {k}count");
+            let reply = watcher.say("EXEC");
+            assert_eq!(reply == Value::Array(vec![Value::Int(1)]), commits, "{reply:?}");
+            assert_eq!(other.say("GET {k}count"), Value::text("1"));
+        }
+    }
+}
