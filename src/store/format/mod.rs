@@ -1,5 +1,6 @@
 //! The on-disk formats: records, commits, segments and sidecars (see docs/file-format.md).
 
+pub(super) mod bit_repair;
 pub(super) mod codec;
 pub(super) mod commit;
 pub(super) mod location;

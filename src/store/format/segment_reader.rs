@@ -170,6 +170,18 @@ pub(in crate::store) fn resolve(
     contents
 }
 
+/// The offset of the first bad bytes in what would be discarded as a torn tail.
+pub(in crate::store) fn first_torn(found: &[Found], contents: &Contents) -> Option<u64> {
+    let mut at = contents.torn.as_ref()?.start;
+    for record in found.iter().skip_while(|record| record.offset < contents.end) {
+        if record.offset != at {
+            break;
+        }
+        at = record.end();
+    }
+    Some(at)
+}
+
 /// Drops records whose count does not increase, since they cannot belong where they are.
 fn in_order(mut found: Vec<Found>, cold: bool) -> Vec<Found> {
     let mut last = None;

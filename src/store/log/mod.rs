@@ -307,6 +307,10 @@ impl Log {
             unreachable!("only a recovery is finished");
         };
         let format = recovery.format;
+        for (file, offset) in &recovery.repaired {
+            let text = format!("repaired a flipped bit in {file} at byte {offset}; check the disk");
+            self.events.push(Event::Notice(text));
+        }
         let Outcome { segments, replay, next_lsn, has_lost_its_end, last_number, torn_bytes } =
             recovery.into_outcome();
         self.maintenance.is_behind_a_gap = has_lost_its_end;

@@ -14,6 +14,7 @@ use std::ops::Range;
 use bytes::{Bytes, BytesMut};
 
 use super::disk::{DiskDone, DiskError, DiskOp, FileName, may_read_again};
+use super::format::bit_repair;
 use super::format::codec::{to_u64, to_usize};
 use super::format::segment::{
     FORMAT, FORMAT_MAX, SEGMENT_HEADER_BYTES, Segment, decode_manifest, has_all_copies,
@@ -24,7 +25,7 @@ use super::format::segment_reader::{Contents, Expected, Found};
 use super::format::sidecar::Summary;
 use super::messages::{DamagedRegion, LogConfig, LogError};
 use crate::marks::sometimes;
-use crate::planted::{Bug, planted};
+use crate::planted::{Bug, ExtraBug, planted};
 use replay::Replay;
 
 /// The chunk size for a segment that cannot be read whole.
@@ -62,6 +63,8 @@ pub(super) struct Recovery {
     /// The byte ranges of torn tails.
     torn: VecDeque<(FileName, Range<u64>)>,
     torn_bytes: u64,
+    /// The bytes in which a flipped bit was repaired.
+    pub(super) repaired: Vec<(FileName, u64)>,
     /// Files to fsync: a killed process may have left its last group only in the page cache.
     unsynced: BTreeSet<FileName>,
     strays: VecDeque<FileName>,
@@ -156,6 +159,7 @@ impl Recovery {
             tails: VecDeque::new(),
             torn: VecDeque::new(),
             torn_bytes: 0,
+            repaired: Vec::new(),
             unsynced: BTreeSet::new(),
             strays: VecDeque::new(),
         }
@@ -571,9 +575,34 @@ impl Recovery {
         })
     }
 
-    fn understand(&mut self, scanned: Scanned, expected: Expected) {
-        let Scanned { mut segment, bytes, found, damaged } = scanned;
+    /// Works out what a segment holds. If a flipped bit is all that makes its tail look torn, the
+    /// bytes come back repaired, and are written again with the last group.
+    fn resolve(&mut self, scanned: Scanned, expected: Expected) -> (Bytes, Contents) {
+        let Scanned { segment, bytes, found, .. } = scanned;
+        let tail = if expected.newest { found.clone() } else { Vec::new() };
         let contents = segment_reader::resolve(&segment, &bytes, found, expected);
+        let bad = segment_reader::first_torn(&tail, &contents);
+        let bad = bad.filter(|_| !planted(ExtraBug::RotTakenForTornTail));
+        let Some((repaired, offset)) =
+            bad.and_then(|offset| bit_repair::repair(&bytes, segment.seed(), offset))
+        else {
+            return (bytes, contents);
+        };
+        let found = segment_reader::find(&repaired, segment.seed());
+        let whole = segment_reader::resolve(&segment, &repaired, found, expected);
+        if whole.end <= offset {
+            return (bytes, contents);
+        }
+        sometimes!("a flipped bit in the last commit group was repaired");
+        let file = FileName::Segment(segment.number);
+        self.repaired.push((file, offset));
+        self.tails.push_back((file, offset, repaired.slice(to_usize(offset)..=to_usize(offset))));
+        (repaired, whole)
+    }
+
+    fn understand(&mut self, scanned: Scanned, expected: Expected) {
+        let (mut segment, damaged) = (scanned.segment, scanned.damaged);
+        let (bytes, contents) = self.resolve(scanned, expected);
         self.replay.take(&segment, &bytes, &contents);
         let spare = expected.first.is_none() && expected.newest;
         let cut_short = to_u64(bytes.len()) < segment.bytes;

@@ -194,6 +194,35 @@ fn wal_every_offset_flipped_after_compaction() {
     assert!(unknown > 500, "{unknown} damaged records were live");
 }
 
+/// The process ends right after it has acknowledged a batch, so no record follows its group.
+#[test]
+fn wal_every_offset_flipped_in_the_last_group() {
+    let segment = FileName::Segment(1);
+    let mut node = Node::start(config(2, SEGMENT_BYTES), small_log().0, 1);
+    node.settle();
+    let before = node.disk.bytes(segment).to_vec();
+    let items: Vec<_> = BATCH.iter().map(|name| (key(name), Some(b"newest".to_vec()))).collect();
+    node.put_all(2, &items);
+    node.settle();
+    let after = node.disk.bytes(segment).to_vec();
+    let changed: Vec<usize> = (0..before.len()).filter(|&at| before[at] != after[at]).collect();
+    for offset in changed[0] / 8 * 8..(changed[changed.len() - 1] + 1).next_multiple_of(8) {
+        let mut disk = node.disk.clone();
+        disk.damage(segment, |bytes| bytes[offset] ^= 1 << (offset % 7));
+        let mut node = Node::start(config(2, SEGMENT_BYTES), disk, 2);
+        // By the second start the group is no longer the last, so it was repaired on disk.
+        for _ in 0..2 {
+            assert!(node.damage.is_none(), "byte {offset}: {:?}", node.damage);
+            for name in BATCH {
+                assert_eq!(node.value(&key(name)), Ok(Some(b"newest".to_vec())), "byte {offset}");
+            }
+            node.put(&key("later"), Some(b"1"));
+            node.settle();
+            node = node.restart();
+        }
+    }
+}
+
 /// A power loss during a write can leave any part of the last group, none of it acknowledged. The
 /// group must be recovered whole or not at all, with no corruption reported.
 #[test]

@@ -260,6 +260,10 @@ impl Ledger {
             // The two holes would merge, and the torn group would then count as corruption.
             return None;
         }
+        if bytes.end - bytes.start == 1 {
+            // Recovery repairs a flipped bit there.
+            return Some(Vec::new());
+        }
         // A record that is itself corrupted proves nothing.
         let is_left = |record: &&Inspected| !record.touches(bytes);
         let proofs = shelf.records.iter().filter(|record| record.after_sync).filter(is_left);
@@ -506,8 +510,8 @@ fn events_in<'a>(records: impl Iterator<Item = &'a Inspected>) -> Option<Vec<Eve
             // The key of a write that no disk holds any more is excused. But losing a batch log
             // loses half of the batch, whose keys then look untouched.
             InspectedKind::Key(record) if is_log_of_batch(record) => return None,
-            // Paxos cannot survive an acceptor that forgets a vote and does not notice. The votes
-            // of the control plane are spared below for the same reason.
+            // A lost write or a blank sector leaves no trace, and Paxos cannot survive an acceptor
+            // that forgets a vote unawares. The control plane's votes are spared below likewise.
             InspectedKind::Key(record) if record.key.bucket == ACCEPTOR_BUCKET => return None,
             InspectedKind::Key(record) => {
                 events.extend(record.dots.iter().map(|&dot| (record.partition, dot)));
