@@ -5,7 +5,7 @@ use bytes::Bytes;
 use super::{Keyspace, Outcome};
 use crate::api::collection::{Collection, Kind};
 use crate::hash::Key;
-use crate::redis::{Arguments, Glob, Refusal, Value, bad_cursor, syntax_error};
+use crate::redis::{Arguments, Glob, Refusal, Value, bad_cursor, error, syntax_error};
 
 /// The steps for compiling a pattern, and for each of its bytes.
 const PATTERN_STEPS: u64 = 2_000;
@@ -70,6 +70,17 @@ pub(super) fn scan(keyspace: &mut Keyspace, arguments: Arguments<'_>, kind: Kind
     Ok(page(items))
 }
 
+/// The count of SRANDMEMBER or HRANDFIELD, which must have an absolute value.
+pub(super) fn pick_count(arguments: Arguments<'_>) -> Result<i64, Refusal> {
+    let (count, most) = (arguments.integer(2)?, i64::MAX);
+    if count < -most {
+        return Err(error(&format!(
+            "value is out of range, value must between -{most} and {most}"
+        )));
+    }
+    Ok(count)
+}
+
 /// Up to `count` distinct random members with their values. A negative count picks exactly that
 /// many, and may repeat them.
 pub(super) fn pick(
@@ -78,7 +89,8 @@ pub(super) fn pick(
     count: i64,
 ) -> Result<Vec<(Bytes, Bytes)>, Refusal> {
     let meter = keyspace.meter();
-    let Some(collection) = keyspace.collection(key, kind)? else { return Ok(Vec::new()) };
+    let collection = keyspace.collection(key, kind)?.filter(|it| !it.is_empty());
+    let Some(collection) = collection else { return Ok(Vec::new()) };
     meter.visit(collection.len())?;
     let owned = |(name, value): (&Bytes, &Bytes)| (name.clone(), value.clone());
     let mut members: Vec<_> = collection.iter().map(owned).collect();

@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 
-use super::collections::{look, pick, remove, scan};
+use super::collections::{look, pick, pick_count, remove, scan};
 use super::strings::sum_of_floats;
 use super::{Handler, Keyspace, Outcome, decimal};
 use crate::api::Rejection;
@@ -60,10 +60,13 @@ fn random_fields(keyspace: &mut Keyspace, arguments: Arguments<'_>) -> Outcome {
     if arguments.len() == 2 {
         return Ok(Value::optional(pick(keyspace, (&key, Hash), 1)?.first().map(|(name, _)| name)));
     }
-    let count = arguments.integer(2)?;
+    let count = pick_count(arguments)?;
     let has_values = arguments.len() == 4 && arguments.is(3, "withvalues");
     if arguments.len() > 3 && !has_values {
         return Err(syntax_error());
+    }
+    if has_values && count.checked_mul(2).is_none_or(|doubled| doubled == i64::MIN) {
+        return Err(error("value is out of range"));
     }
     let picked = pick(keyspace, (&key, Hash), count)?.into_iter();
     Ok(if has_values {

@@ -5,7 +5,7 @@ use std::ops::Range;
 
 use bytes::Bytes;
 
-use super::collections::{look, pick, remove, scan};
+use super::collections::{look, pick, pick_count, remove, scan};
 use super::{Handler, Keyspace, Outcome};
 use crate::api::collection::Collection;
 use crate::api::collection::Kind::Set;
@@ -58,7 +58,7 @@ pub(super) fn handler(name: &str) -> Option<Handler> {
 fn random_members(keyspace: &mut Keyspace, arguments: Arguments<'_>) -> Outcome {
     let count = match arguments.len() {
         2 => None,
-        3 => Some(arguments.integer(2)?),
+        3 => Some(pick_count(arguments)?),
         _ => return Err(syntax_error()),
     };
     let picked = pick(keyspace, (&arguments.key(1)?, Set), count.unwrap_or(1))?;
@@ -150,8 +150,13 @@ fn combine(
     for index in indexes {
         let set = keyspace.collection(&arguments.key(index)?, Set)?.unwrap_or(&empty);
         let operator = if index == first { Operator::Union } else { operator };
-        let lookups = if matches!(operator, Operator::Union) { set.len() } else { members.len() };
+        let (lookups, bytes) = if matches!(operator, Operator::Union) {
+            (set.len(), set.bytes())
+        } else {
+            (members.len(), members.iter().map(Bytes::len).sum())
+        };
         meter.spend(LOOKUP_STEPS * lookups as u64)?;
+        meter.spend_on(bytes)?;
         match operator {
             Operator::Union => members.extend(set.names().cloned()),
             Operator::Intersection => members.retain(|member: &Bytes| set.contains(member)),
