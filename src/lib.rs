@@ -12,6 +12,8 @@ pub mod client;
 pub mod cluster;
 pub mod config;
 mod encoding;
+#[cfg(test)]
+mod fuzz;
 pub mod hash;
 pub mod limits;
 #[doc(hidden)]

@@ -307,13 +307,19 @@ pub const PRIMARY_SILENCE_MS: u64 = 2_000;
 pub const DATABASES: usize = 16;
 /// Most commands of one transaction, and most messages that it may publish.
 pub const TRANSACTION_COMMANDS_MAX: usize = 100_000;
-/// Work after which a script or transaction is aborted, in Lua instructions: about 0.1 s. Commands
-/// and library functions count as the instructions that would take as long.
+/// Work after which a script or transaction is aborted, in Lua instructions: at most about 1 s.
+/// Commands, library functions and slow instructions count as several.
 pub const TRANSACTION_STEPS_MAX: u64 = 20_000_000;
 /// Such work in one turn of a shard after which further transactions wait for the next turn.
 pub const TURN_STEPS: u64 = 2_000_000;
 /// Memory that one run of a script may allocate, in bytes.
 pub const SCRIPT_MEMORY_BYTES_MAX: usize = 64 * 1024 * 1024;
+/// Most values that a library function of a script returns. Source: Lua's `LUAI_MAXCSTACK`.
+pub(crate) const SCRIPT_VALUES_MAX: usize = 8_000;
+/// Deepest nesting of tables in the result of a script.
+pub(crate) const SCRIPT_RESULT_DEPTH_MAX: usize = 64;
+/// Deepest nesting that `cjson` and `cmsgpack` follow. Each level takes space on the stack.
+pub(crate) const SCRIPT_NESTING_MAX: usize = 200;
 /// Bytes of scripts that a shard caches for `EVALSHA`. The oldest are dropped.
 pub const SCRIPT_CACHE_BYTES_MAX: usize = 16 * 1024 * 1024;
 /// How long `PUBLISH` waits for other nodes to count its receivers, in milliseconds.

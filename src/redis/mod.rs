@@ -25,7 +25,7 @@ mod value;
 
 pub(crate) use arguments::Arguments;
 pub(crate) use glob::Glob;
-pub(crate) use value::{Evaluated, Value};
+pub(crate) use value::{Evaluated, Type, Value};
 
 use crate::api::{Fault, Rejection};
 

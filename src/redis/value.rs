@@ -27,6 +27,18 @@ pub(crate) enum Value {
     Pairs(Vec<(Self, Self)>),
     /// The receivers of the published message with this index, which are counted after the commit.
     Receivers(usize),
+    /// A type that only RESP3 has, with the value that RESP2 shows instead. Scripts return it. It
+    /// needs feature level 3 to be stored or sent to a peer.
+    Typed(Type, Box<Self>),
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum Type {
+    Boolean,
+    Double,
+    BigNumber,
+    /// Text with a format such as `txt`.
+    Verbatim([u8; 3]),
 }
 
 /// What a transaction or a broadcast returns.
@@ -60,11 +72,37 @@ impl Value {
         bytes.map_or(Self::Null, Self::bulk)
     }
 
+    pub(crate) fn typed(kind: Type, plain: Self) -> Self {
+        Self::Typed(kind, Box::new(plain))
+    }
+
+    /// Replaces the types that only RESP3 has, which nodes below feature level 3 cannot decode.
+    pub(crate) fn remove_types(&mut self) {
+        match self {
+            Self::Typed(_, plain) => *self = std::mem::replace(plain, Self::Null),
+            Self::Array(items) | Self::Set(items) => items.iter_mut().for_each(Self::remove_types),
+            Self::Map(pairs) | Self::Pairs(pairs) => {
+                pairs
+                    .iter_mut()
+                    .flat_map(|(name, value)| [name, value])
+                    .for_each(Self::remove_types);
+            }
+            Self::Null
+            | Self::NullArray
+            | Self::Integer(_)
+            | Self::Receivers(_)
+            | Self::Bulk(_)
+            | Self::Simple(_)
+            | Self::Error(_) => {}
+        }
+    }
+
     /// About the bytes that it takes in a reply.
     pub(crate) fn bytes(&self) -> usize {
         let own = match self {
             Self::Null | Self::NullArray | Self::Integer(_) | Self::Receivers(_) => 0,
             Self::Bulk(bytes) => bytes.len(),
+            Self::Typed(_, plain) => plain.bytes(),
             Self::Simple(text) | Self::Error(text) => text.len(),
             Self::Array(items) | Self::Set(items) => items.iter().map(Self::bytes).sum(),
             Self::Map(pairs) | Self::Pairs(pairs) => {

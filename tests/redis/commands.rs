@@ -69,11 +69,11 @@ const LOCAL: &[(u32, &str)] = &[
     (3, "HINCRBY $key $field ($int|$int|$bad)"),
     (3, "HINCRBYFLOAT $key $field ($float|$int|$bad)"),
     (2, "(HSCAN|SSCAN) $key (0|0|0|x) (MATCH [ab]*|COUNT 100|COUNT 0|FOO|)"),
-    (1, "HRANDFIELD $key (100|0|x) (WITHVALUES|FOO|)"),
+    (1, "HRANDFIELD $key (100|0|x|-9223372036854775808) (WITHVALUES|FOO|)"),
     (12, "(DEL $key ; ||)SADD $key $field ($field|$field $field|)"),
     (4, "(SREM|SMISMEMBER) $key $field ($field|)"),
     (4, "(SMEMBERS $key|SCARD $key|SISMEMBER $key $field)"),
-    (2, "(SPOP|SRANDMEMBER) $key (100|0|x|1 1)"),
+    (2, "(SPOP|SRANDMEMBER) $key (100|0|x|1 1|-9223372036854775808)"),
     (3, "(SINTER|SUNION|SDIFF) $key ($key|$key $key|)"),
     (1, "SINTERCARD (2|2|0|9) $key $key (LIMIT 1|LIMIT 0|LIMIT -1|FOO|)"),
     (3, "= (SINTERSTORE|SUNIONSTORE|SDIFFSTORE) $key $key ($key|)"),
@@ -330,10 +330,6 @@ pub(crate) fn agrees(command: &Command, queued: &[Command], ours: &Value, redis:
             let mut results = queued.iter().zip(ours.iter().zip(redis));
             [ours.len(), redis.len()] == [queued.len(); 2]
                 && results.all(|(command, (ours, redis))| agrees(command, &[], ours, redis))
-        }
-        // The error of a script ends with its position, whose form depends on the version.
-        (_, Value::Error(ours), Value::Error(redis)) if name.starts_with("EVAL") => {
-            ours.split(" script: ").next() == redis.split(" script: ").next()
         }
         // Redis 7.0 has "invalid DB index" where later versions have the usual text.
         ("SELECT", Value::Error(_), Value::Error(_)) => true,

@@ -130,7 +130,7 @@ impl Transcript {
     }
 }
 
-fn show(value: &Value) -> String {
+pub(crate) fn show(value: &Value) -> String {
     match value {
         Value::Bulk(bytes) => format!("\"{}\"", bytes.escape_ascii()),
         Value::Array(items) => {

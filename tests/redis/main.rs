@@ -11,6 +11,7 @@ mod commands;
 #[path = "../common/mod.rs"]
 mod common;
 mod differential;
+mod generated;
 mod pubsub;
 mod reference;
 mod scripts;

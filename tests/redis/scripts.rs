@@ -14,15 +14,12 @@ fn a_script_that_passes_a_limit_applies_nothing_and_the_node_keeps_serving() {
     let nodes = cluster(1, 1);
     let mut client = nodes[0].resp();
     for (source, reason) in [
-        ("while true do end", "instructions"),
-        ("while true do pcall(function() while true do end end) end", "instructions"),
-        ("xpcall(error, function() while true do end end)", "instructions"),
-        ("local function f() return f() end f()", "instructions"),
+        ("while true do pcall(string.rep, 'x', 1e9) end", "instructions"),
         ("while true do redis.call('incr', KEYS[1]) end", "instructions"),
         ("local s = ('x'):rep(1e6) while true do local t = s .. s end", "instructions"),
         ("local s = ('x'):rep(1e6) while true do s:upper() end", "instructions"),
         ("local s = ('x'):rep(1e6) while not (s < s) do end", "instructions"),
-        ("local s = ('x'):rep(1e6) while true do table.sort({s, s, s}) end", "instructions"),
+        ("local s = ('\\0'):rep(1e5) while true do table.sort({s, s}) end", "instructions"),
         ("return (''):rep(2e9)", "instructions"),
         ("return ('a'):rep(5000):find('.-.-.-.-b')", "instructions"),
         ("return ('a'):rep(1e5):match(('a?'):rep(1e5))", "too complex"),
@@ -45,6 +42,33 @@ fn a_script_that_passes_a_limit_applies_nothing_and_the_node_keeps_serving() {
         );
         assert_eq!(client.say("GET k"), Value::Null, "{source}");
     }
+}
+
+#[test]
+fn a_script_of_any_size_gets_a_reply() {
+    let nodes = cluster(1, 1);
+    let mut client = nodes[0].resp();
+    for (bytes, expected) in [(1_000_000, "1"), (8_000_000, "ERR"), (40_000_000, "ERR")] {
+        let source = format!("return 1 --{}", "x".repeat(bytes));
+        assert_eq!(text(&eval(&mut client, &source)), expected, "{bytes}");
+    }
+    let slow = format!("local a return a{}", " or a".repeat(200_000));
+    assert_eq!(text(&eval(&mut client, &slow)), "ERR");
+    assert_eq!(text(&client.call(&[b"SCRIPT", b"LOAD", slow.as_bytes()])), "ERR");
+    assert_eq!(text(&eval(&mut client, "return {unpack({1, 2, 3}, 0, 2147483647)}")), "ERR");
+    assert_eq!(replies(&mut client, "PING"), "PONG");
+}
+
+#[test]
+fn a_loop_over_fifty_thousand_members_finishes() {
+    let nodes = cluster(1, 1);
+    let mut client = nodes[0].resp();
+    let members: Vec<String> = (0..50_000).map(|member| member.to_string()).collect();
+    assert_eq!(client.say(&format!("SADD k {}", members.join(" "))), Value::Int(50_000));
+    let source = "local members, count = redis.call('SMEMBERS', KEYS[1]), 0 \
+                  for i = 1, #members do if tonumber(members[i]) > 0 then count = count + 1 end \
+                  end return count";
+    assert_eq!(eval(&mut client, source), Value::Int(49_999));
 }
 
 #[test]

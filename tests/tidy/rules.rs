@@ -29,6 +29,7 @@ pub(crate) const PURE: &[&str] = &[
 /// The imports allowed in each module, as path prefixes. Anything else is forbidden.
 const LAYERS: &[(&str, &[&str])] = &[
     ("encoding", &[]),
+    ("fuzz", &[]),
     ("seq", &[]),
     ("prefetch", &[]),
     ("limits", &[]),
@@ -252,15 +253,19 @@ const CRATES: &[(&str, &[&str])] = &[
     ("percent-encoding", &["cli", "server"]),
     ("prometheus-client", &["server"]),
     ("rcgen", &["cli", "server"]),
+    ("rmp", &["redis"]),
     ("tokio-rustls", &[SHELLS]),
     ("utoipa", &["server"]),
 ];
 const SHELLS: &str = "shells";
 
-/// Files that may contain `unsafe`: the tests' counting allocator, the production allocator, and
-/// Linux system calls that no library wraps.
+/// Files that may contain `unsafe`: the tests' counting allocator, the production allocator, the
+/// view into the Lua interpreter, and Linux system calls that no library wraps.
 const UNSAFE_FILES: &[&str] = &[
     "src/main.rs",
+    "src/redis/script/vm/frame.rs",
+    "src/redis/script/vm/hook.rs",
+    "src/redis/script/vm/objects.rs",
     "src/server/memory.rs",
     "src/server/os/sched.rs",
     "src/server/os/rcv_lowat.rs",

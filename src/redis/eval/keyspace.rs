@@ -33,6 +33,8 @@ pub(crate) struct Keyspace {
     published_bytes: usize,
     meter: Meter,
     random: Xoshiro256PlusPlus,
+    /// Whether the result may hold types that only RESP3 has, as from feature level 3.
+    pub(crate) keeps_types: bool,
 }
 
 /// Counts the work of a transaction in steps. A step takes about as long as one Lua instruction.
@@ -105,6 +107,7 @@ impl Keyspace {
             published_bytes: 0,
             meter: Meter::default(),
             random: Xoshiro256PlusPlus::seed_from_u64(seed),
+            keeps_types: false,
         }
     }
 
@@ -336,14 +339,18 @@ impl Meter {
     }
 
     /// Counts work, and fails once there has been too much.
+    #[inline]
     pub(in crate::redis) fn spend(&self, steps: u64) -> Result<(), Fault> {
-        self.0.set(self.steps().saturating_add(steps));
-        if self.steps() > TRANSACTION_STEPS_MAX {
-            return Err(aborted(format!(
-                "the script or transaction ran for more than {TRANSACTION_STEPS_MAX} instructions"
-            )));
-        }
-        Ok(())
+        let total = self.0.get().saturating_add(steps);
+        self.0.set(total);
+        if total > TRANSACTION_STEPS_MAX { Err(Self::exhausted()) } else { Ok(()) }
+    }
+
+    #[cold]
+    fn exhausted() -> Fault {
+        aborted(format!(
+            "the script or transaction ran for more than {TRANSACTION_STEPS_MAX} instructions"
+        ))
     }
 
     /// Counts the copying of so many bytes.

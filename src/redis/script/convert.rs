@@ -1,133 +1,209 @@
-//! Conversions between Lua values and the arguments and replies of commands, by the rules of Redis
-//! for RESP2.
+//! Conversions between Lua values and the arguments and replies of commands, by the rules of Redis.
+
+use std::borrow::Cow;
 
 use bytes::Bytes;
-use mlua::{Lua, LuaString, MultiValue, Table};
 
-use super::sandbox::Guard;
+use super::guard::{Checked, Failure, Guard};
+use super::numbers;
+use super::vm::{Object, Table};
 use crate::api::transaction::Statement;
-use crate::limits::ANSWER_BYTES_MAX;
-use crate::redis::{Value, aborted};
+use crate::limits::{ANSWER_BYTES_MAX, SCRIPT_RESULT_DEPTH_MAX};
+use crate::redis::{Type, Value, aborted};
 
-/// The deepest nesting of tables in a result or in JSON.
-pub(super) const DEPTH_MAX: usize = 64;
-/// The steps for converting one value.
-pub(super) const VALUE_STEPS: u64 = 20;
+/// The steps for a value of the result, which stand for its memory too.
+const VALUE_STEPS: usize = 20;
 /// Longest error or status line of a script, in bytes.
 const LINE_BYTES_MAX: usize = 4 * 1024;
 
-/// A Lua array of strings.
-pub(super) fn strings(lua: &Lua, items: &[Bytes]) -> mlua::Result<Table> {
-    let table = lua.create_table_with_capacity(items.len(), 0)?;
-    items.iter().try_for_each(|item| table.raw_push(lua.create_string(item)?))?;
-    Ok(table)
+/// The version of RESP in which a script sees replies, and in which it returns booleans.
+#[derive(Clone, Copy, PartialEq)]
+pub(super) enum Protocol {
+    Two,
+    Three,
 }
 
-/// The command for the arguments of `redis.call`, or what is wrong with them.
-pub(super) fn statement(words: &MultiValue) -> Result<Statement, &'static str> {
-    if words.is_empty() {
-        return Err("Please specify at least one argument for this redis lib call");
+/// The command for the arguments of `redis.call`.
+pub(super) fn statement(guard: &Guard<'_>, arguments: &[Object<'_>]) -> Checked<Statement> {
+    if arguments.is_empty() {
+        return Err(Failure::reply("Please specify at least one argument for this redis lib call"));
     }
-    let bytes: usize =
-        words.iter().filter_map(mlua::Value::as_string).map(|it| it.as_bytes().len()).sum();
+    let mut words: Vec<Cow<'_, [u8]>> = Vec::with_capacity(arguments.len());
+    for &argument in arguments {
+        words.push(if let Object::Text(text) = argument {
+            text.bytes().into()
+        } else if let Object::Number(number) = argument {
+            guard.spend(numbers::printing_steps(number))?;
+            numbers::exactly(number).into_bytes().into()
+        } else {
+            let text = "Lua redis lib command arguments must be strings or integers";
+            return Err(Failure::reply(text));
+        });
+    }
+    let bytes = words.iter().map(|word| word.len()).sum();
     if bytes > ANSWER_BYTES_MAX {
-        return Err("the arguments of the command are too long");
+        return Err(Failure::reply("the arguments of the command are too long"));
     }
-    let word = |value: &mlua::Value| {
-        let number = || value.as_integer().map(|it| it.to_string());
-        let number = || number().or_else(|| value.as_number().map(|it| it.to_string()));
-        value.as_string().map(|it| it.as_bytes().to_vec()).or_else(|| Some(number()?.into_bytes()))
-    };
-    let words: Option<Vec<Vec<u8>>> = words.iter().map(word).collect();
-    let words = words.ok_or("Lua redis lib command arguments must be strings or integers")?;
+    guard.meter.spend_on(bytes)?;
     Ok(Statement::new(words.iter()))
 }
 
 /// The reply of a command, as a script sees it.
-pub(super) fn to_lua(lua: &Lua, guard: &Guard, value: &Value) -> mlua::Result<mlua::Value> {
-    guard.spend(VALUE_STEPS)?;
-    let array = |items: &mut dyn Iterator<Item = &Value>| {
-        let table = lua.create_table()?;
-        for item in items {
-            table.raw_push(to_lua(lua, guard, item)?)?;
-        }
-        Ok(mlua::Value::Table(table))
-    };
-    let field =
-        |name: &str, text: &str| lua.create_table_from([(name, text)]).map(mlua::Value::Table);
+pub(super) fn to_lua(guard: &Guard<'_>, protocol: Protocol, value: &Value) -> Checked<mlua::Value> {
+    let (is_three, convert) = (protocol == Protocol::Three, |it| to_lua(guard, protocol, it));
     match value {
+        Value::Null | Value::NullArray if is_three => Ok(mlua::Value::Nil),
         Value::Null | Value::NullArray => Ok(mlua::Value::Boolean(false)),
         Value::Integer(number) => Ok(mlua::Value::Integer(*number)),
         // The message is sent only after the commit.
         Value::Receivers(_) => Ok(mlua::Value::Integer(0)),
-        Value::Bulk(bytes) => {
-            guard.spend_on_string(bytes.len())?;
-            lua.create_string(bytes).map(mlua::Value::String)
+        Value::Bulk(bytes) => guard.string(bytes),
+        Value::Simple(text) => guard.record("ok", guard.string(text)?),
+        Value::Error(text) => guard.record("err", guard.string(text)?),
+        Value::Set(members) if is_three => {
+            let set = guard.table(0)?;
+            for member in members {
+                guard.set(&set, convert(member)?, mlua::Value::Boolean(true))?;
+            }
+            guard.record("set", mlua::Value::Table(set))
         }
-        Value::Simple(text) => field("ok", text),
-        Value::Error(text) => field("err", text),
-        Value::Array(items) | Value::Set(items) => array(&mut items.iter()),
+        Value::Map(pairs) if is_three => {
+            let map = guard.table(0)?;
+            for (name, value) in pairs {
+                guard.set(&map, convert(name)?, convert(value)?)?;
+            }
+            guard.record("map", mlua::Value::Table(map))
+        }
+        Value::Pairs(pairs) if is_three => guard.array(
+            pairs.iter().map(|(name, value)| guard.array([name, value].into_iter().map(convert))),
+        ),
+        Value::Array(items) | Value::Set(items) => guard.array(items.iter().map(convert)),
         Value::Map(pairs) | Value::Pairs(pairs) => {
-            array(&mut pairs.iter().flat_map(|(name, value)| [name, value]))
+            let item =
+                |at: usize| if at.is_multiple_of(2) { &pairs[at / 2].0 } else { &pairs[at / 2].1 };
+            guard.array((0..2 * pairs.len()).map(item).map(convert))
         }
+        Value::Typed(_, plain) => convert(plain),
     }
 }
 
 /// The reply for what a script returned.
-pub(super) fn from_lua(guard: &Guard, value: &mlua::Value) -> mlua::Result<Value> {
-    reply(guard, value, 0)
+pub(super) fn from_lua<'a>(
+    guard: &Guard<'a>,
+    protocol: Protocol,
+    result: Object<'a>,
+) -> Checked<Value> {
+    Reply { guard, protocol }.value(result, 0)
 }
 
-fn reply(guard: &Guard, value: &mlua::Value, depth: usize) -> mlua::Result<Value> {
-    guard.spend(VALUE_STEPS)?;
-    if let Some(text) = value.as_string() {
-        guard.spend_on_string(text.as_bytes().len())?;
-        return Ok(Value::Bulk(Bytes::copy_from_slice(&text.as_bytes())));
+struct Reply<'g, 'a> {
+    guard: &'g Guard<'a>,
+    protocol: Protocol,
+}
+
+impl<'a> Reply<'_, 'a> {
+    fn value(&self, object: Object<'a>, depth: usize) -> Checked<Value> {
+        self.guard.spend(VALUE_STEPS)?;
+        Ok(match object {
+            Object::Text(text) => Value::Bulk(self.copy(text.bytes())?),
+            Object::Number(number) => Value::Integer(number as i64),
+            Object::Boolean(is_true) if self.protocol == Protocol::Three => {
+                Value::typed(Type::Boolean, Value::flag(is_true))
+            }
+            Object::Boolean(true) => Value::Integer(1),
+            Object::Table(_) if depth == SCRIPT_RESULT_DEPTH_MAX => {
+                let reason =
+                    format!("the result of the script is nested deeper than {depth} levels");
+                return Err(aborted(reason).into());
+            }
+            Object::Table(table) => match self.scalar(table)? {
+                Some(value) => value,
+                None => self.aggregate(table, depth + 1)?,
+            },
+            Object::Nil | Object::Boolean(false) | Object::Function(_) | Object::Userdata(_) => {
+                Value::Null
+            }
+        })
     }
-    let Some(table) = value.as_table() else {
-        #[expect(clippy::cast_possible_truncation, reason = "Redis drops the fraction too")]
-        let truncated = value.as_number().map(|number| number as i64);
-        let number = value.as_integer().or(truncated);
-        let number = number.or((value.as_boolean() == Some(true)).then_some(1));
-        return Ok(number.map_or(Value::Null, Value::Integer));
-    };
-    if depth == DEPTH_MAX {
-        let reason = format!("the result of the script is nested deeper than {DEPTH_MAX} levels");
-        return guard.check(Err(aborted(reason)));
+
+    /// The reply for a table such as `{ok = "OK"}`, if it is one.
+    fn scalar(&self, table: Table<'a>) -> Checked<Option<Value>> {
+        if let Some(text) = self.text(table, "err")? {
+            return Ok(Some(Value::Error(line(&text))));
+        }
+        if let Some(text) = self.text(table, "ok")? {
+            return Ok(Some(Value::Simple(line(&text))));
+        }
+        if let Object::Number(number) = self.guard.field(table, "double")? {
+            self.guard.spend(numbers::printing_steps(number))?;
+            let text = numbers::exactly(if number.is_nan() { f64::NAN } else { number });
+            return Ok(Some(Value::typed(Type::Double, Value::Bulk(text.into()))));
+        }
+        if let Some(digits) = self.text(table, "big_number")? {
+            let blanked = |&byte: &u8| if matches!(byte, b'\r' | b'\n') { b' ' } else { byte };
+            let digits = Value::Bulk(digits.iter().map(blanked).collect());
+            return Ok(Some(Value::typed(Type::BigNumber, digits)));
+        }
+        if let Object::Table(verbatim) = self.guard.field(table, "verbatim_string")?
+            && let Some(format) = self.text(verbatim, "format")?
+            && let Some(text) = self.text(verbatim, "string")?
+        {
+            let format = [0, 1, 2].map(|index| format.get(index).copied().unwrap_or(b' '));
+            return Ok(Some(Value::typed(Type::Verbatim(format), Value::Bulk(text))));
+        }
+        Ok(None)
     }
-    if let Some(text) = line_in(table, "err") {
-        return guard.spend_on_string(text.len()).map(|()| Value::Error(text));
+
+    fn aggregate(&self, table: Table<'a>, depth: usize) -> Checked<Value> {
+        let guard = self.guard;
+        if let Object::Table(map) = guard.field(table, "map")? {
+            let pair = |(key, value)| Ok((self.value(key, depth)?, self.value(value, depth)?));
+            return guard.pairs(map)?.map(pair).collect::<Checked<_>>().map(Value::Map);
+        }
+        if let Object::Table(set) = guard.field(table, "set")? {
+            let members = guard.pairs(set)?.map(|(member, _)| self.value(member, depth));
+            return members.collect::<Checked<_>>().map(Value::Set);
+        }
+        let mut items = Vec::new();
+        loop {
+            let item = guard.item(table, items.len() + 1)?;
+            if item.is_nil() {
+                return Ok(Value::Array(items));
+            }
+            items.push(self.value(item, depth)?);
+        }
     }
-    if let Some(text) = line_in(table, "ok") {
-        return guard.spend_on_string(text.len()).map(|()| Value::Simple(text));
+
+    fn text(&self, table: Table<'a>, name: &str) -> Checked<Option<Bytes>> {
+        let Object::Text(text) = self.guard.field(table, name)? else { return Ok(None) };
+        self.copy(text.bytes()).map(Some)
     }
-    let items = table.sequence_values().map(|item| reply(guard, &item?, depth + 1));
-    items.collect::<mlua::Result<_>>().map(Value::Array)
+
+    /// The price also bounds the size of the reply, which Lua's memory limit does not see.
+    fn copy(&self, bytes: &[u8]) -> Checked<Bytes> {
+        self.guard.spend(bytes.len() / 4).map(|()| Bytes::copy_from_slice(bytes))
+    }
 }
 
 /// The error line for what a script raised.
-pub(super) fn error(raised: &mlua::Value) -> String {
-    if let Some(line) = raised.as_table().and_then(|table| line_in(table, "err")) {
-        return line;
+pub(super) fn error(guard: &Guard<'_>, raised: &mlua::Value) -> Checked<String> {
+    let object = guard.machine.view(raised);
+    if let Object::Table(table) = object
+        && let Some(text) = guard.to_bytes(guard.field(table, "err")?)?
+    {
+        return Ok(line(&text));
     }
-    let text = if let mlua::Value::Error(failure) = raised {
-        first_line(failure)
-    } else {
-        raised.as_string().map_or_else(|| format!("a {}", raised.type_name()), line)
+    let text = match (guard.to_bytes(object)?, raised) {
+        (Some(text), _) => line(&text),
+        (None, mlua::Value::Nil) => String::from("nil"),
+        (None, mlua::Value::Boolean(is_true)) => is_true.to_string(),
+        (None, mlua::Value::Error(error)) => line(error.to_string().as_bytes()),
+        (None, _) => format!("a {}", raised.type_name()),
     };
-    format!("ERR {text}")
+    Ok(format!("ERR {text}"))
 }
 
-/// An error without its traceback.
-pub(super) fn first_line(failure: &mlua::Error) -> String {
-    failure.to_string().lines().next().unwrap_or_default().to_owned()
-}
-
-fn line_in(table: &Table, name: &str) -> Option<String> {
-    table.raw_get::<mlua::Value>(name).ok()?.as_string().map(line)
-}
-
-fn line(text: &LuaString) -> String {
-    let bytes = text.as_bytes();
-    String::from_utf8_lossy(bytes.get(..LINE_BYTES_MAX).unwrap_or(&bytes)).into_owned()
+/// The start of a text, for an error or status line.
+pub(super) fn line(bytes: &[u8]) -> String {
+    String::from_utf8_lossy(bytes.get(..LINE_BYTES_MAX).unwrap_or(bytes)).into_owned()
 }

@@ -5,11 +5,34 @@
 //! time, and its memory is limited. Passing a limit or naming an undeclared key aborts the
 //! transaction, and the script cannot catch that. An ordinary error keeps the writes before it, as
 //! in Redis.
+//!
+//! | where | what |
+//! | --- | --- |
+//! | `sandbox`, `prelude.lua`, `shebang` | one run, and what the script can see |
+//! | `guard`, `cost/` | its limits; the price of each instruction and library call |
+//! | `vm/` | the view into the interpreter that the prices are computed from |
+//! | `library/` | `redis`, `cjson`, `cmsgpack`, `struct`, `bit` and `math.random` |
+//! | `convert`, `numbers` | arguments and replies |
+
+#![allow(
+    clippy::cast_possible_truncation,
+    clippy::cast_possible_wrap,
+    clippy::cast_precision_loss,
+    clippy::cast_sign_loss,
+    clippy::float_cmp,
+    reason = "Lua's only numbers are floats, and it converts and compares them as C does"
+)]
 
 mod convert;
-mod json;
-mod patterns;
+mod cost;
+mod guard;
+mod library;
+mod numbers;
 mod sandbox;
+mod shebang;
+#[cfg(test)]
+mod tests;
+mod vm;
 
 use bytes::Bytes;
 use ring::digest::{SHA1_FOR_LEGACY_USE_ONLY, digest};
@@ -44,6 +67,7 @@ pub(crate) fn sha1_hex(source: &[u8]) -> String {
 
 /// Fails unless the source compiles.
 pub(crate) fn check(source: &[u8]) -> Result<(), Refusal> {
+    shebang::may_write(source)?;
     sandbox::check(source)
 }
 
@@ -66,6 +90,14 @@ pub(super) fn call(
     };
     let words: Vec<Bytes> = arguments.bytes_from(3).collect();
     let (keys, values) = words.split_at(keys);
-    let (bucket, may_write) = (arguments.bucket, !name.ends_with("_ro"));
-    Script { source, keys, arguments: values, bucket, may_write }.run(keyspace)
+    let (declared, is_read_only) = (shebang::may_write(source)?, name.ends_with("_ro"));
+    if is_read_only && declared == Some(true) {
+        return Err(error("Can not execute a script with write flag using *_ro command."));
+    }
+    let (bucket, may_write) = (arguments.bucket, declared.unwrap_or(!is_read_only));
+    let mut result = Script { source, keys, arguments: values, bucket, may_write }.run(keyspace)?;
+    if !keyspace.keeps_types {
+        result.remove_types();
+    }
+    Ok(result)
 }

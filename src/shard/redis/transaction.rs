@@ -18,6 +18,7 @@ use crate::api::transaction::{Broadcast, Impact, Notice, Scope, Transaction, abs
 use crate::api::{
     BatchKind, Command, Expiry, Fault, Item, Level, Op, Read, Rejection, Reply, Request,
 };
+use crate::cluster::Layout;
 use crate::hash::Key;
 use crate::marks::sometimes;
 use crate::redis::eval::{self, Effect, Keyspace};
@@ -266,6 +267,7 @@ impl TransactionOp {
     ) -> Result<Option<Evaluated>, Fault> {
         let time = (step.now.unix_ms, shard.random.random());
         let mut keyspace = Keyspace::new(transaction, time, |key| reads.get(key)?.siblings.first());
+        keyspace.keeps_types = shard.layout().is_some_and(Layout::has_level_3);
         let value = eval::run(&mut keyspace, transaction);
         shard.redis.budget.spend(step.now.mono, keyspace.meter().steps());
         let result = Evaluated { published: keyspace.take_published(), ..Evaluated::of(value?) };

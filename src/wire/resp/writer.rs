@@ -3,7 +3,7 @@
 use bytes::{BufMut, BytesMut};
 
 use super::Version;
-use crate::redis::Value;
+use crate::redis::{Type, Value};
 use crate::wire::write::{put_decimal, put_length};
 
 /// Writes in the version that a connection has agreed on.
@@ -98,6 +98,7 @@ impl Writer<'_> {
             Value::Integer(number) => self.signed(*number),
             Value::Receivers(_) => self.number(0),
             Value::Bulk(bytes) => self.bulk(bytes),
+            Value::Typed(kind, plain) => self.typed(*kind, plain),
             Value::Simple(text) => self.simple(text),
             Value::Error(text) => self.error(text),
             Value::Array(items) | Value::Set(items) => {
@@ -120,6 +121,26 @@ impl Writer<'_> {
                 }
             }
         }
+    }
+
+    fn typed(&mut self, kind: Type, plain: &Value) {
+        match (self.version, kind, plain) {
+            (Version::Three, Type::Boolean, _) => {
+                self.out.put_slice(if *plain == Value::flag(true) { b"#t" } else { b"#f" });
+            }
+            (Version::Three, Type::Double | Type::BigNumber, Value::Bulk(text)) => {
+                self.out.put_u8(if kind == Type::Double { b',' } else { b'(' });
+                self.out.put_slice(text);
+            }
+            (Version::Three, Type::Verbatim(format), Value::Bulk(text)) => {
+                self.header(b'=', text.len() + 4);
+                self.out.put_slice(&format);
+                self.out.put_u8(b':');
+                self.out.put_slice(text);
+            }
+            _ => return self.value(plain),
+        }
+        self.out.put_slice(b"\r\n");
     }
 
     /// Text that people read; a bulk string where the protocol knows no verbatim ones.

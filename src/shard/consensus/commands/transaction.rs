@@ -25,6 +25,7 @@ pub(super) fn run(workspace: &mut Workspace, transaction: &Transaction) -> Resul
     }
     let time = (workspace.unix_ms, fold(workspace.hlc.0, workspace.steps));
     let mut keyspace = Keyspace::new(transaction, time, |key| workspace.value(key));
+    keyspace.keeps_types = workspace.has_level_3;
     let value = eval::run(&mut keyspace, transaction);
     workspace.steps += keyspace.meter().steps();
     let (value, published) = (value?, keyspace.take_published());

@@ -34,6 +34,8 @@ pub(super) enum Growth {
 #[derive(Debug)]
 pub(in crate::shard::consensus) struct Workspace {
     pub(super) partition: PartitionId,
+    /// Whether the cluster is at feature level 3.
+    pub(in crate::shard::consensus) has_level_3: bool,
     /// The leader's wall clock, by which values expire.
     pub(super) unix_ms: u64,
     pub(super) hlc: Hlc,
@@ -65,6 +67,7 @@ impl Workspace {
     ) -> Self {
         Self {
             partition,
+            has_level_3: false,
             unix_ms,
             hlc,
             last,

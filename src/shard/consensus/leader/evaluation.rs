@@ -39,6 +39,7 @@ impl<'a> Evaluation<'a> {
         let (time, objects) = ((env.step.now.unix_ms, hlc), std::mem::take(&mut snapshot.objects));
         let mut workspace = Workspace::new(env.partition, time, head.last, objects);
         (workspace.no_room, workspace.deletions) = (no_room, deletions);
+        workspace.has_level_3 = env.has_level_3();
         let results =
             RoundResults::new(&replica.results, &replica.follower.recent, head, env.has_level_3());
         Self { workspace, head, snapshot, results, seen: BTreeSet::new() }

@@ -5,73 +5,86 @@
 //! result that the script sees is still Lua's. A malformed pattern fails to match here, and Lua
 //! reports it. Source: the Lua 5.1 reference manual, section 5.4.1.
 
+use std::ops::Range;
+
 use crate::api::Fault;
 use crate::redis::aborted;
 use crate::redis::eval::Meter;
 
 /// The most repetitions and captures that may be open at once.
 const DEPTH_MAX: usize = 200;
-/// The capture `()`, which is closed and equals no text.
-const POSITION: (usize, Option<usize>) = (1, Some(0));
+/// The end of the capture `()`, which is closed and equals no text.
+const POSITION: Option<usize> = Some(usize::MAX);
 
-/// The search of one call to `find`, `match`, `gmatch` or `gsub`.
+/// The searches of one call to `find`, `match`, `gmatch` or `gsub`.
 pub(super) struct Search<'a> {
     text: &'a [u8],
     pattern: &'a [u8],
     is_plain: bool,
     is_anchored: bool,
-    finds_all: bool,
     meter: &'a Meter,
     /// The start of each capture, and its end once it is closed.
     captures: Vec<(usize, Option<usize>)>,
+}
+
+#[derive(Clone, Copy, PartialEq)]
+pub(super) enum Mode {
+    /// The pattern is literal text.
+    Plain,
+    /// A leading `^` ties the match to the start of the search.
+    Anchorable,
+    /// A leading `^` is an ordinary character, as in `gmatch`.
+    Floating,
 }
 
 /// Where a match ends, if there is one.
 type Match = Result<Option<usize>, Fault>;
 
 impl<'a> Search<'a> {
-    /// The mode is `plain` or `first` for one match, `all` for `gsub` and `each` for `gmatch`.
     pub(super) fn new(
-        mode: &[u8],
-        (text, pattern): (&'a [u8], &'a [u8]),
+        mode: Mode,
+        (text, mut pattern): (&'a [u8], &'a [u8]),
         meter: &'a Meter,
-    ) -> Self {
-        let is_plain = mode == b"plain";
-        let is_anchored = !is_plain && mode != b"each" && pattern.starts_with(b"^");
+    ) -> Result<Self, Fault> {
+        meter.spend(pattern.len() as u64)?;
+        let is_plain = mode == Mode::Plain;
+        if !is_plain {
+            // A pattern ends at a zero byte.
+            pattern = pattern.split(|&byte| byte == 0).next().unwrap_or_default();
+        }
+        let is_anchored = mode == Mode::Anchorable && pattern.starts_with(b"^");
         let pattern = &pattern[usize::from(is_anchored)..];
-        let finds_all = mode == b"all" || mode == b"each";
-        Self { text, pattern, is_plain, is_anchored, finds_all, meter, captures: Vec::new() }
+        Ok(Self { text, pattern, is_plain, is_anchored, meter, captures: Vec::new() })
     }
 
-    /// Searches from `start`, which counts from 1, or from the end if it is negative.
-    pub(super) fn count_matches(mut self, start: i64) -> Result<usize, Fault> {
-        self.meter.spend(self.pattern.len() as u64)?;
-        // A pattern ends at a zero byte, unless `find` takes it for plain text.
-        if let Some(end) = self.pattern.iter().position(|&byte| byte == 0)
-            && !self.is_plain
-        {
-            self.meter.spend(self.text.len() as u64 * (1 + self.pattern.len() as u64 / 64))?;
-            self.pattern = &self.pattern[..end];
-        }
-        let distance = usize::try_from(start.unsigned_abs()).unwrap_or(usize::MAX);
-        let length = self.text.len();
-        let mut at = if start < 0 {
-            length.saturating_sub(distance)
-        } else {
-            distance.saturating_sub(1).min(length)
-        };
-        let mut matches = 0;
-        while at <= length {
+    pub(super) fn is_anchored(&self) -> bool {
+        self.is_anchored
+    }
+
+    /// The first match that starts at the offset `from` or after it.
+    pub(super) fn next_match(&mut self, from: usize) -> Result<Option<Range<usize>>, Fault> {
+        for at in from..=self.text.len() {
             self.captures.clear();
             let end =
                 if self.is_plain { self.literal(at, self.pattern)? } else { self.rest(at, 0, 0)? };
-            matches += usize::from(end.is_some());
-            if self.is_anchored || end.is_some() && !self.finds_all {
-                break;
+            if end.is_some() || self.is_anchored {
+                return Ok(end.map(|end| at..end));
             }
-            at = end.unwrap_or(0).max(at + 1);
         }
-        Ok(matches)
+        Ok(None)
+    }
+
+    /// The captures of the last match, or the match itself if it has none. A capture of a position
+    /// is an `Err` with that position.
+    pub(super) fn captures(
+        &self,
+        found: Range<usize>,
+    ) -> impl Iterator<Item = Result<&'a [u8], usize>> {
+        let whole = self.captures.is_empty().then_some((found.start, Some(found.end)));
+        self.captures.iter().copied().chain(whole).map(|(start, end)| match end {
+            POSITION => Err(start + 1),
+            end => Ok(&self.text[start..end.unwrap_or(start)]),
+        })
     }
 
     fn literal(&self, at: usize, wanted: &[u8]) -> Match {
@@ -100,7 +113,7 @@ impl<'a> Search<'a> {
                 }
                 [b'%', digit @ b'1'..=b'9', ..] => {
                     match self.captures.get(usize::from(digit - b'1')) {
-                        Some(&(start, Some(end))) if start <= end => {
+                        Some(&(start, Some(end))) if Some(end) != POSITION => {
                             (self.literal(at, &self.text[start..end])?, 2)
                         }
                         Some(_) | None => return Ok(None),
@@ -122,17 +135,19 @@ impl<'a> Search<'a> {
 
     fn capture(&mut self, at: usize, item: usize, depth: usize) -> Match {
         let before = self.captures.clone();
-        self.meter.spend(8)?;
+        self.meter.spend(4 + before.len() as u64 / 8)?;
         let is_position = self.pattern[item..].starts_with(b"()");
         if is_position {
-            self.captures.push(POSITION);
+            self.captures.push((at, POSITION));
         } else if self.pattern[item] == b'(' {
             self.captures.push((at, None));
         } else if let Some(open) = self.captures.iter_mut().rfind(|(_, end)| end.is_none()) {
             open.1 = Some(at);
         }
         let end = self.rest(at, item + 1 + usize::from(is_position), depth + 1)?;
-        self.captures = before;
+        if end.is_none() {
+            self.captures = before;
+        }
         Ok(end)
     }
 
@@ -188,7 +203,9 @@ impl<'a> Search<'a> {
             length += usize::from(rest.get(1) == Some(&b'^'));
             // The first element may be a bracket.
             loop {
-                let Some(&byte) = rest.get(length) else { return Ok(None) };
+                let Some(&byte) = rest.get(length) else {
+                    return self.meter.spend(length as u64 / 2).map(|()| None);
+                };
                 length += 1 + usize::from(byte == b'%');
                 if rest.get(length) == Some(&b']') {
                     break;
@@ -273,11 +290,17 @@ mod tests {
             text in prop::collection::vec(prop::sample::select(&b"aab1]-"[..]), 0..8),
         ) {
             let (lua, pattern, meter) = (mlua::Lua::new(), items.concat(), Meter::default());
-            let ours = Search::new(b"all", (&text, pattern.as_bytes()), &meter).count_matches(1);
+            let mut search =
+                Search::new(Mode::Anchorable, (&text, pattern.as_bytes()), &meter).unwrap();
+            let (mut ours, mut at) = (0, 0);
+            while let Some(found) = search.next_match(at).unwrap() {
+                ours += 1;
+                at = if search.is_anchored() { usize::MAX } else { found.end.max(found.start + 1) };
+            }
             let gsub = lua.load("local text, sought = ... return select(2, text:gsub(sought, ''))");
             let theirs = gsub.call::<usize>((lua.create_string(&text).unwrap(), pattern.as_str()));
             if let Ok(theirs) = theirs {
-                prop_assert_eq!(ours, Ok(theirs), "{}", pattern);
+                prop_assert_eq!(ours, theirs, "{}", pattern);
             }
         }
     }

@@ -1,0 +1,145 @@
+//! The table `redis`.
+
+use mlua::MultiValue;
+
+use super::{Call, Host, Native, none, one};
+use crate::api::Fault;
+use crate::api::transaction::Statement;
+use crate::redis::commands::{self, Group};
+use crate::redis::script::convert::{self, Protocol};
+use crate::redis::script::guard::{Checked, Failure};
+use crate::redis::script::sha1_hex;
+use crate::redis::script::vm::Object;
+use crate::redis::{Arguments, Value, aborted, eval};
+
+/// Longest part of a key that an error quotes, in bytes.
+const SHOWN_BYTES_MAX: usize = 128;
+
+pub(super) const FUNCTIONS: &[(&str, Native)] = &[
+    ("call", command),
+    ("pcall", |call| as_result(command(call), call)),
+    ("error_reply", |call| as_result(error_reply(call), call)),
+    ("status_reply", |call| as_result(status_reply(call), call)),
+    ("sha1hex", sha1hex),
+    ("setresp", set_protocol),
+    ("set_repl", set_replication),
+    ("log", log),
+];
+
+/// Returns an error line instead of raising it.
+fn as_result(outcome: Checked<MultiValue>, call: &Call<'_, '_, '_>) -> Checked<MultiValue> {
+    let Err(Failure::Reply(line)) = outcome else { return outcome };
+    one(call.guard.record("err", call.guard.string(line)?)?)
+}
+
+fn command(call: &mut Call<'_, '_, '_>) -> Checked<MultiValue> {
+    let reply = call.host.run(&convert::statement(call.guard, &call.arguments)?)?;
+    if let Value::Error(line) = reply {
+        return Err(Failure::Reply(line));
+    }
+    one(convert::to_lua(call.guard, call.host.protocol, &reply)?)
+}
+
+impl Host<'_> {
+    fn run(&mut self, statement: &Statement) -> Result<Value, Fault> {
+        let arguments = Arguments::of(statement, self.script.bucket);
+        let refuse = |text: &str| Ok(Value::Error(format!("ERR {text}")));
+        let Some(command) = commands::find(arguments.at(0)) else {
+            return refuse("Unknown Redis command called from script");
+        };
+        // It would work in Redis, so what the script did so far is not what its author meant.
+        if !eval::supports(command.name) {
+            let name = command.name.to_ascii_uppercase();
+            return Err(aborted(format!("{name} is not supported in a script")));
+        }
+        if !command.takes(arguments.len()) {
+            return refuse("Wrong number of args calling Redis command from script");
+        }
+        if !self.script.may_write && matches!(command.group, Group::Write | Group::Removal) {
+            return refuse("Write commands are not allowed from read-only scripts.");
+        }
+        let is_undeclared = |&index: &usize| !self.declared.contains(arguments.at(index));
+        if let Some(index) = command.key_indexes(arguments).find(is_undeclared) {
+            let key = arguments.shown(index, SHOWN_BYTES_MAX);
+            return Err(aborted(format!(
+                "the script used the key '{key}', which it did not declare; pass every key in KEYS"
+            )));
+        }
+        eval::run_command(self.keyspace, command.name, arguments)
+    }
+}
+
+/// The first word becomes the kind of the error. A single word gets the kind `ERR`.
+fn error_reply(call: &Call<'_, '_, '_>) -> Checked<MultiValue> {
+    let text = only_text(call)?;
+    call.guard.spend(text.len() / 8)?;
+    let text = text.split(|&byte| byte == 0).next().unwrap_or_default();
+    let text = text.strip_prefix(b"-").unwrap_or(text);
+    let (kind, mut rest): (&[u8], _) = match text.iter().position(|&byte| byte == b' ') {
+        Some(space) => (&text[..space], &text[space + 1..]),
+        None => (b"ERR", text),
+    };
+    while let [b'\r' | b'\n', inner @ ..] | [inner @ .., b'\r' | b'\n'] = rest {
+        rest = inner;
+    }
+    one(call.guard.record("err", call.guard.string([kind, b" ", rest].concat())?)?)
+}
+
+fn status_reply(call: &Call<'_, '_, '_>) -> Checked<MultiValue> {
+    one(call.guard.record("ok", call.guard.string(only_text(call)?)?)?)
+}
+
+fn only_text<'a>(call: &Call<'_, 'a, '_>) -> Checked<&'a [u8]> {
+    let [Object::Text(text)] = call.arguments[..] else {
+        return Err(Failure::reply("wrong number or type of arguments"));
+    };
+    Ok(text.bytes())
+}
+
+fn sha1hex(call: &mut Call<'_, '_, '_>) -> Checked<MultiValue> {
+    let [argument] = call.arguments[..] else {
+        return Err(Failure::reply("wrong number of arguments"));
+    };
+    let bytes = call.guard.to_bytes(argument)?.unwrap_or_default();
+    call.guard.spend(50 + bytes.len() / 2)?;
+    one(call.guard.string(sha1_hex(&bytes))?)
+}
+
+fn set_protocol(call: &mut Call<'_, '_, '_>) -> Checked<MultiValue> {
+    call.host.protocol = match only_integer(call, "setresp")? {
+        2 => Protocol::Two,
+        3 => Protocol::Three,
+        _ => return Err(Failure::reply("RESP version must be 2 or 3.")),
+    };
+    none()
+}
+
+/// Every write is replicated, so a script that asks for less would not get what it expects.
+fn set_replication(call: &mut Call<'_, '_, '_>) -> Checked<MultiValue> {
+    match only_integer(call, "set_repl")? {
+        3 => none(),
+        0..3 => Err(aborted(String::from("redis.set_repl supports only REPL_ALL")).into()),
+        _ => Err(Failure::reply(
+            "Invalid replication flags. Use REPL_AOF, REPL_REPLICA, REPL_ALL or REPL_NONE.",
+        )),
+    }
+}
+
+fn only_integer(call: &Call<'_, '_, '_>, name: &str) -> Checked<i64> {
+    let [argument] = call.arguments[..] else {
+        return Err(Failure::reply(&format!("redis.{name}() requires one argument.")));
+    };
+    Ok(call.guard.to_number(argument)?.unwrap_or(0.0) as i64)
+}
+
+/// Checks its arguments, and writes nothing.
+fn log(call: &mut Call<'_, '_, '_>) -> Checked<MultiValue> {
+    if call.arguments.len() < 2 {
+        return Err(Failure::reply("redis.log() requires two arguments or more."));
+    }
+    match call.guard.to_number(call.at(1))?.map(|level| level as i64) {
+        Some(0..=3) => none(),
+        Some(_) => Err(Failure::reply("Invalid debug level.")),
+        None => Err(Failure::reply("First argument must be a number (log level).")),
+    }
+}
