@@ -10,6 +10,7 @@
 mod common;
 
 use std::alloc::{GlobalAlloc, Layout, System};
+use std::collections::BTreeSet;
 use std::hint::black_box;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
@@ -83,7 +84,8 @@ struct Codec {
 fn no_bytes_make_a_codec_panic_hang_or_take_more_memory_than_they_are_worth() {
     let mut generator = common::generator();
     let inputs = common::rounds(20_000, 5_000_000);
-    for codec in [json(), resp(), frames(), entries(), records(), contexts()] {
+    let later = later_frames(&mut generator);
+    for codec in [json(), resp(), commands(), frames(), later, entries(), records(), contexts()] {
         let mut most = 0;
         for _ in 0..inputs {
             let input = input(&codec, &mut generator);
@@ -238,6 +240,58 @@ fn resp() -> Codec {
     corpus.push(corpus.concat());
     corpus.push(b"set key \"a \\x00 b\"\r\nget key\r\nPING 'x'\r\n".to_vec());
     Codec { name: "RESP", corpus, seal: unsealed, decode: decode_connection }
+}
+
+/// Every command of the table, alone and in a transaction, as inline commands.
+fn commands() -> Codec {
+    let tails = [
+        "",
+        "k",
+        "k 1",
+        "k f 1",
+        "k 0 MATCH a*[b-c] COUNT 5 NOVALUES",
+        "2 {t}a {t}b LIMIT 1",
+        "k v NX GET EX 9",
+        "return(1) 1 k v",
+        "default \"a -b (c OR d*)\" LIMIT 0 10 NOCONTENT WITHSCORES",
+    ];
+    let names = peerage::wire::commands::TABLE.iter().map(|command| command.name);
+    let lines = names.flat_map(|name| tails.map(|tail| format!("{name} {tail}\r\n")));
+    let corpus = lines.flat_map(|line| [format!("MULTI\r\n{line}EXEC\r\n"), line]);
+    let corpus = corpus.map(String::into_bytes).collect();
+    Codec { name: "Redis commands", corpus, seal: unsealed, decode: decode_connection }
+}
+
+/// Frames of the protocols after the first. They are bred from the golden frames: one that decodes
+/// to a type or variant that was not seen before joins the corpus.
+fn later_frames(generator: &mut Xoshiro256PlusPlus) -> Codec {
+    const HEADER_BYTES: usize = 28;
+    let (mut corpus, mut seen) = (frames().corpus, BTreeSet::new());
+    for _ in 0..common::rounds(10_000, 300_000) {
+        let mut frame = corpus[generator.random_range(0..corpus.len())].clone();
+        frame[9] = generator.random_range(2..=peer::PROTOCOL_MAX);
+        // The tag of a variant is a small number, and zeros and ones are valid for most fields.
+        let kept = generator.random_range(HEADER_BYTES..=frame.len());
+        frame.truncate(kept.min(generator.random_range(HEADER_BYTES..=frame.len())));
+        frame.push(generator.random_range(0..48));
+        for _ in 0..64 {
+            seal_frame(&mut frame);
+            if let Ok(Some(decoded)) = peer::decode(&mut BytesMut::from(&frame[..])) {
+                let (shown, before) = (format!("{decoded:?}"), seen.len());
+                let words = shown.split(|it: char| !it.is_ascii_alphabetic());
+                seen.extend(
+                    words.filter(|it| it.starts_with(char::is_uppercase)).map(String::from),
+                );
+                corpus.extend((seen.len() > before).then_some(frame));
+                break;
+            }
+            frame.push(generator.random_ratio(1, 8).into());
+        }
+    }
+    for family in ["Consensus", "Search", "Ring"] {
+        assert!(seen.contains(family), "no frame of {family} was bred");
+    }
+    Codec { name: "frames of later protocols", corpus, ..frames() }
 }
 
 /// Peer frames, with the golden file as the corpus.

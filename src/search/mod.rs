@@ -11,6 +11,8 @@
 //! data: it may lag or be discarded, because coordinators check every hit against the store.
 
 pub(crate) mod analyzer;
+#[cfg(test)]
+mod fuzz;
 mod inbox;
 mod indexer;
 pub(crate) mod protocol;

@@ -6,6 +6,8 @@
 mod bucket;
 mod create;
 mod file;
+#[cfg(test)]
+mod fuzz;
 mod keys;
 mod plan;
 mod restore;

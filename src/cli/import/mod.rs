@@ -1,6 +1,8 @@
 //! `import`: loads a file or another server into the cluster over parallel connections.
 
 mod array;
+#[cfg(test)]
+mod fuzz;
 pub(super) mod input;
 mod pipeline;
 mod remote;

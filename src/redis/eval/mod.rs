@@ -5,6 +5,8 @@
 //! To add a command, give it a row in the command table and an arm in the `handler` of its family.
 
 mod collections;
+#[cfg(test)]
+mod fuzz;
 mod hashes;
 mod keys;
 mod keyspace;

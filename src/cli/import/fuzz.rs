@@ -1,0 +1,55 @@
+//! Seeded fuzzing of the readers of files.
+
+use std::io::{Cursor, Write};
+
+use flate2::Compression;
+use flate2::write::GzEncoder;
+use rand::RngExt;
+
+use super::input::Input;
+use super::source::{Format, Options};
+use crate::cli::data::json_lines::{Schema, Values};
+use crate::fuzz::{self, mutate};
+
+const SAMPLES: [&str; 7] = [
+    "{\"key\":\"a\",\"value\":\"x\\u00e9\",\"ttl\":60}\n{\"key\":1,\"value\":{\"n\":[1.5]}}\n",
+    "{\"key\":\"YQ==\",\"value\":\"Yg==\",\"encoding\":\"base64\",\"bucket\":\"b\"}\n",
+    "[\n{\"key\":\"h\",\"type\":\"hash\",\"value\":{\"f\":\"v\"}},\n{\"key\":\"]\",\"value\":2}\n]",
+    "{\n\"key\":\"a\",\n\"value\":\"}\"\n}\n{\"key\":\"s\",\"type\":\"set\",\"value\":[\"m\"]}",
+    "key,value,ttl,bucket,encoding\r\na,\"1\n\"\"2\",60,carts\r\n\r\nYQ==,Yg==,1.5,,base64\r\n",
+    "\u{feff}sep=;\n\"Q3\" report;\n VALUE ;Key;note\n\"x;\";a;\n\u{1f980};\u{e9}",
+    "key\tvalue\na\t\"b\"\n",
+];
+
+#[test]
+fn a_damaged_file_ends_in_records_or_in_an_error() {
+    let (mut random, rounds) = fuzz::start(1_000, 100_000);
+    let mut records = 0;
+    for _ in 0..rounds {
+        let mut bytes = mutate(&mut random, &SAMPLES);
+        let most = bytes.len() + 2_000;
+        match random.random_range(0..6) {
+            0 => {
+                let text = String::from_utf8_lossy(&bytes).into_owned();
+                let wide: Vec<u8> = text.encode_utf16().flat_map(u16::to_le_bytes).collect();
+                bytes = mutate(&mut random, &[wide]);
+            }
+            1 => {
+                let mut encoder = GzEncoder::new(Vec::new(), Compression::fast());
+                encoder.write_all(&bytes).unwrap();
+                bytes = mutate(&mut random, &[encoder.finish().unwrap()]);
+            }
+            _ => {}
+        }
+        let schema = Schema::of(Values::Text);
+        let options = Options { schema, delimiter: None, has_header: random.random_ratio(7, 8) };
+        let Ok(input) = Input::of(Box::new(Cursor::new(bytes.clone())), None) else { continue };
+        let Ok(format) = Format::of(&input.sample, options) else { continue };
+        let (mut source, mut entries) = (format.read(input, schema), 0);
+        while let Ok(Some(entry)) = source.next() {
+            (entries, records) = (entries + 1, records + usize::from(entry.line.is_ok()));
+            assert!(entries <= most, "the reader does not advance in {}", bytes.escape_ascii());
+        }
+    }
+    assert!(records > rounds / 4, "only {records} records were read");
+}

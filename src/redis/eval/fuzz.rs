@@ -1,0 +1,97 @@
+//! Seeded fuzzing of the commands, of stored collections and of glob patterns.
+
+use bytes::Bytes;
+use rand::RngExt;
+use rand::seq::IndexedRandom;
+
+use super::{Effect, Keyspace, run, supports};
+use crate::api::collection::{self, Collection, Kind};
+use crate::api::transaction::Statement;
+use crate::causality::{Dot, Entry};
+use crate::fuzz::{self, mutate};
+use crate::hash::BucketId;
+use crate::limits::TRANSACTION_STEPS_MAX;
+use crate::redis::transaction::Builder;
+use crate::redis::{Arguments, Glob, commands};
+use crate::time::Hlc;
+
+const WORDS: &str = "string hash set none 0 1 2 -1 -2 7 2147483648 9223372036854775807 \
+    -9223372036854775807 -9223372036854775808 9223372036854775 18446744073709551615 0.5 1e4932 \
+    -1e-4951 inf nan NX XX GT LT GET EX PX EXAT PXAT KEEPTTL PERSIST MATCH COUNT LIMIT NOVALUES \
+    WITHVALUES a b *[a-";
+const PAYLOADS: [&[u8]; 3] = [b"\x01a\x0212\x01b\x00", b"\x00\x01a\x02bc", b"10"];
+
+fn entry(kind: Kind, payload: Vec<u8>) -> Entry {
+    Entry { tag: kind.tag(), ..Entry::register(Dot::default(), Hlc(0), payload.into()) }
+}
+
+#[test]
+fn every_command_survives_hostile_arguments_and_damaged_values() {
+    let words: Vec<&str> = WORDS.split_whitespace().collect();
+    let served: Vec<_> = commands::TABLE.iter().filter(|command| supports(command.name)).collect();
+    let (mut random, rounds) = fuzz::start(3_000, 500_000);
+    for _ in 0..rounds {
+        let mut builder = Builder::new(BucketId::default());
+        for command in served.sample(&mut random, 6) {
+            let mut line = vec![command.name.into(), words[random.random_range(0..4)].into()];
+            for _ in 0..random.random_range(0..5) {
+                let word = words.choose(&mut random).unwrap().as_bytes().to_vec();
+                line.push(if random.random_ratio(1, 8) {
+                    mutate(&mut random, &words)
+                } else {
+                    word
+                });
+            }
+            let statement = Statement::new(line.iter());
+            if command.takes(line.len()) {
+                builder.push(command, Arguments::of(&statement, BucketId::default())).unwrap();
+            }
+        }
+        let transaction = builder.into_block([].into(), 10_000);
+        let kinds = [Kind::String, Kind::Hash, Kind::Set];
+        let stored = kinds.map(|kind| entry(kind, mutate(&mut random, &PAYLOADS)));
+        let mut keyspace = Keyspace::new(&transaction, (1_000, 1), |key| {
+            stored.iter().find(|entry| key.bytes == Kind::of(entry).name())
+        });
+        keyspace.meter().spend(TRANSACTION_STEPS_MAX - 200_000).unwrap();
+        if run(&mut keyspace, &transaction).is_ok() {
+            for (_, effect) in keyspace.into_effects() {
+                let Effect::Store { payload, .. } = effect else { continue };
+                assert!(payload.len() <= 10_000, "{transaction:?}");
+            }
+        }
+    }
+}
+
+#[test]
+fn a_damaged_collection_is_read_as_some_collection() {
+    let (mut random, rounds) = fuzz::start(2_000, 300_000);
+    for _ in 0..rounds {
+        for kind in [Kind::Hash, Kind::Set] {
+            let entry = entry(kind, mutate(&mut random, &PAYLOADS));
+            let decoded = Collection::decode(kind, &entry.payload);
+            let encoded = decoded.encode();
+            assert_eq!(Collection::decode(kind, &encoded).encode(), encoded);
+            assert!(collection::length(&entry) >= Some(decoded.len()), "{:?}", entry.payload);
+            assert!(collection::searchable(&entry).len() <= entry.payload.len());
+            let shown = collection::shown(&entry);
+            if let Ok(text) = str::from_utf8(&shown) {
+                assert!(serde_json::from_str::<serde_json::Value>(text).is_ok(), "{text}");
+            }
+        }
+    }
+}
+
+#[test]
+fn any_bytes_are_a_glob_and_match_themselves_when_escaped() {
+    let samples = ["h?llo*", "[^a-c\\]]*[z-a]", "\\*[", "user:*:name"];
+    let (mut random, rounds) = fuzz::start(500, 50_000);
+    for _ in 0..rounds {
+        let (pattern, text) = (mutate(&mut random, &samples), mutate(&mut random, &samples));
+        if Glob::new(&pattern).matches(&text) {
+            assert!(Glob::new(&[b"*", &pattern[..]].concat()).matches(&text), "{pattern:?}");
+        }
+        let escaped: Bytes = text.iter().flat_map(|&byte| [b'\\', byte]).collect();
+        assert!(Glob::new(&escaped).matches(&text), "{text:?}");
+    }
+}
