@@ -94,7 +94,8 @@ pub(crate) fn walk(folder: &Path, paths: &mut Vec<PathBuf>) {
 pub(crate) fn drop_test_modules(files: &mut [File]) {
     let mut folders = BTreeSet::new();
     for file in files.iter().filter(|file| file.path.starts_with("src/")) {
-        let stem = file.path.trim_end_matches("/mod.rs").trim_end_matches(".rs");
+        let stem = file.path.trim_end_matches("/mod.rs").trim_end_matches("/lib.rs");
+        let stem = stem.trim_end_matches(".rs");
         for rest in file.code.split("#[cfg(test)]").skip(1) {
             let declaration = rest.trim_start().split(';').next().unwrap_or_default();
             if let Some(name) =
