@@ -53,7 +53,7 @@ impl Shard {
         let Message::Replicate { call, partition, left_ms, items, repair, cause } = message else {
             unreachable!("the caller matched a Replicate");
         };
-        if let Err(why) = self.accepts(step, partition, &items) {
+        if let Err(why) = self.accepts(step, partition, &items, cause) {
             let is_told = !(planted(Bug::DiskFullAcknowledged) && why == Nack::DiskFull);
             return self.acknowledge(step, from, call, Seq(0), is_told.then_some(why));
         }
@@ -224,24 +224,27 @@ impl Shard {
     /// Whether these items may be merged here now.
     fn accepts<T: Table>(
         &self,
-        step: &StepContext<'_, T>,
+        step: &mut StepContext<'_, T>,
         partition: PartitionId,
         items: &[ReplicaItem],
+        cause: Cause,
     ) -> Result<(), Nack> {
         let layout = self.layout().ok_or(Nack::NotOwner)?;
-        self.partitions.owned(partition).ok_or(Nack::NotOwner)?;
+        let owned = self.partitions.owned(partition).ok_or(Nack::NotOwner)?;
         if items.iter().any(|item| item.key.token.partition(layout.partitions) != partition) {
             return Err(Nack::NotOwner);
         }
         if step.table.undurable_bytes() > REPLICATED_BYTES_MAX {
             return Err(Nack::Overloaded);
         }
-        let has_values = items.iter().any(|item| !item.object.entries.is_empty());
-        if has_values && step.table.is_full() {
+        // A delete may leave siblings, which bring nothing new to a replica that has seen them.
+        let is_new = |dot| cause != Cause::Write || !owned.clock().contains(dot);
+        if step.table.is_full() && items.iter().any(|item| item.object.dots().any(is_new)) {
             sometimes!("a full disk refused what another replica sent");
             return Err(Nack::DiskFull);
         }
-        if has_values && step.table.is_out_of_memory() {
+        // Memory grows with the keys, so a key that is here may change, for example in its expiry.
+        if step.table.is_out_of_memory() && items.iter().any(|item| adds_key(step.table, item)) {
             return Err(Nack::Overloaded);
         }
         Ok(())
@@ -379,4 +382,11 @@ pub(super) fn digest(dots: impl Iterator<Item = Dot>) -> [u8; 16] {
     }
     let whole = hash.finalize();
     whole[..16].try_into().expect("a SHA-256 digest has 32 bytes")
+}
+
+/// Whether an item has a value for a token that is not in the table.
+fn adds_key<T: Table>(table: &mut T, item: &ReplicaItem) -> bool {
+    let mut found = Vec::new();
+    table.page(item.key.token, item.key.token, 1, &mut found);
+    found.is_empty() && !item.object.entries.is_empty()
 }

@@ -4,8 +4,8 @@ use bytes::Bytes;
 
 use super::harness::world::{Faults, World, delete, expire, get, put};
 use crate::api::{
-    BucketChange, ENDS, Expiry, Level, Merge, OnlyIf, Op, Reply, Request, RequestId, WriteContext,
-    Written,
+    BucketChange, ENDS, Expiry, Fault, Level, Merge, OnlyIf, Op, Reply, Request, RequestId,
+    WriteContext, Written,
 };
 use crate::causality::Entry;
 use crate::hash::Key;
@@ -329,4 +329,41 @@ fn what_is_sent_behind_another_end_outlives_its_failure() {
     let seen = siblings(world.call(0, Request { level: Level::One, ..get(&key) }));
     assert_eq!((&seen[0].payload, seen[0].expiry_ms), (&"v".into(), 0));
     assert!(matches!(world.replies[&expiring], Reply::Fault(_)));
+}
+
+#[test]
+fn nodes_that_are_out_of_memory_change_expiries_and_delete() {
+    for (mut world, asked) in worlds() {
+        let key = Key::plain("k");
+        world.call(asked, put(&key, "v", WriteContext::Known));
+        settle(&mut world);
+        for node in 0..world.nodes.len() {
+            world.table(node, &key).out_of_memory = true;
+        }
+        let refused = world.call(asked, put(&key, "w", WriteContext::Known));
+        assert_eq!(refused, Reply::Fault(Fault::OutOfMemory));
+        changed(world.call(asked, Request { level: Level::All, ..expire(&key, HOUR, ALWAYS) }));
+        assert_ne!(siblings(world.call(asked, get(&key)))[0].expiry_ms, 0);
+        assert!(changed(world.call(asked, delete(&key))).existed);
+        assert!(siblings(world.call(asked, get(&key))).is_empty());
+    }
+}
+
+#[test]
+fn full_nodes_delete_one_sibling_and_keep_the_other() {
+    for (mut world, asked) in worlds() {
+        let key = Key::plain("k");
+        let blind = |value| put(&key, value, WriteContext::Token(Bytes::new()));
+        let first = changed(world.call(asked, blind("first"))).dot;
+        world.call(asked, blind("second"));
+        settle(&mut world);
+        for node in 0..world.nodes.len() {
+            world.table(node, &key).full = true;
+        }
+        assert_eq!(world.call(asked, blind("third")), Reply::Fault(Fault::DiskFull));
+        let op = Op::Delete { key: key.clone(), context: WriteContext::Shown(first) };
+        changed(world.call(asked, Request { op, ..delete(&key) }));
+        let left = siblings(world.call(asked, get(&key)));
+        assert_eq!(left.iter().map(|entry| &entry.payload[..]).collect::<Vec<_>>(), [b"second"]);
+    }
 }

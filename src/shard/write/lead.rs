@@ -130,7 +130,8 @@ impl Shard {
         let seen = seen(place.partition, owned, context)?;
         let named = named(request);
         let done = self.done(key.token, named);
-        check_room(step.table, done.is_none() && !removes(&request.op, step.now.unix_ms))?;
+        let adds = done.is_none() && !removes(&request.op, step.now.unix_ms);
+        check_room(step.table, &request.op, adds)?;
         if matches!(origin, Origin::Peer { .. }) {
             // The forwarding node could reach enough replicas; this node may not.
             self.check_write_reach(&place, Quorum::of_write(request))?;
@@ -312,8 +313,9 @@ fn check_siblings(stored: &Object, seen: &Seen, request: &Request) -> Result<(),
     Ok(())
 }
 
-/// Refuses a write under backpressure or for lack of space. Removals need almost no space.
-fn check_room<T: Table>(table: &T, adds: bool) -> Result<(), Fault> {
+/// Refuses a write under backpressure or for lack of space. Removals need almost no space. A new
+/// expiry rewrites its value on disk, but needs almost no memory, and is a way to free some.
+fn check_room<T: Table>(table: &T, op: &Op, adds: bool) -> Result<(), Fault> {
     if table.undurable_bytes() > UNDURABLE_BYTES_MAX {
         return Err(overloaded("too many writes are waiting for the disk"));
     }
@@ -321,7 +323,7 @@ fn check_room<T: Table>(table: &T, adds: bool) -> Result<(), Fault> {
         sometimes!("a full disk refused a write");
         return Err(Fault::DiskFull);
     }
-    if adds && table.is_out_of_memory() {
+    if adds && table.is_out_of_memory() && !matches!(op, Op::Expire { .. }) {
         return Err(Fault::OutOfMemory);
     }
     Ok(())
