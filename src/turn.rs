@@ -21,8 +21,8 @@ use crate::prefetch::{self, AT_ONCE, FORESEEN_MIN};
 use crate::redis::pubsub::{Change, Delivery, Subscriber};
 use crate::search::Job;
 use crate::shard::{
-    Batch, Counters, Divergence, HintsHeld, IndexEntry, Input, Late, Lookup, Message, Output, Seq,
-    Shard, Table, Ticket,
+    Batch, Counters, Divergence, HintsHeld, IndexEntry, Input, Late, Lookup, MemoryBudget, Message,
+    Output, Seq, Shard, Table, Ticket,
 };
 use crate::store::{DiskDone, DiskError, LogBatch, LogNote, ReadId, ReadRequest, Store};
 use crate::time::{ClockCheck, Mono, Now};
@@ -85,7 +85,9 @@ pub(crate) struct HeldBack<T>(VecDeque<(Seq, T)>);
 
 impl Worker {
     /// A worker at the start of a process: everything that the store holds is durable.
-    pub fn new(shard: Shard, store: Store) -> Self {
+    pub fn new(mut shard: Shard, mut store: Store) -> Self {
+        shard.fit_memory(MemoryBudget(store.budget.max));
+        store.budget.shard = shard.memory_use();
         Self {
             shard,
             store,
@@ -159,6 +161,11 @@ impl Worker {
         self.shard.counters()
     }
 
+    /// The corrupt records that reads and the scrub have found since startup.
+    pub(crate) fn corrupt_records(&self) -> u64 {
+        self.store.damaged_reads()
+    }
+
     /// The losing values that writes led by this shard have dropped since it started.
     pub(crate) fn conflicts_dropped(&self) -> u64 {
         self.shard.counters().conflicts_dropped
@@ -186,7 +193,20 @@ impl Worker {
 
     /// Counts memory that the search index takes against the budget of this store.
     pub(crate) fn set_index_memory(&mut self, bytes: usize) {
-        self.store.reserve_memory(bytes);
+        self.store.budget.search = bytes;
+    }
+
+    /// Counts memory that the log takes against the budget of this store.
+    pub(crate) fn set_log_memory(&mut self, bytes: usize) {
+        self.store.budget.log = bytes;
+    }
+
+    /// The memory that the store cannot give up, in thousandths of its budget, and whether it
+    /// refuses new values for lack of memory.
+    pub(crate) fn memory_fill(&self) -> (usize, bool) {
+        let per_mille =
+            self.store.needed_bytes().saturating_mul(1_000) / self.store.budget.max.max(1);
+        (per_mille, self.store.is_out_of_memory())
     }
 
     /// Tells the shard what the control plane knows about this node's clock.
@@ -257,6 +277,7 @@ impl Worker {
                 work_through(shard, now, inputs, &mut table, output);
             }
         }
+        self.store.budget.shard = self.shard.memory_use();
         turn.reads.append(&mut self.store.take_reads());
         self.messages.release(self.durable, &mut turn.messages);
         for (seq, node, message) in self.output.messages.drain(..) {
@@ -317,9 +338,9 @@ impl Worker {
         self.shard.divergence()
     }
 
-    /// The approximate memory used by the store, in bytes.
+    /// The approximate memory used by the store, the shard and their part of the log, in bytes.
     pub fn memory_bytes(&self) -> usize {
-        self.store.memory_bytes()
+        self.store.memory_bytes() + self.store.budget.beside_table()
     }
 
     /// When the next turn is due even if nothing happens.

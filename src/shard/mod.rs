@@ -15,6 +15,7 @@ mod coordinator;
 mod dedup;
 mod dispatch;
 mod hints;
+mod memory;
 pub mod message;
 mod ownership;
 mod partition;
@@ -42,6 +43,7 @@ pub use consensus::Envelope;
 pub(crate) use consensus::{ACCEPTOR_BUCKET, AcceptedSlot, RESULT_BUCKET};
 pub use dedup::requests::REFUSED_BUCKET;
 pub use hints::{HINT_BUCKET, HintBytes, HintsHeld, hinted};
+pub(crate) use memory::{MemoryBudget, MemoryUse};
 pub use message::Message;
 pub use search::SearchMessage;
 pub use table::{Batch, Group, IndexEntry, Lookup, Record, Records, Stamp, Table};
@@ -259,6 +261,7 @@ pub struct Shard {
     ring: Ring,
     consensus: Consensus,
     redis: redis::Redis,
+    memory: MemoryBudget,
     counters: Counters,
     /// Client requests for keys that this node does not replicate, since the count was last taken.
     detours: u64,
@@ -320,6 +323,7 @@ impl Shard {
             consensus: Consensus::default(),
             redis: redis::Redis::new(shards),
             ring,
+            memory: MemoryBudget::default(),
             counters: Counters::default(),
             detours: 0,
         }

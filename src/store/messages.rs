@@ -229,7 +229,7 @@ pub struct RecoveredShard {
     pub clocks: BTreeMap<PartitionId, PartitionClock>,
     /// The idempotency records of the most recent requests, oldest first.
     pub stamps: Vec<(Token, Stamp)>,
-    /// The earliest expiry time in any record of each token, in milliseconds since the Unix epoch.
+    /// The earliest expiry time in any record of each stored token, in Unix milliseconds.
     /// It is 0 for the leftover context of a deleted key and for retry markers.
     pub expiring: Vec<(Token, u64)>,
     /// Refusal records (requests that this node must not coordinate), as keys of their bucket.
@@ -371,7 +371,7 @@ pub struct LogStatus {
     pub surveyed_bytes: u64,
     /// Scrub rounds completed since startup.
     pub scrubs: u64,
-    /// Corrupt regions that the scrub has found since startup.
+    /// Corrupt regions that recovery has found, and the scrub since then.
     pub damaged_regions: u64,
     /// Whether new values are refused because the disk is full.
     pub full: bool,

@@ -94,6 +94,11 @@ impl Consensus {
         !self.due.is_empty() || self.nudges.can_start()
     }
 
+    /// The memory of the results that are kept for retries, in bytes.
+    pub(super) fn result_bytes(&self) -> usize {
+        self.result_bytes
+    }
+
     /// A record has come from the disk.
     pub(super) fn on_fetched(&mut self) {
         self.due.append(&mut self.stalled);

@@ -18,7 +18,7 @@ use super::recent::{self, RecentResults};
 use crate::api::{Command, Fault, Known, Reply, RequestId, Settled};
 use crate::causality::{Actor, Dot, Object};
 use crate::hash::{BucketId, Fingerprint, Key, Token, fold};
-use crate::limits::{LOG_RESULT_BYTES_MAX, LOG_RESULT_MS_MIN, REQUEST_MEMORY_MS};
+use crate::limits::{LOG_RESULT_MS_MIN, REQUEST_MEMORY_MS};
 use crate::marks::sometimes;
 use crate::planted::{ExtraBug, planted};
 use crate::shard::Table;
@@ -144,12 +144,13 @@ impl ResultCache {
     ) -> Window {
         let mut bytes = self.bytes;
         let others = env.shard.consensus.result_bytes;
-        let fair = LOG_RESULT_BYTES_MAX / usize::from(env.quorums.partitions);
-        let share = LOG_RESULT_BYTES_MAX.saturating_sub(others).max(fair);
+        let bytes_max = env.shard.memory.result_bytes();
+        let fair = bytes_max / usize::from(env.quorums.partitions);
+        let share = bytes_max.saturating_sub(others).max(fair);
         for cached in self.records.iter().take(EVICTIONS_MAX) {
             let age_ms = env.now().ms_since(cached.since);
             let is_crowded = bytes > share && age_ms >= LOG_RESULT_MS_MIN;
-            if age_ms < REQUEST_MEMORY_MS && !is_crowded && bytes <= LOG_RESULT_BYTES_MAX {
+            if age_ms < REQUEST_MEMORY_MS && !is_crowded && bytes <= bytes_max {
                 break;
             }
             let latest_ms = env.step.now.unix_ms.saturating_add(ID_LEAD_MS_MAX);

@@ -25,6 +25,7 @@ use crate::limits::{DENIALS_MAX, OWED_MEMORY_MS, PASSED_ON_MEMORY_MS, REQUEST_ME
 use crate::marks::sometimes;
 use crate::planted::{Bug, planted};
 use crate::shard::Recovered;
+use crate::shard::memory::REQUEST_BYTES;
 use crate::shard::table::{Record, Stamp};
 use crate::time::{Hlc, Mono, Now};
 
@@ -164,6 +165,20 @@ impl RequestTable {
         let [given, owed] = [REQUEST_MEMORY_MS, OWED_MEMORY_MS].map(|ms| Ages::new(max, ms));
         let passed_on = Ages::new(passed_on, PASSED_ON_MEMORY_MS);
         Self { given, owed, passed_on, forgotten_ms: u64::MAX, recovered, ..Self::default() }
+    }
+
+    /// Lowers the limits that [`RequestTable::new`] has set.
+    pub(in crate::shard) fn limit(&mut self, max: usize, passed_on: usize) {
+        let limits =
+            [(&mut self.given, max), (&mut self.owed, max), (&mut self.passed_on, passed_on)];
+        for (ages, max) in limits {
+            ages.max = ages.max.min(max).max(1);
+        }
+    }
+
+    /// The approximate memory use, in bytes.
+    pub(in crate::shard) fn memory_bytes(&self) -> usize {
+        (self.known.len() + self.refused.len()) * REQUEST_BYTES
     }
 
     /// Loads the state recovered from the log, once. Returns the newest timestamp in it.

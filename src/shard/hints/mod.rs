@@ -275,6 +275,11 @@ impl Hints {
         })
     }
 
+    /// The number of hints for all targets.
+    pub(super) fn count(&self) -> u64 {
+        self.held().map(|(_, held)| held.hints).sum()
+    }
+
     /// The sum, if anything has changed since the last call.
     fn take_news(&mut self) -> Option<HintsHeld> {
         let sum = |sum: HintsHeld, (_, held)| sum.and(held);
@@ -439,6 +444,9 @@ impl Shard {
         }
         if step.table.is_full() {
             return Err(Nack::DiskFull);
+        }
+        if !self.has_memory_for_hints() {
+            return Err(Nack::HintsFull);
         }
         let is_busy = step.table.undurable_bytes() > REPLICATED_BYTES_MAX;
         if is_busy || step.table.is_out_of_memory() {

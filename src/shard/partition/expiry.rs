@@ -11,8 +11,9 @@
 //! other input, so never while a batch has locked it. The schedule is derived from the table, so it
 //! is rebuilt at startup. Source: ours, after the deletes of `DottedDB`.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
+use super::schedule::Schedule;
 use crate::causality::Object;
 use crate::hash::{Key, PartitionId, Token};
 use crate::limits::{EXPIRED_KEPT_MS, EXPIRED_LOOK_MS, EXPIRED_RECORDS_MAX, UNDURABLE_BYTES_MAX};
@@ -29,10 +30,8 @@ const CLOCK_PAUSE_MS: u64 = 500;
 /// The purge schedule: tokens whose keys have an expiry or a collectable context.
 #[derive(Debug, Default)]
 pub(in crate::shard) struct Expiring {
-    /// When to examine each token, in milliseconds since the Unix epoch, earliest first. Each token
-    /// appears once.
-    due: BTreeSet<(u64, Token)>,
-    at: BTreeMap<Token, u64>,
+    /// When to examine each token, in milliseconds since the Unix epoch.
+    due: Schedule,
     /// Tokens whose records are being read from disk.
     cold: BTreeSet<Token>,
     /// When to next check the wall clock; `None` means as soon as anything is scheduled.
@@ -55,32 +54,44 @@ impl Expiring {
 
     /// Schedules a token to be examined no later than `unix_ms`.
     pub(in crate::shard) fn look_at(&mut self, token: Token, unix_ms: u64) {
-        let known = self.at.get(&token).copied();
-        if known.is_some_and(|known| known <= unix_ms) {
+        self.due.insert(token, unix_ms);
+    }
+
+    /// Unschedules a token after a delete was put, unless another key has it too. Otherwise deleted
+    /// keys would take memory for as long as their TTLs.
+    pub(super) fn on_deleted<T: Table>(&mut self, table: &mut T, token: Token) {
+        if !self.due.contains(token) {
             return;
         }
-        if let Some(known) = known {
-            self.due.remove(&(known, token));
+        let mut found = Vec::new();
+        table.page(token, token, 1, &mut found);
+        let is_gone = match found.as_slice() {
+            [] => true,
+            [only] => matches!(table.read(only).0, Some((_, Lookup::Absent))),
+            [..] => false,
+        };
+        if is_gone {
+            self.due.remove(token);
         }
-        self.at.insert(token, unix_ms);
-        self.due.insert((unix_ms, token));
+    }
+
+    /// The memory that the schedule takes, in bytes.
+    pub(in crate::shard) fn memory_bytes(&self) -> usize {
+        self.due.memory_bytes()
     }
 
     fn take_due(&mut self, unix_ms: u64) -> Option<Token> {
-        let &(at_ms, token) = self.due.first().filter(|(at_ms, _)| *at_ms <= unix_ms)?;
-        self.due.remove(&(at_ms, token));
-        self.at.remove(&token);
-        Some(token)
+        self.due.take_due(unix_ms)
     }
 
     /// When the next `Tick` is needed for purging.
     pub(in crate::shard) fn deadline(&self) -> Option<Mono> {
-        (!self.due.is_empty()).then(|| self.next_look.unwrap_or_default())
+        self.due.earliest().map(|_| self.next_look.unwrap_or_default())
     }
 
     /// Schedules the next check. The interval is capped, because the wall clock may jump.
     fn plan(&mut self, now: Now) {
-        self.next_look = self.due.first().map(|&(at_ms, _)| {
+        self.next_look = self.due.earliest().map(|at_ms| {
             let left_ms = at_ms.saturating_sub(now.unix_ms);
             now.mono.plus_ms(left_ms.clamp(SLICE_PAUSE_MS, EXPIRED_LOOK_MS))
         });
@@ -200,8 +211,7 @@ mod tests {
         assert_eq!(expiring.take_due(due(500)), Some(one));
         assert_eq!(expiring.take_due(due(599)), None, "later ones are noted when it is looked at");
         assert_eq!(expiring.take_due(due(600)), Some(other));
-        assert!(expiring.due.is_empty());
-        assert!(expiring.at.is_empty());
+        assert_eq!(expiring.deadline(), None);
     }
 
     #[test]

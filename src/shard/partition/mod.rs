@@ -7,6 +7,7 @@
 pub(super) mod dot_log;
 pub(super) mod expiry;
 pub(super) mod owned;
+mod schedule;
 #[cfg(test)]
 mod tests;
 mod write;

@@ -6,6 +6,8 @@
 use std::collections::BTreeSet;
 use std::mem;
 
+use smallvec::SmallVec;
+
 use super::Partition;
 use super::expiry::Expiring;
 use crate::causality::{Actor, PartitionClock};
@@ -145,7 +147,12 @@ impl Partitions {
             record.stamp = record.stamp.filter(|stamp| !Named::of_stamp(stamp).is_passed_on());
         }
         self.has_news = true;
+        let deleted = records.iter().filter(|record| record.object.is_void());
+        let deleted: SmallVec<[Token; 2]> = deleted.map(|record| record.key.token).collect();
         let seq = table.put(Batch { records, group });
+        for token in deleted {
+            self.expiring.on_deleted(table, token);
+        }
         self.feed.on_put(seq);
         for id in ids.drain(..) {
             let partition = self.owned_mut(id).expect("it is owned, see above");
@@ -163,8 +170,11 @@ impl Partitions {
 
     /// Puts a record that is no event and that no other replica is sent, owned or not.
     pub(in crate::shard) fn store_local<T: Table>(&mut self, table: &mut T, record: Record) {
-        let id = record.partition;
+        let (id, token, is_deleted) = (record.partition, record.key.token, record.object.is_void());
         let seq = Self::store_hint(table, record);
+        if is_deleted {
+            self.expiring.on_deleted(table, token);
+        }
         if let Some(partition) = self.owned_mut(id) {
             partition.on_put(seq);
         }

@@ -56,6 +56,16 @@ impl Redis {
         let (subscriptions, scripts) = (Subscriptions::default(), Scripts::default());
         Self { shards, subscriptions, scripts, budget: TurnBudget::default() }
     }
+
+    /// Sets the size of the script cache, in bytes.
+    pub(super) fn limit_scripts(&mut self, bytes: usize) {
+        self.scripts.bytes_max = bytes;
+    }
+
+    /// The memory of the cached scripts, in bytes.
+    pub(super) fn script_bytes(&self) -> usize {
+        self.scripts.bytes
+    }
 }
 
 impl TurnBudget {

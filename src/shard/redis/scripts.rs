@@ -11,13 +11,21 @@ use crate::redis::script::sha1_hex;
 /// The memory that a script takes besides its source, in bytes.
 const OVERHEAD_BYTES: usize = 256;
 
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(super) struct Scripts {
     /// Sources by their digests, in lower-case hexadecimal.
     sources: BTreeMap<Vec<u8>, Bytes>,
     /// The digests, oldest first.
     order: VecDeque<Vec<u8>>,
-    bytes: usize,
+    pub(super) bytes: usize,
+    pub(super) bytes_max: usize,
+}
+
+impl Default for Scripts {
+    fn default() -> Self {
+        let (sources, order) = (BTreeMap::new(), VecDeque::new());
+        Self { sources, order, bytes: 0, bytes_max: SCRIPT_CACHE_BYTES_MAX }
+    }
 }
 
 impl Scripts {
@@ -32,7 +40,7 @@ impl Scripts {
             return false;
         }
         self.bytes += OVERHEAD_BYTES + source.len();
-        while self.bytes > SCRIPT_CACHE_BYTES_MAX
+        while self.bytes > self.bytes_max
             && let Some(oldest) = self.order.pop_front()
         {
             self.bytes -= self.sources.remove(&oldest).map_or(0, |it| OVERHEAD_BYTES + it.len());

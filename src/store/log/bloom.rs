@@ -32,6 +32,11 @@ impl Filter {
         filter
     }
 
+    /// The memory that it takes.
+    pub(in crate::store) fn bytes(&self) -> usize {
+        size_of_val(self.words.as_slice())
+    }
+
     /// Whether the segment may hold a record of this token.
     pub(in crate::store) fn may_hold(&self, token: Token) -> bool {
         self.bits(token).all(|bit| self.words[to_usize(bit / 64)] & (1 << (bit % 64)) != 0)

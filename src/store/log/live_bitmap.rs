@@ -57,6 +57,11 @@ impl LiveBitmaps {
         }
     }
 
+    /// The memory that they take.
+    pub(in crate::store) fn bytes(&self) -> usize {
+        self.segments.values().map(|bitmap| size_of_val(bitmap.left.as_slice())).sum()
+    }
+
     /// The segment's bitmap, if it is tracked.
     pub(in crate::store) fn of(&self, segment: u32) -> Option<&LiveBitmap> {
         self.segments.get(&segment)

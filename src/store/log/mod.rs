@@ -278,6 +278,12 @@ impl Log {
         }
     }
 
+    /// The memory of the filters and bitmaps of all segments, in bytes.
+    pub(crate) fn memory_bytes(&self) -> usize {
+        let filters: usize = self.segments.filters.values().map(bloom::Filter::bytes).sum();
+        filters + self.segments.live.bytes()
+    }
+
     fn next_operation(&mut self, now: Now) -> Option<(Owner, DiskOp)> {
         let is_free = |owner| self.io.iter().all(|(_, other)| *other != owner);
         let (append_free, upkeep_free) = (is_free(Owner::Append), is_free(Owner::Maintenance));
@@ -357,10 +363,11 @@ impl Log {
                 },
             );
         }
-        self.segments.filters =
-            found.tokens.iter().map(|(n, tokens)| (*n, bloom::Filter::of(tokens))).collect();
-        let active_tokens = self.segments.active.and_then(|number| found.tokens.get(&number));
-        self.segments.active_tokens = active_tokens.cloned().unwrap_or_default();
+        self.segments.filters = found.filters;
+        if self.segments.active == Some(found.newest_tokens.0) {
+            self.segments.active_tokens = found.newest_tokens.1;
+        }
+        self.status.damaged_regions = to_u64(found.damage.regions.len());
         self.control.durable = found.control;
         self.recover_format(format);
         self.clock_records = found.clock_records;

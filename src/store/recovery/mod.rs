@@ -7,6 +7,7 @@
 //! chunks, and an unreadable chunk counts as a gap.
 
 pub(super) mod replay;
+mod sorter;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::ops::Range;
@@ -144,7 +145,7 @@ pub(super) struct Outcome {
 
 impl Recovery {
     pub(super) fn new(config: LogConfig) -> Self {
-        let replay = Replay::new(config.shards);
+        let replay = Replay::new(&config);
         Self {
             config,
             step: Step::List,

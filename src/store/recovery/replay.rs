@@ -8,9 +8,9 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 
+use super::sorter::Sorter;
 use crate::hash::{BucketId, Key, PartitionId, Token};
-use crate::limits::REQUESTS_REMEMBERED;
-use crate::shard::{REFUSED_BUCKET, Stamp};
+use crate::shard::{MemoryBudget, REFUSED_BUCKET, Stamp};
 use crate::store::disk::FileName;
 use crate::store::format::codec::to_usize;
 use crate::store::format::commit::Name;
@@ -19,6 +19,7 @@ use crate::store::format::record::{Clocks, Kind, Seed, fold};
 use crate::store::format::segment::Segment;
 use crate::store::format::segment_reader::Contents;
 use crate::store::format::sidecar::{Draft, State, Summary};
+use crate::store::log::bloom::Filter;
 use crate::store::messages::{Damage, DamagedRegion, LogConfig, RecoveredShard};
 use crate::store::table::index::{Entry, Index};
 use crate::store::table::{Store, TableParts};
@@ -28,9 +29,11 @@ use crate::time::Hlc;
 #[derive(Debug, Default)]
 pub(in crate::store) struct Replay {
     /// Writes and tombstones, including lost ones, per shard.
-    drafts: Vec<Vec<Draft>>,
+    drafts: Vec<Sorter<Draft>>,
+    /// The number and the written tokens of the newest hot segment that has any.
+    newest_tokens: (u32, Vec<Token>),
     /// The tokens written in each segment; `forgets` has each segment's tombstone bytes.
-    tokens: BTreeMap<u32, Vec<Token>>,
+    filters: BTreeMap<u32, Filter>,
     forgets: BTreeMap<u32, u64>,
     /// Clocks, per shard.
     clocks: Vec<Clocks>,
@@ -45,8 +48,10 @@ pub(in crate::store) struct Replay {
     pub(in crate::store) last_lsn: u64,
     /// Idempotency records per shard, each with its LSN.
     stamps: Vec<Vec<(u64, Token, Stamp)>>,
+    /// The idempotency records that each shard remembers.
+    stamps_max: usize,
     /// The earliest expiry that any record of a token has, per shard.
-    expiring: Vec<BTreeMap<Token, u64>>,
+    expiring: Vec<Sorter<(Token, u64)>>,
     /// The newest control record of each slot.
     pub(in crate::store) control: BTreeMap<u8, Control>,
     /// The LSN and location of each partition's newest clock snapshot.
@@ -81,7 +86,9 @@ pub(in crate::store) struct Replayed {
     /// Those of them that are Commits and Forgets of a cold segment.
     pub(in crate::store) overhead: BTreeMap<u32, u64>,
     /// Tokens of the writes in each segment.
-    pub(in crate::store) tokens: BTreeMap<u32, Vec<Token>>,
+    pub(in crate::store) filters: BTreeMap<u32, Filter>,
+    /// The number and the written tokens of the newest hot segment that has any.
+    pub(in crate::store) newest_tokens: (u32, Vec<Token>),
     /// Bytes of the Forgets in each segment.
     pub(in crate::store) forgets: BTreeMap<u32, u64>,
     /// The newest control record of each slot.
@@ -93,14 +100,15 @@ pub(in crate::store) struct Replayed {
 }
 
 impl Replay {
-    /// An empty replay for `shards` shards.
-    pub(in crate::store) fn new(shards: u16) -> Self {
-        let shards = usize::from(shards);
+    /// An empty replay.
+    pub(in crate::store) fn new(config: &LogConfig) -> Self {
+        let shards = usize::from(config.shards);
         Self {
-            drafts: vec![Vec::new(); shards],
+            drafts: vec![Sorter::new(); shards],
+            stamps_max: MemoryBudget(config.memory_bytes / shards).requests(shards),
             clocks: vec![Clocks::new(); shards],
             stamps: vec![Vec::new(); shards],
-            expiring: vec![BTreeMap::new(); shards],
+            expiring: vec![Sorter::new(); shards],
             refused: vec![BTreeMap::new(); shards],
             ..Self::default()
         }
@@ -146,7 +154,7 @@ impl Replay {
         self.is_pruned |= segment.cold;
         self.first_lsn = self.first_lsn.into_iter().chain(summary.first_lsn).min();
         self.last_lsn = self.last_lsn.max(summary.last_lsn());
-        let tokens = self.tokens.entry(segment.number).or_default();
+        let mut tokens = Vec::with_capacity(summary.drafts.len());
         let forgets = self.forgets.entry(segment.number).or_default();
         for draft in &summary.drafts {
             if draft.state == State::Forgotten {
@@ -154,6 +162,10 @@ impl Replay {
             } else {
                 tokens.push(draft.token);
             }
+        }
+        self.filters.insert(segment.number, Filter::of(&tokens));
+        if !segment.cold && !tokens.is_empty() {
+            self.newest_tokens = (segment.number, tokens);
         }
         for draft in summary.drafts {
             let shard = self.shard_of(draft.partition);
@@ -177,8 +189,7 @@ impl Replay {
         }
         for (partition, token, expiry_ms) in summary.expiring {
             let shard = self.shard_of(partition);
-            let earliest = self.expiring[shard].entry(token).or_insert(expiry_ms);
-            *earliest = (*earliest).min(expiry_ms);
+            self.expiring[shard].push((token, expiry_ms));
         }
         for (partition, lsn, token, stamp) in summary.stamps {
             let shard = self.shard_of(partition);
@@ -195,7 +206,7 @@ impl Replay {
 
     /// Adds an idempotency record, dropping the oldest if there are too many.
     fn take_stamp(&mut self, shard: usize, stamp: (u64, Token, Stamp)) {
-        let max = (REQUESTS_REMEMBERED / self.stamps.len()).max(1);
+        let max = self.stamps_max;
         let stamps = &mut self.stamps[shard];
         stamps.push(stamp);
         if stamps.len() >= 2 * max {
@@ -253,21 +264,22 @@ impl Replay {
         for (drafts, ((clocks, (mut stamps, refused)), mut expiring)) in
             drafts.into_iter().zip(kept)
         {
-            let parts = TableParts {
+            let mut parts = TableParts {
                 clocks: clocks.clone(),
                 cache_bytes,
                 memory_bytes,
                 ..TableParts::default()
             };
-            // The leftover contexts of deleted keys may be collectable by now.
-            let is_left =
-                |draft: &&Draft| draft.state == State::Bare && draft.bucket != REFUSED_BUCKET;
-            expiring.extend(drafts.iter().filter(is_left).map(|draft| (draft.token, 0)));
-            let parts = self.add_up(drafts, parts, &mut live);
+            for drafts in drafts.into_chunks() {
+                // The leftover contexts of deleted keys may be collectable by now.
+                let is_left = |it: &&Draft| it.state == State::Bare && it.bucket != REFUSED_BUCKET;
+                drafts.iter().filter(is_left).for_each(|draft| expiring.push((draft.token, 0)));
+                self.add_up(&drafts, &mut parts, &mut live);
+            }
+            let expiring = of_stored_keys(expiring, &parts.index);
             let store = Store::new(TableParts { seeds: seeds.clone(), ..parts });
             stamps.sort_unstable_by_key(|(lsn, token, _)| (*lsn, *token));
             let stamps = stamps.into_iter().map(|(_, token, stamp)| (token, stamp)).collect();
-            let expiring = expiring.into_iter().collect();
             let refused = refused.into_iter().filter(|(_, (_, holds))| *holds);
             let refused = refused.map(|(key, _)| key).collect();
             shards.push(RecoveredShard { store, clocks, stamps, expiring, refused, is_complete });
@@ -278,6 +290,25 @@ impl Replay {
         for control in self.control.values() {
             count_live(&mut live, control.place);
         }
+        self.report_lost_metadata();
+        let Self {
+            overhead, filters, newest_tokens, forgets, control, clock_records, damage, ..
+        } = self;
+        Replayed {
+            shards,
+            live,
+            overhead,
+            filters,
+            newest_tokens,
+            forgets,
+            control,
+            clock_records,
+            damage,
+        }
+    }
+
+    /// Reports the control slots and partition clocks whose newest record is lost.
+    fn report_lost_metadata(&mut self) {
         for (slot, lsn) in &self.lost_slots {
             if self.control.get(slot).is_none_or(|found| found.lsn < *lsn) {
                 self.damage.slots.push(*slot);
@@ -288,18 +319,10 @@ impl Replay {
                 self.damage.partitions.push(*partition);
             }
         }
-        let Self { overhead, tokens, forgets, control, clock_records, damage, .. } = self;
-        Replayed { shards, live, overhead, tokens, forgets, control, clock_records, damage }
     }
 
-    /// Builds one shard's index and its live key counts.
-    fn add_up(
-        &mut self,
-        mut drafts: Vec<Draft>,
-        mut parts: TableParts,
-        live: &mut BTreeMap<u32, u64>,
-    ) -> TableParts {
-        drafts.sort_unstable_by_key(|draft| (draft.token, draft.lsn, draft.place));
+    /// Adds the newest records of the next tokens to a shard's index and live key counts.
+    fn add_up(&mut self, drafts: &[Draft], parts: &mut TableParts, live: &mut BTreeMap<u32, u64>) {
         let mut entries = Vec::new();
         for run in drafts.chunk_by(|one, other| one.token == other.token) {
             if let Some(lost) = lost_of(run) {
@@ -308,14 +331,7 @@ impl Replay {
                 self.damage.keys.push((lost.partition, lost.token));
                 continue;
             }
-            for (index, draft) in run.iter().enumerate() {
-                let replaced = run[index + 1..].iter().any(|newer| newer.mark == draft.mark);
-                if replaced || draft.state == State::Lost {
-                    continue;
-                }
-                if draft.state == State::Forgotten {
-                    continue;
-                }
+            for draft in run.iter().filter(|it| matches!(it.state, State::Live | State::Bare)) {
                 count_live(live, draft.place);
                 let has_siblings = draft.state == State::Live;
                 if has_siblings {
@@ -324,8 +340,7 @@ impl Replay {
                 entries.push(Entry::new(draft.token, draft.mark, draft.place, has_siblings));
             }
         }
-        parts.index = Index::from_sorted(&entries);
-        parts
+        parts.index.extend_sorted(&entries);
     }
 
     fn shard_of(&self, partition: PartitionId) -> usize {
@@ -344,6 +359,13 @@ fn lost_of(run: &[Draft]) -> Option<&Draft> {
     let is_put_again =
         later().next().is_some() && known.all(|old| later().any(|newer| newer.mark == old.mark));
     (!is_put_again).then_some(&run[at])
+}
+
+/// The expiry times of the tokens that are in the index. Deleted keys need no purge.
+fn of_stored_keys(expiring: Sorter<(Token, u64)>, index: &Index) -> Vec<(Token, u64)> {
+    let mut stored = Vec::with_capacity(expiring.len().min(index.len()));
+    stored.extend(expiring.into_chunks().flatten().filter(|it| !index.find(it.0).is_empty()));
+    stored
 }
 
 fn count_live(live: &mut BTreeMap<u32, u64>, place: Location) {

@@ -7,6 +7,7 @@
 //!   key holds.
 //! - Clocks hold only durable dots, because compactions persist them as snapshots.
 
+mod budget;
 pub(super) mod clock_buffer;
 pub(super) mod index;
 pub(super) mod read_cache;
@@ -35,6 +36,7 @@ use crate::limits::{CACHED_RECORD_BYTES_MAX, HELD_BYTES_MAX};
 use crate::marks::sometimes;
 use crate::prefetch::{self, AT_ONCE, FORESEEN_MIN};
 use crate::shard::{Batch, IndexEntry, Lookup, REFUSED_BUCKET, Record, Seq, Table};
+use budget::Budget;
 use clock_buffer::ClockBuffer;
 use index::{Entry, Index, Spot};
 use read_cache::Cache;
@@ -78,10 +80,7 @@ pub struct Store {
     /// Events that became durable since the clocks were last brought up to date.
     gained: ClockBuffer,
     full: bool,
-    /// The table's memory budget in bytes.
-    memory_max: usize,
-    /// The part of `memory_max` that the search index takes.
-    memory_reserved: usize,
+    pub(crate) budget: Budget,
     damaged_reads: u64,
     /// Tokens of corrupt records not yet reported to the shard.
     damaged: Vec<Token>,
@@ -170,8 +169,7 @@ impl Store {
             tail: Tail::new(tail_bytes),
             cache: Cache::new(parts.cache_bytes - tail_bytes),
             cache_max: parts.cache_bytes,
-            memory_max: parts.memory_bytes,
-            memory_reserved: 0,
+            budget: Budget { max: parts.memory_bytes, ..Budget::default() },
             damaged: parts.damaged,
             ..Self::default()
         }
@@ -188,8 +186,8 @@ impl Store {
         }
         // The caches get at most half of the remaining memory, so they never cause a write to be
         // refused.
-        let others = self.index.about_bytes() + self.pending_bytes + self.memory_reserved;
-        let allowed = self.cache_max.min(self.memory_max.saturating_sub(others) / 2);
+        let others = self.needed_bytes() + self.pending_bytes;
+        let allowed = self.cache_max.min(self.budget.max.saturating_sub(others) / 2);
         self.tail.limit(tail_bytes(allowed));
         self.cache.limit(allowed - tail_bytes(allowed));
         let LogBatch { puts, freed, answers, .. } = &self.outgoing;
@@ -275,9 +273,9 @@ impl Store {
         to_u64(self.index.len())
     }
 
-    /// Gives up this much of the memory budget, but at most half: the index must not stop writes.
-    pub(crate) fn reserve_memory(&mut self, bytes: usize) {
-        self.memory_reserved = bytes.min(self.memory_max / 2);
+    /// The part of the budget in use that neither an fsync nor shrinking the caches would free.
+    pub(crate) fn needed_bytes(&self) -> usize {
+        self.index.about_bytes() + self.budget.charged()
     }
 
     /// The approximate memory used by the index, caches and pending puts, in bytes.
@@ -663,7 +661,7 @@ impl Table for Store {
     }
 
     fn is_out_of_memory(&self) -> bool {
-        self.memory_bytes() + self.memory_reserved > self.memory_max
+        self.memory_bytes() + self.budget.charged() > self.budget.max
     }
 }
 

@@ -201,3 +201,16 @@ fn a_bit_that_is_misread_once_is_no_damage() {
     wait_for_scrubs(&mut node, 1);
     assert_eq!(node.log.status().damaged_regions, 0);
 }
+
+#[test]
+fn corruption_that_recovery_finds_is_counted() {
+    let mut node = Node::start(config(1, 1 << 20), MemoryDisk::default(), 0);
+    for value in ["rotten", "sound", "last"] {
+        node.put(&Key::plain(value), Some(value.as_bytes()));
+        node.settle();
+    }
+    let file = FileName::Segment(1);
+    let place = node.disk.bytes(file).windows(6).position(|bytes| bytes == b"rotten").unwrap();
+    node.disk.damage(file, |bytes| bytes[place] ^= 1);
+    assert_eq!(node.restart().log.status().damaged_regions, 1);
+}

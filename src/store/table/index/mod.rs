@@ -152,27 +152,26 @@ impl Entry {
 
 impl Default for Index {
     fn default() -> Self {
-        Self::from_sorted(&[])
+        let regions = vec![Region::default(); 1 << REGION_BITS].into();
+        Self { regions, seen: Box::new([Spot::default(); SEEN]), entries: 0, actors: Vec::new() }
     }
 }
 
 impl Index {
-    /// The index of these entries, sorted by token.
-    pub(in crate::store) fn from_sorted(entries: &[Entry]) -> Self {
-        let mut regions = vec![Region::default(); 1 << REGION_BITS];
-        for entries in entries.chunk_by(|one, next| region(one.token) == region(next.token)) {
-            let mut rest = entries;
-            let mut lowest = region_start(entries[0].token);
-            while !rest.is_empty() {
+    /// Bulk-loads entries that are sorted by token, and above all tokens loaded so far.
+    pub(in crate::store) fn extend_sorted(&mut self, entries: &[Entry]) {
+        self.entries += entries.len();
+        for mut rest in entries.chunk_by(|one, next| region(one.token) == region(next.token)) {
+            let region = &mut self.regions[region(rest[0].token)];
+            while let Some(first) = rest.first() {
+                let is_first = region.buckets.is_empty();
+                let lowest = if is_first { region_start(first.token) } else { first.token.0 };
                 let cut = token_boundary(rest, BUCKET_ENTRIES_BUILT.min(rest.len()));
                 let (bucket, others) = rest.split_at(cut);
-                regions[region(bucket[0].token)].insert(Bucket::of(lowest, bucket.to_vec()));
-                lowest = others.first().map_or(0, |next| next.token.0);
+                region.insert(Bucket::of(lowest, bucket.to_vec()));
                 rest = others;
             }
         }
-        let seen = Box::new([Spot::default(); SEEN]);
-        Self { regions: regions.into(), seen, entries: entries.len(), actors: Vec::new() }
     }
 
     /// Returns `entry` with `dot` stored as the dot of its plain value.

@@ -113,7 +113,9 @@ fn a_key_takes_about_37_bytes() {
         .copied()
         .collect();
     entries.sort_unstable_by_key(|entry| entry.token);
-    let built = Index::from_sorted(&entries);
+    let mut built = Index::default();
+    entries.chunks(30_000).for_each(|entries| built.extend_sorted(entries));
+    assert!(entries.iter().all(|entry| built.find(entry.token) == [*entry]));
     check(&built);
     assert!(built.memory_bytes() / built.len() <= 37);
 }

@@ -1,0 +1,117 @@
+//! The memory that a shard takes besides its table, and the limits that fit it into a budget.
+//!
+//! The purge schedule grows with the keys, like the index. Everything else is remembered about
+//! recent requests or for absent nodes. Each of those tables has a fixed limit in `limits.rs`, and
+//! gets at most a share of the shard's budget if that is less.
+
+use super::Shard;
+use crate::limits::{
+    HINT_BYTES_LEAST, LOG_RESULT_BYTES_MAX, REQUESTS_REMEMBERED, SCRIPT_CACHE_BYTES_MAX,
+};
+
+/// The memory of a remembered request id, in bytes.
+pub(super) const REQUEST_BYTES: usize = 128;
+
+/// Each table gets at most one part in this many of the shard's budget.
+const REQUESTS_SHARE: usize = 8;
+const FORWARDED_SHARE: usize = 12;
+const RESULTS_SHARE: usize = 8;
+const SCRIPTS_SHARE: usize = 16;
+const HINTS_SHARE: usize = 4;
+
+/// The memory budget of one shard and its table, in bytes.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct MemoryBudget(pub(crate) usize);
+
+/// A shard's memory use, in bytes.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct MemoryUse {
+    /// The purge schedule of the keys with a TTL.
+    pub(crate) schedule: usize,
+    /// Request ids, results for retries, cached scripts and the list of hints.
+    pub(crate) remembered: usize,
+}
+
+impl Default for MemoryBudget {
+    fn default() -> Self {
+        Self(usize::MAX)
+    }
+}
+
+impl MemoryBudget {
+    /// The request ids that one of `shards` shards remembers.
+    pub(crate) fn requests(self, shards: usize) -> usize {
+        (REQUESTS_REMEMBERED / shards).min(self.0 / REQUESTS_SHARE / REQUEST_BYTES).max(1)
+    }
+
+    /// The bytes of results that the shard's logs keep for retries.
+    pub(super) fn result_bytes(self) -> usize {
+        LOG_RESULT_BYTES_MAX.min(self.0 / RESULTS_SHARE)
+    }
+
+    /// The bytes of scripts that the shard caches.
+    pub(super) fn script_bytes(self) -> usize {
+        SCRIPT_CACHE_BYTES_MAX.min(self.0 / SCRIPTS_SHARE)
+    }
+}
+
+impl Shard {
+    /// Lowers the shard's limits to fit a budget. Call it before the first step.
+    pub(crate) fn fit_memory(&mut self, budget: MemoryBudget) {
+        self.memory = budget;
+        let forwarded = budget.0 / FORWARDED_SHARE / REQUEST_BYTES;
+        self.dedup.requests.limit(budget.requests(1), forwarded);
+        self.redis.limit_scripts(budget.script_bytes());
+    }
+
+    /// O(members).
+    pub(crate) fn memory_use(&self) -> MemoryUse {
+        let remembered = self.dedup.requests.memory_bytes()
+            + self.consensus.result_bytes()
+            + self.redis.script_bytes()
+            + self.hint_memory_bytes();
+        MemoryUse { schedule: self.partitions.expiring.memory_bytes(), remembered }
+    }
+
+    /// Whether the list of hints is within its share of the budget.
+    pub(super) fn has_memory_for_hints(&self) -> bool {
+        self.hint_memory_bytes() < self.memory.0 / HINTS_SHARE
+    }
+
+    fn hint_memory_bytes(&self) -> usize {
+        usize::try_from(self.hints.count() * HINT_BYTES_LEAST).unwrap_or(usize::MAX)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::api::RequestId;
+    use crate::causality::{Actor, Dot};
+    use crate::hash::Token;
+    use crate::shard::{ShardConfig, Stamp};
+    use crate::time::Mono;
+
+    #[test]
+    fn request_ids_are_counted_and_stay_within_their_share() {
+        const BUDGET: usize = 1024 * 1024;
+        let mut shard = Shard::new(ShardConfig { shards: 1, ..ShardConfig::default() });
+        shard.fit_memory(MemoryBudget(BUDGET));
+        for seq in 1..5_000 {
+            let (id, dot) = (RequestId(u128::from(seq) << 64), Dot { actor: Actor(1), seq });
+            let print = crate::api::SEVERAL_KEYS;
+            let stamp = Stamp { id, at_ms: 0, dot, print, existed: false, owed: false };
+            shard.dedup.requests.note(Token(seq), stamp, Mono(0));
+        }
+        assert_eq!(shard.memory_use().remembered, BUDGET / REQUESTS_SHARE);
+    }
+
+    #[test]
+    fn a_large_budget_leaves_the_fixed_limits() {
+        let budget = MemoryBudget(384 * 1024 * 1024);
+        assert_eq!(
+            (budget.requests(1), budget.result_bytes(), budget.script_bytes()),
+            (REQUESTS_REMEMBERED, LOG_RESULT_BYTES_MAX, SCRIPT_CACHE_BYTES_MAX)
+        );
+    }
+}
