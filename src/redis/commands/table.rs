@@ -15,10 +15,10 @@ const ACL: &str =
 const ADMIN: &str = "it comes in a later version; use INFO";
 const SEARCH: &str = "use KV.SEARCH, which finds values by their words or meaning";
 const OWN: &str = "it comes in a later version; use RING over newline-JSON on this port";
-const LISTS: &str = "list positions cannot be merged without a master; use one key per element, \
+const LISTS: &str = "there are no lists; use one key per element, \
                      or store the list as one value";
-const SORTED: &str = "it is not planned: ranks cannot be merged without a master";
-const STREAMS: &str = "it is not planned: ordering a stream needs a master; use one key per entry";
+const SORTED: &str = "it is not planned; keep scores in a hash, and sort in the client";
+const STREAMS: &str = "it is not planned; use one key per entry";
 const GEO: &str = "it is not planned; store positions in values";
 const FUNCTIONS: &str = "there are no functions; use EVAL";
 const SORT: &str = "it is not planned; sort in the client";
