@@ -135,6 +135,12 @@ pub const PRESSED_READ_BYTES: usize = 4 * 1024;
 /// Default memory budget, as a percentage of the machine's memory or the cgroup limit;
 /// `--memory-bytes` overrides it.
 pub const MEMORY_PERCENT: u64 = 60;
+/// How full the memory for keys is, in percent, when a node starts to warn.
+pub(crate) const MEMORY_WARNING_PERCENT: u64 = 85;
+/// Time without a turn or a sweep after which a shard counts as stuck, in milliseconds.
+pub(crate) const SHARD_STUCK_MS: u64 = 10_000;
+/// Duration of one log write or fsync after which the disk is reported as stalled, in milliseconds.
+pub(crate) const DISK_STALLED_MS: u64 = 5_000;
 /// Smallest memory budget, in bytes.
 pub const MEMORY_BYTES_MIN: u64 = 64 * 1024 * 1024;
 /// Clients over the connection limit that are sent an error at one time; further ones are closed

@@ -77,24 +77,43 @@ groups:
           summary: "{{ $labels.instance }} refuses new values because its disk is full."
           description: "Free some space; writes then resume."
 
+      - alert: PeerageDiskStalled
+        expr: peerage_disk_stalled == 1
+        labels: {severity: critical}
+        annotations:
+          summary: "The disk of {{ $labels.instance }} does not respond."
+          description: "Check the disk. Writes at this node time out meanwhile."
+
+      - alert: PeerageShardStuck
+        expr: peerage_shard_stuck == 1
+        labels: {severity: critical}
+        annotations:
+          summary: "A shard of {{ $labels.instance }} is stuck."
+          description: "Restart the node."
+
       - alert: PeerageMemoryFilling
-        expr: sum without (use) (peerage_memory_used_bytes) > 0.95 * peerage_memory_budget_bytes
-        for: 15m
+        expr: peerage_memory_fill_ratio > 0.85
+        for: 1m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }} uses over 95 % of its memory budget."
-          description: "Raise memory_bytes or add a node."
+          summary: "{{ $labels.instance }} uses over 85 % of its memory for keys."
+          description: "It refuses new values at 100 %. Raise memory_bytes or add a node."
 
       - alert: PeerageOutOfMemory
-        expr: increase(peerage_faults_total{code="out_of_memory"}[5m]) > 0
+        expr: |
+          peerage_memory_full == 1
+            or sum without (code) (increase(peerage_faults_total{code="out_of_memory"}[5m])) > 0
         labels: {severity: critical}
         annotations:
           summary: "{{ $labels.instance }} refuses new values for lack of memory."
           description: "Raise memory_bytes or delete keys."
 
       - alert: PeerageCorruption
+        # What a node finds at startup is there at the first scrape, so it shows no increase.
         expr: |
           increase(peerage_storage_corrupt_regions_total[1h]) > 0
+            or (peerage_storage_corrupt_regions_total > 0 and time() - process_start_time_seconds < 3600)
+            or increase(peerage_storage_corrupt_records_total[1h]) > 0
             or increase(peerage_faults_total{code="damaged"}[1h]) > 0
         labels: {severity: critical}
         annotations:

@@ -5,11 +5,11 @@
 //! `out_of_memory`, while reads and deletes continue. Source of the default: ours.
 
 use std::path::Path;
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 
 use super::os::cgroup;
 use crate::config::Config;
-use crate::limits::{MEMORY_BYTES_MIN, MEMORY_PERCENT};
+use crate::limits::{DOTS_NAMED_MAX, MEMORY_BYTES_MIN, MEMORY_PERCENT, SEGMENT_BYTES_FIRST};
 use crate::shard::ShardId;
 
 /// The assumed memory size if the system does not report one, in bytes.
@@ -18,6 +18,11 @@ const UNKNOWN_BYTES: u64 = 1024 * 1024 * 1024;
 const SMALL_BYTES: usize = 512 * 1024 * 1024;
 /// Clients get at most 1/`CLIENT_SHARE` of the budget.
 const CLIENT_SHARE: usize = 4;
+/// A segment is at most 1/`SEGMENT_SHARE` of the budget. Recovery holds two in memory, with as much
+/// again to describe their records, and compaction holds one.
+const SEGMENT_SHARE: u64 = 8;
+/// The dot logs have at most one entry, of about 100 bytes, for this many bytes of the budget.
+const BYTES_PER_DOT: usize = 2_048;
 
 /// How the budget of a node is divided, in bytes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -35,10 +40,14 @@ pub(crate) struct Budget {
 pub(crate) struct Memory {
     pub(crate) budget: Budget,
     taken: Vec<(AtomicUsize, AtomicUsize)>,
+    /// The filters and bitmaps of the log. Each store counts a part of them as its own.
+    pub(crate) log: AtomicUsize,
+    /// Whether a large request is arriving beyond the budget of client buffers. Only one may.
+    pub(crate) is_overdrawn: AtomicBool,
 }
 
-/// Returns free memory to the operating system. Recovery needs several times the memory that it
-/// leaves in use, and the allocator would otherwise keep it.
+/// Returns free memory to the operating system. Recovery needs more memory than it leaves in use,
+/// and the allocator would otherwise keep it.
 pub(crate) fn give_back() {
     // SAFETY: any thread may call it at any time; it touches only what is free.
     #[expect(unsafe_code, reason = "the allocator has no other interface for it")]
@@ -87,6 +96,16 @@ impl Budget {
         Self::divided(usize::try_from(bytes).unwrap_or(usize::MAX), config.client_bytes_max)
     }
 
+    /// The size up to which segments grow, given the setting.
+    pub(crate) fn segment_bytes(self, setting: u64) -> u64 {
+        setting.min((self.total as u64 / SEGMENT_SHARE).max(SEGMENT_BYTES_FIRST))
+    }
+
+    /// The entries of all dot logs.
+    pub(crate) fn dots_named(self) -> usize {
+        DOTS_NAMED_MAX.min(self.total / BYTES_PER_DOT)
+    }
+
     fn divided(total: usize, clients_max: usize) -> Self {
         let clients = clients_max.min(total / CLIENT_SHARE);
         Self { total, clients, stores: total - clients }
@@ -95,7 +114,8 @@ impl Budget {
 
 impl Memory {
     pub(crate) fn new(budget: Budget, shards: u16) -> Self {
-        Self { budget, taken: (0..shards).map(|_| Default::default()).collect() }
+        let taken = (0..shards).map(|_| Default::default()).collect();
+        Self { budget, taken, log: AtomicUsize::new(0), is_overdrawn: AtomicBool::new(false) }
     }
 
     /// Publishes the memory use of a shard's store.
@@ -174,6 +194,15 @@ mod tests {
         assert_eq!((budget.clients, budget.stores), (100, 900));
         let budget = Budget::divided(1_000, 500);
         assert_eq!((budget.clients, budget.stores), (250, 750));
+    }
+
+    #[test]
+    fn only_a_small_budget_shrinks_segments_and_dot_logs() {
+        let sizes = |mib: usize| {
+            let budget = Budget::divided(mib << 20, usize::MAX);
+            (budget.segment_bytes(crate::limits::SEGMENT_BYTES) >> 20, budget.dots_named())
+        };
+        assert_eq!([64, 512].map(sizes), [(8, DOTS_NAMED_MAX / 8), (64, DOTS_NAMED_MAX)]);
     }
 
     #[test]

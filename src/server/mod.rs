@@ -9,6 +9,7 @@ mod data_dir;
 mod exposure;
 mod extras;
 mod fault_injection;
+mod health;
 mod http;
 pub(crate) mod logging;
 mod memory;

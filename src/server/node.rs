@@ -24,6 +24,7 @@ use super::data_dir::{Directory, DirectoryError};
 use super::exposure::{Exposure, advertised_host, is_host_name};
 use super::extras::Extras;
 use super::fault_injection::Injection;
+use super::health::Health;
 use super::http;
 use super::memory::{Budget, Memory};
 use super::metrics::Metrics;
@@ -68,7 +69,7 @@ pub struct NodeOptions {
 /// A running node. Dropping it is [`Node::kill`].
 #[derive(Debug)]
 pub struct Node {
-    shared: Arc<Shared>,
+    pub(super) shared: Arc<Shared>,
     threads: Vec<JoinHandle<()>>,
     /// Signals once the peers have been told of the shutdown.
     told: Option<Receiver<()>>,
@@ -345,7 +346,8 @@ impl Node {
             };
             let shard = ShardId(index);
             let bytes_per_s = self.shared.config.sync_bytes_per_s;
-            let sync = SyncConfig { bytes_per_s, ..SyncConfig::default() };
+            let dots_named = self.shared.memory.budget.dots_named();
+            let sync = SyncConfig { dots_named, bytes_per_s, ..SyncConfig::default() };
             let hint_bytes = HintBytes(self.shared.config.hint_bytes_max);
             let seed = random()?;
             let config = ShardConfig { shard, shards, seed, sync, recovered, hint_bytes };
@@ -614,14 +616,14 @@ fn open_log(
     shards: u16,
     clock: Clock,
 ) -> Result<OpenLog, StartError> {
-    let store_bytes = Budget::of(config).stores;
+    let budget = Budget::of(config);
     let settings = LogConfig {
         node: directory.identity.node,
         shards,
-        segment_bytes: config.segment_bytes,
+        segment_bytes: budget.segment_bytes(config.segment_bytes),
         durability: config.durability,
-        cache_bytes: store_bytes / limits::CACHE_SHARE,
-        memory_bytes: store_bytes,
+        cache_bytes: budget.stores / limits::CACHE_SHARE,
+        memory_bytes: budget.stores,
         scrub_ms: Some(limits::SCRUB_MS),
         calm_ms: limits::CALM_MS,
         seed: random()?,
@@ -711,6 +713,7 @@ fn share(
             failures: Failures::default(),
         },
         stats: Stats::new(shards),
+        health: Health::new(shards),
         stage: watch::Sender::new(Stage::Running),
         failure: watch::Sender::new(None),
         view: watch::Sender::new(Arc::new(view)),

@@ -10,6 +10,7 @@ use super::client::per_address::Failures;
 use super::data_dir::files::Files;
 use super::data_dir::identity::Identity;
 use super::exposure::Exposure;
+use super::health::Health;
 use super::memory::Memory;
 use super::metrics::{Counter, Metrics, ShardMetrics};
 use super::os::clock::Clock;
@@ -59,6 +60,7 @@ pub(crate) struct Shared {
     pub(crate) links: LinkControl,
     pub(crate) security: Security,
     pub(crate) stats: Stats,
+    pub(crate) health: Health,
     pub(crate) stage: watch::Sender<Stage>,
     pub(crate) failure: watch::Sender<Option<Failure>>,
     pub(crate) view: watch::Sender<Arc<View>>,
@@ -108,6 +110,8 @@ pub(crate) struct Stats {
     /// Elections of a primary, and ring changes, that this node has seen end.
     pub(crate) elections: Counter,
     pub(crate) ring_changes: Counter,
+    /// Partial requests that were refused under memory pressure.
+    pub(crate) requests_dropped: Counter,
 }
 
 impl Stats {
@@ -121,6 +125,7 @@ impl Stats {
             fsyncs: Histogram::default(),
             elections: Counter::default(),
             ring_changes: Counter::default(),
+            requests_dropped: Counter::default(),
         }
     }
 }

@@ -4,12 +4,14 @@
 //! independent atomic, so an answer is not a consistent snapshot.
 
 use std::collections::BTreeMap;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicU8, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 
 use super::search::IndexGauges;
 use super::stats::{CommandStats, RequestCounters};
+use super::{Condition, Conditions};
 use crate::api::Replication;
+use crate::causality::NodeId;
 use crate::cluster::ClockReport;
 use crate::shard::HintsHeld;
 
@@ -33,7 +35,7 @@ const NAMES: [&str; 20] = [
     // Bytes read by segment scans, and completed scrub rounds, since startup.
     "storage_surveyed_bytes",
     "storage_scrubs",
-    // Corrupt regions found by the scrub since startup.
+    // Corrupt regions found at startup, and by the scrub since then.
     "storage_damaged_places",
     // 1 = new values are refused because the disk is full.
     "storage_full",
@@ -68,6 +70,12 @@ pub struct Gauges {
     clocks: Mutex<ClockReport>,
     /// Log lines that the process has dropped, as of the last STATUS.
     log_lines_dropped: AtomicU64,
+    /// The memory that the fullest shard cannot give up, in percent of its budget.
+    memory_fill_percent: AtomicU64,
+    /// The bits of this node's [`Conditions`].
+    conditions: AtomicU8,
+    /// The conditions that other members have reported over links that are still up.
+    member_conditions: Mutex<BTreeMap<NodeId, Conditions>>,
     /// The state of the search index.
     pub(crate) index: IndexGauges,
     /// The request counters of each thread that answers clients.
@@ -96,6 +104,38 @@ impl Gauges {
         for (gauge, figure) in self.figures.iter().zip(figures) {
             gauge.store(figure, Ordering::Relaxed);
         }
+    }
+
+    /// Sets the memory gauges that change without a write.
+    pub(crate) fn set_memory(&self, client_bytes: u64, store_bytes: u64, fill_percent: u64) {
+        let used = self.figures.iter().rev().skip(OF_REPLICAS);
+        for (gauge, figure) in used.zip([store_bytes, client_bytes]) {
+            gauge.store(figure, Ordering::Relaxed);
+        }
+        self.memory_fill_percent.store(fill_percent, Ordering::Relaxed);
+    }
+
+    /// Publishes this node's conditions, and returns those that held before.
+    pub(crate) fn set_conditions(&self, now: Conditions) -> Conditions {
+        Conditions(self.conditions.swap(now.0, Ordering::Relaxed))
+    }
+
+    /// What keeps this node from storing writes.
+    pub(crate) fn conditions(&self) -> Conditions {
+        let is_full = self.figure("storage_full") > 0;
+        Conditions(self.conditions.load(Ordering::Relaxed)).with(Condition::DiskFull, is_full)
+    }
+
+    /// Publishes the conditions of the other members.
+    pub(crate) fn set_member_conditions(&self, members: BTreeMap<NodeId, Conditions>) {
+        *self.member_conditions.lock().unwrap_or_else(PoisonError::into_inner) = members;
+    }
+
+    /// The conditions of every member that has reported any, and of this node, which is `me`.
+    pub(super) fn member_conditions(&self, me: NodeId) -> BTreeMap<NodeId, Conditions> {
+        let mut all = self.member_conditions.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        all.insert(me, self.conditions());
+        all
     }
 
     /// Sets the anti-entropy gauges, in display order.
@@ -174,6 +214,17 @@ impl Gauges {
 
     /// Each gauge's name and value.
     pub(crate) fn figures(&self) -> impl Iterator<Item = (&'static str, u64)> {
-        NAMES.into_iter().zip(self.figures.iter().map(|gauge| gauge.load(Ordering::Relaxed)))
+        let conditions = Conditions(self.conditions.load(Ordering::Relaxed));
+        let derived = [
+            ("memory_fill_percent", self.memory_fill_percent.load(Ordering::Relaxed)),
+            ("memory_full", conditions.has(Condition::OutOfMemory).into()),
+        ];
+        let figures = self.figures.iter().map(|gauge| gauge.load(Ordering::Relaxed));
+        NAMES.into_iter().zip(figures).chain(derived)
+    }
+
+    /// The value of the gauge with this name.
+    pub(crate) fn figure(&self, name: &str) -> u64 {
+        self.figures().find(|(other, _)| *other == name).map_or(0, |(_, figure)| figure)
     }
 }

@@ -1,9 +1,10 @@
 //! The health of the cluster as one node sees it: whether the node is ready, and a sentence for
 //! the operator. STATUS, `/health/ready` and the metrics all report this one judgement.
 //!
-//! A node is ready if it can serve a quorum read and a quorum write of every key.
+//! A node is ready if it can serve a quorum read and a quorum write of every key. A full node
+//! stays ready, and only degrades the cluster: it serves reads, and the deletes that make room.
 
-use super::Gauges;
+use super::{Condition, Gauges};
 use crate::api::Mode;
 use crate::causality::NodeId;
 use crate::cluster::ring::Status;
@@ -35,26 +36,25 @@ impl Readiness {
         }
         let wanted = smallest_replica_set(layout);
         let copies = ring.map_or(wanted, |ring| usize::from(ring.copies));
-        let is_full = gauges.figures().any(|(name, figure)| name == "storage_full" && figure > 0);
+        let worst = ailments(view, gauges).next().map(|(_, sentence)| sentence);
         let everyone = match layout.roles.len() {
             1 => String::from("The only node is up"),
             2 => String::from("Both nodes are up"),
             count => format!("All {count} nodes are up"),
         };
-        let is_healthy = absent.is_none() && !is_full && copies >= wanted;
-        let summary = match (absent, ring.and_then(|ring| ring.change.as_ref())) {
-            _ if is_full => {
-                String::from("The disk of this node is full, so it stores no new values.")
-            }
-            (Some(absent), _) => format!("{absent}, but every key can still be read and written."),
-            (None, _) if copies < wanted => {
+        let is_healthy = absent.is_none() && worst.is_none() && copies >= wanted;
+        let summary = match (absent, worst, ring.and_then(|ring| ring.change.as_ref())) {
+            (Some(absent), Some(worst), _) => format!("{absent}, and {worst}."),
+            (None, Some(worst), _) => format!("{everyone}, but {worst}."),
+            (Some(absent), ..) => format!("{absent}, but every key can still be read and written."),
+            (None, ..) if copies < wanted => {
                 format!("{everyone}, but some keys have only {copies} of {wanted} copies so far.")
             }
-            (None, Some(change)) => {
+            (None, _, Some(change)) => {
                 format!("{everyone}, and the ring is changing: {}.", change.what)
             }
-            (None, None) if copies == 1 => format!("{everyone}, and every key has one copy."),
-            (None, None) => format!("{everyone}, and every key has {copies} copies."),
+            (None, ..) if copies == 1 => format!("{everyone}, and every key has one copy."),
+            (None, ..) => format!("{everyone}, and every key has {copies} copies."),
         };
         Self { obstacle: None, is_healthy, summary }
     }
@@ -90,6 +90,9 @@ fn obstacle(
     if view.recall == Recall::Asking {
         return Some(String::from("this node is still starting"));
     }
+    if gauges.conditions().has(Condition::ShardStuck) {
+        return Some(String::from("a shard of this node is stuck"));
+    }
     let lacks_quorum = |replicas: &[NodeId]| {
         replicas.iter().filter(|&&node| view.reaches(node)).count() <= replicas.len() / 2
     };
@@ -110,6 +113,28 @@ fn obstacle(
     } else {
         None
     }
+}
+
+/// Each condition that a member has, the worst first, with a clause that names those members.
+pub(super) fn ailments(view: &View, gauges: &Gauges) -> impl Iterator<Item = (Condition, String)> {
+    let members = gauges.member_conditions(view.me);
+    let name = |node: &NodeId| match view.members.get(node) {
+        Some(member) => member.reachable.then_some(member.name.as_str()),
+        None => (*node == view.me).then_some(view.name.as_str()),
+    };
+    Condition::ALL.into_iter().filter_map(move |condition| {
+        let affected = members.iter().filter(|(_, conditions)| conditions.has(condition));
+        let mut names: Vec<&str> = affected.filter_map(|(node, _)| name(node)).collect();
+        names.sort_unstable();
+        let place = match names.split_last()? {
+            (only, []) => format!("node {only}"),
+            (last, others) if names.len() <= NAMES_MAX => {
+                format!("nodes {} and {last}", others.join(", "))
+            }
+            _ => format!("{} nodes", names.len()),
+        };
+        Some((condition, condition.describe(&place)))
+    })
 }
 
 fn smallest_replica_set(layout: &Layout) -> usize {

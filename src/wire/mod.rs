@@ -19,6 +19,7 @@
 
 mod call;
 mod check;
+mod conditions;
 mod facts;
 mod flush;
 mod gauges;
@@ -42,6 +43,7 @@ use std::sync::Arc;
 use bytes::BytesMut;
 
 pub use call::{Call, detach, reply_bytes};
+pub(crate) use conditions::{Condition, Conditions};
 pub use facts::Facts;
 pub use gauges::Gauges;
 pub(crate) use health::Readiness;
@@ -216,6 +218,16 @@ impl Connection {
                 out.extend_from_slice(text.as_bytes());
                 out.extend_from_slice(b"\r\n");
             }
+        }
+    }
+
+    /// Frees the incomplete request in `buffer`, after [`Connection::decode`] has asked for more.
+    /// It is answered with `fault` once it has arrived. Returns whether that was possible.
+    pub(crate) fn discard_request(&mut self, buffer: &mut BytesMut, fault: Fault) -> bool {
+        match &mut self.codec {
+            Codec::Undecided { .. } => false,
+            Codec::Json(decoder) => decoder.discard(buffer, fault),
+            Codec::Resp(decoder) => decoder.discard(buffer, fault),
         }
     }
 

@@ -37,10 +37,12 @@ tests:
       - {series: 'peerage_disk_size_bytes{instance="well"}', values: "100+0x70"}
       - {series: 'peerage_disk_full{instance="sick"}', values: "1+0x70"}
       - {series: 'peerage_disk_full{instance="well"}', values: "0+0x70"}
-      - {series: 'peerage_memory_used_bytes{instance="sick",use="store"}', values: "97+0x70"}
-      - {series: 'peerage_memory_used_bytes{instance="well",use="store"}', values: "50+0x70"}
-      - {series: 'peerage_memory_budget_bytes{instance="sick"}', values: "100+0x70"}
-      - {series: 'peerage_memory_budget_bytes{instance="well"}', values: "100+0x70"}
+      - {series: 'peerage_disk_stalled{instance="sick"}', values: "1+0x70"}
+      - {series: 'peerage_disk_stalled{instance="well"}', values: "0+0x70"}
+      - {series: 'peerage_shard_stuck{instance="sick"}', values: "1+0x70"}
+      - {series: 'peerage_shard_stuck{instance="well"}', values: "0+0x70"}
+      - {series: 'peerage_memory_fill_ratio{instance="sick"}', values: "0.9+0x70"}
+      - {series: 'peerage_memory_fill_ratio{instance="well"}', values: "0.5+0x70"}
       - {series: 'peerage_storage_corrupt_regions_total{instance="sick"}', values: "0+1x70"}
       - {series: 'peerage_storage_corrupt_regions_total{instance="well"}', values: "0+0x70"}
       - {series: 'peerage_connections{instance="sick",port="client"}', values: "95+0x70"}
@@ -66,4 +68,16 @@ tests:
     promql_expr_test:
       - expr: count by (instance) (count by (instance, alertname) (ALERTS{alertstate="firing"}))
         eval_time: 65m
-        exp_samples: [{labels: '{instance="sick"}', value: 21}]
+        exp_samples: [{labels: '{instance="sick"}', value: 23}]
+  # A replica that is full fails no request of its own, and corruption found at startup never grows.
+  - interval: 1m
+    input_series:
+      - {series: 'peerage_memory_full{instance="full"}', values: "1+0x70"}
+      - {series: 'peerage_storage_corrupt_regions_total{instance="rotten"}', values: "1+0x70"}
+      - {series: 'process_start_time_seconds{instance="rotten"}', values: "0+0x70"}
+    promql_expr_test:
+      - expr: count by (instance, alertname) (ALERTS{alertstate="firing"})
+        eval_time: 5m
+        exp_samples:
+          - {labels: '{instance="full",alertname="PeerageOutOfMemory"}', value: 1}
+          - {labels: '{instance="rotten",alertname="PeerageCorruption"}', value: 1}

@@ -200,6 +200,18 @@ class Case(unittest.TestCase):
         return flags, {role: token.strip() for role, token in tokens.items()}
 
 
+#: Keys with one tag go to one shard, which these flags give only a megabyte.
+LITTLE_MEMORY = ("--memory-bytes", "64MiB", "--shards", 48, "--durability", "os")
+
+
+def add_tagged_keys(node, first, count):
+    """Writes keys of one shard, and returns whether the node had memory for them."""
+    pairs = "".join(f" {{tag}}{number} v" for number in range(first, first + count))
+    with socket.create_connection(("127.0.0.1", node.port)) as line, line.makefile() as replies:
+        line.sendall(f"MSET{pairs}\r\n".encode())
+        return not replies.readline().startswith("-OOM")
+
+
 def wait_healthy(node, **options):
     def is_healthy():
         return node.get("/v1/cluster", **options).json.get("health") == "healthy"

@@ -9,7 +9,7 @@ import threading
 from pathlib import Path
 from urllib.parse import quote
 
-from harness import PATIENCE, Case, cli, wait_for, wait_healthy
+from harness import LITTLE_MEMORY, PATIENCE, Case, add_tagged_keys, cli, wait_for, wait_healthy
 from selenium import webdriver
 from selenium.webdriver.common.by import By
 from selenium.webdriver.common.keys import Keys
@@ -97,6 +97,14 @@ class Console(Case):
         script = "return performance.getEntriesByType('resource').map((it) => it.name)"
         for url in self.browser.execute_script(script):
             self.assertTrue(url.startswith(self.origin), url)
+
+    def test_it_shows_a_node_that_is_out_of_memory(self):
+        (node,) = self.cluster(1, *LITTLE_MEMORY)
+        all(add_tagged_keys(node, first, 500) for first in range(0, 100_000, 500))
+        self.open(node=node)
+        self.see("#summary", "the memory budget is used up on node n1")
+        self.see("td .badge.warn", "out of memory")
+        self.shoot("out-of-memory")
 
     def test_it_shows_a_ring_change(self):
         (first,) = self.cluster(1, "--sync-bytes-per-s", "64KiB")

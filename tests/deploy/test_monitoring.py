@@ -1,16 +1,29 @@
 """Metrics against a known load, the alert rules and the dashboard, and the health checks."""
 
+import ctypes
 import json
 import os
 import re
 import socket
+from pathlib import Path
 
 import redis
 import yaml
-from harness import ROOT, Case, cli, run, tls_flags, wait_for, wait_healthy
+from harness import (
+    LITTLE_MEMORY,
+    ROOT,
+    Case,
+    add_tagged_keys,
+    cli,
+    run,
+    tls_flags,
+    wait_for,
+    wait_healthy,
+)
 
 MONITORING = ROOT / "dist" / "monitoring"
 METRIC = r"\b(?:peerage|process)_[a-z_]+"
+PTRACE_DETACH, PTRACE_SEIZE, PTRACE_INTERRUPT = 17, 0x4206, 0x4207
 
 
 def requests(metrics):
@@ -88,6 +101,19 @@ class Metrics(Case):
     def test_alerts_fire_for_a_sick_node_and_not_for_a_well_one(self):
         run("promtool", "test", "rules", ROOT / "tests" / "deploy" / "alerts_test.yml")
 
+    def test_the_memory_alert_holds_before_a_write_is_refused(self):
+        (node,) = self.cluster(1, *LITTLE_MEMORY)
+        rules = yaml.safe_load((MONITORING / "alerts.yml").read_text())["groups"][0]["rules"]
+        (rule,) = (rule for rule in rules if rule["alert"] == "PeerageMemoryFilling")
+        metric, threshold = rule["expr"].split(" > ")
+        for first in range(0, 100_000, 500):
+            self.assertTrue(add_tagged_keys(node, first, 500))
+            if node.metrics()[metric] > float(threshold):
+                break
+        self.assertEqual(node.metrics()["peerage_memory_full"], 0)
+        all(add_tagged_keys(node, more, 500) for more in range(first, 100_000, 500))
+        wait_for("the metric", lambda: node.metrics()["peerage_memory_full"] == 1)
+
 
 class Health(Case):
     def expect(self, node, is_ready, sentence):
@@ -129,6 +155,27 @@ class Health(Case):
         node.start()
         wait_for("the port", lambda: node.get("/health/live").status == 200)
         self.assertIn("still replaying", node.get("/health/ready").json["detail"])
+
+    def test_a_stuck_shard_fails_the_liveness_check_until_it_runs_again(self):
+        node, other = self.cluster(2, "--shards", 2)
+        threads = Path(f"/proc/{node.process.pid}/task").iterdir()
+        (shard,) = (int(it.name) for it in threads if (it / "comm").read_text() == "shard-1\n")
+        # A debugger's request stops one thread, where a signal would stop them all.
+        ptrace = ctypes.CDLL(None).ptrace
+        if ptrace(PTRACE_SEIZE, shard, None, None) != 0:
+            self.skipTest("this process may not trace its children")
+        try:
+            ptrace(PTRACE_INTERRUPT, shard, None, None)
+            wait_for("the check to fail", lambda: node.get("/health/live").status == 503)
+            node.wait_log("a shard is stuck on this node")
+            self.assertEqual(node.get("/health/ready").status, 503)
+            self.assertEqual(node.metrics()["peerage_shard_stuck"], 1)
+            summary = "a shard is stuck on node n1"
+            wait_for(summary, lambda: summary in other.get("/v1/cluster").json["summary"])
+        finally:
+            ptrace(PTRACE_DETACH, shard, None, None)
+        wait_healthy(node)
+        self.assertEqual(node.get("/health/live").status, 200)
 
     def test_elections_and_ring_changes_are_counted(self):
         nodes = self.cluster(3, "--mode", "primary-secondary")

@@ -9,6 +9,7 @@ mod clocks;
 mod common;
 mod hosts;
 mod import;
+mod memory;
 #[path = "../redis/reference.rs"]
 mod reference;
 mod settings;

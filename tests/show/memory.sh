@@ -4,7 +4,8 @@
 #            excluding the value cache
 #   budget   a node with 64 MiB is filled until it refuses with out_of_memory; it must stay within
 #            its budget plus process overhead, serve reads and deletes, and accept writes again once
-#            enough is deleted
+#            enough is deleted; it must restart, still full, within the memory limit of which 64 MiB
+#            is the default 60 %
 #
 #   tests/show/memory.sh [KEYS]
 set -euo pipefail
@@ -48,6 +49,13 @@ ask "${port[0]}" '{"cmd":"GET","key":"key:0000000000000007"}' | grep -q '"value"
 said=$(load "${port[0]}" insist)
 grep -q '"code":"out_of_memory"' <<<"$said" && grep -q '"outcome":"refused"' <<<"$said" ||
     fail "JSON does not say why: $said"
+kill_node n2
+start n2 "${port[@]}" --memory-bytes "$budget"
+wait_ready "${port[0]}"
+peak=$(awk '$1 == "VmHWM:" { all = $2 } $1 == "RssFile:" { print (all - $2) * 1024 }' \
+    "/proc/${pids[n2]}/status")
+echo "the restart peaked at $peak bytes of heap"
+[ "$peak" -le $((budget * 100 / 60)) ] || fail "the restart took $peak bytes"
 read -r gone _ < <(load "${port[0]}" delete 0 $((kept / 10)))
 [ "$gone" = $((kept / 10)) ] || fail "only $gone deletes of $((kept / 10)) went on"
 ask "${port[0]}" '{"cmd":"SET","key":"one more","value":"v"}' | grep -q '"ok":true' ||

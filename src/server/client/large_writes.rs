@@ -4,9 +4,13 @@
 //! could finish and free its memory. So one connection of each thread has the right of way until
 //! its request is complete, and the others wait in line. They are not taken for stalled clients
 //! while large writes keep completing.
+//!
+//! The waiting requests hold memory too, so one request of the node at a time may overdraw the
+//! budget. No request is larger than the budget, which bounds the overdraft.
 
 use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
+use std::sync::atomic::Ordering;
 
 use super::socket::ClientSocket;
 use crate::api::Request;
@@ -19,6 +23,11 @@ use crate::time::Mono;
 const COPIES: usize = 2;
 /// The line counts as moving for this long after a large write completed, in milliseconds.
 const MOVING_MS: u64 = WRITE_TIMEOUT_MS as u64 + PRESSED_MS;
+/// A request with the right of way counts as moving each time so many of its bytes have arrived.
+const MOVING_BYTES: usize = 1024 * 1024;
+/// Only a request that holds over 1/`OVERDRAFT_SHARE` of the budget may overdraw it. Smaller ones
+/// fit into the part that backpressure keeps free.
+const OVERDRAFT_SHARE: usize = 8;
 
 /// The large requests of one connection that await their replies: number and size.
 #[derive(Debug, Default)]
@@ -39,6 +48,10 @@ pub(in crate::server) struct Line {
     granted: Cell<Option<Mono>>,
     /// When a large write last arrived whole or completed.
     moved: Cell<Option<Mono>>,
+    /// The bytes received with the right of way, and when they last reached `MOVING_BYTES`.
+    received: Cell<(usize, Option<Mono>)>,
+    /// Whether the connection with the right of way has the node's overdraft.
+    overdraws: Cell<bool>,
 }
 
 /// One connection's place in the line.
@@ -81,7 +94,8 @@ impl Shell {
             // The last quarter of the budget is for this request, and for replies.
             None => !self.is_full(self.shared.memory.budget.clients / 4),
         };
-        let may_go = is_allowed && socket.client.borrow().only_awaits_input();
+        let may_go = socket.client.borrow().only_awaits_input()
+            && (is_allowed || self.may_overdraw(slot, socket));
         if !may_go {
             socket.place.refused.set(Some(now));
             if !socket.place.is_in_line.replace(true) {
@@ -91,10 +105,36 @@ impl Shell {
         may_go
     }
 
-    /// Gives the right of way to a connection that has used it.
-    pub(super) fn go_first(&self, slot: u32) {
+    /// Whether a connection has the node's overdraft, or has now got it with the right of way.
+    fn may_overdraw(&self, slot: u32, socket: &ClientSocket) -> bool {
+        let (memory, own) = (&self.shared.memory, socket.kept.get());
+        if self.line.first.get().is_some_and(|first| first != slot) {
+            return false;
+        }
+        if !self.line.overdraws.get()
+            && own > memory.budget.clients / OVERDRAFT_SHARE
+            && self.tell_kept() - own <= memory.budget.clients
+            && !memory.is_overdrawn.swap(true, Ordering::Relaxed)
+        {
+            self.line.overdraws.set(true);
+            self.go_first(slot, 0);
+        }
+        self.line.overdraws.get()
+    }
+
+    /// Gives the right of way to a connection that has used it to send `bytes` bytes.
+    pub(super) fn go_first(&self, slot: u32, bytes: usize) {
+        let now = Some(self.shared.clock.mono());
         if self.line.first.replace(Some(slot)).is_none() {
-            self.line.granted.set(Some(self.shared.clock.mono()));
+            self.line.granted.set(now);
+            self.line.received.take();
+        }
+        let (before, at) = self.line.received.get();
+        if before + bytes >= MOVING_BYTES {
+            self.line.received.set((0, now));
+            self.line.moved.set(now);
+        } else {
+            self.line.received.set((before + bytes, at));
         }
     }
 
@@ -102,6 +142,9 @@ impl Shell {
     pub(super) fn give_way(&self, slot: u32) {
         if self.line.first.get() == Some(slot) {
             self.line.first.set(None);
+            if self.line.overdraws.take() {
+                self.shared.memory.is_overdrawn.store(false, Ordering::Relaxed);
+            }
             self.wake_line();
         }
     }
@@ -129,6 +172,11 @@ impl Shell {
             socket.place.is_in_line.set(false);
             socket.bell.notify_one();
         }
+    }
+
+    /// Whether a connection has the right of way and makes good use of it.
+    pub(super) fn uses_its_turn(&self, slot: u32, now: Mono) -> bool {
+        self.line.first.get() == Some(slot) && is_within(self.line.received.get().1, now, MOVING_MS)
     }
 
     /// Whether a connection is silent only because the node makes it wait its turn.

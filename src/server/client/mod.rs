@@ -239,6 +239,35 @@ impl Client {
         true
     }
 
+    /// The bytes of the request that is arriving, with those of its open transaction.
+    pub(crate) fn partial_bytes(&self) -> usize {
+        let is_arriving = self.stall.is_none() && !self.closing;
+        if is_arriving { self.incoming.len() + self.codec.queued_bytes() } else { 0 }
+    }
+
+    /// Frees a request that is arriving, because others need its memory. The client gets an error
+    /// for it and stays connected. Returns whether there was such a request.
+    pub(crate) fn drop_request(&mut self) -> bool {
+        let what = String::from("too much memory is held by requests that are still arriving");
+        self.discard(Fault::Overloaded { what, retry_after_ms: PRESSED_RETRY_MS })
+    }
+
+    /// The same for a request that is larger than the memory of all clients, `bytes_max`.
+    pub(crate) fn refuse_oversized(&mut self, bytes_max: usize) {
+        let text = format!(
+            "the request is larger than the {bytes_max} bytes that this node has for client \
+             buffers; nothing was applied; split it, or raise memory_bytes and client_bytes_max"
+        );
+        self.discard(Fault::BadRequest { text });
+    }
+
+    fn discard(&mut self, fault: Fault) -> bool {
+        let is_discarded =
+            self.partial_bytes() > 0 && self.codec.discard_request(self.incoming.edit(), fault);
+        self.incoming.trim();
+        is_discarded
+    }
+
     /// Handles the end of input. Requests already received are still answered.
     pub(crate) fn on_end(&mut self) {
         self.ended = true;
@@ -291,14 +320,14 @@ impl Client {
 
     /// A snapshot of the connection's progress, for timeout checks.
     pub(crate) fn activity(&self) -> Activity {
+        // A large transaction must not hold its memory forever.
+        let has_large_transaction = self.codec.queued_bytes() > PRESSED_READ_BYTES;
         Activity {
             is_let_in: self.codec.is_let_in(),
             calls: self.pipeline.next_number(),
             is_partial: self.stall.is_none()
                 && !self.closing
-                && (!self.incoming.is_empty() || self.codec.is_inside()
-// A large transaction must not hold its memory forever.
-|| self.codec.queued_bytes() > PRESSED_READ_BYTES),
+                && (!self.incoming.is_empty() || self.codec.is_inside() || has_large_transaction),
             heard_bytes: self.heard_bytes,
             is_unread: !self.outgoing.is_empty(),
             // A client that is still writing its pipeline makes progress too.

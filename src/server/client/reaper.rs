@@ -1,8 +1,9 @@
 //! The connection reaper: each shard sweeps its connections a few times a second.
 //!
-//! It closes connections that have timed out. Under memory pressure it also closes those that hold
-//! the most memory and have been stalled for a second. Between sweeps, a node over its budget
-//! applies backpressure and answers reads of large values with `overloaded`.
+//! It closes connections that have timed out. Under memory pressure it also frees what the largest
+//! holders have, once they have been stalled for a second: it refuses their partial requests, and
+//! closes them if they read no replies. Between sweeps, a node over its budget applies backpressure
+//! and answers reads of large values with `overloaded`.
 
 use std::cmp::Reverse;
 use std::rc::Rc;
@@ -20,6 +21,9 @@ use crate::time::Mono;
 const WORK_US: u64 = 50;
 /// The length of that pause.
 const REST: Duration = Duration::from_millis(1);
+/// The last error of a connection whose memory can be freed in no other way.
+const PRESSED_OUT: &str =
+    "the node needs the memory of this incomplete request; nothing was applied";
 
 /// Sweeps a shard's connections periodically, forever.
 pub(in crate::server) async fn sweep(shell: Rc<Shell>) {
@@ -29,6 +33,7 @@ pub(in crate::server) async fn sweep(shell: Rc<Shell>) {
         sleep(Duration::from_millis(SWEEP_MS)).await;
         // Publish memory use: disconnects may have been the thread's last activity.
         shell.tell_kept();
+        shell.shared.health.on_alive(shell.id, clock.mono());
         let mut idling = Vec::new();
         let mut rested = clock.mono();
         for slot in 0..shell.slots() {
@@ -43,7 +48,7 @@ pub(in crate::server) async fn sweep(shell: Rc<Shell>) {
             if !shell.is_pressed() {
                 shell.give_way(slot);
                 resume(&shell, slot, &socket);
-            } else if is_a_burden(&socket, now) && !shell.waits_its_turn(&socket, now) {
+            } else if is_a_burden(&shell, slot, &socket, now) {
                 idling.push((slot, socket));
             }
         }
@@ -97,12 +102,15 @@ fn settle(shell: &Shell, slot: u32, socket: &ClientSocket) {
 
 /// Whether a client is stalled while holding significant memory. Closing one that holds almost none
 /// would not help.
-fn is_a_burden(socket: &ClientSocket, now: Mono) -> bool {
-    socket.kept.get() > PRESSED_READ_BYTES && socket.watch.borrow().is_idling(now)
+fn is_a_burden(shell: &Shell, slot: u32, socket: &ClientSocket, now: Mono) -> bool {
+    socket.kept.get() > PRESSED_READ_BYTES
+        && socket.watch.borrow().is_idling(now)
+        && !shell.waits_its_turn(socket, now)
+        && !shell.uses_its_turn(slot, now)
 }
 
-/// Closes connections that are still stalled, largest first, until the memory pressure ends. One
-/// that the node has read ahead for first loses only that backlog, and is told so.
+/// Frees the memory of connections that are still stalled, largest first, until the pressure ends.
+/// Each first loses only a backlog that was read ahead or a partial request, and is told so.
 fn relieve(shell: &Shell, mut idling: Vec<(u32, Rc<ClientSocket>)>, timeouts: Timeouts) {
     idling.sort_by_key(|(_, socket)| Reverse(socket.kept.get()));
     let now = shell.shared.clock.mono();
@@ -115,12 +123,19 @@ fn relieve(shell: &Shell, mut idling: Vec<(u32, Rc<ClientSocket>)>, timeouts: Ti
         socket.watch.borrow_mut().look(now, activity, timeouts);
         // The sweep may have paused, and another connection may have the slot by now.
         let is_open = shell.socket(slot).is_some_and(|open| Rc::ptr_eq(&open, &socket));
-        if !is_open || !is_a_burden(&socket, now) || shell.waits_its_turn(&socket, now) {
+        if !is_open || !is_a_burden(shell, slot, &socket, now) {
             continue;
         }
         if socket.client.borrow_mut().drop_backlog(&shell.view.borrow()) {
             settle(shell, slot, &socket);
+        } else if socket.client.borrow_mut().drop_request() {
+            shell.shared.stats.requests_dropped.increment();
+            shell.give_way(slot);
+            settle(shell, slot, &socket);
         } else {
+            if socket.client.borrow_mut().dismiss(PRESSED_OUT) {
+                shell.settle(shell.shared.clock.now(), slot, &socket);
+            }
             shell.shared.stats.metrics.connections_pressed_out.increment();
             shell.forget_kept(&socket);
             end(&socket);

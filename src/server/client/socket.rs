@@ -268,6 +268,9 @@ impl Shell {
         for round in 1.. {
             let submit = |number, request| self.submit(now.mono, (socket, slot), number, request);
             client.advance(now.mono, &facts, submit);
+            if client.partial_bytes() > shared.memory.budget.clients {
+                client.refuse_oversized(shared.memory.budget.clients);
+            }
             let failures = client.take_failures();
             if failures > 0 {
                 shared.security.failures.add(socket.permit.origin, failures, now.mono);
@@ -314,7 +317,7 @@ impl Shell {
                 Poll::Ready(Err(_)) => Poll::Ready(None),
                 Poll::Ready(Ok(())) => {
                     if goes_first {
-                        self.go_first(slot);
+                        self.go_first(slot, buffer.filled().len());
                     }
                     let mut client = socket.client.borrow_mut();
                     Poll::Ready(socket.receive(buffer.filled(), &mut client).ok())

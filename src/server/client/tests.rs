@@ -495,3 +495,33 @@ fn writes_that_wait_for_their_key_count_against_the_bound_of_a_connection() {
     assert!(!desk.client.interest().read);
     assert!(desk.client.pipeline.held_bytes() < 2 * CONNECTION_REPLY_BYTES_MAX);
 }
+
+#[test]
+fn a_request_that_is_dropped_at_any_byte_gets_one_error_and_the_next_one_runs() {
+    let resp = ("*3\r\n$3\r\nSET\r\n$1\r\nk\r\n$5\r\nvalue\r\n", "PING\r\n", 4, "+PONG");
+    let json = ("{\"cmd\":\"SET\",\"key\":1,\"value\":2}\n", "{\"cmd\":\"PING\"}\n", 1, "true");
+    for (request, ping, head_bytes, pong) in [resp, json] {
+        for cut in head_bytes..request.len() {
+            let mut desk = Desk::new(0);
+            desk.say(&request[..cut]);
+            assert!(desk.client.drop_request(), "{cut}");
+            desk.say(&request[cut..]);
+            desk.say(ping);
+            let heard = desk.hear(999);
+            let lines: Vec<&str> = heard.lines().collect();
+            assert!(desk.asked.is_empty() && lines.len() == 2, "{cut}: {heard}");
+            assert!(lines[0].contains("still arriving") && lines[1].contains(pong), "{heard}");
+        }
+    }
+}
+
+#[test]
+fn a_transaction_whose_memory_was_taken_is_aborted() {
+    let mut desk = Desk::new(0);
+    desk.say(&format!("MULTI\r\nSET k {}\r\n", "v".repeat(20_000)));
+    assert_eq!(desk.hear(99), "+OK\r\n+QUEUED\r\n");
+    assert!(desk.client.drop_request());
+    assert!(desk.client.kept_bytes() < PRESSED_READ_BYTES);
+    desk.say("SET other v\r\nEXEC\r\n");
+    assert!(desk.hear(999).contains("-EXECABORT") && desk.asked.is_empty());
+}

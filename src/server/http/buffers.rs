@@ -15,8 +15,12 @@ use tokio::time::timeout_at;
 use super::App;
 use super::problem::Problem;
 use crate::api::Fault;
+use crate::config::Config;
 use crate::limits::{HTTP_BUFFER_BYTES_MAX, SLOW_BYTES_PER_MS};
+use crate::server::memory::Budget;
 
+/// A batch's body may be this many times the largest value, like a line of newline-JSON.
+pub(super) const BATCH_VALUES: usize = 8;
 /// The retry-after hint when the memory is used up, in milliseconds.
 const RETRY_MS: u32 = 1_000;
 
@@ -31,13 +35,13 @@ struct Charged<T> {
     _charge: OwnedSemaphorePermit,
 }
 
-impl Default for Buffers {
-    fn default() -> Self {
-        Self(Arc::new(Semaphore::new(HTTP_BUFFER_BYTES_MAX)))
-    }
-}
-
 impl Buffers {
+    /// As much as the clients of the other port get, but room for two of the longest bodies.
+    pub(super) fn new(config: &Config) -> Self {
+        let bytes = Budget::of(config).clients.max(2 * BATCH_VALUES * config.value_bytes_max);
+        Self(Arc::new(Semaphore::new(bytes.min(HTTP_BUFFER_BYTES_MAX))))
+    }
+
     /// The same bytes, charged for as long as they exist.
     pub(super) fn hold(&self, bytes: Bytes) -> Result<Bytes, Problem> {
         Ok(Bytes::from_owner(Charged { _charge: self.charge(bytes.len())?, bytes }))

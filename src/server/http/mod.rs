@@ -90,7 +90,7 @@ impl Server {
                 connections_max: settings.connections_max,
                 per_address_max: Some(HTTP_CONNECTIONS_PER_ADDRESS_MAX),
             }),
-            buffers: Buffers::default(),
+            buffers: Buffers::new(config),
             control_turn: Mutex::new(()),
             settings,
         });

@@ -96,7 +96,8 @@ impl Sample {
         }
     }
 
-    pub(super) fn milliseconds(ms: i64) -> Self {
+    /// Milliseconds as seconds, or a ratio.
+    pub(super) fn thousandths(ms: i64) -> Self {
         let seconds = Duration::from_millis(ms.unsigned_abs()).as_secs_f64();
         Self::Seconds(if ms < 0 { -seconds } else { seconds })
     }

@@ -15,8 +15,8 @@ use crate::cluster::ring::Status;
 use crate::server::logging;
 use crate::server::shared::{Shared, Stage};
 use crate::shard::Divergence;
-use crate::wire::Readiness;
 use crate::wire::stats::{Answered, Distribution};
+use crate::wire::{Condition, Readiness};
 
 /// The error codes that alert rules watch. They start at 0, so that their first increase shows.
 const WATCHED_CODES: [&str; 7] = [
@@ -122,8 +122,20 @@ fn memory(out: &mut Exposition, shared: &Shared) {
         ("store", memory.stores()),
         ("clients", memory.clients()),
         ("search", shared.index.memory_bytes()),
+        // Keys cannot use what the clients leave, so the sum reaches the budget at the limit.
+        ("reserved", memory.budget.clients.saturating_sub(memory.clients())),
     ];
     out.family(Gauge, "peerage_memory_used_bytes", "Use of the memory budget.", by("use", used));
+    let fill = Sample::thousandths(shared.health.fill_per_mille().cast_signed());
+    out.gauge("peerage_memory_fill_ratio", "How full the fullest shard is, without caches.", fill);
+    let is_full = shared.stats.gauges.conditions().has(Condition::OutOfMemory);
+    out.gauge("peerage_memory_full", "1 while new values are refused for lack of memory.", is_full);
+    let help = "Partial requests that were refused to free their memory.";
+    out.counter(
+        "peerage_memory_requests_dropped_total",
+        help,
+        shared.stats.requests_dropped.count(),
+    );
 }
 
 fn storage(out: &mut Exposition, shared: &Shared) {
@@ -138,7 +150,12 @@ fn storage(out: &mut Exposition, shared: &Shared) {
     out.gauge("peerage_storage_live_bytes", "Size of the records in use.", log.live_bytes);
     out.gauge("peerage_storage_segments", "Segment files.", log.segments);
     out.counter("peerage_storage_appended_bytes_total", "Bytes appended.", log.appended_bytes);
-    let help = "Corrupt regions that the scrub has found.";
+    let is_stalled = shared.stats.gauges.conditions().has(Condition::DiskStalled);
+    out.gauge("peerage_disk_stalled", "1 while a log write or fsync does not return.", is_stalled);
+    let records = shared.stats.shards.iter().map(|it| it.corrupt_records.load(Ordering::Relaxed));
+    let help = "Corrupt records that reads and the scrub have found.";
+    out.counter("peerage_storage_corrupt_records_total", help, records.sum::<u64>());
+    let help = "Corrupt regions found at startup and by the scrub.";
     out.counter("peerage_storage_corrupt_regions_total", help, log.damaged_regions);
     let cold_reads = shared.stats.metrics.cold_reads.count();
     out.counter("peerage_storage_disk_reads_total", "Records read from disk.", cold_reads);
@@ -188,11 +205,13 @@ fn membership(out: &mut Exposition, shared: &Shared, view: &View, ring: Option<&
     let is_running = *shared.stage.borrow() == Stage::Running;
     let is_ready = is_running && Readiness::of(view, gauges, ring).is_ready();
     out.gauge("peerage_ready", "1 while the node can serve quorum requests.", is_ready);
+    let is_stuck = gauges.conditions().has(Condition::ShardStuck);
+    out.gauge("peerage_shard_stuck", "1 while a shard thread does not run.", is_stuck);
     let peers = view.members.values().map(|member| (member.name.as_str(), member.reachable));
     out.family(Gauge, "peerage_peer_reachable", "1 if the peer answers.", by("peer", peers));
     let clocks = gauges.clocks();
     let help = "How far this node's clock is ahead of the cluster's median.";
-    out.gauge("peerage_clock_skew_seconds", help, Sample::milliseconds(clocks.skew_ms));
+    out.gauge("peerage_clock_skew_seconds", help, Sample::thousandths(clocks.skew_ms));
     let help = "1 while a majority contradicts this node's clock.";
     out.gauge("peerage_clock_suspect", help, clocks.is_suspect);
     let primary = gauges.replication().unwrap_or_default();

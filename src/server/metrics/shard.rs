@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Mutex, PoisonError};
 
 use crate::api::Reply;
-use crate::shard::Counters;
+use crate::turn::Worker;
 use crate::wire::stats::Tally;
 
 /// Written only by its shard's thread, and aligned so that no two share a cache line.
@@ -16,6 +16,7 @@ pub(crate) struct ShardMetrics {
     pub(super) synced: AtomicU64,
     pub(super) hedges: AtomicU64,
     pub(super) expired: AtomicU64,
+    pub(super) corrupt_records: AtomicU64,
     pub(super) sibling_reads: Tally,
     pub(super) sibling_writes: Tally,
     /// Failed requests by error code. Only a failure or a scrape takes the lock.
@@ -24,7 +25,9 @@ pub(crate) struct ShardMetrics {
 
 impl ShardMetrics {
     /// Publishes the core's counters.
-    pub(in crate::server) fn publish(&self, counters: &Counters) {
+    pub(in crate::server) fn publish(&self, worker: &Worker) {
+        let counters = worker.counters();
+        self.corrupt_records.store(worker.corrupt_records(), Ordering::Relaxed);
         self.read_repairs.store(counters.read_repairs, Ordering::Relaxed);
         self.synced.store(counters.synced, Ordering::Relaxed);
         self.hedges.store(counters.hedges, Ordering::Relaxed);

@@ -7,7 +7,7 @@
 
 use std::collections::BTreeMap;
 use std::io::{self, IoSlice};
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU8, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 
 use bytes::{Buf, Bytes, BytesMut};
@@ -54,6 +54,9 @@ pub(crate) struct Link {
     pub(crate) dialer: NodeId,
     /// The version of the peer protocol that its two ends agreed on.
     pub(crate) protocol: u8,
+    /// The bits of the conditions last sent to the peer, and last received from it.
+    pub(crate) conditions_sent: AtomicU8,
+    pub(crate) conditions_received: AtomicU8,
     queue: Mutex<Queue>,
     bell: Notify,
     closed: AtomicBool,
@@ -190,6 +193,8 @@ impl Link {
             lane,
             dialer,
             protocol,
+            conditions_sent: AtomicU8::new(0),
+            conditions_received: AtomicU8::new(0),
             queue: Mutex::default(),
             bell: Notify::new(),
             closed: AtomicBool::new(false),
@@ -324,7 +329,7 @@ async fn read(
     loop {
         loop {
             let before = received.len();
-            match peer::decode(&mut received) {
+            match next_frame(link, &mut received) {
                 Ok(Some(frame)) => {
                     if let Err(reason) = post.sort(frame, before - received.len()) {
                         return reason;
@@ -357,6 +362,14 @@ async fn read(
             Err(_) => return String::from("silence"),
         }
     }
+}
+
+/// Takes the next frame for the core out of `received`, and notes any conditions before it.
+fn next_frame(link: &Link, received: &mut BytesMut) -> Result<Option<Frame>, peer::FrameError> {
+    while let Some(conditions) = peer::take_conditions(received)? {
+        link.conditions_received.store(conditions.0, Ordering::Relaxed);
+    }
+    peer::decode(received)
 }
 
 /// The frames of one read, grouped by destination thread.

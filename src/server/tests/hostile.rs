@@ -146,12 +146,59 @@ fn what_clients_keep_is_bounded_and_the_greediest_go_first() {
             let part = head.get(*sent..).unwrap_or_default();
             *sent += stream.write(part).unwrap_or(0);
         }
-        node.metrics().connections_pressed_out.count() > 0
+        node.shared.stats.requests_dropped.count() > 0
     });
-    // Small values are served throughout, and large ones once the greedy clients are closed.
+    // Small values are served throughout, and large ones once the partial requests are dropped.
     assert_eq!(honest.ask("SET s v"), "+OK");
     assert_eq!(honest.ask("STRLEN s"), ":1");
     wait_for(|| honest.ask("STRLEN k") == ":20000");
+    assert_eq!(node.metrics().connections_pressed_out.count(), 0);
+}
+
+/// An MSET of `keys` values of a megabyte, without its last line end.
+fn large_mset(tag: usize, keys: usize) -> String {
+    let pair =
+        |key| format!("\r\n$6\r\n{{{tag}}}{key:03}\r\n$1000000\r\n{}", "v".repeat(1_000_000));
+    format!("*{}\r\n$4\r\nMSET{}", 1 + 2 * keys, (0..keys).map(pair).collect::<String>())
+}
+
+#[test]
+fn requests_nearly_as_large_as_the_memory_of_all_clients_get_through() {
+    for shards in [1, 3] {
+        let folder = tempfile::tempdir().unwrap();
+        let node = node(folder.path(), |base| Config {
+            client_bytes_max: CLIENT_BYTES_MIN,
+            shards: Some(shards),
+            durability: crate::config::Durability::Os,
+            ..base
+        });
+        let addr = node.client_addr();
+        let write = |tag| {
+            let (mut talk, request) = (Talk::to(addr), large_mset(tag, 15));
+            wait_for(|| {
+                let heard = talk.ask(&request);
+                let known = ["+OK", "-OVERLOADED", "-UNKNOWN"];
+                assert!(known.iter().any(|start| heard.starts_with(start)), "{heard}");
+                heard == "+OK"
+            });
+        };
+        std::thread::scope(|scope| (0..3).for_each(|tag| drop(scope.spawn(move || write(tag)))));
+    }
+}
+
+#[test]
+fn a_request_larger_than_the_memory_of_all_clients_is_refused_and_its_connection_stays() {
+    let folder = tempfile::tempdir().unwrap();
+    let node = node(folder.path(), |base| Config {
+        client_bytes_max: CLIENT_BYTES_MIN,
+        value_bytes_max: crate::limits::VALUE_BYTES_CEILING,
+        ..base
+    });
+    let mut talk = Talk::to(node.client_addr());
+    let value = "v".repeat(CLIENT_BYTES_MIN + 1_000_000);
+    let heard = talk.ask(&format!(r#"{{"cmd":"SET","key":"k","value":"{value}"}}"#));
+    assert!(heard.contains("for client buffers; nothing was applied"), "{heard}");
+    assert!(talk.ask(r#"{"cmd":"GET","key":"k"}"#).contains("not found"));
 }
 
 #[test]

@@ -39,7 +39,7 @@ use crate::server::peer::{handshake, seeds};
 use crate::server::shared::{Shared, Stage};
 use crate::server::tls::Tls;
 use crate::server::{Failure, StartError};
-use crate::server::{logging, panic};
+use crate::server::{health, logging, panic};
 use crate::shard::{Seq, ShardId};
 use crate::turn::HeldBack;
 use crate::wire::ControlRequest;
@@ -160,6 +160,7 @@ pub(crate) fn run(shared: &Arc<Shared>, plane: Plane) -> io::Result<()> {
         panic::spawn(shared, "the control plane", read_mail(Rc::clone(&control)));
         panic::spawn(shared, "the control plane", keep_time(Rc::clone(&control)));
         panic::spawn(shared, "the warning task", warn_each_minute(Arc::clone(shared)));
+        panic::spawn(shared, "the health watch", health::watch(Arc::clone(shared)));
         panic::spawn(shared, "the client listener", accept_clients(Arc::clone(shared), clients));
         for name in shared.config.seeds.iter().filter(|seed| seeds::is_name(seed)) {
             panic::spawn(shared, "a seed", seeds::resolve(Rc::clone(&control), name.clone()));

@@ -8,6 +8,7 @@
 
 use std::collections::VecDeque;
 use std::sync::PoisonError;
+use std::sync::atomic::Ordering;
 use std::sync::mpsc::Sender;
 use std::time::Duration;
 
@@ -67,7 +68,9 @@ impl LogDisk {
     fn sync(&mut self, shared: &Shared) {
         for (id, sync) in self.syncs.drain(..) {
             let began = shared.clock.mono();
+            shared.health.set_disk_busy(Some(began));
             self.done.push_back((id, self.files.perform(sync)));
+            shared.health.set_disk_busy(None);
             let took_us = shared.clock.mono().0 - began.0;
             shared.log.note_sync(took_us);
             shared.stats.fsyncs.observe(took_us);
@@ -188,7 +191,11 @@ impl LogSeat {
                 // A graceful shutdown leaves nothing in the page cache only.
                 self.log.flush();
             }
-            self.log.pump(shared.clock.now(), &mut self.disk);
+            let now = shared.clock.now();
+            // Writes to the active segment run inside this call.
+            shared.health.set_disk_busy(Some(now.mono));
+            self.log.pump(now, &mut self.disk);
+            shared.health.set_disk_busy(None);
             if !deliver(shared, &mut self.log) {
                 return false;
             }
@@ -238,6 +245,7 @@ fn deliver(shared: &Shared, log: &mut Log) -> bool {
 /// Publishes the log's status and the memory gauges.
 fn show(shared: &Shared, log: &Log) {
     let status = log.status();
+    shared.memory.log.store(log.memory_bytes(), Ordering::Relaxed);
     let figure = |bytes: usize| u64::try_from(bytes).unwrap_or(u64::MAX);
     shared.stats.gauges.set([
         status.segments,

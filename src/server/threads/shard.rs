@@ -13,6 +13,7 @@ use std::mem;
 use std::pin::pin;
 use std::rc::Rc;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use tokio::sync::mpsc;
 use tokio::task::{LocalSet, yield_now};
@@ -35,10 +36,10 @@ use crate::server::client::slab::Slab;
 use crate::server::client::socket::{ClientSocket, READ_BYTES, drain};
 use crate::server::data_dir::files::DiskResult;
 use crate::server::os::sched;
-use crate::server::panic;
 use crate::server::peer::links;
 use crate::server::peer::links::Seat as LinkSeat;
 use crate::server::shared::{Shared, Stage};
+use crate::server::{health, panic};
 use crate::shard::{Divergence, HintsHeld, Input, Message, ShardId};
 use crate::store::{DiskDone, LogNote, ReadId, ReadRequest};
 use crate::time::{ClockCheck, Mono, Now};
@@ -222,10 +223,9 @@ impl Shell {
         if worker.conflicts_dropped() > dropped {
             shared.stats.gauges.add_conflicts_dropped(worker.conflicts_dropped() - dropped);
         }
-        shared.stats.shards[usize::from(self.id.0)].publish(&worker.counters());
+        shared.stats.shards[usize::from(self.id.0)].publish(worker);
         shared.stats.metrics.detours.add(worker.take_detours());
-        shared.memory.set_store(self.id, worker.memory_bytes());
-        shared.memory.set_clients(self.id, self.kept.get());
+        self.publish_health(now.mono, worker);
         if worker.divergence() != *divergence {
             *divergence = worker.divergence();
             shared.diverge(self.id, *divergence);
@@ -249,6 +249,18 @@ impl Shell {
             return Due::Now;
         }
         Due::At(worker.deadline().into_iter().chain(self.handoffs.deadline()).min())
+    }
+
+    /// Runs before the turn's replies leave, so STATUS explains a refusal as soon as it is sent.
+    fn publish_health(&self, now: Mono, worker: &mut Worker) {
+        let shared = &self.shared;
+        worker.set_log_memory(shared.memory.log.load(Ordering::Relaxed) / shared.shards.len());
+        shared.memory.set_store(self.id, worker.memory_bytes());
+        shared.memory.set_clients(self.id, self.kept.get());
+        shared.health.on_alive(self.id, now);
+        if shared.health.set_memory(self.id, worker.memory_fill()) {
+            health::review(shared);
+        }
     }
 
     /// Runs before the turn's replies leave, so a search finds every acknowledged write queued.

@@ -11,7 +11,9 @@ use crate::causality::NodeId;
 use crate::cluster::ring::Status;
 use crate::cluster::{ClockReport, Health, Layout, Phase};
 use crate::hash::BucketId;
-use crate::wire::{Facts, Readiness, replication};
+use crate::limits::MEMORY_WARNING_PERCENT;
+use crate::wire::health::ailments;
+use crate::wire::{Condition, Facts, Readiness, replication};
 
 /// INFO: this node in one flat object.
 pub(super) fn put_info(out: &mut BytesMut, facts: &Facts<'_>) {
@@ -51,19 +53,23 @@ fn gauges(facts: &Facts<'_>, of: &str) -> Value {
     Value::Object(named.collect())
 }
 
-/// Notes for the operator about this node's storage.
+/// Notes for the operator about the members' conditions, and this node's storage.
 fn storage_notes(facts: &Facts<'_>) -> Vec<String> {
     let figures: BTreeMap<&str, u64> = facts.gauges.figures().collect();
     let figure = |name: &str| figures.get(name).copied().unwrap_or(0);
     let mut notes = Vec::new();
-    if figure("storage_full") > 0 {
-        notes.push("the disk is full: new values are refused until space is freed".to_owned());
+    for (condition, clause) in ailments(facts.view, facts.gauges) {
+        notes.push(format!("{clause}; {}", condition.advice()));
+    }
+    let fill = figure("memory_fill_percent");
+    if fill >= MEMORY_WARNING_PERCENT && figure("memory_full") == 0 {
+        notes.push(format!("{fill} % of the memory for keys is in use on this node"));
     }
     let damaged = figure("storage_damaged_places");
     if damaged > 0 {
         notes.push(format!(
-            "corrupt regions found by the scrub since startup: {damaged}; the affected keys are \
-             served by other replicas"
+            "corrupt regions found in this node's log: {damaged}; the affected keys are served by \
+             other replicas, if there are any"
         ));
     }
     if figure("storage_compacting") > 0 {
@@ -201,6 +207,10 @@ pub(super) fn put_buckets(out: &mut BytesMut, facts: &Facts<'_>) {
 fn members(facts: &Facts<'_>, clocks: &ClockReport) -> Vec<Value> {
     let view = facts.view;
     let owned = |node: NodeId| view.layout.as_deref().map_or(0, |layout| layout.owned_by(node));
+    let reported = facts.gauges.member_conditions(view.me);
+    let conditions = |node: &NodeId| -> Vec<&str> {
+        reported.get(node).copied().unwrap_or_default().iter().map(Condition::name).collect()
+    };
     let myself = json!({
         "name": view.name,
         "id": view.me.to_string(),
@@ -208,6 +218,7 @@ fn members(facts: &Facts<'_>, clocks: &ClockReport) -> Vec<Value> {
         "cluster_addr": format!("{}:{}", facts.host, facts.cluster_port),
         "reachable": true,
         "health": Health::Alive.name(),
+        "conditions": conditions(&view.me),
         "since_ms": facts.started_unix_ms,
         "clock_offset_ms": 0,
         "partitions": owned(view.me),
@@ -221,6 +232,7 @@ fn members(facts: &Facts<'_>, clocks: &ClockReport) -> Vec<Value> {
             "cluster_addr": member.cluster_addr,
             "reachable": member.reachable,
             "health": member.health.name(),
+            "conditions": conditions(id),
             "since_ms": member.since_unix_ms,
             "clock_offset_ms": clocks.offsets.get(id),
             "partitions": owned(*id),

@@ -31,18 +31,31 @@ pub(super) struct Decoder {
     searched: usize,
     /// The current line is too long, and is being discarded up to its newline.
     skipping: bool,
+    /// The error for that line, if it is discarded for another reason than its length.
+    refused: Option<Fault>,
 }
 
 impl Decoder {
     pub(super) fn new(value_bytes_max: usize) -> Self {
         let line_bytes_max =
             value_bytes_max.saturating_mul(8).saturating_add(JSON_LINE_BYTES_EXTRA);
-        Self { value_bytes_max, line_bytes_max, searched: 0, skipping: false }
+        Self { value_bytes_max, line_bytes_max, searched: 0, skipping: false, refused: None }
     }
 
     /// Whether an oversized line is being discarded.
     pub(super) fn is_inside(&self) -> bool {
         self.skipping
+    }
+
+    /// Frees what has arrived of the current line. The rest is discarded as it arrives, and
+    /// answered with `fault`. Returns whether there was anything.
+    pub(super) fn discard(&mut self, buffer: &mut BytesMut, fault: Fault) -> bool {
+        let is_partial = !buffer.is_empty() && self.searched == buffer.len();
+        if is_partial {
+            (self.skipping, self.searched, self.refused) = (true, 0, Some(fault));
+            buffer.clear();
+        }
+        is_partial
     }
 
     pub(super) fn next(
@@ -71,7 +84,7 @@ impl Decoder {
             let text = format!(
                 "the line is longer than the limit of {line_bytes_max} bytes and was discarded"
             );
-            return Some(refuse(Fault::BadRequest { text }));
+            return Some(refuse(self.refused.take().unwrap_or(Fault::BadRequest { text })));
         }
         Some(request::parse(&line, self.value_bytes_max, session, now))
     }

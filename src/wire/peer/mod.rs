@@ -22,6 +22,7 @@
 //!
 //! A malformed frame is an error, never a panic: the shell closes the link and counts it.
 
+mod conditions;
 mod downgrade;
 mod entry;
 mod greeting;
@@ -32,6 +33,7 @@ use bytes::{Buf, BufMut, Bytes, BytesMut};
 use thiserror::Error;
 
 pub use crate::cluster::Refusal;
+pub(crate) use conditions::{encode_conditions, take_conditions};
 pub(crate) use downgrade::to_version;
 pub use entry::{Entry, decode_entry, encode_entry};
 pub use greeting::{Greeting, Link, PROTOCOL_MAX, PROTOCOL_MIN, agree};
@@ -138,6 +140,7 @@ mod kind {
     pub(super) const CLUSTER: u8 = 3;
     pub(super) const CHALLENGE: u8 = 4;
     pub(super) const PROOF: u8 = 5;
+    pub(super) const CONDITIONS: u8 = 9;
     pub(super) const SHARD: u8 = 19;
     pub(super) const FORWARD: u8 = 20;
     pub(super) const FORWARD_REPLY: u8 = 21;

@@ -213,6 +213,30 @@ impl Decoder {
         pubsub::put_message(&mut Writer { out, version: self.version() }, delivery);
     }
 
+    /// Frees what has arrived of the current command and of an open transaction. The rest is
+    /// discarded as it arrives, and answered with `fault`. Returns whether there was anything.
+    pub(in crate::wire) fn discard(&mut self, buffer: &mut BytesMut, fault: Fault) -> bool {
+        let had_queued = self.queued_bytes() > 0;
+        self.expects = match self.expects {
+            Expects::Length { missing } => Expects::Length { missing },
+            Expects::Body { missing, length } => {
+                Expects::Skip { missing, left: length + LINE_END_BYTES }
+            }
+            Expects::Command | Expects::Skip { .. } | Expects::Nothing => {
+                self.planner.transactions.on_refusal();
+                return had_queued;
+            }
+        };
+        self.planner.transactions.on_refusal();
+        buffer.advance(std::mem::take(&mut self.position));
+        self.marks = Vec::new();
+        self.refused.get_or_insert(fault);
+        if matches!(self.expects, Expects::Skip { .. }) {
+            self.step(buffer);
+        }
+        true
+    }
+
     /// A call that is answered with `fault`.
     pub(in crate::wire) fn refuse(&self, fault: Fault) -> Call {
         self.planner.refuse(fault)

@@ -201,7 +201,7 @@ pub(super) fn put_settings(writer: &mut Writer<'_>, patterns: &[Bytes], facts: &
         ("bind", facts.host.to_string()),
         ("databases", DATABASES.to_string()),
         ("maxclients", facts.config.connections_max.to_string()),
-        ("maxmemory", "0".to_string()),
+        ("maxmemory", facts.gauges.figure("memory_budget_bytes").to_string()),
         ("maxmemory-policy", "noeviction".to_string()),
         ("port", facts.port.to_string()),
         ("proto-max-bulk-len", RESP_BULK_BYTES_MAX.to_string()),
@@ -303,8 +303,7 @@ fn persistence_section(text: &mut String, facts: &Facts<'_>) {
 }
 
 fn memory_section(text: &mut String, facts: &Facts<'_>) {
-    let gauge =
-        |wanted| facts.gauges.figures().find(|(name, _)| *name == wanted).map_or(0, |it| it.1);
+    let gauge = |name| facts.gauges.figure(name);
     let used = gauge("memory_store_bytes").saturating_add(gauge("memory_client_bytes"));
     for (name, bytes) in [("used_memory", used), ("maxmemory", gauge("memory_budget_bytes"))] {
         let hundredths = bytes.saturating_mul(100) >> 20;

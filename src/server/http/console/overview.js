@@ -82,6 +82,7 @@ function nodesCard(cluster) {
     return [
       [swatch, h("b", {}, member.name), member.me && h("small", {}, "this node")],
       [member.reachable ? badge("good", "up") : badge("bad", failure),
+        member.conditions.map((name) => badge("warn", name.replaceAll("_", " "))),
         member.since_ms > 0 && h("small", {}, duration(Date.now() - member.since_ms))],
       [number(member.partitions), duties.filter(Boolean).map((duty) => badge("info", duty))],
       member.zone,

@@ -10,11 +10,9 @@ use utoipa::{IntoParams, ToSchema};
 use super::parameters::{Encoding, Level, NoFields, Parameters};
 use crate::api::Role;
 use crate::limits::HTTP_BUFFER_BYTES_MAX;
+use crate::server::http::buffers::BATCH_VALUES;
 use crate::server::http::caller::Caller;
 use crate::server::http::problem::Problem;
-
-/// A batch's body may be this many times the largest value, like a line of newline-JSON.
-const BATCH_VALUES: usize = 8;
 
 /// Keys to write together.
 #[derive(Serialize, Deserialize, ToSchema)]

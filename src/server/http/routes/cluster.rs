@@ -60,6 +60,8 @@ struct Member {
     since_ms: u64,
     /// `alive`, `suspect`, `down` or `left`.
     health: String,
+    /// Why it fails writes: `disk_full`, `out_of_memory`, `disk_stalled` or `shard_stuck`.
+    conditions: Vec<String>,
     zone: Option<String>,
     /// `owner`, `standby`, `queued`, `joining` or `leaving`.
     ring: Option<String>,

@@ -14,7 +14,7 @@ use crate::server::http::App;
 use crate::server::http::caller::Caller;
 use crate::server::http::problem::Problem;
 use crate::server::metrics::scrape;
-use crate::wire::Readiness;
+use crate::wire::{Condition, Readiness};
 
 #[derive(Serialize, ToSchema)]
 pub(super) struct Probe {
@@ -22,11 +22,16 @@ pub(super) struct Probe {
     status: &'static str,
 }
 
-/// Check that the process runs
+/// Check that the process runs and none of its shards is stuck; 503 if one is
 #[utoipa::path(get, path = "/health/live", tag = "node",
     responses((status = 200, description = "It runs, if only to replay its log", body = Probe)))]
-pub(super) async fn live() -> Json<Probe> {
-    Json(Probe { status: "live" })
+pub(super) async fn live(State(app): State<Arc<App>>) -> Result<Json<Probe>, Problem> {
+    let conditions =
+        app.backend.get().map(|it| it.shared.health.conditions(it.shared.clock.mono()));
+    if conditions.is_some_and(|conditions| conditions.has(Condition::ShardStuck)) {
+        return Err(Problem::refusal("unavailable", "a shard of this node is stuck"));
+    }
+    Ok(Json(Probe { status: "live" }))
 }
 
 /// Check that the node can serve quorum requests for every key; 503 if not

@@ -1,0 +1,192 @@
+//! Watches for the [`Conditions`] that keep a node from storing writes, logs each change, and tells
+//! the other members.
+//!
+//! The shards and the log only leave figures and times here. The control thread judges them, so a
+//! thread that hangs is noticed too.
+
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
+use std::sync::{Arc, Mutex, PoisonError};
+
+use tokio::time::{Duration, sleep};
+
+use super::shared::Shared;
+use crate::limits::{DISK_STALLED_MS, MEMORY_WARNING_PERCENT, SHARD_STUCK_MS, SWEEP_MS};
+use crate::shard::ShardId;
+use crate::time::Mono;
+use crate::wire::{Condition, Conditions, peer};
+
+/// A shard that has refused values is out of memory while it is this full, in thousandths. Below
+/// that, only writes that wait for the disk can make it refuse, and only for a moment.
+const FULL_PER_MILLE: u64 = 990;
+/// The warning about memory is given again only after use has fallen by so many percent.
+const WARNING_GAP_PERCENT: u64 = 5;
+
+#[derive(Debug)]
+pub(crate) struct Health {
+    shards: Vec<ShardHealth>,
+    disk_busy: Since,
+    /// Whether the log has warned that memory is filling. The lock keeps log lines in order.
+    has_warned: Mutex<bool>,
+}
+
+/// Written only by its shard's thread, and aligned so that no two share a cache line.
+#[derive(Debug, Default)]
+#[repr(align(128))]
+struct ShardHealth {
+    alive: Since,
+    fill_per_mille: AtomicU64,
+    is_out_of_memory: AtomicBool,
+}
+
+/// A time, or none: its microseconds plus one, or 0.
+#[derive(Debug, Default)]
+struct Since(AtomicU64);
+
+impl Health {
+    pub(super) fn new(shards: u16) -> Self {
+        let shards = (0..shards).map(|_| ShardHealth::default()).collect();
+        Self { shards, disk_busy: Since::default(), has_warned: Mutex::new(false) }
+    }
+
+    /// A shard's thread runs.
+    pub(super) fn on_alive(&self, shard: ShardId, now: Mono) {
+        self.shards[usize::from(shard.0)].alive.set(Some(now));
+    }
+
+    /// Publishes how full a shard's memory is, and whether it refuses values. Returns whether it
+    /// has just run out of memory or got room again.
+    pub(super) fn set_memory(&self, shard: ShardId, (per_mille, refuses): (usize, bool)) -> bool {
+        let (shard, per_mille) = (&self.shards[usize::from(shard.0)], per_mille as u64);
+        let was_out = shard.is_out_of_memory.load(Relaxed);
+        let is_out = (refuses || was_out) && per_mille >= FULL_PER_MILLE;
+        shard.fill_per_mille.store(per_mille, Relaxed);
+        shard.is_out_of_memory.store(is_out, Relaxed);
+        is_out != was_out
+    }
+
+    /// Publishes when the log's current disk operation began, if there is one.
+    pub(super) fn set_disk_busy(&self, since: Option<Mono>) {
+        self.disk_busy.set(since);
+    }
+
+    /// The memory that the fullest shard cannot give up, in thousandths of its budget.
+    pub(super) fn fill_per_mille(&self) -> u64 {
+        self.shards.iter().map(|shard| shard.fill_per_mille.load(Relaxed)).max().unwrap_or(0)
+    }
+
+    /// Every condition but a full disk, which the log reports.
+    pub(super) fn conditions(&self, now: Mono) -> Conditions {
+        let is_out = self.shards.iter().any(|shard| shard.is_out_of_memory.load(Relaxed));
+        let is_stuck = self.shards.iter().any(|shard| shard.alive.is_over(SHARD_STUCK_MS, now));
+        Conditions::default()
+            .with(Condition::OutOfMemory, is_out)
+            .with(Condition::ShardStuck, is_stuck)
+            .with(Condition::DiskStalled, self.disk_busy.is_over(DISK_STALLED_MS, now))
+    }
+}
+
+impl Since {
+    fn set(&self, time: Option<Mono>) {
+        self.0.store(time.map_or(0, |time| time.0 + 1), Relaxed);
+    }
+
+    /// Whether there is a time, and it is over `ms` milliseconds before `now`.
+    fn is_over(&self, ms: u64, now: Mono) -> bool {
+        self.0.load(Relaxed).checked_sub(1).is_some_and(|time| Mono(time).plus_ms(ms) < now)
+    }
+}
+
+/// Reviews the node's health a few times a second, forever.
+pub(super) async fn watch(shared: Arc<Shared>) {
+    loop {
+        review(&shared);
+        exchange(&shared);
+        // A compaction may have freed memory, which an idle shard would not notice.
+        for (shard, mailbox) in shared.health.shards.iter().zip(&shared.shards) {
+            if shard.is_out_of_memory.load(Relaxed) {
+                mailbox.ring();
+            }
+        }
+        sleep(Duration::from_millis(SWEEP_MS)).await;
+    }
+}
+
+/// Publishes the node's conditions and its memory use, and logs what has changed.
+pub(super) fn review(shared: &Shared) {
+    let (health, gauges) = (&shared.health, &shared.stats.gauges);
+    let mut has_warned = health.has_warned.lock().unwrap_or_else(PoisonError::into_inner);
+    let fill = health.fill_per_mille() / 10;
+    gauges.set_memory(shared.memory.clients() as u64, shared.memory.stores() as u64, fill);
+    if fill >= MEMORY_WARNING_PERCENT && !*has_warned {
+        tracing::warn!(
+            node = %shared.name,
+            "{fill} % of the memory for keys is in use; new values are refused at 100 %"
+        );
+    }
+    let gap = if *has_warned { WARNING_GAP_PERCENT } else { 0 };
+    *has_warned = fill + gap >= MEMORY_WARNING_PERCENT;
+
+    let is_full = gauges.figure("storage_full") > 0;
+    let now = health.conditions(shared.clock.mono()).with(Condition::DiskFull, is_full);
+    let before = gauges.set_conditions(now);
+    for condition in now.iter().filter(|&condition| !before.has(condition)) {
+        let (what, advice) = (condition.describe("this node"), condition.advice());
+        tracing::warn!(node = %shared.name, condition = condition.name(), "{what}; {advice}");
+    }
+    for condition in before.iter().filter(|&condition| !now.has(condition)) {
+        tracing::info!(node = %shared.name, "{}", condition.recovery());
+    }
+}
+
+/// Sends the node's conditions over each link that has not carried them, and collects the peers'.
+fn exchange(shared: &Shared) {
+    let own = shared.stats.gauges.conditions();
+    let may_send = shared.view.borrow().layout.as_ref().is_some_and(|it| it.has_level_3());
+    let reported = shared.peers.change(|peers| {
+        let links = peers.values().filter_map(|links| links.control.as_ref());
+        for link in links.clone().filter(|link| may_send && link.protocol >= 3) {
+            if link.conditions_sent.load(Relaxed) != own.0
+                && link.push(peer::encode_conditions(own))
+            {
+                link.conditions_sent.store(own.0, Relaxed);
+            }
+        }
+        let all = links.map(|link| (link.node, Conditions(link.conditions_received.load(Relaxed))));
+        all.filter(|(_, conditions)| conditions.0 != 0).collect()
+    });
+    shared.stats.gauges.set_member_conditions(reported);
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn at(health: &Health, ms: u64) -> Vec<Condition> {
+        health.conditions(Mono(0).plus_ms(ms)).iter().collect()
+    }
+
+    #[test]
+    fn one_silent_shard_and_one_long_disk_operation_are_noticed_until_they_end() {
+        let health = Health::new(2);
+        assert_eq!(at(&health, 10 * SHARD_STUCK_MS), [], "the threads have not started");
+        health.on_alive(ShardId(0), Mono(0));
+        health.on_alive(ShardId(1), Mono(0).plus_ms(SHARD_STUCK_MS));
+        health.set_disk_busy(Some(Mono(0)));
+        assert_eq!(at(&health, DISK_STALLED_MS), []);
+        assert_eq!(at(&health, DISK_STALLED_MS + 1), [Condition::DiskStalled]);
+        health.set_disk_busy(None);
+        assert_eq!(at(&health, SHARD_STUCK_MS), []);
+        assert_eq!(at(&health, SHARD_STUCK_MS + 1), [Condition::ShardStuck]);
+        health.on_alive(ShardId(0), Mono(0).plus_ms(SHARD_STUCK_MS));
+        assert_eq!(at(&health, SHARD_STUCK_MS + 1), []);
+    }
+
+    #[test]
+    fn memory_that_hovers_at_the_limit_is_reported_once() {
+        let health = Health::new(2);
+        let turns =
+            [(500, true), (995, false), (999, true), (998, false), (1_001, true), (989, false)];
+        let changes = turns.map(|turn| health.set_memory(ShardId(1), turn));
+        assert_eq!(changes, [false, false, true, false, false, true]);
+    }
+}
