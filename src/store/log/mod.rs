@@ -313,10 +313,7 @@ impl Log {
             unreachable!("only a recovery is finished");
         };
         let format = recovery.format;
-        for (file, offset) in &recovery.repaired {
-            let text = format!("repaired a flipped bit in {file} at byte {offset}; check the disk");
-            self.events.push(Event::Notice(text));
-        }
+        self.report_repairs(&recovery.repaired);
         let Outcome { segments, replay, next_lsn, has_lost_its_end, last_number, torn_bytes } =
             recovery.into_outcome();
         self.maintenance.is_behind_a_gap = has_lost_its_end;
@@ -367,7 +364,7 @@ impl Log {
         if self.segments.active == Some(found.newest_tokens.0) {
             self.segments.active_tokens = found.newest_tokens.1;
         }
-        self.status.damaged_regions = to_u64(found.damage.regions.len());
+        self.status.damaged_regions += to_u64(found.damage.regions.len());
         self.control.durable = found.control;
         self.recover_format(format);
         self.clock_records = found.clock_records;
@@ -383,6 +380,15 @@ impl Log {
             torn_bytes,
             damage: found.damage,
         })));
+    }
+
+    /// Logs and counts the bytes in which recovery has repaired a flipped bit.
+    fn report_repairs(&mut self, repaired: &[(FileName, u64)]) {
+        self.status.damaged_regions = to_u64(repaired.len());
+        for (file, offset) in repaired {
+            let text = format!("repaired a flipped bit in {file} at byte {offset}; check the disk");
+            self.events.push(Event::Notice(text));
+        }
     }
 
     pub(super) fn fail(&mut self, error: LogError) {

@@ -68,8 +68,8 @@ fn storage_notes(facts: &Facts<'_>) -> Vec<String> {
     let damaged = figure("storage_damaged_places");
     if damaged > 0 {
         notes.push(format!(
-            "corrupt regions found in this node's log: {damaged}; the affected keys are served by \
-             other replicas, if there are any"
+            "corrupt regions found in this node's log: {damaged}; keys that could not be \
+             repaired are served by other replicas, if there are any"
         ));
     }
     if figure("storage_compacting") > 0 {
