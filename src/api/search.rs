@@ -162,6 +162,10 @@ pub(crate) struct Hit {
     /// The number of concurrent values of the key, this one included.
     pub(crate) siblings: usize,
     pub(crate) snippet: Snippet,
+    /// Another sibling that matches, in case this one expires before the reply is written. Only
+    /// the coordinator's own node sees a hit, so it is never encoded.
+    #[serde(skip)]
+    pub(crate) fallback: Option<Box<Self>>,
 }
 
 /// A short part of a value.
@@ -318,14 +322,45 @@ impl Searched {
         if let Results::Hits(hits) = &self.results { &hits.hits } else { &[] }
     }
 
-    /// Removes the hits that have expired since they were read.
+    /// Removes the hits whose matching values have all expired since they were read.
     pub(crate) fn hide_expired(&mut self, unix_ms: u64) {
         if let Results::Hits(Hits { hits, total, .. }) = &mut self.results {
-            hits.retain(|hit| {
+            hits.retain_mut(|hit| {
+                while let Some(next) =
+                    hit.fallback.take_if(|_| (1..=unix_ms).contains(&hit.expiry_ms))
+                {
+                    *hit = Hit { siblings: hit.siblings - 1, ..*next };
+                }
                 let is_live = hit.expiry_ms == 0 || hit.expiry_ms > unix_ms;
                 *total = total.saturating_sub(u64::from(!is_live));
                 is_live
             });
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_key_stays_a_hit_until_all_its_matching_siblings_have_expired() {
+        let hit = |value: &'static str, expiry_ms, fallback: Option<Hit>| Hit {
+            key: Key::plain("k"),
+            score: 1,
+            value: value.into(),
+            expiry_ms,
+            siblings: 2,
+            snippet: Snippet::default(),
+            fallback: fallback.map(Box::new),
+        };
+        let hits = vec![hit("brief", 10, Some(hit("long", 20, None)))];
+        let results = Results::Hits(Hits { hits, total: 1, ..Hits::default() });
+        let mut searched = Searched { results, missing: Vec::new(), warnings: Vec::new() };
+        let shown = [9, 10, 20].map(|unix_ms| {
+            searched.hide_expired(unix_ms);
+            searched.hits().first().map(|hit| (hit.value.clone(), hit.siblings))
+        });
+        assert_eq!(shown, [Some(("brief".into(), 2)), Some(("long".into(), 1)), None]);
     }
 }

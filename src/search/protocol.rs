@@ -50,7 +50,7 @@ pub(crate) enum IndexAnswer {
     /// The vector, or why this node has no model.
     Embedded(Result<Embedding, String>),
     /// For each candidate; `None` = it is not a hit.
-    Described(Vec<Option<Description>>),
+    Described(Vec<Vec<Description>>),
     Rebuilding,
 }
 
@@ -155,7 +155,7 @@ pub(crate) struct Current {
     pub(crate) values: Vec<Bytes>,
 }
 
-/// Which of the current values is the hit, and its snippet.
+/// One of the current values that makes a candidate a hit, and its snippet.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Description {
     pub(crate) sibling: usize,

@@ -12,20 +12,21 @@ const SNIPPET_BYTES: usize = 200;
 /// How much text a snippet shows before its first match, in bytes.
 const LEAD_BYTES: usize = 40;
 
-/// Picks the sibling that makes a candidate a hit: the one that was indexed, or else one that
-/// matches the query too, so that a key which changes all the time is still found.
+/// The siblings that make a candidate a hit: first the one that was indexed, then those that match
+/// the query too, so that a key which changes all the time is still found.
 pub(crate) fn describe(
     current: &Current,
     query: Option<&Query>,
     language: Language,
-) -> Option<Description> {
+) -> Vec<Description> {
     let texts = current.values.iter().enumerate();
-    let texts: Vec<(usize, &str)> =
-        texts.filter_map(|(sibling, value)| Some((sibling, indexed_text(value)?))).collect();
-    let indexed = texts.iter().find(|(_, text)| text_hash(text) == current.text_hash);
+    let (indexed, others): (Vec<_>, Vec<_>) = texts
+        .filter_map(|(sibling, value)| Some((sibling, indexed_text(value)?)))
+        .partition(|(_, text)| text_hash(text) == current.text_hash);
     let matches = |text| query.is_some_and(|query| query.matches(&Analyzed::new(text, language)));
-    let &(sibling, text) = indexed.or_else(|| texts.iter().find(|(_, text)| matches(text)))?;
-    Some(Description { sibling, snippet: snippet(text, query, language) })
+    let hits = indexed.into_iter().chain(others.into_iter().filter(|(_, text)| matches(text)));
+    hits.map(|(sibling, text)| Description { sibling, snippet: snippet(text, query, language) })
+        .collect()
 }
 
 /// The part of `text` with the most matches, or its beginning if there are none.

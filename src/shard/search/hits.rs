@@ -126,14 +126,18 @@ impl Checker {
         self.read.iter().map(current).collect()
     }
 
-    pub(super) fn on_described(&mut self, descriptions: Vec<Option<Description>>) {
-        for ((Candidate { key, score, .. }, live), description) in
-            self.read.drain(..).zip(descriptions)
+    pub(super) fn on_described(&mut self, descriptions: Vec<Vec<Description>>) {
+        for ((Candidate { key, score, .. }, live), matches) in self.read.drain(..).zip(descriptions)
         {
-            let Some(Description { sibling, snippet }) = description else { continue };
-            let Some(entry) = live.get(sibling) else { continue };
-            let (value, expiry_ms, siblings) = (shown(entry), entry.expiry_ms, live.len());
-            self.result.hits.push(Hit { key, score, value, expiry_ms, siblings, snippet });
+            let mut hit = None;
+            for Description { sibling, snippet } in matches.into_iter().rev() {
+                let Some(entry) = live.get(sibling) else { continue };
+                let (key, value, expiry_ms) = (key.clone(), shown(entry), entry.expiry_ms);
+                let (siblings, fallback) =
+                    (live.len(), hit.filter(|_| expiry_ms != 0).map(Box::new));
+                hit = Some(Hit { key, score, value, expiry_ms, siblings, snippet, fallback });
+            }
+            self.result.hits.extend(hit);
         }
     }
 
