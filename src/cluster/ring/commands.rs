@@ -138,7 +138,7 @@ impl Cluster {
         }
         let mut plan = summary(format!("move the data of {name} to the others, then remove it"));
         if is_dead {
-            check_copies(next, node)?;
+            check_copies(next, node, |it| self.is_up(it))?;
             plan.summary = format!("rebuild the data of {name} from the others, then remove it");
             plan.warnings.push(format!(
                 "{name} cannot be reached and counts as dead: writes that only it acknowledged, \
@@ -306,8 +306,12 @@ fn set_replicas(next: &mut Layout, replicas: u8) -> Result<Plan, Refusal> {
 }
 
 /// Refuses to give up a dead member that some partition cannot be rebuilt without.
-pub(super) fn check_copies(layout: &Layout, node: NodeId) -> Result<(), Refusal> {
-    let endangered = layout.endangered(&BTreeSet::from([node]));
+pub(super) fn check_copies(
+    layout: &Layout,
+    node: NodeId,
+    is_up: impl Fn(NodeId) -> bool,
+) -> Result<(), Refusal> {
+    let endangered = layout.endangered(&BTreeSet::from([node]), is_up);
     if endangered == 0 {
         return Ok(());
     }

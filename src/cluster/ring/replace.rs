@@ -60,7 +60,7 @@ impl Cluster {
         if self.is_starting() || !matches!(self.health(old), Health::Down | Health::Left) {
             return Ok(Some(format!("waits until the members agree that the old {name} is down")));
         }
-        check_copies(layout, old)?;
+        check_copies(layout, old, |it| self.is_up(it))?;
         Ok(self.check_majority(layout).err().map(|refusal| refusal.text))
     }
 }

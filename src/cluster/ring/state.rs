@@ -120,13 +120,16 @@ impl Layout {
 
     /// Whether a node must copy a partition from its old owners before the change can move.
     ///
-    /// New owners must. So must the remaining owners of a set that shrinks so much that a majority
-    /// of them could miss a majority of the old set.
+    /// New owners must. So must the remaining owners of a set that shrinks until it tolerates
+    /// fewer failures.
     pub(crate) fn must_receive(&self, node: NodeId, partition: PartitionId) -> bool {
         let target = self.joint_row(partition).filter(|_| self.stage() == Some(Stage::Joint));
         target.is_some_and(|target| {
             let old = self.row(partition);
-            let may_miss = target.len() / 2 + 1 < meets_every_majority(old.len());
+            // A quorum write may be missing on a minority of the old set. The next change and every
+            // rebuild count on it being missing on no more than a minority of the new one.
+            let minority = |set: &[NodeId]| set.len().saturating_sub(1) / 2;
+            let may_miss = minority(target) < minority(old);
             target.contains(&node) && (may_miss || !old.contains(&node))
         })
     }

@@ -114,3 +114,33 @@ fn every_sequence_of_steps_leaves_a_sound_layout() {
         }
     }
 }
+
+/// Later changes and rebuilds copy from only as many replicas as meet every majority.
+#[test]
+fn after_any_change_of_size_a_quorum_write_is_on_a_majority() {
+    for (from, to) in (1..=7).flat_map(|from| (1..=7).map(move |to| (from, to))) {
+        let mut layout = cluster(&mut Xoshiro256PlusPlus::seed_from_u64(0), 7, 8);
+        layout.extension.ring.replicas = Some(from);
+        settle(&mut layout);
+        layout.extension.ring.replicas = Some(to);
+        layout.begin(layout.next_change(|_| true).unwrap(), 1);
+        for id in layout.partition_ids() {
+            let (old, Some(new)) = (layout.row(id), layout.joint_row(id)) else { continue };
+            let without_copy = new.iter().filter(|&&node| !layout.must_receive(node, id)).count();
+            let may_lack = without_copy.min(old.len() - (old.len() / 2 + 1));
+            assert!(new.len() - may_lack > new.len() / 2, "from {from} to {to} replicas");
+        }
+    }
+}
+
+#[test]
+fn a_given_up_member_that_is_back_lets_another_be_replaced_once_the_data_has_moved() {
+    let mut layout = cluster(&mut Xoshiro256PlusPlus::seed_from_u64(0), 5, 16);
+    let (given_up, lost) = (layout.table[0][0], BTreeSet::from([layout.table[0][1]]));
+    layout.queue_departure(given_up, Departure { is_dead: true, successor: None }, 0);
+    layout.begin(layout.next_change(|_| true).unwrap(), 1);
+    assert!(layout.endangered(&lost, |_| true) > 0);
+    layout.advance(2);
+    assert!(layout.endangered(&lost, |node| node != given_up) > 0);
+    assert_eq!(layout.endangered(&lost, |_| true), 0);
+}

@@ -227,13 +227,26 @@ impl Layout {
 
     /// The partitions that would have too few replicas left to copy from if these members, and
     /// those that are given up already, never answered again.
-    pub(super) fn endangered(&self, dead: &BTreeSet<NodeId>) -> usize {
-        let is_living = |node: &&NodeId| !dead.contains(node) && !self.is_given_up(**node);
-        let is_weak =
-            |set: &[NodeId]| set.iter().filter(is_living).count() < meets_every_majority(set.len());
+    ///
+    /// Once a change has moved, the old set only has to learn of that. A member that was given up
+    /// and `is_up` again can do so.
+    pub(super) fn endangered(
+        &self,
+        dead: &BTreeSet<NodeId>,
+        is_up: impl Fn(NodeId) -> bool,
+    ) -> usize {
+        let is_weak = |set: &[NodeId], is_old: bool| {
+            let counts = |&&node: &&NodeId| {
+                !dead.contains(&node) && (!self.is_given_up(node) || is_old && is_up(node))
+            };
+            set.iter().filter(counts).count() < meets_every_majority(set.len())
+        };
         let old_set = |id| self.joint_row(id).filter(|_| self.stage() == Some(Stage::Moved));
         let ids = self.partition_ids();
-        ids.filter(|&id| is_weak(self.row(id)) || old_set(id).is_some_and(is_weak)).count()
+        ids.filter(|&id| {
+            is_weak(self.row(id), false) || old_set(id).is_some_and(|set| is_weak(set, true))
+        })
+        .count()
     }
 
     /// The table once the running change, and then everything that is queued, is done.
