@@ -209,6 +209,11 @@ impl Worker {
         (per_mille, self.store.is_out_of_memory())
     }
 
+    /// Changes the memory budget of the store, as a fault of the simulator.
+    pub(crate) fn set_memory_budget(&mut self, bytes: usize) {
+        self.store.set_memory_budget(bytes);
+    }
+
     /// Tells the shard what the control plane knows about this node's clock.
     pub(crate) fn set_clock_check(&mut self, check: ClockCheck) {
         self.shard.set_clock_check(check);

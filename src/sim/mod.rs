@@ -30,7 +30,9 @@ mod healing;
 pub mod oracle;
 mod ordered;
 mod pipelines;
+mod races;
 pub mod report;
+mod resp;
 mod run;
 mod scenario;
 pub(crate) mod search;
@@ -38,6 +40,7 @@ mod shrink;
 #[cfg(test)]
 mod siblings;
 pub mod strength;
+mod subscribers;
 mod trace;
 mod transactions;
 mod world;

@@ -131,6 +131,7 @@ fn come_to(mut world: World) -> Outcome {
         tally: world.tally,
         acknowledged: world.history.acknowledged()
             + world.ordered.acknowledged
+            + world.races.acknowledged
             + world.transactions.acknowledged(),
         contended: world.history.contended(),
         marks: marks::take(),
@@ -267,8 +268,10 @@ impl World {
             let end_us = self.now_us + SETTLING_US;
             while !self.undecided().is_empty() && self.now_us < end_us {
                 let keys = self.undecided();
-                let idle: Vec<usize> =
-                    (0..self.clients.len()).filter(|&c| self.clients[c].is_idle()).collect();
+                let is_free = |it: &usize| {
+                    self.clients[*it].is_idle() && !self.connections.all().contains(it)
+                };
+                let idle: Vec<usize> = (0..self.clients.len()).filter(is_free).collect();
                 for (client, key) in idle.into_iter().zip(keys) {
                     self.ask_verdict(client, key);
                 }
@@ -280,6 +283,7 @@ impl World {
                 return;
             }
         }
+        self.judge_races();
         self.judge_transactions();
         // Wait for the second round's repairs to reach the disks.
         self.run_until(self.now_us + STRAGGLERS_US);

@@ -14,6 +14,7 @@ use crate::sim::{self, Options, Outcome, Scenario};
 
 /// Flags that select the scenario.
 #[derive(Args, Debug)]
+#[expect(clippy::struct_excessive_bools, reason = "they are independent flags")]
 pub(super) struct SourceFlags {
     /// A scenario file in TOML, or a name from `sim list` [default: a random one, from its seed]
     file: Option<PathBuf>,
@@ -32,6 +33,9 @@ pub(super) struct SourceFlags {
     /// Add Redis clients that run transactions on hashes and sets to every run
     #[arg(long)]
     transactions: bool,
+    /// Add Redis clients that race plain and log writes on the same keys to every run
+    #[arg(long)]
+    races: bool,
 }
 
 /// The loaded scenario selection.
@@ -45,6 +49,7 @@ pub(super) struct Source {
     forced: Option<(Mode, bool)>,
     forces_search: bool,
     adds_transactions: bool,
+    adds_races: bool,
 }
 
 /// The outcome of a completed run, or its panic message.
@@ -74,10 +79,21 @@ impl SourceFlags {
         if self.transactions {
             words = format!("{words} --transactions");
         }
+        if self.races {
+            words = format!("{words} --races");
+        }
         let mode = self.mode.or(self.conditional.then_some(Mode::Masterless));
         let forced = mode.map(|mode| (mode, self.conditional));
         let (forces_search, adds_transactions) = (self.search, self.transactions);
-        Ok(Source { words, scenario, planted, forced, forces_search, adds_transactions })
+        Ok(Source {
+            words,
+            scenario,
+            planted,
+            forced,
+            forces_search,
+            adds_transactions,
+            adds_races: self.races,
+        })
     }
 
     /// Whether a file was given.
@@ -108,6 +124,9 @@ impl Source {
         scenario.options.search |= self.forces_search;
         if self.adds_transactions {
             scenario.options.log.transactions = 3;
+        }
+        if self.adds_races {
+            scenario.options.log.extras.racers = 3;
         }
         if let Some(bug) = self.planted {
             scenario.options.plant(bug);

@@ -77,6 +77,8 @@ pub(super) struct Memory {
 struct Pending {
     number: u64,
     began_us: u64,
+    /// The lowest ring epoch that any member had then.
+    ring_epoch: u32,
     kind: Kind,
     /// Whether only half of the request was sent, in which case it must not be executed.
     is_half: bool,
@@ -345,7 +347,8 @@ impl World {
         let is_verdict = matches!(kind, Kind::Verdict { .. });
         let half = self.clients[client].next_is_half.take();
         let is_half = half.is_some();
-        let pending = Pending { number, began_us: self.now_us, kind, is_half, expect };
+        let ring_epoch = self.ring.oldest_epochs.values().copied().min().unwrap_or(0);
+        let pending = Pending { number, began_us: self.now_us, ring_epoch, kind, is_half, expect };
         self.clients[client].pending = Some(pending);
         let delay = self.wire_us(client);
         let mut bytes = Bytes::from(question);
@@ -467,7 +470,7 @@ impl World {
                 self.on_written(client, &[id], firm && answer.is_at_home(), fate);
                 if fate == Fate::Acknowledged {
                     self.check_previous(&key, id, answer.previous);
-                    self.check_acknowledged(&key, id, firm, answer.acks);
+                    self.check_acknowledged(&key, id, (firm, pending.ring_epoch), answer.acks);
                 }
                 self.check_foreign(&key, id, is_foreign, fate);
                 self.clients[client].shown.remove(&key);

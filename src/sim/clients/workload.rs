@@ -24,6 +24,7 @@ impl World {
     pub(in crate::sim) fn begin_work(&mut self) {
         self.start_pipelines();
         self.start_transactions();
+        self.start_resp_clients();
         for client in 0..self.clients.len() {
             if self.clients[client].draws {
                 self.think(client);
@@ -54,6 +55,7 @@ impl World {
     pub(in crate::sim) fn on_client(&mut self, client: usize) {
         if self.poll_pipeline(client)
             || self.poll_transactions(client)
+            || self.wake_resp(client)
             || !self.clients[client].draws
             || !self.clients[client].is_idle()
         {

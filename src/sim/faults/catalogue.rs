@@ -101,6 +101,18 @@ pub const CATALOGUE: &[Kind] = &[
         fields: &[NODE],
     },
     Kind {
+        name: "stop",
+        area: Area::Process,
+        does: "stops the process gracefully: it hands its logs over and tells its peers",
+        fields: &[NODE],
+    },
+    Kind {
+        name: "memory_full",
+        area: Area::Process,
+        does: "leaves a running process no memory for new values for a while",
+        fields: &[NODE, SPAN],
+    },
+    Kind {
         name: "power_loss",
         area: Area::Process,
         does: "cuts the power; each unsynced sector is either kept or lost",

@@ -10,6 +10,7 @@ mod disk;
 mod network;
 mod process;
 mod ring;
+mod sickness;
 #[cfg(test)]
 mod tests;
 
@@ -21,6 +22,7 @@ pub(super) use disk::Trouble;
 pub use disk::{Astray, Death, DiskFault, Dying, Names, Rotting};
 pub use network::LinkFault;
 pub use process::NodeFault;
+pub(super) use sickness::Stopping;
 
 use rand::RngExt as _;
 use rand::seq::SliceRandom as _;
@@ -96,7 +98,7 @@ impl World {
     pub(super) fn draw_faults(&mut self, span_us: u64) -> Vec<Step> {
         let options = self.scenario.options.clone();
         let mut steps = Vec::new();
-        let families: [(&str, u64, Draw); 17] = [
+        let families: [(&str, u64, Draw); 19] = [
             ("crash", options.crash_every_us, Self::draw_crash),
             ("power", options.power_every_us, Self::draw_power_loss),
             ("partition", options.partition_every_us, Self::draw_partition),
@@ -113,6 +115,8 @@ impl World {
             ("disk full", options.disk_full_every_us, Self::draw_disk_full),
             ("slow disk", options.slow_disk_every_us, Self::draw_slow_disk),
             ("ring", options.ring_every_us, Self::draw_ring_change),
+            ("stop", options.log.extras.stop_every_us, Self::draw_stop),
+            ("sickness", options.log.extras.sickness_every_us, Self::draw_sickness),
             ("client", options.client_every_us, Self::draw_client_fault),
         ];
         for (name, every_us, draw) in families.into_iter().filter(|family| family.1 > 0) {
@@ -184,6 +188,7 @@ impl World {
             self.machines[place].clock = WallClock::default();
             self.machines[place].slow = (0, 1);
             self.machines[place].disk.mend();
+            self.end_impairment(place);
             self.machines[place].trouble = Trouble::default();
             if self.budget.damaged.contains(&place) {
                 // Remove the index files, which would let recovery skip the corrupt records.
@@ -237,6 +242,7 @@ impl World {
                 self.tally.clock_jumps += 1;
                 self.note_time();
                 self.machines[place].clock.skew_ms = jump_ms;
+                self.health.add_clock_error(jump_ms.unsigned_abs().saturating_mul(1_000));
             }
             Fault::Link(from, to, fault) => self.on_link_fault(from, to, fault),
             Fault::Node(place, fault) => self.on_node_fault(place, fault),
@@ -244,6 +250,7 @@ impl World {
             Fault::Client(client, fault) => self.on_client_fault(client, fault),
         }
         self.keep_cuts();
+        self.sample_health();
         self.look_at_layouts();
     }
 

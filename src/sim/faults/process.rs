@@ -56,11 +56,15 @@ impl World {
             NodeFault::Drift(ppm) => {
                 self.tally.clock_jumps += 1;
                 self.machines[place].clock.drift(now_us, ppm);
+                // Clocks are set right soon after the workload ends.
+                let span_s = self.scenario.options.duration_us / 1_000_000 + 1;
+                self.health.add_clock_error(ppm.unsigned_abs().saturating_mul(span_s));
             }
             NodeFault::Freeze(span_us) => {
                 self.tally.clock_jumps += 1;
                 self.note_time();
                 self.machines[place].clock.freeze(now_us, span_us);
+                self.health.add_clock_error(span_us);
             }
             NodeFault::Reshard(shards) => {
                 self.stop(place);
@@ -186,6 +190,7 @@ impl World {
         self.history.were_not_stored(place, alone);
         self.history.forgot(place);
         self.promises.forget(place);
+        self.ring.oldest_epochs.insert(place, 0);
         self.hinted.retain(|(other, _), _| *other != place);
         disk.faults = self.machines[place].disk.faults.clone();
         let machine = &mut self.machines[place];

@@ -33,7 +33,8 @@ const UNDECIDED_US: u64 = 3_000_000;
 /// Delay before a removed host that is to join again starts.
 const REJOIN_US: u64 = 300_000;
 
-/// A ring change that concerns the node of its step.
+/// A ring change that concerns the node of its step, or a fault of that node that the exhaustive
+/// [`NodeFault`] has no variant for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum RingStep {
@@ -50,6 +51,10 @@ pub enum RingStep {
     Cancel,
     /// Another member is asked to force the node out.
     ForceRemove,
+    /// The node stops gracefully, and stays a member.
+    Stop,
+    /// The node's memory is full for this many microseconds.
+    FullMemory(u64),
 }
 
 /// What the simulator knows about the ring of a run.
@@ -61,6 +66,8 @@ pub(in crate::sim) struct RingWatch {
     pub(in crate::sim) by_epoch: BTreeMap<u32, Arc<Layout>>,
     /// The sum of the ring epochs of each node's shards, when it was last looked at.
     epochs: BTreeMap<Place, u64>,
+    /// The lowest ring epoch in which each member may still count a quorum.
+    pub(in crate::sim) oldest_epochs: BTreeMap<Place, u32>,
     /// Hosts whose node is no longer a member.
     removed: BTreeSet<Place>,
     /// Hosts that are to join again once they are removed.
@@ -88,6 +95,8 @@ impl RingStep {
             Self::SetReplicas(replicas) => ("set_replicas", vec![Part::Number(replicas)]),
             Self::Cancel => ("cancel", Vec::new()),
             Self::ForceRemove => ("force_remove", Vec::new()),
+            Self::Stop => ("stop", Vec::new()),
+            Self::FullMemory(span_us) => ("memory_full", vec![Part::Time(span_us)]),
         }
     }
 
@@ -99,6 +108,8 @@ impl RingStep {
             ("set_replicas", [Part::Number(replicas)]) => Self::SetReplicas(*replicas),
             ("cancel", []) => Self::Cancel,
             ("force_remove", []) => Self::ForceRemove,
+            ("stop", []) => Self::Stop,
+            ("memory_full", [Part::Time(span_us)]) => Self::FullMemory(*span_us),
             (_, _) => return None,
         })
     }
@@ -111,6 +122,9 @@ impl RingStep {
             Self::SetReplicas(replicas) => format!("is asked for {replicas} replicas"),
             Self::Cancel => String::from("is asked to cancel the ring change"),
             Self::ForceRemove => String::from("is to be forced out"),
+            Self::Stop => String::from("stops gracefully"),
+            Self::FullMemory(0) => String::from("has free memory again"),
+            Self::FullMemory(_) => String::from("runs out of memory"),
         }
     }
 }
@@ -129,8 +143,10 @@ impl RingWatch {
 impl World {
     pub(super) fn on_ring_step(&mut self, place: Place, step: RingStep) {
         let name = self.machines[place].settings.name.clone();
-        self.ring.has_commands = true;
+        self.ring.has_commands |= !matches!(step, RingStep::Stop | RingStep::FullMemory(_));
         match step {
+            RingStep::Stop => self.begin_stop(place),
+            RingStep::FullMemory(span_us) => self.fill_memory(place, span_us),
             RingStep::Join => self.join(place),
             RingStep::Remove if self.may_shrink(self.fewest_copies(Some(place))) => {
                 self.ring.departing.insert(place);
@@ -311,6 +327,7 @@ impl World {
         }
         self.seed_with_all();
         self.ledger.retire(place);
+        self.ring.oldest_epochs.remove(&place);
         self.ring.departing.remove(&place);
         self.ring.removed.insert(place);
         if self.ring.returning.remove(&place) {
@@ -331,7 +348,9 @@ impl World {
             // Until the next link, a batch that a sole replica shows may not be on its successor.
             self.history.rows_are_single &= layout.ring_epoch() == 0;
         }
+        let oldest = self.ring.oldest_epochs.entry(place).or_default();
         if layout.ring_epoch() > 0 {
+            *oldest = process.oldest_ring_epoch().max(*oldest);
             let epochs = process.ring_epochs();
             if self.ring.epochs.insert(place, epochs) != Some(epochs) {
                 self.audit_all_reads();

@@ -121,11 +121,12 @@ impl World {
         &mut self,
         key: &Key,
         id: WriteId,
-        majority: bool,
+        (majority, first_epoch): (bool, u32),
         acks: Option<Acks>,
     ) {
-        // The write may have been counted in any ring epoch so far.
-        let (partition, layouts) = (self.partition(key), self.ring.by_epoch.values());
+        // The write may have been counted in any ring epoch that a member had during the request.
+        let partition = self.partition(key);
+        let layouts = self.ring.by_epoch.range(first_epoch..).map(|(_, layout)| layout);
         let sets = layouts.flat_map(|it| [Some(it.row(partition)), it.joint_row(partition)]);
         let row = sets.flatten().map(<[_]>::len).min().unwrap_or(1);
         let needed = if majority { row / 2 + 1 } else { 1 };
@@ -137,7 +138,6 @@ impl World {
                 format!("write {} reports {acks:?}, but the required count is {needed}", id.0);
             self.history.violate("O1 acknowledged is durable", key, text);
         }
-        let partition = self.partition(key);
         let places = 0..self.machines.len();
         let count = |dots: &[Dot]| {
             let any = |has: &dyn Fn(Place, Dot) -> bool| {

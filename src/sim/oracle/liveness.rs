@@ -22,7 +22,7 @@ const LOOK_US: u64 = 100_000;
 /// Number of fresh keys written to check that the core accepts writes.
 const PROBES: usize = 8;
 /// At this disk latency or more, a request may time out in a healthy cluster.
-const SLOW_DISK_US: u64 = 100_000;
+pub(in crate::sim) const SLOW_DISK_US: u64 = 100_000;
 /// The error codes of such a timeout; `damaged` if only corrupt replicas answered in time.
 const LATE: [&str; 4] = ["unavailable", "timed_out", "outcome_unknown", "damaged"];
 /// The invariant that an unresponsive core violates.

@@ -3,6 +3,7 @@
 //! Each oracle has its own file. It runs on an event or at the end of the run, and calls
 //! `history.violate` or `complain` with the id and name of the violated invariant.
 
+pub(super) mod availability;
 mod converged;
 mod durable_output;
 mod hints;

@@ -59,7 +59,10 @@ impl World {
                 return None;
             }
             // A replica that knows a successor of the write need not know the write itself.
-            let heirs = dots.iter().flat_map(|&dot| self.history.heirs(partition, key, dot));
+            let expired =
+                dots.iter().flat_map(|&dot| self.history.expired_attempts(partition, dot));
+            let attempts = dots.iter().copied().chain(expired);
+            let heirs = attempts.flat_map(|dot| self.history.heirs(partition, key, dot));
             let heirs: Vec<Dot> = heirs.collect();
             let stale = self.readable_without(layout, partition, &heirs);
             let names: Vec<String> = stale.map(|place| format!("n{}", place + 1)).collect();

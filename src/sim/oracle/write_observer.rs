@@ -63,6 +63,7 @@ impl World {
         for record in &batch.records {
             self.note(place, "put", &record.key.bytes);
             let is_ordered = self.observe_ordered((place, life, shard, seq), record);
+            self.races.observe(record);
             self.check_no_gap((place, life), record);
             let minted = record.dots.iter().find(|dot| Some(dot.actor) == actor);
             // A node that gets a partition back is also sent the events that it minted there.

@@ -21,7 +21,7 @@ use bytes::Bytes;
 pub use request::{Conditional, LogOptions, Verb};
 
 use super::oracle::ledger::Event;
-use super::oracle::linearizability::{self, Action, Call};
+use super::oracle::linearizability::{self, Action, Call, Observed};
 use super::oracle::write_observer::PutId;
 use super::scenario::{self, Request};
 use super::world::World;
@@ -69,6 +69,34 @@ pub(super) struct Ordered {
 impl Ordered {
     pub(super) fn expires(&self, key: &Key, dot: Dot) -> bool {
         self.expiring.contains(&(key.clone(), dot))
+    }
+
+    /// Notes a read between two times. Unless it `is_ordered`, it may return any older value.
+    pub(super) fn note_read(
+        &mut self,
+        key: Key,
+        value: Option<Bytes>,
+        (began_us, ended_us): (u64, u64),
+        is_ordered: bool,
+    ) {
+        if is_ordered {
+            let result = Observed { existed: Some(value.is_some()), value, ..Observed::default() };
+            let (ended, steps) = (Some((ended_us, vec![result])), vec![(key, Action::Read)]);
+            self.calls.push(Call { began_us, ended, steps });
+        } else {
+            self.glimpses.extend(value.map(|value| (key, value, ended_us)));
+        }
+    }
+
+    /// The keys whose stored values have all begun with this prefix.
+    pub(super) fn keys_with_values_like(&self, prefix: &[u8]) -> BTreeSet<Key> {
+        let mut keys = self.keys.clone();
+        for (key, value) in self.decided.values() {
+            if value.as_ref().is_some_and(|value| !value.starts_with(prefix)) {
+                keys.remove(key);
+            }
+        }
+        keys
     }
 }
 

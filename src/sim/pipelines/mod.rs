@@ -7,8 +7,8 @@
 //!
 //! A client that cannot know what its keys hold (an unknown outcome, a lost connection) moves on to
 //! new ones. So it does where the documentation promises less than the model: after a write that
-//! was coordinated twice or lost to an earlier one by its timestamp (`History::has_race`), and for
-//! the rest of the run once a clock or a disk has been tampered with.
+//! was coordinated twice or lost to an earlier one by its timestamp (`History::has_race`), where a
+//! wrong clock may decide whether a value has expired, and once a disk has lost data.
 
 mod model;
 mod replies;
@@ -170,12 +170,7 @@ impl World {
     /// Closes both connections of a client, which then cannot know what its keys hold.
     fn hang_up_pipeline(&mut self, index: usize) {
         let first = self.pipelines[index].first;
-        for connection in first..first + CONNECTIONS {
-            self.clients[connection].session += 1;
-            if let Some((place, _)) = self.clients[connection].connected.take() {
-                self.with(place, |process, _, _| process.on_hangup(connection));
-            }
-        }
+        (first..first + CONNECTIONS).for_each(|connection| self.hang_up_resp(connection));
         self.pipelines[index].sent = None;
         self.pipelines[index].move_on();
     }
@@ -202,10 +197,13 @@ impl World {
                 }
                 break;
             } else {
+                let error_us = self.health.clock_error_us;
+                let depends_on_clocks =
+                    keys.iter().any(|key| client.model.may_be_misjudged(key, error_us));
                 let expected = client.model.run(command);
                 client.checked += 1;
                 if found != expected {
-                    if !self.is_excused(&keys) {
+                    if !depends_on_clocks && !self.is_excused(&keys) {
                         self.report(index, IN_ORDER, keys[0], &expected);
                     }
                     return self.pipelines[index].move_on();
@@ -223,7 +221,7 @@ impl World {
             || self.tally.disks_replaced > 0
             || self.machines.iter().any(|machine| machine.disk.misreads > 0);
         let has_race = |key: &&String| self.history.has_race(&Key::plain((*key).clone()));
-        has_lost_data || self.tally.clock_jumps > 0 || keys.iter().any(has_race)
+        has_lost_data || keys.iter().any(has_race)
     }
 
     fn report(&mut self, index: usize, invariant: &'static str, key: &str, expected: &str) {

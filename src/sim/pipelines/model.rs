@@ -2,13 +2,13 @@
 //!
 //! It has no commands that go through the Paxos log, whose dots the causal oracle does not know.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use rand::RngExt as _;
 use rand::rngs::Xoshiro256PlusPlus;
 
 /// A TTL that outlasts every run, in seconds.
-const LONG_TTL_S: &str = "1000000";
+const LONG_TTL_S: u64 = 1_000_000;
 /// The longest TTL of [`Command::SetBriefly`], in milliseconds.
 pub(super) const BRIEF_TTL_MS: u64 = 40;
 /// What stands for any positive reply to `TTL`.
@@ -44,6 +44,8 @@ pub(super) enum SetOption {
 #[derive(Debug, Default)]
 pub(super) struct Model {
     values: BTreeMap<String, (String, bool)>,
+    /// Keys that may still hold a value with a brief TTL, for a node whose clock is wrong.
+    expired: BTreeSet<String>,
 }
 
 impl Command {
@@ -137,13 +139,16 @@ impl Model {
                 let had_ttl = self.has_ttl(key);
                 let has_ttl = *option == SetOption::Ex || *option == SetOption::KeepTtl && had_ttl;
                 self.values.insert(key.clone(), (value.clone(), has_ttl));
+                self.expired.retain(|other| other != key || *option == SetOption::KeepTtl);
                 ok
             }
             Command::SetBriefly(key, _) => {
                 self.values.remove(key);
+                self.expired.insert(key.clone());
                 ok
             }
             Command::Mset(items) => {
+                self.expired.retain(|other| items.iter().all(|(key, _)| key != other));
                 let items = items.iter().map(|(key, value)| (key.clone(), (value.clone(), false)));
                 self.values.extend(items);
                 ok
@@ -154,6 +159,12 @@ impl Model {
             Command::Expire(key) => u8::from(self.set_ttl(key, true).is_some()).to_string(),
             Command::Persist(key) => u8::from(self.set_ttl(key, false) == Some(true)).to_string(),
         }
+    }
+
+    /// Whether clocks that are off by this much may make a node misjudge if a key has expired.
+    pub(super) fn may_be_misjudged(&self, key: &str, clock_error_us: u64) -> bool {
+        clock_error_us > 0 && self.expired.contains(key)
+            || clock_error_us > LONG_TTL_S * 1_000_000 / 4 && self.has_ttl(key)
     }
 
     fn value(&self, key: &str) -> String {

@@ -10,6 +10,16 @@ use crate::planted::{AnyBug, ExtraBug};
 pub(crate) struct Extras {
     /// The planted bug, if `Options::planted` cannot name it.
     planted: Option<ExtraBug>,
+    /// Redis clients that race plain and log writes on the same keys.
+    pub(crate) racers: u8,
+    /// Redis clients that check that a healthy majority serves writes through the log.
+    pub(crate) probers: u8,
+    /// Redis clients that subscribe to the messages of one more.
+    pub(crate) subscribers: u8,
+    /// Mean time between graceful stops, in microseconds; 0 means never.
+    pub(crate) stop_every_us: u64,
+    /// The same for long spells in which one node is sick.
+    pub(crate) sickness_every_us: u64,
 }
 
 impl Options {

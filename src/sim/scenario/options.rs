@@ -210,7 +210,8 @@ impl Options {
     }
 
     /// The same options without random clients or random faults.
-    pub(in crate::sim) fn without_draws(self) -> Self {
+    pub(in crate::sim) fn without_draws(mut self) -> Self {
+        (self.log.extras.stop_every_us, self.log.extras.sickness_every_us) = (0, 0);
         Self {
             clients: 0,
             crash_every_us: 0,

@@ -87,12 +87,36 @@ impl World {
         if !found.ok {
             return;
         }
-        // The history knows neither the writes of a primary nor those of pipelines.
-        if !self.has_primary() && self.scenario.options.pipelines == 0 {
+        if self.has_primary() {
+            self.check_ordered_hits(&probe, &found);
+        } else {
             self.check_hits(&mut probe, &found);
             self.check_terms(&found);
         }
         self.last_search = Some(found);
+    }
+
+    /// With a primary, the linearizability oracle takes the reads that a search amounts to.
+    fn check_ordered_hits(&mut self, probe: &Probe, found: &Found) {
+        let (span_us, is_ordered) = ((probe.reader.began_us, self.now_us), probe.reader.majority);
+        let mut keys = BTreeSet::new();
+        for hit in &found.hits {
+            let key = Key::plain(hit.key.clone());
+            if !keys.insert(key.clone()) {
+                self.history.violate(F1, &key, "it is listed twice".to_owned());
+            }
+            if self.ordered.keys.contains(&key) {
+                self.ordered.note_read(key, Some(hit.value.clone().into()), span_us, is_ordered);
+            }
+        }
+        let is_complete = probe.shape == Shape::Everything && found.missing.is_empty();
+        if is_complete && probe.is_fresh && is_ordered && found.hits.len() < SEARCH_HITS_MAX {
+            for key in self.ordered.keys_with_values_like(b"w") {
+                if !keys.contains(&key) {
+                    self.ordered.note_read(key, None, span_us, true);
+                }
+            }
+        }
     }
 
     fn check_hits(&mut self, probe: &mut Probe, found: &Found) {
@@ -133,7 +157,12 @@ impl World {
 
     /// No word is counted more often than clients have written it.
     fn check_terms(&mut self, found: &Found) {
-        for Term { term, count } in found.terms.iter().filter(|term| term.count > 1) {
+        // Pipelines write words that begin with `v`, and the history does not know their writes.
+        let is_known =
+            |term: &Term| self.scenario.options.pipelines == 0 || !term.term.starts_with('v');
+        let terms: Vec<&Term> =
+            found.terms.iter().filter(|it| it.count > 1 && is_known(it)).collect();
+        for Term { term, count } in terms {
             let has_term =
                 |value: &Bytes| value.windows(term.len()).any(|it| it == term.as_bytes());
             let is_own =

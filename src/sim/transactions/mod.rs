@@ -5,7 +5,6 @@
 //! Their keys are named like those of the log's oracles, so the causal oracle leaves them alone.
 
 mod oracle;
-mod replies;
 mod workload;
 
 use bytes::Bytes;
@@ -13,12 +12,12 @@ use rand::RngExt as _;
 use rand::rngs::Xoshiro256PlusPlus;
 
 use crate::hash::Key;
+use crate::sim::resp::replies::{self, Reply};
 use crate::sim::world::rng::Family;
 use crate::sim::world::{Happening, World};
 use crate::sim::{Options, pipelines};
-use oracle::Facts;
-use replies::Reply;
-use workload::{Next, Operation};
+use oracle::{COMMITS, Facts};
+use workload::{LAST_WRITES, Next, Operation};
 
 /// Sent before every pipeline, because the connection may be new.
 const PREAMBLE: [&str; 2] = ["SELECT 1", "KV.CONSISTENCY LEVEL quorum"];
@@ -119,6 +118,7 @@ impl World {
         // The final reads of other keys use every connection, and one may still be under way here.
         let connection = self.transactions.clients[0].connection;
         self.wait_long(TIMEOUT_US, |world| world.clients[connection].is_idle());
+        (0..LAST_WRITES).for_each(|kind| self.demand_commit(kind));
         self.transactions.last_reads = Operation::last_reads(&self.transactions.facts);
         let end_us = self.now_us + VERDICT_US;
         while self.now_us < end_us {
@@ -136,6 +136,24 @@ impl World {
         for (invariant, text) in self.transactions.facts.violations() {
             self.history.violate(invariant, &Key::plain(""), text);
         }
+    }
+
+    /// Sends writes of one kind until one commits.
+    fn demand_commit(&mut self, kind: usize) {
+        let (before, end_us) = (self.transactions.acknowledged(), self.now_us + VERDICT_US);
+        let mut last = None;
+        while self.now_us < end_us {
+            if self.advance_transaction(0) {
+                if self.transactions.acknowledged() > before {
+                    return;
+                }
+                let write = Operation::last_write(kind, &mut self.transactions.facts);
+                self.send_transaction(0, last.insert(write).clone(), false);
+            }
+            self.run_until(self.now_us + POLL_US);
+        }
+        self.hang_up_transactions(0);
+        self.complain(COMMITS, format!("nothing like {last:?} commits: {}", self.states()));
     }
 
     /// Looks at the replies of a client, and sends what follows them. Returns whether it is idle.
@@ -185,12 +203,7 @@ impl World {
     }
 
     fn hang_up_transactions(&mut self, index: usize) {
-        let client = &mut self.transactions.clients[index];
-        let connection = client.connection;
-        client.sent = None;
-        self.clients[connection].session += 1;
-        if let Some((place, _)) = self.clients[connection].connected.take() {
-            self.with(place, |process, _, _| process.on_hangup(connection));
-        }
+        self.transactions.clients[index].sent = None;
+        self.hang_up_resp(self.transactions.clients[index].connection);
     }
 }

@@ -4,12 +4,14 @@
 //! - M2: a field or member is there from its acknowledgement until it is removed, and never if it
 //!   was refused.
 //! - M3: of two transactions that watched the same value of a key, at most one commits.
+//! - M4: a healed cluster commits every kind of transaction, so none of this holds vacuously.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 pub(super) const ATOMIC: &str = "M1 transactions are all or nothing";
 pub(super) const NOTHING_LOST: &str = "M2 no field is lost";
 pub(super) const WATCHED: &str = "M3 WATCH prevents lost updates";
+pub(super) const COMMITS: &str = "M4 a healed cluster commits transactions";
 
 /// What the clients share.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]

@@ -6,7 +6,7 @@ use rand::RngExt as _;
 use rand::rngs::Xoshiro256PlusPlus;
 
 use super::oracle::{ATOMIC, Collection, Facts, Fate, Member, NOTHING_LOST, Snapshot};
-use super::replies::Reply;
+use crate::sim::resp::replies::Reply;
 
 const COLLECTIONS: [Collection; 4] =
     [Collection::Group(0), Collection::Group(1), Collection::Hash, Collection::Set];
@@ -19,6 +19,8 @@ const ADD: &str = "return {redis.call('hset', KEYS[1], ARGV[1], 'v'), \
 const ABORT: &str = "redis.call('hset', KEYS[1], ARGV[1], 'v') redis.pcall('get', 'other')";
 /// Attempts of a write that has a request id.
 const ATTEMPTS: u8 = 3;
+/// The kinds of write at the end: with WATCH, across partitions, by a script and by MULTI.
+pub(super) const LAST_WRITES: usize = 4;
 /// Batches that one of the last reads covers.
 const BATCHES_PER_READ: usize = 20;
 
@@ -95,6 +97,19 @@ impl Operation {
         facts.members.entry(number).or_insert(Member { collection, added, removed: None });
         let id = random.random::<bool>().then_some(fresh);
         Self::Change(Change { collection, number, method, id, attempt: 1 })
+    }
+
+    /// A write of one of [`LAST_WRITES`] kinds that a healed cluster must commit.
+    pub(super) fn last_write(kind: usize, facts: &mut Facts) -> Self {
+        let (collection, number) = (Collection::Group(0), facts.next_number());
+        let method = match kind {
+            0 => return Self::Watch,
+            1 => return Self::Prepare(number),
+            2 => Method::AddByScript,
+            _ => Method::Add,
+        };
+        facts.members.insert(number, Member { collection, added: Fate::Unknown, removed: None });
+        Self::Change(Change { collection, number, method, id: None, attempt: 1 })
     }
 
     /// The reads that end a run.

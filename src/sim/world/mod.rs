@@ -6,6 +6,7 @@ pub(super) mod clock;
 pub(super) mod disk;
 pub(super) mod disk_events;
 pub(super) mod event_queue;
+pub(super) mod health;
 pub(super) mod host;
 pub(super) mod links;
 pub(super) mod log_driver;
@@ -23,15 +24,19 @@ use super::application::Driver;
 use super::clients::Client;
 use super::clients::workload;
 use super::faults::budget::Budget;
-use super::faults::{Fault, RingWatch};
+use super::faults::{Fault, RingWatch, Stopping};
+use super::oracle::availability::Probers;
 use super::oracle::ledger::Ledger;
 use super::oracle::liveness::Retries;
 use super::oracle::write_observer::{PutId, Undurable};
 use super::oracle::{Hinted, History, Layouts, Promises, WriteId};
 use super::ordered::Ordered;
 use super::pipelines::PipelineClient;
+use super::races::Races;
+use super::resp::{Connections, Inboxes};
 use super::scenario::{Action, Operation, Scenario, Step as ScenarioStep};
 use super::search::Found;
+use super::subscribers::PubSub;
 use super::trace::payload;
 use super::trace::payload::Said;
 use super::trace::{EventId, Lane, Trace};
@@ -41,6 +46,7 @@ use crate::hash::Key;
 use crate::store::{DiskError, DiskOp, IoId, ReadId};
 use crate::time::{Mono, Now};
 use event_queue::EventQueue;
+use health::Health;
 use host::Machine;
 use links::Step;
 use network::{Network, Place};
@@ -76,6 +82,13 @@ pub struct World {
     pub(super) pipelines: Vec<PipelineClient>,
     /// The same for those that run transactions.
     pub(super) transactions: Transactions,
+    /// The connections of the other clients that speak RESP, and what has arrived on them.
+    pub(super) connections: Connections,
+    pub(super) inboxes: Inboxes,
+    pub(super) races: Races,
+    pub(super) probers: Probers,
+    pub(super) pubsub: PubSub,
+    pub(super) health: Health,
     pub(super) history: History,
     /// What is known of the keys that a log orders.
     pub(super) ordered: Ordered,
@@ -217,6 +230,10 @@ pub(super) enum Happening {
     ToClient { client: usize, session: u64, place: Place, life: u64, bytes: Bytes },
     /// A client begins its next operation.
     Client { client: usize },
+    /// The timer of racers, probers and subscribers fires.
+    Tick,
+    /// A graceful stop goes on.
+    Stopping { place: Place, life: u64, stage: Stopping },
     /// A client's request times out.
     GiveUp { client: usize, operation: u64 },
     /// A fault, or the recovery from one.
@@ -234,11 +251,12 @@ impl World {
         let machines: Vec<Machine> =
             (0..options.nodes).map(|place| Machine::new(place, options)).collect();
         let places = (0..).zip(&machines).map(|(place, m)| (m.node, place)).collect();
-        // Scripted clients first, then random clients, pipeline connections and checker clients.
+        // Scripted clients first, then random clients, RESP connections and checker clients.
         let named = scenario.clients.len();
         let drawing = named + options.clients + usize::from(options.search);
         let piping = options.resp_connections();
-        let clients = (0..drawing + piping + JUDGES)
+        let connections = Connections::new(drawing, options);
+        let clients = (0..connections.all().end + piping + JUDGES)
             .map(|index| Client::new((named..drawing).contains(&index)))
             .collect();
         let mut network = Network::default();
@@ -255,6 +273,12 @@ impl World {
             clients,
             pipelines: Vec::new(),
             transactions: Transactions::default(),
+            connections,
+            inboxes: Inboxes::default(),
+            races: Races::default(),
+            probers: Probers::default(),
+            pubsub: PubSub::default(),
+            health: Health::default(),
             ordered: Ordered::default(),
             history,
             trace: Trace::new(keep_trace),
@@ -376,30 +400,18 @@ impl World {
             | Happening::Dial { place, .. }
             | Happening::Greeting { place, .. }
             | Happening::Reset { place, .. }
+            | Happening::Stopping { place, .. }
             | Happening::ToNode { place, .. } => *place,
             Happening::ToClient { .. }
+            | Happening::Tick
             | Happening::Client { .. }
             | Happening::GiveUp { .. }
             | Happening::Fault(_)
             | Happening::Ask(_) => return None,
         };
-        let stuck_until_us = match event {
-            Happening::Disk { .. } | Happening::Read { .. } => {
-                self.machines[place].trouble.stuck_until_us
-            }
-            Happening::Turn { .. }
-            | Happening::Wake { .. }
-            | Happening::Frame { .. }
-            | Happening::Dial { .. }
-            | Happening::Greeting { .. }
-            | Happening::Reset { .. }
-            | Happening::ToNode { .. }
-            | Happening::ToClient { .. }
-            | Happening::Client { .. }
-            | Happening::GiveUp { .. }
-            | Happening::Fault(_)
-            | Happening::Ask(_) => 0,
-        };
+        let needs_disk = matches!(event, Happening::Disk { .. } | Happening::Read { .. });
+        let stuck_until_us =
+            if needs_disk { self.machines[place].trouble.stuck_until_us } else { 0 };
         let until_us = self.machines[place].paused_until_us.max(stuck_until_us);
         (until_us > self.now_us).then_some(until_us)
     }
@@ -462,6 +474,8 @@ impl World {
                 self.on_answer(client, place, life, &bytes);
             }
             Happening::Client { client } => self.on_client(client),
+            Happening::Tick => self.on_tick(),
+            Happening::Stopping { place, life, stage } => self.on_stopping(place, life, stage),
             Happening::GiveUp { client, operation } => self.on_give_up(client, operation),
             Happening::Fault(fault) => self.on_fault(fault),
             Happening::Ask(operation) => self.on_operation(*operation),
@@ -570,7 +584,8 @@ impl World {
             }
             Effect::Answer(client, bytes)
                 if self.take_pipeline_replies(client, &bytes)
-                    || self.take_transaction_replies(client, &bytes) => {}
+                    || self.take_transaction_replies(client, &bytes)
+                    || self.receive_resp(client, &bytes) => {}
             Effect::Answer(client, bytes) => {
                 let delay = self.wire_us(client);
                 let session = self.clients[client].session;

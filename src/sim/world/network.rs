@@ -151,6 +151,15 @@ impl Network {
         self.cutting.insert((from, to));
     }
 
+    /// Whether every message arrives intact, after no more than the usual delay.
+    pub(in crate::sim) fn is_reliable(&self, now_us: u64) -> bool {
+        let NetworkFaults { straggler, loss, corrupt, queue, .. } = self.faults;
+        (straggler, loss, corrupt, queue) == (0, 0, 0, 0)
+            && self.cut.is_empty()
+            && self.cutting.is_empty()
+            && self.clogs.values().all(|(until_us, _)| *until_us <= now_us)
+    }
+
     /// Whether the directed link is not cut.
     pub fn passes(&self, from: Place, to: Place) -> bool {
         !self.cut.contains(&(from, to))

@@ -18,6 +18,7 @@ use crate::cluster::{self, Cluster, Hello, Recall, Settings, View};
 use crate::config::Config;
 use crate::hash::PartitionId;
 use crate::limits::{CHANGE_TIMEOUT_MS, TURN_INPUTS_MAX};
+use crate::redis::pubsub::{Change, Subscriber};
 use crate::shard::message::Route;
 use crate::shard::{
     Batch, HintBytes, Input, Message, Seq, Shard, ShardConfig, ShardId, SyncConfig, Ticket,
@@ -95,6 +96,8 @@ pub(in crate::sim) struct Process {
     running: Option<Running>,
     /// Reusable buffer for a turn's output.
     turn: Turn,
+    is_stopping: bool,
+    is_memory_full: bool,
 }
 
 /// The state that exists once the log is recovered.
@@ -177,7 +180,14 @@ impl Process {
     /// Starts a process, which begins by recovering its log.
     pub(in crate::sim) fn start(birth: Birth, now: Now, out: &mut Vec<Effect>) -> Self {
         let log = LogSeat::new(birth.log.clone());
-        let mut process = Self { log, birth, running: None, turn: Turn::default() };
+        let mut process = Self {
+            log,
+            birth,
+            running: None,
+            turn: Turn::default(),
+            is_stopping: false,
+            is_memory_full: false,
+        };
         process.drive(now, out);
         process
     }
@@ -262,6 +272,7 @@ impl Process {
         for (to, message) in turn.messages.drain(..) {
             running.pass(to, message, out);
         }
+        running.deliver_published(shard, out);
         for (ticket, reply) in turn.replies.drain(..) {
             running.on_reply(now, ticket, reply, &self.birth, out);
         }
@@ -354,6 +365,12 @@ impl Process {
         lanes.map(|lane| u64::from(lane.worker.shard().ring_epoch())).sum()
     }
 
+    /// The lowest ring epoch of any shard.
+    pub(in crate::sim) fn oldest_ring_epoch(&self) -> u32 {
+        let lanes = self.running.iter().flat_map(|running| &running.lanes);
+        lanes.map(|lane| lane.worker.shard().ring_epoch()).min().unwrap_or(0)
+    }
+
     /// The ring epoch and the clock of a replica that would answer a read.
     pub(in crate::sim) fn ready_replica(&self, id: PartitionId) -> Option<(u32, &PartitionClock)> {
         let lanes = &self.running.as_ref()?.lanes;
@@ -414,6 +431,38 @@ impl Process {
     pub(in crate::sim) fn on_hangup(&mut self, client: usize) {
         if let Some(running) = &mut self.running {
             running.guests.remove(&client);
+            running.change_subscription(client, Change::Leave);
+        }
+    }
+
+    /// Begins a graceful stop.
+    pub(in crate::sim) fn begin_stop(&mut self, out: &mut Vec<Effect>) {
+        self.is_stopping = true;
+        self.with_workers(out, |_| {});
+    }
+
+    /// Whether a stopping process has handed everything over.
+    pub(in crate::sim) fn is_ready_to_stop(&self) -> bool {
+        self.is_stopping
+    }
+
+    /// Takes the memory budget of a running process away, or gives it back.
+    pub(in crate::sim) fn set_memory_full(&mut self, is_full: bool, out: &mut Vec<Effect>) {
+        self.is_memory_full = is_full;
+        self.with_workers(out, |worker| {
+            worker.set_memory_budget(if is_full { 0 } else { usize::MAX })
+        });
+    }
+
+    /// Whether the process is stopping or out of memory.
+    pub(in crate::sim) fn is_impaired(&self) -> bool {
+        self.is_stopping || self.is_memory_full
+    }
+
+    fn with_workers(&mut self, out: &mut Vec<Effect>, act: impl Fn(&mut Worker)) {
+        for (shard, lane) in (0..).zip(self.running.iter_mut().flat_map(|it| &mut it.lanes)) {
+            act(&mut lane.worker);
+            out.push(Effect::Turn(shard));
         }
     }
 
@@ -717,6 +766,27 @@ impl Running {
         }
         if !self.frame.is_empty() {
             out.push(Effect::Answer(client, Bytes::copy_from_slice(&self.frame)));
+        }
+        for change in guest.connection.take_subscription_changes() {
+            self.change_subscription(client, change);
+        }
+    }
+
+    fn change_subscription(&mut self, client: usize, change: Change) {
+        let subscriber = Subscriber(u32::try_from(client).expect("a run has few clients"));
+        let shard = client % self.lanes.len();
+        self.lanes[shard].worker.change_subscription(subscriber, change);
+    }
+
+    /// Writes the messages that were published in a turn to the subscribers of its shard.
+    fn deliver_published(&mut self, shard: u16, out: &mut Vec<Effect>) {
+        for delivery in self.lanes[usize::from(shard)].worker.take_deliveries() {
+            for client in delivery.subscribers.iter().map(|it| it.0 as usize) {
+                let Some(guest) = self.guests.get(&client) else { continue };
+                self.frame.clear();
+                guest.connection.put_message(&delivery, &mut self.frame);
+                out.push(Effect::Answer(client, Bytes::copy_from_slice(&self.frame)));
+            }
         }
     }
 }

@@ -1,6 +1,6 @@
 //! The writes that every quorum read must see: those that a quorum of home replicas acknowledged.
 
-use super::{History, WriteId};
+use super::{History, Minted, WriteId};
 use crate::causality::Dot;
 use crate::hash::{Key, PartitionId};
 
@@ -12,6 +12,20 @@ impl History {
     /// The key of a write, if every quorum read must see it.
     pub(in crate::sim) fn key_if_firm(&self, id: WriteId) -> Option<&Key> {
         self.writes.get(&id).filter(|write| write.firm_since_us.is_some()).map(|write| &write.key)
+    }
+
+    /// The deletes that other attempts of this event's request became, because their leaders' clocks
+    /// were past its expiry. The quorum may have acknowledged one of them instead of the event.
+    pub(in crate::sim) fn expired_attempts(&self, partition: PartitionId, dot: Dot) -> Vec<Dot> {
+        let expiring = |it: &&Minted| it.expiry_ms != 0 && it.request.is_some();
+        let Some(event) = self.events.get(&(partition, dot)).filter(expiring) else {
+            return Vec::new();
+        };
+        let is_attempt = |other: &Dot| {
+            let other = self.events.get(&(partition, *other));
+            other.is_some_and(|other| other.request == event.request && other.value.is_none())
+        };
+        self.events_of(&event.key).into_iter().filter(is_attempt).collect()
     }
 
     /// Whether an event belongs to such a write.

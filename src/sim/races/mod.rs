@@ -1,0 +1,338 @@
+//! Redis clients on several nodes that race plain and log writes on the same keys, at `quorum`.
+//!
+//! Invariant K1: the replies and the final state of each key match a serial order that respects
+//! real time. Two kinds of write may take effect late. One of unknown outcome may do so at any
+//! time, except that the log must have finished it once all nodes have been healthy for
+//! [`PENDING_US`]. And a plain write that two leaders wrote may take effect twice
+//! (docs/consistency.md).
+//!
+//! Racers start together in bursts, and move on to new keys often, which keeps histories short.
+
+mod checker;
+mod model;
+mod workload;
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+
+use bytes::Bytes;
+use rand::RngExt as _;
+use rand::seq::IndexedRandom as _;
+
+use super::resp::Poll;
+use super::resp::replies::Reply;
+use super::world::rng::Family;
+use super::world::{Happening, World};
+use crate::causality::Actor;
+use crate::hash::Key;
+use crate::shard::Record;
+use checker::{Call, Outcome, Role};
+use model::{Command, WRONG_TYPE};
+use workload::{Form, Operation, RaceKey, Workload};
+
+const ONE_ORDER: &str = "K1 the writes of a key have one order";
+/// How the names of the racers' keys begin.
+const PREFIX: &str = "log:{race";
+/// Time for links to come up and for a pending slot to be decided.
+const PENDING_US: u64 = 6_000_000;
+/// Time limit for each of the two final reads of all keys.
+const VERDICT_US: u64 = 60_000_000;
+const POLL_US: u64 = 100_000;
+/// The most bursts on the keys of one round.
+const BURSTS_MAX: u32 = 12;
+
+#[derive(Debug, Default)]
+pub(super) struct Races {
+    racers: Vec<Racer>,
+    workload: Option<Workload>,
+    round: u64,
+    bursts_left: u32,
+    /// The calls on each key, but for FLUSHDB, which has those of each database.
+    calls: BTreeMap<RaceKey, Vec<Call>>,
+    flushes: Vec<(u64, Call)>,
+    /// Keys that have a write of unknown outcome.
+    doubtful: Vec<RaceKey>,
+    /// Writes through the log of unknown outcome: the key and index of the call, and when it ended.
+    pending: Vec<(RaceKey, usize, u64)>,
+    /// The leaders that wrote each value outside the log.
+    leaders: BTreeMap<Bytes, BTreeSet<Actor>>,
+    /// The final reads that have not succeeded and are not under way.
+    last_reads: Vec<Operation>,
+    is_over: bool,
+    /// Writes whose clients were told that they took effect.
+    pub(super) acknowledged: usize,
+}
+
+#[derive(Debug, Default)]
+struct Racer {
+    queue: VecDeque<Operation>,
+    /// The operation that is under way, as the call that it will be.
+    sent: Option<(Operation, Call)>,
+    /// The WATCH of the transaction that is under way.
+    watch: Option<Call>,
+}
+
+impl Races {
+    /// Notes the leaders of the plain writes in a record.
+    pub(super) fn observe(&mut self, record: &Record) {
+        if record.key.bytes.starts_with(PREFIX.as_bytes()) && !record.key.bucket.is_own() {
+            for entry in record.object.entries.iter().filter(|entry| !entry.dot.actor.is_log()) {
+                self.leaders.entry(entry.payload.clone()).or_default().insert(entry.dot.actor);
+            }
+        }
+    }
+
+    /// Adds an operation to the history.
+    fn record(&mut self, racer: usize, operation: &Operation, mut call: Call, now_us: u64) {
+        let is_write = call.commands.iter().any(|command| !command.is_read());
+        let is_unknown = call.outcome == Outcome::Unknown;
+        if is_unknown && !is_write || operation.form == Form::AbortedScript {
+            return;
+        }
+        call.ended_us = if is_unknown { u64::MAX } else { now_us };
+        self.acknowledged += usize::from(is_write && !is_unknown);
+        let (key, watch) = (operation.key, self.racers[racer].watch.take());
+        if is_unknown {
+            self.doubtful.push(key);
+            // Further writes would finish a pending slot, and many unknown calls slow the search.
+            self.bursts_left = self.bursts_left.saturating_sub(BURSTS_MAX / 3);
+            self.racers[racer].queue.clear();
+        }
+        let calls = self.calls.entry(key).or_default();
+        if operation.form == Form::Flush {
+            self.flushes.push((key.database(), call));
+        } else if operation.form == Form::Mset {
+            let second = Call { commands: call.commands.split_off(1), ..call.clone() };
+            calls.push(call);
+            self.calls.entry(key.other()).or_default().push(second);
+        } else {
+            let may_be_plain = matches!(
+                (operation.form, call.commands[0]),
+                (
+                    Form::Single,
+                    Command::Set(..) | Command::Delete | Command::Expire(..) | Command::Persist
+                )
+            );
+            self.pending.extend((is_unknown && !may_be_plain).then_some((
+                key,
+                calls.len(),
+                now_us,
+            )));
+            calls.push(call);
+            calls.extend(watch.filter(|_| matches!(operation.form, Form::Commit(_))));
+        }
+    }
+
+    /// Every call that may have affected a key.
+    fn history(&self, key: RaceKey) -> Vec<Call> {
+        let own = &self.calls[&key];
+        let is_repeated = |call: &&Call| {
+            let [Command::Set(value, _)] = call.commands[..] else { return false };
+            self.leaders.get(value.to_string().as_bytes()).is_some_and(|it| it.len() > 1)
+        };
+        let repeat = |call: &Call| {
+            let label = format!("{}, by a second leader,", call.label);
+            Call { ended_us: u64::MAX, outcome: Outcome::Unknown, label, ..call.clone() }
+        };
+        let first_us = own.iter().map(|call| call.began_us).min().unwrap_or(u64::MAX);
+        let flushes = self.flushes.iter().filter(|(database, _)| *database == key.database());
+        let flushes = flushes.map(|(_, call)| call).filter(|call| call.ended_us >= first_us);
+        own.iter()
+            .chain(flushes)
+            .cloned()
+            .chain(own.iter().filter(is_repeated).map(repeat))
+            .collect()
+    }
+}
+
+impl World {
+    pub(super) fn start_races(&mut self) {
+        self.races.racers.resize_with(self.connections.racers.len(), Racer::default);
+        self.races.workload = Some(Workload::new(self.chance.at(Family::Wire, 0, 0, 3)));
+    }
+
+    /// Starts a burst of the racers that are idle, at every other tick on average.
+    pub(super) fn tick_races(&mut self) {
+        (0..self.races.racers.len()).for_each(|racer| self.advance_racer(racer));
+        let Races { racers, workload, round, bursts_left, doubtful, .. } = &mut self.races;
+        let Some(workload) = workload.as_mut() else { return };
+        if workload.random.random() {
+            return;
+        }
+        if *bursts_left == 0 {
+            (*round, *bursts_left) = (*round + 1, workload.random.random_range(2..=BURSTS_MAX));
+        }
+        *bursts_left -= 1;
+        let key = RaceKey { round: *round, is_second: workload.random.random_ratio(1, 4) };
+        let spread_us = 4 * self.scenario.options.network.delay_max_us;
+        let mut starts = Vec::new();
+        for (racer, client) in racers.iter_mut().zip(self.connections.racers.clone()) {
+            if racer.sent.is_none() && racer.queue.is_empty() {
+                for _ in 0..workload.random.random_range(1..=3) {
+                    racer.queue.push_back(workload.draw(key));
+                }
+                let looks_back = workload.random.random_ratio(1, 4);
+                let old = doubtful.choose(&mut workload.random).filter(|_| looks_back);
+                racer.queue.extend(old.copied().map(Operation::plain_read));
+                starts.push((workload.random.random_range(0..=spread_us), client));
+            }
+        }
+        for (delay_us, client) in starts {
+            self.schedule(delay_us, Happening::Client { client });
+        }
+    }
+
+    /// The outcome of what is under way stays unknown.
+    pub(super) fn end_races(&mut self) {
+        for racer in 0..self.races.racers.len() {
+            self.races.racers[racer].queue.clear();
+            if let Some((operation, call)) = self.races.racers[racer].sent.take() {
+                self.races.record(racer, &operation, call, self.now_us);
+            }
+        }
+        self.races.is_over = true;
+    }
+
+    /// Takes the replies of a racer, and sends its next operation.
+    pub(super) fn advance_racer(&mut self, racer: usize) {
+        let client = self.connections.racers.start + racer;
+        if let Some((operation, call)) = self.races.racers[racer].sent.take() {
+            let reply = match self.poll_resp(client) {
+                Poll::Waiting => return self.races.racers[racer].sent = Some((operation, call)),
+                Poll::Answered(mut replies) => replies.pop(),
+                Poll::Lost => None,
+            };
+            if !self.on_race_reply(racer, &operation, call, reply) {
+                // The connection may still watch a key.
+                self.hang_up_resp(client);
+                if self.races.is_over {
+                    return self.races.last_reads.insert(0, operation);
+                }
+            }
+        }
+        let Races { racers, last_reads, .. } = &mut self.races;
+        if let Some(operation) = racers[racer].queue.pop_front().or_else(|| last_reads.pop()) {
+            self.send_race(racer, operation);
+        }
+    }
+
+    fn send_race(&mut self, racer: usize, operation: Operation) {
+        let client = self.connections.racers.start + racer;
+        let mut random = self.chance.at(Family::Wire, client, self.now_us, 3);
+        let connected = self.clients[client].connected.filter(|_| self.is_connected(client));
+        let via = match (operation.form, connected) {
+            (Form::Commit(_), None) => return,
+            (Form::Commit(_), Some((place, _))) => place,
+            (_, Some((place, _))) if random.random() => place,
+            (_, _) => random.random_range(0..self.machines.len()),
+        };
+        if !self.send_resp(client, via, &operation.pipeline()) {
+            return self.races.last_reads.extend(self.races.is_over.then_some(operation));
+        }
+        let is_plain_read = operation.form == Form::Single && operation.commands[0].is_read();
+        let (role, commands) = match (operation.form, is_plain_read && !self.has_primary()) {
+            (Form::Watch(number), _) => (Role::Watch(number), Vec::new()),
+            (Form::Commit(number), _) => (Role::Commit(number), operation.commands.clone()),
+            (_, true) => (Role::PlainRead, operation.commands.clone()),
+            (_, false) => (Role::Atomic, operation.commands.clone()),
+        };
+        let (began_us, label) = (self.now_us, format!("n{} {:?}", via + 1, operation.form));
+        let call =
+            Call { commands, began_us, ended_us: began_us, outcome: Outcome::Unknown, role, label };
+        self.races.racers[racer].sent = Some((operation, call));
+    }
+
+    /// Takes the last reply of a pipeline, or none if it was lost. Returns whether it is a result.
+    fn on_race_reply(
+        &mut self,
+        racer: usize,
+        operation: &Operation,
+        mut call: Call,
+        reply: Option<Reply>,
+    ) -> bool {
+        let describe = |replies: &[Reply]| {
+            let mut commands = call.commands.iter().cycle();
+            replies.iter().filter_map(|reply| Some(commands.next()?.describe(reply))).collect()
+        };
+        call.outcome = match (&reply, operation.form) {
+            (Some(Reply::Error(error)), _) if error.starts_with("UNKNOWN") => Outcome::Unknown,
+            // A FLUSHDB that fails may have deleted some keys.
+            (None, _) | (Some(Reply::Error(_)), Form::Flush) => Outcome::Unknown,
+            (Some(Reply::Error(error)), _) if !error.starts_with(WRONG_TYPE) => return false,
+            (Some(Reply::Null), Form::Commit(_)) => return true,
+            (Some(_), Form::Mset | Form::Flush | Form::Watch(_)) => Outcome::Done(Vec::new()),
+            (Some(Reply::Array(replies)), form) if !matches!(form, Form::Single | Form::Strict) => {
+                Outcome::Done(describe(replies))
+            }
+            (Some(reply), _) => Outcome::Done(describe(std::slice::from_ref(reply))),
+        };
+        let is_result = call.outcome != Outcome::Unknown;
+        if let Form::Watch(number) = operation.form
+            && is_result
+        {
+            let racer = &mut self.races.racers[racer];
+            racer.watch = Some(Call { ended_us: self.now_us, ..call });
+            racer.queue.push_front(Operation { form: Form::Commit(number), ..operation.clone() });
+        } else {
+            self.races.record(racer, operation, call, self.now_us);
+        }
+        is_result
+    }
+
+    /// Reads every key on the healed cluster, first plainly and then through the log, which would
+    /// decide a slot that is still pending. Then judges each key's history.
+    pub(super) fn judge_races(&mut self) {
+        let keys: Vec<RaceKey> = self.races.calls.keys().copied().collect();
+        if !self.races.pending.is_empty() {
+            self.sample_health();
+            self.run_until(self.now_us + PENDING_US);
+            self.sample_health();
+        }
+        for read in [Operation::plain_read, Operation::full_read] {
+            self.races.last_reads = keys.iter().copied().map(read).collect();
+            self.finish_last_reads();
+        }
+        for (key, index, ended_us) in std::mem::take(&mut self.races.pending) {
+            let call = self.races.calls.get_mut(&key).map(|calls| &mut calls[index]);
+            call.expect("it was recorded").ended_us =
+                self.health.after_calm(ended_us, PENDING_US).unwrap_or(u64::MAX);
+        }
+        for key in keys {
+            if let Err(text) = checker::check(self.races.history(key), self.health.clock_error_us) {
+                self.history.violate(ONE_ORDER, &Key::plain(key.name()), text);
+            }
+        }
+    }
+
+    fn finish_last_reads(&mut self) {
+        let end_us = self.now_us + VERDICT_US;
+        let is_busy = |races: &Races| races.racers.iter().any(|racer| racer.sent.is_some());
+        while !self.races.last_reads.is_empty() || is_busy(&self.races) {
+            if self.now_us >= end_us {
+                let text = format!("racers cannot read their keys: {}", self.states());
+                self.races.last_reads.clear();
+                self.end_races();
+                self.connections.racers.clone().for_each(|client| self.hang_up_resp(client));
+                return self.complain("V1 a mended cluster answers", text);
+            }
+            (0..self.races.racers.len()).for_each(|racer| self.advance_racer(racer));
+            self.run_until(self.now_us + POLL_US);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use crate::sim::run::live;
+    use crate::sim::{Scenario, World};
+
+    /// With a primary the log orders everything, so this tests the model against the server.
+    #[test]
+    fn racers_agree_with_a_primary() {
+        let text = "name = \"races\"\nduration = \"10s\"\n\
+                    [cluster]\nmode = \"primary-secondary\"\n[random]\nracers = 4\n";
+        let mut world = World::new(Scenario::from_toml(text).unwrap(), false);
+        live(&mut world);
+        assert_eq!(world.history.violations(), []);
+        assert!(world.races.acknowledged > 150, "{}", world.races.acknowledged);
+    }
+}

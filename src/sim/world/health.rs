@@ -1,0 +1,116 @@
+//! The true health of the cluster, for the oracles whose promises depend on it.
+
+use super::World;
+use super::clock::UNIX_MS_START;
+use super::network::Place;
+use super::process::Process;
+use crate::sim::oracle::liveness::SLOW_DISK_US;
+
+/// A clock that is further off may be found suspect, in milliseconds.
+const CLOCK_ERROR_MS_MAX: u64 = 20_000;
+
+/// The condition of a node.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(in crate::sim) enum Condition {
+    Healthy,
+    /// It is dead, paused or stopping, its disk is full or stuck, or its memory is full. A healthy
+    /// majority must get by without it.
+    Sick,
+    /// Anything else is wrong, such as slowness, corruption or lost messages. Nothing is promised
+    /// about time then.
+    Degraded,
+}
+
+#[derive(Debug, Default)]
+pub(in crate::sim) struct Health {
+    /// The process incarnation and the condition of each node, at the last sample.
+    nodes: Vec<(u64, Condition)>,
+    ring_epoch: u32,
+    /// The first sample that equalled the last.
+    pub(in crate::sim) steady_since_us: u64,
+    /// The first and last sample of each period in which all nodes were healthy.
+    calm_periods: Vec<(u64, u64)>,
+    /// An upper bound on the error of any wall clock so far.
+    pub(in crate::sim) clock_error_us: u64,
+}
+
+impl Health {
+    pub(in crate::sim) fn of(&self, place: Place) -> Condition {
+        self.nodes[place].1
+    }
+
+    pub(in crate::sim) fn add_clock_error(&mut self, error_us: u64) {
+        self.clock_error_us = self.clock_error_us.saturating_add(error_us);
+    }
+
+    pub(in crate::sim) fn is_degraded(&self) -> bool {
+        self.nodes.iter().any(|(_, condition)| *condition == Condition::Degraded)
+    }
+
+    /// Whether all nodes have been healthy from this time until the last sample.
+    pub(in crate::sim) fn is_calm_since(&self, at_us: u64) -> bool {
+        self.steady_since_us <= at_us && self.nodes.iter().all(|it| it.1 == Condition::Healthy)
+    }
+
+    /// The earliest time at which all nodes had been healthy for `span_us`, counted from `from_us`.
+    pub(in crate::sim) fn after_calm(&self, from_us: u64, span_us: u64) -> Option<u64> {
+        self.calm_periods.iter().find_map(|&(first_us, last_us)| {
+            Some(first_us.max(from_us) + span_us).filter(|&at_us| at_us <= last_us)
+        })
+    }
+}
+
+impl World {
+    /// Must be called after each fault, and often enough to see faults end.
+    pub(in crate::sim) fn sample_health(&mut self) {
+        let nodes = (0..self.machines.len()).map(|it| (self.machines[it].life, self.condition(it)));
+        let nodes: Vec<_> = nodes.collect();
+        let ring_epoch = self.ring.newest.as_ref().map_or(0, |layout| layout.ring_epoch());
+        let (health, now_us) = (&mut self.health, self.now_us);
+        if (&nodes, ring_epoch) != (&health.nodes, health.ring_epoch) {
+            (health.nodes, health.ring_epoch, health.steady_since_us) = (nodes, ring_epoch, now_us);
+        }
+        if health.is_calm_since(now_us) {
+            health.calm_periods.pop_if(|period| period.0 == health.steady_since_us);
+            health.calm_periods.push((health.steady_since_us, now_us));
+        }
+    }
+
+    fn condition(&self, place: Place) -> Condition {
+        let (machine, now_us) = (&self.machines[place], self.now_us);
+        let (trouble, process) = (&machine.trouble, machine.process.as_ref());
+        let clock_error_ms = machine.clock.unix_ms(now_us).abs_diff(UNIX_MS_START + now_us / 1_000);
+        let is_degraded = !self.network.is_reliable(now_us)
+            || self.scenario.options.disk_us >= SLOW_DISK_US
+            || self.ring.newest.as_ref().is_none_or(|layout| layout.is_changing())
+            || self.budget.damaged.contains(&place)
+            || machine.disk.misreads > 0
+            || machine.is_rebuilding
+            || machine.own.is_some()
+            || machine.slow.0 > now_us
+            || trouble.settled_us(now_us) > now_us.max(trouble.stuck_until_us)
+            || clock_error_ms > CLOCK_ERROR_MS_MAX;
+        let view = process.filter(|it| !it.is_impaired()).and_then(Process::view);
+        let is_sick = view.is_none_or(|view| view.layout.is_none() || view.actor.is_none())
+            || machine.paused_until_us.max(trouble.stuck_until_us) > now_us
+            || trouble.full_until_us > now_us;
+        match (is_degraded, is_sick) {
+            (true, _) => Condition::Degraded,
+            (false, true) => Condition::Sick,
+            (false, false) => Condition::Healthy,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_an_unbroken_calm_counts() {
+        let health =
+            Health { calm_periods: vec![(0, 10), (20, 24), (30, 50)], ..Health::default() };
+        let after = |from_us| health.after_calm(from_us, 5);
+        assert_eq!([5, 6, 40, 46].map(after), [Some(10), Some(35), Some(45), None]);
+    }
+}
