@@ -149,10 +149,13 @@ impl Cluster {
                 clusters.entry(cluster).or_default().push(node);
             }
         }
-        if clusters.is_empty() && self.options.replace {
-            // Its seeds may have lost their data too, but the members dial the old address.
+        if clusters.is_empty() {
+            // The seeds of a replacement may have lost their data too, and the seed that a newcomer
+            // asked may have left. Members that dial this node can admit it instead.
+            let is_wanted =
+                |&cluster: &ClusterId| self.options.replace || self.unborn.asked == Some(cluster);
             for (node, peer) in self.links.iter() {
-                if let Some(cluster) = peer.cluster {
+                if let Some(cluster) = peer.cluster.filter(is_wanted) {
                     clusters.entry(cluster).or_default().push(node);
                 }
             }

@@ -407,7 +407,7 @@ impl World {
         }
     }
 
-    /// A newcomer whose seeds have left the cluster cannot find it. The operator restarts it with
+    /// A newcomer whose seed, the first host, has left cannot find it. The operator restarts it with
     /// the seeds that every host has by now.
     fn restart_stranded_newcomers(&mut self) {
         if self.ring.removed.is_empty() {
@@ -416,7 +416,8 @@ impl World {
         for (place, life) in std::mem::take(&mut self.ring.first_seeds) {
             let machine = &self.machines[place];
             let view = machine.process.as_ref().and_then(Process::view);
-            let is_stranded = view.is_some_and(|it| it.layout.is_none() && it.members.is_empty());
+            let is_stranded =
+                view.is_some_and(|it| it.layout.is_none() && !it.reaches(self.machines[0].node));
             if machine.life == life && is_stranded {
                 self.stop(place);
                 self.start(place);
