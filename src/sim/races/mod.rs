@@ -3,8 +3,8 @@
 //! Invariant K1: the replies and the final state of each key match a serial order that respects
 //! real time. Two kinds of write may take effect late. One of unknown outcome may do so at any
 //! time, except that the log must have finished it once all nodes have been healthy for
-//! [`PENDING_US`]. And a plain write that two leaders wrote may take effect twice
-//! (docs/consistency.md).
+//! [`PENDING_US`]. And a plain write may take effect twice if two leaders wrote it, or if it lost
+//! against a concurrent plain write that then expired (docs/conditional-writes.md).
 //!
 //! Racers start together in bursts, and move on to new keys often, which keeps histories short.
 
@@ -27,7 +27,7 @@ use crate::hash::Key;
 use crate::shard::Record;
 use checker::{Call, Outcome, Role};
 use model::{Command, WRONG_TYPE};
-use workload::{Form, Operation, RaceKey, Workload};
+use workload::{BRIEF_TTL_MS, Form, Operation, RaceKey, Workload};
 
 const ONE_ORDER: &str = "K1 the writes of a key have one order";
 /// How the names of the racers' keys begin.
@@ -127,10 +127,22 @@ impl Races {
         let own = &self.calls[&key];
         let is_repeated = |call: &&Call| {
             let [Command::Set(value, _)] = call.commands[..] else { return false };
-            self.leaders.get(value.to_string().as_bytes()).is_some_and(|it| it.len() > 1)
+            let Some(leaders) = self.leaders.get(value.to_string().as_bytes()) else {
+                return false;
+            };
+            let hides_briefly = |other: &Call| {
+                let [Command::Set(winner, Some(..=BRIEF_TTL_MS))] = other.commands[..] else {
+                    return false;
+                };
+                winner != value
+                    && self.leaders.contains_key(winner.to_string().as_bytes())
+                    && other.began_us <= call.ended_us
+                    && call.began_us <= other.ended_us
+            };
+            leaders.len() > 1 || own.iter().any(hides_briefly)
         };
         let repeat = |call: &Call| {
-            let label = format!("{}, by a second leader,", call.label);
+            let label = format!("{}, perhaps again,", call.label);
             Call { ended_us: u64::MAX, outcome: Outcome::Unknown, label, ..call.clone() }
         };
         let first_us = own.iter().map(|call| call.began_us).min().unwrap_or(u64::MAX);

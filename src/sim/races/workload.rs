@@ -10,7 +10,7 @@ use crate::sim::resp::{Words, words};
 /// A TTL that outlasts every run, in milliseconds.
 const LONG_TTL_MS: u64 = 1_000_000_000;
 /// The longest TTL that does not.
-const BRIEF_TTL_MS: u64 = 600;
+pub(super) const BRIEF_TTL_MS: u64 = 600;
 /// Values are this far apart, so that no counter reaches the next one.
 const VALUE_STEP: u64 = 1_000;
 

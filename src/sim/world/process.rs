@@ -438,12 +438,12 @@ impl Process {
     /// Begins a graceful stop.
     pub(in crate::sim) fn begin_stop(&mut self, out: &mut Vec<Effect>) {
         self.is_stopping = true;
-        self.with_workers(out, |_| {});
+        self.with_workers(out, Worker::begin_stop);
     }
 
     /// Whether a stopping process has handed everything over.
     pub(in crate::sim) fn is_ready_to_stop(&self) -> bool {
-        self.is_stopping
+        self.running.iter().flat_map(|it| &it.lanes).all(|lane| lane.worker.is_ready_to_stop())
     }
 
     /// Takes the memory budget of a running process away, or gives it back.
