@@ -95,7 +95,7 @@ pub(crate) fn measure_any(bug: AnyBug, seeds: Range<u64>, enough: u64) -> Measur
 
 /// A fingerprint of the random fault mix; results of different mixes must not be added up.
 pub fn mix() -> String {
-    let drawn: Vec<Options> = (0..16).map(Options::swarm).collect();
+    let drawn: Vec<Options> = (0..64).map(|seed| Scenario::random(seed).options).collect();
     let digest = Sha256::digest(format!("{drawn:?}"));
     let first = digest.first_chunk().copied().expect("a digest has 32 bytes");
     format!("{:016x}", u64::from_be_bytes(first))

@@ -10,7 +10,7 @@ use super::builtin;
 use crate::api::Mode;
 use crate::cli::failure::Failure;
 use crate::planted::{self, AnyBug};
-use crate::sim::{self, Options, Outcome, Scenario};
+use crate::sim::{self, Outcome, Scenario};
 
 /// Flags that select the scenario.
 #[derive(Args, Debug)]
@@ -27,7 +27,7 @@ pub(super) struct SourceFlags {
     /// Run every random scenario in masterless mode, with conditional writes
     #[arg(long, conflicts_with_all = ["file", "mode"])]
     conditional: bool,
-    /// Turn search on in every run [default: off, or as the file says]
+    /// Turn search on in every run [default: as drawn from the seed, or as the file says]
     #[arg(long)]
     search: bool,
     /// Add Redis clients that run transactions on hashes and sets to every run
@@ -113,12 +113,8 @@ impl Source {
                 scenario
             }
             (None, seed) => {
-                let mut scenario = Scenario::random(seed.unwrap_or(1));
-                if let Some((mode, is_conditional)) = self.forced {
-                    scenario.options =
-                        Options::swarm_in(scenario.options.seed, mode, is_conditional);
-                }
-                scenario
+                let (mode, is_conditional) = self.forced.unzip();
+                Scenario::random_in(seed.unwrap_or(1), mode, is_conditional == Some(true))
             }
         };
         scenario.options.search |= self.forces_search;

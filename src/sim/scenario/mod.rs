@@ -7,6 +7,7 @@
 pub(super) mod extras;
 pub(super) mod file;
 pub(super) mod options;
+mod random;
 
 use std::fmt;
 
@@ -206,10 +207,9 @@ pub enum Expectation {
 }
 
 impl Scenario {
-    /// The random scenario of a seed; each fault family is enabled in about half of all seeds.
+    /// The random scenario of a seed. It draws a mode, a few features and about half of the faults.
     pub fn random(seed: u64) -> Self {
-        let pipelines = if seed.is_multiple_of(5) { 2 } else { 0 };
-        Self::of(format!("random seed {seed}"), Options { pipelines, ..Options::swarm(seed) })
+        Self::random_in(seed, None, false)
     }
 
     /// A scenario without steps, with only the random load and faults of its options.
