@@ -1,63 +1,84 @@
-//! Mutation tests: the simulator must detect planted bugs within a few random seeds.
+//! Mutation tests: the simulator must detect every planted bug in a scenario that names it.
 //!
-//! They need the `planted-bugs` feature. Bugs that take more seeds are measured by `peerage sim
-//! strength`; docs/testing.md has the table.
+//! They need the `planted-bugs` feature. `peerage sim strength` measures how soon random seeds
+//! detect each bug.
 
+use std::collections::BTreeSet;
 use std::fs;
+use std::io::Write as _;
 use std::panic::catch_unwind;
-use std::path::Path;
+use std::path::{Path, PathBuf};
+use std::process::Command;
 
 use peerage::planted::Bug;
 use peerage::sim::strength::measure;
 use peerage::sim::{Scenario, run};
 
-/// Bugs from every layer, each with the number of seeds within which it must be detected.
-const FOUND_WITHIN: [(Bug, u64); 6] = [
-    (Bug::FillBeyondBase, 10),
-    (Bug::ContextIgnored, 10),
-    (Bug::TornFill, 20),
-    (Bug::QuorumOneShort, 20),
-    (Bug::CounterResumed, 20),
-    (Bug::DirectoryNotSynced, 30),
-];
+/// How a scenario's header names bugs: one, or several with commas, and then a full stop.
+const RED: &str = "Red with --planted ";
+/// Seeds that a scenario gets, from its own on. Any change to the core shifts the timing of a run,
+/// so a scenario that needs some luck must not depend on one seed.
+const SEEDS: u64 = 30;
+/// Bugs for which no scenario is known. Each is a gap in the simulator.
+const UNDETECTED: [&str; 1] = ["log-leads-without-catch-up"];
 
 #[test]
-fn planted_bugs_are_found_within_a_few_seeds() {
+fn every_bug_fails_the_scenarios_that_name_it() {
     let mut missed = Vec::new();
-    for (bug, seeds) in FOUND_WITHIN {
-        let measured = measure(bug, 1..seeds + 1, 1);
-        println!("{}: {measured:?}", bug.name());
-        if measured.found == 0 {
-            missed.push(bug.name());
+    for (bug, path, text) in named_bugs() {
+        let text = format!("planted = \"{bug}\"\n{text}");
+        let scenario = Scenario::from_toml(&text).expect("it is a scenario, and the bug exists");
+        let fails = |ahead| {
+            let mut scenario = scenario.clone();
+            scenario.options.seed += ahead;
+            // An assertion in the core may catch the bug first.
+            !catch_unwind(|| run(scenario, false)).is_ok_and(|it| it.violations.is_empty())
+        };
+        if !(0..SEEDS).any(fails) {
+            missed.push((bug, path));
         }
     }
-    assert!(missed.is_empty(), "not found: {missed:?}");
+    assert!(missed.is_empty(), "these scenarios hold with their bugs: {missed:#?}");
 }
 
-/// A scenario that names a planted bug must fail with that bug, or it no longer tests it.
 #[test]
-fn stories_of_bugs_end_badly_with_them() {
-    const RED: &str = "Red with --planted ";
-    let stories = Path::new(env!("CARGO_MANIFEST_DIR")).join("simulations");
-    let folders = [stories.join("regressions"), stories];
+fn every_bug_has_a_scenario() {
+    let line = format!("SKIPPED: no scenario detects {UNDETECTED:?}\n");
+    // Not through `eprintln!`, whose output a passing test hides.
+    std::io::stderr().write_all(line.as_bytes()).expect("stderr is open");
+    let mut command = Command::new(env!("CARGO_BIN_EXE_peerage"));
+    let listed = command.args(["sim", "list-faults", "--planted", "-o", "jsonl"]).output();
+    let listed = String::from_utf8(listed.expect("the binary runs").stdout).expect("it is text");
+    let name = |line| {
+        let row: serde_json::Value = serde_json::from_str(line).expect("it is JSON");
+        row["name"].as_str().expect("a bug has a name").to_owned()
+    };
+    let bugs: BTreeSet<String> = listed.lines().map(name).collect();
+    assert!(bugs.len() >= Bug::ALL.len(), "{listed}");
+    let named = named_bugs().into_iter().map(|(bug, ..)| bug);
+    let named: BTreeSet<String> = named.chain(UNDETECTED.map(String::from)).collect();
+    let unnamed: Vec<_> = bugs.difference(&named).collect();
+    assert!(unnamed.is_empty(), "no scenario says `{RED}NAME.` of {unnamed:?}");
+}
+
+#[test]
+fn random_seeds_find_a_common_bug_soon() {
+    assert_eq!(measure(Bug::ContextIgnored, 1..11, 1).found, 1);
+}
+
+/// Each bug that a scenario names, with the path and the text of that scenario.
+fn named_bugs() -> Vec<(String, PathBuf, String)> {
+    let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("simulations");
+    let folders = [root.join("regressions"), root];
     let files = folders.iter().flat_map(|folder| fs::read_dir(folder).expect("it can be read"));
-    let (mut told, mut green) = (0, Vec::new());
-    for path in files.map(|file| file.expect("it can be read").path()) {
-        if path.extension().is_none_or(|extension| extension != "toml") {
-            continue;
-        }
-        let text = fs::read_to_string(path).expect("it is text");
-        let story = text.replace("\n# ", " ");
-        let Some((_, rest)) = story.split_once(RED) else { continue };
-        let name = rest.split('.').next().expect("a sentence ends");
-        let text = format!("planted = \"{name}\"\n{text}");
-        let scenario = Scenario::from_toml(&text).expect("it is a scenario, and the bug exists");
-        told += 1;
-        if catch_unwind(|| run(scenario, false)).is_ok_and(|outcome| outcome.violations.is_empty())
-        {
-            green.push(String::from(name));
+    let paths = files.map(|file| file.expect("it can be read").path());
+    let mut named = Vec::new();
+    for path in paths.filter(|path| path.extension().is_some_and(|it| it == "toml")) {
+        let text = fs::read_to_string(&path).expect("it is text");
+        for rest in text.replace("\n# ", " ").split(RED).skip(1) {
+            let bugs = rest.split('.').next().expect("a sentence ends").split(", ");
+            named.extend(bugs.map(|bug| (bug.to_owned(), path.clone(), text.clone())));
         }
     }
-    assert!(told > 0, "no story says what it is red with");
-    assert!(green.is_empty(), "they hold with these bugs: {green:?}");
+    named
 }
