@@ -128,8 +128,7 @@ fn kill_loop(size: usize, shards: usize, kills: usize) {
 #[test]
 fn a_loss_of_power_takes_nothing_that_was_acknowledged() {
     if !common::full() {
-        println!("skipped: PEERAGE_FULL=1 cuts the power of a real disk, which needs root");
-        return;
+        return common::skip("cutting the power of a real disk needs PEERAGE_FULL=1 and root");
     }
     for (size, shards) in [(1, 1), (1, 2), (3, 2)] {
         power_loss_loop(size, shards, 10);
@@ -418,8 +417,7 @@ fn find_file(node: &Node, head: &[u8]) -> std::path::PathBuf {
 #[test]
 fn a_full_disk_refuses_values_takes_deletes_and_loses_nothing() {
     let Some(disk) = SmallDisk::mount(96) else {
-        println!("skipped: mounting a small disk needs root");
-        return;
+        return common::skip("mounting a small disk needs root");
     };
     let mut node = Node::new("n1");
     node.data = disk.path().join("data");

@@ -33,6 +33,13 @@ pub(crate) fn full() -> bool {
     std::env::var_os("PEERAGE_FULL").is_some_and(|value| value == "1")
 }
 
+/// Says that the current test cannot run. It bypasses the harness, which hides the output of a test
+/// that passes.
+pub(crate) fn skip(why: &str) {
+    let line = format!("SKIPPED {}: {why}\n", std::thread::current().name().unwrap_or("a test"));
+    std::io::Write::write_all(&mut std::io::stderr(), line.as_bytes()).expect("stderr is open");
+}
+
 /// `long` in the long form, else `brief`.
 pub(crate) fn rounds(brief: usize, long: usize) -> usize {
     if full() { long } else { brief }

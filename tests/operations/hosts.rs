@@ -87,7 +87,7 @@ fn foreign_volume(
 ) -> Option<(tempfile::TempDir, impl Fn(&Node) -> Command + use<>)> {
     let folder = tempfile::tempdir().unwrap();
     if folder.path().metadata().unwrap().uid() != 0 {
-        eprintln!("SKIPPED: running a node as another user needs root");
+        crate::common::skip("running a node as another user needs root");
         return None;
     }
     node.data = folder.path().join("volume");

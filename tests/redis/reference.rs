@@ -26,9 +26,7 @@ impl Reference {
             Err(error) if error.kind() == ErrorKind::NotFound => {
                 let is_ci = std::env::var_os("CI").is_some_and(|value| value == "true");
                 assert!(!is_ci, "redis-server is not installed, and CI needs it");
-                // Past the harness's capture, so that it shows although the test passes.
-                let line = b"SKIPPED: the differential test needs redis-server on the PATH\n";
-                std::io::Write::write_all(&mut std::io::stderr(), line).expect("stderr is open");
+                crate::common::skip("it needs redis-server on the PATH");
                 return None;
             }
             started => started.expect("redis-server can be started"),

@@ -4,7 +4,6 @@
 //! `cran.all`, `cran.qry` and `cranqrel`; the default is `../shared/data/cranfield`.
 
 use std::collections::BTreeSet;
-use std::io::Write;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -32,8 +31,7 @@ impl Collection {
         let (Ok(all), Ok(queries), Ok(judgements)) =
             (read("cran.all"), read("cran.qry"), read("cranqrel"))
         else {
-            let folder = folder.display();
-            let _ = writeln!(std::io::stderr(), "ranking is NOT tested: no collection in {folder}");
+            crate::common::skip(&format!("the collection is not in {}", folder.display()));
             return None;
         };
         let texts = |file: &str| -> Vec<String> {
@@ -87,8 +85,10 @@ fn bm25_ranks_cranfield_well() {
 /// Only in the long form: it embeds 1,400 abstracts.
 #[test]
 fn hybrid_search_beats_text_on_cranfield() {
-    let inputs = full().then(|| Collection::read().zip(model_dir())).flatten();
-    let Some((collection, model)) = inputs else { return };
+    if !full() {
+        return crate::common::skip("it needs PEERAGE_FULL=1");
+    }
+    let Some((collection, model)) = Collection::read().zip(model_dir()) else { return };
     let node = lone_node(&["--model-dir", model.to_str().unwrap()]);
     load(&node, collection.documents.iter().map(|(key, text)| (key, text)));
     enable(&node, "semantic");

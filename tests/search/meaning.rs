@@ -35,8 +35,7 @@ pub(crate) fn model_dir() -> Option<PathBuf> {
     if found.is_none() {
         let text = "the embedding model is absent; run `peerage model fetch`";
         assert!(std::env::var("CI").as_deref() != Ok("true"), "{text}");
-        // Not through `eprintln!`, whose output a passing test hides.
-        let _ = writeln!(std::io::stderr(), "search by meaning is NOT tested: {text}");
+        crate::common::skip(text);
     }
     found
 }

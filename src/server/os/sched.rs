@@ -72,7 +72,9 @@ mod tests {
 
         assert!(is_filtered("Seccomp:\t2\n") && is_filtered("") && !is_filtered("Seccomp:\t0\n"));
         if is_filtered(&std::fs::read_to_string("/proc/self/status").unwrap()) {
-            return;
+            // Not through `eprintln!`, whose output a passing test hides.
+            let line = b"SKIPPED a_thread_that_asks_has_short_turns: seccomp may forbid the call\n";
+            return std::io::Write::write_all(&mut std::io::stderr(), line).unwrap();
         }
         // Linux before 6.12 reports no time slice.
         let usual = attributes().unwrap();
