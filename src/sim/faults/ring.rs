@@ -407,8 +407,8 @@ impl World {
         }
     }
 
-    /// A newcomer whose seed, the first host, has left cannot find it. The operator restarts it with
-    /// the seeds that every host has by now.
+    /// A newcomer whose seed, the first host, has left cannot find the cluster. The operator
+    /// restarts it with the seeds that every host has by now.
     fn restart_stranded_newcomers(&mut self) {
         if self.ring.removed.is_empty() {
             return;

@@ -52,7 +52,7 @@ impl Options {
         if rng.random_ratio(1, 3) {
             extras.stop_every_us = rng.random_range(3_000_000..=15_000_000);
         }
-        // Clocks that differ by seconds pass for correct, so nothing but the protocol orders writes.
+        // Clocks that differ by seconds pass for correct, and must not reorder writes.
         if extras.racers > 0 && rng.random() {
             self.clock_jump_ms = 5_000;
         }

@@ -14,8 +14,8 @@ impl History {
         self.writes.get(&id).filter(|write| write.firm_since_us.is_some()).map(|write| &write.key)
     }
 
-    /// The deletes that other attempts of this event's request became, because their leaders' clocks
-    /// were past its expiry. The quorum may have acknowledged one of them instead of the event.
+    /// The deletes that other attempts of this event's request became, because their leaders'
+    /// clocks were past its expiry. The quorum may have acknowledged one of them instead.
     pub(in crate::sim) fn expired_attempts(&self, partition: PartitionId, dot: Dot) -> Vec<Dot> {
         let expiring = |it: &&Minted| it.expiry_ms != 0 && it.request.is_some();
         let Some(event) = self.events.get(&(partition, dot)).filter(expiring) else {
