@@ -211,7 +211,7 @@ impl Worker {
 
     /// Changes the memory budget of the store, as a fault of the simulator.
     pub(crate) fn set_memory_budget(&mut self, bytes: usize) {
-        self.store.set_memory_budget(bytes);
+        self.store.budget.max = bytes;
     }
 
     /// Tells the shard what the control plane knows about this node's clock.

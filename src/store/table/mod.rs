@@ -278,10 +278,6 @@ impl Store {
         self.index.about_bytes() + self.budget.charged()
     }
 
-    pub(crate) fn set_memory_budget(&mut self, bytes: usize) {
-        self.memory_max = bytes;
-    }
-
     /// The approximate memory used by the index, caches and pending puts, in bytes.
     pub fn memory_bytes(&self) -> usize {
         self.index.about_bytes() + self.tail.bytes() + self.cache.bytes() + self.pending_bytes
