@@ -52,6 +52,25 @@ fn racing_plain_and_conditional_writes_match_a_serial_order() {
 }
 
 #[test]
+fn a_transaction_across_partitions_deletes_the_fields_that_it_races_with() {
+    let nodes = Node::cluster(3, &["--partitions", "16"]);
+    let (mut one, mut other) = (nodes[0].resp(), nodes[1].resp());
+    for trial in 0..rounds(60, 1_000) {
+        let key = format!("race:{trial}");
+        say(&mut one, "HSET k user ada", &key);
+        for command in ["MULTI", "DEL k", "DEL a", "DEL b"] {
+            say(&mut one, command, &key);
+        }
+        send(&mut one, "EXEC", &key);
+        for _ in 0..4 {
+            say(&mut other, "HINCRBY k seen 1", &key).int();
+        }
+        assert_eq!(one.reply().array()[0], Value::Int(1));
+        assert_eq!(say(&mut one, "HEXISTS k user", &key), Value::Int(0));
+    }
+}
+
+#[test]
 fn watch_notices_a_key_that_came_and_went_but_not_another_one() {
     for count in [1, 3] {
         let nodes = Node::cluster(count, &["--partitions", "16"]);

@@ -2,31 +2,21 @@
 
 use std::fs::File;
 use std::os::unix::fs::FileExt;
+use std::path::Path;
 use std::process::{Command, Stdio};
 use std::time::Duration;
 
 use serde_json::{Value, json};
 
-use crate::common::{Node, folder, let_pass, wait_for};
+use crate::common::{Node, Value as RespValue, folder, let_pass, wait_for};
 use crate::{Process, ends, has, run};
 
 #[test]
 #[cfg_attr(not(target_os = "linux"), ignore = "the clock is shifted with LD_PRELOAD")]
 fn a_clock_that_is_two_hours_ahead_is_reported_expires_nothing_and_recovers() {
     let folder = folder();
-    let (library, shift) = (folder.path().join("clock.so"), folder.path().join("shift"));
-    let source = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/operations/shifted_clock.c");
-    let mut compiler = Command::new("cc");
-    compiler.args(["-shared", "-fPIC", source, "-ldl", "-o"]).arg(&library);
-    assert!(compiler.status().unwrap().success());
-    let file = File::create(&shift).unwrap();
-    let set_shift = |seconds: i64| file.write_all_at(bytes_of(seconds).as_slice(), 0).unwrap();
-    set_shift(0);
     let mut nodes = Node::cluster(3, &["--partitions", "16"]);
-    assert!(nodes[2].stop().success());
-    let mut command = nodes[2].command();
-    command.env("LD_PRELOAD", &library).env("CLOCK_SHIFT_FILE", &shift);
-    let _process = Process::start(command.stdout(Stdio::null()).stderr(Stdio::null()));
+    let (_process, set_shift) = restart_with_shifted_clock(&mut nodes[2], folder.path(), 0);
     let (right, wrong) = (&nodes[0], &nodes[2]);
     wrong.wait_ready();
     let until_ok = |node: &Node, request: Value| {
@@ -68,6 +58,52 @@ fn a_clock_that_is_two_hours_ahead_is_reported_expires_nothing_and_recovers() {
     let explained = until_ok(right, json!({"cmd": "EXPLAIN", "key": "new"}));
     let now_ms = right.status()["clock"]["now_ms"].as_u64().unwrap();
     assert!(explained["versions"][0]["written_ms"].as_u64().unwrap() <= now_ms, "{explained}");
+}
+
+#[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "the clock is shifted with LD_PRELOAD")]
+fn a_later_set_wins_through_a_node_that_missed_a_write_from_a_faster_clock() {
+    let folder = folder();
+    let mut nodes = Node::cluster(3, &["--partitions", "16"]);
+    let _process = restart_with_shifted_clock(&mut nodes[0], folder.path(), 30);
+    nodes.iter().for_each(Node::wait_ready);
+    assert!(nodes[2].stop().success());
+    let keys: Vec<String> = (0..100).map(|number| format!("k{number}")).collect();
+    let mut fast = nodes[0].resp();
+    for (key, command) in keys.iter().zip(["SET", "INCRBY"].iter().cycle()) {
+        let reply = fast.say(&format!("{command} {key} 1"));
+        assert!(!matches!(reply, RespValue::Error(_)), "{reply:?}");
+    }
+    nodes[2].start();
+    let mut late = nodes[2].resp();
+    for key in &keys {
+        let is_ok = |reply| reply == RespValue::Simple("OK".into());
+        wait_for("a SET", || is_ok(late.say(&format!("SET {key} last"))).then_some(()));
+    }
+    for key in &keys {
+        assert_eq!(fast.say(&format!("GET {key}")), RespValue::text("last"), "{key}");
+    }
+}
+
+/// Restarts a node with its wall clock `seconds` ahead. Returns its process, and a function that
+/// sets another shift.
+fn restart_with_shifted_clock(
+    node: &mut Node,
+    folder: &Path,
+    seconds: i64,
+) -> (Process, impl Fn(i64) + use<>) {
+    let (library, shift) = (folder.join("clock.so"), folder.join("shift"));
+    let source = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/operations/shifted_clock.c");
+    let mut compiler = Command::new("cc");
+    compiler.args(["-shared", "-fPIC", source, "-ldl", "-o"]).arg(&library);
+    assert!(compiler.status().unwrap().success());
+    let file = File::create(&shift).unwrap();
+    let set_shift = move |seconds: i64| file.write_all_at(bytes_of(seconds).as_slice(), 0).unwrap();
+    set_shift(seconds);
+    assert!(node.stop().success());
+    let mut command = node.command();
+    command.env("LD_PRELOAD", &library).env("CLOCK_SHIFT_FILE", &shift);
+    (Process::start(command.stdout(Stdio::null()).stderr(Stdio::null())), set_shift)
 }
 
 #[expect(clippy::host_endian_bytes, reason = "a process on this machine maps the file")]

@@ -141,6 +141,12 @@ impl Shard {
     }
 }
 
+/// Whether a value is the log of a batch that only deletes, for which a full node has room too.
+pub(in crate::shard) fn is_log_of_deletes(key: &Key, value: &[u8]) -> bool {
+    key.bucket == BATCH_LOG_BUCKET
+        && BatchLog::decode(value).is_some_and(|log| log.items.is_empty())
+}
+
 /// Refuses a batch log that would overwrite the log of a different batch, which would then never be
 /// completed.
 pub(in crate::shard) fn check_replaced(

@@ -10,7 +10,8 @@
 //! own dot could survive the delete of the first. No log outlives the acknowledgement of its batch,
 //! so a replayed batch was never acknowledged. A replay supersedes nothing, because no clock can
 //! tell which values are older than the log: reads show the newest value and the others remain as
-//! siblings. A delete is a part of its own, and removes the versions that the log names.
+//! siblings. A delete is a part of its own. The coordinator sends it through the partition's
+//! consensus log where DEL goes there too, and a replay removes the versions that the log names.
 
 use bytes::Bytes;
 
@@ -28,7 +29,7 @@ use crate::shard::coordinator::{KeyPlacement, left_ms};
 use crate::shard::dispatch::Operation;
 use crate::shard::dispatch::operations::OperationId;
 use crate::shard::{Origin, ReplicaSet, Seq, Shard, StepContext, Table};
-use crate::time::Mono;
+use crate::time::{Mono, Now};
 
 /// The coordinator's retry delay for a part, in milliseconds.
 const AGAIN_MS: u64 = 100;
@@ -135,7 +136,10 @@ impl Shard {
         let logged = BatchLog { deletions, ..BatchLog::new(request_id, items.clone()) };
         let value = logged.encode();
         let mut parts = self.parts_of(&request, BatchKind::Part)?;
-        parts.extend(self.delete_parts(&request, logged.deletions)?);
+        for mut part in self.delete_parts(&request, logged.deletions)? {
+            self.order_delete(step.now, &mut part.request);
+            parts.push(part);
+        }
         sometimes!("a batch was logged because no node owns all of it");
         let id = self.operations.open();
         let (stage, context) = (Stage::Logging, Bytes::new());
@@ -209,6 +213,17 @@ impl Shard {
             Ok(Part { place, request, progress: Progress::Asked, epoch: self.ring_epoch() })
         };
         deletions.into_iter().map(part).collect()
+    }
+
+    /// Makes a delete unconditional if that puts it in order with the conditional writes of its
+    /// key. Otherwise a concurrent HSET could keep the deleted fields. Its id makes it safe to repeat.
+    fn order_delete(&mut self, now: Now, delete: &mut Request) {
+        let Some(key) = delete.op.key().cloned() else { return };
+        let op = Op::Delete { key, context: WriteContext::Known };
+        let ordered = Request { op, request_id: Some(self.new_request_id(now)), ..delete.clone() };
+        if self.uses_log(&ordered) {
+            *delete = ordered;
+        }
     }
 }
 
@@ -433,6 +448,13 @@ impl LoggedBatchOp {
     ) {
         let node = shard.me().expect("a shard that carries out a batch knows its node");
         let origin = Origin::Peer { node, call: shard.operations.call(self.id, request_index) };
+        if matches!(&request.op, Op::Delete { key, context: WriteContext::Known } if *key != self.log)
+        {
+            if let Err(fault) = shard.run_through_log(step, origin, request) {
+                shard.fail(step, origin, fault);
+            }
+            return;
+        }
         let needed = request.w.map_or(request.level.required(place.replica_set.len()), usize::from);
         let left = shard.members_to_ask(&place.replica_set, &[]);
         shard.forward(step, origin, place, Box::new(request), needed, left);
