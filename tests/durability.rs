@@ -445,6 +445,13 @@ fn a_full_disk_refuses_values_takes_deletes_and_loses_nothing() {
     assert_eq!(read["value"], value.as_str(), "reads go on");
     let refused = client.call(&json!({"cmd": "GET", "key": format!("k{kept}")}));
     assert_eq!(refused["error"], "Key not found", "what was refused is not there");
+    let mut redis = node.resp();
+    assert_eq!(redis.say("EVAL return(#redis.call('GET',KEYS[1])) 1 k1").int(), 500_000);
+    kept -= 1;
+    for command in ["MULTI", "DEL absent", "DEL k0", &format!("DEL k{kept}")] {
+        redis.say(command);
+    }
+    assert_eq!(redis.say("EXEC").array()[2].int(), 1, "so do transactions that only delete");
     node.kill();
     node.start();
     node.wait_ready();

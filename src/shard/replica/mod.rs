@@ -8,6 +8,7 @@ pub(super) mod range_read;
 
 use sha2::{Digest, Sha256};
 
+use super::batch::log::is_log_of_deletes;
 use super::dispatch::parked::Waiting;
 use super::message::{Message, Nack, ReadAnswer, Recollection, ReplicaItem, Witness};
 use super::{Lookup, Record, Records, Seq, Shard, StepContext, Table};
@@ -236,6 +237,12 @@ impl Shard {
         }
         if step.table.undurable_bytes() > REPLICATED_BYTES_MAX {
             return Err(Nack::Overloaded);
+        }
+        let is_for_deletes = |item: &ReplicaItem| {
+            item.object.entries.iter().all(|entry| is_log_of_deletes(&item.key, &entry.payload))
+        };
+        if items.iter().all(is_for_deletes) {
+            return Ok(());
         }
         // A delete may leave siblings, which bring nothing new to a replica that has seen them.
         let is_new = |dot| cause != Cause::Write || !owned.clock().contains(dot);

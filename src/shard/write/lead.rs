@@ -24,7 +24,7 @@ use crate::hash::{Key, PartitionId};
 use crate::limits::{SIBLING_BYTES_MAX, SIBLINGS_MAX, UNDURABLE_BYTES_MAX};
 use crate::marks::sometimes;
 use crate::planted::{Bug, planted};
-use crate::shard::batch::log::{BATCH_LOG_BUCKET, check_replaced};
+use crate::shard::batch::log::{BATCH_LOG_BUCKET, check_replaced, is_log_of_deletes};
 use crate::shard::coordinator::{KeyPlacement, needed, overloaded};
 use crate::shard::dedup::late_writes::{dated, may_be_done, named};
 use crate::shard::dedup::requests::Named;
@@ -345,7 +345,9 @@ fn take_parts(op: &mut Op) -> (Key, Option<Bytes>) {
 /// Whether a write leaves nothing behind, so that there is always room for it.
 fn removes(op: &Op, unix_ms: u64) -> bool {
     let is_past = |expiry: Expiry| matches!(expiry, Expiry::At(at_ms) if at_ms <= unix_ms);
-    matches!(op, Op::Delete { .. }) || matches!(op, Op::Expire { expiry, .. } if is_past(*expiry))
+    matches!(op, Op::Delete { .. })
+        || matches!(op, Op::Expire { expiry, .. } if is_past(*expiry))
+        || matches!(op, Op::Put { key, value, .. } if is_log_of_deletes(key, value))
 }
 
 /// Validates a write's context and returns the versions that it covers.
