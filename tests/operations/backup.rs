@@ -206,3 +206,32 @@ fn an_interrupted_backup_leaves_the_last_one_and_an_interrupted_restore_is_repea
     ends(0, &run(&target, &["backup", "restore", path, "--yes"]));
     assert_same(&contents(&target, &reads, true), &contents(&source, &reads, true));
 }
+
+#[test]
+fn a_restore_lists_the_bucket_settings_that_it_undoes_and_asks_first() {
+    let folder = folder();
+    let path = folder.path().join("backup");
+    let path = path.to_str().unwrap();
+    let node = &cluster(1, &[])[0];
+    call(node, &json!({"cmd": "BUCKET_CREATE", "bucket": "accounts"}));
+    let buckets = || call(node, &json!({"cmd": "BUCKETS"}))["buckets"].clone();
+    let saved = buckets();
+    ends(0, &run(node, &["backup", "create", path]));
+    assert!(!ends(0, &run(node, &["backup", "restore", path])).contains("warning"));
+    for change in [
+        json!({"cmd": "BUCKET_SET", "bucket": "accounts", "linearizable": true, "w": 1}),
+        json!({"cmd": "BUCKET_SET", "bucket": "default", "search": "text"}),
+        json!({"cmd": "BUCKET_SET", "bucket": "default", "prefix": "cart/", "merge": "union"}),
+    ] {
+        call(node, &change);
+    }
+    let changed = buckets();
+    let said = ends(2, &run(node, &["backup", "restore", path]));
+    has(&said, "bucket accounts: linearizable changes from true to false");
+    has(&said, "bucket accounts: w changes from 1 to unset");
+    has(&said, "bucket default: search changes from text to off");
+    has(&said, "bucket default: the merge rule for \"cart/\" changes from union to none");
+    assert_eq!(buckets(), changed);
+    ends(0, &run(node, &["backup", "restore", path, "--yes"]));
+    assert_eq!(buckets(), saved);
+}

@@ -1,5 +1,7 @@
 //! A bucket's definition in a backup, and the requests that give a cluster the same one.
 
+use std::collections::BTreeSet;
+
 use serde::{Deserialize, Serialize};
 
 use super::retry;
@@ -61,6 +63,56 @@ impl Settings {
     /// Whether the bucket has a search index.
     pub(super) fn has_index(&self) -> bool {
         self.search != "off"
+    }
+
+    /// Each setting of `now` that these replace, in words.
+    pub(super) fn differences(&self, now: &Self) -> Vec<String> {
+        let pairs = now.named().into_iter().zip(self.named());
+        let changed = pairs.filter(|(old, new)| old != new);
+        let mut lines: Vec<String> = changed
+            .map(|((name, old), (_, new))| format!("{name} changes from {old} to {new}"))
+            .collect();
+        let prefixes: BTreeSet<&str> =
+            now.rules.iter().chain(&self.rules).map(|rule| rule.prefix.as_str()).collect();
+        for prefix in prefixes {
+            let (old, new) = (now.merge_of(prefix), self.merge_of(prefix));
+            if old != new {
+                lines.push(format!("the merge rule for {prefix:?} changes from {old} to {new}"));
+            }
+        }
+        lines
+    }
+
+    /// Every setting but the rules, with its name. The pattern makes a new one fail to compile.
+    fn named(&self) -> [(&'static str, String); 9] {
+        let Self {
+            level,
+            r,
+            w,
+            view,
+            value_bytes_max,
+            linearizable,
+            rules: _,
+            search,
+            language,
+            embedder,
+        } = self;
+        let number = |it: &Option<u64>| it.map_or(String::from("unset"), |it| it.to_string());
+        [
+            ("level", level.clone()),
+            ("r", number(r)),
+            ("w", number(w)),
+            ("view", view.clone()),
+            ("value_bytes_max", number(value_bytes_max)),
+            ("linearizable", linearizable.to_string()),
+            ("search", search.clone()),
+            ("language", language.clone()),
+            ("embedder", embedder.clone()),
+        ]
+    }
+
+    fn merge_of(&self, prefix: &str) -> &str {
+        self.rules.iter().find(|rule| rule.prefix == prefix).map_or("none", |rule| &rule.merge)
     }
 
     /// The requests that change the bucket `name` from the settings `now`, if known, to these.

@@ -139,6 +139,9 @@ impl Plan {
         let (mut before, mut after) = (Vec::new(), Vec::new());
         let mut is_linearizable = now.is_some_and(|it| it.linearizable);
         if let Some(wanted) = bucket.settings.as_ref().map(|it| self.fitted(bucket, it)) {
+            for change in now.map(|now| wanted.differences(now)).unwrap_or_default() {
+                self.warn(bucket, &change);
+            }
             // These two settings would refuse what the bucket held when they were made.
             is_linearizable &= wanted.linearizable;
             let open =

@@ -32,7 +32,7 @@ pub(super) struct Restore {
     /// Backup to restore
     #[arg(value_parser = home::parser())]
     path: PathBuf,
-    /// Do not ask before replacing keys, or before restoring less than the backup holds
+    /// Do not ask before replacing keys or settings, or before restoring less than the backup holds
     #[arg(long, short)]
     yes: bool,
     /// Number of connections, spread over the nodes of --addr
