@@ -40,6 +40,8 @@ pub struct Call {
     pub(super) command: CommandId,
     /// When its latency begins; never, if no client sent it.
     pub(super) decoded_at: Mono,
+    /// The slot of the first key of a Redis command, for a redirection.
+    pub(super) slot: Option<u16>,
 }
 
 /// How the answer is encoded.
@@ -126,7 +128,16 @@ pub(super) struct Walk {
 impl Call {
     fn new(work: Work, answer: Answer, asked: Option<Vec<Asked>>) -> Self {
         let (command, decoded_at) = (CommandId::default(), Mono(u64::MAX));
-        Self { work, answer, closes: false, has_empty_pattern: false, asked, command, decoded_at }
+        Self {
+            work,
+            answer,
+            closes: false,
+            has_empty_pattern: false,
+            asked,
+            command,
+            decoded_at,
+            slot: None,
+        }
     }
 
     /// A call whose answer is known already.

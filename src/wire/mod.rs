@@ -246,7 +246,7 @@ impl Connection {
     /// When replies are missing.
     pub fn encode(&mut self, mut call: Call, facts: &Facts<'_>, out: &mut BytesMut) {
         let (command, decoded_at, start) = (call.command, call.decoded_at, out.len());
-        let asked = call.take_asked();
+        let (asked, slot) = (call.take_asked(), call.slot);
         let (mut replies, mut answer) = call.into_parts();
         if let (Some(asked), Some(layout)) = (asked, &facts.view.layout) {
             let session = match &mut answer {
@@ -259,8 +259,11 @@ impl Connection {
             }
         }
         // Before expired values are hidden: WATCH must keep the versions as the leader saw them.
-        if let (Codec::Resp(decoder), Answer::Resp(answer)) = (&mut self.codec, &answer) {
-            decoder.on_answer(answer, &replies);
+        if let (Codec::Resp(decoder), Answer::Resp(resp)) = (&mut self.codec, &answer) {
+            decoder.on_answer(resp, &replies);
+            if decoder.redirect((resp, slot), &replies, facts, out) {
+                answer = Answer::Silence;
+            }
         }
         replies.hide_expired(facts.now.unix_ms);
         match answer {

@@ -197,3 +197,33 @@ fn a_returning_primary_becomes_a_secondary_and_catches_up() {
         alone.call(&json!({"cmd": "INFO"}))["primary"].is_null().then_some(())
     });
 }
+
+#[test]
+fn after_a_failover_a_secondary_with_redirect_makes_clients_fetch_the_slot_map() {
+    use crate::common::Value::Error;
+    let nodes = cluster(&["--redirect"]);
+    let (old, _) = primary(&nodes);
+    let others: Vec<usize> = (0..3).filter(|&index| index != old).collect();
+    // Redis documents 12182 as the slot of `foo`.
+    let moved = |index: usize| Error(format!("MOVED 12182 {}", nodes[index].addr()));
+    let is_read_only = |reply| matches!(reply, Error(line) if line.starts_with("READONLY "));
+    let mut secondary = nodes[others[0]].resp();
+    assert!(is_read_only(secondary.say("SET foo 1")));
+    secondary.say("CLUSTER SLOTS");
+    assert_eq!(secondary.say("SET foo 1"), moved(old));
+
+    let mut stale = nodes[old].resp();
+    assert_eq!(stale.say("GET foo"), crate::common::Value::Null);
+    nodes[old].signal("-STOP");
+    primary_among(&nodes, &others);
+    nodes[old].signal("-CONT");
+    let (new, _) = primary(&nodes);
+    for command in
+        ["SET foo 1", "INCR foo", "HSET foo a b", "MSET foo 1 {foo}2 2", "DEL foo {foo}2"]
+    {
+        assert_eq!(stale.say(command), moved(new), "{command}");
+    }
+    let mut later = nodes[old].resp();
+    assert!(is_read_only(later.say("SET foo 1")));
+    assert_eq!(later.say("SET foo 1"), moved(new));
+}

@@ -2,8 +2,8 @@
 //!
 //! Each partition becomes a slot range (arc), and adjacent ranges with the same replica set are
 //! merged. The first reachable replica is reported as the master and the others as its replicas, so
-//! a client always sends a request to a node that stores the key. There are no redirections,
-//! because every node serves every key.
+//! a client always sends a request to a node that stores the key. Every node serves every key, so
+//! only a secondary with `--redirect` ever redirects.
 //!
 //! Source: the Redis Cluster specification, and the replies of Redis 7.
 

@@ -19,6 +19,7 @@ use crate::limits::{
 use crate::redis::Arguments;
 use crate::redis::pubsub::{Change, Delivery};
 use crate::time::Mono;
+use crate::wire::Facts;
 use crate::wire::call::{Call, Replies};
 use crate::wire::{check, sniff};
 
@@ -203,6 +204,18 @@ impl Decoder {
     pub(in crate::wire) fn on_answer(&mut self, answer: &Answer, replies: &Replies) {
         self.planner.transactions.on_answer(&answer.body, replies);
         self.planner.subscriptions.on_answer(&answer.body);
+    }
+
+    /// Appends `MOVED` if that is to replace the answer, and returns whether it did.
+    pub(in crate::wire) fn redirect(
+        &mut self,
+        (answer, slot): (&Answer, Option<u16>),
+        replies: &Replies,
+        facts: &Facts<'_>,
+        out: &mut BytesMut,
+    ) -> bool {
+        let moved = self.planner.redirects.moved(slot, replies, facts);
+        moved.map(|line| Writer { out, version: answer.version }.error(&line)).is_some()
     }
 
     pub(in crate::wire) fn take_subscription_changes(&mut self) -> Vec<Change> {

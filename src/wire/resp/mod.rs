@@ -15,6 +15,7 @@ mod node;
 mod own;
 mod plan;
 mod pubsub;
+mod redirect;
 mod search;
 mod transaction;
 mod writer;

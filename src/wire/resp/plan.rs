@@ -7,6 +7,7 @@ use bytes::Bytes;
 use super::answer::{Answer, Body};
 use super::broadcast::check_flush_mode;
 use super::pubsub::Subscriptions;
+use super::redirect::{self, Redirects};
 use super::transaction::Transactions;
 use super::{Version, cluster, conditional, describe, node, own, search};
 use crate::api::collection::Kind;
@@ -41,6 +42,7 @@ pub(super) struct Planner {
     last: Option<&'static Command>,
     pub(super) transactions: Transactions,
     pub(super) subscriptions: Subscriptions,
+    pub(super) redirects: Redirects,
 }
 
 /// The settings that a client chose for its connection.
@@ -58,7 +60,14 @@ pub(super) struct Client {
 impl Planner {
     pub(super) fn new(value_bytes_max: usize) -> Self {
         let (transactions, subscriptions) = (Transactions::default(), Subscriptions::default());
-        Self { value_bytes_max, client: Client::default(), last: None, transactions, subscriptions }
+        Self {
+            value_bytes_max,
+            client: Client::default(),
+            last: None,
+            transactions,
+            subscriptions,
+            redirects: Redirects::default(),
+        }
     }
 
     pub(super) fn version(&self) -> Version {
@@ -91,6 +100,7 @@ impl Planner {
             Err(Refusal::Text(text)) => self.immediate(Body::Error(text)),
         };
         call.command = CommandId::of_resp(self.last);
+        call.slot = redirect::first_slot(call.requests());
         call
     }
 
@@ -112,6 +122,7 @@ impl Planner {
         if !command.takes(arguments.len()) {
             return Err(wrong_number(command.name));
         }
+        self.redirects.knows_slots |= matches!(verb, Verb::Cluster | Verb::NoRedirect);
         self.subscriptions.check(command, self.client.version)?;
         if self.transactions.queues(command) {
             self.transactions.queue(command, arguments)?;

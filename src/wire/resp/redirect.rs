@@ -1,0 +1,72 @@
+//! How a secondary with `--redirect` refuses a write: with `READONLY` or with `MOVED`.
+//!
+//! Only `MOVED` makes a client in cluster mode fetch the slot map again, and other clients expect
+//! `READONLY`. Nothing on a connection says for certain which kind it is, because libraries fetch
+//! the map on another one. So `MOVED` is for the connections that may act on an outdated map.
+
+use crate::api::{Fault, Op, Rejection, Reply, Request};
+use crate::causality::NodeId;
+use crate::wire::Facts;
+use crate::wire::call::Replies;
+use crate::wire::replication::Roles;
+
+/// What a connection has shown about its client's idea of the primary.
+#[derive(Debug, Default)]
+pub(super) struct Redirects {
+    /// Whether it has sent a command that only a client in cluster mode sends.
+    pub(super) knows_slots: bool,
+    /// The primary at its first answer that had one.
+    first_primary: Option<NodeId>,
+    was_refused: bool,
+}
+
+impl Redirects {
+    /// Called for every answer. Returns the `MOVED` error that replaces it, if any. `slot` is that
+    /// of the command's first key.
+    pub(super) fn moved(
+        &mut self,
+        slot: Option<u16>,
+        replies: &Replies,
+        facts: &Facts<'_>,
+    ) -> Option<String> {
+        if self.first_primary.is_none() {
+            self.first_primary = Roles::of(facts).and_then(|roles| roles.state.primary);
+        }
+        let (primary, addr) = match replies {
+            Replies::One(reply) => not_primary(reply)?,
+            Replies::Many(all) if all.iter().all(|it| not_primary(it).is_some()) => {
+                not_primary(all.first()?)?
+            }
+            Replies::None | Replies::Many(_) | Replies::Walked(_) => return None,
+        };
+        let (slot, roles) = (slot?, Roles::of(facts)?);
+        let has_changed = self.first_primary.is_some_and(|it| roles.name_of(it) != Some(primary));
+        // A connection that is newer than the failover shows an outdated map only by persisting.
+        let persists = std::mem::replace(&mut self.was_refused, true) && roles.state.term > 1;
+        let is_moved = (self.knows_slots || has_changed || persists) && !addr.is_empty();
+        // Redis writes an IPv6 address without brackets.
+        is_moved.then(|| format!("MOVED {slot} {}", addr.replace(['[', ']'], "")))
+    }
+}
+
+/// The slot of the first key that these requests may write.
+pub(super) fn first_slot(requests: &[Request]) -> Option<u16> {
+    let op = &requests.first()?.op;
+    let key = if let Op::Conditional(command) = op {
+        command.keys().next()
+    } else if let Op::Batch { items, .. } = op {
+        items.first().map(|item| &item.key)
+    } else {
+        op.key()
+    };
+    key.map(|key| key.token.slot())
+}
+
+/// The name and address of the primary, if the reply refers the client to it.
+fn not_primary(reply: &Reply) -> Option<(&str, &str)> {
+    let Reply::Fault(Fault::Rejected(Rejection::NotPrimary { primary, client_addr })) = reply
+    else {
+        return None;
+    };
+    Some((primary, client_addr))
+}
