@@ -83,7 +83,8 @@ pub struct Request {
     pub attempt: Attempt,
     /// Whether the reply to a single-key write includes the replaced value (for [`Op::Expire`], the
     /// current value). [`Op::Count`] then takes each partition's largest count, which may include
-    /// deleted keys.
+    /// deleted keys. [`Op::Verify`] with `keys` then reports only contents that have diverged, and
+    /// its cursors are slots instead of partitions.
     pub previous: bool,
     /// Whether the reply includes the context token and vector clock. Building them costs as much
     /// as the read, and plain commands need neither. Not sent to other nodes, which always build

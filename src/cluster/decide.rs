@@ -425,6 +425,19 @@ impl Cluster {
         for hello in members.cloned().collect::<Vec<_>>() {
             self.meet(&hello);
         }
+        self.stop_if_removed();
+        self.settle_newcomers(out);
+        // A newcomer that has asked to join asks nobody else, so it is told when its seed joins.
+        let unborn = self.links.iter().filter(|(_, peer)| peer.cluster.is_none());
+        for node in unborn.map(|(node, _)| node).collect::<Vec<_>>() {
+            self.tell_standing(node, out);
+        }
+        self.changed = true;
+    }
+
+    /// Stops a node that its newest layout does not list, whether adopted now or recovered.
+    pub(super) fn stop_if_removed(&mut self) {
+        let Some(layout) = self.chain.newest().map(|link| &link.layout) else { return };
         if !layout.roles.contains_key(&self.me) {
             let text = format!(
                 "layout {} of cluster {} no longer lists this node, and its data is on the other \
@@ -433,13 +446,6 @@ impl Cluster {
             );
             self.refuse(Refusal::new(CODE_REMOVED, text));
         }
-        self.settle_newcomers(out);
-        // A newcomer that has asked to join asks nobody else, so it is told when its seed joins.
-        let unborn = self.links.iter().filter(|(_, peer)| peer.cluster.is_none());
-        for node in unborn.map(|(node, _)| node).collect::<Vec<_>>() {
-            self.tell_standing(node, out);
-        }
-        self.changed = true;
     }
 
     /// Sends a lagging node the newest layout, or only the cluster id if it is not a member.

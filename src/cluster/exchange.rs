@@ -57,8 +57,9 @@ impl Cluster {
         for fact in [addresses, Fact::Layout { epoch, hash }] {
             self.facts.say(self.me, self.generation, fact);
         }
-        if let Some(report) = self.ring.report.as_ref().filter(|_| self.is_at_level_2()) {
-            self.facts.say(self.me, self.generation, Fact::Ring(report.clone()));
+        let layout = self.chain.newest().map(|link| &link.layout).filter(|it| it.has_level_2());
+        if let (Some(report), Some(layout)) = (&self.ring.report, layout) {
+            self.facts.say(self.me, self.generation, Fact::Ring(report.readable_in(layout)));
         }
     }
 

@@ -31,7 +31,8 @@ pub struct Extension {
     /// The running ring change and those that are queued.
     pub(crate) ring: RingState,
     pub(crate) mode: Mode,
-    /// The node that was started with `--primary`. It gets a head start in the first election.
+    /// The node that gets a head start in the first election: the one that was started with
+    /// `--primary`, or else the one that proposed a bootstrap from a peer list.
     pub(crate) first_primary: Option<NodeId>,
     /// The buckets whose reads and writes all go through the log.
     pub(crate) linearizable: BTreeSet<BucketId>,

@@ -418,6 +418,7 @@ impl Cluster {
             let first = self.first_layout(cluster, roles, self.options.bootstrap_level);
             self.adopt(&Arc::new(first), out);
         }
+        self.stop_if_removed();
         self.judge_memory(out);
     }
 
@@ -461,6 +462,7 @@ impl Cluster {
         }
         let (unborn, generation) = (hello.cluster.is_none(), hello.generation);
         self.links.on_up(hello);
+        self.hurry_bootstrap();
         self.clocks.hurry(self.now.mono);
         self.changed = true;
         self.remind(node, generation, out);
@@ -533,7 +535,9 @@ impl Cluster {
             self.tell_standing(from, out);
             return;
         }
-        self.unborn.on_told(from, told);
+        if self.unborn.on_told(from, told) {
+            self.hurry_bootstrap();
+        }
         self.changed = true;
     }
 

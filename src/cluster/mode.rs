@@ -68,7 +68,9 @@ impl Cluster {
         roles: BTreeMap<NodeId, Role>,
         level: u32,
     ) -> Layout {
-        let preferred = roles.keys().copied().find(|&node| self.intent_of(node).prefers_primary);
+        let asked = roles.keys().copied().find(|&node| self.intent_of(node).prefers_primary);
+        // Without a preferred node, the first election would wait for a primary that never was.
+        let preferred = asked.or(self.has_peer_list().then_some(self.me));
         let (partitions, replicas) = (self.settings.partitions, self.settings.replicas);
         let mut layout = Layout::born(cluster, partitions, replicas, roles).at_level(level);
         if layout.has_level_2() {
@@ -76,6 +78,18 @@ impl Cluster {
             layout.extension.first_primary = preferred;
         }
         layout
+    }
+
+    /// Whether this node was told the names of all members of its new cluster.
+    pub(super) fn has_peer_list(&self) -> bool {
+        !self.options.peer_names.is_empty()
+    }
+
+    /// Whether these nodes are exactly those of this node's peer list. A bootstrap then has nobody
+    /// else to wait for.
+    pub(super) fn is_peer_list(&self, nodes: &BTreeSet<NodeId>) -> bool {
+        let names: BTreeSet<&str> = nodes.iter().map(|&node| self.name_of(node)).collect();
+        names.len() == nodes.len() && names.into_iter().eq(&self.intent_of(self.me).members)
     }
 
     /// Tells another node how this one was started, if it was given a mode.

@@ -141,7 +141,9 @@ impl Cluster {
                  --bootstrap-expect 1 to bootstrap alone",
                 self.settings.seeds.join(", ")
             ))
-        } else if self.now.mono < self.seeds.started.plus_ms(self.options.bootstrap_delay_ms) {
+        } else if self.now.mono < self.seeds.started.plus_ms(self.options.bootstrap_delay_ms)
+            && !self.is_peer_list(members)
+        {
             Some(String::from("listening for members of an existing cluster before bootstrapping"))
         } else {
             self.conflict_of_intents(members)

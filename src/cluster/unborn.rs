@@ -55,10 +55,14 @@ impl Unborn {
         self.next_look = Mono(0);
     }
 
-    pub(super) fn on_told(&mut self, from: NodeId, told: BirthSeeds) {
-        if told.seeds.len() <= limits::NODES_MAX && told.neighbors.len() <= limits::NODES_MAX {
+    /// Records a node's bootstrap information, and returns whether it has changed.
+    pub(super) fn on_told(&mut self, from: NodeId, told: BirthSeeds) -> bool {
+        let is_sound = told.seeds.len().max(told.neighbors.len()) <= limits::NODES_MAX;
+        let is_news = is_sound && self.heard.get(&from) != Some(&told);
+        if is_news {
             self.heard.insert(from, told);
         }
+        is_news
     }
 
     pub(super) fn on_down(&mut self, node: NodeId) {
@@ -88,6 +92,14 @@ impl Cluster {
         // The node that once answered may have been replaced by another at the same address.
         let linked = answered.filter(|&node| node == self.me || self.links.peer(node).is_some());
         linked.or_else(|| by_name().map(|(node, _)| node)).or(answered)
+    }
+
+    /// Makes a node with a peer list act on news at once. Others wait for their next poll, which
+    /// bounds the messages of a large bootstrap.
+    pub(super) fn hurry_bootstrap(&mut self) {
+        if self.has_peer_list() {
+            self.unborn.next_look = Mono(0);
+        }
     }
 
     /// Polls the discovery state and takes the next step towards joining or bootstrapping.
@@ -267,7 +279,7 @@ impl Cluster {
                 if let Some(text) = self.bootstrap_obstacle(&members) {
                     return text;
                 }
-                if has_settled {
+                if has_settled || self.is_peer_list(&members) {
                     return self.give_birth(members, true, &nodes, out);
                 }
                 format!("about to bootstrap a cluster with {}", names(&members, &nodes))

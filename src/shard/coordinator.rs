@@ -36,6 +36,9 @@ impl Shard {
         if request.left_ms == 0 {
             return self.fail(step, Origin::Client(ticket), Fault::TimedOut);
         }
+        if self.bootstrap.is_awaited {
+            return self.wait_for_bootstrap(step, ticket, request);
+        }
         if let Some(token) = self.comes_behind(&request) {
             let waiting = Waiting::Client { ticket, request };
             return self.park_in(step, token, waiting, Queue::PreRead);

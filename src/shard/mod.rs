@@ -243,6 +243,7 @@ pub struct Counters {
 pub struct Shard {
     id: ShardId,
     view: Option<Arc<View>>,
+    bootstrap: admin::bootstrap::Bootstrap,
     ownership: Ownership,
     partitions: Partitions,
     clock: HlcClock,
@@ -305,6 +306,7 @@ impl Shard {
         Self {
             id: shard,
             view: None,
+            bootstrap: admin::bootstrap::Bootstrap::default(),
             ownership: Ownership::new(recovered.clocks, recovered.rebuilding),
             partitions,
             clock: HlcClock::default(),
@@ -355,6 +357,7 @@ impl Shard {
             Input::View(view) => {
                 self.on_view(&mut step, &view);
                 self.update_index_feed(&mut step);
+                self.bootstrap_on_view(&mut step);
             }
             Input::Digests { node, digests } => self.on_digests(now, node, &digests),
         }
@@ -368,6 +371,7 @@ impl Shard {
     /// When a `Tick` is due at the latest.
     pub fn deadline(&self) -> Option<Mono> {
         let due = [
+            self.bootstrap.deadline,
             self.operations.deadline(),
             self.queues.parked.deadline(),
             self.queues.behind.deadline(),
@@ -425,6 +429,7 @@ impl Shard {
         while let Some((id, operation)) = self.operations.take_due(step.now.mono) {
             self.on_timer(step, id, operation);
         }
+        self.bootstrap_on_time(step);
         self.finish_batches(step);
         self.purge(step);
         self.sync_on_time(step);

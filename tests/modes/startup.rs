@@ -1,8 +1,11 @@
 //! Starting a primary-secondary cluster: roles, wrong flags, and `dev`.
 
+use std::io::{BufRead, BufReader, Write};
+use std::net::TcpStream;
+
 use serde_json::json;
 
-use crate::common::{Node, Value, cli, cli_with_input, said, wait_for};
+use crate::common::{Json, Node, Value, cli, cli_with_input, said, wait_for};
 use crate::{ask, cluster, members, peer, primary};
 
 const MODE: [&str; 2] = ["--mode", "primary-secondary"];
@@ -45,6 +48,26 @@ fn every_node_reports_its_role_the_term_and_the_primary() {
     });
     let table = said(&cli(&["status", "--addr", &nodes[1].addr(), "-o", "table"]));
     assert!(table.contains(&format!("term {term}: n1 is the primary")), "{table}");
+}
+
+#[test]
+fn requests_wait_for_the_bootstrap_in_order_or_until_their_timeout() {
+    let mut nodes = members(3, &[]);
+    nodes[..2].iter_mut().for_each(Node::start);
+    let mut client = wait_for("n1 to listen", || Json::try_open(nodes[0].port));
+    let hasty = client.call(&json!({"cmd": "SET", "key": "k", "value": 0, "timeout_ms": 50}));
+    assert_eq!((&hasty["code"], &hasty["outcome"]), (&json!("no_cluster"), &json!("refused")));
+    let stream = TcpStream::connect(nodes[0].addr()).unwrap();
+    for mut request in [json!({"cmd": "INCR"}), json!({"cmd": "INCR"}), json!({"cmd": "GET"})] {
+        (request["key"], request["timeout_ms"]) = (json!("k"), json!(30_000));
+        writeln!(&stream, "{request}").unwrap();
+    }
+    nodes[2].start();
+    let replies = BufReader::new(&stream).lines().take(3);
+    let replies: Vec<serde_json::Value> =
+        replies.map(|line| serde_json::from_str(&line.unwrap()).unwrap()).collect();
+    let values: Vec<_> = replies.iter().map(|reply| &reply["value"]).collect();
+    assert_eq!(values, [&json!(1), &json!(2), &json!("2")], "{replies:?}");
 }
 
 #[test]

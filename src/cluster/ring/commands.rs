@@ -3,7 +3,7 @@
 
 use std::collections::BTreeSet;
 
-use super::state::{Departure, Stage, meets_every_majority};
+use super::state::{Departure, Stage};
 use super::{
     CODE_BAD_REPLICAS, CODE_CANNOT_CANCEL, CODE_CHANGE_RUNNING, CODE_LAST_COPY, CODE_MEMBER_ALIVE,
     CODE_MEMBER_DOWN, CODE_NO_CLUSTER, CODE_NO_MAJORITY, CODE_NOT_UPGRADED, CODE_OLD_MEMBER,
@@ -188,22 +188,7 @@ impl Cluster {
         }
         let names = next.names(&lost);
         let mut plan = summary(format!("remove {names} at once, then restore the replica sets"));
-        for set in &next.table {
-            let left = set.iter().filter(|node| !lost.contains(node)).count();
-            plan.partitions_lost += u16::from(left == 0);
-            plan.partitions_at_risk +=
-                u16::from((1..meets_every_majority(set.len())).contains(&left));
-        }
-        let (all, gone, weak) = (next.partitions, plan.partitions_lost, plan.partitions_at_risk);
-        if gone > 0 {
-            plan.warnings.push(format!("{gone} of {all} partitions lose every copy, and all keys"));
-        }
-        if weak > 0 {
-            plan.warnings.push(format!(
-                "{weak} of {all} partitions lose a majority: acknowledged writes and deletes that \
-                 had not reached a surviving replica are lost"
-            ));
-        }
+        self.count_losses(next, &lost, &mut plan);
         plan.warnings.push(format!(
             "writes that only {names} acknowledged are lost; never start {names} again with the \
              old data directory"

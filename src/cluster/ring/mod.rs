@@ -8,6 +8,7 @@
 mod api;
 mod commands;
 mod driver;
+mod losses;
 mod replace;
 mod report;
 mod state;
@@ -25,5 +26,5 @@ pub use api::{
 pub(super) use driver::Driver;
 pub use replace::JoinOptions;
 pub use report::Report;
-pub(crate) use report::ShardReport;
+pub(crate) use report::{Obstacle, ShardReport};
 pub(crate) use state::{RingState, Stage, meets_every_majority};

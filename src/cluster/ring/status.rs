@@ -3,9 +3,12 @@
 use std::collections::BTreeSet;
 
 use super::state::Stage;
-use super::{ChangeStatus, MemberStatus, Report, Status};
+use super::{ChangeStatus, MemberStatus, Obstacle, Report, Status};
 use crate::causality::NodeId;
 use crate::cluster::{Cluster, Layout};
+
+/// How long a member may take to report on a new phase before it is named, in milliseconds.
+const CONFIRM_MS: u64 = 10_000;
 
 impl Cluster {
     /// The ring as this node sees it; `None` before it is a member. O(partitions * members).
@@ -96,10 +99,14 @@ impl Cluster {
             needed.extend(self.absent_owners(layout));
             needed.extend(&layout.extension.ring.joining);
         }
+        let mut involved = awaited.clone();
         // An awaited node may itself wait for replicas to copy from or to hand over to.
         for id in layout.partition_ids().filter(|&id| layout.joint_row(id).is_some()) {
             let row = layout.row(id);
             let is_open = layout.holders(id).iter().any(|node| awaited.contains(node));
+            if is_open && layout.stage() == Some(Stage::Moved) {
+                involved.extend(row);
+            }
             if is_open && row.iter().filter(|&&node| self.is_up(node)).count() <= row.len() / 2 {
                 needed.extend(row);
             }
@@ -112,12 +119,40 @@ impl Cluster {
                  is gone for good"
             )
         });
-        let holds_hints = |node: &&NodeId| self.report_of(**node).is_some_and(|it| it.holds_hints);
-        let hinting = awaited.iter().filter(holds_hints).map(|node| {
-            let name = &layout.roles[node].name;
-            format!("{name} holds hints; it delivers them once all of their replicas are up")
-        });
-        absent.chain(hinting).collect()
+        involved.retain(|&node| self.is_up(node));
+        absent.chain(involved.iter().filter_map(|&node| self.obstacle_of(layout, node))).collect()
+    }
+
+    /// Why a member that answers cannot do its part in the running change.
+    fn obstacle_of(&self, layout: &Layout, node: NodeId) -> Option<String> {
+        let name = &layout.roles[&node].name;
+        let Some(report) = self.report_of(node).filter(|it| it.epoch == layout.ring_epoch()) else {
+            let is_late = self.now.unix_ms > layout.ring_changed_unix_ms() + CONFIRM_MS;
+            return is_late.then(|| {
+                format!(
+                    "{name} has not confirmed this phase of the change; unless it is starting, its \
+                     disk may be full or stalled: see its log"
+                )
+            });
+        };
+        let way_out = if layout.stage() == Some(Stage::Joint) {
+            ", or run `peerage cluster cancel`"
+        } else {
+            ""
+        };
+        match report.obstacle {
+            Obstacle::None => None,
+            Obstacle::HoldsHints => Some(format!(
+                "{name} holds hints; it delivers them once all of their replicas are up"
+            )),
+            Obstacle::DiskFull => {
+                Some(format!("{name} has a full disk; free space on it{way_out}"))
+            }
+            Obstacle::MemoryFull => Some(format!(
+                "{name} has used up its memory budget; restart it with a larger \
+                 --memory-bytes{way_out}"
+            )),
+        }
     }
 }
 

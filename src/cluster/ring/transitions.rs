@@ -142,15 +142,18 @@ impl Layout {
         }
         let mut survivors: Vec<NodeId> =
             self.roles.keys().copied().filter(|node| !lost.contains(node)).collect();
+        let given_up = survivors.iter().copied().filter(|&node| self.is_given_up(node));
+        let dead: BTreeSet<NodeId> = given_up.chain(lost.iter().copied()).collect();
         let is_owner = |node: &NodeId| self.roles[node].capacity > 0 && !self.is_leaving(*node);
         if survivors.iter().any(is_owner) {
             survivors.retain(is_owner);
         }
         for (index, set) in self.table.iter_mut().enumerate() {
             set.retain(|node| !lost.contains(node));
-            if set.is_empty() {
+            if set.iter().all(|node| dead.contains(node)) {
                 let other = change.iter().flat_map(|change| &change.other.0[index]);
-                let holder = other.copied().find(|node| !lost.contains(node));
+                let holder = other.copied().find(|node| !dead.contains(node));
+                set.clear();
                 set.push(holder.unwrap_or(survivors[index % survivors.len()]));
             }
         }

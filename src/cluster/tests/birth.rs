@@ -278,3 +278,22 @@ fn through_crashes_and_cuts_one_cluster_is_born() {
         assert!(result.is_ok(), "seed {seed}");
     }
 }
+
+#[test]
+fn nodes_with_a_peer_list_bootstrap_as_soon_as_the_last_one_is_there() {
+    for seed in 0..20 {
+        let mut world = World::new(seed, &[&[1, 2], &[0, 2], &[0, 1]]);
+        for node in 0..3 {
+            let options = &mut world.nodes[node].options;
+            let others = (0..3).filter(|&other| other != node);
+            options.peer_names = others.map(|other| format!("n{other}")).collect();
+            options.mode = Some(crate::api::Mode::PrimarySecondary);
+            options.bootstrap_delay_ms = 2_000;
+            world.start(node);
+            world.run_ms(if node < 2 { 1_500 + seed * 10 } else { 150 });
+            assert_eq!(world.layout(0).is_some(), node == 2, "{}", world.describe());
+        }
+        world.assert_converged();
+        assert!(world.layout(0).unwrap().extension.first_primary.is_some());
+    }
+}

@@ -3,7 +3,7 @@
 
 use super::life::born;
 use super::world::{World, settings};
-use crate::cluster::ring::{self, Command, Plan, ShardReport, Stage, Status};
+use crate::cluster::ring::{self, Command, Obstacle, Plan, ShardReport, Stage, Status};
 use crate::cluster::{Phase, Refusal};
 
 fn name(name: &str) -> String {
@@ -117,6 +117,69 @@ fn a_change_survives_the_restart_of_every_node_in_either_stage() {
     let layout = world.layout(0).unwrap();
     assert_eq!((layout.roles.len(), layout.voters.len(), layout.stage()), (3, 3, None));
     assert!(refusal_of(&world, 3).starts_with("removed"));
+}
+
+#[test]
+fn a_removed_node_does_not_start_again_even_if_no_member_answers() {
+    let mut world = born(4);
+    run(&mut world, 0, Command::Remove(name("n3"))).unwrap();
+    settle(&mut world);
+    let last = world.layout(0).unwrap().clone();
+    (0..4).for_each(|node| world.kill(node));
+    world.store_layout(3, &last);
+    world.start(3);
+    world.run_ms(1);
+    assert!(refusal_of(&world, 3).starts_with("removed"));
+}
+
+#[test]
+fn a_forced_removal_counts_members_that_are_already_gone() {
+    for (replicas, removes_first) in [(3, true), (3, false), (2, true)] {
+        let mut world = born(7);
+        run(&mut world, 0, Command::SetReplicas(replicas)).unwrap();
+        settle(&mut world);
+        // Two members that share a partition, neither of which is the one that is asked.
+        let table = world.layout(0).unwrap().table.clone();
+        let set = table.iter().find(|set| !set.contains(&world.id(0))).unwrap();
+        let pair = [set[0], set[1]];
+        let [first, second] = pair.map(|id| (0..7).find(|&node| world.id(node) == id).unwrap());
+        let shared = table.iter().filter(|set| pair.iter().all(|id| set.contains(id))).count();
+        world.kill(first);
+        world.kill(second);
+        world.run_ms(1_000);
+        if removes_first {
+            run(&mut world, 0, Command::Remove(format!("n{first}"))).unwrap();
+        }
+        let plan = run(&mut world, 0, Command::ForceRemove(vec![format!("n{second}")])).unwrap();
+        let counted = [plan.partitions_lost, plan.partitions_at_risk].map(usize::from);
+        assert_eq!(counted, if replicas == 2 { [shared, 0] } else { [0, shared] });
+        assert!(plan.warnings.iter().any(|it| it.contains(&format!("count on n{first}:"))));
+        let layout = world.layout(0).unwrap();
+        assert!(layout.table.iter().all(|set| set.iter().any(|id| !pair.contains(id))));
+    }
+}
+
+#[test]
+fn a_change_names_the_member_that_is_full_or_does_not_report() {
+    let mut world = born(3);
+    let newcomer = join(&mut world, 3, true);
+    report(&mut world, 0..3);
+    world.run_ms(10_000);
+    let waits_for = status(&mut world, 0).waits_for;
+    assert!(waits_for[0].starts_with("n3 has not confirmed"), "{waits_for:?}");
+    let epoch = world.layout(0).unwrap().ring_epoch();
+    for (obstacle, expected) in [
+        (Obstacle::DiskFull, Some("n3 has a full disk")),
+        (Obstacle::MemoryFull, Some("n3 has used up its memory budget")),
+        (Obstacle::None, None),
+    ] {
+        let report = ShardReport { epoch, pending: 1, obstacle, ..ShardReport::default() };
+        world.update(newcomer, |cluster| cluster.on_shard_report(report));
+        world.run_ms(2_000);
+        let waits_for = status(&mut world, 0).waits_for;
+        let causes: Vec<&str> = waits_for.iter().filter_map(|it| it.split(';').next()).collect();
+        assert_eq!(causes, expected.as_slice());
+    }
 }
 
 #[test]

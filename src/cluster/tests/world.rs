@@ -248,6 +248,13 @@ impl World {
         self.nodes[node] = Node::new(self.nodes[node].settings.clone());
     }
 
+    /// Puts a layout on the disk of a stopped node, as a clean shutdown after adopting it does.
+    pub(super) fn store_layout(&mut self, node: usize, layout: &Layout) {
+        let mut out = Output::default();
+        Journal::default().remember_layout(layout, &mut out);
+        self.nodes[node].disk.extend(out.records.into_iter().map(|(_, it)| (it.slot, it.body)));
+    }
+
     /// Backs up a node's disk.
     pub(super) fn back_up(&mut self, node: usize) {
         let state = &mut self.nodes[node];

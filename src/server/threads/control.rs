@@ -586,7 +586,12 @@ async fn redial(control: Rc<Control>, addr: String) {
             }
             Err(reason) => control.step(Input::DialFailed { addr: addr.clone(), reason }),
         }
-        control.pause(wait_ms).await;
+        // The new link of a node without a cluster may come from this seed, under another name.
+        let awaits_seed = known.is_none() && control.shared.view.borrow().layout.is_none();
+        tokio::select! {
+            () = control.pause(wait_ms) => {}
+            () = control.links_changed.notified(), if awaits_seed => control.pause_briefly().await,
+        }
         wait_ms = (wait_ms * 2).min(REDIAL_MS_MAX);
     }
 }

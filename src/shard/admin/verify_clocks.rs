@@ -5,9 +5,10 @@
 //! Later writes do not move the target, so replicas under constant load can still be found equal.
 //! No quorum is needed: a replica that is unreachable or silent is reported as such.
 
+use super::verify_keys::Depth;
 use crate::api::{Compared, Fault, Op, Reply, Request, Standing, VERIFIED_MAX, Verified};
 use crate::causality::{NodeId, PartitionClock};
-use crate::hash::PartitionId;
+use crate::hash::{PartitionId, SLOTS};
 use crate::shard::dispatch::Operation;
 use crate::shard::dispatch::operations::OperationId;
 use crate::shard::message::Message;
@@ -70,12 +71,13 @@ impl Shard {
         let partitions = self.layout().ok_or_else(|| self.no_cluster())?.partitions;
         let origin = Origin::Client(ticket);
         let deadline = step.now.mono.plus_ms(u64::from(request.left_ms));
-        if from.0 >= partitions {
+        let depth = if request.previous { Depth::Contents } else { Depth::Keys };
+        if from.0 >= if keys && request.previous { SLOTS } else { partitions } {
             self.answer(step, origin, Seq(0), Reply::Verified(Verified::default()));
             return Ok(());
         }
         if keys {
-            return self.begin_matching(step, (origin, deadline), from);
+            return self.begin_matching(step, (origin, deadline), depth, from);
         }
         let end = from.0.saturating_add(limit.clamp(1, VERIFIED_MAX)).min(partitions);
         let operation = VerifyClocksOp {

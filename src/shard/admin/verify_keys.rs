@@ -1,21 +1,23 @@
 //! VERIFY by keys: checks whether the replicas of a partition hold the same versions of every key.
 //!
-//! Range by range, each replica lists its keys and dots, without values. Keys that differ are
-//! rechecked after a delay, because a write may have been in flight. Each replica then reports its
-//! versions and vector clock for them, which shows which replica is behind. This finds what a clock
+//! Range by range, each replica lists its keys and dots, with a digest of each value. Below feature
+//! level 3 it sends the values instead. For keys whose dots differ, each replica then reports its
+//! versions and vector clock, which shows which replica is behind. This finds what a clock
 //! comparison cannot: bit rot, or a clock that claims more than its replica holds.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 
+use super::contents::{self, Version};
 use crate::api::{Compared, Fault, Holding, Reply, Scan, Standing, Verified};
 use crate::causality::{Dot, NodeId, Object};
-use crate::hash::{BucketId, Key, PartitionId, Token};
+use crate::hash::{BucketId, Key, PartitionId, SLOTS, Token};
 use crate::limits::{PAGE_KEYS_MAX, WRITE_TIMEOUT_MS};
 use crate::shard::dispatch::Operation;
 use crate::shard::dispatch::operations::OperationId;
-use crate::shard::message::{Message, PageOf};
+use crate::shard::message::{CallId, Message, PageOf};
+use crate::shard::ring::RingMessage;
 use crate::shard::{Origin, REPLICA_SET_MAX, ReplicaSet, Seq, Shard, StepContext, Table};
 use crate::time::{Hlc, Mono};
 
@@ -27,6 +29,17 @@ const PATIENCE_MS: u32 = 5 * WRITE_TIMEOUT_MS;
 const SUSPECTS_MAX: usize = 1_000;
 /// Request indexes per key: one for each replica.
 const MEMBERS: usize = REPLICA_SET_MAX;
+/// Listings after which a comparison of contents ends at the next slot, to stay within its timeout.
+const LISTINGS_MAX: u32 = if cfg!(test) { 1 } else { 64 };
+
+/// Which differences a comparison reports.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(in crate::shard) enum Depth {
+    /// All that are still there after a delay.
+    Keys,
+    /// Only those that no write in flight explains. It needs no delay, and its cursors are slots.
+    Contents,
+}
 
 /// A key comparison that is waiting for replicas.
 #[derive(Debug)]
@@ -44,9 +57,17 @@ pub(in crate::shard) struct VerifyKeysOp {
     suspects: BTreeMap<Key, Vec<Option<Holding>>>,
     stage: Stage,
     equal_ms: u64,
+    depth: Depth,
+    /// Whether the replicas send digests instead of values.
+    has_digests: bool,
+    /// Where the current range begins, and how many ranges have been listed.
+    cursor: Token,
+    listings: u32,
+    /// The cursor of the reply.
+    next: Option<PartitionId>,
 }
 
-type List = (BTreeMap<Key, Vec<Dot>>, Option<Token>);
+type List = (BTreeMap<Key, Vec<Version>>, Option<Token>);
 /// A listing as a replica sends it.
 type Listed = (Vec<(Key, Object)>, Option<Token>);
 
@@ -63,10 +84,16 @@ impl Shard {
         &mut self,
         step: &mut StepContext<'_, T>,
         (origin, deadline): (Origin, Mono),
-        partition: PartitionId,
+        depth: Depth,
+        from: PartitionId,
     ) -> Result<(), Fault> {
+        let layout = self.layout().ok_or_else(|| self.no_cluster())?;
+        let units = if depth == Depth::Contents { SLOTS } else { layout.partitions };
+        let cursor = from.tokens(units).0;
+        let partition = cursor.partition(layout.partitions);
+        let next = partition.tokens(layout.partitions).1.0.checked_add(1);
+        let (next, has_digests) = (next.map(|it| Token(it).partition(units)), layout.has_level_3());
         let replica_set = self.replica_set(partition).ok_or_else(|| self.no_cluster())?;
-        let partitions = self.layout().ok_or_else(|| self.no_cluster())?.partitions;
         let standing = |&node: &NodeId| {
             if self.reaches(node) { Standing::Equal } else { Standing::Silent }
         };
@@ -83,10 +110,18 @@ impl Shard {
             suspects: BTreeMap::new(),
             stage: Stage::Listing,
             equal_ms: self.equal_ms(partition),
+            depth,
+            has_digests,
+            cursor,
+            listings: 0,
+            next,
         };
         let id = operation.id;
-        let from = partition.tokens(partitions).0;
-        let operation = Box::new(operation).list(self, step, from);
+        let operation = if depth == Depth::Contents && replica_set.len() == 1 {
+            Box::new(operation).finish(self, step)
+        } else {
+            Box::new(operation).list(self, step, cursor)
+        };
         self.wait(id, operation.map(Operation::VerifyKeys));
         Ok(())
     }
@@ -110,23 +145,16 @@ impl VerifyKeysOp {
         cursor: Token,
     ) -> Option<Box<Self>> {
         self.wake = step.now.mono.plus_ms(u64::from(PATIENCE_MS));
+        (self.cursor, self.listings) = (cursor, self.listings + 1);
         self.lists = self.replica_set.iter().map(|_| None).collect();
         for (member, &node) in
             self.replica_set.iter().enumerate().filter(|(it, _)| self.counts(*it))
         {
-            let message = Message::Page {
-                call: shard.operations.call(self.id, member),
-                partition: self.partition,
-                scan: Scan {
-                    bucket: BucketId(0),
-                    cursor,
-                    limit: u32::try_from(PAGE_KEYS_MAX).expect("a page holds a thousand keys"),
-                    prefix: Bytes::new(),
-                    pattern: Bytes::new(),
-                    values: false,
-                },
-                of: PageOf::Replica,
-                left_ms: PATIENCE_MS,
+            let (call, partition) = (shard.operations.call(self.id, member), self.partition);
+            let message = if self.has_digests {
+                Message::Ring(RingMessage::AskDigests { call, partition, cursor })
+            } else {
+                listing(call, partition, cursor)
             };
             shard.send(step, Seq(0), node, message);
         }
@@ -146,9 +174,14 @@ impl VerifyKeysOp {
         }
         match page {
             Some((items, next)) => {
-                let dots = |(key, object): (Key, Object)| (key, object.dots().collect());
+                let versions = |(key, mut object): (Key, Object)| {
+                    if !self.has_digests {
+                        object.entries.iter_mut().for_each(contents::replace_value_by_digest);
+                    }
+                    (key, object.entries.into_iter().map(Version::of).collect())
+                };
                 let listed = items.into_iter().filter(|(_, object)| !object.entries.is_empty());
-                self.lists[member] = Some((listed.map(dots).collect(), next));
+                self.lists[member] = Some((listed.map(versions).collect(), next));
             }
             None => self.standings[member] = Standing::Rebuilding,
         }
@@ -231,12 +264,15 @@ impl VerifyKeysOp {
             self.judge();
             return self.finish(shard, step);
         }
-        let next = self.find_suspects();
+        let next = self.find_suspects(step.now.unix_ms);
         if let Some(next) = next {
             return self.list(shard, step, next);
         }
         if self.suspects.is_empty() {
             return self.finish(shard, step);
+        }
+        if self.depth == Depth::Contents {
+            return self.ask(shard, step);
         }
         self.stage = Stage::Settling;
         self.wake = step.now.mono.plus_ms(SETTLING_MS);
@@ -244,24 +280,40 @@ impl VerifyKeysOp {
     }
 
     /// Records the differing keys of this range. Returns the start of the next range.
-    fn find_suspects(&mut self) -> Option<Token> {
-        let counted = (0..self.replica_set.len()).filter(|&member| self.counts(member));
-        let lists: Vec<&List> = counted.filter_map(|member| self.lists[member].as_ref()).collect();
-        let end = lists.iter().filter_map(|(_, next)| *next).min();
-        let (first, others) = lists.split_first()?;
-        let first = &first.0;
-        let is_listed = |key: &&Key| end.is_none_or(|end| key.token < end);
-        let mut found = Vec::new();
-        for other in others.iter().map(|list| &list.0) {
-            let keys = first.keys().chain(other.keys()).filter(is_listed);
-            found.extend(keys.filter(|key| first.get(*key) != other.get(*key)).cloned());
-        }
-        for key in found {
-            if self.suspects.len() < SUSPECTS_MAX {
-                self.suspects.insert(key, vec![None; self.replica_set.len()]);
+    fn find_suspects(&mut self, unix_ms: u64) -> Option<Token> {
+        let lists = std::mem::take(&mut self.lists).into_iter().enumerate();
+        let counted = lists.filter(|(member, _)| self.counts(*member));
+        let lists: Vec<(usize, List)> = counted.filter_map(|(at, it)| Some((at, it?))).collect();
+        let next = lists.iter().filter_map(|(_, (_, next))| *next).min();
+        let may_stop = self.depth == Depth::Contents && self.listings >= LISTINGS_MAX;
+        let stop = next.map(Token::slot).filter(|&slot| may_stop && slot > self.cursor.slot());
+        let end = stop.map(|slot| Token::of_slot(slot).0).or(next);
+        let keys = lists.iter().flat_map(|(_, (keys, _))| keys.keys());
+        let keys: BTreeSet<&Key> =
+            keys.filter(|key| end.is_none_or(|end| key.token < end)).collect();
+        for key in keys {
+            let held =
+                lists.iter().map(|(_, (keys, _))| keys.get(key).map_or(&[][..], Vec::as_slice));
+            let held: Vec<&[Version]> = held.collect();
+            if held.windows(2).all(|pair| pair[0] == pair[1]) {
+                continue;
+            }
+            // Replicas remove an expired value at different times, and without a write.
+            let expires = |it: &Version| (1..=unix_ms + SETTLING_MS).contains(&it.expiry_ms);
+            let mut is_judged =
+                self.depth == Depth::Contents && held.iter().copied().flatten().any(expires);
+            for ((member, _), mine) in lists.iter().zip(&held) {
+                if contents::has_other_value(mine, &held) {
+                    self.standings[*member] = Standing::Behind(self.standings[*member].lacks() + 1);
+                    is_judged = true;
+                }
+            }
+            if !is_judged && self.suspects.len() < SUSPECTS_MAX {
+                self.suspects.insert(key.clone(), vec![None; self.replica_set.len()]);
             }
         }
-        end
+        self.next = stop.map(PartitionId).or(self.next);
+        next.filter(|_| stop.is_none())
     }
 
     fn ask<T: Table>(
@@ -288,16 +340,17 @@ impl VerifyKeysOp {
         for answers in self.suspects.values() {
             for (member, answer) in answers.iter().enumerate() {
                 let others = answers.iter().flatten();
-                let is_behind = answer
-                    .as_ref()
-                    .is_some_and(|mine| others.clone().any(|other| is_behind(mine, other)));
+                let is_behind = answer.as_ref().is_some_and(|mine| match self.depth {
+                    Depth::Keys => others.clone().any(|other| is_behind(mine, other)),
+                    Depth::Contents => contents::has_other_siblings(mine, others.clone()),
+                });
                 if is_behind {
                     self.standings[member] = Standing::Behind(self.standings[member].lacks() + 1);
                 }
             }
         }
         let is_equal = self.standings.iter().all(|it| *it == Standing::Equal);
-        if is_equal && self.suspects.len() >= SUSPECTS_MAX {
+        if is_equal && self.depth == Depth::Keys && self.suspects.len() >= SUSPECTS_MAX {
             // More keys may differ, and those were not rechecked.
             self.standings.fill(Standing::Silent);
         }
@@ -315,13 +368,23 @@ impl VerifyKeysOp {
         if compared.is_equal() {
             compared.equal_ms = step.now.unix_ms;
         }
-        let partitions = shard.layout().map_or(0, |layout| layout.partitions);
-        let next = self.partition.0 + 1;
-        let next = (next < partitions).then_some(PartitionId(next));
-        let reply = Reply::Verified(Verified { partitions: vec![compared], next });
+        let reply = Reply::Verified(Verified { partitions: vec![compared], next: self.next });
         shard.answer(step, self.origin, Seq(0), reply);
         None
     }
+}
+
+/// The request for a page of a replica's keys with their values.
+pub(in crate::shard) fn listing(call: CallId, partition: PartitionId, cursor: Token) -> Message {
+    let scan = Scan {
+        bucket: BucketId(0),
+        cursor,
+        limit: u32::try_from(PAGE_KEYS_MAX).expect("a page holds a thousand keys"),
+        prefix: Bytes::new(),
+        pattern: Bytes::new(),
+        values: true,
+    };
+    Message::Page { call, partition, scan, of: PageOf::Replica, left_ms: PATIENCE_MS }
 }
 
 /// Whether a replica has never seen a version that another holds, holds a version that the other

@@ -15,6 +15,7 @@ use crate::causality::{Entry, NodeId, Object, PartitionClock, VersionVector};
 use crate::hash::{Key, PartitionId, Token};
 use crate::limits::{PAGE_BYTES_MAX, PAGE_KEYS_MAX};
 use crate::redis::Glob;
+use crate::shard::admin::contents::replace_value_by_digest;
 use crate::shard::message::{CallId, Message, Nack, PageOf};
 use crate::shard::partition::Partition;
 use crate::shard::table::{IndexEntry, Lookup};
@@ -86,6 +87,8 @@ struct Filter {
     scan: Scan,
     glob: Option<Glob>,
     of: PageOf,
+    /// Whether each value is replaced by its digest.
+    digests: bool,
 }
 
 /// The result of one slice of work on a page.
@@ -108,10 +111,31 @@ impl Shard {
         from: NodeId,
         message: Message,
     ) {
+        self.serve_page(step, from, message, false);
+    }
+
+    /// Begins to read a page with a digest in place of each value.
+    pub(in crate::shard) fn begin_digests<T: Table>(
+        &mut self,
+        step: &mut StepContext<'_, T>,
+        from: NodeId,
+        message: Message,
+    ) {
+        self.serve_page(step, from, message, true);
+    }
+
+    fn serve_page<T: Table>(
+        &mut self,
+        step: &mut StepContext<'_, T>,
+        from: NodeId,
+        message: Message,
+        digests: bool,
+    ) {
         let Message::Page { call, partition, scan, of, left_ms } = message else {
             unreachable!("the caller matched a Page");
         };
-        if let Err(why) = self.begin_page(step, from, call, partition, scan, of, left_ms) {
+        if let Err(why) = self.begin_page(step, from, call, partition, scan, (of, digests), left_ms)
+        {
             self.answer_page(step, from, call, Err(why));
         }
     }
@@ -124,7 +148,7 @@ impl Shard {
         call: CallId,
         partition: PartitionId,
         scan: Scan,
-        of: PageOf,
+        (of, digests): (PageOf, bool),
         left_ms: u32,
     ) -> Result<(), Nack> {
         let layout = self.layout().ok_or(Nack::NotOwner)?;
@@ -153,7 +177,7 @@ impl Shard {
             limit,
             cursor: scan.cursor.max(first),
             last,
-            filter: Filter { scan, glob, of },
+            filter: Filter { scan, glob, of, digests },
             ahead: VecDeque::new(),
             known,
             depends_on: owned.newest(),
@@ -465,12 +489,14 @@ impl Filter {
     /// Prepares an object for sending. It is filled, except in a comparison, whose receiver has the
     /// clock.
     fn cut(&self, owned: &Partition, token: Token, stored: Object) -> Object {
-        let is_listed = self.compares() && !self.scan.values;
+        let is_listed = self.compares() && (!self.scan.values || self.digests);
         let mut object = if is_listed { stored } else { owned.filled(token, stored) };
         if self.of == PageOf::Remains && owned.is_cut(token) {
             object.ctx = VersionVector::new();
         }
-        if !self.scan.values {
+        if self.digests {
+            object.entries.iter_mut().for_each(replace_value_by_digest);
+        } else if !self.scan.values {
             object.entries.iter_mut().for_each(Entry::leave_out_value);
         }
         object

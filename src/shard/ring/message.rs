@@ -7,7 +7,7 @@ use crate::api::RequestId;
 use crate::causality::PartitionClock;
 use crate::hash::{Key, PartitionId, Token};
 use crate::shard::Stamp;
-use crate::shard::message::{Message, Route};
+use crate::shard::message::{CallId, Message, Route};
 
 /// A message for ring changes. Replies are routed by partition, like requests.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -37,6 +37,16 @@ pub enum RingMessage {
     AskRequests(RequestsPage),
     /// The page.
     Requests(Box<Requests>),
+    /// Asks a replica for a page of its keys with a digest in place of each value, for VERIFY. The
+    /// response is a `PageReply`. Sent from feature level 3 on.
+    AskDigests {
+        /// The call id for the response.
+        call: CallId,
+        /// The partition.
+        partition: PartitionId,
+        /// Where the page begins.
+        cursor: Token,
+    },
 }
 
 /// The position of a remembered request: its key's token, its id and its fingerprint.
@@ -67,9 +77,9 @@ impl RingMessage {
     pub(in crate::shard) fn route(&self) -> Route {
         match self {
             Self::Fenced { message, .. } => message.route(),
-            Self::AskClock { partition } | Self::Clock { partition, .. } => {
-                Route::Partition(*partition)
-            }
+            Self::AskClock { partition }
+            | Self::Clock { partition, .. }
+            | Self::AskDigests { partition, .. } => Route::Partition(*partition),
             Self::AskRequests(page) => Route::Partition(page.partition),
             Self::Requests(reply) => Route::Partition(reply.page.partition),
         }

@@ -16,11 +16,12 @@ use std::collections::BTreeSet;
 pub use message::RingMessage;
 pub(super) use quorum::Quorum;
 
+use super::admin::verify_keys::listing;
 use super::dispatch::Operation;
 use super::partition::Partition;
 use super::{Recovered, Seq, Shard, StepContext, Table};
 use crate::causality::{NodeId, PartitionClock};
-use crate::cluster::ring::ShardReport;
+use crate::cluster::ring::{Obstacle, ShardReport};
 use crate::cluster::{Layout, Recall};
 use crate::hash::PartitionId;
 use crate::time::Mono;
@@ -140,6 +141,9 @@ impl Shard {
             RingMessage::Clock { partition, clock } => self.on_clock(step, from, partition, &clock),
             RingMessage::AskRequests(page) => self.on_ask_requests(step, from, page),
             RingMessage::Requests(reply) => self.on_requests(step, from, *reply),
+            RingMessage::AskDigests { call, partition, cursor } => {
+                self.begin_digests(step, from, listing(call, partition, cursor));
+            }
         }
     }
 
@@ -156,7 +160,7 @@ impl Shard {
             self.transfers_on_time(step);
             self.handovers_on_time(step);
             self.purges_on_time(step);
-            self.report();
+            self.report(step.table);
         }
         let is_changing = self.layout().is_some_and(|layout| layout.stage().is_some());
         let ring = &mut self.ring;
@@ -167,7 +171,7 @@ impl Shard {
         }
     }
 
-    fn report(&mut self) {
+    fn report(&mut self, table: &impl Table) {
         let (Some(layout), Some(me)) = (self.layout(), self.me()) else { return };
         let is_pending = |owned: &&Partition| {
             let id = owned.id();
@@ -182,11 +186,17 @@ impl Shard {
         };
         let count = |count: usize| u16::try_from(count).expect("a ring has few partitions");
         let rebuilding = self.partitions.iter().filter(|owned| owned.is_rebuilding());
+        let obstacle = match layout.stage() {
+            _ if layout.is_leaving(me) && !self.hints.is_empty() => Obstacle::HoldsHints,
+            Some(_) if table.is_full() => Obstacle::DiskFull,
+            Some(_) if table.is_out_of_memory() => Obstacle::MemoryFull,
+            Some(_) | None => Obstacle::None,
+        };
         let report = ShardReport {
             shard: self.id.0,
             epoch: layout.ring_epoch(),
             pending: count(self.partitions.iter().filter(is_pending).count()),
-            holds_hints: layout.is_leaving(me) && !self.hints.is_empty(),
+            obstacle,
             leftover: count(self.ring.purges.len()),
             rebuilding: rebuilding.map(Partition::id).collect(),
         };

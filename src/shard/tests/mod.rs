@@ -18,3 +18,4 @@ mod scan;
 mod scenarios;
 mod sessions;
 mod sync;
+mod verify;

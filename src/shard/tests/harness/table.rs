@@ -196,6 +196,11 @@ impl MemoryTable {
 }
 
 impl MemoryTable {
+    /// Silently replaces the value of a key, and keeps its dot.
+    pub(in crate::shard) fn alter(&mut self, key: &Key, value: &'static str) {
+        self.objects.get_mut(key).expect("it holds the key").0.entries[0].payload = value.into();
+    }
+
     /// Silently loses a key, as if it had never been put.
     pub(in crate::shard) fn lose(&mut self, key: &Key) {
         self.objects.remove(key).expect("it holds the key");
