@@ -27,6 +27,7 @@ mod tls;
 
 pub use data_dir::DirectoryError;
 pub use data_dir::identity::IdentityError;
+pub(crate) use data_dir::may_belong_to;
 pub(crate) use extras::Extras;
 pub(crate) use memory::tune_allocator;
 pub use metrics::{Counter, Metrics};

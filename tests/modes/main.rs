@@ -29,7 +29,7 @@ fn members(count: usize, options: &[&str]) -> Vec<Node> {
     for (index, node) in nodes.iter_mut().enumerate() {
         let mut others = peers.clone();
         others.remove(index);
-        node.options(&["--mode", "primary-secondary", "--peers", &others.join(",")]);
+        node.options(&["--peers", &others.join(",")]);
         node.options(options);
     }
     nodes[0].options(&["--primary"]);

@@ -1,6 +1,7 @@
 //! Settings of `serve` for joining a cluster, and warnings about flags that the cluster overrides.
 
 use std::num::NonZeroU16;
+use std::path::PathBuf;
 
 use clap::Args;
 use serde::Deserialize;
@@ -37,13 +38,14 @@ pub(crate) struct ClusterSettings {
     replace: Option<bool>,
 }
 
-/// The settings that a cluster decides for its members, where they were given explicitly.
+/// The settings for which it matters whether they were given explicitly.
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(default)]
 pub(crate) struct Requested {
     pub(crate) replicas: Option<u8>,
     pub(crate) partitions: Option<u16>,
     pub(super) zone: Option<String>,
+    pub(super) data_dir: Option<PathBuf>,
 }
 
 impl ClusterSettings {

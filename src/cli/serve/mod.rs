@@ -42,8 +42,8 @@ Examples:
   peerage serve --port 6380 --data-dir d2 --seed 127.0.0.1:7381
   peerage serve --port 6381 --data-dir d3 --seed 127.0.0.1:7379   three nodes that seed each other
   peerage serve --config node.toml --port 6400                    flags override the file
-  peerage serve --mode primary-secondary --node-id node1 --port 6379 --data-dir d1 \\
-    --peers node2:6380:7380,node3:6381:7381 --primary             one of three, with failover
+  peerage serve --node-id node1 --port 6379 \\
+    --peers node2:6380:7380,node3:6381:7381 --primary             one of three, with a primary
 
 Precedence, highest first: flags, PEERAGE_* variables, the settings file, defaults.
 SIGTERM or Ctrl-C shuts down gracefully: requests in flight finish and the log is synced. A second

@@ -6,6 +6,7 @@
 use std::collections::BTreeSet;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::num::NonZeroU16;
+use std::path::{Path, PathBuf};
 
 use clap::{Args, ValueEnum};
 use serde::Deserialize;
@@ -15,14 +16,14 @@ use crate::api::Mode;
 use crate::cli::failure::Failure;
 use crate::config::Config;
 use crate::limits::REPLICAS_MAX;
-use crate::server::Extras;
+use crate::server::{Extras, may_belong_to};
 
 /// Given as flags, as variables or in the file.
 #[derive(Args, Clone, Debug, Default, Deserialize)]
 #[serde(default)]
 pub(crate) struct ModeSettings {
-    /// How the cluster orders writes; fixed when it is created [default: that of the existing
-    /// cluster, else masterless]
+    /// How the cluster orders writes; fixed when it is created [default: primary-secondary with
+    /// --peers, else that of the existing cluster, else masterless]
     #[arg(long, env = "PEERAGE_MODE", hide_env_values = true)]
     mode: Option<ModeWord>,
     /// The other members, comma-separated: ID:PORT:CLUSTER_PORT on this host, or
@@ -76,11 +77,13 @@ impl ModeSettings {
     /// The names of these settings in the file.
     pub(super) const KEYS: [&str; 4] = ["mode", "peers", "primary", "redirect"];
 
-    /// Overrides `base` with the settings that were given.
+    /// Overrides `base` with the settings that were given. Peers imply the mode.
     pub(super) fn over(&self, base: Self) -> Self {
+        let peers = self.peers.clone().or(base.peers);
+        let implied = peers.as_ref().map(|_| ModeWord::PrimarySecondary);
         Self {
-            mode: self.mode.or(base.mode),
-            peers: self.peers.clone().or(base.peers),
+            mode: self.mode.or(base.mode).or(implied),
+            peers,
             primary: self.primary.or(base.primary),
             redirect: self.redirect.or(base.redirect),
         }
@@ -96,6 +99,9 @@ impl ModeSettings {
         self.check(requested).map_err(Failure::Usage)?;
         let peers = self.other_members(config).map_err(Failure::Usage)?;
         config.seeds.extend(peers.iter().map(|peer| peer.seed(config.host)));
+        if let (Some(name), Some(_), None) = (&config.node_id, &self.peers, &requested.data_dir) {
+            config.data_dir = own_directory(&config.data_dir, name);
+        }
         extras.cluster.peer_names = peers.iter().map(|peer| peer.name.to_owned()).collect();
         extras.cluster.mode = self.mode.map(ModeWord::mode);
         extras.cluster.prefers_primary = self.primary.unwrap_or_default();
@@ -119,7 +125,6 @@ impl ModeSettings {
         let flags = [
             ("--primary", self.primary == Some(true)),
             ("--redirect", self.redirect == Some(true)),
-            ("--peers", self.mode.is_none() && self.peers.is_some()),
         ];
         first_given(flags)
             .map_or(Ok(()), |flag| Err(format!("{flag} needs --mode primary-secondary")))
@@ -194,6 +199,17 @@ impl<'a> Peer<'a> {
     }
 }
 
+/// The default data directory of a node with `--peers`, so that several can start in one folder.
+/// A node that already has its data in `shared`, the ordinary default, keeps it there.
+fn own_directory(shared: &Path, name: &str) -> PathBuf {
+    if may_belong_to(shared, name) {
+        return shared.to_owned();
+    }
+    let mut own = shared.as_os_str().to_owned();
+    own.push(format!("-{}", name.replace('/', "_")));
+    own.into()
+}
+
 /// The refusal of a primary-secondary cluster with more members than a key can have replicas.
 pub(crate) fn too_many_members() -> String {
     format!("a primary-secondary cluster has at most {REPLICAS_MAX} members")
@@ -235,6 +251,26 @@ mod tests {
     }
 
     #[test]
+    fn peers_imply_the_mode_and_a_data_directory_of_the_nodes_own() {
+        let loaded = load("--node-id a --peers b:1:2 --primary").unwrap();
+        assert_eq!(loaded.extras.cluster.mode, Some(Mode::PrimarySecondary));
+        assert_eq!(loaded.config.data_dir, Path::new("peerage-data-a"));
+        let line = "--node-id a --peers b:1:2 --mode masterless --data-dir peerage-data";
+        let loaded = load(line).unwrap();
+        assert_eq!(loaded.extras.cluster.mode, Some(Mode::Masterless));
+        assert_eq!(loaded.config.data_dir, Path::new("peerage-data"));
+        assert_eq!(load("--node-id a").unwrap().config.data_dir, Path::new("peerage-data"));
+    }
+
+    #[test]
+    fn a_node_with_peers_keeps_the_directory_that_an_earlier_release_gave_it() {
+        let fixtures = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/fixtures/e919b45/single");
+        let used = fixtures.join("n1");
+        assert_eq!(own_directory(&used, "n1"), used);
+        assert_eq!(own_directory(&used, "a/b"), fixtures.join("n1-a_b"));
+    }
+
+    #[test]
     fn the_file_holds_these_settings_and_flags_override_it() {
         let file = tempfile::NamedTempFile::new().unwrap();
         let text = "mode = \"primary-secondary\"\nnode_id = \"a\"\npeers = [\"b:1:2\"]\n\
@@ -271,7 +307,7 @@ mod tests {
         for (line, expected) in [
             ("--primary", "--primary needs --mode"),
             ("--mode masterless --redirect", "--redirect needs --mode"),
-            ("--node-id a --peers b:1:2", "--peers needs --mode"),
+            ("--node-id a --peers b:1:2 --replicas 2", "--replicas does not apply"),
             ("--mode primary-secondary --peers b:1:2", "needs --node-id"),
         ] {
             assert!(load(line).unwrap_err().to_string().contains(expected), "{line}");

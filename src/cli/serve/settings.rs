@@ -27,7 +27,7 @@ pub(crate) struct Settings {
     #[arg(long, value_name = "HOST:CLUSTER_PORT", value_delimiter = ',')]
     #[arg(env = "PEERAGE_SEED", hide_env_values = true)]
     seed: Option<Vec<String>>,
-    /// Data directory [default: peerage-data]
+    /// Data directory [default: peerage-data, or peerage-data-NAME with --peers]
     #[arg(long, value_name = "DIR", env = "PEERAGE_DATA_DIR", hide_env_values = true)]
     data_dir: Option<PathBuf>,
     /// Address to listen on; any but loopback requires a cluster secret and tokens [default:
@@ -168,6 +168,7 @@ impl Settings {
             replicas: self.replicas.or(requested.replicas),
             partitions: self.partitions.or(requested.partitions),
             zone: self.zone.clone().or(requested.zone),
+            data_dir: self.data_dir.clone().or(requested.data_dir),
         };
         let modes = self.modes.over(modes);
         modes.apply(&mut config, &mut extras, &requested)?;

@@ -228,6 +228,12 @@ fn at(path: &Path) -> impl FnOnce(io::Error) -> DirectoryError {
     move |source| DirectoryError::File { path, source }
 }
 
+/// Whether a directory holds the node of this name, or an identity that cannot be read.
+pub(crate) fn may_belong_to(path: &Path, name: &str) -> bool {
+    let identity = Identity::read(&path.join("identity"));
+    identity.map_or(true, |found| found.is_some_and(|it| it.name == name))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
