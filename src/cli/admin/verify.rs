@@ -1,22 +1,25 @@
 //! `verify`: checks that replicas have converged, and reports which ones lag and by how much.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, Write};
 
 use clap::Args;
 use serde_json::json;
 
-use crate::cli::client::ClientFlags;
+use crate::cli::client::{Client, ClientFlags};
 use crate::cli::failure::Failure;
 use crate::cli::output::progress::Progress;
 use crate::cli::output::text::counted;
 use crate::cli::output::{Cell, Format, Printer};
 use crate::client::{Answer, Call};
+use crate::hash::SLOTS;
 
 /// Partitions per request.
 const PAGE: u64 = 64;
 /// Default request timeout, in milliseconds.
 const TIMEOUT_MS: u32 = 30_000;
+/// The state of a replica whose contents differ although its clock does not.
+const DIVERGED: &str = "diverged";
 /// Columns of the table of divergent partitions.
 const COLUMNS: &[&str] = &["partition", "equal_ms", "replica", "state", "lacks"];
 
@@ -25,17 +28,22 @@ const COLUMNS: &[&str] = &["partition", "equal_ms", "replica", "state", "lacks"]
 #[command(after_long_help = "\
 Examples:
   peerage verify
-  peerage verify --keys           read every key on every replica: slow, but finds corruption
+  peerage verify --clocks         only check that no replica lacks a write: reads no keys
+  peerage verify --keys           count the keys that each replica lacks; for an idle cluster
   peerage verify -o json | jq .equal
 
-Compares the replicas of every partition. Writes in flight get two seconds to arrive, and later
-writes are ignored. Lists the partitions that differ, when they were last equal, and what each
-replica is missing: events (writes), or keys with --keys.
+Compares the clocks of the replicas of every partition. Writes in flight get two seconds to arrive,
+and later writes are ignored. Where the clocks are equal, it reads every key on every replica and
+compares the values. Lists the partitions that differ, when they were last equal, and what each
+replica is missing: events (writes), or keys with --keys or if it has diverged.
 Exit codes: 0 all replicas are equal, 1 some differ or did not answer.")]
 pub(crate) struct Verify {
     /// Compare the stored keys instead of the partition clocks
     #[arg(long)]
     keys: bool,
+    /// Compare only the partition clocks, and read no keys
+    #[arg(long, conflicts_with = "keys")]
+    clocks: bool,
     #[command(flatten)]
     client: ClientFlags,
 }
@@ -56,6 +64,26 @@ struct Different {
     replicas: Vec<(String, String, u64)>,
 }
 
+impl Different {
+    /// Adds up the comparisons of contents in several parts of one partition.
+    fn of_contents(parts: Vec<Self>) -> Option<Self> {
+        let mut sum = parts.into_iter().reduce(|mut sum, part| {
+            for (all, (_, state, keys)) in sum.replicas.iter_mut().zip(part.replicas) {
+                all.2 += keys;
+                if all.1 == "equal" {
+                    all.1 = state;
+                }
+            }
+            sum
+        })?;
+        for (_, state, _) in sum.replicas.iter_mut().filter(|(.., keys)| *keys > 0) {
+            DIVERGED.clone_into(state);
+        }
+        // Equal clocks say nothing about when the contents were last equal.
+        Some(Self { equal_ms: 0, ..sum })
+    }
+}
+
 impl Verify {
     pub(crate) fn run(&self) -> Result<(), Failure> {
         let mut client = self.client.patient_client(TIMEOUT_MS)?;
@@ -74,6 +102,9 @@ impl Verify {
             }
         }
         progress.finish();
+        if !self.keys && !self.clocks {
+            findings.compare_contents(&mut client)?;
+        }
         let unit = if self.keys { "keys" } else { "events" };
         findings.show(self.client.format(), unit, &mut io::stdout().lock())?;
         findings.verdict()
@@ -81,6 +112,47 @@ impl Verify {
 }
 
 impl Findings {
+    /// Compares the contents of the partitions whose clocks are equal.
+    fn compare_contents(&mut self, client: &mut Client) -> Result<(), Failure> {
+        let known: BTreeSet<u64> = self.different.iter().map(|it| it.partition).collect();
+        let slots = u64::from(SLOTS) / self.partitions.max(1);
+        let progress = Progress::of("verify contents", "partitions", Some(self.partitions));
+        for partition in (0..self.partitions).filter(|it| !known.contains(it)) {
+            let (mut cursor, mut parts) = (partition * slots, Self::default());
+            loop {
+                let call = Call::read("VERIFY").text("cursor", &cursor.to_string());
+                let answer = client.call(&call.json("contents", "true"))?;
+                if !answer.claim("contents") {
+                    progress.finish();
+                    eprintln!(
+                        "warning: the node runs an older version, which compares only clocks"
+                    );
+                    return Ok(());
+                }
+                parts.add(&answer);
+                let before = std::mem::replace(&mut cursor, answer.number("cursor").unwrap_or(0));
+                if cursor <= before || cursor / slots != partition {
+                    break;
+                }
+            }
+            self.different.extend(Different::of_contents(parts.different));
+            progress.reach(1, partition + 1);
+        }
+        progress.finish();
+        self.different.sort_by_key(|it| it.partition);
+        Ok(())
+    }
+
+    /// For each node that has diverged, the number of keys.
+    fn diverged(&self) -> BTreeMap<&str, u64> {
+        let mut nodes = BTreeMap::new();
+        let replicas = self.different.iter().flat_map(|different| &different.replicas);
+        for (name, _, keys) in replicas.filter(|(_, state, _)| state == DIVERGED) {
+            *nodes.entry(name.as_str()).or_default() += keys;
+        }
+        nodes
+    }
+
     /// Adds one page of results and returns its number of partitions.
     fn add(&mut self, answer: &Answer) -> u64 {
         let partitions = answer.objects("partitions").unwrap_or_default();
@@ -108,7 +180,9 @@ impl Findings {
     fn nodes(&self) -> BTreeMap<&str, (u64, u64)> {
         let mut nodes = BTreeMap::new();
         let replicas = self.different.iter().flat_map(|different| &different.replicas);
-        for (name, _, lacks) in replicas.filter(|(_, state, _)| state != "equal") {
+        for (name, _, lacks) in
+            replicas.filter(|(_, state, _)| state != "equal" && state != DIVERGED)
+        {
             let node: &mut (u64, u64) = nodes.entry(name.as_str()).or_default();
             node.0 += 1;
             node.1 += lacks;
@@ -129,6 +203,14 @@ impl Findings {
                     out,
                     "{name} is behind or did not answer in {}; missing {unit}: {lacks}",
                     counted(partitions, "partition")
+                )
+                .map_err(Failure::output)?;
+            }
+            for (name, keys) in self.diverged() {
+                let keys = counted(keys, "key");
+                writeln!(
+                    out,
+                    "{name} has diverged: it has seen the same writes, but differs in {keys}"
                 )
                 .map_err(Failure::output)?;
             }
@@ -174,6 +256,7 @@ impl Findings {
             "partitions": self.partitions,
             "unit": unit,
             "nodes": nodes.collect::<Vec<_>>(),
+            "diverged": self.diverged(),
             "different": different.collect::<Vec<_>>(),
         })
     }
@@ -187,9 +270,15 @@ impl Findings {
         if self.different.is_empty() {
             return Ok(());
         }
+        let advice = if self.diverged().is_empty() {
+            "anti-entropy repairs them once the nodes can reach each other, and `peerage status` \
+             shows unreachable nodes"
+        } else {
+            "anti-entropy may not repair a replica that has diverged: if it stays so, empty that \
+             node's data directory and start it with --replace"
+        };
         Err(Failure::Failed(format!(
-            "replicas differ in {} of {} partitions; anti-entropy repairs them once the nodes can \
-             reach each other, and `peerage status` shows unreachable nodes",
+            "replicas differ in {} of {} partitions; {advice}",
             self.different.len(),
             self.partitions
         )))

@@ -75,10 +75,11 @@ pub(super) enum Field {
     Search,
     Language,
     Embedder,
+    Contents,
 }
 
 /// Fields in the order of their slots, with their names.
-const FIELDS: [(Field, &str); 52] = [
+const FIELDS: [(Field, &str); 53] = [
     (Field::Cmd, "cmd"),
     (Field::Key, "key"),
     (Field::Value, "value"),
@@ -131,6 +132,7 @@ const FIELDS: [(Field, &str); 52] = [
     (Field::Search, "search"),
     (Field::Language, "language"),
     (Field::Embedder, "embedder"),
+    (Field::Contents, "contents"),
 ];
 
 /// The fields of one object, as unparsed JSON.

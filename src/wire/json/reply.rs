@@ -25,6 +25,7 @@ use crate::api::{
 };
 use crate::causality::{Entry, SessionToken, VersionVector, written_ms};
 use crate::hash::{Key, Token};
+use crate::limits::ANSWER_BYTES_MAX;
 use crate::time::Mono;
 use crate::wire::call::{self, Replies, Walked};
 use crate::wire::merge::plain;
@@ -63,13 +64,17 @@ pub(super) enum Body {
         keys: Vec<Key>,
     },
     Keys,
+    /// Every key, or an error.
+    AllKeys,
     Count,
     Page {
         values: bool,
     },
     PageWithSiblings,
     Explain,
-    Verified,
+    Verified {
+        contents: bool,
+    },
     Conflicts,
     Outcome,
     Ttl,
@@ -182,11 +187,12 @@ impl Writer<'_> {
             | Body::Bulk { .. }
             | Body::Values { .. }
             | Body::Keys
+            | Body::AllKeys
             | Body::Count
             | Body::Page { .. }
             | Body::PageWithSiblings
             | Body::Explain
-            | Body::Verified
+            | Body::Verified { .. }
             | Body::Conflicts
             | Body::Outcome
             | Body::Ttl
@@ -252,7 +258,7 @@ impl Writer<'_> {
             (Body::PageWithSiblings, Reply::Page(page)) => self.page_with_siblings(&page),
             (Body::Explain, Reply::Explained(explained)) => self.explained(&explained, None),
             (Body::Searched, Reply::Searched(searched)) => self.searched(&searched),
-            (Body::Verified, Reply::Verified(verified)) => self.verified(&verified),
+            (Body::Verified { contents }, Reply::Verified(it)) => self.verified(&it, contents),
             (Body::Conflicts, Reply::Conflicts(conflicts)) => self.conflicts(&conflicts, facts),
             (Body::Outcome, Reply::Outcome(settled)) => self.settled(&settled),
             (Body::Defined, Reply::Defined { epoch }) => self.only("epoch", epoch),
@@ -384,6 +390,13 @@ impl Writer<'_> {
             self.number("count", walked.count);
             return self.close();
         }
+        if matches!(body, Body::AllKeys) && walked.next != Token(0) {
+            let text = format!(
+                "the keys would take more than {ANSWER_BYTES_MAX} bytes; give a limit and follow \
+                 the cursor, or use SCAN"
+            );
+            return self.fault(&Fault::BadRequest { text });
+        }
         self.base64 |= !walked.items.iter().all(|key| is_text(&key.bytes));
         self.raw(r#"{"ok":true,"keys":["#);
         for (index, key) in walked.items.iter().enumerate() {
@@ -508,7 +521,7 @@ impl Writer<'_> {
         self.raw("]");
     }
 
-    fn verified(&mut self, verified: &Verified) {
+    fn verified(&mut self, verified: &Verified, contents: bool) {
         self.raw(r#"{"ok":true,"partitions":["#);
         for (index, compared) in verified.partitions.iter().enumerate() {
             self.comma(index);
@@ -529,6 +542,9 @@ impl Writer<'_> {
             self.raw("]}");
         }
         self.raw("]");
+        if contents {
+            self.raw(r#","contents":true"#);
+        }
         self.cursor(verified.next.map_or(0, |next| u64::from(next.0)));
         self.close();
     }

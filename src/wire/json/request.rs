@@ -337,6 +337,10 @@ impl<'a> Parser<'a> {
 
     fn keys(&self) -> Result<Call, Fault> {
         let limit = self.fields.count(Field::Limit)?;
+        if limit.is_none() && self.fields.raw(Field::Cursor).is_none() {
+            // Such a client may not know about `truncated`.
+            return self.walk(Some(usize::MAX), Body::AllKeys);
+        }
         let wanted = limit.map_or(Ok(KEYS_LIMIT_DEFAULT), usize::try_from);
         let wanted = wanted.map_err(|_too_many| bad("limit is too large".to_string()))?;
         if wanted == 0 {
@@ -402,12 +406,14 @@ impl<'a> Parser<'a> {
         let from = check::first_partition(self.fields.cursor()?)?;
         let limit = self.fields.count(Field::Limit)?.unwrap_or(u32::from(VERIFIED_MAX));
         let limit = u16::try_from(limit).unwrap_or(VERIFIED_MAX);
-        let keys = self.fields.flag(Field::Keys)?;
+        let contents = self.fields.flag(Field::Contents)?;
+        let keys = self.fields.flag(Field::Keys)? || contents;
         let mut request = self.request(Op::Verify { from, limit, keys })?;
+        request.previous = contents;
         if self.fields.timeout_ms()?.is_none() {
             request.left_ms = VERIFY_TIMEOUT_MS;
         }
-        Ok(Call::one(request, self.answer(Body::Verified)?))
+        Ok(Call::one(request, self.answer(Body::Verified { contents })?))
     }
 
     /// Creates a bucket or changes its policy.

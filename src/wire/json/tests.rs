@@ -2,7 +2,9 @@
 
 use crate::api::{BucketChange, Concurrent, Fault, Level, Merge, Op, RequestId, WriteContext};
 use crate::hash::{BucketId, Key};
-use crate::limits::{BATCH_KEYS_MAX, JSON_DEPTH_MAX, KEY_BYTES_MAX};
+use crate::limits::{
+    ANSWER_BYTES_MAX, BATCH_KEYS_MAX, JSON_DEPTH_MAX, KEY_BYTES_MAX, KEYS_LIMIT_DEFAULT,
+};
 use crate::wire::testing::{VALUE_BYTES_MAX, World};
 
 /// Pairs of a line and its answer, on one connection.
@@ -492,6 +494,28 @@ fn keys_and_count_walk_page_after_page() {
     let answer = world.say("{\"cmd\":\"SCAN\",\"limit\":5000}\n");
     let answer: serde_json::Value = serde_json::from_str(&answer).unwrap();
     assert_eq!(answer["keys"].as_array().unwrap().len(), 1_000);
+}
+
+#[test]
+fn keys_without_a_limit_or_a_cursor_lists_every_key_or_fails() {
+    let mut world = World::new();
+    let mut store = |key: String| {
+        let dot = crate::causality::Dot::default();
+        let entry = crate::causality::Entry::register(dot, crate::time::Hlc(1), "v".into());
+        world.node().entries.insert(Key::plain(key), vec![entry]);
+    };
+    let count = ANSWER_BYTES_MAX / KEY_BYTES_MAX + 2_000;
+    (0..=KEYS_LIMIT_DEFAULT).for_each(|index| store(format!("short{index}")));
+    (0..count).for_each(|index| store(format!("{index:KEY_BYTES_MAX$}")));
+    let mut ask = |line: &str| -> serde_json::Value {
+        serde_json::from_str(&world.say(&format!("{line}\n"))).unwrap()
+    };
+    let all = ask(r#"{"cmd":"KEYS","prefix":"short"}"#);
+    assert_eq!(all["keys"].as_array().unwrap().len(), KEYS_LIMIT_DEFAULT + 1);
+    assert_eq!(all.get("truncated"), None);
+    assert_eq!(ask(r#"{"cmd":"KEYS","prefix":"short","cursor":0}"#)["truncated"], true);
+    let refused = ask(r#"{"cmd":"KEYS"}"#);
+    assert!(refused["code"] == "bad_request" && refused.get("keys").is_none());
 }
 
 #[test]
