@@ -1,8 +1,10 @@
-//! Programs written against release e919b45 keep working.
+//! Programs written against the releases e919b45 and ba1197c keep working.
 //!
-//! Most of this test is that it compiles. `client.rs` and `lost_update.rs` are the examples of that
-//! release, byte for byte, and must not be edited.
+//! Most of this test is that it compiles. `client.rs` and `lost_update.rs` are the examples of the
+//! first release, byte for byte, and must not be edited.
 
+mod ba1197c_paths;
+mod ba1197c_types;
 #[allow(dead_code, reason = "it needs a running node, so it is only compiled")]
 mod client;
 #[allow(dead_code, reason = "its main function runs more seeds than a test should")]
