@@ -1,4 +1,5 @@
-//! Data directories that the first release wrote open whole, and stay in its formats.
+//! Data directories and backups that earlier releases wrote open whole, and directories stay in
+//! their format until the cluster is upgraded.
 //!
 //! `tests/fixtures/record.py` made them. The addresses in their layouts lead nowhere, so the nodes
 //! find one another through their seeds.
@@ -7,30 +8,47 @@ use std::path::Path;
 
 use serde_json::{Value, json};
 
-use crate::common::{Node, wait_for};
+use crate::common::{self, Node, folder, wait_for};
+use crate::tools::{assert_verified, succeed};
 
-/// Starts the nodes of a fixture on copies of their directories.
-pub(crate) fn start_fixture(fixture: &str, count: usize) -> Vec<Node> {
-    let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/fixtures/e919b45");
+/// The script that the recording ran.
+const SCRIPT: &[u8] = b"return redis.call('INCRBY', KEYS[1], ARGV[1])";
+
+/// The files of a release whose names start with `prefix`, by the rest of their names.
+fn recorded_files(release: &str, prefix: &str) -> Vec<(String, Vec<u8>)> {
+    let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/fixtures").join(release);
     let files = std::fs::read_to_string(root.join("files.txt")).unwrap();
+    let read = |(name, length): (&str, &str)| {
+        let inner = name.strip_prefix(prefix)?;
+        let mut bytes = std::fs::read(root.join(name)).unwrap();
+        bytes.resize(length.parse().unwrap(), 0);
+        Some((inner.to_owned(), bytes))
+    };
+    files.lines().map(|line| line.split_once(' ').unwrap()).filter_map(read).collect()
+}
+
+/// The nodes of a fixture, on copies of their directories. None is started.
+fn fixture_nodes(release: &str, fixture: &str, count: usize) -> Vec<Node> {
     let mut nodes = Node::several(count);
     let first = nodes[0].cluster_port;
     let last = nodes[count - 1].cluster_port;
     for node in &mut nodes {
         std::fs::create_dir_all(node.data.join("log")).unwrap();
-        for (name, length) in files.lines().map(|line| line.split_once(' ').unwrap()) {
-            if let Some(inner) = name.strip_prefix(&format!("{fixture}/{}/", node.name)) {
-                let mut bytes = std::fs::read(root.join(name)).unwrap();
-                bytes.resize(length.parse().unwrap(), 0);
-                std::fs::write(node.data.join(inner), bytes).unwrap();
-            }
+        for (name, bytes) in recorded_files(release, &format!("{fixture}/{}/", node.name)) {
+            std::fs::write(node.data.join(name), bytes).unwrap();
         }
         if count > 1 {
             node.seed(first);
             node.seed(last);
         }
-        node.start();
     }
+    nodes
+}
+
+/// Starts the nodes of a fixture of the first release.
+pub(crate) fn start_fixture(fixture: &str, count: usize) -> Vec<Node> {
+    let mut nodes = fixture_nodes("e919b45", fixture, count);
+    nodes.iter_mut().for_each(Node::start);
     nodes.iter().for_each(Node::wait_ready);
     nodes
 }
@@ -56,10 +74,94 @@ pub(crate) fn assert_recorded_data(node: &Node) {
     }
     assert_eq!(ask(json!({"cmd": "GET", "key": "key0"}))["error"], "Key not found");
     assert_eq!(ask(json!({"cmd": "GET", "key": "bulk3"}))["value"], "b");
-    assert_eq!(ask(json!({"cmd": "GET", "key": "forked"}))["siblings"], 2);
+    let forked = ask(json!({"cmd": "GET", "key": "forked"}));
+    let siblings = (node.status()["mode"] == "masterless").then_some(2);
+    assert_eq!((&forked["value"], forked["siblings"].as_u64()), (&json!("right"), siblings));
     assert_eq!(ask(json!({"cmd": "GET", "bucket": "carts", "key": "cart"}))["value"], "apples");
     assert!(ask(json!({"cmd": "TTL", "key": "lasting"}))["ttl_ms"].as_u64().unwrap() > 1 << 40);
     assert_eq!(ask(json!({"cmd": "COUNT"}))["count"], 19 + 4 + 3);
+}
+
+/// The reply to a Redis command in database 1, sent under a request id made of one repeated byte.
+fn in_database_1(node: &Node, id: Option<&str>, commands: &[&[&[u8]]]) -> common::Value {
+    wait_for("the log to have a leader", || {
+        let mut client = node.resp();
+        client.say("SELECT 1");
+        if let Some(byte) = id {
+            client.say(&format!("KV.ID {}", byte.repeat(16)));
+        }
+        let replies: Vec<_> = commands.iter().map(|words| client.call(words)).collect();
+        replies
+            .into_iter()
+            .next_back()
+            .filter(|reply| !matches!(reply, common::Value::Error(it) if it.starts_with("UN")))
+    })
+}
+
+/// Checks what only the recording of the second release wrote.
+fn assert_level_2_data(node: &Node) {
+    let words = |command: &[&[u8]]| {
+        let reply = in_database_1(node, None, &[command]);
+        let words = reply.array().iter().map(|it| String::from_utf8_lossy(it.bytes()).into_owned());
+        words.collect::<Vec<_>>()
+    };
+    assert_eq!(words(&[b"HGETALL", b"hash"]), ["a", "1", "b", "2"]);
+    assert_eq!(words(&[b"HGETALL", b"{t}hash"]), ["f", "v"]);
+    assert_eq!(words(&[b"SMEMBERS", b"set"]), ["x", "y"]);
+    assert_eq!(words(&[b"MGET", b"scripted", b"{t}count"]), ["7", "1"]);
+    let call = |request: Value| {
+        wait_for("an answer", || Some(node.json().call(&request)).filter(|it| it["ok"] == true))
+    };
+    assert_eq!(call(json!({"cmd": "GET", "bucket": "locks", "key": "lock"}))["value"], "ada");
+    let found = call(json!({"cmd": "SEARCH", "bucket": "notes", "query": "water", "fresh": true}));
+    assert_eq!(found["hits"][0]["key"], "note", "{found}");
+}
+
+/// Retries the recorded requests that had an id. Run anew, each would return something else.
+fn assert_first_results(node: &Node) {
+    assert_eq!(in_database_1(node, Some("34"), &[&[b"SADD", b"set", b"x", b"y"]]).int(), 2);
+    let eval: &[&[u8]] = &[b"EVAL", SCRIPT, b"1", b"scripted", b"7"];
+    assert_eq!(in_database_1(node, Some("56"), &[eval]).int(), 7);
+    let block: [&[&[u8]]; 4] =
+        [&[b"MULTI"], &[b"HSET", b"{t}hash", b"f", b"v"], &[b"INCR", b"{t}count"], &[b"EXEC"]];
+    let results = in_database_1(node, Some("78"), &block);
+    assert_eq!(results.array(), [common::Value::Int(1), common::Value::Int(1)]);
+    assert_eq!(in_database_1(node, Some("9a"), &[&[b"INCRBY", b"last", b"5"]]).int(), 5);
+}
+
+#[test]
+fn directories_of_the_second_release_open_whole_before_and_after_the_upgrade() {
+    for mode in ["masterless", "primary-secondary"] {
+        let mut nodes = fixture_nodes("ba1197c", mode, 3);
+        // The last write went through n1. As followers, the others have it only as a vote.
+        nodes[1..].iter_mut().for_each(Node::start);
+        nodes[1..].iter().for_each(Node::wait_ready);
+        assert_eq!(in_database_1(&nodes[1], None, &[&[b"INCRBY", b"last", b"0"]]).int(), 5);
+        nodes[0].start();
+        nodes[0].wait_ready();
+        for (level, format) in [(2, 3), (3, 4)] {
+            for node in &nodes {
+                wait_for("the level", || (node.status()["feature_level"] == level).then_some(()));
+                assert_recorded_data(node);
+                assert_first_results(node);
+                assert_level_2_data(node);
+                wait_for("the format", || (log_format(node) == format).then_some(()));
+            }
+            assert_verified(&nodes[0]);
+            succeed(&nodes[0], "cluster upgrade --yes");
+        }
+    }
+}
+
+#[test]
+fn a_backup_of_the_second_release_restores_whole() {
+    let folder = folder();
+    let path = folder.path().join("backup");
+    std::fs::write(&path, &recorded_files("ba1197c", "backup")[0].1).unwrap();
+    let node = &Node::cluster(1, &["--partitions", "16"])[0];
+    succeed(node, &format!("backup restore {} --yes", path.display()));
+    assert_recorded_data(node);
+    assert_level_2_data(node);
 }
 
 #[test]

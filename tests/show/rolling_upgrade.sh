@@ -1,21 +1,44 @@
 #!/usr/bin/env bash
-# A three-node cluster of the first release is upgraded node by node under writes and deletes, is
-# rolled back and upgraded again, and then grows. The old binary is $PEERAGE_OLD, or is built.
+# A three-node cluster of an earlier release is upgraded node by node under load, is rolled back and
+# upgraded again, moves to the newest feature level, and then grows.
+#
+#     rolling_upgrade.sh [RELEASE [MODE]]
+#
+# Without arguments it runs e919b45, and ba1197c in both modes. The binary of a release is
+# $PEERAGE_OLD if a release is named, or is built.
 set -euo pipefail
 source "$(dirname "${BASH_SOURCE[0]}")/lib.sh"
 
-if [ -z "${PEERAGE_OLD:-}" ]; then
-    mkdir "$work/old"
-    git -C "$root" archive e919b45 | tar -x -C "$work/old"
-    (cd "$work/old" && cargo build --release --locked --quiet --target-dir target)
-    PEERAGE_OLD=$work/old/target/release/peerage
-fi
-mapfile -t extra < <(free_ports 4)
+build() { # build RELEASE: prints the path of its binary
+    mkdir "$work/$1"
+    git -C "$root" archive "$1" | tar -x -C "$work/$1"
+    (cd "$work/$1" && cargo build --release --locked --quiet --target-dir target)
+    echo "$work/$1/target/release/peerage"
+}
 
-PEERAGE=$PEERAGE_OLD start_ring 3 --partitions 64
+if [ $# = 0 ]; then
+    export PEERAGE
+    PEERAGE_OLD='' bash "$0" e919b45
+    PEERAGE_OLD=$(build ba1197c)
+    export PEERAGE_OLD
+    bash "$0" ba1197c masterless
+    bash "$0" ba1197c primary-secondary
+    exit
+fi
+release=$1 mode=${2:-masterless}
+PEERAGE_OLD=${PEERAGE_OLD:-$(build "$release")}
+mapfile -t extra < <(free_ports 4)
+loads=(ring_load)
+[ "$release" = e919b45 ] || loads+=(log_load)
+flags=(--partitions 64)
+[ "$mode" = masterless ] || flags=(--mode "$mode")
+
+PEERAGE=$PEERAGE_OLD start_ring 3 "${flags[@]}"
 addr=(--addr "127.0.0.1:${ports[0]}" -o table)
-python3 "$here/ring_load.py" "${ports[@]}" "${extra[0]}" &
-pids[load]=$!
+for load in "${loads[@]}"; do
+    python3 "$here/$load.py" "${ports[@]}" "${extra[0]}" &
+    pids[$load]=$!
+done
 
 switch() { # switch BINARY INDEX...: restarts these nodes, one at a time
     local binary=$1 index node
@@ -36,22 +59,27 @@ refused() { # refused TEXT COMMAND...: the command must fail and say TEXT
         fail "$* must be refused with '$text': $(cat "$work/said")"
     fi
 }
-verify() { steadily "$PEERAGE" verify --keys "${addr[@]}"; }
+verify() { steadily "$PEERAGE" verify "$@" "${addr[@]}"; }
 
 sleep 2
 switch "$PEERAGE" 0
 echo "n1 is new"
-refused "previous release" "$PEERAGE" cluster upgrade --yes "${addr[@]}"
+refused "earlier release" "$PEERAGE" cluster upgrade --yes "${addr[@]}"
 "$PEERAGE" bucket create mixed "${addr[@]}"
+verify
 switch "$PEERAGE" 1 2
-refused "cluster upgrade" "$PEERAGE" cluster remove n3 --yes "${addr[@]}"
+if [ "$release" = e919b45 ]; then
+    refused "cluster upgrade" "$PEERAGE" cluster remove n3 --yes "${addr[@]}"
+fi
 "$PEERAGE" bucket create new "${addr[@]}"
 echo "all are new; rolling back"
 switch "$PEERAGE_OLD" 2 0 1
-verify
+verify --clocks
 echo "all are old; upgrading"
 switch "$PEERAGE" 0 1 2
 "$PEERAGE" cluster upgrade --yes "${addr[@]}"
+ask "${ports[0]}" '{"cmd":"STATUS"}' | grep -q '"feature_level":3' || fail "the level is not 3"
+verify
 
 seed=(--seed "127.0.0.1:${cluster_ports[0]}")
 PEERAGE=$PEERAGE_OLD start old "${extra[2]}" "${extra[3]}" "${seed[@]}"
@@ -59,13 +87,15 @@ start n4 "${extra[0]}" "${extra[1]}" "${seed[@]}"
 "$PEERAGE" cluster wait --nodes 4 --timeout 120 "${addr[@]}"
 grep -q upgrade_needed "$work/old.log" || fail "an old node was not refused: $(cat "$work/old.log")"
 kill_node n2
-refused "has format 3" timeout 20 "$PEERAGE_OLD" serve --data-dir "$work/n2" --port 0
+refused "has format 4" timeout 20 "$PEERAGE_OLD" serve --data-dir "$work/n2" --port 0
 restart_node 1
 "$PEERAGE" cluster wait --nodes 4 --timeout 120 "${addr[@]}"
 
-kill "${pids[load]}"
-wait "${pids[load]}" || fail "the load found a wrong value"
-unset "pids[load]"
-verify
+for load in "${loads[@]}"; do
+    kill "${pids[$load]}" || true
+    wait "${pids[$load]}" || fail "$load.py found a wrong value"
+    unset "pids[$load]"
+done
+verify --keys
 "$PEERAGE" status "${addr[@]}"
-verdict PASS "upgraded, rolled back, upgraded and grown to four nodes under load"
+verdict PASS "$release, $mode: upgraded, rolled back, upgraded and grown to four nodes under load"

@@ -56,23 +56,31 @@ mod tests {
     use crate::cluster::message::Remembered;
     use crate::wire::peer::{Frame, PROTOCOL_MAX, decode, encode, plain_header};
 
-    /// One frame of each kind that a cluster of the first release sent.
-    fn recorded() -> Vec<Vec<u8>> {
-        let lines = include_str!("../../../tests/fixtures/e919b45/frames.txt").lines();
+    /// Frames of each kind that a cluster of the release with this protocol version sent.
+    fn recorded(version: u8) -> Vec<Vec<u8>> {
+        let files = [
+            include_str!("../../../tests/fixtures/e919b45/frames.txt"),
+            include_str!("../../../tests/fixtures/ba1197c/frames.txt"),
+        ];
         let byte = |pair: &[u8]| u8::from_str_radix(str::from_utf8(pair).unwrap(), 16).unwrap();
-        let hex = lines.map(|line| line.split_once(' ').unwrap().1);
+        let hex = files[usize::from(version) - 1].lines().map(|it| it.split_once(' ').unwrap().1);
         hex.map(|hex| hex.as_bytes().chunks(2).map(byte).collect()).collect()
     }
 
     #[test]
-    fn frames_of_the_first_release_are_read_and_written_byte_for_byte() {
-        let frames = recorded();
-        assert!(frames.len() > 25);
-        for bytes in frames {
-            let frame = decode(&mut BytesMut::from(&bytes[..])).unwrap().unwrap();
-            let mut again = BytesMut::new();
-            encode(&frame, &mut again).unwrap();
-            assert_eq!(to_version(1, &again), bytes, "{frame:?}");
+    fn frames_of_earlier_releases_are_read_and_written_byte_for_byte() {
+        for version in [1, 2] {
+            let frames = recorded(version);
+            assert!(frames.len() > 25);
+            for bytes in frames {
+                let frame = decode(&mut BytesMut::from(&bytes[..])).unwrap().unwrap();
+                if let Frame::Hello(greeting) | Frame::HelloAck(greeting) = &frame {
+                    assert_eq!(greeting.protocol_max, version);
+                }
+                let mut again = BytesMut::new();
+                encode(&frame, &mut again).unwrap();
+                assert_eq!(to_version(version, &again), bytes, "{frame:?}");
+            }
         }
     }
 
@@ -81,7 +89,7 @@ mod tests {
         let decoded = |bytes: Vec<u8>| decode(&mut BytesMut::from(&bytes[..])).unwrap().unwrap();
         let mut layouts = Vec::new();
         let mut hashes = Vec::new();
-        for frame in recorded().into_iter().map(decoded) {
+        for frame in recorded(1).into_iter().map(decoded) {
             if let Frame::Cluster(Message::PaxAccept { layout, .. }) = frame {
                 layouts.push(layout);
             } else if let Frame::Cluster(Message::GossipSyn { epoch, hash, .. }) = frame {
