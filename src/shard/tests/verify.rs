@@ -58,7 +58,9 @@ fn another_value_under_the_same_dot_is_found_at_every_level() {
 fn a_long_comparison_continues_at_a_slot_and_counts_each_key_once() {
     let keys = keys(60);
     let mut world = world(2, &keys, &"v".repeat(30_000));
-    keys.iter().for_each(|key| world.table(2, key).alter(key, "odd"));
+    for key in &keys {
+        world.table(2, key).alter(key, "odd");
+    }
     let (differing, requests) = differing(&mut world, true);
     assert!(differing == [0, 0, 60] && requests > 4, "{differing:?} in {requests} requests");
 }
