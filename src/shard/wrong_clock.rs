@@ -43,7 +43,7 @@ impl Shard {
         self.clock.observe(hlc, now)
     }
 
-    /// Whether a write of this key must read a majority to be sure that its timestamp is the latest.
+    /// Whether a write of this key must read a majority to be sure of having the latest timestamp.
     pub(super) fn doubts_timestamp(&self, key: &Key, now: Now) -> bool {
         self.write_clock.is_unsure(now.mono)
             && self.follows_fastest_clock()

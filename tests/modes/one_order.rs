@@ -1,4 +1,4 @@
-//! Masterless mode: two commands race on one key, and the result is that of one of their two orders.
+//! Masterless mode: two commands race on one key, and the result matches one of their two orders.
 
 use crate::common::resp::encode;
 use crate::common::{Node, Resp, Value, rounds};

@@ -133,6 +133,7 @@ const LAYERS: &[(&str, &[&str])] = &[
             ANY_BELOW_SHELL,
             "planted",
             "marks",
+            "redis::pubsub",
             "search",
             "turn",
             "store",

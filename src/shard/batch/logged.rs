@@ -216,7 +216,8 @@ impl Shard {
     }
 
     /// Makes a delete unconditional if that puts it in order with the conditional writes of its
-    /// key. Otherwise a concurrent HSET could keep the deleted fields. Its id makes it safe to repeat.
+    /// key. Otherwise a concurrent HSET could keep the deleted fields. Its id makes it safe to
+    /// repeat.
     fn order_delete(&mut self, now: Now, delete: &mut Request) {
         let Some(key) = delete.op.key().cloned() else { return };
         let op = Op::Delete { key, context: WriteContext::Known };
@@ -448,8 +449,8 @@ impl LoggedBatchOp {
     ) {
         let node = shard.me().expect("a shard that carries out a batch knows its node");
         let origin = Origin::Peer { node, call: shard.operations.call(self.id, request_index) };
-        if matches!(&request.op, Op::Delete { key, context: WriteContext::Known } if *key != self.log)
-        {
+        let deletes = matches!(request.op, Op::Delete { context: WriteContext::Known, .. });
+        if deletes && request.op.key() != Some(&self.log) {
             if let Err(fault) = shard.run_through_log(step, origin, request) {
                 shard.fail(step, origin, fault);
             }

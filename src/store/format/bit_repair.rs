@@ -19,7 +19,8 @@ const LENGTH: Range<usize> = 4..8;
 /// The unit in which disks write.
 const SECTOR_BYTES: usize = 512;
 /// The longest record that is repaired although one of its sectors is blank. The checksum of a torn
-/// record names a bit by chance, once in 130,000 times at this length and more often in longer ones.
+/// record names a bit by chance, once in 130,000 times at this length and more often in longer
+/// ones.
 const BLANK_RECORD_BYTES_MAX: usize = 4_096;
 
 /// The segment with the record at `offset` repaired, and the offset of the byte that was wrong.

@@ -1,4 +1,4 @@
-//! Runs the requests of a round one after the other, and turns their writes and results into a slot.
+//! Runs the requests of a round in order, and turns their writes and results into a slot.
 
 use std::collections::BTreeSet;
 

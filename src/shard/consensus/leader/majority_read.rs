@@ -2,8 +2,8 @@
 //!
 //! Replicas answer at different moments. So the answers may show a plain write but miss an earlier
 //! one that was acknowledged in between, which would then outlive the log's write. If the answers
-//! hold a version that the leader did not have when it began, it therefore reads those keys a second
-//! time, and adds what is older than the winner. Newer versions are ordered after the round.
+//! hold a version that the leader did not have when it began, it therefore reads those keys a
+//! second time, and adds what is older than the winner. Newer versions are ordered after the round.
 //! Source: the double collect of Afek et al., "Atomic Snapshots of Shared Memory", 1993.
 
 use std::collections::{BTreeMap, BTreeSet};

@@ -1,9 +1,9 @@
 //! The leader of a partition's log: Multi-Paxos with one slot in flight.
 //!
 //! A leader wins a ballot (`campaign.rs`), then works in rounds (`round.rs`): it reads the keys of
-//! all waiting requests (`majority_read.rs`), runs them (`evaluation.rs`), and proposes their writes
-//! as one slot. Replies wait until they are safe (`replies.rs`). A leader that is unfit steps down
-//! (`handoff.rs`). This file tracks the replicas and sends to them (`broadcast`).
+//! all waiting requests (`majority_read.rs`), runs them (`evaluation.rs`), and proposes their
+//! writes as one slot. Replies wait until they are safe (`replies.rs`). A leader that is unfit
+//! steps down (`handoff.rs`). This file tracks the replicas and sends to them (`broadcast`).
 //!
 //! In masterless mode an idle leader has no timer and sends nothing. A primary sends heartbeats,
 //! and steps down when a majority stops answering them.

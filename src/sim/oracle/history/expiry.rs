@@ -44,8 +44,8 @@ impl History {
         }
     }
 
-    /// Treats a value from the log as expired once it loses against a concurrent overwrite, which is
-    /// ordered after it (docs/conditional-writes.md). `new` may be either of the two.
+    /// Treats a value from the log as expired once it loses against a concurrent overwrite, which
+    /// is ordered after it (docs/conditional-writes.md). `new` may be either of the two.
     pub(super) fn end_overwritten(&mut self, key: &Key, new: &Entry) {
         let Some((facts, home)) = self.keys.get(key).and_then(|it| Some((it, it.home?))) else {
             return;
