@@ -153,7 +153,7 @@ impl Search {
             match call.role {
                 Role::Watch(number) => drop(state.watched.insert(number, found.clone())),
                 Role::Commit(number) => {
-                    drop(state.watched.remove(&number).filter(|it| *it == found)?)
+                    drop(state.watched.remove(&number).filter(|it| *it == found)?);
                 }
                 Role::Atomic | Role::PlainRead => {}
             }

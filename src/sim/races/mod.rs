@@ -213,7 +213,7 @@ impl World {
                 Poll::Answered(mut replies) => replies.pop(),
                 Poll::Lost => None,
             };
-            if !self.on_race_reply(racer, &operation, call, reply) {
+            if !self.on_race_reply(racer, &operation, call, reply.as_ref()) {
                 // The connection may still watch a key.
                 self.hang_up_resp(client);
                 if self.races.is_over {
@@ -259,13 +259,13 @@ impl World {
         racer: usize,
         operation: &Operation,
         mut call: Call,
-        reply: Option<Reply>,
+        reply: Option<&Reply>,
     ) -> bool {
         let describe = |replies: &[Reply]| {
             let mut commands = call.commands.iter().cycle();
             replies.iter().filter_map(|reply| Some(commands.next()?.describe(reply))).collect()
         };
-        call.outcome = match (&reply, operation.form) {
+        call.outcome = match (reply, operation.form) {
             (Some(Reply::Error(error)), _) if error.starts_with("UNKNOWN") => Outcome::Unknown,
             // A FLUSHDB that fails may have deleted some keys.
             (None, _) | (Some(Reply::Error(_)), Form::Flush) => Outcome::Unknown,

@@ -450,7 +450,7 @@ impl Process {
     pub(in crate::sim) fn set_memory_full(&mut self, is_full: bool, out: &mut Vec<Effect>) {
         self.is_memory_full = is_full;
         self.with_workers(out, |worker| {
-            worker.set_memory_budget(if is_full { 0 } else { usize::MAX })
+            worker.set_memory_budget(if is_full { 0 } else { usize::MAX });
         });
     }
 
