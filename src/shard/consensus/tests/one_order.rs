@@ -14,7 +14,12 @@ fn races(plain: impl Fn() -> Request) -> Vec<(Reply, u64, Option<String>)> {
         requests.rotate_left(usize::try_from(seed / 3 % 2).unwrap());
         let mut tickets = requests.map(|(node, request)| {
             let ticket = world.ask(node, 0, request);
-            (0..events).for_each(|_| _ = world.step_once());
+            for _ in 0..events {
+                // After the reply, a step may jump to a timer that is later than the expiry.
+                if !world.replies.contains_key(&ticket) {
+                    world.step_once();
+                }
+            }
             ticket
         });
         tickets.rotate_left(usize::try_from(seed / 3 % 2).unwrap());
