@@ -75,6 +75,7 @@ fn a_later_set_wins_through_a_node_that_missed_a_write_from_a_faster_clock() {
         assert!(!matches!(reply, RespValue::Error(_)), "{reply:?}");
     }
     nodes[2].start();
+    nodes[2].wait_ready();
     let mut late = nodes[2].resp();
     for key in &keys {
         let is_ok = |reply| reply == RespValue::Simple("OK".into());

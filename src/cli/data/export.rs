@@ -195,10 +195,12 @@ fn other_buckets(client: &mut Client) -> Vec<String> {
     let listed = listed.into_iter().flatten().filter_map(|bucket| bucket.text("name"));
     let mut names: BTreeSet<String> = listed.chain(pages::databases()).collect();
     names.remove(DEFAULT_BUCKET);
-    let count = |name: &String| Call::read("COUNT").level(Level::One).text("bucket", name);
-    let counts = client.pipeline(&names.iter().map(count).collect::<Vec<_>>());
-    let counts = counts.into_iter().map(|answer| answer.ok().and_then(|it| it.number("count")));
-    names.into_iter().zip(counts).filter(|(_, keys)| *keys > Some(0)).map(|it| it.0).collect()
+    // One at a time: in a pipeline they would share one timeout, which a busy node misses.
+    let holds_keys = |name: &String| {
+        let answer = client.call(&Call::read("COUNT").level(Level::One).text("bucket", name));
+        answer.ok().and_then(|it| it.number("count")) > Some(0)
+    };
+    names.into_iter().filter(holds_keys).collect()
 }
 
 /// Adds the type of a hash or a set to its line.
