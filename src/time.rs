@@ -44,6 +44,15 @@ impl Now {
     }
 }
 
+/// The extremes of the other members' wall clocks, each as its reading at monotonic time 0.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct ClockRange {
+    /// A lower bound of the fastest one, in microseconds.
+    pub(crate) fastest_us: i64,
+    /// The slowest one in milliseconds, if any has been read accurately.
+    pub(crate) slowest_ms: Option<i64>,
+}
+
 /// What the other members' clocks say about the local wall clock.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) enum ClockCheck {

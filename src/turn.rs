@@ -25,7 +25,7 @@ use crate::shard::{
     Output, Seq, Shard, Table, Ticket,
 };
 use crate::store::{DiskDone, DiskError, LogBatch, LogNote, ReadId, ReadRequest, Store};
-use crate::time::{ClockCheck, Mono, Now};
+use crate::time::{ClockCheck, ClockRange, Mono, Now};
 
 /// The records that a shard's background jobs process per turn: about half a millisecond, so that a
 /// long job does not delay requests.
@@ -219,9 +219,9 @@ impl Worker {
         self.shard.set_clock_check(check);
     }
 
-    /// See [`Shard::report_fastest_clock`].
-    pub(crate) fn report_fastest_clock(&mut self, origin_us: i64) {
-        self.shard.report_fastest_clock(origin_us);
+    /// See [`Shard::report_clocks`].
+    pub(crate) fn report_clocks(&mut self, range: ClockRange) {
+        self.shard.report_clocks(range);
     }
 
     /// See [`Shard::begin_stop`].

@@ -14,7 +14,7 @@ use std::collections::BTreeMap;
 use super::{Cluster, Message, Output, Severity};
 use crate::causality::NodeId;
 use crate::limits::{CLOCK_SKEW_MS_MAX, CLOCK_WARNING_MS};
-use crate::time::{ClockCheck, Mono, Now};
+use crate::time::{ClockCheck, ClockRange, Mono, Now};
 
 /// Time between two questions to a member, in milliseconds.
 const INTERVAL_MS: u64 = 2_000;
@@ -54,8 +54,8 @@ pub(super) struct Clocks {
     has_report: bool,
     /// The least origin that the fastest clock in this round's answers can have, in microseconds.
     fastest_us: Option<i64>,
-    /// That of the last round, until the shell has passed it on.
-    fastest_news: Option<i64>,
+    /// The clocks of the last round, until the shell has passed them on.
+    range_news: Option<ClockRange>,
 }
 
 #[derive(Debug, Default)]
@@ -79,7 +79,7 @@ impl Clocks {
             report: ClockReport::default(),
             has_report: false,
             fastest_us: None,
-            fastest_news: None,
+            range_news: None,
         }
     }
 
@@ -112,10 +112,9 @@ impl Cluster {
         std::mem::take(&mut self.clocks.has_news).then_some(self.clocks.check)
     }
 
-    /// For the shards, if there are new readings: the fastest other clock's time at monotonic time
-    /// 0, in microseconds.
-    pub(crate) fn take_fastest_clock(&mut self) -> Option<i64> {
-        self.clocks.fastest_news.take()
+    /// The other members' clocks for the shards, if there are new readings.
+    pub(crate) fn take_clock_range(&mut self) -> Option<ClockRange> {
+        self.clocks.range_news.take()
     }
 
     /// The report of the last round, if it has not been taken.
@@ -142,7 +141,6 @@ impl Cluster {
             return;
         }
         self.clocks.next_round = now.plus_ms(ROUND_MS);
-        self.clocks.fastest_news = self.clocks.fastest_us.take();
         self.clocks.peers.retain(|node, _| roles.contains_key(node));
         if link.layout.has_level_2() {
             let mut questions = 0;
@@ -157,6 +155,9 @@ impl Cluster {
             }
         }
         let origins = self.origins();
+        let slowest_ms = origins.values().min().copied();
+        self.clocks.range_news =
+            self.clocks.fastest_us.take().map(|fastest_us| ClockRange { fastest_us, slowest_ms });
         self.judge_clock(&origins);
         self.report_clocks(&origins, out);
     }

@@ -10,7 +10,7 @@ use crate::cluster::Layout;
 use crate::hash::Key;
 use crate::marks::sometimes;
 use crate::planted::{ExtraBug, planted};
-use crate::time::{ClockCheck, Hlc, Now};
+use crate::time::{ClockCheck, ClockRange, Hlc, Now};
 
 impl Shard {
     /// Takes what the control plane knows about this node's clock.
@@ -26,9 +26,9 @@ impl Shard {
         self.write_clock.advance(now);
     }
 
-    /// Takes the origin of the fastest clock among the other members (`write/clock.rs`).
-    pub(crate) fn report_fastest_clock(&mut self, origin_us: i64) {
-        self.write_clock.report(origin_us);
+    /// Takes what the control plane has read of the other members' clocks (`write/clock.rs`).
+    pub(crate) fn report_clocks(&mut self, range: ClockRange) {
+        self.write_clock.report(range);
     }
 
     /// The timestamp for a write that this shard leads.

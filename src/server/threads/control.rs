@@ -434,9 +434,9 @@ impl Control {
                 mailbox.post(Mail::Clock(check), 0);
             }
         }
-        if let Some(origin_us) = cluster.take_fastest_clock() {
+        if let Some(range) = cluster.take_clock_range() {
             for mailbox in &self.shared.shards {
-                mailbox.post(Mail::FastestClock(origin_us), 0);
+                mailbox.post(Mail::ClockRange(range), 0);
             }
         }
         if let Some(report) = cluster.take_clock_report() {

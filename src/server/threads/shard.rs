@@ -42,7 +42,7 @@ use crate::server::shared::{Shared, Stage};
 use crate::server::{health, panic};
 use crate::shard::{Divergence, HintsHeld, Input, Message, ShardId};
 use crate::store::{DiskDone, LogNote, ReadId, ReadRequest};
-use crate::time::{ClockCheck, Mono, Now};
+use crate::time::{ClockCheck, ClockRange, Mono, Now};
 use crate::turn::{Turn, Worker};
 use crate::wire::stats::RequestCounters;
 
@@ -63,8 +63,8 @@ pub(crate) enum Mail {
     View(Arc<View>),
     /// The control plane has compared clocks.
     Clock(ClockCheck),
-    /// The origin of the fastest clock among the other members, in microseconds.
-    FastestClock(i64),
+    /// The clocks of the other members.
+    ClockRange(ClockRange),
     /// The node is stopping. The shard drops the sender once it has handed its logs over.
     Stop(mpsc::Sender<()>),
     /// A peer's partition digests.
@@ -307,7 +307,7 @@ impl Shell {
                 self.inbox.borrow_mut().push_back(Input::View(view));
             }
             Mail::Clock(check) => worker.set_clock_check(check),
-            Mail::FastestClock(origin_us) => worker.report_fastest_clock(origin_us),
+            Mail::ClockRange(range) => worker.report_clocks(range),
             Mail::Stop(waiting) => {
                 worker.begin_stop();
                 self.stopping.replace(Some(waiting));

@@ -12,7 +12,7 @@
 
 use crate::cluster::{Health, View};
 use crate::limits::CLOCK_SKEW_MS_MAX;
-use crate::time::{Hlc, Mono, Now};
+use crate::time::{ClockRange, Hlc, Mono, Now};
 
 /// The time in which every node notices a faster clock, in milliseconds. It exceeds the interval of
 /// the control plane's comparisons.
@@ -35,14 +35,24 @@ pub(in crate::shard) struct WriteClock {
     ahead: Option<(Mono, i64)>,
     /// The latest reading of a peer's wall clock, until the next step.
     reported_us: Option<i64>,
+    /// The origin of the slowest peer's wall clock, in milliseconds.
+    slowest_ms: Option<i64>,
     unsure_until: Mono,
     is_cut_off: bool,
 }
 
 impl WriteClock {
-    /// Takes the origin of the fastest wall clock that other members have reported lately.
-    pub(in crate::shard) fn report(&mut self, origin_us: i64) {
-        self.reported_us = Some(origin_us);
+    /// Takes the wall clocks that other members have reported lately.
+    pub(in crate::shard) fn report(&mut self, range: ClockRange) {
+        (self.reported_us, self.slowest_ms) = (Some(range.fastest_us), range.slowest_ms);
+    }
+
+    /// The time from which the log backdates its writes. It is `own`, unless a member is too far
+    /// behind to follow it: that member's plain writes must still win over log writes.
+    pub(in crate::shard) fn common_time(&self, own: Hlc, now: Mono) -> Hlc {
+        let slowest_ms = self.slowest_ms.map(|it| (now.0 / 1_000).saturating_add_signed(it));
+        let is_left_behind = |ms: &u64| ms.saturating_add(CLOCK_SKEW_MS_MAX) < own.unix_ms();
+        slowest_ms.filter(is_left_behind).map_or(own, Hlc::from_unix_ms)
     }
 
     /// Follows the wall clocks. Call it at every step.
@@ -167,10 +177,21 @@ mod tests {
     }
 
     #[test]
+    fn the_log_backdates_from_a_clock_that_is_too_slow_to_follow() {
+        let (mut clock, now) = (WriteClock::default(), at(5_000, 0));
+        let own = Hlc::from_unix_ms(now.unix_ms);
+        for (lag_ms, expected_lag_ms) in [(0, 0), (40_000, 0), (3_600_000, 3_600_000)] {
+            clock.report(ClockRange { fastest_us: 0, slowest_ms: Some(now.origin_ms() - lag_ms) });
+            assert_eq!(clock.common_time(own, now.mono).unix_ms(), now.unix_ms - expected_lag_ms);
+        }
+    }
+
+    #[test]
     fn a_clock_that_is_never_contradicted_is_sure() {
         let mut clock = WriteClock::default();
         for ms in (0..100_000).step_by(1_900) {
-            clock.report(origin_us(at(ms, 0).unix_ms * 1_000, at(ms, 0).mono));
+            let fastest_us = origin_us(at(ms, 0).unix_ms * 1_000, at(ms, 0).mono);
+            clock.report(ClockRange { fastest_us, slowest_ms: None });
             assert_eq!(lead_ms(&mut clock, at(ms, 0)), 0);
             assert!(!clock.is_unsure(at(ms, 0).mono));
         }

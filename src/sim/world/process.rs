@@ -634,8 +634,8 @@ impl Running {
         if let Some(addrs) = self.output.dial.take() {
             out.push(Effect::Dial(addrs));
         }
-        if let Some(origin_us) = self.cluster.take_fastest_clock() {
-            self.lanes.iter_mut().for_each(|lane| lane.worker.report_fastest_clock(origin_us));
+        if let Some(range) = self.cluster.take_clock_range() {
+            self.lanes.iter_mut().for_each(|lane| lane.worker.report_clocks(range));
         }
         if let Some(check) = self.cluster.take_clock_check() {
             self.lanes.iter_mut().for_each(|lane| lane.worker.set_clock_check(check));

@@ -39,6 +39,8 @@ pub(in crate::shard::consensus) struct Workspace {
     /// The leader's wall clock, by which values expire.
     pub(super) unix_ms: u64,
     pub(super) hlc: Hlc,
+    /// The time from which values are backdated.
+    pub(in crate::shard::consensus) common_time: Hlc,
     /// The last dot that was given out.
     last: Dot,
     /// What was read of each key, with its full context, and the writes since.
@@ -70,6 +72,7 @@ impl Workspace {
             has_level_3: false,
             unix_ms,
             hlc,
+            common_time: hlc,
             last,
             objects,
             written: BTreeMap::new(),
@@ -127,7 +130,7 @@ impl Workspace {
     pub(super) fn set(&mut self, key: &Key, (kind, payload): (Kind, Bytes), expiry_ms: u64) -> Dot {
         let mut hlc = self.hlc;
         if self.meets_plain_writes && !planted(ExtraBug::LogWriteTakesOwnTimestamp) {
-            let oldest = backdated(hlc);
+            let oldest = backdated(self.common_time);
             let object = self.objects.get_mut(key).expect("a key is read before it is written");
             hlc = object.winner().map_or(oldest, |read| read.hlc.max(oldest));
             // Another attempt of what was read must not come back on top of this write.

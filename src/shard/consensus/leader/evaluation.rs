@@ -40,6 +40,7 @@ impl<'a> Evaluation<'a> {
         let mut workspace = Workspace::new(env.partition, time, head.last, objects);
         (workspace.no_room, workspace.deletions) = (no_room, deletions);
         workspace.has_level_3 = env.has_level_3();
+        workspace.common_time = env.shard.write_clock.common_time(hlc, env.now());
         let results =
             RoundResults::new(&replica.results, &replica.follower.recent, head, env.has_level_3());
         Self { workspace, head, snapshot, results, seen: BTreeSet::new() }
