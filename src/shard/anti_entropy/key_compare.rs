@@ -531,11 +531,16 @@ impl KeyCompareOp {
         };
         let (key, object) = (merging.key.clone(), mem::take(&mut merging.merged));
         self.is_claimed |= !object.entries.is_empty();
+        // This replica may have passed on a version that the repair removes. With its dot named,
+        // the removal becomes an event, which anti-entropy spreads.
+        let listed = self.lists.iter().flatten().next().filter(|_| self.only.is_some());
+        let held = listed.and_then(|list| list.items.get(&key));
+        let dots = held.into_iter().flat_map(Object::dots).collect();
         let message = Message::Replicate {
             call: shard.operations.call(self.id, slot * MEMBERS),
             partition: self.partition,
             left_ms: PATIENCE_MS,
-            items: vec![ReplicaItem { key, object, dots: Vec::new(), stamp: None }],
+            items: vec![ReplicaItem { key, object, dots, stamp: None }],
             repair: self.is_of_all,
             cause: Cause::Comparison,
         };
@@ -547,8 +552,12 @@ impl KeyCompareOp {
         let owned = shard.partitions.owned_mut(self.partition).expect("it is owned, see above");
         sometimes!("a replica compared its keys with another one", owned.is_ready());
         sometimes!("a replica that had lost something is whole again", !owned.is_ready());
+        let unconfirmed = mem::take(&mut owned.unconfirmed);
         self.known.join(&self.held);
         shard.partitions.adopt(step.table, self.partition, &self.known);
+        for key in &unconfirmed {
+            shard.note_damaged(step.now.mono, key);
+        }
         shard.end_comparing(self.partition);
         for &other in &self.members[1..] {
             shard.compare(step, (self.partition, other), true);

@@ -103,6 +103,9 @@ pub(super) struct AntiEntropy {
     /// Tokens of corrupt records to repair from the other replicas, with the keys seen at each
     /// token. A record may be too corrupt to reveal its own key.
     damaged: BTreeMap<Token, BTreeSet<Key>>,
+    /// Tokens that were repaired without a member that was given up. If it returns, it may be the
+    /// only one that knows of a delete, so they are repaired again.
+    provisional: BTreeSet<Token>,
     /// Partitions for which a peer refused to help. They are retried, but do not keep the timer
     /// running.
     refused: BTreeSet<PartitionId>,
@@ -171,6 +174,7 @@ impl AntiEntropy {
             transfers: VecDeque::new(),
             requested: BTreeMap::new(),
             damaged: BTreeMap::new(),
+            provisional: BTreeSet::new(),
             refused: BTreeSet::new(),
             divergence: Divergence::default(),
             measured: Mono(0),
@@ -284,6 +288,13 @@ impl Shard {
     /// Repairs corrupt records by comparing their tokens with all other replicas. Only a replica
     /// that has heard from all of them can know what a lost record held.
     fn repair_damaged<T: Table>(&mut self, step: &mut StepContext<'_, T>) {
+        for token in std::mem::take(&mut self.anti_entropy.provisional) {
+            if self.lacks_a_holder(token) {
+                self.anti_entropy.provisional.insert(token);
+            } else {
+                self.anti_entropy.damaged.entry(token).or_default();
+            }
+        }
         let tokens: Vec<Token> = self.anti_entropy.damaged.keys().copied().collect();
         for token in tokens {
             self.make_token_good(step, token);
@@ -317,7 +328,16 @@ impl Shard {
             is_possible && !self.anti_entropy.refused.contains(&partition);
         if !is_possible || !self.compare_keys(step, partition, Some((token, &keys)), &others) {
             self.anti_entropy.damaged.insert(token, keys);
+        } else if self.lacks_a_holder(token) {
+            self.anti_entropy.provisional.insert(token);
         }
+    }
+
+    /// Whether a holder of the token's partition cannot be reached.
+    fn lacks_a_holder(&self, token: Token) -> bool {
+        let holders = self.layout().map(|it| it.holders(token.partition(it.partitions)));
+        let is_away = |node: &NodeId| Some(*node) != self.me() && !self.reaches(*node);
+        holders.is_some_and(|holders| holders.iter().any(is_away))
     }
 
     /// Schedules repair of newly found corruption, even if no client reads those keys.

@@ -67,6 +67,9 @@ pub(super) struct Partition {
     residue: BTreeMap<Actor, BTreeSet<(u64, Token)>>,
     /// While rebuilding: the tokens written since the data loss.
     renewed: BTreeSet<Token>,
+    /// While rebuilding: keys with a version that has lost its context and that the sender of a
+    /// merged object did not know. Only another replica can say what that version replaced.
+    pub(super) unconfirmed: BTreeSet<Key>,
     /// The ring epoch in which this shard took the partition over.
     pub(super) since: u32,
 }
@@ -88,6 +91,7 @@ impl Partition {
             comparison: None,
             residue: BTreeMap::new(),
             renewed: BTreeSet::new(),
+            unconfirmed: BTreeSet::new(),
             since: 0,
         }
     }
@@ -281,6 +285,9 @@ impl Partition {
         };
         let mut merged =
             if planted(Bug::ReplicaOverwrites) { object.clone() } else { merge(&held, &object) };
+        if self.is_cut(key.token) && held.dots().any(|dot| !object.ctx.covers(dot)) {
+            self.unconfirmed.insert(key.clone());
+        }
         if object.ctx.has_notes() {
             let new = merged.entries.iter().filter(|entry| !held.ctx.covers(entry.dot));
             let noted = new.filter_map(Entry::name).filter(|&name| object.ctx.get(name) != 0);

@@ -55,6 +55,8 @@ impl World {
                     write: entry.and_then(|entry| self.write_of(key, &entry.payload)),
                 });
             }
+            // No replica may ever store the value, if a retry marker deletes it on arrival.
+            self.history.put(key, &item.object);
         }
     }
 }
