@@ -54,7 +54,7 @@ impl Shard {
         }
         let done = if is_for_redis(&request) {
             self.begin_redis(step, Origin::Client(ticket), *request)
-        } else if self.uses_log(&request) {
+        } else if self.uses_log(&request) || self.expiry_needs_log(&request, step.now) {
             self.begin_through_log(step, ticket, request)
         } else {
             self.begin_plain(step, ticket, request)

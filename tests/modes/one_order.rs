@@ -4,13 +4,16 @@ use crate::common::resp::encode;
 use crate::common::{Node, Resp, Value, rounds};
 
 /// The command before the race, the two that race, and one that reads the result.
-const RACES: [[&str; 4]; 6] = [
+const RACES: [[&str; 4]; 9] = [
     ["HSET k user ada", "DEL k", "HSET k seen 1", "HGETALL k"],
     ["INCRBY k 100", "DEL k", "INCR k", "GET k"],
     ["SET k token", "DEL k", "DEL k", "GET k"],
     ["SET k ada EX 1000", "DEL k", "EXPIRE k 1000", "GET k"],
     ["INCRBY k 100", "SET k 0", "INCR k", "GET k"],
     ["DEL k", "SET k fresh", "SET k stale NX", "GET k"],
+    ["SET k 10", "SET k 100 KEEPTTL", "PEXPIREAT k 9000000000000", "PEXPIRETIME k"],
+    ["SET k 10 PXAT 9000000000000", "SET k 100 KEEPTTL", "DEL k", "PEXPIRETIME k"],
+    ["INCRBY k 100", "SET k 1 PXAT 1", "INCR k", "GET k"],
 ];
 
 fn send(client: &mut Resp, command: &str, key: &str) {

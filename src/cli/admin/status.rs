@@ -176,9 +176,13 @@ pub(crate) fn show_status(
         if let Some(text) = divergence(answer) {
             writeln!(out, "\n{text}").map_err(Failure::output)?;
         }
-        for note in answer.list("notes").unwrap_or_default() {
-            let note: String = serde_json::from_str(note.get()).unwrap_or_default();
+    }
+    for note in answer.list("notes").unwrap_or_default() {
+        let note: String = serde_json::from_str(note.get()).unwrap_or_default();
+        if format == Format::Table {
             writeln!(out, "\nnote: {note}").map_err(Failure::output)?;
+        } else {
+            eprintln!("status: note: {note}");
         }
     }
     Ok(())

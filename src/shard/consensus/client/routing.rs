@@ -4,6 +4,7 @@
 //! | --- | --- | --- |
 //! | a conditional write; a transaction within a partition | log | log |
 //! | a write that returns the old value | log, unless it works without a majority | log |
+//! | a SET with `KEEPTTL` or a past expiry | log, unless it works without a majority | log |
 //! | a delete without a context; EXPIRE | log, unless it works without a majority | log |
 //! | another write | plain | log |
 //! | a read of a key | plain | log; in a primary's ordinary buckets, local at level `one` |
@@ -13,8 +14,8 @@
 //! value that came from the log.
 
 use crate::api::{
-    Attempt, Command, Condition, Fault, Known, Level, Mode, Op, Outcome, Rejection, Reply, Request,
-    RequestId, Settled, WriteContext,
+    Attempt, Command, Condition, Expiry, Fault, Known, Level, Mode, Op, Outcome, Rejection, Reply,
+    Request, RequestId, Settled, WriteContext,
 };
 use crate::causality::{PartitionClock, decode_context};
 use crate::cluster::Layout;
@@ -61,7 +62,7 @@ impl Shard {
             Op::Put { context, .. } | Op::Delete { context, .. } => {
                 has_primary
                     || is_linearizable()
-                    || self.swaps_through_log(request, context)
+                    || request.previous && self.prefers_log(request, context)
                     || *context == WriteContext::Known && self.changes_through_log(request)
             }
             Op::Expire { .. } => {
@@ -196,11 +197,23 @@ impl Shard {
         self.layout().is_some_and(|layout| layout.mode() == Mode::PrimarySecondary)
     }
 
-    /// Whether a write that returns the old value needs a majority anyway. Otherwise it stays on
+    /// Whether a SET must be ordered by the log because of its expiry: it keeps the TTL of the old
+    /// value, or it has already expired and is a delete.
+    pub(in crate::shard) fn expiry_needs_log(&self, request: &Request, now: Now) -> bool {
+        let Op::Put { key, expiry, context, .. } = &request.op else { return false };
+        let may_skip_log = |place| request.request_id.is_none() && self.is_alone_and_quiet(&place);
+        (*expiry == Expiry::Kept || matches!(expiry, Expiry::At(ms) if *ms <= now.unix_ms))
+            && *context == WriteContext::Known
+            && self.orders_writes(key)
+            && self.prefers_log(request, context)
+            && !self.place(key).is_ok_and(may_skip_log)
+            && !self.has_plain_record(key.token, named(request))
+    }
+
+    /// Whether a write that depends on the old value needs a majority anyway. Otherwise it stays on
     /// the plain path. So does a write with a context token, which may leave siblings.
-    fn swaps_through_log(&self, request: &Request, context: &WriteContext) -> bool {
-        if !request.previous
-            || request.level == Level::One
+    fn prefers_log(&self, request: &Request, context: &WriteContext) -> bool {
+        if request.level == Level::One
             || matches!(context, WriteContext::Token(_))
             || !self.layout().is_some_and(Layout::has_level_2)
         {
