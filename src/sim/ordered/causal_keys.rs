@@ -30,6 +30,10 @@ impl World {
     /// Records the events of the log that a record is the first to store.
     pub(super) fn observe_decided(&mut self, place: Place, record: &Record) {
         let (partition, key) = (record.partition, &record.key);
+        // For any other key, a proposal with the same dot is one that was never decided.
+        if !self.history.has_key(key) {
+            return;
+        }
         for &stored in record.dots.iter().filter(|dot| dot.actor.is_log()) {
             let Some(slot) = self.ordered.proposals.remove(&(partition, stored)) else { continue };
             let Some(item) = slot.items.iter().find(|item| item.key == *key) else { continue };
