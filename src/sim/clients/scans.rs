@@ -271,7 +271,8 @@ mod tests {
         let explain = |dot: Option<&'static str>| {
             broken(|world| {
                 let siblings = world.ledger.siblings(1);
-                let (key, held) = siblings.into_iter().find(|(_, held)| !held.is_empty()).unwrap();
+                let mut written = siblings.into_iter().filter(|(key, _)| !key.bucket.is_own());
+                let (key, held) = written.find(|(_, held)| !held.is_empty()).unwrap();
                 let versions: Vec<String> = match dot {
                     Some(dot) => vec![format!("{{\"dot\":\"{dot}\"}}")],
                     None => held.keys().map(|dot| format!("{{\"dot\":\"{dot}\"}}")).collect(),

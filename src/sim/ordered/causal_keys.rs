@@ -1,4 +1,4 @@
-//! Tells the causal oracle what the log does to its keys: their deletes and changes of expiry.
+//! Tells the causal oracle what the log does to its keys: deletes and whatever concerns a TTL.
 //!
 //! Such a write becomes an event when a replica first stores it, which proves that it was decided.
 //! What it replaced is read from its slot, because a stored record has lost most of its context.
@@ -6,17 +6,26 @@
 use std::rc::Rc;
 
 use crate::causality::Dot;
-use crate::hash::PartitionId;
+use crate::hash::{Key, PartitionId};
 use crate::shard::{AcceptedSlot, Record};
 use crate::sim::oracle::Mint;
+use crate::sim::pipelines::is_pipeline_key;
 use crate::sim::world::World;
 use crate::sim::world::network::Place;
 
 impl World {
+    /// Whether the causal oracle follows a key. A pipeline's first write may use the log.
+    fn is_causal(&self, key: &Key) -> bool {
+        self.history.has_key(key) || is_pipeline_key(key)
+    }
+
     /// Remembers a slot that a replica has accepted.
     pub(super) fn on_proposal(&mut self, partition: PartitionId, slot: AcceptedSlot) {
         let slot = Rc::new(slot);
-        for item in slot.items.iter().filter(|item| self.history.has_key(&item.key)) {
+        for item in &slot.items {
+            if !self.is_causal(&item.key) {
+                continue;
+            }
             for &dot in &item.dots {
                 let known = self.ordered.proposals.entry((partition, dot));
                 let known = known.or_insert_with(|| Rc::clone(&slot));
@@ -31,7 +40,7 @@ impl World {
     pub(super) fn observe_decided(&mut self, place: Place, record: &Record) {
         let (partition, key) = (record.partition, &record.key);
         // For any other key, a proposal with the same dot is one that was never decided.
-        if !self.history.has_key(key) {
+        if !self.is_causal(key) {
             return;
         }
         for &stored in record.dots.iter().filter(|dot| dot.actor.is_log()) {

@@ -92,6 +92,11 @@ impl PipelineClient {
     }
 }
 
+/// Whether a key has the form of [`PipelineClient::prefix`].
+pub(in crate::sim) fn is_pipeline_key(key: &Key) -> bool {
+    !key.bucket.is_own() && matches!(key.bytes[..], [b'p', b'1'..=b'9', ..])
+}
+
 impl World {
     /// Starts the clients that send pipelines. Their connections stand just before the checkers.
     pub(in crate::sim) fn start_pipelines(&mut self) {

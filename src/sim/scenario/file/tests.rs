@@ -229,7 +229,7 @@ fn a_long_value_is_written_by_its_size() {
 #[test]
 fn unknown_words_are_refused_with_the_nearest_one() {
     check_step("at = \"1s\"\ndo = \"partion\"", &[(4, "did you mean `partition`?")]);
-    check_step("at = \"1s\"\ndo = \"explode\"", &[(4, "expected one of start, crash, power_loss")]);
+    check_step("at = \"1s\"\ndo = \"explode\"", &[(4, "expected one of start, crash, stop")]);
     check_step("at = \"1s\"\ndo = \"heal\"\nnod = \"n1\"", &[(5, "`heal` does not accept `nod`")]);
     check_step(
         "at = \"1s\"\ndo = \"crash\"\nnode = \"n1\"\nnodes = []",
