@@ -20,7 +20,7 @@ use crate::api::{
 use crate::causality::{PartitionClock, decode_context};
 use crate::cluster::Layout;
 use crate::hash::{BucketId, Key, PartitionId};
-use crate::planted::{ExtraBug, planted};
+use crate::planted::{Bug, ExtraBug, planted};
 use crate::shard::consensus::log::NUDGE_MS;
 use crate::shard::consensus::message::{Job, Task, reads};
 use crate::shard::coordinator::{KeyPlacement, byte, needed, rest_ms};
@@ -179,6 +179,7 @@ impl Shard {
             && !may_skip_log()
             && !self.has_plain_record(key.token, named(request))
             && !planted(ExtraBug::DeleteBypassesLog)
+            && !planted(Bug::DeletedUnheard)
     }
 
     /// Whether this shard has the only replica of a partition and its log has nothing under way. A
