@@ -90,7 +90,7 @@ impl Since {
         self.0.store(time.map_or(0, |time| time.0 + 1), Relaxed);
     }
 
-    /// Whether there is a time, and it is over `ms` milliseconds before `now`.
+    /// Whether a time is recorded, and more than `ms` milliseconds have passed since.
     fn is_over(&self, ms: u64, now: Mono) -> bool {
         self.0.load(Relaxed).checked_sub(1).is_some_and(|time| Mono(time).plus_ms(ms) < now)
     }

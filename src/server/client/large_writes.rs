@@ -174,7 +174,7 @@ impl Shell {
         }
     }
 
-    /// Whether a connection has the right of way and makes good use of it.
+    /// Whether it is this connection's turn, and it is sending fast enough to keep it.
     pub(super) fn uses_its_turn(&self, slot: u32, now: Mono) -> bool {
         self.line.first.get() == Some(slot) && is_within(self.line.received.get().1, now, MOVING_MS)
     }

@@ -84,7 +84,7 @@ impl<'a> Guard<'a> {
         Ok(Object::Nil)
     }
 
-    /// A rehash counts all slots, and inserts the keys that do not go into the array part anew.
+    /// A rehash counts all slots, and reinserts the keys that do not go into the array part.
     /// Keys that were spread out can all collide at the new size.
     fn spend_on_rehash(&self, table: Table<'a>, new: Object<'a>) -> Checked {
         self.spend(4 + table.array_size() / 2 + 2 * table.nodes())?;

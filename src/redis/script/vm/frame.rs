@@ -8,7 +8,7 @@ use std::marker::PhantomData;
 
 use super::objects::{Machine, Object, RawClosure, RawString, RawStringTable, RawValue, Table};
 
-/// The innermost call. It reads the state anew each time, because the stack moves when it grows.
+/// The innermost call. It rereads the state each time, because the stack moves when it grows.
 #[derive(Clone, Copy)]
 pub(in crate::redis::script) struct Frame<'a>(*const RawState, PhantomData<&'a Machine>);
 

@@ -284,7 +284,7 @@ pub(in crate::redis::script) fn hash_bytes(bytes: &[u8]) -> u32 {
     hash
 }
 
-// SAFETY of all methods: the table is live, and they read its sizes anew at each call.
+// SAFETY of all methods: the table is live, and they reread its sizes at each call.
 impl<'a> Table<'a> {
     /// # Safety
     ///
