@@ -54,8 +54,13 @@ impl BucketId {
     }
 
     /// Whether this is an internal bucket, which nodes use for their own records.
-    pub fn is_own(self) -> bool {
+    pub fn is_internal(self) -> bool {
         self.0 >= Self::OWN
+    }
+
+    #[doc(hidden)]
+    pub fn is_own(self) -> bool {
+        self.is_internal()
     }
 }
 
@@ -138,13 +143,24 @@ impl Token {
 
     /// The scan position at the start of this token's block, with the cluster tag `mark`.
     #[must_use]
-    pub fn with_mark(self, mark: u64) -> Self {
+    pub fn with_cluster_tag(self, mark: u64) -> Self {
         Self(self.block().0 | mark << CURSOR_CUT_BITS)
     }
 
+    #[must_use]
+    #[doc(hidden)]
+    pub fn with_mark(self, mark: u64) -> Self {
+        self.with_cluster_tag(mark)
+    }
+
     /// The cluster tag of a scan position; 0 = none.
-    pub fn mark(self) -> u64 {
+    pub fn cluster_tag(self) -> u64 {
         self.cursor() % CURSOR_MARKS
+    }
+
+    #[doc(hidden)]
+    pub fn mark(self) -> u64 {
+        self.cluster_tag()
     }
 
     /// The cursor that clients see for this scan position.
@@ -337,10 +353,13 @@ mod tests {
     #[test]
     fn a_cursor_is_a_whole_number_to_clients_that_know_only_floats() {
         for token in [0, 1 << 16, 5 << 50, u64::MAX] {
-            let place = Token(token).with_mark(CURSOR_MARKS - 1);
+            let place = Token(token).with_cluster_tag(CURSOR_MARKS - 1);
             assert!(place.cursor() < 1 << 53);
             assert_eq!(Token::at_cursor(place.cursor()), Some(place));
-            assert_eq!((place.block(), place.mark()), (Token(token).block(), CURSOR_MARKS - 1));
+            assert_eq!(
+                (place.block(), place.cluster_tag()),
+                (Token(token).block(), CURSOR_MARKS - 1)
+            );
         }
         assert_eq!(Token::at_cursor(1 << 53), None);
     }
@@ -350,9 +369,9 @@ mod tests {
         assert_eq!(BucketId::named(DEFAULT_BUCKET), BucketId::default());
         for index in 0..10_000 {
             let id = BucketId::named(&index.to_string());
-            assert!(!id.is_own() && id != BucketId::default(), "{index}");
+            assert!(!id.is_internal() && id != BucketId::default(), "{index}");
         }
-        assert!(BucketId(u32::MAX).is_own());
+        assert!(BucketId(u32::MAX).is_internal());
     }
 
     #[test]

@@ -24,7 +24,7 @@ use crate::shard::{
     Batch, Counters, Divergence, HintsHeld, IndexEntry, Input, Late, Lookup, MemoryBudget, Message,
     Output, Seq, Shard, Table, Ticket,
 };
-use crate::store::{DiskDone, DiskError, LogBatch, LogNote, ReadId, ReadRequest, Store};
+use crate::store::{DiskDone, DiskError, ReadId, ReadRequest, Store, WalBatch, WalNotification};
 use crate::time::{ClockCheck, ClockRange, Mono, Now};
 
 /// The records that a shard's background jobs process per turn: about half a millisecond, so that a
@@ -64,7 +64,7 @@ struct Promised {
 #[derive(Debug, Default)]
 pub struct Turn {
     /// The puts of the turn, for the log.
-    pub batch: Option<LogBatch>,
+    pub batch: Option<WalBatch>,
     /// Records to be read from the disk.
     pub reads: Vec<ReadRequest>,
     /// Messages that may be sent now. One addressed to this node is for another of its shards.
@@ -128,13 +128,23 @@ impl Worker {
 
     /// What this shard knows about the primary, if that has changed since the last call. See
     /// [`Shard::replication`].
-    pub fn take_replication_news(&mut self) -> Option<Option<Replication>> {
+    pub fn take_replication_update(&mut self) -> Option<Option<Replication>> {
         self.shard.take_replication_news().then(|| self.shard.replication().cloned())
     }
 
+    #[doc(hidden)]
+    pub fn take_replication_news(&mut self) -> Option<Option<Replication>> {
+        self.take_replication_update()
+    }
+
     /// The total of this shard's hints, if it changed since the last call.
-    pub fn take_hint_news(&mut self) -> Option<HintsHeld> {
+    pub fn take_hint_update(&mut self) -> Option<HintsHeld> {
         self.shard.take_hint_news()
+    }
+
+    #[doc(hidden)]
+    pub fn take_hint_news(&mut self) -> Option<HintsHeld> {
+        self.take_hint_update()
     }
 
     /// The shard's newest durable report for the control plane, if there is one since the last
@@ -152,8 +162,13 @@ impl Worker {
 
     /// The number of client requests since the last call for keys of which this node is not a
     /// replica.
-    pub fn take_detours(&mut self) -> u64 {
+    pub fn take_non_replica_requests(&mut self) -> u64 {
         self.shard.take_detours()
+    }
+
+    #[doc(hidden)]
+    pub fn take_detours(&mut self) -> u64 {
+        self.take_non_replica_requests()
     }
 
     /// The shard's counters since it started.
@@ -240,12 +255,17 @@ impl Worker {
     }
 
     /// Handles a notification from the log.
-    pub fn on_note(&mut self, note: LogNote) {
-        if let Some(upto) = self.store.on_note(note) {
+    pub fn on_notification(&mut self, note: WalNotification) {
+        if let Some(upto) = self.store.on_notification(note) {
             assert!(upto >= self.durable, "what is durable stays durable");
             self.durable = upto;
             self.completed.push_back(Input::Durable { upto });
         }
+    }
+
+    #[doc(hidden)]
+    pub fn on_note(&mut self, note: WalNotification) {
+        self.on_notification(note);
     }
 
     /// Handles the result of a disk read.

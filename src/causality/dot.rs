@@ -213,9 +213,9 @@ impl fmt::Debug for Dot {
 
 impl fmt::Debug for VersionVector {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let events = self.iter().filter(|&(actor, seq)| !Dot { actor, seq }.is_note());
+        let events = self.iter().filter(|&(actor, seq)| !Dot { actor, seq }.is_retry_marker());
         f.debug_map().entries(events).finish()?;
-        self.notes().try_for_each(|note| {
+        self.retry_markers().try_for_each(|note| {
             let state = if note.seq == super::retry::DELETED { "deleted" } else { "retried" };
             write!(f, " {state} {:x}", note.actor.0)
         })

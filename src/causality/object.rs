@@ -66,8 +66,13 @@ impl Entry {
     }
 
     /// Whether the entry has expired at `unix_ms`. The expiry time itself counts as expired.
-    pub fn is_over(&self, unix_ms: u64) -> bool {
+    pub fn is_expired(&self, unix_ms: u64) -> bool {
         self.expiry_ms != 0 && self.expiry_ms <= unix_ms
+    }
+
+    #[doc(hidden)]
+    pub fn is_over(&self, unix_ms: u64) -> bool {
+        self.is_expired(unix_ms)
     }
 
     /// The order of siblings, in which the last one wins.
@@ -90,14 +95,20 @@ impl Entry {
     /// The fingerprint that distinguishes this value from an equal one: that of its request id, or
     /// else of its dot. An expiry change reuses it, so concurrent changes at two leaders leave one
     /// visible value.
-    pub fn mark(&self) -> u64 {
+    pub fn fingerprint(&self) -> u64 {
         let Dot { actor, seq } = self.dot;
         if self.rid == 0 { (actor.0 ^ seq.rotate_left(32)).max(1) } else { self.rid }
     }
 
+    #[doc(hidden)]
+    pub fn mark(&self) -> u64 {
+        self.fingerprint()
+    }
+
     /// Whether both are the same value: attempts of one request, or copies that differ in expiry.
     fn is_copy_of(&self, other: &Self) -> bool {
-        self.is_try_of(other.mark(), &other.payload) || other.is_try_of(self.mark(), &self.payload)
+        self.is_try_of(other.fingerprint(), &other.payload)
+            || other.is_try_of(self.fingerprint(), &self.payload)
     }
 
     /// Whether it was written by the request `rid` with the value `payload`.
@@ -143,7 +154,7 @@ impl Object {
 
     /// The siblings that have neither expired at `unix_ms` nor been overwritten.
     pub(crate) fn live(&self, unix_ms: u64) -> impl Iterator<Item = &Entry> + Clone {
-        self.entries.iter().filter(move |it| !it.is_over(unix_ms) && !self.is_overwritten(it))
+        self.entries.iter().filter(move |it| !it.is_expired(unix_ms) && !self.is_overwritten(it))
     }
 
     /// Whether a sibling is hidden by an [overwrite](OVERWRITE).
@@ -153,7 +164,7 @@ impl Object {
 
     /// The siblings that a reader sees: the winner, then the losers in the same order. Of several
     /// copies of one value, only the newest is included.
-    pub fn shown(&self) -> Vec<&Entry> {
+    pub fn visible(&self) -> Vec<&Entry> {
         let mut shown: Vec<&Entry> =
             self.entries.iter().filter(|entry| !self.is_overwritten(entry)).collect();
         shown.sort_unstable_by_key(|entry| Reverse(entry.rank()));
@@ -168,15 +179,26 @@ impl Object {
         shown
     }
 
+    #[doc(hidden)]
+    pub fn shown(&self) -> Vec<&Entry> {
+        self.visible()
+    }
+
     /// Whether any sibling has an expiry.
-    pub fn ends(&self) -> bool {
+    pub fn has_expiry(&self) -> bool {
         self.entries.iter().any(|entry| entry.expiry_ms != 0)
+    }
+
+    #[doc(hidden)]
+    pub fn ends(&self) -> bool {
+        self.has_expiry()
     }
 
     /// Removes the siblings that have expired at `unix_ms`, and those that they had overwritten.
     /// For display only: other replicas still hold them.
     pub fn hide_expired(&mut self, unix_ms: u64) {
-        let expired: Vec<Entry> = self.entries.extract_if(.., |it| it.is_over(unix_ms)).collect();
+        let expired: Vec<Entry> =
+            self.entries.extract_if(.., |it| it.is_expired(unix_ms)).collect();
         self.entries.retain(|entry| !expired.iter().any(|other| other.overwrites(entry)));
     }
 
@@ -187,13 +209,13 @@ impl Object {
 
     /// The smallest context that covers every sibling, plus the retry markers.
     pub fn cover(&self) -> VersionVector {
-        self.dots().chain(self.ctx.notes().take(RETRY_NOTES_MAX)).collect()
+        self.dots().chain(self.ctx.retry_markers().take(RETRY_NOTES_MAX)).collect()
     }
 
     /// The plain vector clock of this object, for display: its context joined with its dots.
     pub fn vector_clock(&self) -> VersionVector {
         let mut clock = self.ctx.clone();
-        clock.drop_notes(|_| true);
+        clock.drop_retry_markers(|_| true);
         self.dots().for_each(|dot| clock.raise_to(dot));
         clock
     }
@@ -363,7 +385,7 @@ mod tests {
         let first = lead(&Object::default(), dot(A, 1), &nothing, Some(a_try(dot(A, 1))));
         let second = lead(&Object::default(), dot(B, 1), &nothing, Some(a_try(dot(B, 1))));
         let both = merge(&first, &second);
-        let shown: Vec<Dot> = both.shown().into_iter().map(|entry| entry.dot).collect();
+        let shown: Vec<Dot> = both.visible().into_iter().map(|entry| entry.dot).collect();
         assert_eq!(shown, [dot(B, 1)]);
         assert!(both.dots().all(|dot| both.cover().covers(dot)));
     }
@@ -377,7 +399,11 @@ mod tests {
         assert_eq!(again.object.dots().collect::<Vec<_>>(), [dot(A, 2)]);
         let other = Entry { rid: 6, ..a_try(dot(A, 2)) };
         let other = put(first, dot(A, 2), &nothing, Some(other));
-        assert_eq!(other.object.shown().len(), 2, "an equal value of another request is a sibling");
+        assert_eq!(
+            other.object.visible().len(),
+            2,
+            "an equal value of another request is a sibling"
+        );
     }
 
     /// Seed 3647: a leader changed the expiry of a value written at level `one`, then lost to
@@ -386,10 +412,10 @@ mod tests {
     fn a_value_without_a_request_is_shown_once_beside_itself_with_another_end() {
         for (writer, renewer) in [(A, B), (B, A)] {
             let written = Entry::register(dot(writer, 1), Hlc(1), Bytes::from_static(b"v"));
-            for (rid, shown) in [(written.mark(), 1), (0, 2), (5, 2)] {
+            for (rid, shown) in [(written.fingerprint(), 1), (0, 2), (5, 2)] {
                 let other = Entry { dot: dot(renewer, 1), rid, expiry_ms: 9, ..written.clone() };
                 let of = |entry| Object { entries: vec![entry], ..Object::default() };
-                assert_eq!(merge(&of(written.clone()), &of(other)).shown().len(), shown, "{rid}");
+                assert_eq!(merge(&of(written.clone()), &of(other)).visible().len(), shown, "{rid}");
             }
         }
     }
@@ -401,8 +427,8 @@ mod tests {
             entries: vec![entry(1, 9), entry(2, 7), entry(3, 9)],
             ctx: VersionVector::new(),
         };
-        let shown: Vec<u64> = object.shown().into_iter().map(|entry| entry.dot.seq).collect();
+        let shown: Vec<u64> = object.visible().into_iter().map(|entry| entry.dot.seq).collect();
         assert_eq!(shown, [3, 1, 2]);
-        assert_eq!(object.winner(), object.shown().first().copied());
+        assert_eq!(object.winner(), object.visible().first().copied());
     }
 }

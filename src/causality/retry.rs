@@ -23,22 +23,32 @@ pub(super) const DELETED: u64 = RETRIED + 1;
 
 impl Actor {
     /// The name shared by all attempts of the request with fingerprint `rid` that writes `payload`.
-    pub fn of_tries(rid: u64, payload: &[u8]) -> Self {
+    pub fn of_attempts(rid: u64, payload: &[u8]) -> Self {
         Self(fold(crc32c::crc32c(payload).into(), rid))
+    }
+
+    #[doc(hidden)]
+    pub fn of_tries(rid: u64, payload: &[u8]) -> Self {
+        Self::of_attempts(rid, payload)
     }
 }
 
 impl Dot {
     /// Whether this dot is a retry marker instead of an event.
-    pub fn is_note(self) -> bool {
+    pub fn is_retry_marker(self) -> bool {
         (RETRIED..=DELETED).contains(&self.seq)
+    }
+
+    #[doc(hidden)]
+    pub fn is_note(self) -> bool {
+        self.is_retry_marker()
     }
 }
 
 impl Entry {
     /// The name shared with the other attempts of the same request, if there can be any.
     pub fn name(&self) -> Option<Actor> {
-        (self.rid != 0).then(|| Actor::of_tries(self.rid, &self.payload))
+        (self.rid != 0).then(|| Actor::of_attempts(self.rid, &self.payload))
     }
 
     /// Drops the value but preserves the name, which works because the CRC of no bytes is 0.
@@ -50,54 +60,84 @@ impl Entry {
 
 impl VersionVector {
     /// The retry markers in this vector.
+    pub fn retry_markers(&self) -> impl Iterator<Item = Dot> + '_ {
+        self.iter().map(|(actor, seq)| Dot { actor, seq }).filter(|dot| dot.is_retry_marker())
+    }
+
+    #[doc(hidden)]
     pub fn notes(&self) -> impl Iterator<Item = Dot> + '_ {
-        self.iter().map(|(actor, seq)| Dot { actor, seq }).filter(|dot| dot.is_note())
+        self.retry_markers()
     }
 
     /// Whether there are retry markers. There rarely are, which saves computing names.
+    pub fn has_retry_markers(&self) -> bool {
+        self.retry_markers().next().is_some()
+    }
+
+    #[doc(hidden)]
     pub fn has_notes(&self) -> bool {
-        self.notes().next().is_some()
+        self.has_retry_markers()
     }
 
     /// Removes the retry markers for which `goes` is true.
-    pub fn drop_notes(&mut self, goes: impl Fn(Dot) -> bool) {
+    pub fn drop_retry_markers(&mut self, goes: impl Fn(Dot) -> bool) {
         self.retain(|actor, seq| {
             let dot = Dot { actor, seq };
-            !(dot.is_note() && goes(dot))
+            !(dot.is_retry_marker() && goes(dot))
         });
     }
 
+    #[doc(hidden)]
+    pub fn drop_notes(&mut self, goes: impl Fn(Dot) -> bool) {
+        self.drop_retry_markers(goes);
+    }
+
     /// Adds a retry marker for `name`, unless the marker limit is reached.
-    pub fn note_retry(&mut self, name: Actor) {
-        if self.notes().count() < RETRY_NOTES_MAX {
+    pub fn add_retry_marker(&mut self, name: Actor) {
+        if self.retry_markers().count() < RETRY_NOTES_MAX {
             self.raise(name, RETRIED);
         }
     }
 
+    #[doc(hidden)]
+    pub fn note_retry(&mut self, name: Actor) {
+        self.add_retry_marker(name);
+    }
+
     /// Whether `entry` is an attempt of a request whose value was deleted.
     pub fn deletes(&self, entry: &Entry) -> bool {
-        self.has_notes() && entry.name().is_some_and(|name| self.get(name) == DELETED)
+        self.has_retry_markers() && entry.name().is_some_and(|name| self.get(name) == DELETED)
     }
 }
 
 impl Object {
     /// Prepares a delete of the siblings that it has `seen`. Flags their retry markers and those in
     /// `token`, or all markers if no sibling will remain. Returns the dots of the removed attempts.
-    pub fn delete_tries(&mut self, seen: impl Fn(&Entry) -> bool, token: &VersionVector) -> Dots {
-        token.notes().for_each(|note| self.ctx.note_retry(note.actor));
-        if !self.ctx.has_notes() {
+    pub fn delete_attempts(
+        &mut self,
+        seen: impl Fn(&Entry) -> bool,
+        token: &VersionVector,
+    ) -> Dots {
+        token.retry_markers().for_each(|note| self.ctx.add_retry_marker(note.actor));
+        if !self.ctx.has_retry_markers() {
             return Dots::new();
         }
         let of_seen = self.entries.iter().filter(|entry| seen(entry)).filter_map(Entry::name);
-        let names: Vec<Actor> = of_seen.chain(token.notes().map(|note| note.actor)).collect();
+        let names: Vec<Actor> =
+            of_seen.chain(token.retry_markers().map(|note| note.actor)).collect();
         let leaves_nothing = self.entries.iter().all(seen);
-        for Dot { actor: name, .. } in self.ctx.clone().notes() {
+        for Dot { actor: name, .. } in self.ctx.clone().retry_markers() {
             if leaves_nothing || names.contains(&name) {
                 self.ctx.raise(name, DELETED);
             }
         }
         let gone = self.entries.extract_if(.., |entry| self.ctx.deletes(entry));
         gone.map(|entry| entry.dot).collect()
+    }
+
+    #[doc(hidden)]
+    pub fn delete_tries(&mut self, seen: impl Fn(&Entry) -> bool, token: &VersionVector) -> Dots {
+        self.delete_attempts(seen, token)
     }
 }
 
@@ -114,12 +154,12 @@ mod tests {
         let dot = Dot { actor: Actor(leader), seq: held.ctx.get(Actor(leader)) + 1 };
         let entry = Entry { rid, ..Entry::register(dot, Hlc(1), Bytes::from(value)) };
         let mut object = put(held.clone(), dot, &held.dots().collect(), Some(entry)).object;
-        object.ctx.note_retry(Actor::of_tries(rid, value.as_bytes()));
+        object.ctx.add_retry_marker(Actor::of_attempts(rid, value.as_bytes()));
         object
     }
 
     fn deleted(mut held: Object) -> Object {
-        held.delete_tries(|_| true, &VersionVector::new());
+        held.delete_attempts(|_| true, &VersionVector::new());
         held
     }
 
@@ -148,7 +188,7 @@ mod tests {
         let mut here = retried(&retried(&Object::default(), 1, 5, "v"), 1, 6, "w");
         let mut there = retried(&retried(&Object::default(), 2, 6, "w"), 2, 5, "v");
         for side in [&mut here, &mut there] {
-            side.delete_tries(|_| false, &VersionVector::new());
+            side.delete_attempts(|_| false, &VersionVector::new());
         }
         assert_eq!(merge(&here, &there).entries.len(), 2);
     }
@@ -157,14 +197,14 @@ mod tests {
     fn a_token_tells_a_leader_of_a_retry_that_it_has_missed() {
         let [one, read] = [1, 2].map(|leader| retried(&Object::default(), leader, 5, "v"));
         let mut at_leader = Object::default();
-        at_leader.delete_tries(|_| false, &read.cover());
+        at_leader.delete_attempts(|_| false, &read.cover());
         assert_eq!(merge(&at_leader, &one).entries, []);
     }
 
     #[test]
     fn a_key_takes_only_so_many_notes_and_shows_none_in_its_clock() {
         let object = (1..1_000).fold(Object::default(), |held, rid| retried(&held, 1, rid, "v"));
-        assert_eq!(object.ctx.notes().count(), RETRY_NOTES_MAX);
+        assert_eq!(object.ctx.retry_markers().count(), RETRY_NOTES_MAX);
         assert_eq!(object.vector_clock().len(), 1);
     }
 }

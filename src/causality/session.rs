@@ -68,9 +68,14 @@ impl SessionToken {
 
     /// Whether the token exceeds the size that nodes accept. The client must then start a new
     /// session.
-    pub fn is_overgrown(&self) -> bool {
+    pub fn is_too_large(&self) -> bool {
         let entries = self.seen.values().flat_map(PartitionClock::parts);
         entries.map(|(_, _, above)| 1 + above.len()).sum::<usize>() > SESSION_ENTRIES_MAX
+    }
+
+    #[doc(hidden)]
+    pub fn is_overgrown(&self) -> bool {
+        self.is_too_large()
     }
 
     /// The part needed by a request for the key at ring token `place`; `None` if it has no key.
@@ -82,11 +87,16 @@ impl SessionToken {
     }
 
     /// Records that the client has seen these events, and binds the session to `ring`.
-    pub fn note(&mut self, ring: Ring, partition: PartitionId, seen: &PartitionClock) {
+    pub fn record(&mut self, ring: Ring, partition: PartitionId, seen: &PartitionClock) {
         self.ring = ring;
         if !seen.is_empty() {
             self.seen.entry(partition).or_default().join(seen);
         }
+    }
+
+    #[doc(hidden)]
+    pub fn note(&mut self, ring: Ring, partition: PartitionId, seen: &PartitionClock) {
+        self.record(ring, partition, seen);
     }
 
     /// Updates a partition after the reply to a request that carried `sent`. Of those events and
@@ -101,7 +111,7 @@ impl SessionToken {
         if self.seen.get(&partition) == Some(sent) {
             self.seen.remove(&partition);
         }
-        self.note(ring, partition, unsettled);
+        self.record(ring, partition, unsettled);
     }
 
     /// Merges another token of the same session. Returns `false`, and changes nothing, if that
@@ -115,7 +125,7 @@ impl SessionToken {
         }
         self.ring = other.ring;
         for (&partition, seen) in &other.seen {
-            self.note(other.ring, partition, seen);
+            self.record(other.ring, partition, seen);
         }
         true
     }
@@ -240,9 +250,9 @@ mod tests {
 
     fn session() -> SessionToken {
         let mut session = SessionToken::default();
-        session.note(RING, PartitionId(3), &seen(&[(7, 1), (9, 300)]));
-        session.note(RING, PartitionId(12), &seen(&[(u64::MAX, u64::MAX)]));
-        session.note(RING, PartitionId(3), &seen(&[(7, 5), (8, 1), (9, 2)]));
+        session.record(RING, PartitionId(3), &seen(&[(7, 1), (9, 300)]));
+        session.record(RING, PartitionId(12), &seen(&[(u64::MAX, u64::MAX)]));
+        session.record(RING, PartitionId(3), &seen(&[(7, 5), (8, 1), (9, 2)]));
         session
     }
 
@@ -253,12 +263,12 @@ mod tests {
         assert_eq!(session.part(Some(place(3))).seen, all);
         assert_eq!(session.part(Some(place(4))), SessionPart { ring: RING, seen: seen(&[]) });
         let mut one = SessionToken::default();
-        one.note(RING, PartitionId(12), &session.part(Some(place(12))).seen);
+        one.record(RING, PartitionId(12), &session.part(Some(place(12))).seen);
         let mut joined = SessionToken::default();
         assert!(joined.join(&one) && joined.join(&session) && joined.join(&one));
         assert_eq!(joined, session);
         let mut other = SessionToken::default();
-        other.note(Ring { cluster: [9; 4], ..RING }, PartitionId(3), &seen(&[(7, 9)]));
+        other.record(Ring { cluster: [9; 4], ..RING }, PartitionId(3), &seen(&[(7, 9)]));
         assert!(!joined.join(&other));
         assert_eq!(joined, session);
     }
@@ -292,10 +302,10 @@ mod tests {
         let many: Vec<(u64, u64)> =
             (1..=u64::try_from(SESSION_ENTRIES_MAX).unwrap()).map(|actor| (actor, 1)).collect();
         let mut session = SessionToken::default();
-        session.note(RING, PartitionId(3), &seen(&many));
-        assert!(!session.is_overgrown());
-        session.note(RING, PartitionId(4), &seen(&[(1, 1)]));
-        assert!(session.is_overgrown());
+        session.record(RING, PartitionId(3), &seen(&many));
+        assert!(!session.is_too_large());
+        session.record(RING, PartitionId(4), &seen(&[(1, 1)]));
+        assert!(session.is_too_large());
     }
 
     /// A checksum does not protect against deliberately crafted bytes.

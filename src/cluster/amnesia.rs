@@ -10,7 +10,7 @@
 //! (`recall`). If a peer reports that the node is already running elsewhere, the check stays open:
 //! this process may be a clone, and whatever it stored would be lost with it.
 //!
-//! Invariant: an [`Extent`] reported to peers is durable on that disk, unless the disk was
+//! Invariant: an [`WalPosition`] reported to peers is durable on that disk, unless the disk was
 //! replaced. The hazard is described in Riak's issue `riak_kv` 679; the remedy is ours.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -19,9 +19,9 @@ use std::ops::RangeInclusive;
 use rand::RngExt;
 use serde::{Deserialize, Serialize};
 
-use super::message::{Ballot, CODE_IDENTITY_IN_USE, CODE_MEMORY_LOST, Extent, Remembered};
+use super::message::{Ballot, CODE_IDENTITY_IN_USE, CODE_MEMORY_LOST, NodePosition, WalPosition};
 use super::paxos::{Proposal, Vote};
-use super::{Cluster, Message, Output, Recall, Refusal, Severity, identity};
+use super::{Cluster, Message, Output, Refusal, RollbackStatus, Severity, identity};
 use crate::causality::NodeId;
 use crate::marks::sometimes;
 use crate::planted::{Bug, planted};
@@ -58,8 +58,8 @@ pub(super) struct Healing {
 pub(super) struct Amnesia {
     healing: Healing,
     /// The log position at startup; `held` is the current one.
-    found: Extent,
-    held: Extent,
+    found: WalPosition,
+    held: WalPosition,
     /// The deadline of the startup check; `None` once the check is over.
     until: Option<Mono>,
     /// A member reports that this node runs elsewhere, so draw no conclusion before `until`.
@@ -68,20 +68,20 @@ pub(super) struct Amnesia {
     is_catching_up: bool,
     answered: BTreeSet<NodeId>,
     /// The furthest position that any peer remembered for this node.
-    heard: Remembered,
+    heard: NodePosition,
     /// The other members' known positions; `noted` holds those that were persisted.
-    others: BTreeMap<NodeId, Remembered>,
-    noted: BTreeMap<NodeId, Remembered>,
+    others: BTreeMap<NodeId, NodePosition>,
+    noted: BTreeMap<NodeId, NodePosition>,
     /// A peer's position has changed enough to be persisted.
     has_news: bool,
     next_note: Mono,
-    told: Extent,
+    told: WalPosition,
     next_tell: Mono,
     /// Shards that have reported all their partitions rebuilt.
     whole: BTreeSet<u16>,
 }
 
-impl Remembered {
+impl NodePosition {
     fn raise_to(&mut self, other: Self) {
         self.generation = self.generation.max(other.generation);
         self.extent = self.extent.max(other.extent);
@@ -93,10 +93,10 @@ impl Amnesia {
     pub(super) fn new(
         healing: Healing,
         records: u64,
-        others: BTreeMap<NodeId, Remembered>,
+        others: BTreeMap<NodeId, NodePosition>,
         now: Mono,
     ) -> Self {
-        let found = Extent { since: healing.since, records };
+        let found = WalPosition { since: healing.since, records };
         Self {
             healing,
             found,
@@ -105,23 +105,23 @@ impl Amnesia {
             is_disputed: false,
             is_catching_up: false,
             answered: BTreeSet::new(),
-            heard: Remembered::default(),
+            heard: NodePosition::default(),
             noted: others.clone(),
             others,
             has_news: false,
             next_note: now,
-            told: Extent::default(),
+            told: WalPosition::default(),
             next_tell: now,
             whole: BTreeSet::new(),
         }
     }
 
     /// The status published to the shards.
-    pub(super) fn recall(&self) -> Recall {
+    pub(super) fn recall(&self) -> RollbackStatus {
         match self.healing {
-            Healing { is_rebuilding: true, since, .. } => Recall::Lost { since },
-            Healing { .. } if self.until.is_some() => Recall::Asking,
-            Healing { .. } => Recall::Whole,
+            Healing { is_rebuilding: true, since, .. } => RollbackStatus::Lost { since },
+            Healing { .. } if self.until.is_some() => RollbackStatus::Asking,
+            Healing { .. } => RollbackStatus::Whole,
         }
     }
 
@@ -160,7 +160,7 @@ impl Amnesia {
     }
 
     /// Records another member's position.
-    fn hear_of(&mut self, node: NodeId, told: Remembered) {
+    fn hear_of(&mut self, node: NodeId, told: NodePosition) {
         let now = self.others.entry(node).or_default();
         now.raise_to(told);
         let before = self.noted.get(&node).copied().unwrap_or_default();
@@ -178,37 +178,47 @@ impl Cluster {
         }
         let known = self.amnesia.others.get(&node).copied().unwrap_or_default();
         Self::tell_at_once(node, Message::Remembers(known), out);
-        self.amnesia.hear_of(node, Remembered { generation, extent: Extent::default() });
+        self.amnesia.hear_of(node, NodePosition { generation, extent: WalPosition::default() });
         if self.amnesia.until.is_none() {
             Self::tell_at_once(node, Message::Holds(self.progress()), out);
         }
     }
 
     /// Records a member's report of its log position.
-    pub(super) fn on_holds(&mut self, from: NodeId, told: Remembered) {
+    pub(super) fn on_holds(&mut self, from: NodeId, told: NodePosition) {
         if self.is_member(from) {
             self.amnesia.hear_of(from, told);
         }
     }
 
     /// The furthest log position of another node that this node has persisted. For observers.
-    pub fn remembers(&self, node: NodeId) -> Extent {
+    pub fn peer_wal_position(&self, node: NodeId) -> WalPosition {
         let noted = self.amnesia.noted.get(&node);
-        noted.map_or_else(Extent::default, |noted| noted.extent)
+        noted.map_or_else(WalPosition::default, |noted| noted.extent)
+    }
+
+    #[doc(hidden)]
+    pub fn remembers(&self, node: NodeId) -> WalPosition {
+        self.peer_wal_position(node)
     }
 
     /// This node's durable log position. For observers.
-    pub fn extent(&self) -> Extent {
+    pub fn wal_position(&self) -> WalPosition {
         self.amnesia.held
     }
 
+    #[doc(hidden)]
+    pub fn extent(&self) -> WalPosition {
+        self.wal_position()
+    }
+
     /// The position that this node reports to its peers.
-    fn progress(&self) -> Remembered {
-        Remembered { generation: self.generation, extent: self.amnesia.told }
+    fn progress(&self) -> NodePosition {
+        NodePosition { generation: self.generation, extent: self.amnesia.told }
     }
 
     /// Handles a member's report of the position that it remembered for this node at the handshake.
-    pub(super) fn on_remembers(&mut self, from: NodeId, told: Remembered, out: &mut Output) {
+    pub(super) fn on_remembers(&mut self, from: NodeId, told: NodePosition, out: &mut Output) {
         self.amnesia.heard.raise_to(told);
         self.amnesia.answered.insert(from);
         self.judge_memory(out);
@@ -311,7 +321,7 @@ impl Cluster {
         self.amnesia.healing = healing;
         self.amnesia.whole.clear();
         let records = self.amnesia.held.records;
-        self.amnesia.found = Extent { since: healing.since, records };
+        self.amnesia.found = WalPosition { since: healing.since, records };
         self.amnesia.held = self.amnesia.found;
         self.journal.remember_healing(healing, out);
         let text = "this node's data directory is older than what the other members know of it: \
@@ -329,7 +339,7 @@ impl Cluster {
         let last = self.generation.max(self.amnesia.heard.generation);
         self.generation = identity::next_epoch(Some(last + ahead - 1), self.now.unix_ms);
         self.generation_seq = Some(self.journal.remember_epoch(self.generation, out));
-        self.amnesia.told = Extent::default();
+        self.amnesia.told = WalPosition::default();
         let me = self.me;
         self.facts.retain(|node| node != me);
         self.attempts.abandon();

@@ -8,7 +8,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::message::{BirthSeeds, Seed};
+use super::message::{BootstrapInfo, Seed};
 use crate::causality::{NodeId, NodeTag};
 
 /// An unjoined node that could bootstrap: this node, or one that it has a link to.
@@ -18,7 +18,7 @@ pub(super) struct Candidate {
     pub(super) cluster_addr: String,
     pub(super) partitions: u16,
     pub(super) replicas: u8,
-    pub(super) told: BirthSeeds,
+    pub(super) told: BootstrapInfo,
 }
 
 /// The next step of the bootstrap.
@@ -209,7 +209,7 @@ mod tests {
         seeds
             .iter()
             .map(|&(number, named)| {
-                let told = BirthSeeds {
+                let told = BootstrapInfo {
                     seeds: named.iter().map(seed).collect(),
                     neighbors: neighbors(number),
                     claim: None,

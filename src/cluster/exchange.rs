@@ -7,7 +7,7 @@
 use rand::seq::IndexedRandom;
 
 use super::gossip::{GOSSIP_PEERS, Learned};
-use super::message::{Fact, Known, News};
+use super::message::{Fact, GossipDelta, GossipVersion};
 use super::{Cluster, Digests, Hello, LayoutHash, Message, Output, Severity};
 use crate::causality::NodeId;
 use crate::hash::PartitionId;
@@ -40,7 +40,7 @@ impl Cluster {
             return;
         }
         self.facts.say(self.me, self.generation, Fact::Left);
-        let news = self.facts.news([Known { node: self.me, generation: 0, version: 0 }]);
+        let news = self.facts.news([GossipVersion { node: self.me, generation: 0, version: 0 }]);
         let peers: Vec<NodeId> = self.links.iter().map(|(node, _)| node).collect();
         for &node in peers.sample(&mut self.rng, GOSSIP_PEERS) {
             let message = Message::GossipAck { news: news.clone(), behind: Vec::new() };
@@ -94,7 +94,12 @@ impl Cluster {
         }
     }
 
-    pub(super) fn on_gossip_syn_ack(&self, from: NodeId, known: &[Known], out: &mut Output) {
+    pub(super) fn on_gossip_syn_ack(
+        &self,
+        from: NodeId,
+        known: &[GossipVersion],
+        out: &mut Output,
+    ) {
         let (news, mut behind) = self.facts.compare(known);
         behind.retain(|known| known.node != self.me);
         if !news.is_empty() || !behind.is_empty() {
@@ -105,8 +110,8 @@ impl Cluster {
     pub(super) fn on_gossip_ack(
         &mut self,
         from: NodeId,
-        news: Vec<News>,
-        behind: Vec<Known>,
+        news: Vec<GossipDelta>,
+        behind: Vec<GossipVersion>,
         out: &mut Output,
     ) {
         self.learn(news);
@@ -122,7 +127,7 @@ impl Cluster {
         self.on_learned(hello.node, learned);
     }
 
-    fn learn(&mut self, all: Vec<News>) {
+    fn learn(&mut self, all: Vec<GossipDelta>) {
         for news in all {
             let node = news.node;
             if node == self.me || !self.is_member(node) {

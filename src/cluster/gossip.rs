@@ -14,7 +14,7 @@
 use std::collections::BTreeMap;
 
 use super::Hello;
-use super::message::{Fact, Known, News};
+use super::message::{Fact, GossipDelta, GossipVersion};
 use super::suspicion::Life;
 use crate::causality::NodeId;
 use crate::hash::PartitionId;
@@ -34,13 +34,13 @@ const ADDR_BYTES_MAX: usize = 300;
 /// The gossip state of all members, including this node.
 #[derive(Debug, Default)]
 pub(super) struct Facts {
-    members: BTreeMap<NodeId, Said>,
+    members: BTreeMap<NodeId, EndpointState>,
     sum: u64,
 }
 
 /// The facts that one node published in its latest generation.
 #[derive(Debug)]
-struct Said {
+struct EndpointState {
     generation: u32,
     /// All facts up to this version are known.
     version: u64,
@@ -105,7 +105,7 @@ impl Facts {
             return;
         }
         let before = self.age(me);
-        let said = self.members.entry(me).or_insert_with(|| Said::new(generation));
+        let said = self.members.entry(me).or_insert_with(|| EndpointState::new(generation));
         assert_eq!(said.generation, generation, "a node says nothing in the name of another life");
         said.version += 1;
         said.facts.insert(topic, (said.version, fact));
@@ -123,12 +123,12 @@ impl Facts {
         if self.age(node).0 >= generation {
             return Learned::default();
         }
-        self.learn(News { node, generation, after: 0, upto: 0, facts: vec![(0, fact)] })
+        self.learn(GossipDelta { node, generation, after: 0, upto: 0, facts: vec![(0, fact)] })
     }
 
     /// Merges facts received from another node.
-    pub(super) fn learn(&mut self, news: News) -> Learned {
-        let News { node, generation, after, upto, facts } = news;
+    pub(super) fn learn(&mut self, news: GossipDelta) -> Learned {
+        let GossipDelta { node, generation, after, upto, facts } = news;
         let before = self.age(node);
         let is_of_past_life = before.0 > generation;
         let has_hole = after > if before.0 == generation { before.1 } else { 0 };
@@ -136,10 +136,10 @@ impl Facts {
         if is_of_past_life || has_hole || !is_sound {
             return Learned::default();
         }
-        let said = self.members.entry(node).or_insert_with(|| Said::new(generation));
+        let said = self.members.entry(node).or_insert_with(|| EndpointState::new(generation));
         let mut learned = Learned::default();
         if said.generation < generation {
-            *said = Said::new(generation);
+            *said = EndpointState::new(generation);
             learned.others = true;
         }
         for (version, fact) in facts {
@@ -171,17 +171,20 @@ impl Facts {
     }
 
     /// The known generation and version of each node.
-    pub(super) fn known(&self) -> Vec<Known> {
-        let known = |(&node, said): (&NodeId, &Said)| said.known(node);
+    pub(super) fn known(&self) -> Vec<GossipVersion> {
+        let known = |(&node, said): (&NodeId, &EndpointState)| said.known(node);
         self.members.iter().map(known).collect()
     }
 
     /// Given a peer's versions, returns the facts that it lacks and the nodes for which this node
     /// is behind.
-    pub(super) fn compare(&self, theirs: &[Known]) -> (Vec<News>, Vec<Known>) {
-        let by_node: BTreeMap<NodeId, Known> =
+    pub(super) fn compare(
+        &self,
+        theirs: &[GossipVersion],
+    ) -> (Vec<GossipDelta>, Vec<GossipVersion>) {
+        let by_node: BTreeMap<NodeId, GossipVersion> =
             theirs.iter().map(|known| (known.node, *known)).collect();
-        let nothing = |node| Known { node, generation: 0, version: 0 };
+        let nothing = |node| GossipVersion { node, generation: 0, version: 0 };
         let lacks = self
             .members
             .keys()
@@ -194,7 +197,7 @@ impl Facts {
     }
 
     /// The facts newer than these versions, as far as they fit in one message.
-    pub(super) fn news(&self, theirs: impl IntoIterator<Item = Known>) -> Vec<News> {
+    pub(super) fn news(&self, theirs: impl IntoIterator<Item = GossipVersion>) -> Vec<GossipDelta> {
         let mut room = NEWS_BYTES_MAX;
         let mut all = Vec::new();
         for known in theirs {
@@ -236,17 +239,17 @@ impl Facts {
     }
 }
 
-impl Said {
+impl EndpointState {
     fn new(generation: u32) -> Self {
         Self { generation, version: 0, facts: BTreeMap::new() }
     }
 
-    fn known(&self, node: NodeId) -> Known {
-        Known { node, generation: self.generation, version: self.version }
+    fn known(&self, node: NodeId) -> GossipVersion {
+        GossipVersion { node, generation: self.generation, version: self.version }
     }
 
     /// The facts newer than `known`, oldest first, as far as they fit in `room`.
-    fn since(&self, known: Known, room: &mut usize) -> News {
+    fn since(&self, known: GossipVersion, room: &mut usize) -> GossipDelta {
         let after = if known.generation == self.generation { known.version } else { 0 };
         let is_first = known.generation != self.generation;
         let newer = self.facts.values().filter(|(version, _)| *version > after || is_first);
@@ -264,11 +267,11 @@ impl Said {
             *room = rest;
             facts.push(said.clone());
         }
-        News { node: known.node, generation: self.generation, after, upto, facts }
+        GossipDelta { node: known.node, generation: self.generation, after, upto, facts }
     }
 }
 
-impl Known {
+impl GossipVersion {
     fn age(&self) -> (u32, u64) {
         (self.generation, self.version)
     }
@@ -398,7 +401,7 @@ mod tests {
             (chance >> 33) % below
         };
         let mut all: Vec<Facts> = (0..4).map(|_| Facts::default()).collect();
-        let mut late: Vec<(usize, News)> = Vec::new();
+        let mut late: Vec<(usize, GossipDelta)> = Vec::new();
         let mut generation = 1;
         for step in 0..20_000_u64 {
             if step % 1_500 == 0 {
@@ -449,7 +452,7 @@ mod tests {
     #[test]
     fn a_new_life_replaces_what_was_said_and_a_past_one_is_not_heard() {
         let mut known = Facts::default();
-        let news = |generation, after, version, fact| News {
+        let news = |generation, after, version, fact| GossipDelta {
             node: node(1),
             generation,
             after,
@@ -488,8 +491,13 @@ mod tests {
         let mut known = Facts::default();
         let long = Fact::Addresses { cluster_addr: "a".repeat(301), client_addr: String::new() };
         for fact in [long, digest(PARTITIONS_MAX, 1)] {
-            let news =
-                News { node: node(1), generation: 1, after: 0, upto: 1, facts: vec![(1, fact)] };
+            let news = GossipDelta {
+                node: node(1),
+                generation: 1,
+                after: 0,
+                upto: 1,
+                facts: vec![(1, fact)],
+            };
             assert_eq!(known.learn(news), Learned::default());
         }
         assert_eq!(known.known(), []);

@@ -40,15 +40,20 @@ impl Cluster {
 
     /// Whether this node may send its hello, which requires its epoch to be durable. Peers trust a
     /// node's latest epoch, so a restart that had forgotten it would look like a rollback.
-    pub fn may_greet(&self) -> bool {
+    pub fn may_send_hello(&self) -> bool {
         self.generation_seq.is_some_and(|seq| self.journal.is_durable(seq))
+    }
+
+    #[doc(hidden)]
+    pub fn may_greet(&self) -> bool {
+        self.may_send_hello()
     }
 
     /// Checks whether to accept the node that sent `hello`. On refusal, the peer is told why and
     /// the link is closed.
     pub fn admit(&self, hello: &Hello) -> Result<(), Refusal> {
         check(hello)?;
-        if !self.may_greet() {
+        if !self.may_send_hello() {
             let text = format!("{} is still starting", self.settings.name);
             return Err(Refusal::new(CODE_STARTING, text));
         }

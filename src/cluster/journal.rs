@@ -13,7 +13,7 @@ use serde::{Deserialize, Serialize};
 
 use super::addresses::Moved;
 use super::amnesia::Healing;
-use super::message::{Ballot, Refusal, Remembered};
+use super::message::{Ballot, NodePosition, Refusal};
 use super::{ClusterId, ControlRecord, Layout, Output};
 use crate::causality::NodeId;
 use crate::seq::Seq;
@@ -53,7 +53,7 @@ pub(super) struct Recovered {
     pub(super) asked: Option<ClusterId>,
     pub(super) healing: Healing,
     /// The last known log positions of the other members.
-    pub(super) others: BTreeMap<NodeId, Remembered>,
+    pub(super) others: BTreeMap<NodeId, NodePosition>,
     pub(super) moved: Moved,
     /// Ascending by epoch, without gaps, the newest last.
     pub(super) chain: Vec<Arc<Layout>>,
@@ -102,7 +102,7 @@ impl Journal {
 
     pub(super) fn remember_others(
         &mut self,
-        others: &BTreeMap<NodeId, Remembered>,
+        others: &BTreeMap<NodeId, NodePosition>,
         out: &mut Output,
     ) -> Seq {
         self.write(SLOT_OTHERS, others, out)

@@ -34,9 +34,14 @@ pub struct ClusterId(pub [u8; 16]);
 
 impl ClusterId {
     /// The cluster tag in scan cursors, which detects most cursors from other clusters. Never 0.
-    pub fn cursor_mark(self) -> u64 {
+    pub fn cursor_tag(self) -> u64 {
         let [first, ..] = crate::hash::digest(&self.0);
         (u64::from(first) % CURSOR_MARKS).max(1)
+    }
+
+    #[doc(hidden)]
+    pub fn cursor_mark(self) -> u64 {
+        self.cursor_tag()
     }
 }
 
@@ -95,7 +100,7 @@ pub struct Layout {
 impl Layout {
     /// The first layout of a cluster: every node of `roles` owns its part. It is at feature
     /// level 1; see [`Layout::at_level`].
-    pub fn born(
+    pub fn bootstrap(
         cluster: ClusterId,
         partitions: u16,
         replicas: u8,
@@ -114,6 +119,16 @@ impl Layout {
             buckets: Buckets::default(),
             extension: Extension::default(),
         }
+    }
+
+    #[doc(hidden)]
+    pub fn born(
+        cluster: ClusterId,
+        partitions: u16,
+        replicas: u8,
+        roles: BTreeMap<NodeId, Role>,
+    ) -> Self {
+        Self::bootstrap(cluster, partitions, replicas, roles)
     }
 
     /// The same layout at another feature level.
@@ -146,10 +161,16 @@ impl Layout {
     /// The layout that follows this one when `newcomers` join. They own no partitions: the table
     /// stays as it is until a planned change.
     #[must_use]
-    pub fn with_newcomers(&self, newcomers: BTreeMap<NodeId, Role>) -> Self {
+    pub fn with_new_members(&self, newcomers: BTreeMap<NodeId, Role>) -> Self {
         let mut roles = self.roles.clone();
         roles.extend(newcomers);
         Self { voters: voters(self.cluster, &roles), roles, ..self.successor() }
+    }
+
+    #[must_use]
+    #[doc(hidden)]
+    pub fn with_newcomers(&self, newcomers: BTreeMap<NodeId, Role>) -> Self {
+        self.with_new_members(newcomers)
     }
 
     /// Chooses the voters among the members that are not given up for dead.
@@ -184,8 +205,13 @@ impl Layout {
     ///
     /// # Panics
     /// When the partition lies outside the ring of this layout.
-    pub fn row(&self, partition: PartitionId) -> &[NodeId] {
+    pub fn replica_set(&self, partition: PartitionId) -> &[NodeId] {
         self.table.get(usize::from(partition.0)).expect("a partition lies within its ring")
+    }
+
+    #[doc(hidden)]
+    pub fn row(&self, partition: PartitionId) -> &[NodeId] {
+        self.replica_set(partition)
     }
 
     /// The identifier that binds session tokens to this cluster's ring.
@@ -200,7 +226,7 @@ impl Layout {
     /// # Panics
     /// As [`Layout::row`].
     pub fn fallbacks(&self, partition: PartitionId) -> Vec<NodeId> {
-        let row = self.row(partition);
+        let row = self.replica_set(partition);
         let zones: BTreeSet<&str> =
             row.iter().filter_map(|node| Some(self.roles.get(node)?.zone.as_str())).collect();
         let others = self.roles.iter().filter(|(node, role)| {

@@ -142,7 +142,7 @@ pub enum Fact {
 
 /// The gossip version up to which one node's facts are known.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Known {
+pub struct GossipVersion {
     /// The node that published the facts.
     pub node: NodeId,
     /// That node's generation.
@@ -153,7 +153,7 @@ pub struct Known {
 
 /// A gossip delta: one node's still-current facts between two versions.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct News {
+pub struct GossipDelta {
     /// The node that published the facts.
     pub node: NodeId,
     /// That node's generation.
@@ -170,7 +170,7 @@ pub struct News {
 /// A node's durable log position. It only grows, even across restarts, unless the disk is replaced
 /// by an older copy.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub struct Extent {
+pub struct WalPosition {
     /// The epoch in which the node last restarted after data loss; 0 if it never did.
     pub since: u32,
     /// Log sequence number of the newest record that is on stable storage.
@@ -179,11 +179,11 @@ pub struct Extent {
 
 /// A node's generation and log position, as it reports them and as its peers remember them.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Remembered {
+pub struct NodePosition {
     /// The epoch of the node's latest start; 0 if none is known.
     pub generation: u32,
     /// The node's furthest log position.
-    pub extent: Extent,
+    pub extent: WalPosition,
 }
 
 /// A seed address of an unjoined node, and the node that last answered there.
@@ -206,7 +206,7 @@ pub struct Neighbor {
 
 /// The bootstrap information that an unjoined node sends to every node that it meets.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct BirthSeeds {
+pub struct BootstrapInfo {
     /// The sender's seeds.
     pub seeds: Vec<Seed>,
     /// The unjoined nodes to which the sender has links.
@@ -257,14 +257,14 @@ pub enum Message {
     /// The response to `GossipSyn`: the sender's gossip versions.
     GossipSynAck {
         /// One entry for each node.
-        known: Vec<Known>,
+        known: Vec<GossipVersion>,
     },
     /// Carries gossip deltas, and requests those that the sender lacks.
     GossipAck {
         /// The facts that the receiver lacks, as far as they fit in one message.
-        news: Vec<News>,
+        news: Vec<GossipDelta>,
         /// The sender's versions for the nodes about which the receiver knows more.
-        behind: Vec<Known>,
+        behind: Vec<GossipVersion>,
     },
     /// Requests the layouts from an epoch on.
     LayoutPull {
@@ -321,7 +321,7 @@ pub enum Message {
         promised: Ballot,
     },
     /// An unjoined node's bootstrap information.
-    BirthSeeds(BirthSeeds),
+    BirthSeeds(BootstrapInfo),
     /// A member's reply to an unjoined node that is not in its layout.
     Belongs {
         /// The sender's cluster.
@@ -340,9 +340,9 @@ pub enum Message {
         refusal: Refusal,
     },
     /// Reports the sender's generation and durable log position, for rollback detection.
-    Holds(Remembered),
+    Holds(NodePosition),
     /// Reports the position that the sender remembered for the receiver at the handshake.
-    Remembers(Remembered),
+    Remembers(NodePosition),
     /// How the sender was started. It precedes `BirthSeeds` and `JoinRequest`.
     Intent(super::Intent),
     /// A [`Message::JoinRequest`] with other options than the defaults.
@@ -360,3 +360,10 @@ pub enum Message {
         unix_ms: u64,
     },
 }
+
+// The released names.
+#[doc(hidden)]
+pub use self::{
+    BootstrapInfo as BirthSeeds, GossipDelta as News, GossipVersion as Known,
+    NodePosition as Remembered, WalPosition as Extent,
+};

@@ -55,8 +55,14 @@ pub use message::{Hello, Message, Refusal};
 pub use mode::Intent;
 pub use options::Options;
 pub use placement::next as place;
-pub use secret::{Claim, Exchange, Next, Nonce, NotProven, Proof, SECRET_BYTES, Said, Secret};
-pub use view::{Health, Member, Phase, Recall, View};
+pub use secret::{
+    AuthError, AuthMessage, Claim, Exchange, Next, Nonce, Proof, SECRET_BYTES, Secret,
+};
+pub use view::{Health, Member, Phase, RollbackStatus, View};
+
+// The released names.
+#[doc(hidden)]
+pub use self::{AuthError as NotProven, AuthMessage as Said, RollbackStatus as Recall};
 
 use crate::api::{BucketChange, Mode};
 use crate::causality::NodeId;
@@ -144,7 +150,7 @@ pub enum Input {
     Rebuilt {
         /// The shard's index.
         shard: u16,
-        /// The epoch of the data loss, from [`Recall::Lost`].
+        /// The epoch of the data loss, from [`RollbackStatus::Lost`].
         since: u32,
     },
     /// A client requests a bucket change. A later view shows when it is committed.
@@ -530,7 +536,7 @@ impl Cluster {
         }
     }
 
-    fn on_birth_seeds(&mut self, from: NodeId, told: message::BirthSeeds, out: &mut Output) {
+    fn on_birth_seeds(&mut self, from: NodeId, told: message::BootstrapInfo, out: &mut Output) {
         if self.chain.newest().is_some() {
             self.tell_standing(from, out);
             return;

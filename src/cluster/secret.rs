@@ -60,7 +60,7 @@ pub struct Proof {
 
 /// An authentication message, sent before the hello.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Said {
+pub enum AuthMessage {
     /// A nonce that the peer's proof must cover.
     Challenge(Nonce),
     /// The response to a challenge.
@@ -69,7 +69,7 @@ pub enum Said {
 
 /// The reason why authentication failed. It is not revealed to the peer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
-pub enum NotProven {
+pub enum AuthError {
     /// The peer reflected this node's nonce.
     #[error("the peer echoed this node's nonce")]
     Reflected,
@@ -88,7 +88,7 @@ pub enum NotProven {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Next {
     /// The message to send, if any.
-    pub say: Option<Said>,
+    pub say: Option<AuthMessage>,
     /// The peer's identity, once it is authenticated.
     pub proven: Option<Claim>,
 }
@@ -180,16 +180,16 @@ impl Secret {
         bytes
     }
 
-    fn prove(&self, claim: Claim, covered: &Covered) -> Said {
+    fn prove(&self, claim: Claim, covered: &Covered) -> AuthMessage {
         let tag = hmac::sign(&self.key(), &Self::transcript(covered));
         let tag = tag.as_ref().try_into().expect("HMAC-SHA256 has 32 bytes");
-        Said::Proof(Proof { claim, tag })
+        AuthMessage::Proof(Proof { claim, tag })
     }
 
     /// Verifies a proof in constant time.
-    fn holds(&self, proof: &Proof, covered: &Covered) -> Result<(), NotProven> {
+    fn holds(&self, proof: &Proof, covered: &Covered) -> Result<(), AuthError> {
         hmac::verify(&self.key(), &Self::transcript(covered), &proof.tag)
-            .map_err(|_unspecified| NotProven::WrongProof)
+            .map_err(|_unspecified| AuthError::WrongProof)
     }
 }
 
@@ -202,8 +202,8 @@ impl fmt::Debug for Secret {
 
 impl Exchange {
     /// Starts the dialler's side and returns its first message. `nonce` must never be reused.
-    pub fn dial(secret: Secret, me: Claim, nonce: Nonce) -> (Self, Said) {
-        (Self { secret, me, nonce, stage: Stage::Dialled }, Said::Challenge(nonce))
+    pub fn dial(secret: Secret, me: Claim, nonce: Nonce) -> (Self, AuthMessage) {
+        (Self { secret, me, nonce, stage: Stage::Dialled }, AuthMessage::Challenge(nonce))
     }
 
     /// Starts the side of the node that was dialled.
@@ -214,21 +214,21 @@ impl Exchange {
     /// Handles the peer's next message.
     ///
     /// # Errors
-    /// [`NotProven`]: the connection must be closed.
-    pub fn hear(&mut self, said: Said) -> Result<Next, NotProven> {
+    /// [`AuthError`]: the connection must be closed.
+    pub fn receive(&mut self, said: AuthMessage) -> Result<Next, AuthError> {
         let stage = std::mem::replace(&mut self.stage, Stage::Over);
         match (stage, said) {
-            (Stage::Dialled, Said::Challenge(theirs)) => self.open(theirs),
-            (Stage::Opened(theirs), Said::Proof(proof)) => self.confirm(theirs, &proof),
-            (Stage::Waiting, Said::Challenge(theirs)) => {
+            (Stage::Dialled, AuthMessage::Challenge(theirs)) => self.open(theirs),
+            (Stage::Opened(theirs), AuthMessage::Proof(proof)) => self.confirm(theirs, &proof),
+            (Stage::Waiting, AuthMessage::Challenge(theirs)) => {
                 self.check_fresh(theirs)?;
                 self.stage = Stage::Asked(theirs);
-                Ok(Next { say: Some(Said::Challenge(self.nonce)), proven: None })
+                Ok(Next { say: Some(AuthMessage::Challenge(self.nonce)), proven: None })
             }
-            (Stage::Asked(theirs), Said::Proof(proof)) => self.prove_back(theirs, &proof),
-            (Stage::Answered(theirs, peer), Said::Proof(proof)) => {
+            (Stage::Asked(theirs), AuthMessage::Proof(proof)) => self.prove_back(theirs, &proof),
+            (Stage::Answered(theirs, peer), AuthMessage::Proof(proof)) => {
                 if proof.claim != peer {
-                    return Err(NotProven::OtherNode);
+                    return Err(AuthError::OtherNode);
                 }
                 let covered = Covered {
                     turn: Turn::Confirmation,
@@ -245,13 +245,18 @@ impl Exchange {
                 | Stage::Asked(_)
                 | Stage::Answered(..)
                 | Stage::Over,
-                Said::Challenge(_) | Said::Proof(_),
-            ) => Err(NotProven::OutOfTurn),
+                AuthMessage::Challenge(_) | AuthMessage::Proof(_),
+            ) => Err(AuthError::OutOfTurn),
         }
     }
 
+    #[doc(hidden)]
+    pub fn hear(&mut self, said: AuthMessage) -> Result<Next, AuthError> {
+        self.receive(said)
+    }
+
     /// The dialler proves itself.
-    fn open(&mut self, theirs: Nonce) -> Result<Next, NotProven> {
+    fn open(&mut self, theirs: Nonce) -> Result<Next, AuthError> {
         self.check_fresh(theirs)?;
         self.stage = Stage::Opened(theirs);
         let covered = Covered {
@@ -263,7 +268,7 @@ impl Exchange {
     }
 
     /// The answerer verifies the opening and sends its own proof.
-    fn prove_back(&mut self, theirs: Nonce, proof: &Proof) -> Result<Next, NotProven> {
+    fn prove_back(&mut self, theirs: Nonce, proof: &Proof) -> Result<Next, AuthError> {
         let mut covered = Covered {
             turn: Turn::Opening,
             dialler: (theirs, proof.claim),
@@ -277,7 +282,7 @@ impl Exchange {
     }
 
     /// The dialler verifies the answer and confirms the peer's identity.
-    fn confirm(&self, theirs: Nonce, proof: &Proof) -> Result<Next, NotProven> {
+    fn confirm(&self, theirs: Nonce, proof: &Proof) -> Result<Next, AuthError> {
         let mut covered = Covered {
             turn: Turn::Answer,
             dialler: (self.nonce, self.me),
@@ -289,15 +294,20 @@ impl Exchange {
         Ok(Next { say, proven: Some(proof.claim) })
     }
 
-    fn check_fresh(&self, theirs: Nonce) -> Result<(), NotProven> {
-        if theirs == self.nonce { Err(NotProven::Reflected) } else { Ok(()) }
+    fn check_fresh(&self, theirs: Nonce) -> Result<(), AuthError> {
+        if theirs == self.nonce { Err(AuthError::Reflected) } else { Ok(()) }
     }
 }
 
 impl Claim {
     /// Whether a hello matches this claim. An unjoined node may have joined a cluster in between.
-    pub fn is_of(&self, hello: &Hello) -> bool {
+    pub fn matches(&self, hello: &Hello) -> bool {
         hello.node == self.node && (self.cluster.is_none() || self.cluster == hello.cluster)
+    }
+
+    #[doc(hidden)]
+    pub fn is_of(&self, hello: &Hello) -> bool {
+        self.matches(hello)
     }
 }
 

@@ -25,7 +25,7 @@ impl Cluster {
             (None, Some(_)) => Phase::Member,
             (None, None) => Phase::Unborn(self.unborn_text() + &self.seed_problems()),
         };
-        let durable = self.may_greet() || planted(Bug::EpochNotDurable);
+        let durable = self.may_send_hello() || planted(Bug::EpochNotDurable);
         let recall = self.amnesia.recall();
         if durable && !self.amnesia.is_on_trial() {
             let is_kept = planted(Bug::CounterResumed) || planted(Bug::ActorKept);
@@ -114,7 +114,7 @@ impl Cluster {
     /// Publishes the addresses to keep links to: the seeds and every known node. Nothing is dialled
     /// until the epoch of this start is durable.
     pub(super) fn dial(&mut self, out: &mut Output) {
-        if !self.may_greet() {
+        if !self.may_send_hello() {
             return;
         }
         let seeds = self.seed_addrs();

@@ -7,7 +7,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::birth::{self, Candidate, Verdict};
-use super::message::{BirthSeeds, CODE_OTHER_CLUSTER, CODE_SEED_IS_SELF, Neighbor, Seed};
+use super::message::{BootstrapInfo, CODE_OTHER_CLUSTER, CODE_SEED_IS_SELF, Neighbor, Seed};
 use super::{Cluster, ClusterId, Message, Output, Refusal};
 use crate::causality::NodeId;
 use crate::limits;
@@ -32,7 +32,7 @@ pub(super) struct Unborn {
     /// The node that last answered at each seed address.
     answered: BTreeMap<String, NodeId>,
     /// The latest bootstrap information from each linked unjoined node.
-    heard: BTreeMap<NodeId, BirthSeeds>,
+    heard: BTreeMap<NodeId, BootstrapInfo>,
     /// The closed set at the last poll, whether it was fully linked, and since when.
     closed: Option<(BTreeSet<NodeId>, bool, Mono)>,
     /// The cluster that this node has asked to join. Remembered across restarts.
@@ -56,7 +56,7 @@ impl Unborn {
     }
 
     /// Records a node's bootstrap information, and returns whether it has changed.
-    pub(super) fn on_told(&mut self, from: NodeId, told: BirthSeeds) -> bool {
+    pub(super) fn on_told(&mut self, from: NodeId, told: BootstrapInfo) -> bool {
         let is_sound = told.seeds.len().max(told.neighbors.len()) <= limits::NODES_MAX;
         let is_news = is_sound && self.heard.get(&from) != Some(&told);
         if is_news {
@@ -351,7 +351,7 @@ impl Cluster {
         nodes
     }
 
-    fn birth_seeds(&self) -> BirthSeeds {
+    fn birth_seeds(&self) -> BootstrapInfo {
         let neighbor = |(node, peer): (NodeId, &super::detector::Peer)| Neighbor {
             node,
             cluster_addr: peer.hello.cluster_addr.clone(),
@@ -359,7 +359,7 @@ impl Cluster {
         let linked =
             self.links.iter().filter(|(_, peer)| peer.cluster.is_none() && peer.is_reachable());
         let claim = self.acceptor.accepted.as_ref();
-        BirthSeeds {
+        BootstrapInfo {
             seeds: self.seeds(),
             neighbors: linked.map(neighbor).collect(),
             claim: claim.map(|(ballot, layout)| (*ballot, layout.roles.keys().copied().collect())),

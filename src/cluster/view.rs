@@ -19,7 +19,7 @@ pub struct View {
     /// This node's membership state.
     pub phase: Phase,
     /// The result of this node's rollback detection.
-    pub recall: Recall,
+    pub recall: RollbackStatus,
     /// The newest adopted layout; `None` until the node joins a cluster.
     pub layout: Option<Arc<Layout>>,
     /// Every other member of the layout or, before joining, every linked node.
@@ -39,7 +39,7 @@ pub enum Phase {
 
 /// The result of rollback detection: whether a node's disk still has all the data that it once had.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Recall {
+pub enum RollbackStatus {
     /// The node has just started and is checking with the other members. Its answers do not count
     /// yet, and it mints no dots.
     Asking,
@@ -95,7 +95,7 @@ impl Health {
     }
 }
 
-impl Recall {
+impl RollbackStatus {
     /// A status message for the operator, if there is anything to report.
     pub fn text(self) -> Option<&'static str> {
         match self {
@@ -116,7 +116,7 @@ impl View {
     }
 
     /// A one-line status of this node for the operator. O(partitions).
-    pub fn standing(&self) -> String {
+    pub fn status_line(&self) -> String {
         let layout = match (&self.phase, &self.layout) {
             (Phase::Unborn(text) | Phase::Refused(text), _) => return text.clone(),
             (Phase::Member, None) => return String::from("member of a cluster"),
@@ -137,5 +137,10 @@ impl View {
             );
         }
         format!("member: owns {owned} of {} partitions", layout.partitions)
+    }
+
+    #[doc(hidden)]
+    pub fn standing(&self) -> String {
+        self.status_line()
     }
 }

@@ -47,11 +47,11 @@ use super::threads::readers::{READERS, Readers};
 use super::tls::Tls;
 use crate::api::{Mode, Replication, Tokens};
 use crate::causality::NodeId;
-use crate::cluster::{Cluster, GOSSIP_MS_DEFAULT, Phase, Recall, Secret, Settings, View};
+use crate::cluster::{Cluster, GOSSIP_MS_DEFAULT, Phase, RollbackStatus, Secret, Settings, View};
 use crate::config::Config;
 use crate::limits;
 use crate::shard::{self, HintBytes, Shard, ShardConfig, ShardId, SyncConfig};
-use crate::store::{LogConfig, LogError, LogStatus, Recovered, RecoveredShard};
+use crate::store::{Recovered, RecoveredShard, WalConfig, WalError, WalStatus};
 use crate::turn::Worker;
 use crate::wire::Facts;
 
@@ -128,7 +128,7 @@ pub enum StartError {
         /// The log directory.
         path: PathBuf,
         /// The log's error.
-        source: LogError,
+        source: WalError,
     },
     /// The control plane's durable state, such as its Paxos promises, is lost or corrupt.
     #[error("{text}")]
@@ -283,7 +283,7 @@ impl Node {
     }
 
     /// The log's counters and gauges.
-    pub fn log_status(&self) -> LogStatus {
+    pub fn log_status(&self) -> WalStatus {
         *self.shared.stats.log_status.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -618,7 +618,7 @@ fn open_log(
     clock: Clock,
 ) -> Result<OpenLog, StartError> {
     let budget = Budget::of(config);
-    let settings = LogConfig {
+    let settings = WalConfig {
         node: directory.identity.node,
         shards,
         segment_bytes: budget.segment_bytes(config.segment_bytes),
@@ -686,7 +686,7 @@ fn share(
         name: name.clone(),
         actor: None,
         phase: Phase::Unborn(String::from("the node is starting")),
-        recall: Recall::Asking,
+        recall: RollbackStatus::Asking,
         layout: None,
         members: BTreeMap::new(),
     };

@@ -28,7 +28,7 @@ use crate::cluster::{Secret, View};
 use crate::config::Config;
 use crate::shard::message::Route;
 use crate::shard::{Divergence, Message, ShardId};
-use crate::store::LogStatus;
+use crate::store::WalStatus;
 use crate::time::Now;
 use crate::wire::stats::Histogram;
 use crate::wire::{Facts, Gauges};
@@ -101,7 +101,7 @@ pub(crate) struct Stats {
     pub(crate) metrics: Metrics,
     /// Log and memory gauges, reported to clients.
     pub(crate) gauges: Gauges,
-    pub(crate) log_status: Mutex<LogStatus>,
+    pub(crate) log_status: Mutex<WalStatus>,
     /// How far other replicas are behind each shard.
     pub(crate) divergence: Mutex<Vec<Divergence>>,
     pub(crate) shards: Vec<ShardMetrics>,

@@ -142,10 +142,13 @@ fn contents(header: &Header, bytes: &[u8]) -> Option<InspectedKind> {
 
 /// Decodes one record without verifying its checksum, so that codec tests can feed it arbitrary
 /// bytes. The log itself never decodes an unverified record.
-pub fn decode_unproven(bytes: &[u8]) -> Option<InspectedKind> {
+pub fn decode_unverified(bytes: &[u8]) -> Option<InspectedKind> {
     let header = Header::decode(bytes)?;
     contents(&header, bytes.get(..header.bytes())?)
 }
+
+#[doc(hidden)]
+pub use decode_unverified as decode_unproven;
 
 /// Encodes a record, leaving its log position and checksum unset.
 pub fn encode_record(record: &Record) -> Vec<u8> {

@@ -20,7 +20,7 @@ use crate::time::Hlc;
 
 /// The configuration of a node's log.
 #[derive(Clone, Debug)]
-pub struct LogConfig {
+pub struct WalConfig {
     /// Written into every file; files of another node are refused.
     pub node: NodeId,
     /// Number of shards; a partition belongs to shard `partition % shards`.
@@ -45,7 +45,7 @@ pub struct LogConfig {
 
 /// The output of a shard's table for the log after one turn. Opaque; the shell delivers it.
 #[derive(Debug, Default)]
-pub struct LogBatch {
+pub struct WalBatch {
     /// The encoded records of all puts, concatenated.
     pub(super) bytes: BytesMut,
     /// The puts, in sequence order.
@@ -56,7 +56,7 @@ pub struct LogBatch {
     pub(super) answers: Vec<Answer>,
 }
 
-/// One put of a [`LogBatch`], or several consecutive puts merged.
+/// One put of a [`WalBatch`], or several consecutive puts merged.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct LogPut {
     /// The sequence number of the last put.
@@ -70,7 +70,7 @@ pub(super) struct LogPut {
 /// A table's response to a compaction.
 #[derive(Debug)]
 pub(super) enum Answer {
-    /// The response to [`LogNote::Ask`]: for each record, whether the index still points to it and
+    /// The response to [`WalNotification::Ask`]: for each record, whether the index still points to it and
     /// whether its key exists (the tombstone of a key that exists again can be dropped).
     Live {
         /// One entry per queried record, in query order.
@@ -78,7 +78,7 @@ pub(super) enum Answer {
         /// The durable clocks of the queried partitions.
         clocks: BTreeMap<PartitionId, PartitionClock>,
     },
-    /// The response to [`LogNote::Release`]: no read is in flight in that segment any more.
+    /// The response to [`WalNotification::Release`]: no read is in flight in that segment any more.
     Released {
         /// The segment number.
         segment: u32,
@@ -99,7 +99,7 @@ pub(super) enum Liveness {
 /// A notification from the log to a shard's table. Opaque; the shell passes it to
 /// [`Store::on_note`].
 #[derive(Clone, Debug)]
-pub enum LogNote {
+pub enum WalNotification {
     /// The oldest pending puts are now durable.
     Placed(Placed),
     /// The disk became full (apart from its reserve), or has space again.
@@ -182,7 +182,7 @@ pub enum Event {
         /// The destination shard.
         shard: ShardId,
         /// The notification to pass to the shard's [`Store::on_note`].
-        note: LogNote,
+        note: WalNotification,
     },
     /// Every control record at or below this is on stable storage.
     ControlDurable {
@@ -198,7 +198,7 @@ pub enum Event {
     Notice(String),
     /// A fatal error: the process must exit without acknowledging any write that is not yet
     /// durable. The log does nothing after this.
-    Fatal(LogError),
+    Fatal(WalError),
 }
 
 /// The state recovered from the log at startup.
@@ -217,13 +217,13 @@ pub struct Recovered {
     /// Bytes of a torn tail (an incomplete last group) that were discarded.
     pub torn_bytes: u64,
     /// The corruption that recovery found.
-    pub damage: Damage,
+    pub damage: Corruption,
 }
 
 /// The state recovered for one shard.
 #[derive(Debug)]
 pub struct RecoveredShard {
-    /// The shard's table, ready for use. Keys listed in `Damage::keys` return `Unknown`.
+    /// The shard's table, ready for use. Keys listed in `Corruption::keys` return `Unknown`.
     pub store: Store,
     /// The clock of each partition that has records in the log.
     pub clocks: BTreeMap<PartitionId, PartitionClock>,
@@ -240,9 +240,9 @@ pub struct RecoveredShard {
 
 /// Corruption: bytes that were once on stable storage and now fail verification.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Damage {
+pub struct Corruption {
     /// The corrupt regions, for the operator.
-    pub regions: Vec<DamagedRegion>,
+    pub regions: Vec<CorruptRegion>,
     /// Keys whose newest record is corrupt; they return `Unknown` until they are written again.
     pub keys: Vec<(PartitionId, Token)>,
     /// Partitions whose clock record is corrupt.
@@ -255,7 +255,7 @@ pub struct Damage {
 
 /// A contiguous range of corrupt bytes.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct DamagedRegion {
+pub struct CorruptRegion {
     /// The affected file.
     pub file: FileName,
     /// The byte offset in the file.
@@ -268,7 +268,7 @@ pub struct DamagedRegion {
 
 /// A fatal log error. The log changes nothing on disk in response to it.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum LogError {
+pub enum WalError {
     /// The data directory belongs to another node. Start with this node's own directory.
     #[error("{file} was written by another node; this is the wrong data directory")]
     OtherNode {
@@ -342,7 +342,7 @@ pub struct ReadId(pub u64);
 
 /// Counters and gauges of the log, for metrics.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct LogStatus {
+pub struct WalStatus {
     /// Segments in use.
     pub segments: u64,
     /// Bytes of all segment files.
@@ -377,7 +377,7 @@ pub struct LogStatus {
     pub full: bool,
 }
 
-impl LogBatch {
+impl WalBatch {
     /// The total size of the batch's records in bytes.
     pub fn bytes(&self) -> usize {
         self.bytes.len()
@@ -389,14 +389,14 @@ impl LogBatch {
     }
 }
 
-impl Damage {
+impl Corruption {
     /// Whether no corruption was found.
     pub fn is_none(&self) -> bool {
         self.regions.is_empty() && !self.unnamed
     }
 }
 
-impl fmt::Display for DamagedRegion {
+impl fmt::Display for CorruptRegion {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}: {} bytes at offset {}: ", self.file, self.length, self.offset)?;
         f.write_str(self.reason)

@@ -1,7 +1,7 @@
 //! The log-structured storage engine: the log is the data, and an in-memory index points into it.
 //!
 //! It has two halves. One [`Store`] per shard serves reads and accepts puts in memory, without
-//! blocking; it implements [`crate::shard::Table`]. One [`Log`] per node makes the puts of all
+//! blocking; it implements [`crate::shard::Table`]. One [`Wal`] per node makes the puts of all
 //! shards and the control plane's records durable by group commit, with one fsync for all writers.
 //! The halves share no state and exchange only messages. Both are pure state machines over [`Disk`]
 //! and never block, so the server and the simulator drive the same code.
@@ -32,7 +32,7 @@
 //! flight. One is on the clients' critical path: a `Write` or `Sync` of a [`FileName::Segment`].
 //! The other is maintenance (segment preallocation, compaction, MANIFEST), which can be slow and
 //! should run on another thread. To shut down, stop handing over batches and drive the log until
-//! [`Log::is_idle`].
+//! [`Wal::is_idle`].
 //!
 //! # How a worker drives its table
 //!
@@ -53,9 +53,17 @@ mod table;
 mod tests;
 
 pub use disk::{Disk, DiskDone, DiskError, DiskOp, FileName, IoId};
-pub use log::Log;
+pub use log::Wal;
 pub use messages::{
-    Damage, DamagedRegion, Event, LogBatch, LogConfig, LogError, LogNote, LogStatus, ReadId,
-    ReadRequest, Recovered, RecoveredShard,
+    CorruptRegion, Corruption, Event, ReadId, ReadRequest, Recovered, RecoveredShard, WalBatch,
+    WalConfig, WalError, WalNotification, WalStatus,
 };
 pub use table::Store;
+
+// The released names.
+#[doc(hidden)]
+pub use self::{
+    CorruptRegion as DamagedRegion, Corruption as Damage, Wal as Log, WalBatch as LogBatch,
+    WalConfig as LogConfig, WalError as LogError, WalNotification as LogNote,
+    WalStatus as LogStatus,
+};

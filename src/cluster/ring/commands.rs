@@ -118,7 +118,7 @@ impl Cluster {
         if next.is_given_up(node) || next.is_leaving(node) && !is_dead {
             return Ok(noop(format!("{name} is being removed already")));
         }
-        let is_involved = |id| next.joint_row(id).is_some() && next.holds(node, id);
+        let is_involved = |id| next.joint_replica_set(id).is_some() && next.holds(node, id);
         let holds_up = next.stage() != Some(Stage::Joint)
             || next.is_leaving(node)
             || next.partition_ids().any(is_involved);

@@ -15,7 +15,7 @@ impl Cluster {
     pub(super) fn count_losses(&self, layout: &Layout, named: &BTreeSet<NodeId>, plan: &mut Plan) {
         let mut also_missing = BTreeSet::new();
         for id in layout.partition_ids() {
-            let set = layout.row(id);
+            let set = layout.replica_set(id);
             if !set.iter().any(|node| named.contains(node)) {
                 continue;
             }

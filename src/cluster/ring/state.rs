@@ -87,24 +87,30 @@ impl Layout {
     /// The second replica set of a partition whose owners are changing. A write needs a quorum of
     /// this set as well as of [`Layout::row`]; reads do not use it.
     #[inline]
-    pub fn joint_row(&self, partition: PartitionId) -> Option<&[NodeId]> {
+    pub fn joint_replica_set(&self, partition: PartitionId) -> Option<&[NodeId]> {
         let other = self.extension.ring.change.as_ref()?.other.0.get(usize::from(partition.0))?;
-        let row = self.row(partition);
+        let row = self.replica_set(partition);
         let is_same = other.len() == row.len() && other.iter().all(|node| row.contains(node));
         (!is_same).then_some(other)
+    }
+
+    #[doc(hidden)]
+    pub fn joint_row(&self, partition: PartitionId) -> Option<&[NodeId]> {
+        self.joint_replica_set(partition)
     }
 
     /// Every node that stores a partition: [`Layout::row`], then the rest of the joint set.
     pub(crate) fn holders(&self, partition: PartitionId) -> SmallVec<[NodeId; 4]> {
         let Some(row) = self.table.get(usize::from(partition.0)) else { return SmallVec::new() };
-        let joint = self.joint_row(partition).unwrap_or_default();
+        let joint = self.joint_replica_set(partition).unwrap_or_default();
         row.iter().chain(joint.iter().filter(|node| !row.contains(node))).copied().collect()
     }
 
     /// Whether a node is among the [holders](Layout::holders) of a partition.
     pub(crate) fn holds(&self, node: NodeId, partition: PartitionId) -> bool {
         self.table.get(usize::from(partition.0)).is_some_and(|row| {
-            row.contains(&node) || self.joint_row(partition).is_some_and(|it| it.contains(&node))
+            row.contains(&node)
+                || self.joint_replica_set(partition).is_some_and(|it| it.contains(&node))
         })
     }
 
@@ -123,9 +129,10 @@ impl Layout {
     /// New owners must. So must the remaining owners of a set that shrinks until it tolerates
     /// fewer failures.
     pub(crate) fn must_receive(&self, node: NodeId, partition: PartitionId) -> bool {
-        let target = self.joint_row(partition).filter(|_| self.stage() == Some(Stage::Joint));
+        let target =
+            self.joint_replica_set(partition).filter(|_| self.stage() == Some(Stage::Joint));
         target.is_some_and(|target| {
-            let old = self.row(partition);
+            let old = self.replica_set(partition);
             // A quorum write may be missing on a minority of the old set. The next change and every
             // rebuild count on it being missing on no more than a minority of the new one.
             let minority = |set: &[NodeId]| set.len().saturating_sub(1) / 2;
@@ -137,9 +144,11 @@ impl Layout {
     /// Whether a change waits until this node knows that the Paxos log of a partition was handed
     /// over. New owners report that with their copy; this covers a set that only shrinks.
     pub(crate) fn must_confirm_log(&self, node: NodeId, partition: PartitionId) -> bool {
-        let target = self.joint_row(partition).filter(|_| self.stage() == Some(Stage::Joint));
+        let target =
+            self.joint_replica_set(partition).filter(|_| self.stage() == Some(Stage::Joint));
         target.is_some_and(|target| {
-            target.contains(&node) && target.iter().all(|it| self.row(partition).contains(it))
+            target.contains(&node)
+                && target.iter().all(|it| self.replica_set(partition).contains(it))
         })
     }
 
@@ -147,7 +156,7 @@ impl Layout {
     pub(crate) fn must_hand_over(&self, node: NodeId, partition: PartitionId) -> bool {
         self.stage() == Some(Stage::Moved)
             && self.holds(node, partition)
-            && !self.row(partition).contains(&node)
+            && !self.replica_set(partition).contains(&node)
     }
 
     /// Whether a member is being removed, or is queued for that.

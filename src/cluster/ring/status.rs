@@ -16,7 +16,7 @@ impl Cluster {
         let layout = &*self.chain.newest()?.layout;
         let complete = layout.partition_ids().map(|id| {
             let is_rebuilding = |node| self.report_of(node).is_some_and(|it| it.is_rebuilding(id));
-            let replicas = layout.row(id).iter().copied();
+            let replicas = layout.replica_set(id).iter().copied();
             replicas.filter(|&node| self.is_up(node) && !is_rebuilding(node)).collect()
         });
         let (copies, zones) = layout.fewest_copies(complete);
@@ -101,8 +101,8 @@ impl Cluster {
         }
         let mut involved = awaited.clone();
         // An awaited node may itself wait for replicas to copy from or to hand over to.
-        for id in layout.partition_ids().filter(|&id| layout.joint_row(id).is_some()) {
-            let row = layout.row(id);
+        for id in layout.partition_ids().filter(|&id| layout.joint_replica_set(id).is_some()) {
+            let row = layout.replica_set(id);
             let is_open = layout.holders(id).iter().any(|node| awaited.contains(node));
             if is_open && layout.stage() == Some(Stage::Moved) {
                 involved.extend(row);

@@ -125,7 +125,9 @@ fn after_any_change_of_size_a_quorum_write_is_on_a_majority() {
         layout.extension.ring.replicas = Some(to);
         layout.begin(layout.next_change(|_| true).unwrap(), 1);
         for id in layout.partition_ids() {
-            let (old, Some(new)) = (layout.row(id), layout.joint_row(id)) else { continue };
+            let (old, Some(new)) = (layout.replica_set(id), layout.joint_replica_set(id)) else {
+                continue;
+            };
             let without_copy = new.iter().filter(|&&node| !layout.must_receive(node, id)).count();
             let may_lack = without_copy.min(old.len() - (old.len() / 2 + 1));
             assert!(new.len() - may_lack > new.len() / 2, "from {from} to {to} replicas");

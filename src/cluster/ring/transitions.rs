@@ -208,7 +208,7 @@ impl Layout {
         let mut working = BTreeSet::new();
         let mut unaware = BTreeSet::new();
         for id in self.partition_ids() {
-            let Some(other) = self.joint_row(id) else { continue };
+            let Some(other) = self.joint_replica_set(id) else { continue };
             let has_work = |node: &NodeId| {
                 self.must_receive(*node, id)
                     || self.must_hand_over(*node, id)
@@ -244,10 +244,12 @@ impl Layout {
             };
             set.iter().filter(counts).count() < meets_every_majority(set.len())
         };
-        let old_set = |id| self.joint_row(id).filter(|_| self.stage() == Some(Stage::Moved));
+        let old_set =
+            |id| self.joint_replica_set(id).filter(|_| self.stage() == Some(Stage::Moved));
         let ids = self.partition_ids();
         ids.filter(|&id| {
-            is_weak(self.row(id), false) || old_set(id).is_some_and(|set| is_weak(set, true))
+            is_weak(self.replica_set(id), false)
+                || old_set(id).is_some_and(|set| is_weak(set, true))
         })
         .count()
     }

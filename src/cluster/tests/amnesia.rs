@@ -1,11 +1,11 @@
 //! Rollback detection: nodes whose disks were wiped or restored from a backup.
 
-use super::super::{Phase, Recall};
+use super::super::{Phase, RollbackStatus};
 use super::life::born;
 use super::world::{World, settings};
 
 fn is_rebuilding(world: &World, node: usize) -> bool {
-    matches!(world.view(node).recall, Recall::Lost { .. })
+    matches!(world.view(node).recall, RollbackStatus::Lost { .. })
 }
 
 #[test]
@@ -16,9 +16,9 @@ fn a_usual_restart_is_trusted_as_soon_as_the_others_have_answered() {
     world.kill(1);
     world.start(1);
     world.run_ms(1);
-    assert_eq!((world.view(1).recall, world.view(1).actor), (Recall::Asking, None));
+    assert_eq!((world.view(1).recall, world.view(1).actor), (RollbackStatus::Asking, None));
     world.run_ms(600);
-    assert_eq!(world.view(1).recall, Recall::Whole);
+    assert_eq!(world.view(1).recall, RollbackStatus::Whole);
     assert!(world.view(1).actor.is_some());
 }
 
@@ -28,9 +28,9 @@ fn who_finds_nobody_to_ask_goes_on_after_two_seconds() {
     (0..3).for_each(|node| world.kill(node));
     world.start(1);
     world.run_ms(1_900);
-    assert_eq!(world.view(1).recall, Recall::Asking);
+    assert_eq!(world.view(1).recall, RollbackStatus::Asking);
     world.run_ms(200);
-    assert_eq!(world.view(1).recall, Recall::Whole);
+    assert_eq!(world.view(1).recall, RollbackStatus::Whole);
 }
 
 #[test]
@@ -57,7 +57,7 @@ fn a_disk_from_an_older_copy_is_noticed_and_healed_and_then_trusted() {
     world.rebuild(1);
     world.run_ms(2_000);
     for _ in 0..2 {
-        assert_eq!(world.view(1).recall, Recall::Whole);
+        assert_eq!(world.view(1).recall, RollbackStatus::Whole);
         world.kill(1);
         world.start(1);
         world.run_ms(3_000);
@@ -207,7 +207,7 @@ fn two_of_three_that_lost_their_disks_at_once_are_taken_back() {
     world.run_ms(2_000);
     for node in [1, 2] {
         let view = world.view(node);
-        assert_eq!(view.recall, Recall::Whole);
+        assert_eq!(view.recall, RollbackStatus::Whole);
         assert!(view.actor.is_some() && world.reaches(node, 0), "{}", world.describe());
     }
 }
@@ -226,7 +226,7 @@ fn who_is_told_too_late_stops_and_begins_anew_at_its_next_start() {
     world.cut(1, 2);
     world.start(1);
     world.run_ms(3_000);
-    assert_eq!(world.view(1).recall, Recall::Whole);
+    assert_eq!(world.view(1).recall, RollbackStatus::Whole);
     world.heal();
     world.run_ms(3_000);
     let Phase::Refused(text) = &world.view(1).phase else { panic!("{}", world.describe()) };

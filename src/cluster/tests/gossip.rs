@@ -7,7 +7,7 @@ use crate::hash::PartitionId;
 fn what_a_node_knows_of_a_partition_reaches_the_other_replicas_and_nobody_else() {
     let mut world = born(5);
     let partition = PartitionId(0);
-    let row = world.layout(0).unwrap().row(partition).to_vec();
+    let row = world.layout(0).unwrap().replica_set(partition).to_vec();
     let speaker = (0..5).find(|&node| row.contains(&world.id(node))).unwrap();
     for (said, digest) in [7, 8, 7].into_iter().enumerate() {
         world.say_digest(speaker, (partition, digest));

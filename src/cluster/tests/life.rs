@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use super::super::{Message, Output, Phase, Recall};
+use super::super::{Message, Output, Phase, RollbackStatus};
 use super::world::{World, addr, settings};
 use crate::causality::NodeId;
 
@@ -213,7 +213,7 @@ fn a_cloned_directory_stops_the_process_that_came_second() {
         world.run_ms(100);
         // The clone has all the original's records, but coordinates no write and counts for no
         // read.
-        assert!(!world.is_up(clone) || world.view(clone).recall == Recall::Asking);
+        assert!(!world.is_up(clone) || world.view(clone).recall == RollbackStatus::Asking);
     }
     let text = refusal(&world, clone);
     assert!(text.starts_with("identity_cloned"), "{text}");

@@ -13,7 +13,7 @@ fn nonce(byte: u8) -> Nonce {
     Nonce([byte; SECRET_BYTES])
 }
 
-fn dial(byte: u8, me: Claim, number: u8) -> (Exchange, Said) {
+fn dial(byte: u8, me: Claim, number: u8) -> (Exchange, AuthMessage) {
     Exchange::dial(secret(byte), me, nonce(number))
 }
 
@@ -22,14 +22,14 @@ fn answer(byte: u8, me: Claim, number: u8) -> Exchange {
 }
 
 /// The peer's next message, asserting that it authenticates no one yet.
-fn say(exchange: &mut Exchange, said: Said) -> Said {
+fn say(exchange: &mut Exchange, said: AuthMessage) -> AuthMessage {
     let next = exchange.hear(said).unwrap();
     assert_eq!(next.proven, None);
     next.say.unwrap()
 }
 
 /// The transcript of a complete exchange.
-fn overheard(number: u8) -> [Said; 5] {
+fn overheard(number: u8) -> [AuthMessage; 5] {
     let (mut mary, first) = dial(7, MARY, number);
     let mut john = answer(7, JOHN, number + 1);
     let second = say(&mut john, first);
@@ -43,10 +43,10 @@ fn overheard(number: u8) -> [Said; 5] {
     [first, second, opening, answered, confirmation]
 }
 
-fn with(said: Said, change: impl FnOnce(&mut Proof)) -> Said {
-    let Said::Proof(mut proof) = said else { panic!("{said:?} is no proof") };
+fn with(said: AuthMessage, change: impl FnOnce(&mut Proof)) -> AuthMessage {
+    let AuthMessage::Proof(mut proof) = said else { panic!("{said:?} is no proof") };
     change(&mut proof);
-    Said::Proof(proof)
+    AuthMessage::Proof(proof)
 }
 
 #[test]
@@ -55,8 +55,8 @@ fn two_nodes_with_one_secret_prove_it_to_each_other() {
     let tags: Vec<_> = said[2..]
         .iter()
         .map(|said| match said {
-            Said::Proof(proof) => proof.tag,
-            Said::Challenge(_) => panic!("these are proofs"),
+            AuthMessage::Proof(proof) => proof.tag,
+            AuthMessage::Challenge(_) => panic!("these are proofs"),
         })
         .collect();
     assert!(tags[0] != tags[1] && tags[1] != tags[2] && tags[0] != tags[2]);
@@ -71,21 +71,21 @@ fn another_secret_is_refused_by_the_side_that_hears_its_proof() {
         say(&mut stranger, challenge)
     };
     // The dialler has seen only a nonce from this node.
-    assert_eq!(john.hear(opening), Err(NotProven::WrongProof));
+    assert_eq!(john.hear(opening), Err(AuthError::WrongProof));
     let (mut mary, first) = dial(7, MARY, 1);
     let challenge = say(&mut answer(8, JOHN, 2), first);
     let opening = say(&mut mary, challenge);
     let claim = with(opening, |proof| proof.claim = JOHN);
-    assert_eq!(mary.hear(claim), Err(NotProven::WrongProof));
+    assert_eq!(mary.hear(claim), Err(AuthError::WrongProof));
 }
 
 #[test]
 fn what_is_sent_back_to_its_sender_proves_nothing() {
     let (mut mary, first) = dial(7, MARY, 1);
-    assert_eq!(mary.hear(first), Err(NotProven::Reflected));
+    assert_eq!(mary.hear(first), Err(AuthError::Reflected));
     let (mut mary, _) = dial(7, MARY, 1);
-    let opening = say(&mut mary, Said::Challenge(nonce(2)));
-    assert_eq!(mary.hear(opening), Err(NotProven::WrongProof));
+    let opening = say(&mut mary, AuthMessage::Challenge(nonce(2)));
+    assert_eq!(mary.hear(opening), Err(AuthError::WrongProof));
     // An answer cannot be replayed as a confirmation either.
     let (mut mary, first) = dial(7, MARY, 1);
     let mut john = answer(7, JOHN, 2);
@@ -93,7 +93,7 @@ fn what_is_sent_back_to_its_sender_proves_nothing() {
     let opening = say(&mut mary, challenge);
     let answered = say(&mut john, opening);
     let reflected = with(answered, |proof| proof.claim = MARY);
-    assert_eq!(john.hear(reflected), Err(NotProven::WrongProof));
+    assert_eq!(john.hear(reflected), Err(AuthError::WrongProof));
 }
 
 #[test]
@@ -106,7 +106,7 @@ fn a_second_connection_to_a_node_makes_no_proof_for_the_first() {
     let answered = say(&mut john, opening);
     let claimed = Claim { node: NodeId([3; 16]), cluster: None };
     let posing = with(answered, |proof| proof.claim = claimed);
-    assert_eq!(mary.hear(posing), Err(NotProven::WrongProof));
+    assert_eq!(mary.hear(posing), Err(AuthError::WrongProof));
 }
 
 #[test]
@@ -114,10 +114,10 @@ fn what_was_overheard_opens_no_later_exchange() {
     let old = overheard(1);
     let mut john = answer(7, JOHN, 9);
     say(&mut john, old[0]);
-    assert_eq!(john.hear(old[2]), Err(NotProven::WrongProof));
+    assert_eq!(john.hear(old[2]), Err(AuthError::WrongProof));
     let (mut mary, _) = dial(7, MARY, 8);
     say(&mut mary, old[1]);
-    assert_eq!(mary.hear(old[3]), Err(NotProven::WrongProof));
+    assert_eq!(mary.hear(old[3]), Err(AuthError::WrongProof));
     // The same nonces give the same proofs, so replay protection relies entirely on fresh nonces.
     assert_eq!(overheard(1), old);
 }
@@ -135,7 +135,7 @@ fn a_proof_is_of_one_node_and_one_cluster() {
         let mut john = answer(7, JOHN, 2);
         let challenge = say(&mut john, first);
         let opening = say(&mut mary, challenge);
-        assert_eq!(john.hear(with(opening, change)), Err(NotProven::WrongProof));
+        assert_eq!(john.hear(with(opening, change)), Err(AuthError::WrongProof));
         let mut john = answer(7, JOHN, 2);
         say(&mut john, first);
         let answered = say(&mut john, opening);
@@ -149,19 +149,19 @@ fn a_proof_is_of_one_node_and_one_cluster() {
     let mut john = answer(7, JOHN, 2);
     let challenge = say(&mut john, first);
     let opening = with(say(&mut same, challenge), |proof| proof.claim = zeros);
-    assert_eq!(john.hear(opening), Err(NotProven::WrongProof));
+    assert_eq!(john.hear(opening), Err(AuthError::WrongProof));
 }
 
 #[test]
 fn whoever_speaks_out_of_turn_is_not_heard_again() {
     let [challenge, _, opening, ..] = overheard(1);
     let mut john = answer(7, JOHN, 2);
-    assert_eq!(john.hear(opening), Err(NotProven::OutOfTurn));
-    assert_eq!(john.hear(challenge), Err(NotProven::OutOfTurn));
+    assert_eq!(john.hear(opening), Err(AuthError::OutOfTurn));
+    assert_eq!(john.hear(challenge), Err(AuthError::OutOfTurn));
     let mut john = answer(7, JOHN, 2);
     say(&mut john, challenge);
-    assert_eq!(john.hear(challenge), Err(NotProven::OutOfTurn));
-    assert_eq!(john.hear(opening), Err(NotProven::OutOfTurn));
+    assert_eq!(john.hear(challenge), Err(AuthError::OutOfTurn));
+    assert_eq!(john.hear(opening), Err(AuthError::OutOfTurn));
 }
 
 #[test]

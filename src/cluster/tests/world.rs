@@ -13,7 +13,7 @@ use rand::{RngExt, SeedableRng};
 use super::super::journal::Journal;
 use super::super::{
     Cluster, ClusterId, ControlRecord, GOSSIP_MS_DEFAULT, Hello, Input, Layout, LayoutHash, Member,
-    Message, Options, Output, Phase, Recall, Refusal, Settings, View,
+    Message, Options, Output, Phase, Refusal, RollbackStatus, Settings, View,
 };
 use crate::api::BucketChange;
 use crate::causality::{Actor, NodeId};
@@ -278,7 +278,9 @@ impl World {
 
     /// Simulates a node's shards finishing their rebuild.
     pub(super) fn rebuild(&mut self, node: usize) {
-        let Recall::Lost { since } = self.view(node).recall else { panic!("nothing is lost") };
+        let RollbackStatus::Lost { since } = self.view(node).recall else {
+            panic!("nothing is lost")
+        };
         self.step(node, Input::Rebuilt { shard: 0, since });
     }
 
@@ -459,7 +461,7 @@ impl World {
         let links = self.nodes[node].links.get(&self.id(other)).into_iter().flatten();
         let is_connected = links.map(|id| &self.links[id]).any(|link| link.ends == [node, other]);
         let is_cut = self.cut.contains(&(node.min(other), node.max(other)));
-        let may_greet = self.nodes[node].cluster.as_ref().is_some_and(Cluster::may_greet);
+        let may_greet = self.nodes[node].cluster.as_ref().is_some_and(Cluster::may_send_hello);
         if is_connected || is_cut || !may_greet || self.nodes[other].frozen_us > self.now_us {
             return self.at(REDIAL_MS * 1_000, Event::Dial(node, life, addr));
         }

@@ -5,7 +5,7 @@ use std::sync::atomic::AtomicU64;
 use super::*;
 use crate::api::{Op, Page, Read};
 use crate::causality::{Actor, Dot, Entry, NodeId, PartitionClock, VersionVector};
-use crate::cluster::{Phase, Recall, View};
+use crate::cluster::{Phase, RollbackStatus, View};
 use crate::config::Config;
 use crate::hash::{Key, Token};
 use crate::time::{Hlc, Now};
@@ -27,7 +27,7 @@ impl Desk {
             name: String::from("n1"),
             actor: None,
             phase: Phase::Member,
-            recall: Recall::Whole,
+            recall: RollbackStatus::Whole,
             layout: None,
             members: std::collections::BTreeMap::new(),
         };

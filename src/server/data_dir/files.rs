@@ -20,7 +20,7 @@ use rustix::io::Errno;
 
 use super::handles::{Handles, Purpose};
 use crate::server::os::fd_limit;
-use crate::store::{DiskDone, DiskError, DiskOp, FileName, LogError};
+use crate::store::{DiskDone, DiskError, DiskOp, FileName, WalError};
 
 /// The result of a disk operation.
 pub(crate) type DiskResult = Result<DiskDone, DiskError>;
@@ -77,10 +77,10 @@ impl Files {
     }
 
     /// The first read that failed for a reason other than corruption.
-    pub(crate) fn unreadable(&self) -> Option<LogError> {
+    pub(crate) fn unreadable(&self) -> Option<WalError> {
         let (path, why) = self.unreadable.get()?;
         let error = DiskError::Failed(format!("{why}, which does not mean that it is corrupt"));
-        Some(LogError::Io { doing: "reading", file: path.display().to_string(), error })
+        Some(WalError::Io { doing: "reading", file: path.display().to_string(), error })
     }
 
     fn note_read_error(&self, file: FileName, error: &io::Error) {

@@ -11,7 +11,7 @@ use rand::TryRng;
 use rand::rngs::SysRng;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
-use crate::cluster::{Claim, Exchange, Nonce, NotProven, Refusal, SECRET_BYTES, Said};
+use crate::cluster::{AuthError, AuthMessage, Claim, Exchange, Nonce, Refusal, SECRET_BYTES};
 use crate::server::threads::control::Control;
 use crate::tls::Io;
 use crate::wire::peer::{self, Entry, Frame};
@@ -101,13 +101,13 @@ impl AuthStream<'_> {
         }
     }
 
-    async fn say(&mut self, said: &Said) -> Result<(), Closed> {
+    async fn say(&mut self, said: &AuthMessage) -> Result<(), Closed> {
         let mut out = BytesMut::new();
         peer::encode_entry(said, &mut out);
         self.stream.write_all(&out).await.map_err(|error| Closed::unheard(error.to_string()))
     }
 
-    async fn hear(&mut self) -> Result<Said, Closed> {
+    async fn hear(&mut self) -> Result<AuthMessage, Closed> {
         loop {
             match peer::decode_entry(self.received) {
                 Ok(Some(Entry::Said(said))) => return Ok(said),
@@ -133,7 +133,7 @@ impl Closed {
         Self { reason, refusal: None }
     }
 
-    fn not_proven(why: NotProven) -> Self {
+    fn not_proven(why: AuthError) -> Self {
         Self { reason: format!("peer rejected: {why}"), refusal: Some(no_proof()) }
     }
 

@@ -159,7 +159,7 @@ async fn introduce(
             return Err(closed.to_string());
         }
     };
-    if !control.may_greet() {
+    if !control.may_send_hello() {
         return Err(String::from("this node is still starting"));
     }
     say(stream, Frame::Hello(Greeting::new(lane, control.hello()))).await?;

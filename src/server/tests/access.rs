@@ -4,7 +4,7 @@ use super::*;
 use crate::api::{Grant, Role, Tokens};
 use std::sync::Arc;
 
-use crate::cluster::{Nonce, Said, Secret};
+use crate::cluster::{AuthMessage, Nonce, Secret};
 use crate::limits::STRANGERS_MAX;
 
 fn secret(byte: u8) -> Secret {
@@ -136,7 +136,7 @@ fn whoever_cannot_prove_the_secret_learns_nothing_of_the_node() {
     peer::encode(&Frame::Cluster(crate::cluster::Message::Leaving), &mut greeting).unwrap();
     assert_eq!(told(&node, &greeting), refusal);
     let mut challenge = BytesMut::new();
-    peer::encode_entry(&Said::Challenge(Nonce([9; 32])), &mut challenge);
+    peer::encode_entry(&AuthMessage::Challenge(Nonce([9; 32])), &mut challenge);
     let mut twice = challenge.clone();
     twice.extend_from_slice(&challenge);
     let answer = told(&node, &twice);

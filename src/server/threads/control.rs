@@ -492,8 +492,8 @@ impl Control {
     }
 
     /// Whether this node may start a handshake now.
-    pub(in crate::server) fn may_greet(&self) -> bool {
-        self.cluster.borrow().may_greet()
+    pub(in crate::server) fn may_send_hello(&self) -> bool {
+        self.cluster.borrow().may_send_hello()
     }
 
     /// The identity that this node claims during authentication.

@@ -30,7 +30,7 @@ use crate::server::fault_injection::Injection;
 use crate::server::os::clock::Clock;
 use crate::server::shared::Shared;
 use crate::shard::{Seq, ShardId};
-use crate::store::{DiskOp, Event, IoId, Log, LogBatch, LogConfig, LogError, Recovered};
+use crate::store::{DiskOp, Event, IoId, Recovered, Wal, WalBatch, WalConfig, WalError};
 
 /// The next group starts at this percentage of the largest recent group. It is below 100 because
 /// clients may have left, and a steady stream must not make groups keep growing.
@@ -77,7 +77,7 @@ struct Expected {
 
 #[derive(Debug)]
 pub(in crate::server) enum LogMail {
-    Batch(ShardId, LogBatch),
+    Batch(ShardId, WalBatch),
     Control(Vec<(Seq, ControlRecord)>),
     Done(IoId, DiskResult),
     /// Signals when everything queued before this is durable.
@@ -115,7 +115,7 @@ impl Expected {
 
 impl LogQueue {
     /// Submits one turn's puts. `may_sync` allows the calling shard to fsync them inline.
-    pub(crate) fn put(&self, shared: &Shared, shard: ShardId, batch: LogBatch, may_sync: bool) {
+    pub(crate) fn put(&self, shared: &Shared, shard: ShardId, batch: WalBatch, may_sync: bool) {
         let may_write = may_sync || shared.config.durability != Durability::Always;
         let left = if may_write { self.write(shared, shard, batch) } else { Some(batch) };
         if let Some(batch) = left {
@@ -125,7 +125,7 @@ impl LogQueue {
 
     /// Writes a batch on the calling thread. Returns it unwritten if another thread holds the log
     /// or messages are already queued.
-    fn write(&self, shared: &Shared, shard: ShardId, batch: LogBatch) -> Option<LogBatch> {
+    fn write(&self, shared: &Shared, shard: ShardId, batch: WalBatch) -> Option<WalBatch> {
         let Ok(mut seat) = self.seat.try_lock() else { return Some(batch) };
         let Some(seat) = seat.as_mut() else { return Some(batch) };
         if !self.waiting().letters.is_empty() {
@@ -227,7 +227,7 @@ impl LogQueue {
 
 /// A log that has finished recovery.
 pub(crate) struct OpenLog {
-    log: Log,
+    log: Wal,
     disk: LogDisk,
     /// The recovered state.
     pub(crate) recovered: Recovered,
@@ -235,8 +235,8 @@ pub(crate) struct OpenLog {
 
 impl OpenLog {
     /// Opens and recovers a log. Blocks until that is done.
-    pub(crate) fn open(config: LogConfig, files: Files, clock: Clock) -> Result<Self, LogError> {
-        let mut log = Log::new(config);
+    pub(crate) fn open(config: WalConfig, files: Files, clock: Clock) -> Result<Self, WalError> {
+        let mut log = Wal::new(config);
         files.check_access();
         let (watched, mut disk) = (files.clone(), LogDisk::new(files));
         loop {

@@ -21,7 +21,7 @@ use crate::server::data_dir::files::{DiskResult, Files};
 use crate::server::os::clock::Clock;
 use crate::server::shared::Shared;
 use crate::shard::ShardId;
-use crate::store::{Disk, DiskOp, Event, FileName, IoId, Log, LogBatch};
+use crate::store::{Disk, DiskOp, Event, FileName, IoId, Wal, WalBatch};
 use crate::time::Mono;
 
 /// The status refresh interval while the log is busy, in milliseconds. The status is a sum over all
@@ -42,7 +42,7 @@ pub(in crate::server) struct LogDisk {
 /// The log and its disk, which one thread at a time drives.
 #[derive(Debug)]
 pub(in crate::server) struct LogSeat {
-    log: Log,
+    log: Wal,
     disk: LogDisk,
     /// Waiters to signal once the log is idle and fsynced.
     finishing: Vec<Sender<()>>,
@@ -108,7 +108,7 @@ impl Disk for LogDisk {
 impl LogSeat {
     /// Wraps a recovered log; `elsewhere` feeds the maintenance I/O thread.
     pub(in crate::server) fn new(
-        log: Log,
+        log: Wal,
         mut disk: LogDisk,
         elsewhere: Sender<(IoId, DiskOp)>,
     ) -> Self {
@@ -126,7 +126,7 @@ impl LogSeat {
                 LogMail::Batch(from, batch) => self.log.hand(from, batch),
                 LogMail::Control(records) => {
                     for (seq, record) in records {
-                        self.log.hand_control(seq, record);
+                        self.log.submit_control(seq, record);
                     }
                 }
                 LogMail::Done(id, result) => self.disk.done.push_back((id, result)),
@@ -135,7 +135,7 @@ impl LogSeat {
         }
         let goes_on = self.advance(shared, true);
         self.show(shared, self.log.is_idle());
-        if self.log.is_at_rest() {
+        if self.log.is_synced() {
             for sender in self.finishing.drain(..) {
                 let _ = sender.send(());
             }
@@ -149,7 +149,7 @@ impl LogSeat {
         &mut self,
         shared: &Shared,
         shard: ShardId,
-        batch: LogBatch,
+        batch: WalBatch,
     ) -> bool {
         self.log.hand(shard, batch);
         // The result can be ignored: a fatal error stops all threads.
@@ -216,7 +216,7 @@ impl LogSeat {
 }
 
 /// Delivers the log's events; returns false after a fatal error.
-fn deliver(shared: &Shared, log: &mut Log) -> bool {
+fn deliver(shared: &Shared, log: &mut Wal) -> bool {
     let events = log.take_events();
     if events.is_empty() {
         return true;
@@ -243,7 +243,7 @@ fn deliver(shared: &Shared, log: &mut Log) -> bool {
 }
 
 /// Publishes the log's status and the memory gauges.
-fn show(shared: &Shared, log: &Log) {
+fn show(shared: &Shared, log: &Wal) {
     let status = log.status();
     shared.memory.log.store(log.memory_bytes(), Ordering::Relaxed);
     let figure = |bytes: usize| u64::try_from(bytes).unwrap_or(u64::MAX);

@@ -41,7 +41,7 @@ use crate::server::peer::links::Seat as LinkSeat;
 use crate::server::shared::{Shared, Stage};
 use crate::server::{health, panic};
 use crate::shard::{Divergence, HintsHeld, Input, Message, ShardId};
-use crate::store::{DiskDone, LogNote, ReadId, ReadRequest};
+use crate::store::{DiskDone, ReadId, ReadRequest, WalNotification};
 use crate::time::{ClockCheck, ClockRange, Mono, Now};
 use crate::turn::{Turn, Worker};
 use crate::wire::stats::RequestCounters;
@@ -56,7 +56,7 @@ pub(crate) enum Mail {
     /// The replies to requests that this shard has handed off.
     Replies(Replies),
     /// A notification from the log.
-    Logged(LogNote),
+    Logged(WalNotification),
     /// A reader fetched a record.
     Fetched(ReadId, DiskResult),
     /// The control plane published a view.

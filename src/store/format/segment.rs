@@ -13,7 +13,7 @@ use super::codec::{array_at, to_usize};
 use super::record::Seed;
 use crate::causality::NodeId;
 use crate::store::disk::FileName;
-use crate::store::messages::LogError;
+use crate::store::messages::WalError;
 
 /// The size of the segment header, which precedes the first record.
 pub(in crate::store) const SEGMENT_HEADER_BYTES: usize = 64;
@@ -98,7 +98,7 @@ impl Segment {
         number: u32,
         length: u64,
         node: NodeId,
-    ) -> Result<Option<Self>, LogError> {
+    ) -> Result<Option<Self>, WalError> {
         let Some(head) = bytes.first_chunk::<SEGMENT_HEADER_BYTES>() else { return Ok(None) };
         let Some((body, crc)) = head.split_last_chunk::<4>() else { return Ok(None) };
         if !body.starts_with(&SEGMENT_MAGIC) || crc32c::crc32c(body) != u32::from_le_bytes(*crc) {
@@ -180,7 +180,7 @@ fn checked(list: &[u8]) -> Option<&[u8]> {
 pub(in crate::store) fn decode_manifest(
     bytes: &[u8],
     node: NodeId,
-) -> Result<Option<Vec<Segment>>, LogError> {
+) -> Result<Option<Vec<Segment>>, WalError> {
     let Some(body) = whole_list(bytes) else { return Ok(None) };
     check_origin(FileName::Manifest, body, node)?;
     let Some((head, entries)) = body.split_at_checked(MANIFEST_HEAD_BYTES) else { return Ok(None) };
@@ -206,17 +206,17 @@ fn decode_entry(bytes: &[u8; MANIFEST_ENTRY_BYTES]) -> Option<Segment> {
 }
 
 /// Checks the format version and node id, which have fixed offsets in every version of both files.
-fn check_origin(file: FileName, head: &[u8], node: NodeId) -> Result<(), LogError> {
+fn check_origin(file: FileName, head: &[u8], node: NodeId) -> Result<(), WalError> {
     let found = array_at(head, 8).map_or(0, u16::from_le_bytes);
     if found > FORMAT_MAX {
-        return Err(LogError::NewerFormat { file, found, known: FORMAT_MAX });
+        return Err(WalError::NewerFormat { file, found, known: FORMAT_MAX });
     }
     if found < FORMAT {
-        return Err(LogError::OlderFormat { file, found, known: FORMAT });
+        return Err(WalError::OlderFormat { file, found, known: FORMAT });
     }
     let at = if file == FileName::Manifest { 16 } else { 32 };
     if array_at(head, at) != Some(node.0) {
-        return Err(LogError::OtherNode { file });
+        return Err(WalError::OtherNode { file });
     }
     Ok(())
 }

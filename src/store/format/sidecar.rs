@@ -196,7 +196,7 @@ impl Summary {
             self.overhead += place.read_bytes();
         }
         let ends = entries.iter().map(|entry| entry.expiry_ms).filter(|&ms| ms != 0);
-        if let Some(expiry_ms) = record.object.ctx.has_notes().then_some(0).or(ends.min()) {
+        if let Some(expiry_ms) = record.object.ctx.has_retry_markers().then_some(0).or(ends.min()) {
             self.expiring.push((record.partition, header.token, expiry_ms));
         }
         if let Some(stamp) = record.stamp {

@@ -10,7 +10,7 @@ use bytes::{Bytes, BytesMut};
 use super::bloom::Filter;
 use super::live_bitmap::LiveBitmap;
 use super::queue::Put;
-use super::{Log, SegmentInfo};
+use super::{SegmentInfo, Wal};
 use crate::config::Durability;
 use crate::limits::{SYNC_BYTES_MAX, SYNC_INTERVAL_MS};
 use crate::marks::sometimes;
@@ -22,7 +22,7 @@ use crate::store::format::commit::{CommitDraft, Tally, commit_bytes};
 use crate::store::format::location::Location;
 use crate::store::format::record::{Header, Kind, Placing, encode_noop, seal};
 use crate::store::format::segment::SEGMENT_HEADER_BYTES;
-use crate::store::messages::{Event, LogError, LogNote, NewSegment, Placed};
+use crate::store::messages::{Event, NewSegment, Placed, WalError, WalNotification};
 use crate::store::recovery::replay::Control;
 use crate::store::table::tail_cache::Piece;
 use crate::time::{Mono, Now};
@@ -164,7 +164,7 @@ impl Append {
     }
 }
 
-impl Log {
+impl Wal {
     /// The next operation of the write path.
     pub(in crate::store) fn begin_append(&mut self, now: Now) -> Option<DiskOp> {
         if let Step::Written(group) = std::mem::take(&mut self.append.step) {
@@ -202,7 +202,7 @@ impl Log {
         &mut self,
         now: Now,
         result: Result<DiskDone, DiskError>,
-    ) -> Result<(), LogError> {
+    ) -> Result<(), WalError> {
         let step = std::mem::take(&mut self.append.step);
         if let Err(error) = result {
             sometimes!("a disk that failed ended the process");
@@ -214,7 +214,7 @@ impl Log {
                 return Ok(());
             }
             let file = self.appends_to().map_or(String::new(), |file| file.to_string());
-            return Err(LogError::Io { doing, file, error });
+            return Err(WalError::Io { doing, file, error });
         }
         match step {
             Step::Writing(group) => {
@@ -381,7 +381,7 @@ impl Log {
         self.segments.active = Some(number);
         self.segments.live.begin(number, LiveBitmap::new(bytes));
         self.maintenance.dirty = true;
-        self.notify_all(&LogNote::Segment(note));
+        self.notify_all(&WalNotification::Segment(note));
         true
     }
 
@@ -476,7 +476,8 @@ impl Log {
                 continue;
             }
             let shard = ShardId(u16::try_from(writer).expect("shards are counted by 16 bits"));
-            let note = LogNote::Placed(Placed { upto, places, pieces: group.pieces.clone() });
+            let note =
+                WalNotification::Placed(Placed { upto, places, pieces: group.pieces.clone() });
             self.events.push(Event::Note { shard, note });
         }
         self.append.seal_due = Some(now.mono.plus_ms(SEAL_AFTER_MS));
@@ -540,7 +541,7 @@ struct Layout {
 }
 
 impl Layout {
-    fn new(log: &Log, at: u64, seed: crate::store::format::record::Seed, staged: &Staged) -> Self {
+    fn new(log: &Wal, at: u64, seed: crate::store::format::record::Seed, staged: &Staged) -> Self {
         Self {
             parts: Vec::new(),
             tail: BytesMut::new(),

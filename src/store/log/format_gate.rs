@@ -5,7 +5,7 @@
 //! nothing new before their layout is durable, so a log never holds anything newer than its
 //! MANIFEST says.
 
-use super::Log;
+use super::Wal;
 use super::queue::Put;
 use crate::cluster::{SLOT_LOG_FORMAT, SLOT_LOG_FORMAT_4};
 use crate::store::format::segment::FORMAT;
@@ -36,7 +36,7 @@ impl Default for FormatGate {
     }
 }
 
-impl Log {
+impl Wal {
     /// Continues in the format of the recovered MANIFEST, or in that which the records need if
     /// MANIFEST was lost.
     pub(super) fn recover_format(&mut self, manifest_format: u16) {

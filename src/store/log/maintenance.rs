@@ -9,7 +9,7 @@ use rand::Rng as _;
 use super::compaction::Compaction;
 use super::scrub::{Scrub, SegmentScan};
 use super::throttle::SLICE_BYTES;
-use super::{Log, SegmentInfo};
+use super::{SegmentInfo, Wal};
 use crate::limits::RESERVE_SEGMENTS;
 use crate::marks::sometimes;
 use crate::planted::{Bug, planted};
@@ -17,7 +17,7 @@ use crate::store::disk::{DiskDone, DiskError, DiskOp, FileName};
 use crate::store::format::codec::to_u64;
 use crate::store::format::location::{SEGMENT_BYTES_MAX, SEGMENT_MAX};
 use crate::store::format::segment::{Segment, encode_manifest};
-use crate::store::messages::{LogError, LogNote};
+use crate::store::messages::{WalError, WalNotification};
 use crate::time::{Mono, Now};
 
 /// File sizes are rounded up to whole pages.
@@ -181,7 +181,7 @@ impl Maintenance {
     }
 }
 
-impl Log {
+impl Wal {
     /// The next maintenance operation.
     pub(in crate::store) fn begin_upkeep(&mut self, now: Now) -> Option<DiskOp> {
         if matches!(self.maintenance.task, Task::None) {
@@ -212,7 +212,7 @@ impl Log {
         &mut self,
         now: Now,
         result: Result<DiskDone, DiskError>,
-    ) -> Result<(), LogError> {
+    ) -> Result<(), WalError> {
         match (std::mem::take(&mut self.maintenance.task), result) {
             (Task::Compact, result) => {
                 self.rest(now, 0);
@@ -225,7 +225,7 @@ impl Log {
             }
             (Task::Prepare(segment, _), Err(DiskError::Full)) => {
                 if self.segments.files.is_empty() {
-                    return Err(LogError::NoRoom { bytes: segment.bytes });
+                    return Err(WalError::NoRoom { bytes: segment.bytes });
                 }
                 self.set_full(true);
                 self.maintenance.unfinished = Some(segment.number);
@@ -310,9 +310,9 @@ impl Log {
     }
 
     /// The number of a new segment file.
-    pub(in crate::store) fn new_number(&mut self) -> Result<u32, LogError> {
+    pub(in crate::store) fn new_number(&mut self) -> Result<u32, WalError> {
         if self.segments.last_number >= SEGMENT_MAX {
-            return Err(LogError::Worn);
+            return Err(WalError::Worn);
         }
         self.segments.last_number += 1;
         Ok(self.segments.last_number)
@@ -519,13 +519,13 @@ impl Log {
             sometimes!("the disk was full", full);
             sometimes!("a full disk had room again", !full);
             self.full = full;
-            self.notify_all(&LogNote::Space { full });
+            self.notify_all(&WalNotification::Space { full });
         }
     }
 }
 
 impl Task {
-    fn failure(&self, error: DiskError) -> LogError {
+    fn failure(&self, error: DiskError) -> WalError {
         let (doing, file) = match self {
             Self::Prepare(segment, step) => {
                 (step.doing(), FileName::Prepared(segment.number).to_string())
@@ -536,6 +536,6 @@ impl Task {
                 ("syncing or measuring", "the data directory".to_owned())
             }
         };
-        LogError::Io { doing, file, error }
+        WalError::Io { doing, file, error }
     }
 }

@@ -31,7 +31,7 @@ use super::format::commit::Tally;
 use super::format::location::Location;
 use super::format::record::{Seed, encode_control};
 use super::messages::{
-    Answer, Event, LogBatch, LogConfig, LogError, LogNote, LogPut, LogStatus, Recovered,
+    Answer, Event, LogPut, Recovered, WalBatch, WalConfig, WalError, WalNotification, WalStatus,
 };
 use super::recovery::replay::Control;
 use super::recovery::{Outcome, Recovery};
@@ -53,8 +53,8 @@ use throttle::Throttle;
 
 /// The write-ahead log of one node.
 #[derive(Debug)]
-pub struct Log {
-    pub(super) config: LogConfig,
+pub struct Wal {
+    pub(super) config: WalConfig,
     pub(super) phase: Phase,
     pub(super) queue: Queue,
     pub(super) append: Append,
@@ -71,7 +71,7 @@ pub struct Log {
     pub(super) full: bool,
     pub(super) rng: Xoshiro256PlusPlus,
     pub(super) events: Vec<Event>,
-    pub(super) status: LogStatus,
+    pub(super) status: WalStatus,
     format: FormatGate,
     io: Vec<(IoId, Owner)>,
     next_io: u64,
@@ -111,9 +111,9 @@ pub(super) enum Owner {
     Maintenance,
 }
 
-impl Log {
+impl Wal {
     /// Creates a log, which starts recovery from disk when it is first pumped.
-    pub fn new(config: LogConfig) -> Self {
+    pub fn new(config: WalConfig) -> Self {
         assert!(config.shards > 0, "a node has at least one shard");
         let writers = usize::from(config.shards) + 1;
         Self {
@@ -131,7 +131,7 @@ impl Log {
             full: false,
             rng: Xoshiro256PlusPlus::seed_from_u64(config.seed),
             events: Vec::new(),
-            status: LogStatus::default(),
+            status: WalStatus::default(),
             format: FormatGate::default(),
             io: Vec::new(),
             next_io: 0,
@@ -140,9 +140,9 @@ impl Log {
     }
 
     /// Accepts a shard's batch after a turn. Call it only after `Event::Recovered`.
-    pub fn hand(&mut self, shard: ShardId, batch: LogBatch) {
+    pub fn submit(&mut self, shard: ShardId, batch: WalBatch) {
         let writer = usize::from(shard.0);
-        let LogBatch { mut bytes, puts, freed, answers } = batch;
+        let WalBatch { mut bytes, puts, freed, answers } = batch;
         for LogPut { seq, group, tally } in puts {
             let bytes = bytes.split_to(tally.bytes);
             self.writers.handed[writer] = seq;
@@ -162,14 +162,24 @@ impl Log {
         }
     }
 
+    #[doc(hidden)]
+    pub fn hand(&mut self, shard: ShardId, batch: WalBatch) {
+        self.submit(shard, batch);
+    }
+
     /// Accepts a control plane record; `seq` must increase. Call it only after `Event::Recovered`.
-    pub fn hand_control(&mut self, seq: Seq, record: ControlRecord) {
+    pub fn submit_control(&mut self, seq: Seq, record: ControlRecord) {
         let writer = self.control_writer();
         let mut bytes = BytesMut::new();
         let tally = Tally::one(encode_control(&mut bytes, record.slot, &record.body), 0);
         self.writers.handed[writer] = seq;
         self.control.pending.push((seq, record.slot, record.body));
         self.queue_control(record.slot, Put { seq, group: None, bytes, tally });
+    }
+
+    #[doc(hidden)]
+    pub fn hand_control(&mut self, seq: Seq, record: ControlRecord) {
+        self.submit_control(seq, record);
     }
 
     /// Submits every operation that can begin now.
@@ -245,8 +255,13 @@ impl Log {
     }
 
     /// Whether the log is idle and every put handed over is fsynced.
-    pub fn is_at_rest(&self) -> bool {
+    pub fn is_synced(&self) -> bool {
         self.is_idle() && (self.append.is_synced() || matches!(self.phase, Phase::Failed))
+    }
+
+    #[doc(hidden)]
+    pub fn is_at_rest(&self) -> bool {
+        self.is_synced()
     }
 
     /// How urgently the next segment is needed: the active segment's fill level, in percent. It is
@@ -264,10 +279,10 @@ impl Log {
     }
 
     /// The log's counters and gauges.
-    pub fn status(&self) -> LogStatus {
+    pub fn status(&self) -> WalStatus {
         let segments = self.segments.files.values();
         let sealed = segments.clone().filter(|held| self.is_sealed(held));
-        LogStatus {
+        WalStatus {
             sidecars_due: to_u64(sealed.filter(|held| held.sidecar.is_none()).count()),
             is_compacting: self.maintenance.compaction.is_some(),
             segments: to_u64(self.segments.files.len()),
@@ -391,7 +406,7 @@ impl Log {
         }
     }
 
-    pub(super) fn fail(&mut self, error: LogError) {
+    pub(super) fn fail(&mut self, error: WalError) {
         self.phase = Phase::Failed;
         self.events.push(Event::Fatal(error));
     }
@@ -417,7 +432,7 @@ impl Log {
     }
 
     /// Notifies the table of every shard.
-    pub(super) fn notify_all(&mut self, note: &LogNote) {
+    pub(super) fn notify_all(&mut self, note: &WalNotification) {
         for shard in 0..self.config.shards {
             self.events.push(Event::Note { shard: ShardId(shard), note: note.clone() });
         }

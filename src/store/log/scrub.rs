@@ -11,7 +11,7 @@ use std::ops::Range;
 use bytes::Bytes;
 
 use super::throttle::SLICE_BYTES;
-use super::{Log, SegmentInfo};
+use super::{SegmentInfo, Wal};
 use crate::marks::sometimes;
 use crate::planted::{Bug, planted};
 use crate::store::disk::{DiskDone, DiskError, DiskOp, FileName, may_read_again};
@@ -19,7 +19,7 @@ use crate::store::format::codec::to_u64;
 use crate::store::format::record::{HEADER_BYTES, Header, verify};
 use crate::store::format::segment::SEGMENT_HEADER_BYTES;
 use crate::store::format::sidecar::SidecarBuilder;
-use crate::store::messages::{DamagedRegion, Event, LogError, LogNote, Rotten};
+use crate::store::messages::{CorruptRegion, Event, Rotten, WalError, WalNotification};
 use crate::time::{Mono, Now};
 
 /// A segment being read.
@@ -62,7 +62,7 @@ pub(in crate::store) struct Scrub {
     last: u32,
 }
 
-impl Log {
+impl Wal {
     /// Starts a scan if a segment is due for its sidecar. Returns whether such a scan is running.
     pub(in crate::store) fn sidecar_is_due(&mut self, now: Now) -> bool {
         if self.full {
@@ -156,7 +156,7 @@ impl Log {
         &mut self,
         now: Now,
         result: Result<DiskDone, DiskError>,
-    ) -> Result<(), LogError> {
+    ) -> Result<(), WalError> {
         let Some(mut survey) = self.maintenance.survey.take() else { return Ok(()) };
         let Some(held) = self.segments.files.get(&survey.segment).copied() else {
             // A compaction removed the segment meanwhile, so remove any partial sidecar.
@@ -169,7 +169,7 @@ impl Log {
                 Ok(_) | Err(DiskError::Full) => Ok(()),
                 // The sidecar is not needed any more, but the disk has failed all the same.
                 Err(error) => {
-                    Err(LogError::Io { doing: survey.step.doing(), file: file.to_string(), error })
+                    Err(WalError::Io { doing: survey.step.doing(), file: file.to_string(), error })
                 }
             };
         };
@@ -206,7 +206,7 @@ impl Log {
             }
             (step, Err(error)) => {
                 let file = FileName::Sidecar(survey.segment).to_string();
-                return Err(LogError::Io { doing: step.doing(), file, error });
+                return Err(WalError::Io { doing: step.doing(), file, error });
             }
             (Step::Create(contents), Ok(_)) => survey.step = Step::Write { contents, at: 0 },
             (Step::Write { contents, at }, Ok(_)) => {
@@ -246,14 +246,17 @@ impl Log {
         let reason = "does not verify; the records there are taken from other nodes";
         for region in &survey.damaged {
             let (offset, length) = (region.start, region.end - region.start);
-            let region = DamagedRegion { file: FileName::Segment(number), offset, length, reason };
+            let region = CorruptRegion { file: FileName::Segment(number), offset, length, reason };
             self.events.push(Event::Notice(format!("corruption: {region}")));
         }
         self.status.damaged_regions += to_u64(survey.damaged.len());
         if let Some(held) = self.segments.files.get_mut(&number) {
             held.damaged = true;
         }
-        self.notify_all(&LogNote::Rotten(Rotten { segment: number, regions: survey.damaged }));
+        self.notify_all(&WalNotification::Rotten(Rotten {
+            segment: number,
+            regions: survey.damaged,
+        }));
     }
 }
 
@@ -340,11 +343,11 @@ mod tests {
     use super::*;
     use crate::causality::NodeId;
     use crate::config::Durability;
-    use crate::store::LogConfig;
+    use crate::store::WalConfig;
 
     /// Completes the sync of a sidecar whose segment a compaction has removed.
-    fn sync_obsolete_sidecar(result: Result<DiskDone, DiskError>) -> Result<(), LogError> {
-        let mut log = Log::new(LogConfig {
+    fn sync_obsolete_sidecar(result: Result<DiskDone, DiskError>) -> Result<(), WalError> {
+        let mut log = Wal::new(WalConfig {
             node: NodeId([7; 16]),
             shards: 1,
             segment_bytes: 16_384,
@@ -365,6 +368,6 @@ mod tests {
         assert!(sync_obsolete_sidecar(Ok(DiskDone::Done)).is_ok());
         assert!(sync_obsolete_sidecar(Err(DiskError::Full)).is_ok());
         let failed = sync_obsolete_sidecar(Err(DiskError::Failed("input/output error".into())));
-        assert!(matches!(failed, Err(LogError::Io { .. })), "{failed:?}");
+        assert!(matches!(failed, Err(WalError::Io { .. })), "{failed:?}");
     }
 }

@@ -6,7 +6,7 @@
 //! configured size. Only a store under half that size may exceed the target: a few large segments
 //! take little disk space, and its records then rarely need to be copied.
 
-use super::Log;
+use super::Wal;
 use crate::limits::SEGMENT_BYTES_FIRST;
 
 /// A new segment is 1/`SEGMENT_SHARE` of the live bytes.
@@ -28,7 +28,7 @@ pub(in crate::store) struct Space {
     longest: u64,
 }
 
-impl Log {
+impl Wal {
     /// The current disk usage.
     pub(in crate::store) fn space(&self) -> Space {
         let mut space = Space { longest: self.config.segment_bytes, ..Space::default() };

@@ -7,7 +7,7 @@
 //! writes. Source: ours, after the write stalls of LSM trees (Luo and Carey, "On Performance
 //! Stability in LSM-based Storage Systems", 2019).
 
-use super::{Log, SegmentInfo};
+use super::{SegmentInfo, Wal};
 use crate::store::format::codec::{to_u64, to_usize};
 use crate::time::{Mono, Now};
 
@@ -74,7 +74,7 @@ impl Throttle {
     }
 }
 
-impl Log {
+impl Wal {
     /// Pauses after a step to leave the disk to clients, unless space is scarce. A scrub of
     /// `scrubbed` bytes always keeps to its rate limit.
     pub(in crate::store) fn rest(&mut self, now: Now, scrubbed: usize) {

@@ -24,7 +24,7 @@ use super::format::segment::{
 use super::format::segment_reader;
 use super::format::segment_reader::{Contents, Expected, Found};
 use super::format::sidecar::Summary;
-use super::messages::{DamagedRegion, LogConfig, LogError};
+use super::messages::{CorruptRegion, WalConfig, WalError};
 use crate::marks::sometimes;
 use crate::planted::{Bug, ExtraBug, planted};
 use replay::Replay;
@@ -41,7 +41,7 @@ const UNLISTED: u32 = 0;
 /// A recovery under way.
 #[derive(Debug)]
 pub(super) struct Recovery {
-    config: LogConfig,
+    config: WalConfig,
     step: Step,
     files: BTreeMap<FileName, u64>,
     /// Whether MANIFEST was present and intact. Without it, segment headers are trusted instead.
@@ -144,7 +144,7 @@ pub(super) struct Outcome {
 }
 
 impl Recovery {
-    pub(super) fn new(config: LogConfig) -> Self {
+    pub(super) fn new(config: WalConfig) -> Self {
         let replay = Replay::new(&config);
         Self {
             config,
@@ -203,7 +203,7 @@ impl Recovery {
     }
 
     /// Handles the completion of the current operation.
-    pub(super) fn on_done(&mut self, result: Result<DiskDone, DiskError>) -> Result<(), LogError> {
+    pub(super) fn on_done(&mut self, result: Result<DiskDone, DiskError>) -> Result<(), WalError> {
         let step = std::mem::replace(&mut self.step, Step::Done);
         match (step, result) {
             (Step::Segment(reading), result) => self.on_segment(reading, result)?,
@@ -241,7 +241,7 @@ impl Recovery {
             (Step::SyncNames | Step::SyncDir | Step::Done, Ok(_)) => {}
             (step, Err(error)) => {
                 let (doing, file) = self.describe(&step);
-                return Err(LogError::Io { doing, file, error });
+                return Err(WalError::Io { doing, file, error });
             }
             (step, Ok(_)) => unreachable!("the disk answers what it was asked in {step:?}"),
         }
@@ -298,7 +298,7 @@ impl Recovery {
         }
     }
 
-    fn on_manifest(&mut self, bytes: &Bytes, failed: u8) -> Result<(), LogError> {
+    fn on_manifest(&mut self, bytes: &Bytes, failed: u8) -> Result<(), WalError> {
         let listed = decode_manifest(bytes, self.config.node)?;
         let is_whole = listed.is_some() && has_all_copies(bytes);
         if !is_whole && may_read_again(failed + 1) {
@@ -412,7 +412,7 @@ impl Recovery {
         &mut self,
         mut reading: Reading,
         result: Result<DiskDone, DiskError>,
-    ) -> Result<(), LogError> {
+    ) -> Result<(), WalError> {
         let whole = match (result, reading.pieces.take()) {
             (Ok(DiskDone::Bytes(bytes)), None) => Some(bytes),
             (_, None) => {
@@ -441,7 +441,7 @@ impl Recovery {
         self.on_bytes(reading, bytes)
     }
 
-    fn on_bytes(&mut self, reading: Reading, bytes: Bytes) -> Result<(), LogError> {
+    fn on_bytes(&mut self, reading: Reading, bytes: Bytes) -> Result<(), WalError> {
         let Reading { mut segment, length, before, failed, .. } = reading;
         let header = Segment::decode_header(&bytes, segment.number, length, self.config.node)?;
         if !self.manifest {
@@ -452,7 +452,7 @@ impl Recovery {
         let suspicious = !whole || segment_reader::is_suspicious(&bytes, &found);
         if suspicious && segment_reader::has_newer_record(&bytes, segment.seed(), &found) {
             let file = FileName::Segment(segment.number);
-            return Err(LogError::NewerFormat { file, found: FORMAT_MAX + 1, known: FORMAT_MAX });
+            return Err(WalError::NewerFormat { file, found: FORMAT_MAX + 1, known: FORMAT_MAX });
         }
         let scanned = Scanned { segment, bytes, found, damaged: !whole };
         let failed = failed + u8::from(suspicious);
@@ -563,7 +563,7 @@ impl Recovery {
     fn report_manifest(&mut self, reason: &'static str) {
         let file = FileName::Manifest;
         let length = self.files.get(&file).copied().unwrap_or(0);
-        self.replay.damage.regions.push(DamagedRegion { file, offset: 0, length, reason });
+        self.replay.damage.regions.push(CorruptRegion { file, offset: 0, length, reason });
     }
 
     /// Whether files and records are numbered from 1 without a gap. Only MANIFEST can tell a gap

@@ -20,7 +20,7 @@ use crate::store::format::segment::Segment;
 use crate::store::format::segment_reader::Contents;
 use crate::store::format::sidecar::{Draft, State, Summary};
 use crate::store::log::bloom::Filter;
-use crate::store::messages::{Damage, DamagedRegion, LogConfig, RecoveredShard};
+use crate::store::messages::{CorruptRegion, Corruption, RecoveredShard, WalConfig};
 use crate::store::table::index::{Entry, Index};
 use crate::store::table::{Store, TableParts};
 use crate::time::Hlc;
@@ -65,7 +65,7 @@ pub(in crate::store) struct Replay {
     /// Number of records.
     pub(in crate::store) records: u64,
     /// The corruption found.
-    pub(in crate::store) damage: Damage,
+    pub(in crate::store) damage: Corruption,
 }
 
 /// A control record.
@@ -96,12 +96,12 @@ pub(in crate::store) struct Replayed {
     /// The newest clock record of each partition.
     pub(in crate::store) clock_records: BTreeMap<PartitionId, (u64, Location)>,
     /// The corruption found.
-    pub(in crate::store) damage: Damage,
+    pub(in crate::store) damage: Corruption,
 }
 
 impl Replay {
     /// An empty replay.
-    pub(in crate::store) fn new(config: &LogConfig) -> Self {
+    pub(in crate::store) fn new(config: &WalConfig) -> Self {
         let shards = usize::from(config.shards);
         Self {
             drafts: vec![Sorter::new(); shards],
@@ -141,7 +141,7 @@ impl Replay {
         region: std::ops::Range<u64>,
         reason: &'static str,
     ) {
-        self.damage.regions.push(DamagedRegion {
+        self.damage.regions.push(CorruptRegion {
             file: FileName::Segment(segment.number),
             offset: region.start,
             length: region.end - region.start,
@@ -248,7 +248,7 @@ impl Replay {
     pub(in crate::store) fn finish(
         mut self,
         seeds: &BTreeMap<u32, Seed>,
-        config: &LogConfig,
+        config: &WalConfig,
     ) -> Replayed {
         let mut live = self.overhead.clone();
         let mut shards = Vec::new();

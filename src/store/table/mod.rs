@@ -26,8 +26,8 @@ use super::format::record::{
     Clocks, Header, Kind, Seed, decode_object, encode_clock, encode_write, key_range, verify,
 };
 use super::messages::{
-    Answer, Ask, Liveness, LogBatch, LogNote, LogPut, Move, NewSegment, Placed, ReadId,
-    ReadRequest, Rotten,
+    Answer, Ask, Liveness, LogPut, Move, NewSegment, Placed, ReadId, ReadRequest, Rotten, WalBatch,
+    WalNotification,
 };
 use crate::api::Cause;
 use crate::causality::{Dot, Object, PartitionClock};
@@ -55,7 +55,7 @@ pub struct Store {
     pending_bytes: usize,
     last_seq: Seq,
     /// This turn's batch for the log.
-    outgoing: LogBatch,
+    outgoing: WalBatch,
     /// The buffer sizes of the last batch that had a put.
     last_room: Room,
     tail: Tail,
@@ -151,7 +151,7 @@ const JOINT_BYTES_MAX: usize = 16 * 1024;
 const ROOM_BYTES_MAX: usize = 256 * 1024;
 
 impl Room {
-    fn of(batch: &LogBatch) -> Self {
+    fn of(batch: &WalBatch) -> Self {
         // Add slack, because the next batch rarely has the same length.
         let bytes = (batch.bytes.len() / 8 * 9).min(ROOM_BYTES_MAX);
         Self { bytes, puts: batch.puts.len(), freed: batch.freed.len() }
@@ -176,7 +176,7 @@ impl Store {
     }
 
     /// Takes this turn's batch for the log, if there is one. Call it once after each turn.
-    pub fn take_batch(&mut self) -> Option<LogBatch> {
+    pub fn take_batch(&mut self) -> Option<WalBatch> {
         let [recent, older] = &mut self.held;
         let is_reading = !self.reading.is_empty() && self.held_bytes < HELD_BYTES_MAX;
         let is_holding = !recent.is_empty() || !older.is_empty();
@@ -190,7 +190,7 @@ impl Store {
         let allowed = self.cache_max.min(self.budget.max.saturating_sub(others) / 2);
         self.tail.limit(tail_bytes(allowed));
         self.cache.limit(allowed - tail_bytes(allowed));
-        let LogBatch { puts, freed, answers, .. } = &self.outgoing;
+        let WalBatch { puts, freed, answers, .. } = &self.outgoing;
         if puts.is_empty() && freed.is_empty() && answers.is_empty() {
             return None;
         }
@@ -207,23 +207,30 @@ impl Store {
 
     /// Handles a notification from the log. Returns the newest put that it made durable, to be
     /// passed to the shard as `Input::Durable`.
-    pub fn on_note(&mut self, note: LogNote) -> Option<Seq> {
+    pub fn on_notification(&mut self, note: WalNotification) -> Option<Seq> {
         match note {
-            LogNote::Placed(placed) => return self.on_placed(placed),
-            LogNote::Space { full } => self.full = full,
-            LogNote::Segment(NewSegment { number, seed }) => {
+            WalNotification::Placed(placed) => return self.on_placed(placed),
+            WalNotification::Space { full } => self.full = full,
+            WalNotification::Segment(NewSegment { number, seed }) => {
                 self.seeds.insert(number, seed);
             }
-            LogNote::Ask(ask) => self.on_ask(&ask),
-            LogNote::Rotten(rotten) => self.on_rotten(&rotten),
-            LogNote::Moved(moves) => moves.chunks(AT_ONCE).for_each(|moves| self.on_moved(moves)),
-            LogNote::Release { segment } => {
+            WalNotification::Ask(ask) => self.on_ask(&ask),
+            WalNotification::Rotten(rotten) => self.on_rotten(&rotten),
+            WalNotification::Moved(moves) => {
+                moves.chunks(AT_ONCE).for_each(|moves| self.on_moved(moves))
+            }
+            WalNotification::Release { segment } => {
                 self.tail.remove(segment);
                 self.releasing.push(segment);
                 self.answer_releases();
             }
         }
         None
+    }
+
+    #[doc(hidden)]
+    pub fn on_note(&mut self, note: WalNotification) -> Option<Seq> {
+        self.on_notification(note)
     }
 
     /// Takes the disk reads requested since the last call. Each must be completed.
@@ -284,8 +291,13 @@ impl Store {
     }
 
     /// The number of corrupt records found since startup.
-    pub fn damaged_reads(&self) -> u64 {
+    pub fn corrupt_reads(&self) -> u64 {
         self.damaged_reads
+    }
+
+    #[doc(hidden)]
+    pub fn damaged_reads(&self) -> u64 {
+        self.corrupt_reads()
     }
 
     fn on_placed(&mut self, placed: Placed) -> Option<Seq> {
@@ -444,8 +456,13 @@ impl Store {
     }
 
     /// Whether a corrupt record was found and not yet reported to the shard.
-    pub fn has_found_damage(&self) -> bool {
+    pub fn has_found_corruption(&self) -> bool {
         !self.damaged.is_empty()
+    }
+
+    #[doc(hidden)]
+    pub fn has_found_damage(&self) -> bool {
+        self.has_found_corruption()
     }
 
     fn on_damaged(&mut self, reading: Reading) {

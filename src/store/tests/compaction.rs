@@ -6,7 +6,7 @@ use crate::config::Durability;
 use crate::hash::Key;
 use crate::shard::{Lookup, ShardId, Table as _};
 use crate::store::format::segment::decode_manifest;
-use crate::store::{DiskDone, DiskOp, FileName, LogConfig};
+use crate::store::{DiskDone, DiskOp, FileName, WalConfig};
 
 const SEGMENT_BYTES: u64 = 4096;
 
@@ -169,7 +169,7 @@ fn a_segment_stays_while_a_read_is_under_way_in_it() {
 #[test]
 fn the_next_segment_is_needed_as_soon_as_the_present_one_fills_or_at_once_where_no_write_waits() {
     let need = |durability| {
-        let settings = LogConfig { durability, ..config(1, SEGMENT_BYTES) };
+        let settings = WalConfig { durability, ..config(1, SEGMENT_BYTES) };
         let mut node = Node::start(settings, MemoryDisk::default(), 0);
         node.put(&filler(0), Some(&[7; 150]));
         node.settle();
@@ -208,7 +208,7 @@ fn small_cold_segments_are_merged() {
 }
 
 fn merge_small_segments(calm_ms: u64) {
-    let settings = LogConfig { calm_ms, ..config(1, SEGMENT_BYTES) };
+    let settings = WalConfig { calm_ms, ..config(1, SEGMENT_BYTES) };
     let mut node = Node::start(settings, MemoryDisk::default(), 0);
     let mut rare = Vec::new();
     for number in 0..60 {
@@ -378,11 +378,11 @@ fn the_manifest_says_where_the_log_goes_on_behind_a_lost_end() {
 #[test]
 fn an_idle_log_lets_go_of_what_its_last_segment_holds_for_nothing() {
     for durability in [Durability::Always, Durability::Interval, Durability::Os] {
-        lets_go(LogConfig { durability, ..config(1, 256 * 1024) });
+        lets_go(WalConfig { durability, ..config(1, 256 * 1024) });
     }
 }
 
-fn lets_go(settings: LogConfig) {
+fn lets_go(settings: WalConfig) {
     let mut node = Node::start(settings, MemoryDisk::default(), 0);
     let of = |number: usize| Key::plain(format!("key {number}"));
     for value in [Some(&[7; 150][..]), None] {
@@ -471,7 +471,7 @@ fn the_log_goes_on_in_short_segments_where_no_whole_one_has_room() {
 #[test]
 fn a_compaction_takes_no_more_deletes_at_once_than_fit_a_segment() {
     const BYTES: u64 = 4 * SEGMENT_BYTES;
-    let settings = LogConfig { calm_ms: 10_000, ..config(1, BYTES) };
+    let settings = WalConfig { calm_ms: 10_000, ..config(1, BYTES) };
     let mut node = Node::start(settings, MemoryDisk::default(), 0);
     let key = |number: usize| Key::plain(format!("key {number}"));
     for first in (0..3_000).step_by(20) {

@@ -10,7 +10,7 @@ use crate::config::Durability;
 use crate::hash::Key;
 use crate::store::format::codec::to_u64;
 use crate::store::inspect::InspectedSegment;
-use crate::store::{DiskError, FileName, LogConfig};
+use crate::store::{DiskError, FileName, WalConfig};
 
 #[test]
 fn what_a_restart_finds_after_a_failed_sync_survives_the_loss_of_power() {
@@ -21,7 +21,7 @@ fn fail_syncs(durability: Durability) {
     let (mut failures, mut found_undurable) = (0, 0);
     for nth in 0..200 {
         let disk = MemoryDisk::failing(nth, DiskError::Failed("input/output error".to_owned()));
-        let settings = LogConfig { durability, ..config(1, 64 * 1024) };
+        let settings = WalConfig { durability, ..config(1, 64 * 1024) };
         let mut node = Node::start(settings, disk, 0);
         let mut durable = 0;
         for number in 0_u8..60 {

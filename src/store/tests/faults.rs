@@ -7,7 +7,7 @@ use super::node::{Node, config};
 use crate::causality::{Dot, NodeId};
 use crate::hash::{BucketId, Key};
 use crate::shard::{Lookup, REFUSED_BUCKET, Seq, Table as _};
-use crate::store::{DiskDone, DiskError, FileName, LogError};
+use crate::store::{DiskDone, DiskError, FileName, WalError};
 
 const SEGMENT_BYTES: u64 = 4096;
 
@@ -158,7 +158,7 @@ fn a_slow_disk_that_is_kept_busy_is_soon_known_to_have_room_again() {
 fn a_disk_too_small_for_one_segment_is_refused() {
     let disk = MemoryDisk::of_bytes(SEGMENT_BYTES - 1);
     let node = Node::start(config(1, SEGMENT_BYTES), disk, 0);
-    assert_eq!(node.fatal, Some(LogError::NoRoom { bytes: SEGMENT_BYTES }));
+    assert_eq!(node.fatal, Some(WalError::NoRoom { bytes: SEGMENT_BYTES }));
 }
 
 #[test]
@@ -169,15 +169,15 @@ fn files_of_another_node_and_of_another_format_are_refused_by_name() {
     let mut other = config(1, SEGMENT_BYTES);
     other.node = NodeId([8; 16]);
     let refused = Node::start(other.clone(), disk.clone(), 1);
-    assert_eq!(refused.fatal, Some(LogError::OtherNode { file: FileName::Manifest }));
+    assert_eq!(refused.fatal, Some(WalError::OtherNode { file: FileName::Manifest }));
     let mut without = disk.clone();
     without.lose_file(FileName::Manifest);
     let refused = Node::start(other, without, 1);
-    assert_eq!(refused.fatal, Some(LogError::OtherNode { file: FileName::Segment(1) }));
+    assert_eq!(refused.fatal, Some(WalError::OtherNode { file: FileName::Segment(1) }));
 
     for (file, head) in [(FileName::Manifest, None), (FileName::Segment(1), Some(60))] {
-        let newer = LogError::NewerFormat { file, found: 5, known: 4 };
-        let older = LogError::OlderFormat { file, found: 1, known: 2 };
+        let newer = WalError::NewerFormat { file, found: 5, known: 4 };
+        let older = WalError::OlderFormat { file, found: 1, known: 2 };
         for (format, expected) in [(5, newer), (1, older)] {
             let mut other = disk.clone();
             other.damage(file, |bytes| {

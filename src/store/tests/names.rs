@@ -11,7 +11,7 @@ use std::collections::BTreeMap;
 use super::disk::MemoryDisk;
 use super::node::{Node, config};
 use crate::hash::Key;
-use crate::store::LogConfig;
+use crate::store::WalConfig;
 
 const SEGMENT_BYTES: u64 = 4096;
 const PUTS: usize = 60;
@@ -20,7 +20,7 @@ const KEYS: usize = 7;
 /// For each key, its acknowledged value and the unacknowledged one that it may have instead.
 type Written = BTreeMap<Key, [Option<Vec<u8>>; 2]>;
 
-fn shape() -> LogConfig {
+fn shape() -> WalConfig {
     config(2, SEGMENT_BYTES)
 }
 

@@ -14,7 +14,7 @@ use crate::config::Durability;
 use crate::hash::{Key, PartitionId, Token};
 use crate::shard::{Batch, Group, Lookup, Record, Seq, ShardId, Stamp, Table as _};
 use crate::store::format::record::Clocks;
-use crate::store::{Damage, DiskOp, Event, Log, LogConfig, LogError, ReadRequest, Store};
+use crate::store::{Corruption, DiskOp, Event, ReadRequest, Store, Wal, WalConfig, WalError};
 use crate::time::{Hlc, Mono, Now};
 
 /// Number of partitions of the ring in these tests.
@@ -23,13 +23,13 @@ pub(super) const PARTITIONS: u16 = 4;
 /// A process of a node, and the disk that outlives it.
 #[derive(Debug)]
 pub(super) struct Node {
-    pub(super) config: LogConfig,
+    pub(super) config: WalConfig,
     pub(super) disk: MemoryDisk,
-    pub(super) log: Log,
+    pub(super) log: Wal,
     pub(super) stores: Vec<Store>,
     pub(super) clocks: Clocks,
     pub(super) control: BTreeMap<u8, Bytes>,
-    pub(super) damage: Damage,
+    pub(super) damage: Corruption,
     /// The idempotency records that recovery found; `refused` has the refusal records.
     pub(super) stamps: Vec<(Token, Stamp)>,
     pub(super) refused: Vec<Key>,
@@ -41,7 +41,7 @@ pub(super) struct Node {
     pub(super) notices: Vec<String>,
     /// The LSN of the last `Event::Stored`.
     pub(super) stored: u64,
-    pub(super) fatal: Option<LogError>,
+    pub(super) fatal: Option<WalError>,
     /// A shard whose batches and answers do not come through.
     pub(super) late_shard: Option<usize>,
     /// Reads that the tables have requested and that have not run yet.
@@ -54,8 +54,8 @@ pub(super) struct Node {
 }
 
 /// The configuration that most tests use.
-pub(super) fn config(shards: u16, segment_bytes: u64) -> LogConfig {
-    LogConfig {
+pub(super) fn config(shards: u16, segment_bytes: u64) -> WalConfig {
+    WalConfig {
         node: NodeId([7; 16]),
         shards,
         segment_bytes,
@@ -75,24 +75,24 @@ pub(super) fn partition_of(key: &Key) -> PartitionId {
 
 impl Node {
     /// Starts a process on a disk, and waits until it has recovered or failed.
-    pub(super) fn start(config: LogConfig, disk: MemoryDisk, epoch: u32) -> Self {
+    pub(super) fn start(config: WalConfig, disk: MemoryDisk, epoch: u32) -> Self {
         let mut node = Self::begin(config, disk, epoch);
         node.settle();
         node
     }
 
     /// Starts a process on a disk, without running recovery yet.
-    pub(super) fn begin(config: LogConfig, disk: MemoryDisk, epoch: u32) -> Self {
+    pub(super) fn begin(config: WalConfig, disk: MemoryDisk, epoch: u32) -> Self {
         let writers = usize::from(config.shards) + 1;
         let seed = config.seed ^ u64::from(epoch);
         Self {
-            log: Log::new(LogConfig { seed, ..config.clone() }),
+            log: Wal::new(WalConfig { seed, ..config.clone() }),
             config,
             disk,
             stores: Vec::new(),
             clocks: Clocks::new(),
             control: BTreeMap::new(),
-            damage: Damage::default(),
+            damage: Corruption::default(),
             stamps: Vec::new(),
             refused: Vec::new(),
             expiring: Vec::new(),
@@ -282,7 +282,7 @@ impl Node {
     /// Puts a control record.
     pub(super) fn put_control(&mut self, seq: Seq, slot: u8, body: &[u8]) {
         let record = ControlRecord { slot, body: Bytes::copy_from_slice(body) };
-        self.log.hand_control(seq, record);
+        self.log.submit_control(seq, record);
     }
 
     /// Looks up a key, reading from disk if necessary.

@@ -153,7 +153,7 @@ fn a_start_finds_a_live_key_with_the_note_of_a_retry_wherever_its_record_lies() 
     let mut node = Node::start(config(1, SEGMENT_BYTES), MemoryDisk::default(), 0);
     let key = Key::plain("retried");
     let mut record = node.record(&key, Some(b"a value"));
-    record.object.ctx.note_retry(Actor::of_tries(9, b"a value"));
+    record.object.ctx.add_retry_marker(Actor::of_attempts(9, b"a value"));
     node.put_records(vec![record]);
     for _ in 0..3 {
         node = node.restart();

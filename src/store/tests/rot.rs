@@ -11,7 +11,7 @@ use crate::causality::Dot;
 use crate::config::Durability;
 use crate::hash::Key;
 use crate::shard::Seq;
-use crate::store::LogConfig;
+use crate::store::WalConfig;
 
 const PUTS: usize = 120;
 const KEYS: usize = 5;
@@ -97,7 +97,7 @@ fn what_a_rotten_last_group_took_along_is_not_claimed() {
 #[test]
 fn rot_in_what_was_written_last_is_damage_once_the_log_has_rested() {
     for durability in [Durability::Always, Durability::Interval] {
-        let settings = LogConfig { durability, ..config(1, 4096) };
+        let settings = WalConfig { durability, ..config(1, 4096) };
         let mut node = Node::start(settings, MemoryDisk::default(), 0);
         node.put(&key(0), Some(b"value"));
         (0..10).for_each(|_| node.pass(20));
@@ -127,7 +127,7 @@ fn what_was_never_synced_is_not_claimed_after_a_loss_of_power() {
 #[test]
 fn what_the_control_plane_put_is_on_stable_storage_when_it_hears_so() {
     for durability in [Durability::Always, Durability::Interval, Durability::Os] {
-        let settings = LogConfig { durability, ..config(1, 4096) };
+        let settings = WalConfig { durability, ..config(1, 4096) };
         let mut node = Node::start(settings, MemoryDisk::default(), 0);
         node.put(&key(0), Some(b"value"));
         node.put_control(Seq(1), 3, b"promise");
@@ -145,14 +145,14 @@ fn what_the_control_plane_put_is_on_stable_storage_when_it_hears_so() {
 #[test]
 fn what_was_flushed_outlives_a_loss_of_power_at_every_level() {
     for durability in [Durability::Always, Durability::Interval, Durability::Os] {
-        let settings = LogConfig { durability, ..config(1, 4096) };
+        let settings = WalConfig { durability, ..config(1, 4096) };
         let mut node = Node::start(settings, MemoryDisk::default(), 0);
         node.put(&key(0), Some(b"value"));
         node.settle();
-        assert_eq!(node.log.is_at_rest(), durability == Durability::Always);
+        assert_eq!(node.log.is_synced(), durability == Durability::Always);
         node.log.flush();
         node.settle();
-        assert!(node.log.is_at_rest(), "{durability:?}");
+        assert!(node.log.is_synced(), "{durability:?}");
         node.disk.lose_everything_unsynced();
         let mut node = Node::start(node.config, node.disk, 1);
         assert_eq!(node.value(&key(0)), Ok(Some(b"value".to_vec())), "{durability:?}");

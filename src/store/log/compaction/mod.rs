@@ -31,7 +31,7 @@ use super::append::Said;
 use super::live_bitmap::{LiveBitmap, Newest};
 use super::maintenance::FileStep;
 use super::throttle::SLICE_BYTES;
-use super::{Log, SegmentInfo};
+use super::{SegmentInfo, Wal};
 use crate::hash::{Key, PartitionId};
 use crate::marks::sometimes;
 use crate::planted::{Bug, planted};
@@ -41,7 +41,7 @@ use crate::store::format::codec::{to_u64, to_usize};
 use crate::store::format::location::Location;
 use crate::store::format::record::{Clocks, HEADER_BYTES, Header, Kind, encode_clock, verify};
 use crate::store::format::segment::SEGMENT_HEADER_BYTES;
-use crate::store::messages::{Ask, Event, Liveness, LogError, LogNote, NewSegment, Placed};
+use crate::store::messages::{Ask, Event, Liveness, NewSegment, Placed, WalError, WalNotification};
 use crate::store::table::tail_cache::tail_bytes;
 use crate::time::Now;
 use buffer::CopyBuffer;
@@ -113,7 +113,7 @@ struct Candidate {
     stamp: Option<Box<Stamped>>,
 }
 
-impl Log {
+impl Wal {
     /// Starts a compaction if one is worthwhile. Returns whether a compaction has a disk operation
     /// ready.
     pub(in crate::store) fn compaction_has_work(&mut self, now: Now) -> bool {
@@ -175,7 +175,7 @@ impl Log {
         &mut self,
         now: Now,
         result: Result<DiskDone, DiskError>,
-    ) -> Result<(), LogError> {
+    ) -> Result<(), WalError> {
         let Some(mut compaction) = self.maintenance.compaction.take() else { return Ok(()) };
         let idle = Step::Asking { next: None, asked: BTreeMap::new() };
         match (std::mem::replace(&mut compaction.step, idle), result) {
@@ -190,7 +190,7 @@ impl Log {
             }
             (Step::Create(output, _) | Step::Fill(output), Err(error)) => {
                 let file = FileName::Prepared(output.segment.number).to_string();
-                return Err(LogError::Io { doing: "compacting into", file, error });
+                return Err(WalError::Io { doing: "compacting into", file, error });
             }
             (Step::Create(output, FileStep::Write), Ok(_)) => {
                 compaction.step = Step::Fill(output);
@@ -499,7 +499,7 @@ impl Log {
 
     fn ask(&mut self, shard: usize, ask: Ask) {
         let shard = ShardId(u16::try_from(shard).expect("shards are counted by 16 bits"));
-        self.events.push(Event::Note { shard, note: LogNote::Ask(ask) });
+        self.events.push(Event::Note { shard, note: WalNotification::Ask(ask) });
     }
 
     /// Requests the clocks of partitions with dropped records that no snapshot covers, if any.
@@ -572,7 +572,7 @@ impl Log {
         self.segments.live.begin(segment.number, output.rest);
         self.segments.filters.insert(segment.number, output.filter);
         let note = NewSegment { number: segment.number, seed: segment.seed() };
-        self.notify_all(&LogNote::Segment(note));
+        self.notify_all(&WalNotification::Segment(note));
         for (partition, lsn, place) in output.clocks {
             if let Some((_, old)) = self.clock_records.insert(partition, (lsn, place)) {
                 self.free(old);
@@ -588,12 +588,12 @@ impl Log {
         for (shard, moves) in output.moves {
             let (upto, shard) = (self.writers.durable[usize::from(shard)], ShardId(shard));
             if let Some(pieces) = output.pieces.clone() {
-                let note = LogNote::Placed(Placed { upto, places: Vec::new(), pieces });
+                let note = WalNotification::Placed(Placed { upto, places: Vec::new(), pieces });
                 self.events.push(Event::Note { shard, note });
             }
             for slice in moves.chunks(GROUP_RECORDS) {
                 sometimes!("a compaction moved a live record");
-                let note = LogNote::Moved(slice.to_vec());
+                let note = WalNotification::Moved(slice.to_vec());
                 self.events.push(Event::Note { shard, note });
             }
         }
@@ -602,7 +602,7 @@ impl Log {
 
     fn release(&mut self, victims: &[u32]) -> Step {
         for &segment in victims {
-            self.notify_all(&LogNote::Release { segment });
+            self.notify_all(&WalNotification::Release { segment });
         }
         Step::Releasing { left: usize::from(self.config.shards) * victims.len() }
     }

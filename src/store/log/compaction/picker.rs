@@ -3,7 +3,7 @@
 //! Source: the greedy cleaner of Rosenblum and Ousterhout, "The Design and Implementation of a
 //! Log-Structured File System", 1991.
 
-use crate::store::log::{Log, SegmentInfo};
+use crate::store::log::{SegmentInfo, Wal};
 
 /// The percentage of dead bytes at which a segment is worth compacting.
 const DEAD_PERCENT: u64 = 40;
@@ -19,7 +19,7 @@ const SMALL_SEGMENTS: usize = 4;
 /// The maximum number of input segments (victims) per compaction.
 const VICTIMS_MAX: usize = 32;
 
-impl Log {
+impl Wal {
     /// Picks the segments to compact: small ones if there are many, then those with the highest
     /// dead share until `wanted` bytes are freed. Their surviving records must fit in one segment
     /// and on the disk.

@@ -18,7 +18,7 @@ use crate::marks::sometimes;
 use crate::shard::Stamp;
 use crate::store::format::codec::{Reader, put_dot};
 use crate::store::format::record::{HEADER_BYTES, Header, Kind, body_end, encode, skip_object};
-use crate::store::log::Log;
+use crate::store::log::Wal;
 use crate::time::{Mono, Now};
 
 /// The interval between samples of the log's LSN, in milliseconds.
@@ -69,7 +69,7 @@ impl Ages {
     }
 }
 
-impl Log {
+impl Wal {
     /// Samples the log's LSN, and counts expired stamps as dead bytes.
     pub(in crate::store) fn note_age(&mut self, now: Now) {
         for (segment, bytes) in self.ages.note(now.mono, self.lsns.next) {
