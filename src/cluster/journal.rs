@@ -11,8 +11,8 @@ use bytes::Bytes;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
-use super::addresses::Moved;
-use super::amnesia::Healing;
+use super::membership::addresses::Moved;
+use super::membership::rollback::Healing;
 use super::message::{Ballot, NodePosition, Refusal};
 use super::{ClusterId, ControlRecord, Layout, Output};
 use crate::causality::NodeId;
@@ -20,9 +20,9 @@ use crate::seq::Seq;
 
 /// Number of layouts that a node retains. A node that missed more changes skips the gap. Smaller in
 /// tests, so that they reach the limit.
-pub(super) const CHAIN_LINKS_MAX: u64 = if cfg!(test) { 4 } else { 32 };
+pub(crate) const CHAIN_LINKS_MAX: u64 = if cfg!(test) { 4 } else { 32 };
 
-pub(super) const FORMAT: u8 = 2;
+pub(crate) const FORMAT: u8 = 2;
 const SLOT_EPOCH: u8 = 0;
 const SLOT_ACCEPTOR: u8 = 1;
 const SLOT_ASKED: u8 = 2;
@@ -39,29 +39,29 @@ const SLOT_CHAIN: u8 = 16;
 
 /// A Paxos acceptor's promised ballot and accepted value for one epoch.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct AcceptorRecord {
-    pub(super) instance: u64,
-    pub(super) promised: Ballot,
-    pub(super) accepted: Option<(Ballot, Arc<Layout>)>,
+pub(crate) struct AcceptorRecord {
+    pub(crate) instance: u64,
+    pub(crate) promised: Ballot,
+    pub(crate) accepted: Option<(Ballot, Arc<Layout>)>,
 }
 
 /// The control-plane state recovered from the log at startup.
 #[derive(Debug, Default)]
-pub(super) struct Recovered {
-    pub(super) epoch: Option<u32>,
-    pub(super) acceptor: Option<AcceptorRecord>,
-    pub(super) asked: Option<ClusterId>,
-    pub(super) healing: Healing,
+pub(crate) struct Recovered {
+    pub(crate) epoch: Option<u32>,
+    pub(crate) acceptor: Option<AcceptorRecord>,
+    pub(crate) asked: Option<ClusterId>,
+    pub(crate) healing: Healing,
     /// The last known log positions of the other members.
-    pub(super) others: BTreeMap<NodeId, NodePosition>,
-    pub(super) moved: Moved,
+    pub(crate) others: BTreeMap<NodeId, NodePosition>,
+    pub(crate) moved: Moved,
     /// Ascending by epoch, without gaps, the newest last.
-    pub(super) chain: Vec<Arc<Layout>>,
+    pub(crate) chain: Vec<Arc<Layout>>,
 }
 
 /// Numbers records and knows which are durable.
 #[derive(Debug, Default)]
-pub(super) struct Journal {
+pub(crate) struct Journal {
     newest: Seq,
     durable: Seq,
     /// The highest feature level whose log format this process has announced.
@@ -69,38 +69,38 @@ pub(super) struct Journal {
 }
 
 impl Journal {
-    pub(super) fn newest(&self) -> Seq {
+    pub(crate) fn newest(&self) -> Seq {
         self.newest
     }
 
-    pub(super) fn is_durable(&self, seq: Seq) -> bool {
+    pub(crate) fn is_durable(&self, seq: Seq) -> bool {
         seq <= self.durable
     }
 
-    pub(super) fn on_durable(&mut self, upto: Seq) {
+    pub(crate) fn on_durable(&mut self, upto: Seq) {
         self.durable = self.durable.max(upto.min(self.newest));
     }
 
-    pub(super) fn remember_epoch(&mut self, epoch: u32, out: &mut Output) -> Seq {
+    pub(crate) fn remember_epoch(&mut self, epoch: u32, out: &mut Output) -> Seq {
         self.write(SLOT_EPOCH, &epoch, out)
     }
 
-    pub(super) fn remember_acceptor(&mut self, state: &AcceptorRecord, out: &mut Output) -> Seq {
+    pub(crate) fn remember_acceptor(&mut self, state: &AcceptorRecord, out: &mut Output) -> Seq {
         if let Some((_, layout)) = &state.accepted {
             self.raise_format_for(layout, out);
         }
         self.write(SLOT_ACCEPTOR, state, out)
     }
 
-    pub(super) fn remember_asked(&mut self, cluster: ClusterId, out: &mut Output) -> Seq {
+    pub(crate) fn remember_asked(&mut self, cluster: ClusterId, out: &mut Output) -> Seq {
         self.write(SLOT_ASKED, &cluster, out)
     }
 
-    pub(super) fn remember_healing(&mut self, healing: Healing, out: &mut Output) -> Seq {
+    pub(crate) fn remember_healing(&mut self, healing: Healing, out: &mut Output) -> Seq {
         self.write(SLOT_HEALING, &healing, out)
     }
 
-    pub(super) fn remember_others(
+    pub(crate) fn remember_others(
         &mut self,
         others: &BTreeMap<NodeId, NodePosition>,
         out: &mut Output,
@@ -108,11 +108,11 @@ impl Journal {
         self.write(SLOT_OTHERS, others, out)
     }
 
-    pub(super) fn remember_moved(&mut self, moved: &Moved, out: &mut Output) -> Seq {
+    pub(crate) fn remember_moved(&mut self, moved: &Moved, out: &mut Output) -> Seq {
         self.write(SLOT_MOVED, moved, out)
     }
 
-    pub(super) fn remember_layout(&mut self, layout: &Layout, out: &mut Output) -> Seq {
+    pub(crate) fn remember_layout(&mut self, layout: &Layout, out: &mut Output) -> Seq {
         self.raise_format_for(layout, out);
         let place = u8::try_from(layout.epoch % CHAIN_LINKS_MAX).expect("a remainder of 32");
         self.write(SLOT_CHAIN + place, layout, out)
@@ -136,7 +136,7 @@ impl Journal {
 
 impl Recovered {
     /// Reads the newest record of each slot.
-    pub(super) fn read(slots: &BTreeMap<u8, Bytes>) -> Result<Self, Refusal> {
+    pub(crate) fn read(slots: &BTreeMap<u8, Bytes>) -> Result<Self, Refusal> {
         let mut recovered = Self::default();
         for (&slot, body) in slots {
             match slot {

@@ -80,7 +80,7 @@ pub const CODE_UPGRADE_NEEDED: &str = "upgrade_needed";
 pub const CODE_MODE_DIFFERS: &str = "mode_differs";
 
 impl Refusal {
-    pub(super) fn new(code: &str, text: impl Into<String>) -> Self {
+    pub(crate) fn new(code: &str, text: impl Into<String>) -> Self {
         Self { code: code.to_owned(), text: text.into() }
     }
 }

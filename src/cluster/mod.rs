@@ -3,39 +3,17 @@
 //! It publishes one [`View`] at a time to the shards, which never query it. Like a shard, it is one
 //! struct with a `step` that never blocks, never fails, and reads no clock or global randomness.
 
-mod addresses;
-mod amnesia;
-mod birth;
-mod buckets;
-mod chain;
-mod clocks;
-mod decide;
-mod detector;
-mod exchange;
-mod extension;
-mod gossip;
-mod handshake;
-mod identity;
-mod join;
+mod bootstrap;
 mod journal;
 mod layout;
+mod membership;
 pub mod message;
-mod mode;
 mod options;
-mod paxos;
-mod placement;
-mod probe;
+mod publisher;
 pub mod ring;
-mod secret;
-mod seeds;
-mod spread;
-mod suspicion;
 #[cfg(test)]
 mod tests;
-mod unborn;
-mod versions;
 mod view;
-mod watch;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -44,20 +22,20 @@ use bytes::Bytes;
 use rand::rngs::Xoshiro256PlusPlus;
 use rand::{RngExt, SeedableRng};
 
-pub(crate) use clocks::ClockReport;
-pub(crate) use extension::LEVEL_3;
-pub use extension::{Extension, LEVEL_1, LEVEL_2, LEVEL_MAX};
-pub use gossip::GOSSIP_MS_DEFAULT;
-pub use identity::{Settings, node_id};
+pub use bootstrap::intent::Intent;
 pub(crate) use journal::{SLOT_LOG_FORMAT, SLOT_LOG_FORMAT_4};
+pub(crate) use layout::extension::LEVEL_3;
+pub use layout::extension::{Extension, LEVEL_1, LEVEL_2, LEVEL_MAX};
+pub use layout::placement::next as place;
 pub use layout::{CAPACITY_DEFAULT, ClusterId, Layout, LayoutHash, Owners, Role};
-pub use message::{Hello, Message, Refusal};
-pub use mode::Intent;
-pub use options::Options;
-pub use placement::next as place;
-pub use secret::{
+pub(crate) use membership::clocks::ClockReport;
+pub use membership::facts::GOSSIP_MS_DEFAULT;
+pub use membership::identity::{Settings, node_id};
+pub use membership::secret::{
     AuthError, AuthMessage, Claim, Exchange, Next, Nonce, Proof, SECRET_BYTES, Secret,
 };
+pub use message::{Hello, Message, Refusal};
+pub use options::Options;
 pub use view::{Health, Member, Phase, RollbackStatus, View};
 
 // The released names.
@@ -71,17 +49,17 @@ use crate::limits;
 use crate::marks::sometimes;
 use crate::seq::Seq;
 use crate::time::{Mono, Now};
-use amnesia::Amnesia;
-use buckets::Wishes;
-use chain::Chain;
-use decide::Attempts;
-use detector::Links;
-use gossip::Facts;
-use join::Newcomers;
+use bootstrap::Unborn;
 use journal::{AcceptorRecord, Journal, Recovered};
-use probe::Prober;
-use suspicion::Suspicions;
-use unborn::Unborn;
+use layout::buckets::Wishes;
+use layout::chain::Chain;
+use layout::consensus::Attempts;
+use membership::facts::Facts;
+use membership::join::Newcomers;
+use membership::links::Links;
+use membership::probe::Prober;
+use membership::rollback::Amnesia;
+use membership::suspicion::Suspicions;
 
 /// Partition clock digests published by one node.
 pub type Digests = Arc<[(PartitionId, u64)]>;
@@ -231,8 +209,8 @@ pub struct Cluster {
     acceptor: AcceptorRecord,
     attempts: Attempts,
     unborn: Unborn,
-    seeds: seeds::Seeds,
-    moved: addresses::Moved,
+    seeds: bootstrap::seeds::Seeds,
+    moved: membership::addresses::Moved,
     /// Linked nodes that run an earlier release, with the highest feature level of each.
     old_peers: BTreeMap<NodeId, u32>,
     /// How linked nodes that are about to bootstrap or join were started.
@@ -245,7 +223,7 @@ pub struct Cluster {
     digests: Vec<(NodeId, Digests)>,
     prober: Prober,
     suspicions: Suspicions,
-    clocks: clocks::Clocks,
+    clocks: membership::clocks::Clocks,
     next_gossip: Mono,
     /// Messages to this node itself, each with the record that must be durable first.
     mail: VecDeque<(Seq, Message)>,
@@ -286,7 +264,7 @@ impl Cluster {
             ));
         }
         sometimes!("a promise was found at recovery", acceptor.is_some());
-        let generation = identity::next_epoch(recovered.epoch, now.unix_ms);
+        let generation = membership::identity::next_epoch(recovered.epoch, now.unix_ms);
         Ok(Self {
             me: settings.node(),
             generation,
@@ -303,7 +281,7 @@ impl Cluster {
             chain,
             attempts: Attempts::default(),
             unborn: Unborn::remembering(recovered.asked),
-            seeds: seeds::Seeds::new(now.mono),
+            seeds: bootstrap::seeds::Seeds::new(now.mono),
             moved: recovered.moved,
             old_peers: BTreeMap::new(),
             intents: BTreeMap::new(),
@@ -314,7 +292,7 @@ impl Cluster {
             digests: Vec::new(),
             prober: Prober::new(now.mono),
             suspicions: Suspicions::default(),
-            clocks: clocks::Clocks::new(now.mono),
+            clocks: membership::clocks::Clocks::new(now.mono),
             next_gossip: now.mono,
             mail: VecDeque::new(),
             cloned_since: None,

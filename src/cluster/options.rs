@@ -1,6 +1,6 @@
 //! Settings of the control plane beyond [`Settings`](super::Settings), all with defaults.
 
-use super::extension::LEVEL_MAX;
+use super::layout::extension::LEVEL_MAX;
 use crate::api::Mode;
 
 /// How a node bootstraps or joins a cluster. See [`Cluster::with_options`](super::Cluster).

@@ -54,7 +54,7 @@ const RULES: &[Rule] = &[
     Rule {
         name: "the core decides without floating point",
         check: no_floats,
-        bad: ("src/cluster/detector.rs", "fn f(a: f64) -> bool { a > 0.5 }"),
+        bad: ("src/cluster/membership/links.rs", "fn f(a: f64) -> bool { a > 0.5 }"),
     },
     Rule {
         name: "bytes from outside are converted without `as`",

@@ -10,7 +10,7 @@ use std::sync::Arc;
 use super::commands::Prepared;
 use super::{CODE_UNDECIDED, Command, Plan, Report, ShardReport};
 use crate::causality::NodeId;
-use crate::cluster::paxos::Proposal;
+use crate::cluster::layout::paxos::Proposal;
 use crate::cluster::{Cluster, Layout, Output, Refusal};
 use crate::time::Mono;
 

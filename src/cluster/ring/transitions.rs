@@ -6,7 +6,8 @@ use std::mem;
 use super::Report;
 use super::state::{Change, Departure, OtherTable, Stage, meets_every_majority};
 use crate::causality::NodeId;
-use crate::cluster::{CAPACITY_DEFAULT, LEVEL_1, LEVEL_MAX, Layout, Owners, placement};
+use crate::cluster::layout::placement;
+use crate::cluster::{CAPACITY_DEFAULT, LEVEL_1, LEVEL_MAX, Layout, Owners};
 
 impl Layout {
     /// Turns on the newest feature level. Members that own nothing at level 1 wait for

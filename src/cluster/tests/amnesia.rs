@@ -1,8 +1,8 @@
 //! Rollback detection: nodes whose disks were wiped or restored from a backup.
 
-use super::super::{Phase, RollbackStatus};
 use super::life::born;
 use super::world::{World, settings};
+use crate::cluster::{Phase, RollbackStatus};
 
 fn is_rebuilding(world: &World, node: usize) -> bool {
     matches!(world.view(node).recall, RollbackStatus::Lost { .. })

@@ -3,8 +3,8 @@
 use rand::RngExt;
 use rand::seq::SliceRandom;
 
-use super::super::Phase;
 use super::world::{ALIAS, World, addr, settings};
+use crate::cluster::Phase;
 
 /// Every permutation of `0..n`.
 fn orders(n: usize) -> Vec<Vec<usize>> {

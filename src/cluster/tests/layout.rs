@@ -4,9 +4,9 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 
-use super::super::{Cluster, ClusterId, Layout, Role, journal};
 use super::world::settings;
 use crate::causality::NodeId;
+use crate::cluster::{Cluster, ClusterId, Layout, Role, journal};
 use crate::time::{Mono, Now};
 
 fn layout(nodes: usize, partitions: u16) -> Layout {

@@ -2,9 +2,9 @@
 
 use std::sync::Arc;
 
-use super::super::{Message, Output, Phase, RollbackStatus};
 use super::world::{World, addr, settings};
 use crate::causality::NodeId;
+use crate::cluster::{Message, Output, Phase, RollbackStatus};
 
 /// A bootstrapped cluster in which every node has every node as a seed.
 pub(super) fn born(count: usize) -> World {

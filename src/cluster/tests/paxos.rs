@@ -7,12 +7,12 @@ use std::sync::Arc;
 use rand::rngs::Xoshiro256PlusPlus;
 use rand::{RngExt, SeedableRng};
 
-use super::super::journal::AcceptorRecord;
-use super::super::message::Ballot;
-use super::super::paxos::{Progress, Proposal, Vote};
-use super::super::{ClusterId, Layout, LayoutHash, Role};
 use super::world::settings;
 use crate::causality::NodeId;
+use crate::cluster::journal::AcceptorRecord;
+use crate::cluster::layout::paxos::{Progress, Proposal, Vote};
+use crate::cluster::message::Ballot;
+use crate::cluster::{ClusterId, Layout, LayoutHash, Role};
 
 /// A rule, broken on purpose.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

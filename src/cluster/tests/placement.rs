@@ -6,8 +6,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use rand::rngs::Xoshiro256PlusPlus;
 use rand::{RngExt, SeedableRng};
 
-use super::super::{Owners, Role, place};
 use crate::causality::NodeId;
+use crate::cluster::{Owners, Role, place};
 
 type Roles = BTreeMap<NodeId, Role>;
 type Table = Vec<Owners>;

@@ -3,9 +3,9 @@
 
 use rand::RngExt;
 
-use super::super::{Health, Member};
 use super::world::{World, settings};
 use crate::causality::NodeId;
+use crate::cluster::{Health, Member};
 use crate::is_full;
 
 /// A cluster that has been running for a while.

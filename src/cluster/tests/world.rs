@@ -10,13 +10,13 @@ use bytes::Bytes;
 use rand::rngs::Xoshiro256PlusPlus;
 use rand::{RngExt, SeedableRng};
 
-use super::super::journal::Journal;
-use super::super::{
+use crate::api::BucketChange;
+use crate::causality::{Actor, NodeId};
+use crate::cluster::journal::Journal;
+use crate::cluster::{
     Cluster, ClusterId, ControlRecord, GOSSIP_MS_DEFAULT, Hello, Input, Layout, LayoutHash, Member,
     Message, Options, Output, Phase, Refusal, RollbackStatus, Settings, View,
 };
-use crate::api::BucketChange;
-use crate::causality::{Actor, NodeId};
 use crate::hash::PartitionId;
 use crate::seq::Seq;
 use crate::time::{Mono, Now};

@@ -4,20 +4,20 @@
 
 use std::sync::Arc;
 
-use super::{Cluster, Layout, Output};
 use crate::api::search::{Definition, IndexChange};
 use crate::api::{BucketChange, Fault};
+use crate::cluster::{Cluster, Layout, Output};
 use crate::hash::BucketId;
 use crate::time::Mono;
 
 /// Pending bucket changes, each with its client's deadline.
 #[derive(Debug, Default)]
-pub(super) struct Wishes(Vec<(Definition, Mono)>);
+pub(crate) struct Wishes(Vec<(Definition, Mono)>);
 
 impl Wishes {
     /// The next timer. `next_attempt` is when this node may propose, or `None` if it must wait for
     /// another event.
-    pub(super) fn deadline(&self, next_attempt: Option<Mono>) -> Option<Mono> {
+    pub(crate) fn deadline(&self, next_attempt: Option<Mono>) -> Option<Mono> {
         let first = self.0.iter().map(|(_, until)| *until).min()?;
         Some(next_attempt.map_or(first, |next| next.min(first)))
     }
@@ -54,7 +54,7 @@ impl Layout {
 
 impl Cluster {
     /// Queues a client's bucket change with its timeout.
-    pub(super) fn on_change(&mut self, change: BucketChange, left_ms: u32) {
+    pub(crate) fn on_change(&mut self, change: BucketChange, left_ms: u32) {
         self.define(change.into(), self.now.mono.plus_ms(u64::from(left_ms)));
     }
 
@@ -64,7 +64,7 @@ impl Cluster {
     }
 
     /// Proposes the changes that are not in the layout yet.
-    pub(super) fn wishes_on_time(&mut self, out: &mut Output) {
+    pub(crate) fn wishes_on_time(&mut self, out: &mut Output) {
         if self.wishes.0.is_empty() {
             return;
         }

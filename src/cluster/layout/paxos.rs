@@ -19,22 +19,22 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use super::Layout;
-use super::journal::AcceptorRecord;
-use super::message::Ballot;
 use crate::causality::NodeId;
+use crate::cluster::Layout;
+use crate::cluster::journal::AcceptorRecord;
+use crate::cluster::message::Ballot;
 
 /// An acceptor's last accepted ballot and value.
-pub(super) type Vote = Option<(Ballot, Arc<Layout>)>;
+pub(crate) type Vote = Option<(Ballot, Arc<Layout>)>;
 
 impl AcceptorRecord {
     /// An acceptor of this epoch that has promised nothing.
-    pub(super) fn of(instance: u64) -> Self {
+    pub(crate) fn of(instance: u64) -> Self {
         Self { instance, ..Self::default() }
     }
 
     /// Promises to reject ballots below `ballot`. Fails with the promised ballot if that is higher.
-    pub(super) fn prepare(&mut self, ballot: Ballot) -> Result<Vote, Ballot> {
+    pub(crate) fn prepare(&mut self, ballot: Ballot) -> Result<Vote, Ballot> {
         if ballot < self.promised {
             return Err(self.promised);
         }
@@ -43,14 +43,14 @@ impl AcceptorRecord {
     }
 
     /// Restores lost acceptor state from the other acceptors' promises and votes.
-    pub(super) fn recall(&mut self, ballot: Ballot, vote: Vote) {
+    pub(crate) fn recall(&mut self, ballot: Ballot, vote: Vote) {
         self.promised = self.promised.max(ballot);
         let own = self.accepted.take();
         self.accepted = own.into_iter().chain(vote).max_by_key(|(ballot, _)| *ballot);
     }
 
     /// Accepts the value of `ballot`. Fails with the promised ballot if that is higher.
-    pub(super) fn accept(&mut self, ballot: Ballot, layout: Arc<Layout>) -> Result<(), Ballot> {
+    pub(crate) fn accept(&mut self, ballot: Ballot, layout: Arc<Layout>) -> Result<(), Ballot> {
         assert_eq!(layout.epoch, self.instance, "a value belongs to the instance of its epoch");
         if ballot < self.promised {
             return Err(self.promised);
@@ -63,11 +63,11 @@ impl AcceptorRecord {
 
 /// One ballot of one proposer.
 #[derive(Debug)]
-pub(super) struct Proposal {
-    pub(super) instance: u64,
-    pub(super) ballot: Ballot,
+pub(crate) struct Proposal {
+    pub(crate) instance: u64,
+    pub(crate) ballot: Ballot,
     /// The nodes whose votes count.
-    pub(super) acceptors: BTreeSet<NodeId>,
+    pub(crate) acceptors: BTreeSet<NodeId>,
     needed: usize,
     /// The value to propose if no acceptor has accepted one; with `None`, the proposer gives up.
     own: Option<Arc<Layout>>,
@@ -85,7 +85,7 @@ enum Stage {
 
 /// The effect of one vote on a proposal.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) enum Progress {
+pub(crate) enum Progress {
     /// More votes are needed.
     Waiting,
     /// Phase 1 is complete; ask the acceptors to accept the selected value.
@@ -103,7 +103,7 @@ pub(super) enum Progress {
 
 impl Proposal {
     /// A ballot that bootstraps `members`, or completes their bootstrap if `own` is `None`.
-    pub(super) fn birth(
+    pub(crate) fn birth(
         ballot: Ballot,
         members: BTreeSet<NodeId>,
         own: Option<Arc<Layout>>,
@@ -113,14 +113,14 @@ impl Proposal {
     }
 
     /// The ballot of a change after `current`.
-    pub(super) fn change(ballot: Ballot, current: &Layout, own: Arc<Layout>) -> Self {
+    pub(crate) fn change(ballot: Ballot, current: &Layout, own: Arc<Layout>) -> Self {
         let voters: BTreeSet<NodeId> = current.voters.iter().copied().collect();
         let needed = voters.len() / 2 + 1;
         Self::new(current.epoch + 1, ballot, voters, needed, Some(own))
     }
 
     /// The ballot of a forced change, which every one of the surviving `voters` must accept.
-    pub(super) fn unanimous(ballot: Ballot, voters: BTreeSet<NodeId>, own: Arc<Layout>) -> Self {
+    pub(crate) fn unanimous(ballot: Ballot, voters: BTreeSet<NodeId>, own: Arc<Layout>) -> Self {
         let needed = voters.len();
         Self::new(own.epoch, ballot, voters, needed, Some(own))
     }
@@ -131,7 +131,7 @@ impl Proposal {
     /// majority that included it also includes an acceptor that answers here. That acceptor either
     /// accepted v before answering, and so reports v, or never will, because it promised this
     /// ballot. In that case b is not chosen by that majority.
-    pub(super) fn recall(ballot: Ballot, current: &Layout, me: NodeId) -> Self {
+    pub(crate) fn recall(ballot: Ballot, current: &Layout, me: NodeId) -> Self {
         let voters = current.voters.iter().copied().filter(|&node| node != me).collect();
         let needed = Self::needed_to_recall(current.voters.len());
         let proposal = Self::new(current.epoch + 1, ballot, voters, needed, None);
@@ -139,7 +139,7 @@ impl Proposal {
     }
 
     /// How many other voters are needed to intersect every majority of `voters`.
-    pub(super) fn needed_to_recall(voters: usize) -> usize {
+    pub(crate) fn needed_to_recall(voters: usize) -> usize {
         voters - voters / 2
     }
 
@@ -156,7 +156,7 @@ impl Proposal {
     }
 
     /// The acceptors that have not answered in the current phase, and the value if that is phase 2.
-    pub(super) fn unanswered(&self) -> (Vec<NodeId>, Option<&Arc<Layout>>) {
+    pub(crate) fn unanswered(&self) -> (Vec<NodeId>, Option<&Arc<Layout>>) {
         let without = |answered: &dyn Fn(&NodeId) -> bool| {
             self.acceptors.iter().filter(|node| !answered(node)).copied().collect()
         };
@@ -174,7 +174,7 @@ impl Proposal {
         instance == self.instance && ballot == self.ballot && self.acceptors.contains(&from)
     }
 
-    pub(super) fn on_promise(
+    pub(crate) fn on_promise(
         &mut self,
         from: NodeId,
         instance: u64,
@@ -208,7 +208,7 @@ impl Proposal {
         Progress::Propose
     }
 
-    pub(super) fn on_accepted(&mut self, from: NodeId, instance: u64, ballot: Ballot) -> Progress {
+    pub(crate) fn on_accepted(&mut self, from: NodeId, instance: u64, ballot: Ballot) -> Progress {
         if !self.counts(from, instance, ballot) {
             return Progress::Waiting;
         }

@@ -16,9 +16,9 @@ use crate::causality::NodeId;
 use crate::time::Mono;
 
 /// The probe interval, which is also the base timeout of one probe, in milliseconds.
-pub(super) const PERIOD_MS: u64 = 1_000;
+pub(crate) const PERIOD_MS: u64 = 1_000;
 /// Number of members asked in each probe.
-pub(super) const WITNESSES: usize = 3;
+pub(crate) const WITNESSES: usize = 3;
 /// Interval between probes of the same member, in milliseconds.
 const AGAIN_MS: u64 = 10_000;
 /// The worst local health score, at which timeouts are nine times as long.
@@ -26,7 +26,7 @@ const STRAIN_MAX: u64 = 8;
 
 /// This node's probe schedule and local health.
 #[derive(Debug)]
-pub(super) struct Prober {
+pub(crate) struct Prober {
     /// When the next probe may start.
     next: Mono,
     probe: Option<Probe>,
@@ -49,7 +49,7 @@ struct Probe {
 
 /// The result of a probe.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Finding {
+pub(crate) enum Finding {
     /// A witness hears the member.
     Heard(NodeId),
     /// No witness hears the member.
@@ -57,12 +57,12 @@ pub(super) enum Finding {
 }
 
 impl Prober {
-    pub(super) fn new(now: Mono) -> Self {
+    pub(crate) fn new(now: Mono) -> Self {
         Self { next: now, probe: None, missing: BTreeMap::new(), strain: 0 }
     }
 
     /// Sets the unreachable members. Returns the new ones, which are probed after `delay_ms`.
-    pub(super) fn on_missing(
+    pub(crate) fn on_missing(
         &mut self,
         missing: &BTreeSet<NodeId>,
         now: Mono,
@@ -77,7 +77,7 @@ impl Prober {
     }
 
     /// The member that is due for a probe.
-    pub(super) fn due(&self, now: Mono) -> Option<NodeId> {
+    pub(crate) fn due(&self, now: Mono) -> Option<NodeId> {
         if self.probe.is_some() || now < self.next {
             return None;
         }
@@ -86,12 +86,12 @@ impl Prober {
     }
 
     /// Postpones a probe because no witness is available.
-    pub(super) fn put_off(&mut self, node: NodeId, now: Mono) {
+    pub(crate) fn put_off(&mut self, node: NodeId, now: Mono) {
         self.missing.insert(node, now.plus_ms(PERIOD_MS));
     }
 
     /// Starts a probe of a member through these witnesses.
-    pub(super) fn begin(&mut self, about: NodeId, seq: u64, witnesses: &[NodeId], now: Mono) {
+    pub(crate) fn begin(&mut self, about: NodeId, seq: u64, witnesses: &[NodeId], now: Mono) {
         let ends = now.plus_ms(PERIOD_MS * (1 + self.strain));
         let silent = witnesses.iter().copied().collect();
         self.probe = Some(Probe { about, seq, silent, is_heard: false, ends });
@@ -100,14 +100,14 @@ impl Prober {
     }
 
     /// Records whether a witness hears the member.
-    pub(super) fn on_word(&mut self, from: NodeId, seq: u64, is_heard: bool) {
+    pub(crate) fn on_word(&mut self, from: NodeId, seq: u64, is_heard: bool) {
         if let Some(probe) = self.probe.as_mut().filter(|probe| probe.seq == seq) {
             probe.is_heard |= probe.silent.remove(&from) && is_heard;
         }
     }
 
     /// The result of the current probe, once its period is over.
-    pub(super) fn on_time(&mut self, now: Mono) -> Option<Finding> {
+    pub(crate) fn on_time(&mut self, now: Mono) -> Option<Finding> {
         let probe = self.probe.take_if(|probe| probe.ends <= now)?;
         if probe.silent.is_empty() {
             self.strain = self.strain.saturating_sub(1);
@@ -123,20 +123,20 @@ impl Prober {
     }
 
     /// Worsens the local health score after a sign that this node is slow.
-    pub(super) fn on_strain(&mut self) {
+    pub(crate) fn on_strain(&mut self) {
         self.strain = (self.strain + 1).min(STRAIN_MAX);
     }
 
     /// Discards the current probe after this process was paused, since missing answers prove
     /// nothing.
-    pub(super) fn on_standstill(&mut self) {
+    pub(crate) fn on_standstill(&mut self) {
         self.on_strain();
         if let Some(probe) = self.probe.take() {
             self.missing.entry(probe.about).and_modify(|at| *at = probe.ends);
         }
     }
 
-    pub(super) fn deadline(&self) -> Option<Mono> {
+    pub(crate) fn deadline(&self) -> Option<Mono> {
         let ends = self.probe.as_ref().map(|probe| probe.ends);
         ends.or_else(|| self.missing.values().min().map(|at| (*at).max(self.next)))
     }

@@ -13,17 +13,17 @@
 
 use std::collections::BTreeMap;
 
-use super::Hello;
-use super::message::{Fact, GossipDelta, GossipVersion};
-use super::suspicion::Life;
 use crate::causality::NodeId;
+use crate::cluster::Hello;
+use crate::cluster::membership::suspicion::Life;
+use crate::cluster::message::{Fact, GossipDelta, GossipVersion};
 use crate::hash::PartitionId;
 use crate::limits::PARTITIONS_MAX;
 
 /// The default interval between gossip rounds, in milliseconds.
 pub const GOSSIP_MS_DEFAULT: u64 = 200;
 /// The fanout of one round. With three, a fact reaches 100 nodes in about eight rounds.
-pub(super) const GOSSIP_PEERS: usize = 3;
+pub(crate) const GOSSIP_PEERS: usize = 3;
 /// Approximate limit on the facts in one message, in bytes. The rest goes with the next exchange.
 const NEWS_BYTES_MAX: usize = 60 * 1024;
 /// Approximate size of the per-node header in a message.
@@ -33,7 +33,7 @@ const ADDR_BYTES_MAX: usize = 300;
 
 /// The gossip state of all members, including this node.
 #[derive(Debug, Default)]
-pub(super) struct Facts {
+pub(crate) struct Facts {
     members: BTreeMap<NodeId, EndpointState>,
     sum: u64,
 }
@@ -61,18 +61,18 @@ enum Topic {
 
 /// The new information in a gossip message from one node.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(super) struct Learned {
+pub(crate) struct Learned {
     /// The members that it suspects, each with the suspected incarnation.
-    pub(super) accused: Vec<(NodeId, Life)>,
+    pub(crate) accused: Vec<(NodeId, Life)>,
     /// Digests of the clocks of partitions.
-    pub(super) digests: Vec<(PartitionId, u64)>,
+    pub(crate) digests: Vec<(PartitionId, u64)>,
     /// Whether anything other than a digest changed.
-    pub(super) others: bool,
+    pub(crate) others: bool,
 }
 
 impl Facts {
     /// A node's cluster address and client address.
-    pub(super) fn addresses(&self, node: NodeId) -> Option<(&str, &str)> {
+    pub(crate) fn addresses(&self, node: NodeId) -> Option<(&str, &str)> {
         if let Fact::Addresses { cluster_addr, client_addr } =
             self.newest(node, Topic::Addresses)?
         {
@@ -82,24 +82,24 @@ impl Facts {
     }
 
     /// A node's latest known generation and incarnation.
-    pub(super) fn life(&self, node: NodeId) -> Life {
+    pub(crate) fn life(&self, node: NodeId) -> Life {
         let newest = self.newest(node, Topic::Incarnation);
         let incarnation = if let Some(Fact::Incarnation(number)) = newest { *number } else { 0 };
         Life { generation: self.age(node).0, incarnation }
     }
 
     /// What a node last reported of its replicas, since its latest start.
-    pub(super) fn report(&self, node: NodeId) -> Option<&super::ring::Report> {
+    pub(crate) fn report(&self, node: NodeId) -> Option<&crate::cluster::ring::Report> {
         if let Fact::Ring(report) = self.newest(node, Topic::Ring)? { Some(report) } else { None }
     }
 
     /// Whether a node has said that it stops, and has not started since.
-    pub(super) fn has_left(&self, node: NodeId) -> bool {
+    pub(crate) fn has_left(&self, node: NodeId) -> bool {
         self.newest(node, Topic::Left).is_some()
     }
 
     /// Publishes a fact about this node, unless it is unchanged.
-    pub(super) fn say(&mut self, me: NodeId, generation: u32, fact: Fact) {
+    pub(crate) fn say(&mut self, me: NodeId, generation: u32, fact: Fact) {
         let topic = Topic::of(&fact);
         if self.newest(me, topic) == Some(&fact) {
             return;
@@ -114,7 +114,7 @@ impl Facts {
 
     /// Records the addresses from a node's hello at version 0, so that any gossiped fact overrides
     /// them.
-    pub(super) fn meet(&mut self, hello: &Hello) -> Learned {
+    pub(crate) fn meet(&mut self, hello: &Hello) -> Learned {
         let fact = Fact::Addresses {
             cluster_addr: hello.cluster_addr.clone(),
             client_addr: hello.client_addr.clone(),
@@ -127,7 +127,7 @@ impl Facts {
     }
 
     /// Merges facts received from another node.
-    pub(super) fn learn(&mut self, news: GossipDelta) -> Learned {
+    pub(crate) fn learn(&mut self, news: GossipDelta) -> Learned {
         let GossipDelta { node, generation, after, upto, facts } = news;
         let before = self.age(node);
         let is_of_past_life = before.0 > generation;
@@ -166,19 +166,19 @@ impl Facts {
     }
 
     /// A checksum that is equal on all nodes with the same state.
-    pub(super) fn sum(&self) -> u64 {
+    pub(crate) fn sum(&self) -> u64 {
         self.sum
     }
 
     /// The known generation and version of each node.
-    pub(super) fn known(&self) -> Vec<GossipVersion> {
+    pub(crate) fn known(&self) -> Vec<GossipVersion> {
         let known = |(&node, said): (&NodeId, &EndpointState)| said.known(node);
         self.members.iter().map(known).collect()
     }
 
     /// Given a peer's versions, returns the facts that it lacks and the nodes for which this node
     /// is behind.
-    pub(super) fn compare(
+    pub(crate) fn compare(
         &self,
         theirs: &[GossipVersion],
     ) -> (Vec<GossipDelta>, Vec<GossipVersion>) {
@@ -197,7 +197,7 @@ impl Facts {
     }
 
     /// The facts newer than these versions, as far as they fit in one message.
-    pub(super) fn news(&self, theirs: impl IntoIterator<Item = GossipVersion>) -> Vec<GossipDelta> {
+    pub(crate) fn news(&self, theirs: impl IntoIterator<Item = GossipVersion>) -> Vec<GossipDelta> {
         let mut room = NEWS_BYTES_MAX;
         let mut all = Vec::new();
         for known in theirs {
@@ -218,7 +218,7 @@ impl Facts {
     }
 
     /// Forgets every node for which `keeps` is false.
-    pub(super) fn retain(&mut self, keeps: impl Fn(NodeId) -> bool) {
+    pub(crate) fn retain(&mut self, keeps: impl Fn(NodeId) -> bool) {
         self.members.retain(|&node, _| keeps(node));
         let sums = self.members.iter().map(|(&node, said)| mix(node, said.known(node).age()));
         self.sum = sums.fold(0, u64::wrapping_add);

@@ -6,10 +6,10 @@
 
 use std::collections::BTreeMap;
 
-use super::message::{CODE_CLUSTER_FULL, CODE_NAME_TAKEN};
-use super::ring::JoinOptions;
-use super::{Cluster, Layout, Message, Output, Refusal, Role};
 use crate::causality::NodeId;
+use crate::cluster::message::{CODE_CLUSTER_FULL, CODE_NAME_TAKEN};
+use crate::cluster::ring::JoinOptions;
+use crate::cluster::{Cluster, Layout, Message, Output, Refusal, Role};
 use crate::limits;
 use crate::time::Mono;
 
@@ -22,7 +22,7 @@ const FORGET_MS: u64 = 5_000;
 
 /// The nodes staged to join.
 #[derive(Debug, Default)]
-pub(super) struct Newcomers {
+pub(crate) struct Newcomers {
     staged: BTreeMap<NodeId, Newcomer>,
 }
 
@@ -44,7 +44,7 @@ impl Newcomers {
 
     /// The next timer. `next_attempt` is when this node may propose, or `None` if it must wait for
     /// another event.
-    pub(super) fn deadline(&self, next_attempt: Option<Mono>) -> Option<Mono> {
+    pub(crate) fn deadline(&self, next_attempt: Option<Mono>) -> Option<Mono> {
         if self.staged.is_empty() {
             return None;
         }
@@ -55,7 +55,7 @@ impl Newcomers {
 }
 
 impl Cluster {
-    pub(super) fn on_join_request(&mut self, from: NodeId, options: JoinOptions, out: &mut Output) {
+    pub(crate) fn on_join_request(&mut self, from: NodeId, options: JoinOptions, out: &mut Output) {
         let Some(link) = self.chain.newest() else { return };
         let Some(role) = self.links.peer(from).map(|peer| peer.hello.role()) else { return };
         if link.layout.roles.contains_key(&from) {
@@ -75,7 +75,7 @@ impl Cluster {
     }
 
     /// Proposes the staged nodes once they have waited long enough.
-    pub(super) fn newcomers_on_time(&mut self, out: &mut Output) {
+    pub(crate) fn newcomers_on_time(&mut self, out: &mut Output) {
         if self.newcomers.staged.is_empty() {
             return;
         }
@@ -100,7 +100,7 @@ impl Cluster {
     }
 
     /// After a layout change, unstages the nodes that joined and refuses those that now conflict.
-    pub(super) fn settle_newcomers(&mut self, out: &mut Output) {
+    pub(crate) fn settle_newcomers(&mut self, out: &mut Output) {
         let Some(link) = self.chain.newest() else { return };
         let layout = std::sync::Arc::clone(&link.layout);
         self.newcomers.staged.retain(|id, _| !layout.roles.contains_key(id));

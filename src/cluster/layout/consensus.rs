@@ -6,11 +6,12 @@ use std::sync::Arc;
 
 use rand::RngExt;
 
-use super::journal::AcceptorRecord;
-use super::message::{Ballot, CODE_MEMORY_LOST, CODE_REMOVED};
-use super::paxos::{Progress, Proposal, Vote};
-use super::{Cluster, ClusterId, Layout, Message, Output, Refusal, Role, Severity, birth};
 use crate::causality::NodeId;
+use crate::cluster::bootstrap::founders;
+use crate::cluster::journal::AcceptorRecord;
+use crate::cluster::layout::paxos::{Progress, Proposal, Vote};
+use crate::cluster::message::{Ballot, CODE_MEMORY_LOST, CODE_REMOVED};
+use crate::cluster::{Cluster, ClusterId, Layout, Message, Output, Refusal, Role, Severity};
 use crate::marks::sometimes;
 use crate::planted::{Bug, planted};
 use crate::seq::Seq;
@@ -29,7 +30,7 @@ const PAUSE_MS: u64 = 100;
 
 /// The proposer's state: its current proposal and its backoff.
 #[derive(Debug, Default)]
-pub(super) struct Attempts {
+pub(crate) struct Attempts {
     current: Option<(Proposal, Mono)>,
     /// Whether `current` is a new bootstrap rather than the completion of an earlier one.
     is_fresh_birth: bool,
@@ -43,28 +44,28 @@ pub(super) struct Attempts {
 }
 
 impl Attempts {
-    pub(super) fn is_idle(&self, now: Mono) -> bool {
+    pub(crate) fn is_idle(&self, now: Mono) -> bool {
         self.current.is_none() && now >= self.not_before
     }
 
     /// When the next attempt may begin; `None` while one is in progress.
-    pub(super) fn next(&self) -> Option<Mono> {
+    pub(crate) fn next(&self) -> Option<Mono> {
         self.current.is_none().then_some(self.not_before)
     }
 
     /// Drops the current proposal, which belongs to this node's previous epoch.
-    pub(super) fn abandon(&mut self) {
+    pub(crate) fn abandon(&mut self) {
         self.current = None;
     }
 
-    pub(super) fn deadline(&self) -> Option<Mono> {
+    pub(crate) fn deadline(&self) -> Option<Mono> {
         self.current.as_ref().map(|(_, until)| self.repeat_at.min(*until))
     }
 }
 
 impl Cluster {
     /// Proposes to bootstrap `members`, or, unless `fresh`, to complete a bootstrap that has begun.
-    pub(super) fn propose_birth(
+    pub(crate) fn propose_birth(
         &mut self,
         members: BTreeSet<NodeId>,
         fresh: bool,
@@ -83,7 +84,7 @@ impl Cluster {
     }
 
     /// Proposes `layout` as the next link of the chain.
-    pub(super) fn propose_change(&mut self, layout: Layout, out: &mut Output) {
+    pub(crate) fn propose_change(&mut self, layout: Layout, out: &mut Output) {
         let current =
             Arc::clone(&self.chain.newest().expect("only members change a layout").layout);
         let proposal = Proposal::change(self.next_ballot(), &current, Arc::new(layout));
@@ -98,13 +99,13 @@ impl Cluster {
         peer.hello.role()
     }
 
-    pub(super) fn next_ballot(&mut self) -> Ballot {
+    pub(crate) fn next_ballot(&mut self) -> Ballot {
         let round = self.attempts.round.max(self.acceptor.promised.round) + 1;
         self.attempts.round = round;
         Ballot { round, node: self.me, generation: self.generation }
     }
 
-    pub(super) fn begin(&mut self, proposal: Proposal, is_fresh_birth: bool, out: &mut Output) {
+    pub(crate) fn begin(&mut self, proposal: Proposal, is_fresh_birth: bool, out: &mut Output) {
         let patience = ATTEMPT_MS << self.attempts.failures.min(ATTEMPT_DOUBLINGS);
         self.attempts.current = Some((proposal, self.now.mono.plus_ms(patience)));
         self.attempts.is_fresh_birth = is_fresh_birth;
@@ -130,7 +131,7 @@ impl Cluster {
     }
 
     /// Abandons an attempt that has timed out, or retransmits if answers are late.
-    pub(super) fn attempts_on_time(&mut self, out: &mut Output) {
+    pub(crate) fn attempts_on_time(&mut self, out: &mut Output) {
         let Some((_, until)) = &self.attempts.current else { return };
         if self.now.mono >= *until {
             sometimes!("a ballot ran out of time");
@@ -148,7 +149,7 @@ impl Cluster {
         self.attempts.not_before = self.now.mono.plus_ms(pause);
     }
 
-    pub(super) fn on_prepare(
+    pub(crate) fn on_prepare(
         &mut self,
         from: NodeId,
         instance: u64,
@@ -162,7 +163,8 @@ impl Cluster {
         self.attempts.round = self.attempts.round.max(ballot.round);
         let consents = self.acceptor.accepted.is_some()
             || fresh_birth.is_none_or(|members| {
-                birth::admits(&self.seeds(), members) && self.bootstrap_obstacle(members).is_none()
+                founders::admits(&self.seeds(), members)
+                    && self.bootstrap_obstacle(members).is_none()
             });
         let answer = if consents { self.acceptor.prepare(ballot) } else { Err(ballot) };
         match answer {
@@ -178,7 +180,7 @@ impl Cluster {
         }
     }
 
-    pub(super) fn on_accept(
+    pub(crate) fn on_accept(
         &mut self,
         from: NodeId,
         ballot: Ballot,
@@ -234,7 +236,7 @@ impl Cluster {
         }
     }
 
-    pub(super) fn on_promise(
+    pub(crate) fn on_promise(
         &mut self,
         from: NodeId,
         instance: u64,
@@ -247,7 +249,7 @@ impl Cluster {
         self.on_progress(progress, out);
     }
 
-    pub(super) fn on_accepted(
+    pub(crate) fn on_accepted(
         &mut self,
         from: NodeId,
         instance: u64,
@@ -259,7 +261,7 @@ impl Cluster {
         self.on_progress(progress, out);
     }
 
-    pub(super) fn on_reject(&mut self, instance: u64, ballot: Ballot, promised: Ballot) {
+    pub(crate) fn on_reject(&mut self, instance: u64, ballot: Ballot, promised: Ballot) {
         self.attempts.round = self.attempts.round.max(promised.round);
         let current = self.attempts.current.as_ref().map(|(proposal, _)| proposal);
         if current.is_some_and(|mine| mine.instance == instance && mine.ballot == ballot) {
@@ -289,7 +291,7 @@ impl Cluster {
 
     /// Announces and adopts a layout that this node's ballot has just decided. Gossip spreads it to
     /// any node that misses the announcement.
-    pub(super) fn on_chosen(&mut self, layout: &Arc<Layout>, out: &mut Output) {
+    pub(crate) fn on_chosen(&mut self, layout: &Arc<Layout>, out: &mut Output) {
         let linked: Vec<NodeId> = self
             .links
             .iter()
@@ -311,7 +313,7 @@ impl Cluster {
     }
 
     /// Adopts decided layouts that another node sent.
-    pub(super) fn on_chain(
+    pub(crate) fn on_chain(
         &mut self,
         from: NodeId,
         asked_from: Option<u64>,
@@ -405,7 +407,7 @@ impl Cluster {
         }
     }
 
-    pub(super) fn adopt(&mut self, layout: &Arc<Layout>, out: &mut Output) {
+    pub(crate) fn adopt(&mut self, layout: &Arc<Layout>, out: &mut Output) {
         let text = format!(
             "adopted layout {} of cluster {} (members: {})",
             layout.epoch,
@@ -436,7 +438,7 @@ impl Cluster {
     }
 
     /// Stops a node that its newest layout does not list, whether adopted now or recovered.
-    pub(super) fn stop_if_removed(&mut self) {
+    pub(crate) fn stop_if_removed(&mut self) {
         let Some(layout) = self.chain.newest().map(|link| &link.layout) else { return };
         if !layout.roles.contains_key(&self.me) {
             let text = format!(
@@ -449,7 +451,7 @@ impl Cluster {
     }
 
     /// Sends a lagging node the newest layout, or only the cluster id if it is not a member.
-    pub(super) fn tell_standing(&mut self, to: NodeId, out: &mut Output) {
+    pub(crate) fn tell_standing(&mut self, to: NodeId, out: &mut Output) {
         let Some(link) = self.chain.newest() else { return };
         let message = if link.layout.roles.contains_key(&to) {
             Message::LayoutPush { asked_from: None, chain: vec![Arc::clone(&link.layout)] }
@@ -460,7 +462,7 @@ impl Cluster {
     }
 
     /// Sends a message once all journal records written so far are durable.
-    pub(super) fn tell(&mut self, to: NodeId, message: Message, out: &mut Output) {
+    pub(crate) fn tell(&mut self, to: NodeId, message: Message, out: &mut Output) {
         let seq = self.journal.newest();
         if to == self.me {
             self.mail.push_back((seq, message));
@@ -470,7 +472,7 @@ impl Cluster {
     }
 
     /// Sends a message without waiting for the journal.
-    pub(super) fn tell_at_once(to: NodeId, message: Message, out: &mut Output) {
+    pub(crate) fn tell_at_once(to: NodeId, message: Message, out: &mut Output) {
         out.messages.push((Seq(0), to, message));
     }
 }

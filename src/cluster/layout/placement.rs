@@ -15,9 +15,9 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use sha2::{Digest, Sha256};
 
-use super::Role;
-use super::layout::Owners;
 use crate::causality::NodeId;
+use crate::cluster::Role;
+use crate::cluster::layout::Owners;
 
 /// Computes the partition table that follows `previous` (empty at bootstrap) for these roles.
 ///

@@ -2,9 +2,9 @@
 
 use sha2::{Digest, Sha256};
 
-use super::Role;
-use super::layout::CAPACITY_DEFAULT;
 use crate::causality::NodeId;
+use crate::cluster::Role;
+use crate::cluster::layout::CAPACITY_DEFAULT;
 
 /// Milliseconds of Unix time at which epochs begin to count: 2020-01-01T00:00:00Z.
 const EPOCH_ZERO_UNIX_MS: u64 = 1_577_836_800_000;
@@ -43,7 +43,7 @@ impl Settings {
         node_id(&self.public_key)
     }
 
-    pub(super) fn role(&self) -> Role {
+    pub(crate) fn role(&self) -> Role {
         Role {
             name: self.name.clone(),
             public_key: self.public_key,
@@ -66,7 +66,7 @@ pub fn node_id(public_key: &[u8; 32]) -> NodeId {
 
 /// The actor epoch for a new start. It exceeds the last epoch on disk and is at least the number of
 /// seconds since 2020, so that a disk restored from a backup does not reuse an epoch.
-pub(super) fn next_epoch(last: Option<u32>, unix_ms: u64) -> u32 {
+pub(crate) fn next_epoch(last: Option<u32>, unix_ms: u64) -> u32 {
     let seconds = unix_ms.saturating_sub(EPOCH_ZERO_UNIX_MS) / 1_000;
     let by_clock = u32::try_from(seconds).unwrap_or(u32::MAX).max(1);
     last.map_or(by_clock, |last| {

@@ -19,10 +19,13 @@ use std::ops::RangeInclusive;
 use rand::RngExt;
 use serde::{Deserialize, Serialize};
 
-use super::message::{Ballot, CODE_IDENTITY_IN_USE, CODE_MEMORY_LOST, NodePosition, WalPosition};
-use super::paxos::{Proposal, Vote};
-use super::{Cluster, Message, Output, Refusal, RollbackStatus, Severity, identity};
+use super::identity;
 use crate::causality::NodeId;
+use crate::cluster::layout::paxos::{Proposal, Vote};
+use crate::cluster::message::{
+    Ballot, CODE_IDENTITY_IN_USE, CODE_MEMORY_LOST, NodePosition, WalPosition,
+};
+use crate::cluster::{Cluster, Message, Output, Refusal, RollbackStatus, Severity};
 use crate::marks::sometimes;
 use crate::planted::{Bug, planted};
 use crate::time::Mono;
@@ -44,18 +47,18 @@ const NOTE_RECORDS_MIN: u64 = 16;
 
 /// The persistent state of recovery from a rollback.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct Healing {
+pub(crate) struct Healing {
     /// The epoch in which the node last restarted after data loss; 0 if it never did.
-    pub(super) since: u32,
+    pub(crate) since: u32,
     /// The node's partitions are still being rebuilt.
-    pub(super) is_rebuilding: bool,
+    pub(crate) is_rebuilding: bool,
     /// The node has lost its Paxos promises and may not vote.
-    pub(super) has_no_vote: bool,
+    pub(crate) has_no_vote: bool,
 }
 
 /// The state of rollback detection, for this node and on behalf of its peers.
 #[derive(Debug)]
-pub(super) struct Amnesia {
+pub(crate) struct Amnesia {
     healing: Healing,
     /// The log position at startup; `held` is the current one.
     found: WalPosition,
@@ -90,7 +93,7 @@ impl NodePosition {
 
 impl Amnesia {
     /// The state at startup, for a log whose newest record has the number `records`.
-    pub(super) fn new(
+    pub(crate) fn new(
         healing: Healing,
         records: u64,
         others: BTreeMap<NodeId, NodePosition>,
@@ -117,7 +120,7 @@ impl Amnesia {
     }
 
     /// The status published to the shards.
-    pub(super) fn recall(&self) -> RollbackStatus {
+    pub(crate) fn recall(&self) -> RollbackStatus {
         match self.healing {
             Healing { is_rebuilding: true, since, .. } => RollbackStatus::Lost { since },
             Healing { .. } if self.until.is_some() => RollbackStatus::Asking,
@@ -126,17 +129,17 @@ impl Amnesia {
     }
 
     /// Whether this node may vote in Paxos.
-    pub(super) fn may_vote(&self) -> bool {
+    pub(crate) fn may_vote(&self) -> bool {
         self.until.is_none() && !self.healing.has_no_vote
     }
 
     /// Ends the startup check, because no peer can know a later state of this node.
-    pub(super) fn acquit(&mut self) {
+    pub(crate) fn acquit(&mut self) {
         self.until = None;
     }
 
     /// Extends a running check to `until`, because a member reports that this node runs elsewhere.
-    pub(super) fn dispute(&mut self, until: Mono) {
+    pub(crate) fn dispute(&mut self, until: Mono) {
         if let Some(before) = self.until {
             self.until = Some(before.max(until));
             self.is_disputed = true;
@@ -144,16 +147,16 @@ impl Amnesia {
     }
 
     /// Whether the startup check is still running.
-    pub(super) fn is_on_trial(&self) -> bool {
+    pub(crate) fn is_on_trial(&self) -> bool {
         self.until.is_some()
     }
 
-    pub(super) fn retain(&mut self, keeps: impl Fn(NodeId) -> bool) {
+    pub(crate) fn retain(&mut self, keeps: impl Fn(NodeId) -> bool) {
         self.others.retain(|&node, _| keeps(node));
     }
 
     /// Whether a peer remembers a later log position than this disk has.
-    pub(super) fn has_forgotten(&self, generation: u32) -> bool {
+    pub(crate) fn has_forgotten(&self, generation: u32) -> bool {
         // A position reported by this process may exceed the one found at startup.
         let mine = if self.heard.generation == generation { self.held } else { self.found };
         self.heard.extent > mine
@@ -172,7 +175,7 @@ impl Amnesia {
 
 impl Cluster {
     /// After a handshake, sends a member its last known position and this node's own.
-    pub(super) fn remind(&mut self, node: NodeId, generation: u32, out: &mut Output) {
+    pub(crate) fn remind(&mut self, node: NodeId, generation: u32, out: &mut Output) {
         if !self.is_member(node) || !self.is_member(self.me) {
             return;
         }
@@ -185,7 +188,7 @@ impl Cluster {
     }
 
     /// Records a member's report of its log position.
-    pub(super) fn on_holds(&mut self, from: NodeId, told: NodePosition) {
+    pub(crate) fn on_holds(&mut self, from: NodeId, told: NodePosition) {
         if self.is_member(from) {
             self.amnesia.hear_of(from, told);
         }
@@ -218,19 +221,19 @@ impl Cluster {
     }
 
     /// Handles a member's report of the position that it remembered for this node at the handshake.
-    pub(super) fn on_remembers(&mut self, from: NodeId, told: NodePosition, out: &mut Output) {
+    pub(crate) fn on_remembers(&mut self, from: NodeId, told: NodePosition, out: &mut Output) {
         self.amnesia.heard.raise_to(told);
         self.amnesia.answered.insert(from);
         self.judge_memory(out);
     }
 
     /// Records that the log is durable up to this record number.
-    pub(super) fn on_stored(&mut self, records: u64) {
+    pub(crate) fn on_stored(&mut self, records: u64) {
         self.amnesia.held.records = self.amnesia.held.records.max(records);
     }
 
     /// Records that a shard has rebuilt all its partitions after the loss in epoch `since`.
-    pub(super) fn on_rebuilt(&mut self, shard: u16, since: u32, out: &mut Output) {
+    pub(crate) fn on_rebuilt(&mut self, shard: u16, since: u32, out: &mut Output) {
         let healing = self.amnesia.healing;
         if since != healing.since || !healing.is_rebuilding {
             return;
@@ -247,7 +250,7 @@ impl Cluster {
     }
 
     /// Decides from the peers' reports whether the disk was rolled back. Requires a layout.
-    pub(super) fn judge_memory(&mut self, out: &mut Output) {
+    pub(crate) fn judge_memory(&mut self, out: &mut Output) {
         // A disk from a backup may have missed ring changes. The verdict waits for the current
         // layout, so that a rebuild covers the partitions that this node owns today.
         let own = self.chain.durable(&self.journal).map_or(0, |link| link.layout.epoch);
@@ -262,7 +265,7 @@ impl Cluster {
     }
 
     /// Gives the verdict that waited for a layout to become durable.
-    pub(super) fn judge_after_catching_up(&mut self, out: &mut Output) {
+    pub(crate) fn judge_after_catching_up(&mut self, out: &mut Output) {
         if self.amnesia.is_catching_up {
             self.judge_memory(out);
         }
@@ -313,7 +316,7 @@ impl Cluster {
 
     /// Restarts after partial or total data loss, under a new epoch, so that nothing this node does
     /// can be mistaken for its earlier actions.
-    pub(super) fn begin_anew(&mut self, out: &mut Output) {
+    pub(crate) fn begin_anew(&mut self, out: &mut Output) {
         sometimes!("a node heard that it had forgotten something");
         self.begin_epoch(out);
         let has_no_vote = !planted(Bug::VoteForgotten);
@@ -349,7 +352,7 @@ impl Cluster {
 
     /// Runs the timers: ends an unanswered startup check, reports this node's position, persists
     /// the peers' positions, and recovers the right to vote.
-    pub(super) fn amnesia_on_time(&mut self, out: &mut Output) {
+    pub(crate) fn amnesia_on_time(&mut self, out: &mut Output) {
         let now = self.now.mono;
         if self.chain.newest().is_none() {
             return;
@@ -392,12 +395,12 @@ impl Cluster {
     }
 
     /// When this node may next propose; `None` until some other event occurs.
-    pub(super) fn next_proposal(&self) -> Option<Mono> {
+    pub(crate) fn next_proposal(&self) -> Option<Mono> {
         self.attempts.next().filter(|_| !self.amnesia.is_on_trial())
     }
 
     /// When the next of these timers is due.
-    pub(super) fn amnesia_deadline(&self) -> Option<Mono> {
+    pub(crate) fn amnesia_deadline(&self) -> Option<Mono> {
         self.chain.newest()?;
         let amnesia = &self.amnesia;
         let is_told = amnesia.until.is_some() || amnesia.told == amnesia.held;
@@ -434,7 +437,7 @@ impl Cluster {
 
     /// Restores the acceptor state once enough voters have promised and reported their accepted
     /// values.
-    pub(super) fn on_recalled(&mut self, ballot: Ballot, vote: Vote, out: &mut Output) {
+    pub(crate) fn on_recalled(&mut self, ballot: Ballot, vote: Vote, out: &mut Output) {
         sometimes!("a node that had forgotten its promises may vote again");
         self.acceptor.recall(ballot, vote);
         self.journal.remember_acceptor(&self.acceptor, out);

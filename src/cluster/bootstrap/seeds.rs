@@ -6,14 +6,14 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::message::Seed;
-use super::{Cluster, Output, Severity};
 use crate::causality::NodeId;
+use crate::cluster::message::Seed;
+use crate::cluster::{Cluster, Output, Severity};
 use crate::time::Mono;
 
 /// What a node has learned about its seeds.
 #[derive(Debug)]
-pub(super) struct Seeds {
+pub(crate) struct Seeds {
     /// The addresses of each seed that is a host name; empty until it resolves.
     resolved: BTreeMap<String, Vec<String>>,
     /// Advice for each seed address that turned out to be a client port.
@@ -26,7 +26,7 @@ pub(super) struct Seeds {
 }
 
 impl Seeds {
-    pub(super) fn new(started: Mono) -> Self {
+    pub(crate) fn new(started: Mono) -> Self {
         Self {
             resolved: BTreeMap::new(),
             client_ports: BTreeMap::new(),
@@ -66,7 +66,7 @@ impl Cluster {
     }
 
     /// Every address that the seeds stand for.
-    pub(super) fn seed_addrs(&self) -> impl Iterator<Item = &str> {
+    pub(crate) fn seed_addrs(&self) -> impl Iterator<Item = &str> {
         let others = self.settings.seeds.iter().filter(|seed| **seed != self.settings.cluster_addr);
         let addrs = others.flat_map(|seed| {
             self.seeds.resolved.get(seed).map_or(std::slice::from_ref(seed), Vec::as_slice)
@@ -75,7 +75,7 @@ impl Cluster {
     }
 
     /// The seeds that a bootstrap must include, and who answers at each.
-    pub(super) fn seeds(&self) -> Vec<Seed> {
+    pub(crate) fn seeds(&self) -> Vec<Seed> {
         let seed = |addr: &String| Seed { addr: addr.clone(), node: self.seed_node(addr) };
         let mut seeds = Vec::new();
         for given in self.settings.seeds.iter().map(seed) {
@@ -97,20 +97,20 @@ impl Cluster {
     }
 
     /// Whether an empty node bootstraps a single-node cluster as soon as it starts.
-    pub(super) fn bootstraps_alone(&self) -> bool {
+    pub(crate) fn bootstraps_alone(&self) -> bool {
         let expects_others = self.options.bootstrap_expect.is_some_and(|count| count > 1);
         self.settings.seeds.is_empty() && !expects_others && !self.options.replace
     }
 
     /// Whether a node whose seeds are all itself has a reason to wait instead of giving up.
-    pub(super) fn expects_other_nodes(&self) -> bool {
+    pub(crate) fn expects_other_nodes(&self) -> bool {
         !self.seeds.resolved.is_empty()
             || self.options.bootstrap_expect.is_some()
             || self.options.replace
     }
 
     /// Notes a link to a member of any cluster. The member may go down, but its cluster exists.
-    pub(super) fn note_living_cluster(&mut self) {
+    pub(crate) fn note_living_cluster(&mut self) {
         if let Some((_, peer)) = self.links.iter().find(|(_, peer)| peer.cluster.is_some()) {
             let hello = &peer.hello;
             self.seeds.living_member = Some((hello.name.clone(), hello.cluster_addr.clone()));
@@ -118,7 +118,7 @@ impl Cluster {
     }
 
     /// Why this node does not bootstrap a new cluster with `members` now.
-    pub(super) fn bootstrap_obstacle(&mut self, members: &BTreeSet<NodeId>) -> Option<String> {
+    pub(crate) fn bootstrap_obstacle(&mut self, members: &BTreeSet<NodeId>) -> Option<String> {
         self.note_living_cluster();
         let name = &self.settings.name;
         let needed = usize::from(self.options.bootstrap_expect.unwrap_or(2));
@@ -151,7 +151,7 @@ impl Cluster {
     }
 
     /// What is known to be wrong with the seeds, to be appended to what the node waits for.
-    pub(super) fn seed_problems(&self) -> String {
+    pub(crate) fn seed_problems(&self) -> String {
         let unresolved = self.seeds.resolved.iter().filter(|(_, addrs)| addrs.is_empty());
         let unresolved = unresolved.map(|(name, _)| format!("{name} has not resolved yet"));
         let problems = self.seeds.client_ports.values().cloned().chain(unresolved);
@@ -159,7 +159,7 @@ impl Cluster {
     }
 
     /// Logs the seeds that are client ports.
-    pub(super) fn warn_of_seeds(&mut self, out: &mut Output) {
+    pub(crate) fn warn_of_seeds(&mut self, out: &mut Output) {
         if std::mem::take(&mut self.seeds.has_news) {
             let texts = self.seeds.client_ports.values().cloned();
             out.notices.extend(texts.map(|text| (Severity::Warning, text)));

@@ -1,10 +1,12 @@
 //! The peer handshake: this node's hello, the admission checks, and the handling of refusals.
 
-use super::message::{
+use crate::cluster::message::{
     CODE_BAD_HELLO, CODE_IDENTITY_CLONED, CODE_IDENTITY_IN_USE, CODE_OTHER_CLUSTER,
     CODE_SEED_IS_SELF, CODE_STARTING, CODE_STOPPING,
 };
-use super::{Cluster, Hello, LayoutHash, Output, Refusal, Role, Severity, layout, node_id};
+use crate::cluster::{
+    Cluster, Hello, LayoutHash, Output, Refusal, Role, Severity, layout, node_id,
+};
 use crate::planted::{Bug, planted};
 use crate::time::Mono;
 
@@ -100,7 +102,7 @@ impl Cluster {
     }
 
     /// Handles this node's refusal of another.
-    pub(super) fn on_not_admitted(
+    pub(crate) fn on_not_admitted(
         &mut self,
         hello: &Hello,
         dialed: Option<String>,
@@ -129,7 +131,7 @@ impl Cluster {
     }
 
     /// Handles a refusal of this node. A node that dials itself receives its own refusal here.
-    pub(super) fn on_refused(
+    pub(crate) fn on_refused(
         &mut self,
         dialed: Option<String>,
         refusal: Refusal,
@@ -165,7 +167,7 @@ impl Cluster {
     }
 
     /// Logs a refusal only once, although every redial repeats it.
-    pub(super) fn warn_once(&mut self, refusal: &Refusal, out: &mut Output) {
+    pub(crate) fn warn_once(&mut self, refusal: &Refusal, out: &mut Output) {
         let text = refusal.to_string();
         if self.warned.len() < WARNINGS_MAX && self.warned.insert(text.clone()) {
             out.notices.push((Severity::Warning, text));
@@ -173,20 +175,20 @@ impl Cluster {
     }
 
     /// This node's name: the one in the layout, which peers display, or else the configured one.
-    pub(super) fn name(&self) -> &str {
+    pub(crate) fn name(&self) -> &str {
         let role = self.chain.newest().and_then(|link| link.layout.roles.get(&self.me));
         role.map_or(&self.settings.name, |role| &role.name)
     }
 
     /// Records a fatal refusal, which stops this node.
-    pub(super) fn refuse(&mut self, refusal: Refusal) {
+    pub(crate) fn refuse(&mut self, refusal: Refusal) {
         self.refused = Some(refusal);
         self.changed = true;
     }
 }
 
 impl Hello {
-    pub(super) fn role(&self) -> Role {
+    pub(crate) fn role(&self) -> Role {
         Role {
             name: self.name.clone(),
             public_key: self.public_key,

@@ -8,11 +8,11 @@ use std::collections::BTreeSet;
 use rand::RngExt;
 use rand::seq::IndexedRandom;
 
-use super::message::Fact;
-use super::probe::{Finding, WITNESSES};
-use super::suspicion::Life;
-use super::{Cluster, Health, Message, Output};
 use crate::causality::NodeId;
+use crate::cluster::membership::probe::{Finding, WITNESSES};
+use crate::cluster::membership::suspicion::Life;
+use crate::cluster::message::Fact;
+use crate::cluster::{Cluster, Health, Message, Output};
 use crate::marks::sometimes;
 
 /// Jitter before the first probe of a lost node, in milliseconds per member. Members that probe
@@ -23,7 +23,7 @@ const SPREAD_MS_MAX: u64 = 4_000;
 
 impl Cluster {
     /// Probes unreachable members and acts on the results.
-    pub(super) fn watch_on_time(&mut self, out: &mut Output) {
+    pub(crate) fn watch_on_time(&mut self, out: &mut Output) {
         let now = self.now.mono;
         match self.prober.on_time(now) {
             None => {}
@@ -42,7 +42,7 @@ impl Cluster {
     }
 
     /// Updates the set of unreachable members after a change.
-    pub(super) fn watch_members(&mut self) {
+    pub(crate) fn watch_members(&mut self) {
         let Some(link) = self.chain.newest() else { return };
         let others = link.layout.roles.keys().copied().filter(|&node| node != self.me);
         let missing: BTreeSet<NodeId> = others
@@ -85,7 +85,7 @@ impl Cluster {
     }
 
     /// Handles a suspicion of another member, or refutes one of this node.
-    pub(super) fn on_accusation(&mut self, by: NodeId, accused: NodeId, life: Life) {
+    pub(crate) fn on_accusation(&mut self, by: NodeId, accused: NodeId, life: Life) {
         if accused == self.me {
             let mine = self.facts.life(self.me);
             if life.generation == mine.generation && life >= mine {
@@ -103,7 +103,7 @@ impl Cluster {
     }
 
     /// A member's cluster-wide health, as far as this node knows.
-    pub(super) fn health(&self, node: NodeId) -> Health {
+    pub(crate) fn health(&self, node: NodeId) -> Health {
         if self.facts.has_left(node) {
             return Health::Left;
         }
@@ -115,11 +115,11 @@ impl Cluster {
         }
     }
 
-    pub(super) fn is_member(&self, node: NodeId) -> bool {
+    pub(crate) fn is_member(&self, node: NodeId) -> bool {
         self.chain.newest().is_some_and(|link| link.layout.roles.contains_key(&node))
     }
 
-    pub(super) fn member_count(&self) -> usize {
+    pub(crate) fn member_count(&self) -> usize {
         self.chain.newest().map_or(0, |link| link.layout.roles.len())
     }
 }

@@ -36,14 +36,14 @@ const SHORTENED: [[u64; CONFIRMATIONS_MAX + 1]; CONFIRMATIONS_MAX + 1] = [
 
 /// The version of a node that a suspicion refers to: its start, and its refutations since then.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct Life {
-    pub(super) generation: u32,
-    pub(super) incarnation: u32,
+pub(crate) struct Life {
+    pub(crate) generation: u32,
+    pub(crate) incarnation: u32,
 }
 
 /// The open suspicions of all members.
 #[derive(Debug, Default)]
-pub(super) struct Suspicions {
+pub(crate) struct Suspicions {
     cases: BTreeMap<NodeId, Case>,
 }
 
@@ -58,7 +58,7 @@ struct Case {
 
 impl Suspicions {
     /// Records that one member suspects another.
-    pub(super) fn on_accusation(&mut self, accused: NodeId, life: Life, by: NodeId, now: Mono) {
+    pub(crate) fn on_accusation(&mut self, accused: NodeId, life: Life, by: NodeId, now: Mono) {
         let new = || Case { life, accusers: BTreeSet::new(), since: now, is_down: false };
         let case = self.cases.entry(accused).or_insert_with(new);
         if case.life < life {
@@ -70,7 +70,7 @@ impl Suspicions {
     }
 
     /// Records a member's current incarnation, which clears suspicions of older ones.
-    pub(super) fn on_life(&mut self, node: NodeId, life: Life) {
+    pub(crate) fn on_life(&mut self, node: NodeId, life: Life) {
         if self.cases.get(&node).is_some_and(|case| case.life < life) {
             sometimes!("a suspected node began a new incarnation");
             self.cases.remove(&node);
@@ -79,7 +79,7 @@ impl Suspicions {
 
     /// Restarts the timeout because the node was heard after it was suspected. The suspicion stands
     /// until the node itself refutes it.
-    pub(super) fn on_sign_of_life(&mut self, node: NodeId, now: Mono) {
+    pub(crate) fn on_sign_of_life(&mut self, node: NodeId, now: Mono) {
         if let Some(case) = self.cases.get_mut(&node) {
             case.since = now;
             case.is_down = false;
@@ -87,7 +87,7 @@ impl Suspicions {
     }
 
     /// Declares down every suspect whose timeout has passed. Returns whether there was one.
-    pub(super) fn judge(&mut self, members: usize, now: Mono) -> bool {
+    pub(crate) fn judge(&mut self, members: usize, now: Mono) -> bool {
         let mut judged = false;
         for case in self.cases.values_mut() {
             let is_due = !case.is_down && now >= case.due(members);
@@ -99,31 +99,31 @@ impl Suspicions {
     }
 
     /// When the next verdict is due.
-    pub(super) fn deadline(&self, members: usize) -> Option<Mono> {
+    pub(crate) fn deadline(&self, members: usize) -> Option<Mono> {
         let open = self.cases.values().filter(|case| !case.is_down);
         open.map(|case| case.due(members)).min()
     }
 
     /// `None` if the node is not suspected; otherwise whether it is down.
-    pub(super) fn of(&self, node: NodeId) -> Option<bool> {
+    pub(crate) fn of(&self, node: NodeId) -> Option<bool> {
         self.cases.get(&node).map(|case| case.is_down)
     }
 
     /// Whether one more confirmation for this incarnation would shorten the timeout.
-    pub(super) fn wants_accuser(&self, node: NodeId, life: Life) -> bool {
+    pub(crate) fn wants_accuser(&self, node: NodeId, life: Life) -> bool {
         let case = self.cases.get(&node).filter(|case| case.life == life);
         case.is_none_or(|case| case.accusers.len() <= CONFIRMATIONS_MAX)
     }
 
     /// Extends all timeouts by the time for which this process was paused.
-    pub(super) fn forgive(&mut self, ms: u64) {
+    pub(crate) fn forgive(&mut self, ms: u64) {
         for case in self.cases.values_mut() {
             case.since = case.since.plus_ms(ms);
         }
     }
 
     /// Forgets every node for which `keeps` is false.
-    pub(super) fn retain(&mut self, keeps: impl Fn(NodeId) -> bool) {
+    pub(crate) fn retain(&mut self, keeps: impl Fn(NodeId) -> bool) {
         self.cases.retain(|&node, _| keeps(node));
     }
 }

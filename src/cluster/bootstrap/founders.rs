@@ -8,22 +8,22 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::message::{BootstrapInfo, Seed};
 use crate::causality::{NodeId, NodeTag};
+use crate::cluster::message::{BootstrapInfo, Seed};
 
 /// An unjoined node that could bootstrap: this node, or one that it has a link to.
 #[derive(Clone, Debug)]
-pub(super) struct Candidate {
-    pub(super) name: String,
-    pub(super) cluster_addr: String,
-    pub(super) partitions: u16,
-    pub(super) replicas: u8,
-    pub(super) told: BootstrapInfo,
+pub(crate) struct Candidate {
+    pub(crate) name: String,
+    pub(crate) cluster_addr: String,
+    pub(crate) partitions: u16,
+    pub(crate) replicas: u8,
+    pub(crate) told: BootstrapInfo,
 }
 
 /// The next step of the bootstrap.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) enum Verdict {
+pub(crate) enum Verdict {
     /// Wait; the text says what is missing.
     Wait(String),
     /// These nodes may bootstrap together.
@@ -35,7 +35,7 @@ pub(super) enum Verdict {
 }
 
 /// Decides the next step. `nodes` holds `me` and every unjoined node that it has a link to.
-pub(super) fn judge(me: NodeId, nodes: &BTreeMap<NodeId, Candidate>) -> Verdict {
+pub(crate) fn judge(me: NodeId, nodes: &BTreeMap<NodeId, Candidate>) -> Verdict {
     let claims = nodes.values().filter_map(|node| node.told.claim.as_ref());
     if let Some((_, members)) = claims.filter(|(_, members)| members.contains(&me)).max() {
         return begun(members, nodes);
@@ -55,7 +55,7 @@ pub(super) fn judge(me: NodeId, nodes: &BTreeMap<NodeId, Candidate>) -> Verdict 
 
 /// The nodes reachable from `me` by following seeds, if they can bootstrap on their own. This is
 /// the fallback when a node that none of them names cannot reach them all.
-pub(super) fn closed_from(
+pub(crate) fn closed_from(
     me: NodeId,
     nodes: &BTreeMap<NodeId, Candidate>,
 ) -> Option<BTreeSet<NodeId>> {
@@ -73,7 +73,7 @@ pub(super) fn closed_from(
 }
 
 /// Whether a node with these seeds consents to bootstrap with `members`.
-pub(super) fn admits(seeds: &[Seed], members: &BTreeSet<NodeId>) -> bool {
+pub(crate) fn admits(seeds: &[Seed], members: &BTreeSet<NodeId>) -> bool {
     seeds.iter().all(|seed| seed.node.is_some_and(|node| members.contains(&node)))
 }
 
@@ -188,8 +188,8 @@ fn strangers(members: &BTreeSet<NodeId>, nodes: &BTreeMap<NodeId, Candidate>) ->
 
 #[cfg(test)]
 mod tests {
-    use super::super::message::{Ballot, Neighbor};
     use super::*;
+    use crate::cluster::message::{Ballot, Neighbor};
 
     fn id(number: u8) -> NodeId {
         NodeId([number; 16])

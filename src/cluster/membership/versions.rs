@@ -5,9 +5,9 @@
 //! their handshakes. So whatever is sent only at that level never reaches a node that cannot read
 //! it.
 
-use super::message::CODE_UPGRADE_NEEDED;
-use super::{Cluster, Hello, LEVEL_1, LEVEL_2, LEVEL_3, LEVEL_MAX, Output, Refusal};
 use crate::causality::NodeId;
+use crate::cluster::message::CODE_UPGRADE_NEEDED;
+use crate::cluster::{Cluster, Hello, LEVEL_1, LEVEL_2, LEVEL_3, LEVEL_MAX, Output, Refusal};
 
 /// The highest feature level of a node whose newest peer protocol has this version.
 fn level_of_protocol(protocol: u8) -> u32 {
@@ -47,20 +47,20 @@ impl Cluster {
     }
 
     /// The highest feature level that a node can run; `None` if there is no link to it.
-    pub(super) fn highest_level_of(&self, node: NodeId) -> Option<u32> {
+    pub(crate) fn highest_level_of(&self, node: NodeId) -> Option<u32> {
         let is_known = node == self.me || self.links.peer(node).is_some();
         is_known.then(|| self.old_peers.get(&node).copied().unwrap_or(LEVEL_MAX))
     }
 
     /// Closes the links that the newest layout no longer allows.
-    pub(super) fn close_old_links(&mut self, out: &mut Output) {
+    pub(crate) fn close_old_links(&mut self, out: &mut Output) {
         self.old_peers.retain(|&node, _| self.links.peer(node).is_some());
         let level = self.feature_level();
         let too_old = self.old_peers.iter().filter(|&(_, &highest)| highest < level);
         out.reset.extend(too_old.map(|(&node, _)| node));
     }
 
-    pub(super) fn is_at_level_2(&self) -> bool {
+    pub(crate) fn is_at_level_2(&self) -> bool {
         self.feature_level() >= LEVEL_2
     }
 

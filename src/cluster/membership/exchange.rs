@@ -6,14 +6,14 @@
 
 use rand::seq::IndexedRandom;
 
-use super::gossip::{GOSSIP_PEERS, Learned};
-use super::message::{Fact, GossipDelta, GossipVersion};
-use super::{Cluster, Digests, Hello, LayoutHash, Message, Output, Severity};
 use crate::causality::NodeId;
+use crate::cluster::membership::facts::{GOSSIP_PEERS, Learned};
+use crate::cluster::message::{Fact, GossipDelta, GossipVersion};
+use crate::cluster::{Cluster, Digests, Hello, LayoutHash, Message, Output, Severity};
 use crate::hash::PartitionId;
 
 impl Cluster {
-    pub(super) fn gossip_on_time(&mut self, out: &mut Output) {
+    pub(crate) fn gossip_on_time(&mut self, out: &mut Output) {
         if self.now.mono < self.next_gossip {
             return;
         }
@@ -35,7 +35,7 @@ impl Cluster {
 
     /// Tells a few members immediately that this node is leaving, since there will be no next
     /// round.
-    pub(super) fn spread_leave(&mut self, out: &mut Output) {
+    pub(crate) fn spread_leave(&mut self, out: &mut Output) {
         if self.chain.durable(&self.journal).is_none() {
             return;
         }
@@ -64,13 +64,13 @@ impl Cluster {
     }
 
     /// Publishes this node's partition clock digests.
-    pub(super) fn say_digests(&mut self, digests: Vec<(PartitionId, u64)>) {
+    pub(crate) fn say_digests(&mut self, digests: Vec<(PartitionId, u64)>) {
         for (partition, clock) in digests {
             self.facts.say(self.me, self.generation, Fact::Digest { partition, clock });
         }
     }
 
-    pub(super) fn on_gossip_syn(
+    pub(crate) fn on_gossip_syn(
         &mut self,
         from: NodeId,
         (epoch, hash): (u64, LayoutHash),
@@ -94,7 +94,7 @@ impl Cluster {
         }
     }
 
-    pub(super) fn on_gossip_syn_ack(
+    pub(crate) fn on_gossip_syn_ack(
         &self,
         from: NodeId,
         known: &[GossipVersion],
@@ -107,7 +107,7 @@ impl Cluster {
         }
     }
 
-    pub(super) fn on_gossip_ack(
+    pub(crate) fn on_gossip_ack(
         &mut self,
         from: NodeId,
         news: Vec<GossipDelta>,
@@ -122,7 +122,7 @@ impl Cluster {
     }
 
     /// Records a member's hello in the gossip state.
-    pub(super) fn meet(&mut self, hello: &Hello) {
+    pub(crate) fn meet(&mut self, hello: &Hello) {
         let learned = self.facts.meet(hello);
         self.on_learned(hello.node, learned);
     }

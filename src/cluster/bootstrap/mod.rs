@@ -4,14 +4,20 @@
 //! A node that has accepted a bootstrap is bound to it, and one that has asked to join is bound to
 //! that cluster. Both survive restarts, so no node ever belongs to two clusters.
 
+pub(super) mod founders;
+pub(super) mod intent;
+pub(super) mod seeds;
+
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::birth::{self, Candidate, Verdict};
-use super::message::{BootstrapInfo, CODE_OTHER_CLUSTER, CODE_SEED_IS_SELF, Neighbor, Seed};
-use super::{Cluster, ClusterId, Message, Output, Refusal};
 use crate::causality::NodeId;
+use crate::cluster::message::{
+    BootstrapInfo, CODE_OTHER_CLUSTER, CODE_SEED_IS_SELF, Neighbor, Seed,
+};
+use crate::cluster::{Cluster, ClusterId, Message, Output, Refusal};
 use crate::limits;
 use crate::time::Mono;
+use founders::{Candidate, Verdict};
 
 /// The polling interval in milliseconds.
 const LOOK_INTERVAL_MS: u64 = 250;
@@ -28,7 +34,7 @@ const ASK_INTERVAL_MS: u64 = 1_000;
 
 /// The discovery state of an unjoined node; irrelevant once it is a member.
 #[derive(Debug, Default)]
-pub(super) struct Unborn {
+pub(crate) struct Unborn {
     /// The node that last answered at each seed address.
     answered: BTreeMap<String, NodeId>,
     /// The latest bootstrap information from each linked unjoined node.
@@ -36,27 +42,27 @@ pub(super) struct Unborn {
     /// The closed set at the last poll, whether it was fully linked, and since when.
     closed: Option<(BTreeSet<NodeId>, bool, Mono)>,
     /// The cluster that this node has asked to join. Remembered across restarts.
-    pub(super) asked: Option<ClusterId>,
+    pub(crate) asked: Option<ClusterId>,
     /// When this node first found a cluster.
     met_cluster: Option<Mono>,
     next_ask: Mono,
     next_look: Mono,
     /// The status message that says what the node is waiting for.
-    pub(super) text: String,
+    pub(crate) text: String,
 }
 
 impl Unborn {
-    pub(super) fn remembering(asked: Option<ClusterId>) -> Self {
+    pub(crate) fn remembering(asked: Option<ClusterId>) -> Self {
         Self { asked, ..Self::default() }
     }
 
-    pub(super) fn on_answer(&mut self, addr: String, node: NodeId) {
+    pub(crate) fn on_answer(&mut self, addr: String, node: NodeId) {
         self.answered.insert(addr, node);
         self.next_look = Mono(0);
     }
 
     /// Records a node's bootstrap information, and returns whether it has changed.
-    pub(super) fn on_told(&mut self, from: NodeId, told: BootstrapInfo) -> bool {
+    pub(crate) fn on_told(&mut self, from: NodeId, told: BootstrapInfo) -> bool {
         let is_sound = told.seeds.len().max(told.neighbors.len()) <= limits::NODES_MAX;
         let is_news = is_sound && self.heard.get(&from) != Some(&told);
         if is_news {
@@ -65,17 +71,17 @@ impl Unborn {
         is_news
     }
 
-    pub(super) fn on_down(&mut self, node: NodeId) {
+    pub(crate) fn on_down(&mut self, node: NodeId) {
         self.heard.remove(&node);
         self.next_look = Mono(0);
     }
 
-    pub(super) fn deadline(&self) -> Mono {
+    pub(crate) fn deadline(&self) -> Mono {
         self.next_look
     }
 
     /// Addresses of the unjoined nodes that peers have links to.
-    pub(super) fn neighbor_addrs(&self) -> impl Iterator<Item = (NodeId, &str)> {
+    pub(crate) fn neighbor_addrs(&self) -> impl Iterator<Item = (NodeId, &str)> {
         let neighbors = self.heard.values().flat_map(|told| &told.neighbors);
         neighbors.map(|neighbor| (neighbor.node, neighbor.cluster_addr.as_str()))
     }
@@ -83,7 +89,7 @@ impl Unborn {
 
 impl Cluster {
     /// The node that answers at a seed address.
-    pub(super) fn seed_node(&self, addr: &str) -> Option<NodeId> {
+    pub(crate) fn seed_node(&self, addr: &str) -> Option<NodeId> {
         if addr == self.settings.cluster_addr {
             return Some(self.me);
         }
@@ -96,14 +102,14 @@ impl Cluster {
 
     /// Makes a node with a peer list act on news at once. Others wait for their next poll, which
     /// bounds the messages of a large bootstrap.
-    pub(super) fn hurry_bootstrap(&mut self) {
+    pub(crate) fn hurry_bootstrap(&mut self) {
         if self.has_peer_list() {
             self.unborn.next_look = Mono(0);
         }
     }
 
     /// Polls the discovery state and takes the next step towards joining or bootstrapping.
-    pub(super) fn unborn_on_time(&mut self, out: &mut Output) {
+    pub(crate) fn unborn_on_time(&mut self, out: &mut Output) {
         if self.chain.newest().is_some() || self.refused.is_some() {
             return;
         }
@@ -240,7 +246,7 @@ impl Cluster {
         String::new()
     }
 
-    pub(super) fn on_join_pending(&mut self, text: &str) {
+    pub(crate) fn on_join_pending(&mut self, text: &str) {
         if self.chain.newest().is_none() {
             self.unborn.text = format!("joining a cluster: {text}");
             self.changed = true;
@@ -268,7 +274,7 @@ impl Cluster {
             self.unborn.closed = None;
             return text;
         }
-        match birth::judge(self.me, &nodes) {
+        match founders::judge(self.me, &nodes) {
             Verdict::Wait(text) => {
                 self.unborn.closed = None;
                 text
@@ -288,7 +294,7 @@ impl Cluster {
                 if self.closed_for(&members, false) < APART_MS {
                     return text;
                 }
-                match birth::closed_from(self.me, &nodes) {
+                match founders::closed_from(self.me, &nodes) {
                     Some(fewer) if self.bootstrap_obstacle(&fewer).is_none() => {
                         self.give_birth(fewer, true, &nodes, out)
                     }
@@ -352,9 +358,8 @@ impl Cluster {
     }
 
     fn birth_seeds(&self) -> BootstrapInfo {
-        let neighbor = |(node, peer): (NodeId, &super::detector::Peer)| Neighbor {
-            node,
-            cluster_addr: peer.hello.cluster_addr.clone(),
+        let neighbor = |(node, peer): (NodeId, &crate::cluster::membership::links::Peer)| {
+            Neighbor { node, cluster_addr: peer.hello.cluster_addr.clone() }
         };
         let linked =
             self.links.iter().filter(|(_, peer)| peer.cluster.is_none() && peer.is_reachable());

@@ -4,6 +4,13 @@
 //! the sorted roles. With 1,024 partitions and three replicas that takes 4 KiB instead of 50.
 //! Decoding validates the input, so every [`Layout`] satisfies the invariants of its fields.
 
+pub(super) mod buckets;
+pub(super) mod chain;
+pub(super) mod consensus;
+pub(super) mod extension;
+pub(super) mod paxos;
+pub(super) mod placement;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
@@ -13,15 +20,14 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use sha2::{Digest, Sha256};
 use smallvec::SmallVec;
 
-use super::extension::{Extension, LEVEL_1, LEVEL_2, LEVEL_3, LEVEL_MAX};
-use super::identity::node_id;
-use super::placement;
 use crate::api::Buckets;
 use crate::api::search::Definition;
 use crate::causality::{NodeId, NodeTag, Ring};
+use crate::cluster::membership::identity::node_id;
 use crate::encoding::Hex;
 use crate::hash::{CURSOR_MARKS, PartitionId};
 use crate::limits;
+use extension::{Extension, LEVEL_1, LEVEL_2, LEVEL_3, LEVEL_MAX};
 
 /// The default capacity of a member.
 pub const CAPACITY_DEFAULT: u32 = 100;
@@ -174,7 +180,7 @@ impl Layout {
     }
 
     /// Chooses the voters among the members that are not given up for dead.
-    pub(super) fn elect_voters(&mut self) {
+    pub(crate) fn elect_voters(&mut self) {
         let mut eligible = self.roles.clone();
         eligible.retain(|&node, _| !self.is_given_up(node));
         let eligible = if eligible.is_empty() { &self.roles } else { &eligible };
@@ -183,7 +189,7 @@ impl Layout {
 
     /// The next layout, with these bucket changes; `None` if nothing changes. Invalid changes are
     /// skipped.
-    pub(super) fn with_bucket_changes<'a>(
+    pub(crate) fn with_bucket_changes<'a>(
         &self,
         changes: impl Iterator<Item = &'a Definition>,
     ) -> Option<Self> {
@@ -431,7 +437,7 @@ impl LayoutForm {
 }
 
 /// Whether a ring of so many partitions and replicas can exist.
-pub(super) fn ring_is_valid(partitions: u16, replicas: u8) -> bool {
+pub(crate) fn ring_is_valid(partitions: u16, replicas: u8) -> bool {
     partitions.is_power_of_two()
         && partitions <= limits::PARTITIONS_MAX
         && (1..=limits::REPLICAS_MAX).contains(&replicas)

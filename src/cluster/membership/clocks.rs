@@ -11,8 +11,8 @@
 
 use std::collections::BTreeMap;
 
-use super::{Cluster, Message, Output, Severity};
 use crate::causality::NodeId;
+use crate::cluster::{Cluster, Message, Output, Severity};
 use crate::limits::{CLOCK_SKEW_MS_MAX, CLOCK_WARNING_MS};
 use crate::time::{ClockCheck, ClockRange, Mono, Now};
 
@@ -43,7 +43,7 @@ pub(crate) struct ClockReport {
 
 /// The state of the comparison.
 #[derive(Debug)]
-pub(super) struct Clocks {
+pub(crate) struct Clocks {
     started: Mono,
     next_round: Mono,
     peers: BTreeMap<NodeId, Peer>,
@@ -69,7 +69,7 @@ struct Peer {
 }
 
 impl Clocks {
-    pub(super) fn new(now: Mono) -> Self {
+    pub(crate) fn new(now: Mono) -> Self {
         Self {
             started: now,
             next_round: now,
@@ -84,11 +84,11 @@ impl Clocks {
     }
 
     /// Makes the next step run a round, because a link or an answer is new.
-    pub(super) fn hurry(&mut self, now: Mono) {
+    pub(crate) fn hurry(&mut self, now: Mono) {
         self.next_round = now;
     }
 
-    pub(super) fn on_answer(&mut self, from: NodeId, asked: Mono, unix_ms: u64, now: Mono) {
+    pub(crate) fn on_answer(&mut self, from: NodeId, asked: Mono, unix_ms: u64, now: Mono) {
         let Some(peer) = self.peers.get_mut(&from).filter(|peer| peer.asked == Some(asked)) else {
             return;
         };
@@ -122,16 +122,16 @@ impl Cluster {
         std::mem::take(&mut self.clocks.has_report).then(|| self.clocks.report.clone())
     }
 
-    pub(super) fn clocks_deadline(&self) -> Option<Mono> {
+    pub(crate) fn clocks_deadline(&self) -> Option<Mono> {
         (self.member_count() > 1).then_some(self.clocks.next_round)
     }
 
-    pub(super) fn on_clock_question(&self, from: NodeId, asked: Mono, out: &mut Output) {
+    pub(crate) fn on_clock_question(&self, from: NodeId, asked: Mono, out: &mut Output) {
         Self::tell_at_once(from, Message::ClockAnswer { asked, unix_ms: self.now.unix_ms }, out);
     }
 
     /// Runs a round if one is due: asks members for their time, and judges this node's clock.
-    pub(super) fn clocks_on_time(&mut self, out: &mut Output) {
+    pub(crate) fn clocks_on_time(&mut self, out: &mut Output) {
         let now = self.now.mono;
         let Some(link) = self.chain.newest() else { return };
         let roles = &link.layout.roles;

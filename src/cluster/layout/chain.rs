@@ -9,22 +9,22 @@
 use std::collections::VecDeque;
 use std::sync::Arc;
 
-use super::Layout;
-use super::journal::{CHAIN_LINKS_MAX, Journal};
-use super::layout::LayoutHash;
+use crate::cluster::Layout;
+use crate::cluster::journal::{CHAIN_LINKS_MAX, Journal};
+use crate::cluster::layout::LayoutHash;
 use crate::seq::Seq;
 
 /// One adopted layout.
 #[derive(Clone, Debug)]
-pub(super) struct Link {
-    pub(super) layout: Arc<Layout>,
-    pub(super) hash: LayoutHash,
-    pub(super) seq: Seq,
+pub(crate) struct Link {
+    pub(crate) layout: Arc<Layout>,
+    pub(crate) hash: LayoutHash,
+    pub(crate) seq: Seq,
 }
 
 /// The newest links; empty until the node joins a cluster.
 #[derive(Debug, Default)]
-pub(super) struct Chain {
+pub(crate) struct Chain {
     links: VecDeque<Link>,
     /// The newest durable link that was evicted. With a slow disk, none of the retained links may
     /// be durable yet.
@@ -32,26 +32,26 @@ pub(super) struct Chain {
 }
 
 impl Chain {
-    pub(super) fn recovered(layouts: Vec<Arc<Layout>>) -> Self {
+    pub(crate) fn recovered(layouts: Vec<Arc<Layout>>) -> Self {
         let link = |layout: Arc<Layout>| Link { hash: layout.hash(), layout, seq: Seq(0) };
         Self { links: layouts.into_iter().map(link).collect(), dropped: None }
     }
 
     /// The newest layout, durable or not. The next epoch is decided on top of it.
-    pub(super) fn newest(&self) -> Option<&Link> {
+    pub(crate) fn newest(&self) -> Option<&Link> {
         self.links.back()
     }
 
     /// The newest durable layout, which is the one that may be announced.
-    pub(super) fn durable(&self, journal: &Journal) -> Option<&Link> {
+    pub(crate) fn durable(&self, journal: &Journal) -> Option<&Link> {
         self.links.iter().rfind(|link| journal.is_durable(link.seq)).or(self.dropped.as_ref())
     }
 
-    pub(super) fn epoch(&self) -> u64 {
+    pub(crate) fn epoch(&self) -> u64 {
         self.newest().map_or(0, |link| link.layout.epoch)
     }
 
-    pub(super) fn append(&mut self, layout: Arc<Layout>, seq: Seq, journal: &Journal) {
+    pub(crate) fn append(&mut self, layout: Arc<Layout>, seq: Seq, journal: &Journal) {
         let hash = layout.hash();
         self.links.push_back(Link { layout, hash, seq });
         while u64::try_from(self.links.len()).is_ok_and(|length| length > CHAIN_LINKS_MAX) {
@@ -60,12 +60,12 @@ impl Chain {
     }
 
     /// Drops every link, because the next layout does not follow from them.
-    pub(super) fn forget(&mut self, journal: &Journal) {
+    pub(crate) fn forget(&mut self, journal: &Journal) {
         self.drop_oldest(self.links.len(), journal);
     }
 
     /// The links from `epoch` on, as far as they are kept.
-    pub(super) fn since(&self, epoch: u64) -> Vec<Arc<Layout>> {
+    pub(crate) fn since(&self, epoch: u64) -> Vec<Arc<Layout>> {
         self.links
             .iter()
             .filter(|link| link.layout.epoch >= epoch)
@@ -73,7 +73,7 @@ impl Chain {
             .collect()
     }
 
-    pub(super) fn hash_of(&self, epoch: u64) -> Option<LayoutHash> {
+    pub(crate) fn hash_of(&self, epoch: u64) -> Option<LayoutHash> {
         self.links.iter().find(|link| link.layout.epoch == epoch).map(|link| link.hash)
     }
 

@@ -9,7 +9,7 @@ use crate::causality::{Actor, NodeId};
 use crate::planted::{Bug, planted};
 
 impl Cluster {
-    pub(super) fn on_pull(&mut self, from: NodeId, from_epoch: u64, out: &mut Output) {
+    pub(crate) fn on_pull(&mut self, from: NodeId, from_epoch: u64, out: &mut Output) {
         let chain = self.chain.since(from_epoch);
         if !chain.is_empty() {
             let asked_from = Some(from_epoch);
@@ -18,7 +18,7 @@ impl Cluster {
     }
 
     /// Publishes a view if it differs from the last one.
-    pub(super) fn publish(&mut self, out: &mut Output) {
+    pub(crate) fn publish(&mut self, out: &mut Output) {
         let link = self.chain.durable(&self.journal);
         let phase = match (&self.refused, link) {
             (Some(refusal), _) => Phase::Refused(refusal.to_string()),
@@ -113,7 +113,7 @@ impl Cluster {
 
     /// Publishes the addresses to keep links to: the seeds and every known node. Nothing is dialled
     /// until the epoch of this start is durable.
-    pub(super) fn dial(&mut self, out: &mut Output) {
+    pub(crate) fn dial(&mut self, out: &mut Output) {
         if !self.may_send_hello() {
             return;
         }

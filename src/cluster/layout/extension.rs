@@ -7,10 +7,10 @@ use std::collections::BTreeSet;
 
 use serde::{Deserialize, Serialize};
 
-use super::ring::RingState;
 use crate::api::Mode;
 use crate::api::search::Indexes;
 use crate::causality::NodeId;
+use crate::cluster::ring::RingState;
 use crate::hash::BucketId;
 
 /// The feature level of the first release: a fixed ring, and no [`Extension`].

@@ -23,8 +23,8 @@ use std::fmt;
 use ring::hmac::{self, HMAC_SHA256};
 use thiserror::Error;
 
-use super::{ClusterId, Hello};
 use crate::causality::NodeId;
+use crate::cluster::{ClusterId, Hello};
 use crate::encoding::Hex;
 
 /// Bytes of a secret, of a nonce, and of a proof.
@@ -312,5 +312,5 @@ impl Claim {
 }
 
 #[cfg(test)]
-#[path = "tests/secret.rs"]
+#[path = "../tests/secret.rs"]
 mod tests;

@@ -8,10 +8,10 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
-use super::message::CODE_MODE_DIFFERS;
-use super::{Cluster, ClusterId, LEVEL_2, Layout, Message, Output, Refusal, Role};
 use crate::api::{BucketChange, Fault, Mode};
 use crate::causality::NodeId;
+use crate::cluster::message::CODE_MODE_DIFFERS;
+use crate::cluster::{Cluster, ClusterId, LEVEL_2, Layout, Message, Output, Refusal, Role};
 use crate::hash::BucketId;
 
 /// How a node was started, as far as the others must agree.
@@ -62,7 +62,7 @@ impl Layout {
 
 impl Cluster {
     /// The first layout of a new cluster.
-    pub(super) fn first_layout(
+    pub(crate) fn first_layout(
         &self,
         cluster: ClusterId,
         roles: BTreeMap<NodeId, Role>,
@@ -81,30 +81,30 @@ impl Cluster {
     }
 
     /// Whether this node was told the names of all members of its new cluster.
-    pub(super) fn has_peer_list(&self) -> bool {
+    pub(crate) fn has_peer_list(&self) -> bool {
         !self.options.peer_names.is_empty()
     }
 
     /// Whether these nodes are exactly those of this node's peer list. A bootstrap then has nobody
     /// else to wait for.
-    pub(super) fn is_peer_list(&self, nodes: &BTreeSet<NodeId>) -> bool {
+    pub(crate) fn is_peer_list(&self, nodes: &BTreeSet<NodeId>) -> bool {
         let names: BTreeSet<&str> = nodes.iter().map(|&node| self.name_of(node)).collect();
         names.len() == nodes.len() && names.into_iter().eq(&self.intent_of(self.me).members)
     }
 
     /// Tells another node how this one was started, if it was given a mode.
-    pub(super) fn tell_intent(&mut self, node: NodeId, out: &mut Output) {
+    pub(crate) fn tell_intent(&mut self, node: NodeId, out: &mut Output) {
         if self.options.mode.is_some() && self.highest_level_of(node) >= Some(LEVEL_2) {
             self.tell(node, Message::Intent(self.intent_of(self.me)), out);
         }
     }
 
-    pub(super) fn on_intent(&mut self, from: NodeId, intent: Intent) {
+    pub(crate) fn on_intent(&mut self, from: NodeId, intent: Intent) {
         self.intents.insert(from, intent);
     }
 
     /// Why these nodes, all linked to this one, cannot form a cluster as they were started.
-    pub(super) fn conflict_of_intents(&self, nodes: &BTreeSet<NodeId>) -> Option<String> {
+    pub(crate) fn conflict_of_intents(&self, nodes: &BTreeSet<NodeId>) -> Option<String> {
         let (mine, me) = (self.intent_of(self.me), &self.settings.name);
         let mut primaries = Vec::new();
         for &node in nodes {
@@ -138,13 +138,13 @@ impl Cluster {
     }
 
     /// Why a node may not join this cluster, if it was started in another mode.
-    pub(super) fn mode_objection(&self, layout: &Layout, node: NodeId) -> Option<Refusal> {
+    pub(crate) fn mode_objection(&self, layout: &Layout, node: NodeId) -> Option<Refusal> {
         let wanted = self.intents.get(&node)?.mode;
         (wanted != layout.mode()).then(|| mode_differs(wanted, "the cluster", layout))
     }
 
     /// Stops a node that was started in another mode than its cluster has.
-    pub(super) fn check_mode(&mut self) {
+    pub(crate) fn check_mode(&mut self) {
         if let (Some(wanted), Some(link)) = (self.options.mode, self.chain.newest())
             && wanted != link.layout.mode()
             && self.refused.is_none()

@@ -15,17 +15,17 @@
 
 use std::collections::BTreeMap;
 
-use super::message::Hello;
-use super::{ClusterId, Message};
 use crate::causality::NodeId;
+use crate::cluster::message::Hello;
+use crate::cluster::{ClusterId, Message};
 use crate::marks::sometimes;
 use crate::time::Mono;
 
 /// The heartbeat interval per link, in milliseconds.
-pub(super) const PING_INTERVAL_MS: u64 = 250;
+pub(crate) const PING_INTERVAL_MS: u64 = 250;
 /// Silence after which a node is unreachable, in milliseconds. Together with the interval, it
 /// leaves 250 ms of the 1.5 s by which a dead node may delay a request.
-pub(super) const SILENCE_MS_MAX: u64 = 1_000;
+pub(crate) const SILENCE_MS_MAX: u64 = 1_000;
 /// Silence after which a link is closed and redialled, in milliseconds.
 const RESET_MS: u64 = 5_000;
 /// Maximum pings per interval.
@@ -38,37 +38,37 @@ const STALL_MS: u64 = 250;
 
 /// A node with at least one open link.
 #[derive(Debug)]
-pub(super) struct Peer {
-    pub(super) hello: Hello,
+pub(crate) struct Peer {
+    pub(crate) hello: Hello,
     /// The peer's latest reported cluster; its hello may be outdated.
-    pub(super) cluster: Option<ClusterId>,
+    pub(crate) cluster: Option<ClusterId>,
     /// The peer is a member and has said that this node is not.
-    pub(super) knows_me_not: bool,
+    pub(crate) knows_me_not: bool,
     /// Since when a ping has been unanswered.
     owes_since: Option<Mono>,
     last_ping: u64,
     silent: bool,
-    pub(super) leaving: bool,
+    pub(crate) leaving: bool,
 }
 
 impl Peer {
-    pub(super) fn is_reachable(&self) -> bool {
+    pub(crate) fn is_reachable(&self) -> bool {
         !self.silent && !self.leaving
     }
 }
 
 /// The result of one heartbeat check.
 #[derive(Clone, Copy, Debug, Default)]
-pub(super) struct Look {
+pub(crate) struct Look {
     /// A peer has become unreachable.
-    pub(super) has_lost: bool,
+    pub(crate) has_lost: bool,
     /// How long this process was paused, in milliseconds; 0 if it ran on time.
-    pub(super) stood_still_ms: u64,
+    pub(crate) stood_still_ms: u64,
 }
 
 /// The heartbeat state of all links.
 #[derive(Debug)]
-pub(super) struct Links {
+pub(crate) struct Links {
     peers: BTreeMap<NodeId, Peer>,
     next_ping: Mono,
     /// The last node pinged, for round-robin.
@@ -83,7 +83,7 @@ pub(super) struct Links {
 }
 
 impl Links {
-    pub(super) fn new(now: Mono, first_seq: u64) -> Self {
+    pub(crate) fn new(now: Mono, first_seq: u64) -> Self {
         Self {
             peers: BTreeMap::new(),
             next_ping: now,
@@ -95,38 +95,38 @@ impl Links {
         }
     }
 
-    pub(super) fn peer(&self, node: NodeId) -> Option<&Peer> {
+    pub(crate) fn peer(&self, node: NodeId) -> Option<&Peer> {
         self.peers.get(&node)
     }
 
-    pub(super) fn peer_mut(&mut self, node: NodeId) -> Option<&mut Peer> {
+    pub(crate) fn peer_mut(&mut self, node: NodeId) -> Option<&mut Peer> {
         self.peers.get_mut(&node)
     }
 
-    pub(super) fn iter(&self) -> impl Iterator<Item = (NodeId, &Peer)> {
+    pub(crate) fn iter(&self) -> impl Iterator<Item = (NodeId, &Peer)> {
         self.peers.iter().map(|(&node, peer)| (node, peer))
     }
 
-    pub(super) fn reaches(&self, node: NodeId) -> bool {
+    pub(crate) fn reaches(&self, node: NodeId) -> bool {
         self.peers.get(&node).is_some_and(Peer::is_reachable)
     }
 
     /// Whether a node has answered very recently, which is stricter than being reachable.
-    pub(super) fn hears(&self, node: NodeId, now: Mono) -> bool {
+    pub(crate) fn hears(&self, node: NodeId, now: Mono) -> bool {
         let owes = |since| now.ms_since(since) >= HEARD_MS_MAX;
         let peer = self.peers.get(&node).filter(|peer| peer.is_reachable());
         peer.is_some_and(|peer| !peer.owes_since.is_some_and(owes))
     }
 
     /// Allocates a sequence number for a ping or probe.
-    pub(super) fn next_seq(&mut self) -> u64 {
+    pub(crate) fn next_seq(&mut self) -> u64 {
         self.seq += 1;
         self.seq
     }
 
     /// Marks a node reachable after a handshake. A hello from an older generation is ignored. A
     /// second link in the same generation says nothing about the first, which is the one in use.
-    pub(super) fn on_up(&mut self, hello: Hello) {
+    pub(crate) fn on_up(&mut self, hello: Hello) {
         if let Some(known) = self.peers.get_mut(&hello.node) {
             if known.hello.generation == hello.generation {
                 known.cluster = hello.cluster.or(known.cluster);
@@ -151,14 +151,14 @@ impl Links {
     }
 
     /// Removes a node whose last link closed. Returns whether it was known.
-    pub(super) fn on_down(&mut self, node: NodeId) -> bool {
+    pub(crate) fn on_down(&mut self, node: NodeId) -> bool {
         let was_known = self.peers.remove(&node).is_some();
         self.look_ahead();
         was_known
     }
 
     /// Handles a ping response. Returns whether the node became reachable.
-    pub(super) fn on_ack(&mut self, node: NodeId, seq: u64, now: Mono) -> bool {
+    pub(crate) fn on_ack(&mut self, node: NodeId, seq: u64, now: Mono) -> bool {
         let Some(peer) = self.peers.get_mut(&node) else { return false };
         // If this answers an earlier ping, the later ones count as unanswered from now on.
         let owed_since = peer.owes_since;
@@ -176,7 +176,7 @@ impl Links {
     }
 
     /// Sends the pings that are due and marks silent peers unreachable.
-    pub(super) fn on_time(&mut self, now: Mono, mut send: impl FnMut(NodeId, Message)) -> Look {
+    pub(crate) fn on_time(&mut self, now: Mono, mut send: impl FnMut(NodeId, Message)) -> Look {
         if self.due.is_some_and(|due| now < due) {
             self.seen = now;
             return Look::default();
@@ -211,7 +211,7 @@ impl Links {
     }
 
     /// The nodes whose links have been silent for so long that they must be closed.
-    pub(super) fn take_dead(&mut self, now: Mono) -> Vec<NodeId> {
+    pub(crate) fn take_dead(&mut self, now: Mono) -> Vec<NodeId> {
         let mut dead = Vec::new();
         if self.owed_since.is_none_or(|since| now.ms_since(since) < RESET_MS) {
             return dead;
@@ -228,7 +228,7 @@ impl Links {
         dead
     }
 
-    pub(super) fn deadline(&self) -> Option<Mono> {
+    pub(crate) fn deadline(&self) -> Option<Mono> {
         self.due
     }
 
@@ -257,8 +257,8 @@ impl Links {
 
 #[cfg(test)]
 mod tests {
-    use super::super::tests::hello_of;
     use super::*;
+    use crate::cluster::tests::hello_of;
 
     /// Links to this many nodes at 0 ms.
     fn links(count: usize) -> Links {

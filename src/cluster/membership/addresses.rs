@@ -5,22 +5,22 @@
 
 use std::collections::BTreeMap;
 
-use super::{Cluster, Output, Role};
 use crate::causality::NodeId;
+use crate::cluster::{Cluster, Output, Role};
 
 /// The cluster address and the client address of each member that has moved.
-pub(super) type Moved = BTreeMap<NodeId, (String, String)>;
+pub(crate) type Moved = BTreeMap<NodeId, (String, String)>;
 
 impl Cluster {
     /// The latest known cluster address and client address of a member.
-    pub(super) fn addresses_of<'a>(&'a self, node: NodeId, role: &'a Role) -> (&'a str, &'a str) {
+    pub(crate) fn addresses_of<'a>(&'a self, node: NodeId, role: &'a Role) -> (&'a str, &'a str) {
         let stored = || self.moved.get(&node).map(|(peer, client)| (&**peer, &**client));
         let joined_with = (role.cluster_addr.as_str(), role.client_addr.as_str());
         self.facts.addresses(node).or_else(stored).unwrap_or(joined_with)
     }
 
     /// Journals the addresses if they have changed.
-    pub(super) fn remember_addresses(&mut self, out: &mut Output) {
+    pub(crate) fn remember_addresses(&mut self, out: &mut Output) {
         let Some(link) = self.chain.newest().filter(|_| self.is_at_level_2()) else { return };
         let mut moved = Moved::new();
         for (&node, role) in &link.layout.roles {

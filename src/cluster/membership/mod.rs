@@ -1,0 +1,17 @@
+//! What a node knows about itself and the other members: identity, handshakes, gossip, failure
+//! detection, joins, clock comparison and rollback detection.
+
+pub(super) mod addresses;
+pub(super) mod clocks;
+pub(super) mod detector;
+pub(super) mod exchange;
+pub(super) mod facts;
+pub(super) mod handshake;
+pub(super) mod identity;
+pub(super) mod join;
+pub(super) mod links;
+pub(super) mod probe;
+pub(super) mod rollback;
+pub(super) mod secret;
+pub(super) mod suspicion;
+pub(super) mod versions;
