@@ -4,10 +4,7 @@
 //! recent requests or for absent nodes. Each of those tables has a fixed limit in `limits.rs`, and
 //! gets at most a share of the shard's budget if that is less.
 
-use super::Shard;
-use crate::limits::{
-    HINT_BYTES_LEAST, LOG_RESULT_BYTES_MAX, REQUESTS_REMEMBERED, SCRIPT_CACHE_BYTES_MAX,
-};
+use crate::limits::{LOG_RESULT_BYTES_MAX, REQUESTS_REMEMBERED, SCRIPT_CACHE_BYTES_MAX};
 
 /// The memory of a remembered request id, in bytes.
 pub(super) const REQUEST_BYTES: usize = 128;
@@ -44,42 +41,24 @@ impl MemoryBudget {
         (REQUESTS_REMEMBERED / shards).min(self.0 / REQUESTS_SHARE / REQUEST_BYTES).max(1)
     }
 
+    /// The ids of forwarded writes that the shard remembers.
+    pub(super) fn forwarded_requests(self) -> usize {
+        self.0 / FORWARDED_SHARE / REQUEST_BYTES
+    }
+
     /// The bytes of results that the shard's logs keep for retries.
     pub(super) fn result_bytes(self) -> usize {
         LOG_RESULT_BYTES_MAX.min(self.0 / RESULTS_SHARE)
     }
 
+    /// The bytes that the list of hints may take.
+    pub(super) fn hint_bytes(self) -> usize {
+        self.0 / HINTS_SHARE
+    }
+
     /// The bytes of scripts that the shard caches.
     pub(super) fn script_bytes(self) -> usize {
         SCRIPT_CACHE_BYTES_MAX.min(self.0 / SCRIPTS_SHARE)
-    }
-}
-
-impl Shard {
-    /// Lowers the shard's limits to fit a budget. Call it before the first step.
-    pub(crate) fn fit_memory(&mut self, budget: MemoryBudget) {
-        self.memory = budget;
-        let forwarded = budget.0 / FORWARDED_SHARE / REQUEST_BYTES;
-        self.dedup.requests.limit(budget.requests(1), forwarded);
-        self.redis.limit_scripts(budget.script_bytes());
-    }
-
-    /// O(members).
-    pub(crate) fn memory_use(&self) -> MemoryUse {
-        let remembered = self.dedup.requests.memory_bytes()
-            + self.consensus.result_bytes()
-            + self.redis.script_bytes()
-            + self.hint_memory_bytes();
-        MemoryUse { schedule: self.partitions.expiring.memory_bytes(), remembered }
-    }
-
-    /// Whether the list of hints is within its share of the budget.
-    pub(super) fn has_memory_for_hints(&self) -> bool {
-        self.hint_memory_bytes() < self.memory.0 / HINTS_SHARE
-    }
-
-    fn hint_memory_bytes(&self) -> usize {
-        usize::try_from(self.hints.count() * HINT_BYTES_LEAST).unwrap_or(usize::MAX)
     }
 }
 
@@ -89,7 +68,7 @@ mod tests {
     use crate::api::RequestId;
     use crate::causality::{Actor, Dot};
     use crate::hash::Token;
-    use crate::shard::{ShardConfig, Stamp};
+    use crate::shard::{Shard, ShardConfig, Stamp};
     use crate::time::Mono;
 
     #[test]
@@ -101,7 +80,7 @@ mod tests {
             let (id, dot) = (RequestId(u128::from(seq) << 64), Dot { actor: Actor(1), seq });
             let print = crate::api::SEVERAL_KEYS;
             let stamp = Stamp { id, at_ms: 0, dot, print, existed: false, owed: false };
-            shard.dedup.requests.note(Token(seq), stamp, Mono(0));
+            shard.shared.requests.note(Token(seq), stamp, Mono(0));
         }
         assert_eq!(shard.memory_use().remembered, BUDGET / REQUESTS_SHARE);
     }

@@ -2,10 +2,9 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::SearchMessage;
 pub use super::ring::RingMessage;
 use super::table::Stamp;
-use super::{Envelope, ShardId};
+use super::{Envelope, SearchMessage, ShardId};
 use crate::api::{
     Attempt, BatchKind, Cause, Fault, Holding, Item, Reply, Request, RequestId, Scan,
 };

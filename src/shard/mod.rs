@@ -4,6 +4,9 @@
 //! randomness. Its output may depend on puts that are not durable yet, so each reply and message
 //! names the newest put that it depends on, and the shell sends it only once that put is durable.
 //!
+//! Each folder is a feature. It owns its state, if it has any, and borrows the shared state as a
+//! `Context` (`context.rs`) and any other feature by name. `dispatch/` routes inputs to them.
+//!
 //! A handler reads everything that it needs before it changes anything. If a record is cold or a
 //! batch has locked a key, the input is parked unchanged and later reruns from the start.
 
@@ -11,6 +14,7 @@ mod admin;
 mod anti_entropy;
 mod batch;
 mod consensus;
+mod context;
 mod coordinator;
 mod dedup;
 mod dispatch;
@@ -28,10 +32,12 @@ mod search;
 mod table;
 #[cfg(test)]
 mod tests;
+mod view;
 mod write;
 mod wrong_clock;
 
 use std::collections::BTreeMap;
+use std::mem;
 use std::sync::Arc;
 
 use rand::rngs::Xoshiro256PlusPlus;
@@ -40,7 +46,7 @@ use serde::{Deserialize, Serialize};
 
 pub use batch::log::BATCH_LOG_BUCKET;
 pub use consensus::Envelope;
-pub(crate) use consensus::{ACCEPTOR_BUCKET, AcceptedSlot, RESULT_BUCKET};
+pub(crate) use consensus::{ACCEPTOR_BUCKET, AcceptedEntry, RESULT_BUCKET};
 pub use dedup::requests::REFUSED_BUCKET;
 pub use hints::{HINT_BUCKET, HintBytes, HintsHeld, hinted};
 pub(crate) use memory::{MemoryBudget, MemoryUse};
@@ -51,34 +57,41 @@ pub use table::{Batch, Group, IndexEntry, Lookup, Record, Records, Stamp, Table}
 pub use crate::seq::Seq;
 
 use self::ring::Ring;
-use crate::api::{BucketChange, Fault, Op, Reply, Request, RequestId};
+use crate::api::search::Definition;
+use crate::api::{BucketChange, Fault, Op, Replication, Reply, Request, RequestId};
 use crate::causality::{NodeId, PartitionClock};
-use crate::cluster::{Layout, View};
+use crate::cluster::View;
+use crate::cluster::ring::ShardReport;
 use crate::hash::{Key, PartitionId, Token};
 use crate::limits::{PASSED_ON_REMEMBERED, REQUESTS_REMEMBERED, SHARDS_MAX};
-use crate::marks::sometimes;
 use crate::prefetch;
-use crate::time::{ClockCheck, Hlc, HlcClock, Mono, Now};
-use anti_entropy::AntiEntropy;
+use crate::redis::pubsub::{Change, Delivery, Subscriber};
+use crate::search::Job;
+use crate::time::{ClockCheck, ClockRange, Hlc, Mono, Now};
+use admin::bootstrap::Bootstrap;
+use anti_entropy::{AntiEntropy, RepairSchedule};
 pub use anti_entropy::{Divergence, SyncConfig};
-use batch::Batches;
-use batch::locks::Address;
-use consensus::Consensus;
-use dedup::Dedup;
+use batch::locks::BatchLocks;
+use batch::log::BatchLogs;
+use consensus::{Consensus, LogClient};
+use context::{Context, Shared};
 use dedup::forwards::Forwards;
-use dedup::outcome::Inquiry;
 use dedup::requests::RequestTable;
+use dispatch::Features;
 use dispatch::latency::Latency;
 use dispatch::loopback::Loopback;
 use dispatch::operations::Operations;
-use dispatch::parked::{Queue, WaitQueues};
-use hints::{Hints, Offer};
-use message::{CallId, Nack, Route};
+use dispatch::parked::WaitQueues;
+use hints::Hints;
+use message::CallId;
 use ownership::Ownership;
+use partition::Partition;
 use partition::owned::Partitions;
+use redis::{Redis, TurnBudget};
 use replica::range_read::Pages;
 use replica_set::{REPLICA_SET_MAX, ReplicaSet};
-use write::clock::WriteClock;
+use view::ShardView;
+use wrong_clock::Clocks;
 
 /// Identifies one client request between shell and shard. Each ticket gets exactly one reply.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -241,38 +254,8 @@ pub struct Counters {
 /// The data plane of one core.
 #[derive(Debug)]
 pub struct Shard {
-    id: ShardId,
-    view: Option<Arc<View>>,
-    bootstrap: admin::bootstrap::Bootstrap,
-    ownership: Ownership,
-    partitions: Partitions,
-    clock: HlcClock,
-    write_clock: WriteClock,
-    clock_check: ClockCheck,
-    random: Xoshiro256PlusPlus,
-    operations: Operations,
-    queues: WaitQueues,
-    batches: Batches,
-    dedup: Dedup,
-    pages: Pages,
-    loopback: Loopback,
-    latency: Latency,
-    anti_entropy: AntiEntropy,
-    hints: Hints,
-    ring: Ring,
-    consensus: Consensus,
-    redis: redis::Redis,
-    memory: MemoryBudget,
-    counters: Counters,
-    /// Client requests for keys that this node does not replicate, since the count was last taken.
-    detours: u64,
-}
-
-/// The context of one step, passed to every handler.
-struct StepContext<'a, T> {
-    now: Now,
-    table: &'a mut T,
-    out: &'a mut Output,
+    shared: Shared,
+    features: Features,
 }
 
 /// The recipient of a reply.
@@ -303,367 +286,232 @@ impl Shard {
         for (token, expiry_ms) in recovered.expiring {
             partitions.expiring.note_end(token, expiry_ms);
         }
-        Self {
+        let shared = Shared {
             id: shard,
-            view: None,
-            bootstrap: admin::bootstrap::Bootstrap::default(),
-            ownership: Ownership::new(recovered.clocks, recovered.rebuilding),
+            memory: MemoryBudget::default(),
+            view: ShardView::default(),
             partitions,
-            clock: HlcClock::default(),
-            write_clock: WriteClock::default(),
-            clock_check: ClockCheck::default(),
+            clocks: Clocks::default(),
             operations: Operations::new(shard, random.random()),
             random,
+            log_client: LogClient::default(),
             queues: WaitQueues::default(),
-            batches: Batches::default(),
-            dedup: Dedup { requests, forwards: Forwards::default() },
-            pages: Pages::default(),
             loopback: Loopback::default(),
             latency: Latency::default(),
-            anti_entropy: AntiEntropy::new(sync, shards),
-            hints: Hints::new(hint_bytes.0 / u64::from(shards)),
-            consensus: Consensus::default(),
-            redis: redis::Redis::new(shards),
-            ring,
-            memory: MemoryBudget::default(),
+            requests,
+            repairs: RepairSchedule::new(sync.bytes_per_s / u64::from(shards)),
+            turn_budget: TurnBudget::default(),
             counters: Counters::default(),
             detours: 0,
-        }
+        };
+        let features = Features {
+            bootstrap: Bootstrap::default(),
+            ownership: Ownership::new(recovered.clocks, recovered.rebuilding),
+            forwards: Forwards::default(),
+            locks: BatchLocks::default(),
+            batch_logs: BatchLogs::default(),
+            pages: Pages::default(),
+            anti_entropy: AntiEntropy::new(sync),
+            hints: Hints::new(hint_bytes.0 / u64::from(shards)),
+            ring,
+            consensus: Consensus::default(),
+            redis: Redis::new(shards),
+        };
+        Self { shared, features }
     }
 
     /// Prefetches the partition state needed for these upcoming accesses. The flag is true for
     /// reads.
     pub(crate) fn prefetch(&self, keys: &[(Token, bool)]) {
-        let Some(layout) = self.layout() else { return };
+        let Some(layout) = self.shared.view.layout() else { return };
         let partition = |(token, _): &(Token, bool)| token.partition(layout.partitions);
         for id in keys.iter().map(partition) {
-            self.partitions.prefetch(id);
+            self.shared.partitions.prefetch(id);
             prefetch::fetch(layout.row(id));
         }
         let written = keys.iter().filter(|(_, is_read)| !is_read).map(partition);
-        written.filter_map(|id| self.partitions.owned(id)).for_each(|it| it.clock().prefetch());
+        written
+            .filter_map(|id| self.shared.partitions.owned(id))
+            .for_each(|it| it.clock().prefetch());
     }
 
     /// Handles one input and appends the resulting output to `out`.
     pub fn step<T: Table>(&mut self, now: Now, input: Input, table: &mut T, out: &mut Output) {
-        self.follow_clock(now);
-        let mut step = StepContext { now, table, out };
-        match input {
-            Input::Tick => self.on_tick(&mut step),
-            Input::Client { ticket, request } => self.on_client(&mut step, ticket, request),
-            Input::Peer { from, message } => self.on_peer(&mut step, from, message),
-            Input::Fetched { token } => self.on_fetched(&mut step, token),
-            Input::Durable { upto } => self.loopback.on_durable(upto),
-            Input::View(view) => {
-                self.on_view(&mut step, &view);
-                self.update_index_feed(&mut step);
-                self.bootstrap_on_view(&mut step);
-            }
-            Input::Digests { node, digests } => self.on_digests(now, node, &digests),
-        }
-        self.run_loopback(&mut step);
-        self.note_found(&mut step);
-        if self.partitions.take_news() {
-            self.anti_entropy.wake(now.mono);
-        }
+        self.shared.clocks.advance(now);
+        let before =
+            if let Input::View(view) = &input { self.shared.view.replace(view) } else { None };
+        let mut cx = self.shared.context(now, table, out);
+        self.features.on_input(&mut cx, input, before.as_deref());
+        cx.wake_repairs_after_put();
     }
 
     /// When a `Tick` is due at the latest.
     pub fn deadline(&self) -> Option<Mono> {
         let due = [
-            self.bootstrap.deadline,
-            self.operations.deadline(),
-            self.queues.parked.deadline(),
-            self.queues.behind.deadline(),
-            self.batches.logs.deadline(),
-            self.partitions.expiring.deadline(),
-            self.anti_entropy.deadline(),
-            self.hints.deadline(),
-            self.partitions.feed.deadline(),
-            self.ring.deadline(),
-            self.consensus.deadline(),
+            self.features.bootstrap.deadline,
+            self.shared.operations.deadline(),
+            self.shared.queues.parked.deadline(),
+            self.shared.queues.behind.deadline(),
+            self.features.batch_logs.deadline(),
+            self.shared.partitions.expiring.deadline(),
+            self.shared.repairs.deadline(),
+            self.features.hints.deadline(),
+            self.shared.partitions.feed.deadline(),
+            self.features.ring.deadline(),
+            self.features.consensus.deadline(),
+            self.shared.log_client.deadline(),
         ];
         due.into_iter().flatten().min()
     }
 
     /// Whether a background job has work for [`Shard::work`].
     pub fn has_work(&self) -> bool {
-        self.has_pages() || self.consensus.has_work()
+        self.features.pages.has_work()
+            || self.features.consensus.has_work()
+            || self.shared.log_client.nudges.can_start()
     }
 
     /// Runs background jobs for at most `units` records.
     pub fn work<T: Table>(&mut self, now: Now, table: &mut T, out: &mut Output, units: u32) {
-        let mut step = StepContext { now, table, out };
-        self.work_on_pages(&mut step, units);
-        self.run_loopback(&mut step);
-        self.run_logs(&mut step);
-        if self.partitions.take_news() {
-            self.anti_entropy.wake(now.mono);
-        }
+        let mut cx = self.shared.context(now, table, out);
+        self.features.work(&mut cx, units);
+        cx.wake_repairs_after_put();
     }
 
     /// The shard's counters since startup.
     pub fn counters(&self) -> Counters {
-        self.counters
+        self.shared.counters
     }
 
     /// Number of batch logs on this shard, for batches in progress or awaiting replay.
     pub fn logged_batches(&self) -> usize {
-        self.batches.logs.len()
+        self.features.batch_logs.len()
     }
 
     /// The number of unfinished operations and jobs, and the number of parked inputs.
     pub fn waiting(&self) -> (usize, usize) {
-        let jobs = self.pages.len() + self.batches.locks.len();
-        (self.operations.len() + jobs, self.queues.parked.len() + self.queues.behind.len())
+        let jobs = self.features.pages.len() + self.features.locks.len();
+        (
+            self.shared.operations.len() + jobs,
+            self.shared.queues.parked.len() + self.shared.queues.behind.len(),
+        )
     }
 
-    fn on_tick<T: Table>(&mut self, step: &mut StepContext<'_, T>) {
-        let now = step.now.mono;
-        while let Some(waiting) =
-            self.queues.parked.take_due(now).or_else(|| self.queues.behind.take_due(now))
-        {
-            sometimes!("a parked input died with its deadline");
-            self.refuse_waiting(step, waiting, Nack::Expired);
-        }
-        while let Some((id, operation)) = self.operations.take_due(step.now.mono) {
-            self.on_timer(step, id, operation);
-        }
-        self.bootstrap_on_time(step);
-        self.finish_batches(step);
-        self.purge(step);
-        self.sync_on_time(step);
-        self.hand_off_on_time(step);
-        self.recheck_index_feed(step);
-        self.ring_on_time(step);
-        self.consensus_on_time(step);
+    /// Returns and resets the number of client requests for keys that this node does not replicate.
+    pub fn take_detours(&mut self) -> u64 {
+        mem::take(&mut self.shared.detours)
     }
 
-    fn on_peer<T: Table>(&mut self, step: &mut StepContext<'_, T>, from: NodeId, message: Message) {
-        let Some(message) = self.pass_fence(step, from, message) else { return };
-        if let Message::Forward { call, .. } = &message
-            && !self.dedup.forwards.is_news(from, *call)
-        {
-            sometimes!("a repeated forward was ignored");
-            return;
-        }
-        self.on_message(step, from, message);
+    /// Lowers the shard's limits to fit a budget. Call it before the first step.
+    pub(crate) fn fit_memory(&mut self, budget: MemoryBudget) {
+        self.shared.memory = budget;
+
+        self.shared.requests.limit(budget.requests(1), budget.forwarded_requests());
+        self.features.redis.limit_scripts(budget.script_bytes());
     }
 
-    /// Dispatches a new or previously parked message to its handler.
-    fn on_message<T: Table>(
-        &mut self,
-        step: &mut StepContext<'_, T>,
-        from: NodeId,
-        message: Message,
-    ) {
-        if message.left_ms() == Some(0) {
-            return self.refuse_message(step, from, &message, Nack::Expired);
-        }
-        match message {
-            Message::Forward { call, partition, request } => {
-                self.on_forward(step, from, call, partition, request);
-            }
-            Message::Replicate { .. } => self.on_replicate(step, from, message),
-            Message::Read { .. } => self.on_read(step, from, message),
-            Message::ForwardReply { call, .. }
-            | Message::ReplicateAck { call, .. }
-            | Message::ReadReply { call, .. }
-            | Message::PageReply { call, .. }
-            | Message::CountReply { call, .. }
-            | Message::ExplainReply { call, .. }
-            | Message::VerifyReply { call, .. }
-            | Message::OutcomeReply { call, .. }
-            | Message::Held { call, .. }
-            | Message::Applied { call, .. } => self.on_answer(step, from, call, message),
-            Message::ReplicateBatch { call, left_ms, items, .. } => {
-                self.on_replicate_batch(step, from, call, left_ms, items);
-            }
-            Message::Hold { call, partition, batch, work } => {
-                self.on_hold(step, from, Address { call, partition, batch }, work);
-            }
-            Message::Apply { call, batch, parts, .. } => {
-                self.on_apply(step, from, call, batch, parts);
-            }
-            Message::Release { batch, .. } => self.on_release(from, batch),
-            Message::Consensus(envelope) => self.on_consensus(step, from, *envelope),
-            Message::Page { .. } => self.on_page(step, from, message),
-            Message::Count { call, partition, bucket } => {
-                self.on_count(step, from, call, partition, bucket);
-            }
-            Message::Outcome { call, partition, key, id, deny, left_ms } => {
-                let inquiry = Inquiry { call, partition, key, id, deny, left_ms };
-                self.on_outcome(step, from, inquiry);
-            }
-            Message::Explain { call, partition, key } => {
-                self.on_explain(step, from, call, partition, key);
-            }
-            Message::Verify { call, partition } => self.on_verify(step, from, call, partition),
-            Message::ClockSummary { partition, clock, wants_answer } => {
-                self.on_clock_summary(step, from, partition, clock.as_ref(), wants_answer);
-            }
-            Message::Ring(message) => self.on_ring_message(step, from, message),
-            Message::Search(message) => self.on_search_message(step, from, *message),
-            Message::CompareKeys { partition } => self.on_compare_keys(step, from, partition),
-            Message::Hint { call, partition, left_ms, target, item } => {
-                self.on_hint(step, from, Offer { call, partition, left_ms, target, item });
-            }
-        }
+    /// The memory that the shard uses besides its table. O(members).
+    pub(crate) fn memory_use(&self) -> MemoryUse {
+        let remembered = self.shared.requests.memory_bytes()
+            + self.features.consensus.result_bytes()
+            + self.features.redis.script_bytes()
+            + self.features.hints.memory_bytes();
+        MemoryUse { schedule: self.shared.partitions.expiring.memory_bytes(), remembered }
     }
 
-    fn on_fetched<T: Table>(&mut self, step: &mut StepContext<'_, T>, token: Token) {
-        self.read_fetched(step, token);
-        if self.queues.parked.fetched(token) {
-            sometimes!("a cold record came and its inputs went on");
-            self.run_again(step, token, Queue::Record);
-        }
-        self.purge_fetched(step, token);
-        self.recall_fetched(step, token);
-        self.hand_off_fetched(step, token);
-        self.leftover_fetched(step, token);
-        self.consensus.on_fetched();
+    /// Takes what the control plane knows about this node's clock.
+    pub(crate) fn set_clock_check(&mut self, check: ClockCheck) {
+        self.shared.clocks.check = check;
     }
 
-    /// Handles this shard's messages to itself whose puts are durable, and reruns the inputs that
-    /// waited for newly released keys.
-    fn run_loopback<T: Table>(&mut self, step: &mut StepContext<'_, T>) {
-        loop {
-            if let Some((token, queue)) = self.queues.freed.pop_front() {
-                self.run_again(step, token, queue);
-            } else if let Some(message) = self.loopback.pop() {
-                let me = self.me().expect("a shard that sends to itself knows its name");
-                self.on_message(step, me, message);
-            } else {
-                break;
-            }
-        }
-        self.note_batch_logs(step);
+    /// Takes what the control plane has read of the other members' clocks (`write/clock.rs`).
+    pub(crate) fn report_clocks(&mut self, range: ClockRange) {
+        self.shared.clocks.write.report(range);
     }
 
-    /// Sends to a shard: of another node, another one of this node, or this one itself.
-    fn send<T: Table>(
-        &mut self,
-        step: &mut StepContext<'_, T>,
-        depends_on: Seq,
-        to: NodeId,
-        message: Message,
-    ) {
-        let shard = match message.route() {
-            Route::Partition(id) => self.partitions.shard_of(id),
-            Route::Shard(shard) => shard.0,
-        };
-        if Some(to) == self.me() && shard == self.id.0 {
-            self.loopback.push(depends_on, message);
-        } else {
-            sometimes!("a message crossed to another shard of its node", Some(to) == self.me());
-            step.out.messages.push((depends_on, to, message.fenced(self.ring_epoch())));
-        }
+    /// Makes a secondary refuse writes with the name of the primary, instead of forwarding them.
+    pub fn set_redirect(&mut self, redirects: bool) {
+        self.shared.log_client.redirects = redirects;
     }
 
-    /// Sends to a shard of this node.
-    fn send_home<T: Table>(
-        &mut self,
-        step: &mut StepContext<'_, T>,
-        depends_on: Seq,
-        message: Message,
-    ) {
-        let me = self.me().expect("a shard that has work to do knows its node");
-        self.send(step, depends_on, me, message);
+    /// Makes this shard hand the logs that it leads to other replicas, because its node is about to
+    /// stop. It serves requests as before.
+    pub(crate) fn begin_stop(&mut self) {
+        self.features.consensus.begin_stop();
     }
 
-    /// Sends a reply to its client, or to the shard that forwarded the request.
-    fn answer<T: Table>(
-        &mut self,
-        step: &mut StepContext<'_, T>,
-        origin: Origin,
-        depends_on: Seq,
-        reply: Reply,
-    ) {
-        // Boxed because it is moved many times on its way out.
-        let reply = Box::new(reply);
-        match origin {
-            Origin::Client(ticket) => step.out.replies.push((depends_on, ticket, reply)),
-            Origin::Peer { node, call } => {
-                self.send(step, depends_on, node, Message::ForwardReply { call, reply });
-            }
-        }
+    /// After [`Shard::begin_stop`]: whether every log that can be handed over has been.
+    pub(crate) fn is_ready_to_stop(&self) -> bool {
+        self.features.consensus.is_ready_to_stop()
     }
 
-    /// Sends a reply once its put is durable, or `late` if that has not happened by `deadline`. A
-    /// peer that forwarded the request enforces its own deadline.
-    fn answer_by<T: Table>(
-        &mut self,
-        step: &mut StepContext<'_, T>,
-        origin: Origin,
-        (depends_on, reply): (Seq, Reply),
-        (deadline, late): (Mono, Late),
-    ) {
-        if let Origin::Client(ticket) = origin
-            && depends_on > Seq(0)
-        {
-            step.out.late.push((ticket, deadline, late));
-        }
-        self.answer(step, origin, depends_on, reply);
+    /// What this shard knows about the primary. `None` in masterless mode, on every shard but the
+    /// first, and on a node that holds no data.
+    pub fn replication(&self) -> Option<&Replication> {
+        self.features.consensus.replication.as_ref()
     }
 
-    fn me(&self) -> Option<NodeId> {
-        self.view.as_ref().map(|view| view.me)
+    /// Whether [`Shard::replication`] has changed since the last call.
+    pub fn take_replication_news(&mut self) -> bool {
+        mem::take(&mut self.features.consensus.has_replication_news)
     }
 
-    fn layout(&self) -> Option<&Layout> {
-        self.view.as_ref()?.layout.as_deref()
+    /// Changes the subscriptions of a connection.
+    pub(crate) fn change_subscription(&mut self, subscriber: Subscriber, change: Change) {
+        self.features.redis.subscriptions.change(subscriber, change);
     }
 
-    /// Whether requests may be sent to `node` now.
-    fn reaches(&self, node: NodeId) -> bool {
-        self.view.as_ref().is_some_and(|view| view.reaches(node))
+    /// Takes the messages for this shard's subscribers, in the order of their publication.
+    pub(crate) fn take_deliveries(&mut self) -> Vec<Delivery> {
+        self.features.redis.subscriptions.take_deliveries()
     }
 
-    /// The replica set of a partition; `None` if there is no layout or no such partition.
-    fn replica_set(&self, id: PartitionId) -> Option<ReplicaSet> {
-        Some(ReplicaSet::new(self.layout()?.table.get(usize::from(id.0))?))
+    /// This shard's hint statistics for each target node.
+    pub fn hints(&self) -> impl Iterator<Item = (NodeId, HintsHeld)> + '_ {
+        self.features.hints.held()
     }
 
-    /// Every node that stores a partition: its replica set, and during a change the other one too.
-    fn holders(&self, id: PartitionId) -> smallvec::SmallVec<[NodeId; 4]> {
-        self.layout().map(|layout| layout.holders(id)).unwrap_or_default()
+    /// The totals over all targets, if they changed since the last call.
+    pub fn take_hint_news(&mut self) -> Option<HintsHeld> {
+        self.features.hints.take_news()
     }
 
-    /// Whether this node is in the replica set that serves reads and coordinates writes.
-    fn serves(&self, id: PartitionId) -> bool {
-        let row = self.layout().and_then(|layout| layout.table.get(usize::from(id.0)));
-        row.zip(self.me()).is_some_and(|(row, me)| row.contains(&me))
+    /// The shard's progress if it has changed, and the put that must be durable before the control
+    /// plane hears of it.
+    pub(crate) fn take_report(&mut self) -> Option<(Seq, ShardReport)> {
+        self.features.ring.take_report()
     }
 
-    /// A node's display name.
-    fn name(&self, node: NodeId) -> String {
-        let role = self.layout().and_then(|layout| layout.roles.get(&node));
-        role.map_or_else(|| node.to_string(), |role| role.name.clone())
+    /// The ring epoch of the current view.
+    pub(crate) fn ring_epoch(&self) -> u32 {
+        self.shared.view.ring_epoch()
     }
 
-    /// Converts a peer refusal to a client fault.
-    fn fault_of(&self, why: Nack) -> Fault {
-        match why {
-            Nack::Overloaded => {
-                coordinator::overloaded("too many requests are waiting for the disk")
-            }
-            Nack::DiskFull | Nack::HintsFull => Fault::DiskFull,
-            Nack::Expired => Fault::TimedOut,
-            Nack::Stopping => Fault::ShuttingDown,
-            Nack::Rebuilding | Nack::NotOwner | Nack::Done => {
-                self.unavailable_here(coordinator::words(why))
-            }
-        }
+    /// The clock of a replica that answers reads, for the simulator's oracles.
+    pub(crate) fn ready_clock(&self, id: PartitionId) -> Option<&PartitionClock> {
+        self.shared.partitions.owned(id).filter(|owned| owned.is_ready()).map(Partition::clock)
     }
 
-    /// The fault for a request that this node cannot serve now. Nothing was changed.
-    fn unavailable_here(&self, why: &str) -> Fault {
-        let name = self.me().map_or_else(String::new, |me| self.name(me));
-        Fault::Unavailable {
-            needed: 1,
-            answered: 0,
-            detail: format!("{name} {why}; nothing was applied; retry shortly"),
-        }
+    /// How far the other replicas are behind this shard.
+    pub fn divergence(&self) -> Divergence {
+        self.features.anti_entropy.divergence
+    }
+
+    /// Makes requests wait until the node has a cluster, instead of being refused at once.
+    pub(crate) fn set_awaits_bootstrap(&mut self, awaits: bool) {
+        self.features.bootstrap.is_awaited = awaits;
+    }
+
+    /// Takes the jobs for the index whose puts are durable. The shell must queue them before it
+    /// delivers the messages and replies of the same turn: then every write that this node has
+    /// acknowledged is ahead of any later search.
+    pub(crate) fn take_index_jobs(&mut self, durable: Seq) -> Vec<Job> {
+        self.shared.partitions.feed.take(durable)
+    }
+
+    /// Takes the bucket changes with search settings, with their timeouts in milliseconds.
+    pub(crate) fn take_index_changes(&mut self) -> Vec<(Definition, u32)> {
+        mem::take(&mut self.shared.partitions.feed.definitions)
     }
 }
 

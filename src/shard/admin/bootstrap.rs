@@ -8,7 +8,8 @@ use std::mem;
 use crate::api::Request;
 use crate::cluster::Phase;
 use crate::limits::PARKED_INPUTS_MAX;
-use crate::shard::{Origin, Shard, StepContext, Table, Ticket};
+use crate::shard::coordinator::rest_ms;
+use crate::shard::{Context, Origin, Table, Ticket};
 use crate::time::Mono;
 
 /// The requests of one shard that wait for the bootstrap.
@@ -22,48 +23,47 @@ pub(in crate::shard) struct Bootstrap {
     pub(in crate::shard) deadline: Option<Mono>,
 }
 
-impl Shard {
-    /// Makes requests wait until the node has a cluster, instead of being refused at once.
-    pub(crate) fn set_awaits_bootstrap(&mut self, awaits: bool) {
-        self.bootstrap.is_awaited = awaits;
-    }
-
-    pub(in crate::shard) fn wait_for_bootstrap<T: Table>(
+impl Bootstrap {
+    pub(in crate::shard) fn wait<T: Table>(
         &mut self,
-        step: &mut StepContext<'_, T>,
+        cx: &mut Context<'_, T>,
         ticket: Ticket,
         request: Box<Request>,
     ) {
-        if self.bootstrap.waiting.len() >= PARKED_INPUTS_MAX {
-            return self.fail(step, Origin::Client(ticket), self.no_cluster());
+        if self.waiting.len() >= PARKED_INPUTS_MAX {
+            return cx.fail(Origin::Client(ticket), cx.view.no_cluster());
         }
-        let deadline = step.now.mono.plus_ms(request.left_ms.into());
-        self.bootstrap.waiting.push((deadline, ticket, request));
-        self.bootstrap.deadline = self.bootstrap.deadline.into_iter().chain([deadline]).min();
+        let deadline = cx.now.mono.plus_ms(request.left_ms.into());
+        self.waiting.push((deadline, ticket, request));
+        self.deadline = self.deadline.into_iter().chain([deadline]).min();
     }
 
     /// Refuses the requests whose time is up.
-    pub(in crate::shard) fn bootstrap_on_time<T: Table>(&mut self, step: &mut StepContext<'_, T>) {
-        let now = step.now.mono;
-        if self.bootstrap.deadline.is_none_or(|deadline| deadline > now) {
+    pub(in crate::shard) fn on_timer<T: Table>(&mut self, cx: &mut Context<'_, T>) {
+        let now = cx.now.mono;
+        if self.deadline.is_none_or(|deadline| deadline > now) {
             return;
         }
-        let waiting = &mut self.bootstrap.waiting;
+        let waiting = &mut self.waiting;
         let late: Vec<_> = waiting.extract_if(.., |(deadline, ..)| *deadline <= now).collect();
-        self.bootstrap.deadline = waiting.iter().map(|(deadline, ..)| *deadline).min();
+        self.deadline = waiting.iter().map(|(deadline, ..)| *deadline).min();
         for (_, ticket, _) in late {
-            self.fail(step, Origin::Client(ticket), self.no_cluster());
+            cx.fail(Origin::Client(ticket), cx.view.no_cluster());
         }
     }
 
-    /// Starts the waiting requests once the node has a cluster, or will never have one.
-    pub(in crate::shard) fn bootstrap_on_view<T: Table>(&mut self, step: &mut StepContext<'_, T>) {
-        if self.view.as_ref().is_none_or(|view| matches!(view.phase, Phase::Unborn(_))) {
-            return;
+    /// Takes the waiting requests once the node has a cluster, or will never have one.
+    pub(in crate::shard) fn take_ready<T: Table>(
+        &mut self,
+        cx: &Context<'_, T>,
+    ) -> Vec<(Ticket, Box<Request>)> {
+        if cx.view.get().is_none_or(|view| matches!(view.phase, Phase::Unborn(_))) {
+            return Vec::new();
         }
-        for (deadline, ticket, mut request) in mem::take(&mut self.bootstrap).waiting {
-            request.left_ms = u32::try_from(deadline.ms_since(step.now.mono)).unwrap_or(u32::MAX);
-            self.on_client(step, ticket, request);
-        }
+        let resume = |(deadline, ticket, mut request): (Mono, Ticket, Box<Request>)| {
+            request.left_ms = rest_ms(cx.now.mono, deadline);
+            (ticket, request)
+        };
+        mem::take(self).waiting.into_iter().map(resume).collect()
     }
 }

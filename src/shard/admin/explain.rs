@@ -9,7 +9,7 @@ use crate::shard::dispatch::Operation;
 use crate::shard::dispatch::operations::OperationId;
 use crate::shard::dispatch::parked::Waiting;
 use crate::shard::message::{CallId, Message};
-use crate::shard::{Lookup, Origin, Seq, Shard, StepContext, Table, Ticket};
+use crate::shard::{Context, Lookup, Origin, Seq, Table, Ticket};
 use crate::time::Mono;
 
 /// An EXPLAIN request that is waiting for replicas.
@@ -22,91 +22,86 @@ pub(in crate::shard) struct ExplainOp {
     waiting: Vec<usize>,
 }
 
-impl Shard {
+/// Reports this replica's versions of a key.
+pub(in crate::shard) fn on_explain<T: Table>(
+    cx: &mut Context<'_, T>,
+    from: NodeId,
+    call: CallId,
+    partition: PartitionId,
+    key: Key,
+) {
+    let owned = cx.partitions.owned(partition).filter(|owned| owned.is_ready());
+    let (holding, depends_on) = if owned.is_none() {
+        (Holding::Unknown, Seq(0))
+    } else if cx.queues.parked.blocks(key.token) {
+        return park_explain(cx, from, call, partition, key);
+    } else {
+        match cx.table.get(&key) {
+            (Lookup::Found(stored), depends_on) => {
+                let cause = cx.table.cause(&key);
+                let owned = cx.partitions.owned(partition).expect("it is owned, see above");
+                (holding(&owned.filled(key.token, stored), cause), depends_on)
+            }
+            (Lookup::Absent, depends_on) => {
+                let owned = cx.partitions.owned(partition).expect("it is owned, see above");
+                let nothing = owned.filled(key.token, Object::default());
+                (holding(&nothing, Cause::Unsaid), depends_on)
+            }
+            (Lookup::Unknown, depends_on) => (Holding::Unknown, depends_on),
+            (Lookup::Cold, _) => {
+                cx.queues.parked.await_record(key.token);
+                return park_explain(cx, from, call, partition, key);
+            }
+        }
+    };
+    cx.send(depends_on, from, Message::ExplainReply { call, holding });
+}
+
+fn park_explain<T: Table>(
+    cx: &mut Context<'_, T>,
+    from: NodeId,
+    call: CallId,
+    partition: PartitionId,
+    key: Key,
+) {
+    let token = key.token;
+    let message = Message::Explain { call, partition, key };
+    cx.park(token, Waiting::Peer { from, message });
+}
+
+impl ExplainOp {
     /// Starts an EXPLAIN request.
-    pub(in crate::shard) fn begin_explain<T: Table>(
-        &mut self,
-        step: &mut StepContext<'_, T>,
+    pub(in crate::shard) fn begin<T: Table>(
+        cx: &mut Context<'_, T>,
         ticket: Ticket,
         request: Request,
     ) -> Result<(), Fault> {
         let Op::Explain { key } = request.op else { unreachable!("the caller matched it") };
-        let place = self.place(&key)?;
-        let epoch = self.layout().map_or(0, |layout| layout.epoch);
-        let id: OperationId = self.operations.open();
+        let place = cx.view.place(&key)?;
+        let epoch = cx.view.layout().map_or(0, |layout| layout.epoch);
+        let id: OperationId = cx.operations.open();
         let mut replicas = Vec::with_capacity(place.replica_set.len());
         let mut waiting = Vec::with_capacity(place.replica_set.len());
         for (index, &node) in place.replica_set.iter().enumerate() {
-            replicas.push(Replica { node, name: self.name(node), holds: None });
-            if self.reaches(node) {
-                let call = self.operations.call(id, index);
+            replicas.push(Replica { node, name: cx.view.name(node), holds: None });
+            if cx.view.reaches(node) {
+                let call = cx.operations.call(id, index);
                 let request_index =
                     Message::Explain { call, partition: place.partition, key: key.clone() };
-                self.send(step, Seq(0), node, request_index);
+                cx.send(Seq(0), node, request_index);
                 waiting.push(index);
             }
         }
         let explained =
             Explained { slot: key.token.slot(), partition: place.partition, epoch, replicas, key };
-        let deadline = step.now.mono.plus_ms(u64::from(request.left_ms));
+        let deadline = cx.now.mono.plus_ms(u64::from(request.left_ms));
         let origin = Origin::Client(ticket);
-        let operation = ExplainOp { origin, deadline, explained, waiting };
-        let operation = operation.advance(self, step);
-        self.wait(id, operation.map(|operation| Operation::Explain(Box::new(operation))));
+        let operation = Self { origin, deadline, explained, waiting };
+        let operation = operation.advance(cx);
+        cx.wait(id, operation.map(|operation| Operation::Explain(Box::new(operation))));
         Ok(())
     }
 
-    /// Reports this replica's versions of a key.
-    pub(in crate::shard) fn on_explain<T: Table>(
-        &mut self,
-        step: &mut StepContext<'_, T>,
-        from: NodeId,
-        call: CallId,
-        partition: PartitionId,
-        key: Key,
-    ) {
-        let owned = self.partitions.owned(partition).filter(|owned| owned.is_ready());
-        let (holding, depends_on) = if owned.is_none() {
-            (Holding::Unknown, Seq(0))
-        } else if self.queues.parked.blocks(key.token) {
-            return self.park_explain(step, from, call, partition, key);
-        } else {
-            match step.table.get(&key) {
-                (Lookup::Found(stored), depends_on) => {
-                    let cause = step.table.cause(&key);
-                    let owned = self.partitions.owned(partition).expect("it is owned, see above");
-                    (holding(&owned.filled(key.token, stored), cause), depends_on)
-                }
-                (Lookup::Absent, depends_on) => {
-                    let owned = self.partitions.owned(partition).expect("it is owned, see above");
-                    let nothing = owned.filled(key.token, Object::default());
-                    (holding(&nothing, Cause::Unsaid), depends_on)
-                }
-                (Lookup::Unknown, depends_on) => (Holding::Unknown, depends_on),
-                (Lookup::Cold, _) => {
-                    self.queues.parked.await_record(key.token);
-                    return self.park_explain(step, from, call, partition, key);
-                }
-            }
-        };
-        self.send(step, depends_on, from, Message::ExplainReply { call, holding });
-    }
-
-    fn park_explain<T: Table>(
-        &mut self,
-        step: &mut StepContext<'_, T>,
-        from: NodeId,
-        call: CallId,
-        partition: PartitionId,
-        key: Key,
-    ) {
-        let token = key.token;
-        let message = Message::Explain { call, partition, key };
-        self.park(step, token, Waiting::Peer { from, message });
-    }
-}
-
-impl ExplainOp {
     /// The time of the next timer event.
     pub(in crate::shard) fn wake(&self) -> Mono {
         self.deadline
@@ -115,8 +110,7 @@ impl ExplainOp {
     /// Records one replica's report.
     pub(in crate::shard) fn on_holding<T: Table>(
         mut self,
-        shard: &mut Shard,
-        step: &mut StepContext<'_, T>,
+        cx: &mut Context<'_, T>,
         request_index: usize,
         from: NodeId,
         holding: Holding,
@@ -126,35 +120,27 @@ impl ExplainOp {
             replica.holds = Some(holding);
             self.waiting.retain(|&index| index != request_index);
         }
-        self.advance(shard, step)
+        self.advance(cx)
     }
 
     /// Replies with the reports received before the timeout.
-    pub(in crate::shard) fn on_timer<T: Table>(
-        mut self,
-        shard: &mut Shard,
-        step: &mut StepContext<'_, T>,
-    ) -> Option<Self> {
+    pub(in crate::shard) fn on_timer<T: Table>(mut self, cx: &mut Context<'_, T>) -> Option<Self> {
         self.waiting.clear();
-        self.advance(shard, step)
+        self.advance(cx)
     }
 
     /// Stops waiting for replicas that became unreachable.
-    pub(in crate::shard) fn on_reach<T: Table>(
-        mut self,
-        shard: &mut Shard,
-        step: &mut StepContext<'_, T>,
-    ) -> Option<Self> {
+    pub(in crate::shard) fn on_reach<T: Table>(mut self, cx: &mut Context<'_, T>) -> Option<Self> {
         let replicas = &self.explained.replicas;
-        self.waiting.retain(|&index| shard.reaches(replicas[index].node));
-        self.advance(shard, step)
+        self.waiting.retain(|&index| cx.view.reaches(replicas[index].node));
+        self.advance(cx)
     }
 
-    fn advance<T: Table>(self, shard: &mut Shard, step: &mut StepContext<'_, T>) -> Option<Self> {
+    fn advance<T: Table>(self, cx: &mut Context<'_, T>) -> Option<Self> {
         if !self.waiting.is_empty() {
             return Some(self);
         }
-        shard.answer(step, self.origin, Seq(0), Reply::Explained(self.explained));
+        cx.answer(self.origin, Seq(0), Reply::Explained(self.explained));
         None
     }
 }

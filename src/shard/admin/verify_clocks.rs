@@ -5,16 +5,17 @@
 //! Later writes do not move the target, so replicas under constant load can still be found equal.
 //! No quorum is needed: a replica that is unreachable or silent is reported as such.
 
-use super::verify_keys::Depth;
+use super::verify_keys::{Depth, VerifyKeysOp};
 use crate::api::{Compared, Fault, Op, Reply, Request, Standing, VERIFIED_MAX, Verified};
 use crate::causality::{NodeId, PartitionClock};
 use crate::hash::{PartitionId, SLOTS};
+use crate::shard::anti_entropy::AntiEntropy;
 use crate::shard::dispatch::Operation;
 use crate::shard::dispatch::operations::OperationId;
 use crate::shard::message::Message;
 use crate::shard::partition::Partition;
 use crate::shard::{
-    CallId, Origin, REPLICA_SET_MAX, ReplicaSet, Seq, Shard, StepContext, Table, Ticket,
+    CallId, Context, Origin, REPLICA_SET_MAX, ReplicaSet, Seq, ShardView, Table, Ticket,
 };
 use crate::time::Mono;
 
@@ -59,87 +60,80 @@ enum Word {
     None(Standing),
 }
 
-impl Shard {
-    /// Starts a VERIFY request.
-    pub(in crate::shard) fn begin_verify<T: Table>(
-        &mut self,
-        step: &mut StepContext<'_, T>,
-        ticket: Ticket,
-        request: &Request,
-    ) -> Result<(), Fault> {
-        let Op::Verify { from, limit, keys } = request.op else { unreachable!("it is a VERIFY") };
-        let partitions = self.layout().ok_or_else(|| self.no_cluster())?.partitions;
-        let origin = Origin::Client(ticket);
-        let deadline = step.now.mono.plus_ms(u64::from(request.left_ms));
-        let depth = if request.previous { Depth::Contents } else { Depth::Keys };
-        if from.0 >= if keys && request.previous { SLOTS } else { partitions } {
-            self.answer(step, origin, Seq(0), Reply::Verified(Verified::default()));
-            return Ok(());
-        }
-        if keys {
-            return self.begin_matching(step, (origin, deadline), depth, from);
-        }
-        let end = from.0.saturating_add(limit.clamp(1, VERIFIED_MAX)).min(partitions);
-        let operation = VerifyClocksOp {
-            id: self.operations.open(),
-            origin,
-            deadline,
-            next_look: step.now.mono.plus_ms(LOOK_MS),
-            looks: 0,
-            partitions: (from.0..end).filter_map(|number| Looked::new(self, number)).collect(),
-            next: (end < partitions).then_some(PartitionId(end)),
-        };
-        let id = operation.id;
-        let operation = Box::new(operation).look(self, step);
-        self.wait(id, operation.map(Operation::VerifyClocks));
-        Ok(())
-    }
-
-    /// Reports this replica's clock, and when it last found all other replicas equal.
-    pub(in crate::shard) fn on_verify<T: Table>(
-        &mut self,
-        step: &mut StepContext<'_, T>,
-        from: NodeId,
-        call: CallId,
-        partition: PartitionId,
-    ) {
-        let equal_ms = self.equal_ms(partition);
-        let owned = self.partitions.owned(partition).filter(|owned| owned.is_ready());
-        let depends_on = owned.map_or(Seq(0), Partition::newest);
-        let clock = owned.map(|owned| owned.clock().clone());
-        self.send(step, depends_on, from, Message::VerifyReply { call, clock, equal_ms });
-    }
+/// Reports this replica's clock, and when it last found all other replicas equal.
+pub(in crate::shard) fn on_verify<T: Table>(
+    cx: &mut Context<'_, T>,
+    anti_entropy: &AntiEntropy,
+    from: NodeId,
+    call: CallId,
+    partition: PartitionId,
+) {
+    let equal_ms = anti_entropy.equal_ms(cx.view, partition);
+    let owned = cx.partitions.owned(partition).filter(|owned| owned.is_ready());
+    let depends_on = owned.map_or(Seq(0), Partition::newest);
+    let clock = owned.map(|owned| owned.clock().clone());
+    cx.send(depends_on, from, Message::VerifyReply { call, clock, equal_ms });
 }
 
-impl Shard {
-    /// Routes a response to a VERIFY operation.
-    pub(in crate::shard) fn on_compared<T: Table>(
-        &mut self,
-        step: &mut StepContext<'_, T>,
-        operation: Operation,
-        asked: (usize, NodeId),
-        message: Message,
-    ) -> Option<Operation> {
-        match (operation, message) {
-            (Operation::VerifyClocks(operation), Message::VerifyReply { clock, equal_ms, .. }) => {
-                operation
-                    .on_clock(self, step, asked, (clock, equal_ms))
-                    .map(Operation::VerifyClocks)
-            }
-            (Operation::VerifyKeys(operation), Message::PageReply { items, next, refusal, .. }) => {
-                let page = refusal.is_none().then_some((items, next));
-                operation.on_page(self, step, asked, page).map(Operation::VerifyKeys)
-            }
-            (Operation::VerifyKeys(operation), Message::ExplainReply { holding, .. }) => {
-                operation.on_holding(self, step, asked, holding).map(Operation::VerifyKeys)
-            }
-            // Ignore a response of the wrong type: it is forged, or the peer has a bug.
-            (operation, _) => Some(operation),
+/// Routes a response to a VERIFY operation.
+pub(in crate::shard) fn on_answer<T: Table>(
+    cx: &mut Context<'_, T>,
+    operation: Operation,
+    asked: (usize, NodeId),
+    message: Message,
+) -> Option<Operation> {
+    match (operation, message) {
+        (Operation::VerifyClocks(operation), Message::VerifyReply { clock, equal_ms, .. }) => {
+            operation.on_clock(cx, asked, (clock, equal_ms)).map(Operation::VerifyClocks)
         }
+        (Operation::VerifyKeys(operation), Message::PageReply { items, next, refusal, .. }) => {
+            let page = refusal.is_none().then_some((items, next));
+            operation.on_page(cx, asked, page).map(Operation::VerifyKeys)
+        }
+        (Operation::VerifyKeys(operation), Message::ExplainReply { holding, .. }) => {
+            operation.on_holding(cx, asked, holding).map(Operation::VerifyKeys)
+        }
+        // Ignore a response of the wrong type: it is forged, or the peer has a bug.
+        (operation, _) => Some(operation),
     }
 }
 
 impl VerifyClocksOp {
+    /// Starts a VERIFY request.
+    pub(in crate::shard) fn begin<T: Table>(
+        cx: &mut Context<'_, T>,
+        anti_entropy: &AntiEntropy,
+        ticket: Ticket,
+        request: &Request,
+    ) -> Result<(), Fault> {
+        let Op::Verify { from, limit, keys } = request.op else { unreachable!("it is a VERIFY") };
+        let partitions = cx.view.layout().ok_or_else(|| cx.view.no_cluster())?.partitions;
+        let origin = Origin::Client(ticket);
+        let deadline = cx.now.mono.plus_ms(u64::from(request.left_ms));
+        let depth = if request.previous { Depth::Contents } else { Depth::Keys };
+        if from.0 >= if keys && request.previous { SLOTS } else { partitions } {
+            cx.answer(origin, Seq(0), Reply::Verified(Verified::default()));
+            return Ok(());
+        }
+        if keys {
+            return VerifyKeysOp::begin(cx, anti_entropy, (origin, deadline), depth, from);
+        }
+        let end = from.0.saturating_add(limit.clamp(1, VERIFIED_MAX)).min(partitions);
+        let operation = Self {
+            id: cx.operations.open(),
+            origin,
+            deadline,
+            next_look: cx.now.mono.plus_ms(LOOK_MS),
+            looks: 0,
+            partitions: (from.0..end).filter_map(|number| Looked::new(cx.view, number)).collect(),
+            next: (end < partitions).then_some(PartitionId(end)),
+        };
+        let id = operation.id;
+        let operation = Box::new(operation).look(cx);
+        cx.wait(id, operation.map(Operation::VerifyClocks));
+        Ok(())
+    }
+
     /// The time of the next timer event.
     pub(in crate::shard) fn wake(&self) -> Mono {
         self.next_look.min(self.deadline)
@@ -148,8 +142,7 @@ impl VerifyClocksOp {
     /// Records one replica's clock.
     pub(in crate::shard) fn on_clock<T: Table>(
         mut self: Box<Self>,
-        shard: &mut Shard,
-        step: &mut StepContext<'_, T>,
+        cx: &mut Context<'_, T>,
         (request_index, from): (usize, NodeId),
         (clock, equal_ms): (Option<PartitionClock>, u64),
     ) -> Option<Box<Self>> {
@@ -160,46 +153,40 @@ impl VerifyClocksOp {
         };
         looked.equal_ms = looked.equal_ms.max(equal_ms);
         looked.members[member] = clock.map_or(Word::None(Standing::Rebuilding), Word::Clock);
-        self.judge(shard, step)
+        self.judge(cx)
     }
 
     /// Polls the lagging replicas again, or finishes on timeout.
     pub(in crate::shard) fn on_timer<T: Table>(
         mut self: Box<Self>,
-        shard: &mut Shard,
-        step: &mut StepContext<'_, T>,
+        cx: &mut Context<'_, T>,
     ) -> Option<Box<Self>> {
         // Set the target without the replicas that have not answered yet.
         self.set_marks();
-        if step.now.mono >= self.deadline || self.looks >= LOOKS_MAX {
-            return self.finish(shard, step);
+        if cx.now.mono >= self.deadline || self.looks >= LOOKS_MAX {
+            return self.finish(cx);
         }
-        self.next_look = step.now.mono.plus_ms(LOOK_MS);
-        self.look(shard, step)
+        self.next_look = cx.now.mono.plus_ms(LOOK_MS);
+        self.look(cx)
     }
 
     /// Stops waiting for replicas that became unreachable.
     pub(in crate::shard) fn on_reach<T: Table>(
         mut self: Box<Self>,
-        shard: &mut Shard,
-        step: &mut StepContext<'_, T>,
+        cx: &mut Context<'_, T>,
     ) -> Option<Box<Self>> {
         for looked in &mut self.partitions {
             for (word, &node) in looked.members.iter_mut().zip(looked.replica_set.iter()) {
-                if matches!(word, Word::Asked) && !shard.reaches(node) {
+                if matches!(word, Word::Asked) && !cx.view.reaches(node) {
                     *word = Word::None(Standing::Silent);
                 }
             }
         }
-        self.judge(shard, step)
+        self.judge(cx)
     }
 
     /// Polls every replica that has not yet reported reaching the target.
-    fn look<T: Table>(
-        mut self: Box<Self>,
-        shard: &mut Shard,
-        step: &mut StepContext<'_, T>,
-    ) -> Option<Box<Self>> {
+    fn look<T: Table>(mut self: Box<Self>, cx: &mut Context<'_, T>) -> Option<Box<Self>> {
         self.looks += 1;
         for (index, looked) in self.partitions.iter_mut().enumerate() {
             for (member, &node) in looked.replica_set.iter().enumerate() {
@@ -208,16 +195,16 @@ impl VerifyClocksOp {
                     Word::Clock(clock) => clock.lacks(&looked.mark) > 0,
                     Word::None(_) => false,
                 };
-                if is_open && shard.reaches(node) {
-                    let call = shard.operations.call(self.id, index * MEMBERS + member);
+                if is_open && cx.view.reaches(node) {
+                    let call = cx.operations.call(self.id, index * MEMBERS + member);
                     let message = Message::Verify { call, partition: looked.partition };
-                    shard.send(step, Seq(0), node, message);
+                    cx.send(Seq(0), node, message);
                 } else if is_open {
                     looked.members[member] = Word::None(Standing::Silent);
                 }
             }
         }
-        self.judge(shard, step)
+        self.judge(cx)
     }
 
     /// Sets each partition's target, once, to the join of the reported clocks.
@@ -231,11 +218,7 @@ impl VerifyClocksOp {
         }
     }
 
-    fn judge<T: Table>(
-        mut self: Box<Self>,
-        shard: &mut Shard,
-        step: &mut StepContext<'_, T>,
-    ) -> Option<Box<Self>> {
+    fn judge<T: Table>(mut self: Box<Self>, cx: &mut Context<'_, T>) -> Option<Box<Self>> {
         let mut words = self.partitions.iter().flat_map(|looked| &looked.members);
         if words.any(|word| matches!(word, Word::Asked)) {
             return Some(self);
@@ -245,35 +228,31 @@ impl VerifyClocksOp {
         if self.partitions.iter().any(is_late) {
             return Some(self);
         }
-        self.finish(shard, step)
+        self.finish(cx)
     }
 
-    fn finish<T: Table>(
-        self,
-        shard: &mut Shard,
-        step: &mut StepContext<'_, T>,
-    ) -> Option<Box<Self>> {
+    fn finish<T: Table>(self, cx: &mut Context<'_, T>) -> Option<Box<Self>> {
         let compared = |looked: &Looked| {
-            let names = looked.replica_set.iter().map(|&node| shard.name(node));
+            let names = looked.replica_set.iter().map(|&node| cx.view.name(node));
             let replicas: Vec<(String, Standing)> = names.zip(looked.standings()).collect();
             let partition = looked.partition;
             let mut compared = Compared { partition, equal_ms: looked.equal_ms, replicas };
             if compared.is_equal() {
-                compared.equal_ms = step.now.unix_ms;
+                compared.equal_ms = cx.now.unix_ms;
             }
             compared
         };
         let partitions = self.partitions.iter().map(compared).collect();
         let reply = Reply::Verified(Verified { partitions, next: self.next });
-        shard.answer(step, self.origin, Seq(0), reply);
+        cx.answer(self.origin, Seq(0), reply);
         None
     }
 }
 
 impl Looked {
-    fn new(shard: &Shard, number: u16) -> Option<Self> {
+    fn new(view: &ShardView, number: u16) -> Option<Self> {
         let partition = PartitionId(number);
-        let replica_set = shard.replica_set(partition)?;
+        let replica_set = view.replica_set(partition)?;
         let members = replica_set.iter().map(|_| Word::Asked).collect();
         Some(Self { partition, replica_set, mark: PartitionClock::new(), members, equal_ms: 0 })
     }

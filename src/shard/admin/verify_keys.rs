@@ -14,11 +14,12 @@ use crate::api::{Compared, Fault, Holding, Reply, Scan, Standing, Verified};
 use crate::causality::{Dot, NodeId, Object};
 use crate::hash::{BucketId, Key, PartitionId, SLOTS, Token};
 use crate::limits::{PAGE_KEYS_MAX, WRITE_TIMEOUT_MS};
+use crate::shard::anti_entropy::AntiEntropy;
 use crate::shard::dispatch::Operation;
 use crate::shard::dispatch::operations::OperationId;
 use crate::shard::message::{CallId, Message, PageOf};
 use crate::shard::ring::RingMessage;
-use crate::shard::{Origin, REPLICA_SET_MAX, ReplicaSet, Seq, Shard, StepContext, Table};
+use crate::shard::{Context, Origin, REPLICA_SET_MAX, ReplicaSet, Seq, Table};
 use crate::time::{Hlc, Mono};
 
 /// Delay before differing keys are rechecked, in milliseconds.
@@ -78,28 +79,28 @@ enum Stage {
     Asking,
 }
 
-impl Shard {
+impl VerifyKeysOp {
     /// Begins to compare the keys of a partition.
-    pub(in crate::shard) fn begin_matching<T: Table>(
-        &mut self,
-        step: &mut StepContext<'_, T>,
+    pub(super) fn begin<T: Table>(
+        cx: &mut Context<'_, T>,
+        anti_entropy: &AntiEntropy,
         (origin, deadline): (Origin, Mono),
         depth: Depth,
         from: PartitionId,
     ) -> Result<(), Fault> {
-        let layout = self.layout().ok_or_else(|| self.no_cluster())?;
+        let layout = cx.view.layout().ok_or_else(|| cx.view.no_cluster())?;
         let units = if depth == Depth::Contents { SLOTS } else { layout.partitions };
         let cursor = from.tokens(units).0;
         let partition = cursor.partition(layout.partitions);
         let next = partition.tokens(layout.partitions).1.0.checked_add(1);
         let (next, has_digests) = (next.map(|it| Token(it).partition(units)), layout.has_level_3());
-        let replica_set = self.replica_set(partition).ok_or_else(|| self.no_cluster())?;
+        let replica_set = cx.view.replica_set(partition).ok_or_else(|| cx.view.no_cluster())?;
         let standing = |&node: &NodeId| {
-            if self.reaches(node) { Standing::Equal } else { Standing::Silent }
+            if cx.view.reaches(node) { Standing::Equal } else { Standing::Silent }
         };
         let standings = replica_set.iter().map(standing).collect();
-        let operation = VerifyKeysOp {
-            id: self.operations.open(),
+        let operation = Self {
+            id: cx.operations.open(),
             origin,
             deadline,
             wake: deadline,
@@ -109,7 +110,7 @@ impl Shard {
             lists: Vec::new(),
             suspects: BTreeMap::new(),
             stage: Stage::Listing,
-            equal_ms: self.equal_ms(partition),
+            equal_ms: anti_entropy.equal_ms(cx.view, partition),
             depth,
             has_digests,
             cursor,
@@ -118,16 +119,14 @@ impl Shard {
         };
         let id = operation.id;
         let operation = if depth == Depth::Contents && replica_set.len() == 1 {
-            Box::new(operation).finish(self, step)
+            Box::new(operation).finish(cx)
         } else {
-            Box::new(operation).list(self, step, cursor)
+            Box::new(operation).list(cx, cursor)
         };
-        self.wait(id, operation.map(Operation::VerifyKeys));
+        cx.wait(id, operation.map(Operation::VerifyKeys));
         Ok(())
     }
-}
 
-impl VerifyKeysOp {
     /// The time of the next timer event.
     pub(in crate::shard) fn wake(&self) -> Mono {
         self.wake.min(self.deadline)
@@ -140,32 +139,30 @@ impl VerifyKeysOp {
 
     fn list<T: Table>(
         mut self: Box<Self>,
-        shard: &mut Shard,
-        step: &mut StepContext<'_, T>,
+        cx: &mut Context<'_, T>,
         cursor: Token,
     ) -> Option<Box<Self>> {
-        self.wake = step.now.mono.plus_ms(u64::from(PATIENCE_MS));
+        self.wake = cx.now.mono.plus_ms(u64::from(PATIENCE_MS));
         (self.cursor, self.listings) = (cursor, self.listings + 1);
         self.lists = self.replica_set.iter().map(|_| None).collect();
         for (member, &node) in
             self.replica_set.iter().enumerate().filter(|(it, _)| self.counts(*it))
         {
-            let (call, partition) = (shard.operations.call(self.id, member), self.partition);
+            let (call, partition) = (cx.operations.call(self.id, member), self.partition);
             let message = if self.has_digests {
                 Message::Ring(RingMessage::AskDigests { call, partition, cursor })
             } else {
                 listing(call, partition, cursor)
             };
-            shard.send(step, Seq(0), node, message);
+            cx.send(Seq(0), node, message);
         }
-        self.advance(shard, step)
+        self.advance(cx)
     }
 
     /// Records a replica's listing; `None` if it refused.
     pub(in crate::shard) fn on_page<T: Table>(
         mut self: Box<Self>,
-        shard: &mut Shard,
-        step: &mut StepContext<'_, T>,
+        cx: &mut Context<'_, T>,
         (member, from): (usize, NodeId),
         page: Option<Listed>,
     ) -> Option<Box<Self>> {
@@ -185,14 +182,13 @@ impl VerifyKeysOp {
             }
             None => self.standings[member] = Standing::Rebuilding,
         }
-        self.advance(shard, step)
+        self.advance(cx)
     }
 
     /// Records a replica's report on a key that differed.
     pub(in crate::shard) fn on_holding<T: Table>(
         mut self: Box<Self>,
-        shard: &mut Shard,
-        step: &mut StepContext<'_, T>,
+        cx: &mut Context<'_, T>,
         (request_index, from): (usize, NodeId),
         holding: Holding,
     ) -> Option<Box<Self>> {
@@ -203,43 +199,41 @@ impl VerifyKeysOp {
         {
             answers[member] = Some(holding);
         }
-        self.advance(shard, step)
+        self.advance(cx)
     }
 
     /// Starts the recheck, or times out silent replicas.
     pub(in crate::shard) fn on_timer<T: Table>(
         mut self: Box<Self>,
-        shard: &mut Shard,
-        step: &mut StepContext<'_, T>,
+        cx: &mut Context<'_, T>,
     ) -> Option<Box<Self>> {
-        if self.stage == Stage::Settling && step.now.mono < self.deadline {
-            return self.ask(shard, step);
+        if self.stage == Stage::Settling && cx.now.mono < self.deadline {
+            return self.ask(cx);
         }
         for member in 0..self.replica_set.len() {
             if self.counts(member) && self.is_waited_for(member) {
                 self.standings[member] = Standing::Silent;
             }
         }
-        if step.now.mono >= self.deadline {
+        if cx.now.mono >= self.deadline {
             // The remaining keys were not compared, so no replica may be reported as equal.
             self.standings.iter_mut().for_each(|it| *it = Standing::Silent);
-            return self.finish(shard, step);
+            return self.finish(cx);
         }
-        self.advance(shard, step)
+        self.advance(cx)
     }
 
     /// Stops waiting for replicas that became unreachable.
     pub(in crate::shard) fn on_reach<T: Table>(
         mut self: Box<Self>,
-        shard: &mut Shard,
-        step: &mut StepContext<'_, T>,
+        cx: &mut Context<'_, T>,
     ) -> Option<Box<Self>> {
         for (standing, &node) in self.standings.iter_mut().zip(self.replica_set.iter()) {
-            if !shard.reaches(node) {
+            if !cx.view.reaches(node) {
                 *standing = Standing::Silent;
             }
         }
-        self.advance(shard, step)
+        self.advance(cx)
     }
 
     fn is_waited_for(&self, member: usize) -> bool {
@@ -250,11 +244,7 @@ impl VerifyKeysOp {
         }
     }
 
-    fn advance<T: Table>(
-        mut self: Box<Self>,
-        shard: &mut Shard,
-        step: &mut StepContext<'_, T>,
-    ) -> Option<Box<Self>> {
+    fn advance<T: Table>(mut self: Box<Self>, cx: &mut Context<'_, T>) -> Option<Box<Self>> {
         let mut members = 0..self.replica_set.len();
         let is_open = members.any(|member| self.counts(member) && self.is_waited_for(member));
         if is_open || self.stage == Stage::Settling {
@@ -262,20 +252,20 @@ impl VerifyKeysOp {
         }
         if self.stage == Stage::Asking {
             self.judge();
-            return self.finish(shard, step);
+            return self.finish(cx);
         }
-        let next = self.find_suspects(step.now.unix_ms);
+        let next = self.find_suspects(cx.now.unix_ms);
         if let Some(next) = next {
-            return self.list(shard, step, next);
+            return self.list(cx, next);
         }
         if self.suspects.is_empty() {
-            return self.finish(shard, step);
+            return self.finish(cx);
         }
         if self.depth == Depth::Contents {
-            return self.ask(shard, step);
+            return self.ask(cx);
         }
         self.stage = Stage::Settling;
-        self.wake = step.now.mono.plus_ms(SETTLING_MS);
+        self.wake = cx.now.mono.plus_ms(SETTLING_MS);
         Some(self)
     }
 
@@ -316,23 +306,19 @@ impl VerifyKeysOp {
         next.filter(|_| stop.is_none())
     }
 
-    fn ask<T: Table>(
-        mut self: Box<Self>,
-        shard: &mut Shard,
-        step: &mut StepContext<'_, T>,
-    ) -> Option<Box<Self>> {
+    fn ask<T: Table>(mut self: Box<Self>, cx: &mut Context<'_, T>) -> Option<Box<Self>> {
         self.stage = Stage::Asking;
-        self.wake = step.now.mono.plus_ms(u64::from(PATIENCE_MS));
+        self.wake = cx.now.mono.plus_ms(u64::from(PATIENCE_MS));
         for (index, key) in self.suspects.keys().enumerate() {
             for (member, &node) in
                 self.replica_set.iter().enumerate().filter(|(it, _)| self.counts(*it))
             {
-                let call = shard.operations.call(self.id, index * MEMBERS + member);
+                let call = cx.operations.call(self.id, index * MEMBERS + member);
                 let (partition, key) = (self.partition, key.clone());
-                shard.send(step, Seq(0), node, Message::Explain { call, partition, key });
+                cx.send(Seq(0), node, Message::Explain { call, partition, key });
             }
         }
-        self.advance(shard, step)
+        self.advance(cx)
     }
 
     /// Counts, for each replica, the keys on which it is behind.
@@ -356,20 +342,16 @@ impl VerifyKeysOp {
         }
     }
 
-    fn finish<T: Table>(
-        self: Box<Self>,
-        shard: &mut Shard,
-        step: &mut StepContext<'_, T>,
-    ) -> Option<Box<Self>> {
-        let names = self.replica_set.iter().map(|&node| shard.name(node));
+    fn finish<T: Table>(self: Box<Self>, cx: &mut Context<'_, T>) -> Option<Box<Self>> {
+        let names = self.replica_set.iter().map(|&node| cx.view.name(node));
         let replicas = names.zip(self.standings.iter().copied()).collect();
         let mut compared =
             Compared { partition: self.partition, equal_ms: self.equal_ms, replicas };
         if compared.is_equal() {
-            compared.equal_ms = step.now.unix_ms;
+            compared.equal_ms = cx.now.unix_ms;
         }
         let reply = Reply::Verified(Verified { partitions: vec![compared], next: self.next });
-        shard.answer(step, self.origin, Seq(0), reply);
+        cx.answer(self.origin, Seq(0), reply);
         None
     }
 }

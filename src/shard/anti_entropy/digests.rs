@@ -6,11 +6,11 @@
 //! clocks are compared at once. A busy partition has no digest, because no other replica would ever
 //! match it.
 
-use super::{Pair, Shard, StepContext, Table};
+use super::{AntiEntropy, Pair};
 use crate::causality::NodeId;
 use crate::hash::PartitionId;
 use crate::marks::sometimes;
-use crate::time::Now;
+use crate::shard::{Context, Table};
 
 /// Rounds between publications, so that a partition written every second is rarely published.
 const SAY_ROUNDS: u32 = 2;
@@ -24,14 +24,14 @@ pub(super) struct Own {
     digest: Option<u64>,
 }
 
-impl Shard {
+impl AntiEntropy {
     /// Publishes the digest of each clock that has become idle. Returns whether any remain
     /// unpublished.
-    pub(super) fn say_digests<T: Table>(&mut self, step: &mut StepContext<'_, T>) -> bool {
-        let says = self.partitions.round.is_multiple_of(SAY_ROUNDS);
+    pub(super) fn publish_digests<T: Table>(&mut self, cx: &mut Context<'_, T>) -> bool {
+        let says = cx.partitions.round.is_multiple_of(SAY_ROUNDS);
         let (mut said, mut is_left) = (Vec::new(), false);
-        for owned in self.partitions.iter().filter(|owned| owned.is_ready()) {
-            let own = self.anti_entropy.own.entry(owned.id()).or_default();
+        for owned in cx.partitions.iter().filter(|owned| owned.is_ready()) {
+            let own = self.own.entry(owned.id()).or_default();
             let events = Some(owned.clock().events());
             let has_moved = own.events != events;
             if has_moved {
@@ -43,52 +43,52 @@ impl Shard {
                 let digest = owned.clock().digest();
                 own.digest = Some(digest);
                 said.push(owned.id());
-                step.out.digests.push((owned.newest(), (owned.id(), digest)));
+                cx.out.digests.push((owned.newest(), (owned.id(), digest)));
             }
         }
         for partition in said {
-            let (others, _) = self.others_of(partition);
+            let (others, _) = super::reachable_peers(cx.view, partition);
             for node in others {
-                self.weigh(step.now, (partition, node), false);
+                self.compare_digests(cx, (partition, node), false);
             }
         }
         is_left
     }
 
     /// Records the digests that another node gossiped.
-    pub(in crate::shard) fn on_digests(
+    pub(in crate::shard) fn on_digests<T: Table>(
         &mut self,
-        now: Now,
+        cx: &mut Context<'_, T>,
         node: NodeId,
         digests: &[(PartitionId, u64)],
     ) {
         for &(partition, digest) in digests {
-            let is_member = self.holders(partition).contains(&node);
-            if is_member && self.partitions.owned(partition).is_some() {
-                self.anti_entropy.pairs.entry((partition, node)).or_default().said = Some(digest);
-                self.weigh(now, (partition, node), true);
+            let is_member = cx.view.holders(partition).contains(&node);
+            if is_member && cx.partitions.owned(partition).is_some() {
+                self.pairs.entry((partition, node)).or_default().said = Some(digest);
+                self.compare_digests(cx, (partition, node), true);
             }
         }
     }
 
     /// Compares a peer's digest with the local one, if both are current.
-    fn weigh(&mut self, now: Now, pair: Pair, is_news: bool) {
+    fn compare_digests<T: Table>(&mut self, cx: &mut Context<'_, T>, pair: Pair, is_news: bool) {
         let (partition, _) = pair;
-        let Some(owned) = self.partitions.owned(partition).filter(|owned| owned.is_ready()) else {
+        let Some(owned) = cx.partitions.owned(partition).filter(|owned| owned.is_ready()) else {
             return;
         };
         let events = owned.clock().events();
-        let own = self.anti_entropy.own.get(&partition).filter(|own| own.events == Some(events));
-        let standing = self.anti_entropy.pairs.entry(pair).or_default();
+        let own = self.own.get(&partition).filter(|own| own.events == Some(events));
+        let standing = self.pairs.entry(pair).or_default();
         let Some((mine, theirs)) = own.and_then(|own| own.digest).zip(standing.said) else {
             return;
         };
         if mine == theirs {
             sometimes!("replicas found out by gossip that they are equal");
-            self.on_equal(now, pair);
+            self.on_equal(cx, pair);
         } else if is_news {
-            standing.due = Some(now.mono);
-            self.anti_entropy.wake(now.mono);
+            standing.due = Some(cx.now.mono);
+            cx.repairs.wake(cx.now.mono);
         }
     }
 }

@@ -16,8 +16,8 @@ use std::mem;
 
 use bytes::Bytes;
 
-use super::MESSAGE_BYTES;
 use super::push::listed_bytes;
+use super::{AntiEntropy, FinishedComparison, MESSAGE_BYTES};
 use crate::api::{Cause, Scan};
 use crate::causality::{Dot, NodeId, Object, PartitionClock, VersionVector, merge};
 use crate::hash::{BucketId, Key, PartitionId, Token};
@@ -28,7 +28,7 @@ use crate::shard::dispatch::Operation;
 use crate::shard::dispatch::operations::OperationId;
 use crate::shard::message::{Message, Nack, PageOf, ReadAnswer, ReplicaItem};
 use crate::shard::partition::Partition;
-use crate::shard::{ACCEPTOR_BUCKET, Seq, Shard, StepContext, Table};
+use crate::shard::{ACCEPTOR_BUCKET, Context, Seq, Table};
 use crate::time::Mono;
 
 /// Maximum number of keys being merged at once.
@@ -41,6 +41,17 @@ const MEMBERS: usize = 16;
 const SLOTS: usize = 65_536 / MEMBERS;
 /// The index of the replica that lists values in a bulk copy.
 const SOURCE: usize = 1;
+
+/// What a key comparison covers.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Scope<'a> {
+    /// A partition in which this replica lacks events.
+    Partition,
+    /// A partition that was lost, or that a ring change asks for.
+    Transfer,
+    /// One corrupt token, with the keys that were seen at it.
+    Token(Token, &'a BTreeSet<Key>),
+}
 
 /// A key comparison that is waiting for responses.
 #[derive(Debug)]
@@ -111,24 +122,35 @@ struct Merging {
     asked: BTreeSet<usize>,
 }
 
-impl Shard {
+impl AntiEntropy {
+    /// Clears the comparison state of a partition.
+    fn clear_comparison<T: Table>(&mut self, cx: &mut Context<'_, T>, partition: PartitionId) {
+        self.comparing.remove(&partition);
+        if let Some(owned) = cx.partitions.owned_mut(partition) {
+            owned.comparison = None;
+        }
+    }
+}
+
+impl KeyCompareOp {
     /// Starts comparing a partition, or one corrupt token in it, with `others`.
-    pub(super) fn begin_comparing<T: Table>(
-        &mut self,
-        step: &mut StepContext<'_, T>,
+    pub(super) fn begin<T: Table>(
+        cx: &mut Context<'_, T>,
+        anti_entropy: &mut AntiEntropy,
         partition: PartitionId,
-        only: Option<(Token, &BTreeSet<Key>)>,
+        scope: Scope<'_>,
         others: &[NodeId],
     ) {
-        let (Some(me), Some(layout)) = (self.me(), self.layout()) else { return };
+        let (Some(me), Some(layout)) = (cx.view.me(), cx.view.layout()) else { return };
+        let only = if let Scope::Token(token, keys) = scope { Some((token, keys)) } else { None };
         let from = only.map_or(partition.tokens(layout.partitions).0, |(token, _)| token);
         let is_heard = |node: &NodeId| *node == me || others.contains(node);
         let is_of_all = only.is_some() || layout.row(partition).iter().all(is_heard);
-        let is_transfer = only.is_none() && self.needs_transfer(partition);
-        let is_lost = self.partitions.owned(partition).is_some_and(Partition::is_rebuilding);
+        let is_transfer = matches!(scope, Scope::Transfer);
+        let is_lost = cx.partitions.owned(partition).is_some_and(Partition::is_rebuilding);
         let is_bulk = is_transfer && is_lost && layout.has_level_2();
-        let comparing = KeyCompareOp {
-            id: self.operations.open(),
+        let comparing = Self {
+            id: cx.operations.open(),
             partition,
             members: [&[me], others].concat(),
             is_of_all,
@@ -145,29 +167,19 @@ impl Shard {
             is_transfer,
             may_be_bulk: is_bulk,
             is_bulk,
-            limit: self.anti_entropy.config.range_keys,
+            limit: anti_entropy.config.range_keys,
             copying: None,
             resume: None,
             known: PartitionClock::new(),
             held: PartitionClock::new(),
-            deadline: step.now.mono,
+            deadline: cx.now.mono,
         };
-        self.anti_entropy.comparing.insert(partition);
+        anti_entropy.comparing.insert(partition);
         let id = comparing.id;
-        let comparing = comparing.list(self, step);
-        self.wait(id, Some(Operation::KeyCompare(Box::new(comparing))));
+        let comparing = comparing.list(cx, anti_entropy);
+        cx.wait(id, Some(Operation::KeyCompare(Box::new(comparing))));
     }
 
-    /// Clears the comparison state of a partition.
-    fn end_comparing(&mut self, partition: PartitionId) {
-        self.anti_entropy.comparing.remove(&partition);
-        if let Some(owned) = self.partitions.owned_mut(partition) {
-            owned.comparison = None;
-        }
-    }
-}
-
-impl KeyCompareOp {
     /// The time of the next timer event.
     pub(in crate::shard) fn wake(&self) -> Mono {
         self.resume.unwrap_or(self.deadline)
@@ -176,8 +188,8 @@ impl KeyCompareOp {
     /// Records a replica's listing of the current range.
     pub(in crate::shard) fn on_page<T: Table>(
         mut self: Box<Self>,
-        shard: &mut Shard,
-        step: &mut StepContext<'_, T>,
+        cx: &mut Context<'_, T>,
+        anti_entropy: &mut AntiEntropy,
         (request_index, from): (usize, NodeId),
         (items, known, next): (Vec<(Key, Object)>, PartitionClock, Option<Token>),
         refusal: Option<Nack>,
@@ -191,15 +203,15 @@ impl KeyCompareOp {
         if let Some(why) = refusal {
             if why == Nack::Rebuilding {
                 // That replica is rebuilding too, and will announce when it has finished.
-                shard.anti_entropy.refused.insert(self.partition);
+                cx.repairs.refused.insert(self.partition);
             }
-            return self.give_up(shard);
+            return self.give_up(cx, anti_entropy);
         }
-        self.progress(step);
+        self.progress(cx);
         if request_index > 0 && !self.has_begun && self.only.is_none() {
-            let owned = shard.partitions.owned_mut(self.partition);
+            let owned = cx.partitions.owned_mut(self.partition);
             let Some(comparison) = owned.and_then(|owned| owned.comparison.as_mut()) else {
-                return self.give_up(shard);
+                return self.give_up(cx, anti_entropy);
             };
             comparison.learn(&known.bases());
             self.known.join(&known);
@@ -210,7 +222,7 @@ impl KeyCompareOp {
         }
         if request_index > 0 {
             let bytes = items.iter().map(|(key, object)| listed_bytes(key, object)).sum::<usize>();
-            shard.anti_entropy.pace.spend(step.now.mono, MESSAGE_BYTES + bytes);
+            cx.repairs.pace.spend(cx.now.mono, MESSAGE_BYTES + bytes);
         }
         // A replica that is rebuilding names no clock, and cannot vouch for its contexts.
         let is_complete = self.is_bulk && request_index == SOURCE && !known.is_empty();
@@ -220,16 +232,16 @@ impl KeyCompareOp {
             return Some(self);
         }
         self.has_begun = true;
-        self.find_differences(shard);
-        self.copy_listed(shard, step);
-        self.advance(shard, step)
+        self.find_differences(cx);
+        self.copy_listed(cx, anti_entropy);
+        self.advance(cx, anti_entropy)
     }
 
     /// Merges a replica's object for a differing key.
     pub(in crate::shard) fn on_read<T: Table>(
         mut self: Box<Self>,
-        shard: &mut Shard,
-        step: &mut StepContext<'_, T>,
+        cx: &mut Context<'_, T>,
+        anti_entropy: &mut AntiEntropy,
         request_index: usize,
         answer: ReadAnswer,
     ) -> Option<Box<Self>> {
@@ -247,24 +259,21 @@ impl KeyCompareOp {
                 left
             }
             ReadAnswer::Unknown(_) | ReadAnswer::Digest(_) | ReadAnswer::Refused(_) => {
-                return self.give_up(shard);
+                return self.give_up(cx, anti_entropy);
             }
         };
-        shard
-            .anti_entropy
-            .pace
-            .spend(step.now.mono, MESSAGE_BYTES + listed_bytes(&merging.key, &object));
+        cx.repairs.pace.spend(cx.now.mono, MESSAGE_BYTES + listed_bytes(&merging.key, &object));
         merging.merged = merge(&merging.merged, &object);
-        self.progress(step);
-        self.store(shard, step, slot);
+        self.progress(cx);
+        self.store(cx, slot);
         Some(self)
     }
 
     /// Handles the local acknowledgement or refusal of a merged object.
     pub(in crate::shard) fn on_ack<T: Table>(
         mut self: Box<Self>,
-        shard: &mut Shard,
-        step: &mut StepContext<'_, T>,
+        cx: &mut Context<'_, T>,
+        anti_entropy: &mut AntiEntropy,
         request_index: usize,
         refusal: Option<Nack>,
     ) -> Option<Box<Self>> {
@@ -278,28 +287,32 @@ impl KeyCompareOp {
         match refusal {
             // A corrupt record reports itself as corrupt, so the clock may safely run ahead of it.
             None | Some(Nack::Rebuilding) => {}
-            Some(_) => return self.give_up(shard),
+            Some(_) => return self.give_up(cx, anti_entropy),
         }
-        self.progress(step);
-        self.advance(shard, step)
+        self.progress(cx);
+        self.advance(cx, anti_entropy)
     }
 
     /// Goes on when the rate limit allows it, or gives up because nobody answers.
     pub(in crate::shard) fn on_timer<T: Table>(
         self: Box<Self>,
-        shard: &mut Shard,
-        step: &mut StepContext<'_, T>,
+        cx: &mut Context<'_, T>,
+        anti_entropy: &mut AntiEntropy,
     ) -> Option<Box<Self>> {
         if self.resume.is_some() {
-            Some(Box::new(self.list(shard, step)))
+            Some(Box::new(self.list(cx, anti_entropy)))
         } else {
-            self.give_up(shard)
+            self.give_up(cx, anti_entropy)
         }
     }
 
     /// Gives up because the ring has changed: the other replicas may no longer be the right ones.
-    pub(in crate::shard) fn abandon(self: Box<Self>, shard: &mut Shard) {
-        self.give_up(shard);
+    pub(in crate::shard) fn abandon<T: Table>(
+        self: Box<Self>,
+        cx: &mut Context<'_, T>,
+        anti_entropy: &mut AntiEntropy,
+    ) {
+        self.give_up(cx, anti_entropy);
     }
 
     fn next_slot(&mut self) -> usize {
@@ -309,8 +322,8 @@ impl KeyCompareOp {
 
     /// Writes, as one put, the differing keys that are absent here and of which the replica that
     /// listed its values knows as much as any other. The rest are read one by one.
-    fn copy_listed<T: Table>(&mut self, shard: &mut Shard, step: &mut StepContext<'_, T>) {
-        let Some(owned) = shard.partitions.owned_mut(self.partition) else { return };
+    fn copy_listed<T: Table>(&mut self, cx: &mut Context<'_, T>, anti_entropy: &AntiEntropy) {
+        let Some(owned) = cx.partitions.owned_mut(self.partition) else { return };
         let mut clock = self.known.bases();
         clock.join(&owned.clock().bases());
         let ([Some(mine), Some(source), others @ ..], Some(comparison)) =
@@ -343,7 +356,7 @@ impl KeyCompareOp {
             false
         });
         // Large values make short ranges, and what the others list beyond a range is wasted.
-        let range_keys = shard.anti_entropy.config.range_keys;
+        let range_keys = anti_entropy.config.range_keys;
         self.is_bulk = 4 * items.len() >= listed;
         let fitting = u16::try_from(listed + listed / 8 + 1).unwrap_or(range_keys).min(range_keys);
         self.limit = if self.is_bulk { fitting } else { range_keys };
@@ -353,51 +366,59 @@ impl KeyCompareOp {
         let slot = self.next_slot();
         self.copying = Some((slot, items.iter().map(|item| item.key.clone()).collect()));
         let message = Message::Replicate {
-            call: shard.operations.call(self.id, slot * MEMBERS),
+            call: cx.operations.call(self.id, slot * MEMBERS),
             partition: self.partition,
             left_ms: PATIENCE_MS,
             items,
             repair: false,
             cause: Cause::Comparison,
         };
-        shard.send_home(step, Seq(0), message);
+        cx.send_local(Seq(0), message);
     }
 
     /// Aborts if a participant became unreachable.
-    pub(in crate::shard) fn on_reach(self: Box<Self>, shard: &mut Shard) -> Option<Box<Self>> {
-        let is_lost = self.members.iter().any(|&node| !shard.reaches(node));
-        if is_lost { self.give_up(shard) } else { Some(self) }
+    pub(in crate::shard) fn on_reach<T: Table>(
+        self: Box<Self>,
+        cx: &mut Context<'_, T>,
+        anti_entropy: &mut AntiEntropy,
+    ) -> Option<Box<Self>> {
+        let is_lost = self.members.iter().any(|&node| !cx.view.reaches(node));
+        if is_lost { self.give_up(cx, anti_entropy) } else { Some(self) }
     }
 
-    fn give_up(self: Box<Self>, shard: &mut Shard) -> Option<Box<Self>> {
-        shard.end_comparing(self.partition);
+    fn give_up<T: Table>(
+        self: Box<Self>,
+        cx: &mut Context<'_, T>,
+        anti_entropy: &mut AntiEntropy,
+    ) -> Option<Box<Self>> {
+        anti_entropy.clear_comparison(cx, self.partition);
         if let Some(token) = self.only {
             let keys = self.left.into_iter().chain(self.merging.into_values().map(|it| it.key));
-            shard.anti_entropy.damaged.entry(token).or_default().extend(keys);
+            cx.repairs.damaged.entry(token).or_default().extend(keys);
         }
         None
     }
 
-    fn progress<T: Table>(&mut self, step: &StepContext<'_, T>) {
-        self.deadline = step.now.mono.plus_ms(u64::from(PATIENCE_MS));
+    fn progress<T: Table>(&mut self, cx: &Context<'_, T>) {
+        self.deadline = cx.now.mono.plus_ms(u64::from(PATIENCE_MS));
     }
 
     /// Requests every participant's listing from the start of the current range.
-    fn list<T: Table>(mut self, shard: &mut Shard, step: &mut StepContext<'_, T>) -> Self {
-        self.resume = shard.anti_entropy.pace.wait(step.now.mono).filter(|_| self.only.is_none());
+    fn list<T: Table>(mut self, cx: &mut Context<'_, T>, anti_entropy: &AntiEntropy) -> Self {
+        self.resume = cx.repairs.pace.wait(cx.now.mono).filter(|_| self.only.is_none());
         if self.resume.is_some() {
             return self;
         }
-        self.progress(step);
+        self.progress(cx);
         self.listing = self.next_slot();
         self.lists = self.members.iter().map(|_| None).collect();
         // Track local writes from now on: this replica lists its keys before the others do.
         if self.only.is_none()
-            && let Some(owned) = shard.partitions.owned_mut(self.partition)
+            && let Some(owned) = cx.partitions.owned_mut(self.partition)
         {
             owned.comparison.get_or_insert_default().begin_range();
         }
-        let owned = shard.partitions.owned(self.partition);
+        let owned = cx.partitions.owned(self.partition);
         let hears_all = self.is_of_all && owned.is_some_and(Partition::is_rebuilding);
         for (request_index, &node) in self.members.iter().enumerate() {
             let of = match self.only {
@@ -406,9 +427,9 @@ impl KeyCompareOp {
                 None => PageOf::Replica,
             };
             let values = self.is_bulk && request_index == SOURCE;
-            let limit = if values { shard.anti_entropy.config.range_keys } else { self.limit };
+            let limit = if values { anti_entropy.config.range_keys } else { self.limit };
             let message = Message::Page {
-                call: shard.operations.call(self.id, self.listing * MEMBERS + request_index),
+                call: cx.operations.call(self.id, self.listing * MEMBERS + request_index),
                 partition: self.partition,
                 scan: Scan {
                     bucket: BucketId(0),
@@ -421,7 +442,7 @@ impl KeyCompareOp {
                 of,
                 left_ms: PATIENCE_MS,
             };
-            shard.send(step, Seq(0), node, message);
+            cx.send(Seq(0), node, message);
         }
         self
     }
@@ -433,14 +454,14 @@ impl KeyCompareOp {
     }
 
     /// Finds the keys about which another replica knows more than this one.
-    fn find_differences(&mut self, shard: &Shard) {
+    fn find_differences<T: Table>(&mut self, cx: &Context<'_, T>) {
         let end = self.end();
         let mut lists = self.lists.iter().flatten();
         let Some(mine) = lists.next() else { return };
         let is_listed = |key: &&Key| end.is_none_or(|end| key.token < end);
         // The bases that this replica will have once it adopts the other replicas' clocks.
         let mut clock = self.known.bases();
-        let Some(owned) = shard.partitions.owned(self.partition) else { return };
+        let Some(owned) = cx.partitions.owned(self.partition) else { return };
         clock.join(&owned.clock().bases());
         let nothing = Object::default();
         let mut differing = BTreeSet::new();
@@ -462,8 +483,8 @@ impl KeyCompareOp {
     /// Merges the rest of the current range, then moves on to the next.
     fn advance<T: Table>(
         mut self: Box<Self>,
-        shard: &mut Shard,
-        step: &mut StepContext<'_, T>,
+        cx: &mut Context<'_, T>,
+        anti_entropy: &mut AntiEntropy,
     ) -> Option<Box<Self>> {
         loop {
             while self.merging.len() < WINDOW
@@ -471,7 +492,7 @@ impl KeyCompareOp {
             {
                 // A vote of the log may be put during a comparison, and no other node's will do.
                 if key.bucket != ACCEPTOR_BUCKET {
-                    self.ask(shard, step, key);
+                    self.ask(cx, key);
                 }
             }
             if !self.merging.is_empty() || self.copying.is_some() {
@@ -481,16 +502,16 @@ impl KeyCompareOp {
                 sometimes!("a damaged token was made good by all other members");
                 // No replica had a value, so there was nothing to repair and nothing is missing.
                 if !self.is_claimed {
-                    shard.partitions.unclaimed.insert(token);
+                    cx.partitions.unclaimed.insert(token);
                 }
-                shard.end_comparing(self.partition);
-                shard.make_next_good(step, token);
+                anti_entropy.clear_comparison(cx, self.partition);
+                anti_entropy.repair_next_token(cx, token);
                 return None;
             }
             let end = self.end();
-            let owned = shard.partitions.owned_mut(self.partition);
+            let owned = cx.partitions.owned_mut(self.partition);
             let Some(comparison) = owned.and_then(|owned| owned.comparison.as_mut()) else {
-                return self.give_up(shard);
+                return self.give_up(cx, anti_entropy);
             };
             self.left.extend(comparison.end_range(end));
             if !self.left.is_empty() {
@@ -499,18 +520,18 @@ impl KeyCompareOp {
             }
             let Some(next) = end else { break };
             self.from = next;
-            return Some(Box::new(self.list(shard, step)));
+            return Some(Box::new(self.list(cx, anti_entropy)));
         }
-        self.finish(shard, step);
+        self.finish(cx, anti_entropy);
         None
     }
 
     /// Requests a key's object from every other participant.
-    fn ask<T: Table>(&mut self, shard: &mut Shard, step: &mut StepContext<'_, T>, key: Key) {
+    fn ask<T: Table>(&mut self, cx: &mut Context<'_, T>, key: Key) {
         self.next_slot();
         for (member, &node) in self.members.iter().enumerate().skip(1) {
             let message = Message::Read {
-                call: shard.operations.call(self.id, self.slot * MEMBERS + member),
+                call: cx.operations.call(self.id, self.slot * MEMBERS + member),
                 partition: self.partition,
                 key: key.clone(),
                 full_up_to: u32::MAX,
@@ -518,14 +539,14 @@ impl KeyCompareOp {
                 session: None,
                 write: None,
             };
-            shard.send(step, Seq(0), node, message);
+            cx.send(Seq(0), node, message);
         }
         let asked = (1..self.members.len()).collect();
         self.merging.insert(self.slot, Merging { key, merged: Object::default(), asked });
     }
 
     /// Stores a merged key once every participant has sent its object.
-    fn store<T: Table>(&mut self, shard: &mut Shard, step: &mut StepContext<'_, T>, slot: usize) {
+    fn store<T: Table>(&mut self, cx: &mut Context<'_, T>, slot: usize) {
         let Some(merging) = self.merging.get_mut(&slot).filter(|it| it.asked.is_empty()) else {
             return;
         };
@@ -537,36 +558,37 @@ impl KeyCompareOp {
         let held = listed.and_then(|list| list.items.get(&key));
         let dots = held.into_iter().flat_map(Object::dots).collect();
         let message = Message::Replicate {
-            call: shard.operations.call(self.id, slot * MEMBERS),
+            call: cx.operations.call(self.id, slot * MEMBERS),
             partition: self.partition,
             left_ms: PATIENCE_MS,
             items: vec![ReplicaItem { key, object, dots, stamp: None }],
             repair: self.is_of_all,
             cause: Cause::Comparison,
         };
-        shard.send_home(step, Seq(0), message);
+        cx.send_local(Seq(0), message);
     }
 
     /// Adopts the other replicas' clocks, now that all keys are merged and durable.
-    fn finish<T: Table>(mut self: Box<Self>, shard: &mut Shard, step: &mut StepContext<'_, T>) {
-        let owned = shard.partitions.owned_mut(self.partition).expect("it is owned, see above");
+    fn finish<T: Table>(
+        mut self: Box<Self>,
+        cx: &mut Context<'_, T>,
+        anti_entropy: &mut AntiEntropy,
+    ) {
+        let owned = cx.partitions.owned_mut(self.partition).expect("it is owned, see above");
         sometimes!("a replica compared its keys with another one", owned.is_ready());
         sometimes!("a replica that had lost something is whole again", !owned.is_ready());
         let unconfirmed = mem::take(&mut owned.unconfirmed);
         self.known.join(&self.held);
-        shard.partitions.adopt(step.table, self.partition, &self.known);
+        cx.partitions.adopt(cx.table, self.partition, &self.known);
         for key in &unconfirmed {
-            shard.note_damaged(step.now.mono, key);
+            cx.repairs.add_corrupt(cx.now.mono, key.token, Some(key));
         }
-        shard.end_comparing(self.partition);
+        anti_entropy.clear_comparison(cx, self.partition);
         for &other in &self.members[1..] {
-            shard.compare(step, (self.partition, other), true);
+            anti_entropy.send_clock(cx, (self.partition, other), true);
         }
-        shard.report_rebuilt(step);
-        if self.is_transfer {
-            shard.on_keys_copied(step, self.partition, &self.members[1..]);
-        }
-        shard.start_comparisons(step);
+        let sources = self.is_transfer.then(|| self.members[1..].to_vec());
+        anti_entropy.finished = Some(FinishedComparison { partition: self.partition, sources });
     }
 }
 

@@ -19,6 +19,7 @@ mod digests;
 mod key_compare;
 mod push;
 mod rate_limit;
+mod schedule;
 
 use std::cell::LazyCell;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -26,19 +27,21 @@ use std::ops::Bound;
 
 use super::message::{Message, ReplicaItem};
 use super::partition::Partition;
-use super::{Seq, Shard, StepContext, Table};
+use super::ring::{Ring, transfer};
+use super::{Context, Seq, ShardView, Table};
 use crate::api::Cause;
 use crate::causality::{NodeId, PartitionClock};
-use crate::hash::{Key, PartitionId, Token};
+use crate::hash::{PartitionId, Token};
 use crate::limits::{DOTS_NAMED_MAX, PAGE_KEYS_MAX, SYNC_BYTES_PER_S_DEFAULT, WRITE_TIMEOUT_MS};
 use crate::marks::sometimes;
 use crate::shard::dispatch::Operation;
-use crate::time::{Mono, Now};
+use crate::time::Mono;
 pub(super) use compared_range::Comparison;
 use digests::Own;
 pub(super) use key_compare::KeyCompareOp;
+use key_compare::Scope;
 pub(super) use push::{MESSAGE_BYTES, PushOp, bytes_of};
-use rate_limit::RateLimit;
+pub(super) use schedule::RepairSchedule;
 
 /// Interval between rounds while there is work, in milliseconds.
 const ROUND_MS: u64 = 500;
@@ -100,22 +103,23 @@ pub(super) struct AntiEntropy {
     transfers: VecDeque<PartitionId>,
     /// Comparisons that peers asked for while there was no room.
     requested: BTreeMap<PartitionId, NodeId>,
-    /// Tokens of corrupt records to repair from the other replicas, with the keys seen at each
-    /// token. A record may be too corrupt to reveal its own key.
-    damaged: BTreeMap<Token, BTreeSet<Key>>,
+    /// The comparison that has just ended, until [`AntiEntropy::take_finished`].
+    finished: Option<FinishedComparison>,
     /// Tokens that were repaired without a member that was given up. If it returns, it may be the
     /// only one that knows of a delete, so they are repaired again.
     provisional: BTreeSet<Token>,
-    /// Partitions for which a peer refused to help. They are retried, but do not keep the timer
-    /// running.
-    refused: BTreeSet<PartitionId>,
-    divergence: Divergence,
+
+    pub(super) divergence: Divergence,
     /// When `divergence` was measured, to compute the repair rate.
     measured: Mono,
-    next_round: Mono,
-    /// Whether the next round has anything to do.
-    is_awake: bool,
-    pub(super) pace: RateLimit,
+}
+
+/// A key comparison that has merged a whole partition.
+#[derive(Debug)]
+pub(super) struct FinishedComparison {
+    pub(super) partition: PartitionId,
+    /// The replicas that it was copied from, if the comparison was a transfer.
+    pub(super) sources: Option<Vec<NodeId>>,
 }
 
 /// Replica lag: how far the other replicas are behind this shard or node.
@@ -163,8 +167,7 @@ impl PeerState {
 }
 
 impl AntiEntropy {
-    /// The initial state for one of `shards` shards.
-    pub(super) fn new(config: SyncConfig, shards: u16) -> Self {
+    pub(super) fn new(config: SyncConfig) -> Self {
         Self {
             config,
             pairs: BTreeMap::new(),
@@ -173,15 +176,17 @@ impl AntiEntropy {
             comparing: BTreeSet::new(),
             transfers: VecDeque::new(),
             requested: BTreeMap::new(),
-            damaged: BTreeMap::new(),
+            finished: None,
             provisional: BTreeSet::new(),
-            refused: BTreeSet::new(),
+
             divergence: Divergence::default(),
             measured: Mono(0),
-            next_round: Mono(0),
-            is_awake: false,
-            pace: RateLimit::new(config.bytes_per_s / u64::from(shards)),
         }
+    }
+
+    /// The comparison that the last response has completed, if any.
+    pub(super) fn take_finished(&mut self) -> Option<FinishedComparison> {
+        self.finished.take()
     }
 
     /// Whether this peer may be asked for missing events now. If so, records that it was.
@@ -193,11 +198,6 @@ impl AntiEntropy {
             self.told.insert(partition, (node, now));
         }
         may_ask
-    }
-
-    /// When the next round is due, if one is needed.
-    pub(super) fn deadline(&self) -> Option<Mono> {
-        self.is_awake.then_some(self.next_round)
     }
 
     /// Forgets how the other replicas of a partition stand, because its holders have changed.
@@ -214,34 +214,23 @@ impl AntiEntropy {
         self.pairs.values_mut().for_each(|standing| standing.equal = None);
     }
 
-    /// Schedules a round after a write, a peer's rebuild or a change in reachability.
-    pub(super) fn wake(&mut self, now: Mono) {
-        if !self.is_awake {
-            self.refused.clear();
-            self.is_awake = true;
-            self.next_round = now.plus_ms(ROUND_MS);
-        }
-    }
-}
-
-impl Shard {
     /// Runs one round if it is due, starting with the partitions that were compared least recently.
-    pub(super) fn sync_on_time<T: Table>(&mut self, step: &mut StepContext<'_, T>) {
-        if self.anti_entropy.deadline().is_none_or(|deadline| deadline > step.now.mono) {
+    pub(super) fn on_timer<T: Table>(&mut self, cx: &mut Context<'_, T>, ring: &Ring) {
+        if cx.repairs.deadline().is_none_or(|deadline| deadline > cx.now.mono) {
             return;
         }
-        self.partitions.round += 1;
-        self.partitions.tidy();
-        let is_unsaid = self.say_digests(step);
-        let different = self.different(step.now.mono);
-        let has_notes = self.partitions.iter().any(|owned| owned.retries.wants_round());
-        self.anti_entropy.is_awake = is_unsaid || has_notes || !different.is_empty();
-        self.measure(step.now.mono);
-        self.anti_entropy.next_round = step.now.mono.plus_ms(ROUND_MS);
+        cx.partitions.round += 1;
+        cx.partitions.tidy();
+        let is_unsaid = self.publish_digests(cx);
+        let different = self.diverged_pairs(cx);
+        let has_notes = cx.partitions.iter().any(|owned| owned.retries.wants_round());
+        cx.repairs.is_awake = is_unsaid || has_notes || !different.is_empty();
+        self.measure(cx);
+        cx.repairs.next_round = cx.now.mono.plus_ms(ROUND_MS);
         let mut due: Vec<(Option<Mono>, Pair)> = different
             .into_iter()
-            .map(|pair| (self.anti_entropy.pairs.get(&pair).copied().unwrap_or_default(), pair))
-            .filter(|(standing, _)| standing.is_due(step.now.mono))
+            .map(|pair| (self.pairs.get(&pair).copied().unwrap_or_default(), pair))
+            .filter(|(standing, _)| standing.is_due(cx.now.mono))
             .map(|(standing, pair)| (standing.compared, pair))
             .collect();
         due.sort_unstable();
@@ -249,164 +238,106 @@ impl Shard {
         let mut begun = BTreeSet::new();
         due.retain(|(_, (partition, _))| begun.insert(*partition));
         for (_, pair) in due.into_iter().take(EXCHANGES_MAX) {
-            self.compare(step, pair, true);
+            self.send_clock(cx, pair, true);
         }
-        self.repair_damaged(step);
-        self.rebuild(step);
+        self.repair_damaged(cx);
+        self.plan_transfers(cx, ring);
     }
 
     /// Lists the partitions that must be copied from other replicas, and starts with the first.
-    fn rebuild<T: Table>(&mut self, step: &mut StepContext<'_, T>) {
-        let ids = self.partitions.iter().map(Partition::id);
-        let wanted = ids.filter(|&id| self.needs_transfer(id) && self.sources(id).is_some());
+    fn plan_transfers<T: Table>(&mut self, cx: &mut Context<'_, T>, ring: &Ring) {
+        let ids = cx.partitions.iter().map(Partition::id);
+        let wanted =
+            ids.filter(|&id| ring.needs_transfer(cx, id) && transfer::sources(cx, id).is_some());
         let wanted: VecDeque<PartitionId> = wanted.collect();
         // A source that was rebuilding tells only its own replica set when it is done.
-        let is_worth_a_round = |id| !self.anti_entropy.refused.contains(id) || !self.serves(*id);
-        self.anti_entropy.is_awake |= wanted.iter().any(is_worth_a_round);
-        self.anti_entropy.transfers = wanted;
-        self.start_comparisons(step);
+        let is_worth_a_round = |id| !cx.repairs.refused.contains(id) || !cx.view.serves(*id);
+        cx.repairs.is_awake |= wanted.iter().any(is_worth_a_round);
+        self.transfers = wanted;
+        self.start_comparisons(cx, ring);
     }
 
     /// Starts as many of the waiting comparisons as there is room for.
-    fn start_comparisons<T: Table>(&mut self, step: &mut StepContext<'_, T>) {
-        while self.anti_entropy.comparing.len() < TRANSFERS_MAX
-            && let Some(partition) = self.anti_entropy.transfers.pop_front()
+    pub(super) fn start_comparisons<T: Table>(&mut self, cx: &mut Context<'_, T>, ring: &Ring) {
+        while self.comparing.len() < TRANSFERS_MAX
+            && let Some(partition) = self.transfers.pop_front()
         {
-            if self.needs_transfer(partition)
-                && let Some(sources) = self.sources(partition)
+            if ring.needs_transfer(cx, partition)
+                && let Some(sources) = transfer::sources(cx, partition)
             {
-                self.compare_keys(step, partition, None, &sources);
+                self.compare_keys(cx, partition, Scope::Transfer, &sources);
             }
         }
-        while self.anti_entropy.comparing.len() < COMPARISONS_MAX
-            && let Some((partition, node)) = self.anti_entropy.requested.pop_first()
+        while self.comparing.len() < COMPARISONS_MAX
+            && let Some((partition, node)) = self.requested.pop_first()
         {
-            self.on_compare_keys(step, node, partition);
+            self.on_compare_keys(cx, ring, node, partition);
         }
     }
 
     /// Repairs corrupt records by comparing their tokens with all other replicas. Only a replica
     /// that has heard from all of them can know what a lost record held.
-    fn repair_damaged<T: Table>(&mut self, step: &mut StepContext<'_, T>) {
-        for token in std::mem::take(&mut self.anti_entropy.provisional) {
-            if self.lacks_a_holder(token) {
-                self.anti_entropy.provisional.insert(token);
+    fn repair_damaged<T: Table>(&mut self, cx: &mut Context<'_, T>) {
+        for token in std::mem::take(&mut self.provisional) {
+            if lacks_a_holder(cx.view, token) {
+                self.provisional.insert(token);
             } else {
-                self.anti_entropy.damaged.entry(token).or_default();
+                cx.repairs.damaged.entry(token).or_default();
             }
         }
-        let tokens: Vec<Token> = self.anti_entropy.damaged.keys().copied().collect();
+        let tokens: Vec<Token> = cx.repairs.damaged.keys().copied().collect();
         for token in tokens {
-            self.make_token_good(step, token);
+            self.repair_token(cx, token);
         }
     }
 
     /// Starts on the partition's next corrupt token right after one was repaired, so that many
     /// corrupt records do not take one round each.
-    fn make_next_good<T: Table>(&mut self, step: &mut StepContext<'_, T>, made_good: Token) {
-        let (Some(layout), Some(me)) = (self.layout(), self.me()) else { return };
+    fn repair_next_token<T: Table>(&mut self, cx: &mut Context<'_, T>, made_good: Token) {
+        let (Some(layout), Some(me)) = (cx.view.layout(), cx.view.me()) else { return };
         let partition = made_good.partition(layout.partitions);
         let (_, last) = partition.tokens(layout.partitions);
         let rest = (Bound::Excluded(made_good), Bound::Included(last));
-        if let Some((&next, _)) = self.anti_entropy.damaged.range(rest).next() {
-            self.anti_entropy.pairs.entry((partition, me)).or_default().compared = None;
-            self.make_token_good(step, next);
+        if let Some((&next, _)) = cx.repairs.damaged.range(rest).next() {
+            self.pairs.entry((partition, me)).or_default().compared = None;
+            self.repair_token(cx, next);
         }
     }
 
-    fn make_token_good<T: Table>(&mut self, step: &mut StepContext<'_, T>, token: Token) {
-        let Some(partitions) = self.layout().map(|layout| layout.partitions) else { return };
-        let Some(keys) = self.anti_entropy.damaged.remove(&token) else { return };
+    fn repair_token<T: Table>(&mut self, cx: &mut Context<'_, T>, token: Token) {
+        let Some(partitions) = cx.view.layout().map(|layout| layout.partitions) else { return };
+        let Some(keys) = cx.repairs.damaged.remove(&token) else { return };
         let partition = token.partition(partitions);
-        let (others, replica_set) = self.others_of(partition);
-        let is_whole = self.partitions.owned(partition).is_some_and(Partition::is_ready);
-        if replica_set == 1 || self.partitions.owned(partition).is_none() {
+        let (others, replica_set) = reachable_peers(cx.view, partition);
+        let is_whole = cx.partitions.owned(partition).is_some_and(Partition::is_ready);
+        if replica_set == 1 || cx.partitions.owned(partition).is_none() {
             return;
         }
         let is_possible = is_whole && others.len() + 1 == replica_set;
-        self.anti_entropy.is_awake |=
-            is_possible && !self.anti_entropy.refused.contains(&partition);
-        if !is_possible || !self.compare_keys(step, partition, Some((token, &keys)), &others) {
-            self.anti_entropy.damaged.insert(token, keys);
-        } else if self.lacks_a_holder(token) {
-            self.anti_entropy.provisional.insert(token);
-        }
-    }
-
-    /// Whether a holder of the token's partition cannot be reached.
-    fn lacks_a_holder(&self, token: Token) -> bool {
-        let holders = self.layout().map(|it| it.holders(token.partition(it.partitions)));
-        let is_away = |node: &NodeId| Some(*node) != self.me() && !self.reaches(*node);
-        holders.is_some_and(|holders| holders.iter().any(is_away))
-    }
-
-    /// Schedules repair of newly found corruption, even if no client reads those keys.
-    pub(super) fn note_found<T: Table>(&mut self, step: &mut StepContext<'_, T>) {
-        for token in step.table.take_damaged() {
-            self.consensus_on_damage(token);
-            self.anti_entropy.damaged.entry(token).or_default();
-            self.anti_entropy.wake(step.now.mono);
-        }
-    }
-
-    /// Schedules repair of a key whose record is corrupt.
-    pub(super) fn note_damaged(&mut self, now: Mono, key: &Key) {
-        self.anti_entropy.damaged.entry(key.token).or_default().insert(key.clone());
-        self.anti_entropy.wake(now);
-    }
-
-    /// The other holders of a partition that can be reached, and the number of all its holders.
-    /// Members that are given up for dead are not counted: nothing may wait for them.
-    fn others_of(&self, partition: PartitionId) -> (Vec<NodeId>, usize) {
-        let Some(layout) = self.layout() else { return (Vec::new(), usize::MAX) };
-        let mut holders = layout.holders(partition);
-        holders.retain(|node| self.reaches(*node) || !layout.is_given_up(*node));
-        let is_other = |node: &NodeId| Some(*node) != self.me() && self.reaches(*node);
-        (holders.iter().copied().filter(is_other).collect(), holders.len())
-    }
-
-    /// Forwards writes whose dots were already known here but that still removed values. Their
-    /// messages predate a data loss at their leader, which has since been given those values back.
-    /// The other replicas hold the values too, and no clock shows that they are gone.
-    pub(super) fn pass_on<T: Table>(
-        &mut self,
-        step: &mut StepContext<'_, T>,
-        partition: PartitionId,
-        depends_on: Seq,
-        items: &[ReplicaItem],
-    ) {
-        if items.is_empty() {
-            return;
-        }
-        for node in self.others_of(partition).0 {
-            let nobody_waits = self.operations.open();
-            let message = Message::Replicate {
-                call: self.operations.call(nobody_waits, 0),
-                partition,
-                left_ms: WRITE_TIMEOUT_MS,
-                items: items.to_vec(),
-                repair: false,
-                cause: Cause::Write,
-            };
-            self.send(step, depends_on, node, message);
+        cx.repairs.is_awake |= is_possible && !cx.repairs.refused.contains(&partition);
+        if !is_possible || !self.compare_keys(cx, partition, Scope::Token(token, &keys), &others) {
+            cx.repairs.damaged.insert(token, keys);
+        } else if lacks_a_holder(cx.view, token) {
+            self.provisional.insert(token);
         }
     }
 
     /// Starts a key comparison with a peer that has events missing here but cannot name their keys.
     pub(super) fn on_compare_keys<T: Table>(
         &mut self,
-        step: &mut StepContext<'_, T>,
+        cx: &mut Context<'_, T>,
+        ring: &Ring,
         from: NodeId,
         partition: PartitionId,
     ) {
-        let is_member = self.holders(partition).contains(&from);
-        if !is_member || !self.partitions.owned(partition).is_some_and(Partition::is_ready) {
+        let is_member = cx.view.holders(partition).contains(&from);
+        if !is_member || !cx.partitions.owned(partition).is_some_and(Partition::is_ready) {
             return;
         }
-        if self.anti_entropy.comparing.len() >= COMPARISONS_MAX {
-            self.anti_entropy.requested.insert(partition, from);
-        } else if !self.needs_transfer(partition) {
-            self.compare_keys(step, partition, None, &[from]);
+        if self.comparing.len() >= COMPARISONS_MAX {
+            self.requested.insert(partition, from);
+        } else if !ring.needs_transfer(cx, partition) {
+            self.compare_keys(cx, partition, Scope::Partition, &[from]);
         }
     }
 
@@ -414,143 +345,137 @@ impl Shard {
     /// running.
     fn compare_keys<T: Table>(
         &mut self,
-        step: &mut StepContext<'_, T>,
+        cx: &mut Context<'_, T>,
         partition: PartitionId,
-        only: Option<(Token, &BTreeSet<Key>)>,
+        scope: Scope<'_>,
         others: &[NodeId],
     ) -> bool {
-        let most = if only.is_some() { COMPARISONS_MAX } else { TRANSFERS_MAX };
-        let is_busy = self.anti_entropy.comparing.len() >= most;
-        let Some(me) = self.me().filter(|_| !is_busy) else { return false };
-        let tried = &mut self.anti_entropy.pairs.entry((partition, me)).or_default().compared;
-        let is_late = tried.is_none_or(|tried| tried.plus_ms(AGAIN_MS) <= step.now.mono);
-        if !is_late || self.anti_entropy.comparing.contains(&partition) {
+        let most = if matches!(scope, Scope::Token(..)) { COMPARISONS_MAX } else { TRANSFERS_MAX };
+        let is_busy = self.comparing.len() >= most;
+        let Some(me) = cx.view.me().filter(|_| !is_busy) else { return false };
+        let tried = &mut self.pairs.entry((partition, me)).or_default().compared;
+        let is_late = tried.is_none_or(|tried| tried.plus_ms(AGAIN_MS) <= cx.now.mono);
+        if !is_late || self.comparing.contains(&partition) {
             return false;
         }
-        *tried = Some(step.now.mono);
-        self.begin_comparing(step, partition, only, others);
+        *tried = Some(cx.now.mono);
+        KeyCompareOp::begin(cx, self, partition, scope, others);
         true
     }
 
     /// The reachable pairs that may have diverged since they were last found equal.
-    fn different(&mut self, now: Mono) -> Vec<Pair> {
-        let (mut different, me) = (Vec::new(), self.me());
-        for owned in self.partitions.iter().filter(|owned| owned.is_ready()) {
-            let replica_set = self.holders(owned.id());
+    fn diverged_pairs<T: Table>(&mut self, cx: &Context<'_, T>) -> Vec<Pair> {
+        let (mut different, me) = (Vec::new(), cx.view.me());
+        for owned in cx.partitions.iter().filter(|owned| owned.is_ready()) {
+            let replica_set = cx.view.holders(owned.id());
             // Computed lazily: a single-node cluster never needs the count.
             let events = LazyCell::new(|| owned.clock().events());
             for (member, &node) in replica_set.iter().enumerate().filter(|it| Some(*it.1) != me) {
                 let pair = (owned.id(), node);
-                let standing = self.anti_entropy.pairs.entry(pair).or_default();
+                let standing = self.pairs.entry(pair).or_default();
                 if standing.equal != Some(*events) || owned.retries.awaits(member) {
-                    standing.due.get_or_insert(now.plus_ms(GOSSIP_MS));
+                    standing.due.get_or_insert(cx.now.mono.plus_ms(GOSSIP_MS));
                     different.push(pair);
                 }
             }
         }
-        different.retain(|(_, node)| self.reaches(*node));
+        different.retain(|(_, node)| cx.view.reaches(*node));
         different
     }
 
     /// Measures replica lag. Differences younger than the gossip delay are ignored as probably in
     /// flight.
-    fn measure(&mut self, now: Mono) {
+    fn measure<T: Table>(&mut self, cx: &Context<'_, T>) {
         let mut found = Divergence::default();
-        for owned in self.partitions.iter().filter(|owned| owned.is_ready()) {
+        for owned in cx.partitions.iter().filter(|owned| owned.is_ready()) {
             let events = LazyCell::new(|| owned.clock().events());
-            let pairs = self.holders(owned.id()).into_iter().map(|node| (owned.id(), node));
-            let late =
-                pairs.filter_map(|pair| self.anti_entropy.pairs.get(&pair)).filter(|standing| {
-                    standing.due.is_some_and(|due| due <= now) && standing.equal != Some(*events)
-                });
+            let pairs = cx.view.holders(owned.id()).into_iter().map(|node| (owned.id(), node));
+            let late = pairs.filter_map(|pair| self.pairs.get(&pair)).filter(|standing| {
+                standing.due.is_some_and(|due| due <= cx.now.mono)
+                    && standing.equal != Some(*events)
+            });
             let missing: u64 = late.map(|late| events.saturating_sub(late.known)).sum();
             found.partitions += u64::from(missing > 0);
             found.events += missing;
         }
-        let before = self.anti_entropy.divergence;
-        let passed_ms = now.ms_since(self.anti_entropy.measured).max(1);
+        let before = self.divergence;
+        let passed_ms = cx.now.mono.ms_since(self.measured).max(1);
         let healed = before.events.saturating_sub(found.events);
         // Smoothed over several rounds, for display.
         found.healed_per_s = (3 * before.healed_per_s + healed * 1_000 / passed_ms) / 4;
         if found.events == 0 {
             found.healed_per_s = 0;
         }
-        self.anti_entropy.divergence = found;
-        self.anti_entropy.measured = now;
-    }
-
-    /// How far the other replicas are behind this shard.
-    pub fn divergence(&self) -> Divergence {
-        self.anti_entropy.divergence
+        self.divergence = found;
+        self.measured = cx.now.mono;
     }
 
     /// When all other replicas of a partition were last found equal to this one, in milliseconds
     /// since the Unix epoch; 0 if not since this process started.
-    pub(super) fn equal_ms(&self, partition: PartitionId) -> u64 {
-        let Some(replica_set) = self.replica_set(partition) else { return 0 };
-        let others = replica_set.iter().filter(|&&node| Some(node) != self.me());
-        let standing = |&node: &NodeId| self.anti_entropy.pairs.get(&(partition, node));
+    pub(super) fn equal_ms(&self, view: &ShardView, partition: PartitionId) -> u64 {
+        let Some(replica_set) = view.replica_set(partition) else { return 0 };
+        let others = replica_set.iter().filter(|&&node| Some(node) != view.me());
+        let standing = |&node: &NodeId| self.pairs.get(&(partition, node));
         others.map(|node| standing(node).map_or(0, |it| it.equal_ms)).min().unwrap_or(0)
     }
 
     /// Records that this replica and a peer have the same events.
-    fn on_equal(&mut self, now: Now, pair: Pair) {
+    fn on_equal<T: Table>(&mut self, cx: &mut Context<'_, T>, pair: Pair) {
         let (partition, node) = pair;
-        let member = self.holders(partition).iter().position(|&it| it == node);
-        let Some((owned, member)) = self.partitions.owned_mut(partition).zip(member) else {
+        let member = cx.view.holders(partition).iter().position(|&it| it == node);
+        let Some((owned, member)) = cx.partitions.owned_mut(partition).zip(member) else {
             return;
         };
         owned.on_equal(member);
-        let standing = self.anti_entropy.pairs.entry(pair).or_default();
+        let standing = self.pairs.entry(pair).or_default();
         standing.known = owned.clock().events();
         standing.equal = Some(standing.known);
-        standing.equal_ms = now.unix_ms;
+        standing.equal_ms = cx.now.unix_ms;
         standing.due = None;
     }
 
     /// Sends this replica's clock to a peer.
-    fn compare<T: Table>(&mut self, step: &mut StepContext<'_, T>, pair: Pair, wants_answer: bool) {
+    fn send_clock<T: Table>(&mut self, cx: &mut Context<'_, T>, pair: Pair, wants_answer: bool) {
         let (partition, node) = pair;
-        let Some(owned) = self.partitions.owned(partition) else { return };
+        let Some(owned) = cx.partitions.owned(partition) else { return };
         let clock = owned.is_ready().then(|| owned.clock().clone());
         let depends_on = owned.newest();
-        self.anti_entropy.pairs.entry((partition, node)).or_default().compared =
-            Some(step.now.mono);
+        self.pairs.entry((partition, node)).or_default().compared = Some(cx.now.mono);
         let message = Message::ClockSummary { partition, clock, wants_answer };
-        self.send(step, depends_on, node, message);
+        cx.send(depends_on, node, message);
     }
 
     /// Handles a peer's clock and pushes the events that it lacks.
     pub(super) fn on_clock_summary<T: Table>(
         &mut self,
-        step: &mut StepContext<'_, T>,
+        cx: &mut Context<'_, T>,
         from: NodeId,
         partition: PartitionId,
         theirs: Option<&PartitionClock>,
         wants_answer: bool,
     ) {
-        let Some(member) = self.holders(partition).iter().position(|&node| node == from) else {
+        let Some(member) = cx.view.holders(partition).iter().position(|&node| node == from) else {
             return;
         };
-        let settled = self.partitions.round.saturating_sub(SETTLED_ROUNDS);
-        let Some(owned) = self.partitions.owned_mut(partition) else { return };
+        let settled = cx.partitions.round.saturating_sub(SETTLED_ROUNDS);
+        let Some(owned) = cx.partitions.owned_mut(partition) else { return };
         let (is_ready, events) = (owned.is_ready(), owned.clock().events());
         let pair = (partition, from);
         let we_lack = theirs.map_or(0, |theirs| owned.clock().lacks(theirs));
-        if wants_answer && (we_lack == 0 || self.anti_entropy.may_ask(pair, step.now.mono)) {
-            self.compare(step, pair, false);
+        if wants_answer && (we_lack == 0 || self.may_ask(pair, cx.now.mono)) {
+            self.send_clock(cx, pair, false);
         }
-        let standing = self.anti_entropy.pairs.entry(pair).or_default();
+        let standing = self.pairs.entry(pair).or_default();
         let Some(theirs) = theirs.filter(|_| is_ready) else {
             // A rebuilding replica restarts the exchange when it has finished.
             standing.equal = Some(events);
-            return self.anti_entropy.wake(step.now.mono);
+            return cx.repairs.wake(cx.now.mono);
         };
-        let owned = self.partitions.owned_mut(partition).expect("it is owned, see above");
+        let owned = cx.partitions.owned_mut(partition).expect("it is owned, see above");
         owned.retries.on_clock(member, theirs);
         let they_lack = theirs.lacks(owned.clock());
         if they_lack == 0 && we_lack == 0 {
-            return self.on_equal(step.now, pair);
+            return self.on_equal(cx, pair);
         }
         owned.log.learn(member, theirs);
         standing.equal = None;
@@ -561,35 +486,35 @@ impl Shard {
         }
         // Back off: if the peer still lacks these keys just after a push, another push will not
         // help.
-        let was_sent = standing.sent.is_some_and(|sent| sent.plus_ms(AGAIN_MS) > step.now.mono);
+        let was_sent = standing.sent.is_some_and(|sent| sent.plus_ms(AGAIN_MS) > cx.now.mono);
         if standing.is_sending || was_sent {
             return;
         }
         let is_sent_first = !missing.changes.is_empty() && !standing.is_in_arrears;
         if they_lack > missing.named && !is_sent_first {
-            self.send(step, Seq(0), from, Message::CompareKeys { partition });
+            cx.send(Seq(0), from, Message::CompareKeys { partition });
         }
         if !missing.changes.is_empty() {
-            self.anti_entropy.pairs.entry(pair).or_default().is_sending = true;
-            self.begin_sending(step, pair, missing.changes);
+            self.pairs.entry(pair).or_default().is_sending = true;
+            PushOp::begin(cx, self, pair, missing.changes);
         }
     }
 
     /// Routes a response to an anti-entropy operation.
-    pub(super) fn on_sync_answer<T: Table>(
+    pub(super) fn on_answer<T: Table>(
         &mut self,
-        step: &mut StepContext<'_, T>,
+        cx: &mut Context<'_, T>,
         operation: Operation,
         (request_index, from): (usize, NodeId),
         message: Message,
     ) -> Option<Operation> {
-        let is_own = Some(from) == self.me();
+        let is_own = Some(from) == cx.view.me();
         match (operation, message) {
             (Operation::Push(operation), Message::ReadReply { answer, .. }) if is_own => {
-                operation.on_read(self, step, request_index, answer).map(Operation::Push)
+                operation.on_read(cx, self, request_index, answer).map(Operation::Push)
             }
             (Operation::Push(operation), Message::ReplicateAck { refusal, .. }) => {
-                operation.on_ack(self, step, (request_index, from), refusal).map(Operation::Push)
+                operation.on_ack(cx, self, (request_index, from), refusal).map(Operation::Push)
             }
             (
                 Operation::KeyCompare(operation),
@@ -597,13 +522,13 @@ impl Shard {
             ) => {
                 let page = (items, known, next);
                 let asked = (request_index, from);
-                operation.on_page(self, step, asked, page, refusal).map(Operation::KeyCompare)
+                operation.on_page(cx, self, asked, page, refusal).map(Operation::KeyCompare)
             }
             (Operation::KeyCompare(operation), Message::ReadReply { answer, .. }) => {
-                operation.on_read(self, step, request_index, answer).map(Operation::KeyCompare)
+                operation.on_read(cx, self, request_index, answer).map(Operation::KeyCompare)
             }
             (Operation::KeyCompare(operation), Message::ReplicateAck { refusal, .. }) if is_own => {
-                operation.on_ack(self, step, request_index, refusal).map(Operation::KeyCompare)
+                operation.on_ack(cx, self, request_index, refusal).map(Operation::KeyCompare)
             }
             // Ignore a response of the wrong type: it is forged, or the peer has a bug.
             (operation, _) => Some(operation),
@@ -611,14 +536,57 @@ impl Shard {
     }
 
     /// Records the end of a push, complete or not.
-    fn end_sending<T: Table>(&mut self, step: &mut StepContext<'_, T>, pair: Pair, has_all: bool) {
-        let standing = self.anti_entropy.pairs.entry(pair).or_default();
+    fn on_push_finished<T: Table>(&mut self, cx: &mut Context<'_, T>, pair: Pair, has_all: bool) {
+        let standing = self.pairs.entry(pair).or_default();
         standing.is_sending = false;
         standing.is_in_arrears = !has_all;
         if has_all {
-            standing.sent = Some(step.now.mono);
+            standing.sent = Some(cx.now.mono);
             sometimes!("a replica was sent what it had missed");
-            self.compare(step, pair, true);
+            self.send_clock(cx, pair, true);
         }
+    }
+}
+
+/// Whether a holder of the token's partition cannot be reached.
+fn lacks_a_holder(view: &ShardView, token: Token) -> bool {
+    let holders = view.layout().map(|it| it.holders(token.partition(it.partitions)));
+    let is_away = |node: &NodeId| Some(*node) != view.me() && !view.reaches(*node);
+    holders.is_some_and(|holders| holders.iter().any(is_away))
+}
+
+/// The other holders of a partition that can be reached, and the number of all its holders.
+/// Members that are given up for dead are not counted: nothing may wait for them.
+fn reachable_peers(view: &ShardView, partition: PartitionId) -> (Vec<NodeId>, usize) {
+    let Some(layout) = view.layout() else { return (Vec::new(), usize::MAX) };
+    let mut holders = layout.holders(partition);
+    holders.retain(|node| view.reaches(*node) || !layout.is_given_up(*node));
+    let is_other = |node: &NodeId| Some(*node) != view.me() && view.reaches(*node);
+    (holders.iter().copied().filter(is_other).collect(), holders.len())
+}
+
+/// Forwards writes whose dots were already known here but that still removed values. Their
+/// messages predate a data loss at their leader, which has since been given those values back.
+/// The other replicas hold the values too, and no clock shows that they are gone.
+pub(super) fn forward_removals<T: Table>(
+    cx: &mut Context<'_, T>,
+    partition: PartitionId,
+    depends_on: Seq,
+    items: &[ReplicaItem],
+) {
+    if items.is_empty() {
+        return;
+    }
+    for node in reachable_peers(cx.view, partition).0 {
+        let nobody_waits = cx.operations.open();
+        let message = Message::Replicate {
+            call: cx.operations.call(nobody_waits, 0),
+            partition,
+            left_ms: WRITE_TIMEOUT_MS,
+            items: items.to_vec(),
+            repair: false,
+            cause: Cause::Write,
+        };
+        cx.send(depends_on, node, message);
     }
 }

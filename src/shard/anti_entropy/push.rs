@@ -7,7 +7,7 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::mem;
 
-use super::Pair;
+use super::{AntiEntropy, Pair};
 use crate::api::Cause;
 use crate::causality::{Dot, NodeId, Object};
 use crate::hash::Key;
@@ -18,7 +18,7 @@ use crate::shard::dispatch::operations::OperationId;
 use crate::shard::message::{Message, Nack, ReadAnswer, ReplicaItem};
 use crate::shard::partition::dot_log::Change;
 use crate::shard::replica::Local;
-use crate::shard::{Seq, Shard, StepContext, Table};
+use crate::shard::{Context, Seq, Table, replica};
 use crate::time::Mono;
 
 /// Maximum messages in flight.
@@ -73,15 +73,15 @@ impl Parcel {
     }
 }
 
-impl Shard {
-    pub(super) fn begin_sending<T: Table>(
-        &mut self,
-        step: &mut StepContext<'_, T>,
+impl PushOp {
+    pub(super) fn begin<T: Table>(
+        cx: &mut Context<'_, T>,
+        anti_entropy: &mut AntiEntropy,
         pair: Pair,
         changes: Vec<Change>,
     ) {
-        let id = self.operations.open();
-        let sending = PushOp {
+        let id = cx.operations.open();
+        let sending = Self {
             id,
             pair,
             left: changes.into(),
@@ -91,15 +91,13 @@ impl Shard {
             sent: BTreeMap::new(),
             questions: 0,
             has_all: true,
-            deadline: step.now.mono,
+            deadline: cx.now.mono,
             next: None,
         };
-        let operation = sending.progress(self, step).map(Operation::Push);
-        self.wait(id, operation);
+        let operation = sending.progress(cx, anti_entropy).map(Operation::Push);
+        cx.wait(id, operation);
     }
-}
 
-impl PushOp {
     /// The time of the next timer event.
     pub(in crate::shard) fn wake(&self) -> Mono {
         self.next.map_or(self.deadline, |next| next.min(self.deadline))
@@ -108,21 +106,21 @@ impl PushOp {
     /// Handles a local read that had to wait for the disk or for a lock.
     pub(in crate::shard) fn on_read<T: Table>(
         mut self,
-        shard: &mut Shard,
-        step: &mut StepContext<'_, T>,
+        cx: &mut Context<'_, T>,
+        anti_entropy: &mut AntiEntropy,
         request_index: usize,
         answer: ReadAnswer,
     ) -> Option<Self> {
         let Some(change) = self.reading.remove(&request_index) else { return Some(self) };
         self.pack(change, answer, Seq(0));
-        self.progress(shard, step)
+        self.progress(cx, anti_entropy)
     }
 
     /// Handles the peer's acknowledgement or refusal.
     pub(in crate::shard) fn on_ack<T: Table>(
         mut self,
-        shard: &mut Shard,
-        step: &mut StepContext<'_, T>,
+        cx: &mut Context<'_, T>,
+        anti_entropy: &mut AntiEntropy,
         (request_index, from): (usize, NodeId),
         refusal: Option<Nack>,
     ) -> Option<Self> {
@@ -152,31 +150,31 @@ impl PushOp {
                 self.alone.clear();
             }
         }
-        self.progress(shard, step)
+        self.progress(cx, anti_entropy)
     }
 
     /// Resumes after the rate limit, or gives up on a silent peer.
     pub(in crate::shard) fn on_timer<T: Table>(
         mut self,
-        shard: &mut Shard,
-        step: &mut StepContext<'_, T>,
+        cx: &mut Context<'_, T>,
+        anti_entropy: &mut AntiEntropy,
     ) -> Option<Self> {
-        if step.now.mono >= self.deadline {
+        if cx.now.mono >= self.deadline {
             self.give_up();
         }
-        self.advance(shard, step)
+        self.advance(cx, anti_entropy)
     }
 
     /// Gives up if the peer became unreachable.
     pub(in crate::shard) fn on_reach<T: Table>(
         mut self,
-        shard: &mut Shard,
-        step: &mut StepContext<'_, T>,
+        cx: &mut Context<'_, T>,
+        anti_entropy: &mut AntiEntropy,
     ) -> Option<Self> {
-        if !shard.reaches(self.pair.1) {
+        if !cx.view.reaches(self.pair.1) {
             self.give_up();
         }
-        self.advance(shard, step)
+        self.advance(cx, anti_entropy)
     }
 
     fn give_up(&mut self) {
@@ -191,11 +189,11 @@ impl PushOp {
     /// Extends the deadline after a response, and continues.
     fn progress<T: Table>(
         mut self,
-        shard: &mut Shard,
-        step: &mut StepContext<'_, T>,
+        cx: &mut Context<'_, T>,
+        anti_entropy: &mut AntiEntropy,
     ) -> Option<Self> {
-        self.be_patient(step.now.mono);
-        self.advance(shard, step)
+        self.be_patient(cx.now.mono);
+        self.advance(cx, anti_entropy)
     }
 
     fn be_patient(&mut self, now: Mono) {
@@ -204,35 +202,35 @@ impl PushOp {
 
     fn advance<T: Table>(
         mut self,
-        shard: &mut Shard,
-        step: &mut StepContext<'_, T>,
+        cx: &mut Context<'_, T>,
+        anti_entropy: &mut AntiEntropy,
     ) -> Option<Self> {
         self.next = None;
         while self.sent.len() < WINDOW {
-            self.read_more(shard, step);
+            self.read_more(cx);
             if self.ready.items.is_empty() || !self.ready.is_full() && !self.reading.is_empty() {
                 break;
             }
-            self.next = shard.anti_entropy.pace.wait(step.now.mono);
+            self.next = cx.repairs.pace.wait(cx.now.mono);
             if self.next.is_some() {
                 if self.sent.is_empty() && self.reading.is_empty() {
                     // Only the rate limit is holding this push back, so do not time out.
-                    self.be_patient(step.now.mono);
+                    self.be_patient(cx.now.mono);
                 }
                 return Some(self);
             }
-            self.send(shard, step);
+            self.send(cx);
         }
         let is_done = self.left.is_empty() && self.alone.is_empty() && self.ready.items.is_empty();
         if is_done && self.reading.is_empty() && self.sent.is_empty() {
-            shard.end_sending(step, self.pair, self.has_all);
+            anti_entropy.on_push_finished(cx, self.pair, self.has_all);
             return None;
         }
         Some(self)
     }
 
     /// Reads the keys for the next message.
-    fn read_more<T: Table>(&mut self, shard: &mut Shard, step: &mut StepContext<'_, T>) {
+    fn read_more<T: Table>(&mut self, cx: &mut Context<'_, T>) {
         if self.ready.items.is_empty() && self.reading.is_empty() {
             self.ready.keys_max = if self.alone.is_empty() { KEYS_MAX } else { 1 };
         }
@@ -241,19 +239,19 @@ impl PushOp {
         {
             let from = if self.ready.keys_max == 1 { &mut self.alone } else { &mut self.left };
             let Some(change) = from.pop_front() else { return };
-            self.read(shard, step, change);
+            self.read(cx, change);
         }
     }
 
     /// Reads a key's current object, which reflects at least the events that the peer lacks.
-    fn read<T: Table>(&mut self, shard: &mut Shard, step: &mut StepContext<'_, T>, change: Change) {
+    fn read<T: Table>(&mut self, cx: &mut Context<'_, T>, change: Change) {
         let (partition, _) = self.pair;
-        match shard.read_here(step, partition, &change.key, u32::MAX, true) {
+        match replica::read_local(cx, partition, &change.key, u32::MAX, true) {
             Local::Answer(answer, depends_on) => self.pack(change, answer, depends_on),
             Local::Blocked => {
                 let request_index = self.next_question();
                 let message = Message::Read {
-                    call: shard.operations.call(self.id, request_index),
+                    call: cx.operations.call(self.id, request_index),
                     partition,
                     key: change.key.clone(),
                     full_up_to: u32::MAX,
@@ -262,7 +260,7 @@ impl PushOp {
                     write: None,
                 };
                 self.reading.insert(request_index, change);
-                shard.send_home(step, Seq(0), message);
+                cx.send_local(Seq(0), message);
             }
         }
     }
@@ -296,22 +294,22 @@ impl PushOp {
         self.ready.depends_on = self.ready.depends_on.max(depends_on);
     }
 
-    fn send<T: Table>(&mut self, shard: &mut Shard, step: &mut StepContext<'_, T>) {
+    fn send<T: Table>(&mut self, cx: &mut Context<'_, T>) {
         let Parcel { items, changes, bytes, depends_on, .. } = mem::take(&mut self.ready);
-        shard.counters.synced += u64::try_from(items.len()).expect("a message holds few keys");
-        shard.anti_entropy.pace.spend(step.now.mono, MESSAGE_BYTES + bytes);
+        cx.counters.synced += u64::try_from(items.len()).expect("a message holds few keys");
+        cx.repairs.pace.spend(cx.now.mono, MESSAGE_BYTES + bytes);
         let request_index = self.next_question();
         self.sent.insert(request_index, changes);
         let (partition, to) = self.pair;
         let message = Message::Replicate {
-            call: shard.operations.call(self.id, request_index),
+            call: cx.operations.call(self.id, request_index),
             partition,
             left_ms: WRITE_TIMEOUT_MS,
             items,
             repair: false,
             cause: Cause::Sync,
         };
-        shard.send(step, depends_on, to, message);
+        cx.send(depends_on, to, message);
     }
 }
 

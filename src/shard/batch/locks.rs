@@ -19,16 +19,16 @@ use bytes::Bytes;
 use crate::api::{BatchKind, Fault, Item};
 use crate::causality::{Entry, NodeId, Object, VersionVector};
 use crate::hash::{Key, PartitionId, Token};
-use crate::limits::{SHARDS_MAX, UNDURABLE_BYTES_MAX};
+use crate::limits::{SHARDS_MAX, TIMEOUT_MS_MAX, UNDURABLE_BYTES_MAX};
 use crate::marks::sometimes;
 use crate::planted::{Bug, planted};
-use crate::shard::dedup::requests::Named;
-use crate::shard::dispatch::parked::{Queue, Waiting};
+use crate::shard::dedup::requests::WriteIdentity;
+use crate::shard::dispatch::parked::Waiting;
 use crate::shard::message::{CallId, HoldWork, Message, Nack, ReplicaItem};
 use crate::shard::partition::{Made, Seen, Write};
 use crate::shard::replica::REPLICATED_BYTES_MAX;
 use crate::shard::table::{Group, Lookup, Record, Records};
-use crate::shard::{Seq, Shard, StepContext, Table, coordinator};
+use crate::shard::{Context, Seq, Table, coordinator, replica};
 
 /// Maximum lock requests per batch: one for each shard.
 pub(in crate::shard) const HOLD_QUESTIONS: usize = SHARDS_MAX as usize;
@@ -69,310 +69,103 @@ enum Change {
     Merge(PartitionId, ReplicaItem),
 }
 
-impl Shard {
-    /// Starts locking this shard's keys of a batch.
-    pub(in crate::shard) fn on_hold<T: Table>(
-        &mut self,
-        step: &mut StepContext<'_, T>,
-        from: NodeId,
-        address: Address,
-        work: HoldWork,
-    ) {
-        if Some(from) != self.me() {
-            return;
-        }
-        if let Err(fault) = self.check_part(step, &work) {
-            return self.answer_hold(step, address, Some(fault));
-        }
-        let is_owed = matches!(&work, HoldWork::Put { kind, .. } if kind.is_owed());
-        let mut left: Vec<Change> = match work {
-            HoldWork::Put { rid, given, attempt, kind, items } => items
-                .into_iter()
-                .map(|(partition, Item { key, value, expiry })| {
-                    let (seen, hlc) = match kind {
-                        // A replay supersedes nothing: only wall clocks could tell what it would
-                        // have replaced, and they may be wrong.
-                        BatchKind::Finish(logged) => (Seen::Upto(VersionVector::new()), logged),
-                        BatchKind::Any | BatchKind::Isolated | BatchKind::Part => {
-                            (Seen::All, self.timestamp(step.now))
-                        }
-                    };
-                    let named = given.map(|id| Named::of_item(id, kind, &key, &value));
-                    let (keeps_losers, is_ordered) =
-                        (self.keeps_losers(&key), self.orders_writes(&key));
-                    let (value, done, keeps_value) = (Some(value), None, false);
-                    let write = Write {
-                        key,
-                        value,
-                        expiry,
-                        seen,
-                        hlc,
-                        rid,
-                        named,
-                        attempt,
-                        done,
-                        keeps_value,
-                        keeps_losers,
-                        is_ordered,
-                    };
-                    Change::Put(partition, write)
-                })
-                .collect(),
-            HoldWork::Merge(items) => {
-                items.into_iter().map(|(partition, item)| Change::Merge(partition, item)).collect()
+/// Applies one change. Returns the new record (or as `Err` the unchanged one), and the item to
+/// replicate.
+fn apply_change<T: Table>(
+    cx: &mut Context<'_, T>,
+    change: Change,
+    stored: &Object,
+) -> (Result<Record, Record>, Option<(PartitionId, ReplicaItem)>) {
+    let (key, partition) = (change.key().clone(), change.partition());
+    let (record, item) = match change {
+        Change::Put(_, write) => {
+            let owned = cx.partitions.owned_mut(partition).expect("it was checked as owned");
+            let minted = owned.mint(stored.clone(), write, cx.now.unix_ms);
+            if let Some(stamp) = minted.stamp() {
+                cx.requests.note(key.token, stamp, cx.now.mono);
             }
-        };
-        left.sort_unstable_by(|one, other| other.key().cmp(one.key()));
-        let taken = Vec::with_capacity(left.len());
-        let replaced =
-            self.batches.locks.parts.insert(address.batch, Part { address, is_owed, left, taken });
-        assert!(replaced.is_none(), "a batch asks each shard once");
-        self.gather(step, address.batch);
-    }
-
-    /// Continues locking keys until one is blocked or all are locked.
-    pub(in crate::shard) fn gather<T: Table>(&mut self, step: &mut StepContext<'_, T>, batch: u64) {
-        let Some(mut part) = self.batches.locks.parts.remove(&batch) else { return };
-        while let Some(change) = part.left.last() {
-            let token = change.key().token;
-            // Keys with the same token share one lock.
-            let is_held = part.taken.last().is_some_and(|(last, _)| last.key().token == token);
-            if !is_held && self.queues.parked.blocks(token) {
-                sometimes!("a batch waited for a key");
-                return self.wait_for(step, token, batch, part);
-            }
-            let row_len =
-                self.replica_set(change.partition()).map_or(0, |replica_set| replica_set.len());
-            let mut stored = match step.table.get(change.key()).0 {
-                Lookup::Found(object) => object,
-                Lookup::Absent => Object::default(),
-                // The only replica has no peer to repair from; a new value is better than none.
-                Lookup::Unknown if row_len == 1 => Object::default(),
-                Lookup::Unknown => {
-                    self.refuse(step, &part, Fault::Damaged { damaged: 1 });
-                    return;
+            let (record, item) = match minted.made {
+                Made::Change(record) => {
+                    let item = owned.item(&record);
+                    (Some(*record), item)
                 }
-                Lookup::Cold => {
-                    self.queues.parked.await_record(token);
-                    return self.wait_for(step, token, batch, part);
-                }
+                Made::Nothing(item, noted) => (noted.map(|record| *record), *item),
             };
-            if !is_held {
-                self.queues.parked.hold(token);
+            (record, Some((partition, item)))
+        }
+        Change::Merge(_, item) => {
+            let newest = item.object.entries.iter().map(|entry| entry.hlc).max();
+            if newest.is_some_and(|hlc| !cx.observe_timestamp(hlc)) {
+                cx.counters.clock_skews += 1;
             }
-            let mut change = part.left.pop().expect("it was there just now");
-            if let Change::Put(_, write) = &mut change {
-                // Another attempt may have been applied, or the id fenced, while this one waited
-                // for locks.
-                if let Err(fault) = self.check_named(token, write.named)
-                    && !(part.is_owed && is_reuse(&fault))
-                {
-                    if !is_held {
-                        part.taken.push((change, stored));
+            (replica::absorb(cx, partition, Some(stored.clone()), item), None)
+        }
+    };
+    let stands = || Record::without_event(key, partition, stored.clone());
+    (record.ok_or_else(stands), item)
+}
+
+/// Whether this shard can do its part.
+fn check_part<T: Table>(cx: &Context<'_, T>, work: &HoldWork) -> Result<(), Fault> {
+    let undurable = cx.table.undurable_bytes();
+    let too_much = || Err(coordinator::overloaded("too many writes are waiting for the disk"));
+    match work {
+        HoldWork::Put { given, kind, items, .. } => {
+            for (partition, Item { key, value, .. }) in items {
+                let identity = given.map(|id| WriteIdentity::of_item(id, *kind, key, value));
+                match cx.requests.check_identity(key.token, identity) {
+                    Err(fault) if kind.is_owed() && is_reuse(&fault) => {
+                        sometimes!("a part of a logged batch was owed under a used id");
                     }
-                    self.refuse(step, &part, fault);
-                    return;
+                    checked => checked?,
                 }
-                write.done = self.done(token, write.named);
-            }
-            let owned = self.partitions.owned(change.partition()).expect("it was checked as owned");
-            if !matches!(&change, Change::Put(_, write) if owned.has_noted(write, &stored)) {
-                change.leave_out_what_goes(&mut stored);
-            }
-            part.taken.push((change, stored));
-        }
-        let address = part.address;
-        self.batches.locks.parts.insert(batch, part);
-        self.answer_hold(step, address, None);
-    }
-
-    /// Fails a part that cannot get its locks because the wait queue is full or it timed out.
-    pub(in crate::shard) fn refuse_part<T: Table>(
-        &mut self,
-        step: &mut StepContext<'_, T>,
-        batch: u64,
-        why: Nack,
-    ) {
-        if let Some(part) = self.batches.locks.parts.remove(&batch) {
-            let fault = self.fault_of(why);
-            self.refuse(step, &part, fault);
-        }
-    }
-
-    /// Writes this part, now that every shard holds its locks.
-    pub(in crate::shard) fn on_apply<T: Table>(
-        &mut self,
-        step: &mut StepContext<'_, T>,
-        from: NodeId,
-        call: CallId,
-        batch: u64,
-        parts: u16,
-    ) {
-        if Some(from) != self.me() {
-            return;
-        }
-        let part = self.batches.locks.parts.remove(&batch).expect("what is applied was held");
-        assert!(part.left.is_empty(), "a batch is applied when all its keys are held");
-        let tokens = part.tokens();
-        let mut records = Records::with_capacity(part.taken.len());
-        let mut items = Vec::new();
-        let mut unchanged = None;
-        for (change, stored) in part.taken {
-            let (record, item) = self.change(step, change, &stored);
-            match record {
-                Ok(record) => records.push(Box::new(record)),
-                Err(again) => unchanged = unchanged.or(Some(again)),
-            }
-            items.extend(item);
-        }
-        if records.is_empty() {
-            // The log waits for one part per participating shard, so an empty part would stall it.
-            records.extend(unchanged.map(Box::new));
-        }
-        let group = (parts > 1).then_some(Group { id: batch, parts });
-        let depends_on = self.partitions.store(step.table, records, group);
-        self.let_go(tokens);
-        self.send_home(step, depends_on, Message::Applied { call, items });
-    }
-
-    /// Releases the locks of an aborted batch.
-    pub(in crate::shard) fn on_release(&mut self, from: NodeId, batch: u64) {
-        if Some(from) == self.me()
-            && let Some(part) = self.batches.locks.parts.remove(&batch)
-        {
-            self.let_go(part.tokens());
-        }
-    }
-
-    /// Applies one change. Returns the new record (or as `Err` the unchanged one), and the item to
-    /// replicate.
-    fn change<T: Table>(
-        &mut self,
-        step: &StepContext<'_, T>,
-        change: Change,
-        stored: &Object,
-    ) -> (Result<Record, Record>, Option<(PartitionId, ReplicaItem)>) {
-        let (key, partition) = (change.key().clone(), change.partition());
-        let (record, item) = match change {
-            Change::Put(_, write) => {
-                let owned = self.partitions.owned_mut(partition).expect("it was checked as owned");
-                let minted = owned.mint(stored.clone(), write, step.now.unix_ms);
-                if let Some(stamp) = minted.stamp() {
-                    self.dedup.requests.note(key.token, stamp, step.now.mono);
-                }
-                let (record, item) = match minted.made {
-                    Made::Change(record) => {
-                        let item = owned.item(&record);
-                        (Some(*record), item)
-                    }
-                    Made::Nothing(item, noted) => (noted.map(|record| *record), *item),
-                };
-                (record, Some((partition, item)))
-            }
-            Change::Merge(_, item) => {
-                let newest = item.object.entries.iter().map(|entry| entry.hlc).max();
-                if newest.is_some_and(|hlc| !self.observe_timestamp(hlc, step.now)) {
-                    self.counters.clock_skews += 1;
-                }
-                (self.absorb(step.now.mono, partition, Some(stored.clone()), item), None)
-            }
-        };
-        let stands = || Record::without_event(key, partition, stored.clone());
-        (record.ok_or_else(stands), item)
-    }
-
-    /// Whether this shard can do its part.
-    fn check_part<T: Table>(
-        &self,
-        step: &StepContext<'_, T>,
-        work: &HoldWork,
-    ) -> Result<(), Fault> {
-        let undurable = step.table.undurable_bytes();
-        let too_much = || Err(coordinator::overloaded("too many writes are waiting for the disk"));
-        match work {
-            HoldWork::Put { given, kind, items, .. } => {
-                for (partition, Item { key, value, .. }) in items {
-                    let named = given.map(|id| Named::of_item(id, *kind, key, value));
-                    match self.check_named(key.token, named) {
-                        Err(fault) if kind.is_owed() && is_reuse(&fault) => {
-                            sometimes!("a part of a logged batch was owed under a used id");
-                        }
-                        checked => checked?,
-                    }
-                    let owned =
-                        self.partitions.owned(*partition).filter(|_| self.serves(*partition));
-                    let owned = owned.ok_or_else(|| self.fault_of(Nack::NotOwner))?;
-                    if let Some(why) = owned.why_not_minting() {
-                        return Err(self.unavailable_here(why));
-                    }
-                }
-                if undurable > UNDURABLE_BYTES_MAX {
-                    return too_much();
-                }
-                if step.table.is_full() {
-                    return Err(Fault::DiskFull);
-                }
-                if step.table.is_out_of_memory() {
-                    return Err(Fault::OutOfMemory);
+                let owned = cx.partitions.owned(*partition).filter(|_| cx.view.serves(*partition));
+                let owned = owned.ok_or_else(|| cx.view.fault_of(Nack::NotOwner))?;
+                if let Some(why) = owned.why_not_minting() {
+                    return Err(cx.view.unavailable_here(why));
                 }
             }
-            HoldWork::Merge(items) => {
-                let layout = self.layout().ok_or_else(|| self.fault_of(Nack::NotOwner))?;
-                for (partition, item) in items {
-                    let is_right = item.key.token.partition(layout.partitions) == *partition;
-                    if !is_right || self.partitions.owned(*partition).is_none() {
-                        return Err(self.fault_of(Nack::NotOwner));
-                    }
-                }
-                if undurable > REPLICATED_BYTES_MAX {
-                    return too_much();
-                }
-                let has_values = items.iter().any(|(_, item)| !item.object.entries.is_empty());
-                if has_values && step.table.is_full() {
-                    return Err(Fault::DiskFull);
-                }
-                if has_values && step.table.is_out_of_memory() {
-                    return Err(Fault::OutOfMemory);
-                }
+            if undurable > UNDURABLE_BYTES_MAX {
+                return too_much();
+            }
+            if cx.table.is_full() {
+                return Err(Fault::DiskFull);
+            }
+            if cx.table.is_out_of_memory() {
+                return Err(Fault::OutOfMemory);
             }
         }
-        Ok(())
-    }
-
-    /// Parks a part in the queue of a blocked token.
-    fn wait_for<T: Table>(
-        &mut self,
-        step: &mut StepContext<'_, T>,
-        token: Token,
-        batch: u64,
-        part: Part,
-    ) {
-        self.batches.locks.parts.insert(batch, part);
-        self.park(step, token, Waiting::Part { batch });
-    }
-
-    fn refuse<T: Table>(&mut self, step: &mut StepContext<'_, T>, part: &Part, fault: Fault) {
-        self.let_go(part.tokens());
-        self.answer_hold(step, part.address, Some(fault));
-    }
-
-    fn answer_hold<T: Table>(
-        &mut self,
-        step: &mut StepContext<'_, T>,
-        address: Address,
-        refusal: Option<Fault>,
-    ) {
-        let Address { call, partition, .. } = address;
-        self.send_home(step, Seq(0), Message::Held { call, partition, refusal });
-    }
-
-    fn let_go(&mut self, tokens: Vec<Token>) {
-        for token in tokens {
-            if self.queues.parked.release(token) {
-                self.queues.freed.push_back((token, Queue::Record));
+        HoldWork::Merge(items) => {
+            let layout = cx.view.layout().ok_or_else(|| cx.view.fault_of(Nack::NotOwner))?;
+            for (partition, item) in items {
+                let is_right = item.key.token.partition(layout.partitions) == *partition;
+                if !is_right || cx.partitions.owned(*partition).is_none() {
+                    return Err(cx.view.fault_of(Nack::NotOwner));
+                }
+            }
+            if undurable > REPLICATED_BYTES_MAX {
+                return too_much();
+            }
+            let has_values = items.iter().any(|(_, item)| !item.object.entries.is_empty());
+            if has_values && cx.table.is_full() {
+                return Err(Fault::DiskFull);
+            }
+            if has_values && cx.table.is_out_of_memory() {
+                return Err(Fault::OutOfMemory);
             }
         }
     }
+    Ok(())
+}
+
+fn refuse<T: Table>(cx: &mut Context<'_, T>, part: &Part, fault: Fault) {
+    cx.queues.unlock(part.tokens());
+    answer_hold(cx, part.address, Some(fault));
+}
+
+fn answer_hold<T: Table>(cx: &mut Context<'_, T>, address: Address, refusal: Option<Fault>) {
+    let Address { call, partition, .. } = address;
+    cx.send_local(Seq(0), Message::Held { call, partition, refusal });
 }
 
 /// Whether a write was refused because its id belongs to another request.
@@ -399,6 +192,200 @@ impl BatchLocks {
     /// Number of batches in which this shard takes part.
     pub(in crate::shard) fn len(&self) -> usize {
         self.parts.len()
+    }
+
+    /// Starts locking this shard's keys of a batch.
+    pub(in crate::shard) fn on_hold<T: Table>(
+        &mut self,
+        cx: &mut Context<'_, T>,
+        from: NodeId,
+        address: Address,
+        work: HoldWork,
+    ) {
+        if Some(from) != cx.view.me() {
+            return;
+        }
+        if let Err(fault) = check_part(cx, &work) {
+            return answer_hold(cx, address, Some(fault));
+        }
+        let is_owed = matches!(&work, HoldWork::Put { kind, .. } if kind.is_owed());
+        let mut left: Vec<Change> = match work {
+            HoldWork::Put { rid, given, attempt, kind, items } => items
+                .into_iter()
+                .map(|(partition, Item { key, value, expiry })| {
+                    let (seen, hlc) = match kind {
+                        // A replay supersedes nothing: only wall clocks could tell what it would
+                        // have replaced, and they may be wrong.
+                        BatchKind::Finish(logged) => (Seen::Upto(VersionVector::new()), logged),
+                        BatchKind::Any | BatchKind::Isolated | BatchKind::Part => {
+                            (Seen::All, cx.timestamp())
+                        }
+                    };
+                    let identity = given.map(|id| WriteIdentity::of_item(id, kind, &key, &value));
+                    let (keeps_losers, is_ordered) =
+                        (cx.view.keeps_losers(&key), cx.view.orders_writes(&key));
+                    let (value, done, keeps_value) = (Some(value), None, false);
+                    let write = Write {
+                        key,
+                        value,
+                        expiry,
+                        seen,
+                        hlc,
+                        rid,
+                        identity,
+                        attempt,
+                        done,
+                        keeps_value,
+                        keeps_losers,
+                        is_ordered,
+                    };
+                    Change::Put(partition, write)
+                })
+                .collect(),
+            HoldWork::Merge(items) => {
+                items.into_iter().map(|(partition, item)| Change::Merge(partition, item)).collect()
+            }
+        };
+        left.sort_unstable_by(|one, other| other.key().cmp(one.key()));
+        let taken = Vec::with_capacity(left.len());
+        let replaced = self.parts.insert(address.batch, Part { address, is_owed, left, taken });
+        assert!(replaced.is_none(), "a batch asks each shard once");
+        self.lock_keys(cx, address.batch);
+    }
+
+    /// Continues locking keys until one is blocked or all are locked.
+    pub(in crate::shard) fn lock_keys<T: Table>(&mut self, cx: &mut Context<'_, T>, batch: u64) {
+        let Some(mut part) = self.parts.remove(&batch) else { return };
+        while let Some(change) = part.left.last() {
+            let token = change.key().token;
+            // Keys with the same token share one lock.
+            let is_held = part.taken.last().is_some_and(|(last, _)| last.key().token == token);
+            if !is_held && cx.queues.parked.blocks(token) {
+                sometimes!("a batch waited for a key");
+                return self.wait_for(cx, token, batch, part);
+            }
+            let row_len =
+                cx.view.replica_set(change.partition()).map_or(0, |replica_set| replica_set.len());
+            let mut stored = match cx.table.get(change.key()).0 {
+                Lookup::Found(object) => object,
+                Lookup::Absent => Object::default(),
+                // The only replica has no peer to repair from; a new value is better than none.
+                Lookup::Unknown if row_len == 1 => Object::default(),
+                Lookup::Unknown => {
+                    refuse(cx, &part, Fault::Damaged { damaged: 1 });
+                    return;
+                }
+                Lookup::Cold => {
+                    cx.queues.parked.await_record(token);
+                    return self.wait_for(cx, token, batch, part);
+                }
+            };
+            if !is_held {
+                cx.queues.parked.hold(token);
+            }
+            let mut change = part.left.pop().expect("it was there just now");
+            if let Change::Put(_, write) = &mut change {
+                // Another attempt may have been applied, or the id fenced, while this one waited
+                // for locks.
+                if let Err(fault) = cx.requests.check_identity(token, write.identity)
+                    && !(part.is_owed && is_reuse(&fault))
+                {
+                    if !is_held {
+                        part.taken.push((change, stored));
+                    }
+                    refuse(cx, &part, fault);
+                    return;
+                }
+                write.done = cx.requests.earlier_attempt(token, write.identity);
+            }
+            let owned = cx.partitions.owned(change.partition()).expect("it was checked as owned");
+            if !matches!(&change, Change::Put(_, write) if owned.has_noted(write, &stored)) {
+                change.leave_out_what_goes(&mut stored);
+            }
+            part.taken.push((change, stored));
+        }
+        let address = part.address;
+        self.parts.insert(batch, part);
+        answer_hold(cx, address, None);
+    }
+
+    /// Fails a part that cannot get its locks because the wait queue is full or it timed out.
+    pub(in crate::shard) fn refuse_part<T: Table>(
+        &mut self,
+        cx: &mut Context<'_, T>,
+        batch: u64,
+        why: Nack,
+    ) {
+        if let Some(part) = self.parts.remove(&batch) {
+            let fault = cx.view.fault_of(why);
+            refuse(cx, &part, fault);
+        }
+    }
+
+    /// Writes this part, now that every shard holds its locks.
+    pub(in crate::shard) fn on_apply<T: Table>(
+        &mut self,
+        cx: &mut Context<'_, T>,
+        from: NodeId,
+        call: CallId,
+        batch: u64,
+        parts: u16,
+    ) {
+        if Some(from) != cx.view.me() {
+            return;
+        }
+        let part = self.parts.remove(&batch).expect("what is applied was held");
+        assert!(part.left.is_empty(), "a batch is applied when all its keys are held");
+        let tokens = part.tokens();
+        let mut records = Records::with_capacity(part.taken.len());
+        let mut items = Vec::new();
+        let mut unchanged = None;
+        for (change, stored) in part.taken {
+            let (record, item) = apply_change(cx, change, &stored);
+            match record {
+                Ok(record) => records.push(Box::new(record)),
+                Err(again) => unchanged = unchanged.or(Some(again)),
+            }
+            items.extend(item);
+        }
+        if records.is_empty() {
+            // The log waits for one part per participating shard, so an empty part would stall it.
+            records.extend(unchanged.map(Box::new));
+        }
+        let group = (parts > 1).then_some(Group { id: batch, parts });
+        let depends_on = cx.partitions.store(cx.table, records, group);
+        cx.queues.unlock(tokens);
+        cx.send_local(depends_on, Message::Applied { call, items });
+    }
+
+    /// Releases the locks of an aborted batch.
+    pub(in crate::shard) fn on_release<T: Table>(
+        &mut self,
+        cx: &mut Context<'_, T>,
+        from: NodeId,
+        batch: u64,
+    ) {
+        if Some(from) == cx.view.me()
+            && let Some(part) = self.parts.remove(&batch)
+        {
+            cx.queues.unlock(part.tokens());
+        }
+    }
+
+    /// Parks a part in the queue of a blocked token.
+    fn wait_for<T: Table>(
+        &mut self,
+        cx: &mut Context<'_, T>,
+        token: Token,
+        batch: u64,
+        part: Part,
+    ) {
+        self.parts.insert(batch, part);
+        // The batch times out sooner and releases the part.
+        let deadline = cx.now.mono.plus_ms(u64::from(2 * TIMEOUT_MS_MAX));
+        if cx.queues.parked.park(token, deadline, Waiting::Part { batch }).is_err() {
+            self.refuse_part(cx, batch, Nack::Overloaded);
+        }
     }
 }
 
@@ -471,7 +458,7 @@ mod tests {
         let left = |done: Option<Stamp>| {
             let (key, value) = (Key::plain("k"), Some(Bytes::from_static(b"again")));
             let (expiry, seen, hlc) = (Expiry::Never, Seen::All, Hlc(1));
-            let (rid, named, keeps_value, keeps_losers) = (0, None, false, false);
+            let (rid, identity, keeps_value, keeps_losers) = (0, None, false, false);
             let write = Write {
                 key,
                 value,
@@ -479,7 +466,7 @@ mod tests {
                 seen,
                 hlc,
                 rid,
-                named,
+                identity,
                 attempt: Attempt::First,
                 done,
                 keeps_value,

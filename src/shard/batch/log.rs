@@ -19,8 +19,9 @@ use crate::causality::Object;
 use crate::hash::{BucketId, Key};
 use crate::marks::sometimes;
 use crate::planted::{Bug, planted};
-use crate::shard::dedup::requests::Named;
-use crate::shard::{Shard, StepContext, Table};
+use crate::shard::batch::logged::LoggedBatchOp;
+use crate::shard::dedup::requests::WriteIdentity;
+use crate::shard::{Context, ShardView, Table};
 use crate::time::Mono;
 
 /// The bucket that holds batch logs.
@@ -128,17 +129,32 @@ impl BatchLog {
     }
 }
 
-impl Shard {
-    /// Refuses a batch log whose id this shard knows from a different request. The check must come
-    /// now, because once the log is written its parts must be applied.
-    pub(in crate::shard) fn check_log(&self, value: Option<&Bytes>) -> Result<(), Fault> {
-        let Some(log) = value.and_then(|value| BatchLog::decode(value)) else { return Ok(()) };
-        let BatchLog { request_id, items, .. } = log;
-        for Item { key, value, .. } in items.iter().filter(|_| request_id.is_given()) {
-            self.check_named(key.token, Some(Named::of_part(request_id, key, value)))?;
-        }
-        Ok(())
+/// Refuses a batch log whose id this shard knows from a different request. The check must come
+/// now, because once the log is written its parts must be applied.
+pub(in crate::shard) fn check_batch_log<T: Table>(
+    cx: &Context<'_, T>,
+    value: Option<&Bytes>,
+) -> Result<(), Fault> {
+    let Some(log) = value.and_then(|value| BatchLog::decode(value)) else { return Ok(()) };
+    let BatchLog { request_id, items, .. } = log;
+    for Item { key, value, .. } in items.iter().filter(|_| request_id.is_given()) {
+        cx.requests
+            .check_identity(key.token, Some(WriteIdentity::of_part(request_id, key, value)))?;
     }
+    Ok(())
+}
+
+/// How long to wait for a batch's coordinator before replaying.
+fn replay_delay_ms(view: &ShardView, log: &Key, is_own: bool) -> u64 {
+    if is_own {
+        return OWN_PATIENCE_MS;
+    }
+    let replica_set =
+        view.layout().map(|layout| layout.row(log.token.partition(layout.partitions)));
+    let place = replica_set
+        .and_then(|replica_set| replica_set.iter().position(|&node| Some(node) == view.me()));
+    let steps = u64::try_from(place.unwrap_or(0)).expect("rows are short");
+    PATIENCE_MS + steps * PATIENCE_STEP_MS
 }
 
 /// Whether a value is the log of a batch that only deletes, for which a full node has room too.
@@ -199,49 +215,34 @@ impl BatchLogs {
         self.due.remove(&log);
         Some(log)
     }
-}
 
-impl Shard {
     /// Updates the replay timers for the logs that this step wrote or deleted.
-    pub(in crate::shard) fn note_batch_logs<T: Table>(&mut self, step: &StepContext<'_, T>) {
-        for (log, is_held) in self.partitions.take_batch_logs() {
+    pub(in crate::shard) fn update<T: Table>(&mut self, cx: &mut Context<'_, T>) {
+        for (log, is_held) in cx.partitions.take_batch_logs() {
             if !is_held {
-                self.batches.logs.forget(&log);
-            } else if !self.batches.logs.due.contains_key(&log) {
-                let at = step.now.mono.plus_ms(self.patience_with(&log, false));
-                self.batches.logs.set(log, at);
+                self.forget(&log);
+            } else if !self.due.contains_key(&log) {
+                let at = cx.now.mono.plus_ms(replay_delay_ms(cx.view, &log, false));
+                self.set(log, at);
             }
         }
     }
 
     /// Schedules the replay of a log found on disk at startup.
-    pub(in crate::shard) fn recall_batch_log(&mut self, now: Mono, log: Key, is_own: bool) {
+    pub(super) fn recover(&mut self, view: &ShardView, now: Mono, log: Key, is_own: bool) {
         sometimes!("a batch was found in the log after a restart");
-        let at = now.plus_ms(self.patience_with(&log, is_own));
-        self.batches.logs.set(log, at);
+        let at = now.plus_ms(replay_delay_ms(view, &log, is_own));
+        self.set(log, at);
     }
 
     /// Replays the batches whose coordinators have timed out.
-    pub(in crate::shard) fn finish_batches<T: Table>(&mut self, step: &mut StepContext<'_, T>) {
-        while let Some(log) = self.batches.logs.take_due(step.now.mono) {
+    pub(in crate::shard) fn on_timer<T: Table>(&mut self, cx: &mut Context<'_, T>) {
+        while let Some(log) = self.take_due(cx.now.mono) {
             if planted(Bug::BatchLeftHalf) {
                 continue;
             }
-            self.finish_batch(step, log);
+            LoggedBatchOp::replay(cx, self, log);
         }
-    }
-
-    /// How long to wait for a batch's coordinator before replaying.
-    fn patience_with(&self, log: &Key, is_own: bool) -> u64 {
-        if is_own {
-            return OWN_PATIENCE_MS;
-        }
-        let replica_set =
-            self.layout().map(|layout| layout.row(log.token.partition(layout.partitions)));
-        let place = replica_set
-            .and_then(|replica_set| replica_set.iter().position(|&node| Some(node) == self.me()));
-        let steps = u64::try_from(place.unwrap_or(0)).expect("rows are short");
-        PATIENCE_MS + steps * PATIENCE_STEP_MS
     }
 }
 

@@ -3,7 +3,7 @@
 
 use bytes::Bytes;
 
-use super::log::BATCH_LOG_BUCKET;
+use super::log::{BATCH_LOG_BUCKET, BatchLogs};
 use crate::api::Scan;
 use crate::causality::Object;
 use crate::hash::{Key, PartitionId, Token};
@@ -11,7 +11,7 @@ use crate::limits::{PAGE_KEYS_MAX, READ_TIMEOUT_MS};
 use crate::shard::dispatch::Operation;
 use crate::shard::dispatch::operations::OperationId;
 use crate::shard::message::{Message, PageOf};
-use crate::shard::{Seq, Shard, StepContext, Table};
+use crate::shard::{Context, Seq, Table};
 use crate::time::Mono;
 
 /// Retry delay for a partition that could not be read, in milliseconds.
@@ -26,24 +26,18 @@ pub(in crate::shard) struct LogRecoveryOp {
     again: Mono,
 }
 
-impl Shard {
+impl LogRecoveryOp {
     /// Scans a newly owned partition for batch logs, if it has any.
-    pub(in crate::shard) fn recall_batch_logs<T: Table>(
-        &mut self,
-        step: &mut StepContext<'_, T>,
-        partition: PartitionId,
-    ) {
-        let Some(layout) = self.layout() else { return };
+    pub(in crate::shard) fn begin<T: Table>(cx: &mut Context<'_, T>, partition: PartitionId) {
+        let Some(layout) = cx.view.layout() else { return };
         let (from, _) = partition.tokens(layout.partitions);
-        if step.table.count(partition, BATCH_LOG_BUCKET) > 0 {
-            let id = self.operations.open();
-            let operation = LogRecoveryOp { id, partition, from, again: step.now.mono };
-            operation.ask(self, step);
+        if cx.table.count(partition, BATCH_LOG_BUCKET) > 0 {
+            let id = cx.operations.open();
+            let operation = Self { id, partition, from, again: cx.now.mono };
+            operation.ask(cx);
         }
     }
-}
 
-impl LogRecoveryOp {
     /// The time of the next timer event.
     pub(in crate::shard) fn wake(&self) -> Mono {
         self.again
@@ -52,34 +46,30 @@ impl LogRecoveryOp {
     /// Handles a page of batch logs, or a refusal.
     pub(in crate::shard) fn on_page<T: Table>(
         mut self,
-        shard: &mut Shard,
-        step: &mut StepContext<'_, T>,
+        cx: &mut Context<'_, T>,
+        batch_logs: &mut BatchLogs,
         (items, next): (Vec<(Key, Object)>, Option<Token>),
         is_refused: bool,
     ) {
         if is_refused {
             // The partition is not readable yet; the timer retries.
-            return shard.wait(self.id, Some(Operation::LogRecovery(self)));
+            return cx.wait(self.id, Some(Operation::LogRecovery(self)));
         }
-        let me = shard.me();
+        let me = cx.view.me();
         for (log, object) in items {
             if let Some(entry) = object.winner() {
                 let is_own = me.is_some_and(|me| entry.dot.actor.tag() == me.tag());
-                shard.recall_batch_log(step.now.mono, log, is_own);
+                batch_logs.recover(cx.view, cx.now.mono, log, is_own);
             }
         }
         if let Some(next) = next {
             self.from = next;
-            self.ask(shard, step);
+            self.ask(cx);
         }
     }
 
     /// Asks for the next page.
-    pub(in crate::shard) fn ask<T: Table>(
-        mut self,
-        shard: &mut Shard,
-        step: &mut StepContext<'_, T>,
-    ) {
+    pub(in crate::shard) fn ask<T: Table>(mut self, cx: &mut Context<'_, T>) {
         let scan = Scan {
             bucket: BATCH_LOG_BUCKET,
             cursor: self.from,
@@ -89,10 +79,10 @@ impl LogRecoveryOp {
             values: false,
         };
         let (partition, left_ms) = (self.partition, READ_TIMEOUT_MS);
-        let call = shard.operations.call(self.id, 0);
+        let call = cx.operations.call(self.id, 0);
         let message = Message::Page { call, partition, scan, of: PageOf::Bucket, left_ms };
-        shard.send_home(step, Seq(0), message);
-        self.again = step.now.mono.plus_ms(AGAIN_MS);
-        shard.wait(self.id, Some(Operation::LogRecovery(self)));
+        cx.send_local(Seq(0), message);
+        self.again = cx.now.mono.plus_ms(AGAIN_MS);
+        cx.wait(self.id, Some(Operation::LogRecovery(self)));
     }
 }

@@ -16,7 +16,7 @@
 use bytes::Bytes;
 
 use super::check_for_doubles;
-use super::log::{BatchLog, COORDINATOR_MS_MAX, Deletion};
+use super::log::{BatchLog, BatchLogs, COORDINATOR_MS_MAX, Deletion};
 use crate::api::{
     Attempt, BatchKind, Expiry, Fault, Item, Level, Op, Outcome, Read, Reply, Request, RequestId,
     WriteContext,
@@ -25,11 +25,13 @@ use crate::causality::{Dot, NodeId};
 use crate::hash::{Key, PartitionId};
 use crate::marks::sometimes;
 use crate::planted::{Bug, planted};
+use crate::shard::consensus::routing;
 use crate::shard::coordinator::{KeyPlacement, left_ms};
 use crate::shard::dispatch::Operation;
 use crate::shard::dispatch::operations::OperationId;
-use crate::shard::{Origin, ReplicaSet, Seq, Shard, StepContext, Table};
-use crate::time::{Mono, Now};
+use crate::shard::write::forward::ForwardOp;
+use crate::shard::{Context, Origin, ReplicaSet, Seq, ShardView, Table, read};
+use crate::time::Mono;
 
 /// The coordinator's retry delay for a part, in milliseconds.
 const AGAIN_MS: u64 = 100;
@@ -100,135 +102,135 @@ enum Stage {
     Closing(Progress),
 }
 
-impl Shard {
+/// Splits a batch into one part for each distinct set of replicas.
+fn split_by_replica_set(
+    view: &ShardView,
+    request: &Request,
+    kind: BatchKind,
+) -> Result<Vec<Part>, Fault> {
+    let Op::Batch { items, .. } = &request.op else { unreachable!("the caller has a batch") };
+    let mut groups = std::collections::BTreeMap::<Vec<NodeId>, (KeyPlacement, Vec<_>)>::new();
+    for item in items {
+        let place = view.place(&item.key)?;
+        let mut members = place.replica_set.to_vec();
+        members.sort_unstable();
+        groups.entry(members).or_insert((place, Vec::new())).1.push(item.clone());
+    }
+    let Request { level, r, w, left_ms, request_id, attempt, ref session, .. } = *request;
+    let part = |(place, items)| {
+        let op = Op::Batch { items, kind };
+        let session = session.clone();
+        let request =
+            Request { level, r, w, left_ms, request_id, attempt, session, ..Request::new(op) };
+        Part { place, request, progress: Progress::Asked, epoch: view.ring_epoch() }
+    };
+    Ok(groups.into_values().map(part).collect())
+}
+
+/// The parts for the deletions of a batch. Their contexts make them safe to repeat.
+fn delete_parts(
+    view: &ShardView,
+    batch: &Request,
+    deletions: Vec<Deletion>,
+) -> Result<Vec<Part>, Fault> {
+    let Request { level, w, .. } = *batch;
+    let part = |Deletion { key, context }| {
+        let place = view.place(&key)?;
+        let op = Op::Delete { key, context: WriteContext::Token(context) };
+        let request = Request { level, w, ..Request::new(op) };
+        Ok(Part { place, request, progress: Progress::Asked, epoch: view.ring_epoch() })
+    };
+    deletions.into_iter().map(part).collect()
+}
+
+/// Makes a delete unconditional if that puts it in order with the conditional writes of its
+/// key. Otherwise a concurrent HSET could keep the deleted fields. Its id makes it safe to
+/// repeat.
+fn order_delete<T: Table>(cx: &mut Context<'_, T>, delete: &mut Request) {
+    let Some(key) = delete.op.key().cloned() else { return };
+    let op = Op::Delete { key, context: WriteContext::Known };
+    let ordered = Request { op, request_id: Some(cx.new_request_id()), ..delete.clone() };
+    if routing::uses_log(cx, &ordered) {
+        *delete = ordered;
+    }
+}
+
+impl LoggedBatchOp {
     /// Starts a logged batch, because no reachable node replicates all its keys.
-    pub(in crate::shard) fn begin_logged_batch<T: Table>(
-        &mut self,
-        step: &mut StepContext<'_, T>,
+    pub(super) fn begin<T: Table>(
+        cx: &mut Context<'_, T>,
         origin: Origin,
         (request, deletions): (Request, Vec<Deletion>),
         replica_sets: &[(ReplicaSet, usize)],
     ) -> Result<(), Fault> {
         for (replica_set, needed) in replica_sets {
-            self.check_reach(replica_set, *needed)?;
+            cx.view.check_reach(replica_set, *needed)?;
         }
-        self.check_clock(step.now, &request.op)?;
-        let request_id = request.request_id.unwrap_or_else(|| self.new_request_id(step.now));
+        cx.check_clock(&request.op)?;
+        let request_id = request.request_id.unwrap_or_else(|| cx.new_request_id());
         let left_ms = request.left_ms.min(COORDINATOR_MS_MAX);
-        let deadline = step.now.mono.plus_ms(u64::from(left_ms));
+        let deadline = cx.now.mono.plus_ms(u64::from(left_ms));
         let mut request = Request { request_id: Some(request_id), left_ms, ..request };
         let Op::Batch { items, .. } = &mut request.op else {
             unreachable!("the caller matched a batch")
         };
         for Item { expiry, .. } in items.iter_mut() {
             if let Expiry::After(ms) = *expiry {
-                *expiry = Expiry::At(step.now.unix_ms.saturating_add(ms));
+                *expiry = Expiry::At(cx.now.unix_ms.saturating_add(ms));
             }
         }
         check_for_doubles(items)?;
         let bytes = items.iter().map(Item::bytes).sum();
-        self.has_room_for(bytes)?;
+        super::check_room(cx, bytes)?;
         let log = BatchLog::key(request_id);
-        let place = self.place(&log)?;
-        self.check_reach(&place.replica_set, Level::Quorum.required(place.replica_set.len()))?;
+        let place = cx.view.place(&log)?;
+        cx.view.check_reach(&place.replica_set, Level::Quorum.required(place.replica_set.len()))?;
         let (count, events) = (u32::try_from(items.len()).unwrap_or(u32::MAX), Vec::new());
         let client = Client { origin, request_id, count, events };
         let logged = BatchLog { deletions, ..BatchLog::new(request_id, items.clone()) };
         let value = logged.encode();
-        let mut parts = self.parts_of(&request, BatchKind::Part)?;
-        for mut part in self.delete_parts(&request, logged.deletions)? {
-            self.order_delete(step.now, &mut part.request);
+        let mut parts = split_by_replica_set(cx.view, &request, BatchKind::Part)?;
+        for mut part in delete_parts(cx.view, &request, logged.deletions)? {
+            order_delete(cx, &mut part.request);
             parts.push(part);
         }
         sometimes!("a batch was logged because no node owns all of it");
-        let id = self.operations.open();
+        let id = cx.operations.open();
         let (stage, context) = (Stage::Logging, Bytes::new());
         let client = Some(client);
-        let operation =
-            LoggedBatchOp { id, client, log: log.clone(), context, parts, stage, deadline };
+        let operation = Self { id, client, log: log.clone(), context, parts, stage, deadline };
         let context = WriteContext::Known;
         let put = Op::Put { key: log, value, context, expiry: Expiry::Never };
-        let put = operation.about_log(step, put);
+        let put = operation.about_log(cx, put);
         let level = if planted(Bug::BatchLogOfOne) { Level::One } else { put.level };
         let put = Request { request_id: Some(request_id), level, ..put };
-        operation.ask(self, step, LOG_QUESTION, place, put);
-        self.wait(id, Some(Operation::LoggedBatch(Box::new(operation))));
+        operation.ask(cx, LOG_QUESTION, place, put);
+        cx.wait(id, Some(Operation::LoggedBatch(Box::new(operation))));
         Ok(())
     }
 
     /// Replays a batch whose log is stored here, unless it turns out to be complete.
-    pub(in crate::shard) fn finish_batch<T: Table>(
-        &mut self,
-        step: &mut StepContext<'_, T>,
-        log: Key,
-    ) {
-        let id = self.operations.open();
-        let deadline = step.now.mono.plus_ms(u64::from(FINISH_MS));
+    pub(super) fn replay<T: Table>(cx: &mut Context<'_, T>, batch_logs: &mut BatchLogs, log: Key) {
+        let id = cx.operations.open();
+        let deadline = cx.now.mono.plus_ms(u64::from(FINISH_MS));
         // Schedule another replay in case this one fails. Success deletes the log and its timer.
-        self.batches.logs.set(log.clone(), deadline.plus_ms(FINISH_PAUSE_MS));
+        batch_logs.set(log.clone(), deadline.plus_ms(FINISH_PAUSE_MS));
         let (stage, context, parts) = (Stage::ReadOp, Bytes::new(), Vec::new());
         let operation =
-            LoggedBatchOp { id, client: None, log: log.clone(), context, parts, stage, deadline };
+            Self { id, client: None, log: log.clone(), context, parts, stage, deadline };
         // Read at `strict`, because the log may have reached only this node. A majority must hold
         // it before any part is written, so that a later replay cannot mistake the batch for
         // complete.
-        let request = operation.about_log(step, Op::Get { key: log });
+        let request = operation.about_log(cx, Op::Get { key: log });
         let level = if planted(Bug::BatchLogOfOne) { request.level } else { Level::Strict };
         let request = Request { level, ..request };
-        let call = self.operations.call(id, LOG_QUESTION);
-        let node = self.me().expect("a shard that holds a log knows its node");
-        if self.begin_read(step, Origin::Peer { node, call }, &request).is_ok() {
-            self.wait(id, Some(Operation::LoggedBatch(Box::new(operation))));
+        let call = cx.operations.call(id, LOG_QUESTION);
+        let node = cx.view.me().expect("a shard that holds a log knows its node");
+        if read::begin(cx, Origin::Peer { node, call }, &request).is_ok() {
+            cx.wait(id, Some(Operation::LoggedBatch(Box::new(operation))));
         }
     }
 
-    /// Splits a batch into one part for each distinct set of replicas.
-    fn parts_of(&self, request: &Request, kind: BatchKind) -> Result<Vec<Part>, Fault> {
-        let Op::Batch { items, .. } = &request.op else { unreachable!("the caller has a batch") };
-        let mut groups = std::collections::BTreeMap::<Vec<NodeId>, (KeyPlacement, Vec<_>)>::new();
-        for item in items {
-            let place = self.place(&item.key)?;
-            let mut members = place.replica_set.to_vec();
-            members.sort_unstable();
-            groups.entry(members).or_insert((place, Vec::new())).1.push(item.clone());
-        }
-        let Request { level, r, w, left_ms, request_id, attempt, ref session, .. } = *request;
-        let part = |(place, items)| {
-            let op = Op::Batch { items, kind };
-            let session = session.clone();
-            let request =
-                Request { level, r, w, left_ms, request_id, attempt, session, ..Request::new(op) };
-            Part { place, request, progress: Progress::Asked, epoch: self.ring_epoch() }
-        };
-        Ok(groups.into_values().map(part).collect())
-    }
-
-    /// The parts for the deletions of a batch. Their contexts make them safe to repeat.
-    fn delete_parts(&self, batch: &Request, deletions: Vec<Deletion>) -> Result<Vec<Part>, Fault> {
-        let Request { level, w, .. } = *batch;
-        let part = |Deletion { key, context }| {
-            let place = self.place(&key)?;
-            let op = Op::Delete { key, context: WriteContext::Token(context) };
-            let request = Request { level, w, ..Request::new(op) };
-            Ok(Part { place, request, progress: Progress::Asked, epoch: self.ring_epoch() })
-        };
-        deletions.into_iter().map(part).collect()
-    }
-
-    /// Makes a delete unconditional if that puts it in order with the conditional writes of its
-    /// key. Otherwise a concurrent HSET could keep the deleted fields. Its id makes it safe to
-    /// repeat.
-    fn order_delete(&mut self, now: Now, delete: &mut Request) {
-        let Some(key) = delete.op.key().cloned() else { return };
-        let op = Op::Delete { key, context: WriteContext::Known };
-        let ordered = Request { op, request_id: Some(self.new_request_id(now)), ..delete.clone() };
-        if self.uses_log(&ordered) {
-            *delete = ordered;
-        }
-    }
-}
-
-impl LoggedBatchOp {
     /// The time of the next timer event.
     pub(in crate::shard) fn wake(&self) -> Mono {
         let closing = match self.stage {
@@ -251,28 +253,28 @@ impl LoggedBatchOp {
     /// Handles the reply for the log or for a part.
     pub(in crate::shard) fn on_reply<T: Table>(
         mut self: Box<Self>,
-        shard: &mut Shard,
-        step: &mut StepContext<'_, T>,
+        cx: &mut Context<'_, T>,
+        batch_logs: &mut BatchLogs,
         request_index: usize,
         reply: Reply,
     ) -> Option<Box<Self>> {
-        if step.now.mono >= self.deadline {
+        if cx.now.mono >= self.deadline {
             // This node was paused, and another may be replaying the batch by now.
-            return self.on_timer(shard, step);
+            return self.on_timer(cx);
         }
         match (self.stage, reply) {
             (Stage::Logging, Reply::Written(written)) => {
                 self.context = written.context;
-                Some(self.write_parts(shard, step))
+                Some(self.write_parts(cx))
             }
             (Stage::Logging, Reply::Fault(fault)) => {
                 let fault = match fault.outcome() {
                     Outcome::Refused => fault,
                     Outcome::Unknown => self.unknown("its batch log may have been written"),
                 };
-                self.fail(shard, step, fault)
+                self.fail(cx, fault)
             }
-            (Stage::ReadOp, Reply::Read(read)) => self.on_log(shard, step, read),
+            (Stage::ReadOp, Reply::Read(read)) => self.on_log(cx, batch_logs, read),
             (Stage::ReadOp, Reply::Fault(_)) => None,
             (Stage::Writing, reply) => {
                 let events = if let Reply::BatchWritten { events, .. } = reply {
@@ -285,14 +287,14 @@ impl LoggedBatchOp {
                 } else {
                     None
                 };
-                let again = Progress::Again(self.again_at(step));
+                let again = Progress::Again(self.again_at(cx));
                 let progress = if events.is_some() { Progress::Done } else { again };
                 if let Some(client) = &mut self.client {
                     client.events.extend(events.into_iter().flatten());
                 }
                 self.parts[request_index - FIRST_PART].progress = progress;
                 let is_left = self.parts.iter().any(|part| part.progress != Progress::Done);
-                Some(if is_left { self } else { self.close(shard, step) })
+                Some(if is_left { self } else { self.close(cx) })
             }
             (Stage::Closing(_), Reply::Written(_)) => {
                 sometimes!(
@@ -301,12 +303,12 @@ impl LoggedBatchOp {
                 );
                 if let Some(Client { origin, count, events, .. }) = self.client {
                     let reply = Reply::BatchWritten { count, isolated: false, events };
-                    shard.answer(step, origin, Seq(0), reply);
+                    cx.answer(origin, Seq(0), reply);
                 }
                 None
             }
             (Stage::Closing(_), _) => {
-                self.stage = Stage::Closing(Progress::Again(self.again_at(step)));
+                self.stage = Stage::Closing(Progress::Again(self.again_at(cx)));
                 Some(self)
             }
             (Stage::Logging | Stage::ReadOp, _) => Some(self),
@@ -316,25 +318,24 @@ impl LoggedBatchOp {
     /// Retries the sub-requests that are due, or gives up at the deadline.
     pub(in crate::shard) fn on_timer<T: Table>(
         mut self: Box<Self>,
-        shard: &mut Shard,
-        step: &mut StepContext<'_, T>,
+        cx: &mut Context<'_, T>,
     ) -> Option<Box<Self>> {
-        let now = step.now.mono;
+        let now = cx.now.mono;
         if now >= self.deadline {
             sometimes!("a logged batch was unknown at its deadline", self.client.is_some());
             let fault = self
                 .unknown("it is in the batch log and will be applied, but did not finish in time");
-            return self.fail(shard, step, fault);
+            return self.fail(cx, fault);
         }
         let is_due = |progress: Progress| matches!(progress, Progress::Again(at) if at <= now);
         for index in 0..self.parts.len() {
             if is_due(self.parts[index].progress) {
                 sometimes!("a part of a logged batch was written again");
-                self.write_part(shard, step, index);
+                self.write_part(cx, index);
             }
         }
         Some(match self.stage {
-            Stage::Closing(progress) if is_due(progress) => self.close(shard, step),
+            Stage::Closing(progress) if is_due(progress) => self.close(cx),
             Stage::Closing(_) | Stage::Logging | Stage::ReadOp | Stage::Writing => self,
         })
     }
@@ -342,15 +343,15 @@ impl LoggedBatchOp {
     /// Handles the read of the log: replays its parts, or stops if the log is gone.
     fn on_log<T: Table>(
         mut self: Box<Self>,
-        shard: &mut Shard,
-        step: &mut StepContext<'_, T>,
+        cx: &mut Context<'_, T>,
+        batch_logs: &mut BatchLogs,
         read: Read,
     ) -> Option<Box<Self>> {
         if read.siblings.is_empty() {
             sometimes!("who was to finish a batch found it done");
             // Stop the timer: a rebuilding replica might otherwise keep replaying this log forever.
-            shard.batches.logs.forget(&self.log);
-            return planted(Bug::BatchLogOfOne).then(|| self.close(shard, step));
+            batch_logs.forget(&self.log);
+            return planted(Bug::BatchLogOfOne).then(|| self.close(cx));
         }
         self.context = read.context;
         for entry in read.siblings {
@@ -360,39 +361,35 @@ impl LoggedBatchOp {
             let kind = BatchKind::Finish(entry.hlc);
             let op = Op::Batch { items, kind };
             let (request_id, attempt) = (Some(request_id), Attempt::Again);
-            let request = Request { request_id, attempt, ..self.about_log(step, op) };
-            self.parts.extend(shard.parts_of(&request, kind).ok()?);
-            self.parts.extend(shard.delete_parts(&request, deletions).ok()?);
+            let request = Request { request_id, attempt, ..self.about_log(cx, op) };
+            self.parts.extend(split_by_replica_set(cx.view, &request, kind).ok()?);
+            self.parts.extend(delete_parts(cx.view, &request, deletions).ok()?);
         }
-        Some(self.write_parts(shard, step))
+        Some(self.write_parts(cx))
     }
 
-    fn write_parts<T: Table>(
-        mut self: Box<Self>,
-        shard: &mut Shard,
-        step: &mut StepContext<'_, T>,
-    ) -> Box<Self> {
+    fn write_parts<T: Table>(mut self: Box<Self>, cx: &mut Context<'_, T>) -> Box<Self> {
         self.stage = Stage::Writing;
         for index in 0..self.parts.len() {
-            self.write_part(shard, step, index);
+            self.write_part(cx, index);
         }
         if planted(Bug::BatchLogForgotten) {
-            return self.close(shard, step);
+            return self.close(cx);
         }
         self
     }
 
     /// Splits a part whose keys a ring change may have put on different replica sets.
-    fn regroup(&mut self, shard: &Shard, now: Mono, index: usize) {
+    fn regroup(&mut self, view: &ShardView, now: Mono, index: usize) {
         let Part { request, epoch, .. } = &self.parts[index];
         let Op::Batch { kind, .. } = request.op else {
-            if let Some(Ok(place)) = request.op.key().map(|key| shard.place(key)) {
+            if let Some(Ok(place)) = request.op.key().map(|key| view.place(key)) {
                 self.parts[index].place = place;
             }
             return;
         };
-        if *epoch != shard.ring_epoch()
-            && let Ok(mut parts) = shard.parts_of(request, kind)
+        if *epoch != view.ring_epoch()
+            && let Ok(mut parts) = split_by_replica_set(view, request, kind)
             && let Some(last) = parts.pop()
         {
             self.parts[index] = last;
@@ -401,39 +398,30 @@ impl LoggedBatchOp {
         }
     }
 
-    fn write_part<T: Table>(
-        &mut self,
-        shard: &mut Shard,
-        step: &mut StepContext<'_, T>,
-        index: usize,
-    ) {
-        self.regroup(shard, step.now.mono, index);
+    fn write_part<T: Table>(&mut self, cx: &mut Context<'_, T>, index: usize) {
+        self.regroup(cx.view, cx.now.mono, index);
         let part = &mut self.parts[index];
         part.progress = Progress::Asked;
         let (place, mut request) = (part.place, part.request.clone());
         if part.request.request_id.is_some() {
             part.request.attempt = Attempt::Again;
         }
-        request.left_ms = left_ms(step.now.mono, self.deadline);
-        self.ask(shard, step, FIRST_PART + index, place, request);
+        request.left_ms = left_ms(cx.now.mono, self.deadline);
+        self.ask(cx, FIRST_PART + index, place, request);
     }
 
     /// Deletes the log after all parts are written.
-    fn close<T: Table>(
-        mut self: Box<Self>,
-        shard: &mut Shard,
-        step: &mut StepContext<'_, T>,
-    ) -> Box<Self> {
+    fn close<T: Table>(mut self: Box<Self>, cx: &mut Context<'_, T>) -> Box<Self> {
         self.stage = Stage::Closing(Progress::Asked);
         let context = if planted(Bug::BatchLogOfOne) {
             WriteContext::Known
         } else {
             WriteContext::Token(self.context.clone())
         };
-        let request = self.about_log(step, Op::Delete { key: self.log.clone(), context });
-        match shard.place(&self.log) {
-            Ok(place) => self.ask(shard, step, LOG_QUESTION, place, request),
-            Err(_no_cluster) => self.stage = Stage::Closing(Progress::Again(self.again_at(step))),
+        let request = self.about_log(cx, Op::Delete { key: self.log.clone(), context });
+        match cx.view.place(&self.log) {
+            Ok(place) => self.ask(cx, LOG_QUESTION, place, request),
+            Err(_no_cluster) => self.stage = Stage::Closing(Progress::Again(self.again_at(cx))),
         }
         self
     }
@@ -441,35 +429,34 @@ impl LoggedBatchOp {
     /// Forwards a sub-request to a replica; the reply comes back to this operation.
     fn ask<T: Table>(
         &self,
-        shard: &mut Shard,
-        step: &mut StepContext<'_, T>,
+        cx: &mut Context<'_, T>,
         request_index: usize,
         place: KeyPlacement,
         request: Request,
     ) {
-        let node = shard.me().expect("a shard that carries out a batch knows its node");
-        let origin = Origin::Peer { node, call: shard.operations.call(self.id, request_index) };
+        let node = cx.view.me().expect("a shard that carries out a batch knows its node");
+        let origin = Origin::Peer { node, call: cx.operations.call(self.id, request_index) };
         let deletes = matches!(request.op, Op::Delete { context: WriteContext::Known, .. });
         if deletes && request.op.key() != Some(&self.log) {
-            if let Err(fault) = shard.run_through_log(step, origin, request) {
-                shard.fail(step, origin, fault);
+            if let Err(fault) = routing::submit_keyed(cx, origin, request) {
+                cx.fail(origin, fault);
             }
             return;
         }
         let needed = request.w.map_or(request.level.required(place.replica_set.len()), usize::from);
-        let left = shard.members_to_ask(&place.replica_set, &[]);
-        shard.forward(step, origin, place, Box::new(request), needed, left);
+        let left = cx.view.members_to_ask(&place.replica_set, &[]);
+        ForwardOp::begin(cx, origin, place, Box::new(request), needed, left);
     }
 
     /// Builds a quorum request on the log with the remaining timeout.
-    fn about_log<T>(&self, step: &StepContext<'_, T>, op: Op) -> Request {
-        let left_ms = left_ms(step.now.mono, self.deadline);
+    fn about_log<T: Table>(&self, cx: &Context<'_, T>, op: Op) -> Request {
+        let left_ms = left_ms(cx.now.mono, self.deadline);
         Request { level: Level::Quorum, left_ms, ..Request::new(op) }
     }
 
-    fn again_at<T>(&self, step: &StepContext<'_, T>) -> Mono {
+    fn again_at<T: Table>(&self, cx: &Context<'_, T>) -> Mono {
         let pause = if self.client.is_some() { AGAIN_MS } else { FINISH_AGAIN_MS };
-        step.now.mono.plus_ms(pause)
+        cx.now.mono.plus_ms(pause)
     }
 
     fn unknown(&self, detail: &str) -> Fault {
@@ -478,14 +465,9 @@ impl LoggedBatchOp {
     }
 
     /// Reports a failure to the client, if there is one.
-    fn fail<T: Table>(
-        self: Box<Self>,
-        shard: &mut Shard,
-        step: &mut StepContext<'_, T>,
-        fault: Fault,
-    ) -> Option<Box<Self>> {
+    fn fail<T: Table>(self: Box<Self>, cx: &mut Context<'_, T>, fault: Fault) -> Option<Box<Self>> {
         if let Some(Client { origin, .. }) = self.client {
-            shard.fail(step, origin, fault);
+            cx.fail(origin, fault);
         }
         None
     }

@@ -21,8 +21,9 @@ use super::coordinator::{KeyPlacement, left_ms, needed, overloaded, words};
 use super::dispatch::operations::OperationId;
 use super::message::{CallId, HoldWork, Message, Nack, ReplicaItem};
 use super::ring::Quorum;
+use super::write::forward::ForwardOp;
 use super::write::{Ack, may_succeed_elsewhere};
-use super::{Origin, ReplicaSet, Seq, Shard, StepContext, Table};
+use super::{Context, Origin, ReplicaSet, Seq, ShardView, Table};
 use crate::api::{BatchKind, Fault, Item, Op, Reply, Request, RequestId};
 use crate::causality::{Dot, NodeId};
 use crate::hash::{Key, PartitionId};
@@ -32,14 +33,8 @@ use crate::shard::dispatch::Operation;
 use crate::time::Mono;
 use locks::HOLD_QUESTIONS;
 use log::Deletion;
+use logged::LoggedBatchOp;
 use pre_read::PreReads;
-
-/// The state that a shard keeps across batches.
-#[derive(Debug, Default)]
-pub(super) struct Batches {
-    pub(super) locks: locks::BatchLocks,
-    pub(super) logs: log::BatchLogs,
-}
 
 /// A batch that the shards of this node execute together.
 #[derive(Debug)]
@@ -103,259 +98,231 @@ enum Stage {
     Spreading { members: Vec<(NodeId, Ack)> },
 }
 
-impl Shard {
-    /// Starts a client's batch.
-    pub(super) fn begin_batch<T: Table>(
-        &mut self,
-        step: &mut StepContext<'_, T>,
-        origin: Origin,
-        request: Request,
-    ) -> Result<(), Fault> {
-        let (place, replica_sets) = self.common_row(&request)?;
-        let may_be_logged = matches!(request.op, Op::Batch { kind: BatchKind::Any, .. });
-        if may_be_logged && !place.replica_set.iter().any(|&node| self.reaches(node)) {
-            return self.begin_logged_batch(step, origin, (request, Vec::new()), &replica_sets);
-        }
-        if place.replica_set.is_empty() {
-            sometimes!("a batch was refused because no node owns all of it");
-            return Err(Fault::NotOneGroup);
-        }
-        let me = self.me();
-        let mut others: Vec<NodeId> =
-            self.members(&place.replica_set).filter(|&node| Some(node) != me).collect();
-        others.reverse();
-        if me.is_some_and(|me| place.replica_set.contains(&me)) {
-            for (replica_set, needed) in &replica_sets {
-                self.check_reach(replica_set, *needed)?;
-            }
-            let elsewhere = (!others.is_empty()).then(|| (place, request.clone(), others));
-            return self.lead_batch(step, origin, request, elsewhere);
-        }
-        if others.is_empty() {
-            let fault = self.check_reach(&place.replica_set, 1).err();
-            return Err(fault.unwrap_or(Fault::TimedOut));
-        }
-        self.forward(step, origin, place, Box::new(request), 1, others);
-        Ok(())
+/// Starts a client's batch.
+pub(super) fn begin<T: Table>(
+    cx: &mut Context<'_, T>,
+    origin: Origin,
+    request: Request,
+) -> Result<(), Fault> {
+    let (place, replica_sets) = common_replicas(cx.view, &request)?;
+    let may_be_logged = matches!(request.op, Op::Batch { kind: BatchKind::Any, .. });
+    if may_be_logged && !place.replica_set.iter().any(|&node| cx.view.reaches(node)) {
+        return LoggedBatchOp::begin(cx, origin, (request, Vec::new()), &replica_sets);
     }
-
-    /// Starts a batch that may also delete keys, in which case it always uses a batch log.
-    pub(super) fn begin_batch_with<T: Table>(
-        &mut self,
-        step: &mut StepContext<'_, T>,
-        origin: Origin,
-        request: Request,
-        deletions: Vec<Deletion>,
-    ) -> Result<(), Fault> {
-        if deletions.is_empty() {
-            return self.begin_batch(step, origin, request);
-        }
-        let written = items(&request.op).iter().map(|item| &item.key);
-        let keys = written.chain(deletions.iter().map(|deletion| &deletion.key));
-        let places: Vec<_> = keys.map(|key| self.place(key)).collect::<Result<_, _>>()?;
-        needed("w", request.w, &request, &places[0].replica_set)?;
-        let partitions = places.iter().map(|place| place.partition);
-        let replica_sets = self.write_sets(partitions, Quorum::of_write(&request));
-        self.begin_logged_batch(step, origin, (request, deletions), &replica_sets)
+    if place.replica_set.is_empty() {
+        sometimes!("a batch was refused because no node owns all of it");
+        return Err(Fault::NotOneGroup);
     }
-
-    /// Coordinates a batch that another node forwarded to this one.
-    pub(super) fn on_forwarded_batch<T: Table>(
-        &mut self,
-        step: &mut StepContext<'_, T>,
-        origin: Origin,
-        request: Request,
-    ) -> Result<(), Fault> {
-        let (place, replica_sets) = self.common_row(&request)?;
-        if self.me().is_none_or(|me| !place.replica_set.contains(&me)) {
-            return Err(self.fault_of(Nack::NotOwner));
-        }
+    let me = cx.view.me();
+    let mut others: Vec<NodeId> =
+        cx.view.members(&place.replica_set).filter(|&node| Some(node) != me).collect();
+    others.reverse();
+    if me.is_some_and(|me| place.replica_set.contains(&me)) {
         for (replica_set, needed) in &replica_sets {
-            self.check_reach(replica_set, *needed)?;
+            cx.view.check_reach(replica_set, *needed)?;
         }
-        self.lead_batch(step, origin, request, None)
+        let elsewhere = (!others.is_empty()).then(|| (place, request.clone(), others));
+        return lead_batch(cx, origin, request, elsewhere);
     }
+    if others.is_empty() {
+        let fault = cx.view.check_reach(&place.replica_set, 1).err();
+        return Err(fault.unwrap_or(Fault::TimedOut));
+    }
+    ForwardOp::begin(cx, origin, place, Box::new(request), 1, others);
+    Ok(())
+}
 
-    /// Atomically merges this node's share of a batch that another replica coordinated.
-    pub(super) fn on_replicate_batch<T: Table>(
-        &mut self,
-        step: &mut StepContext<'_, T>,
-        from: NodeId,
-        call: CallId,
-        left_ms: u32,
-        items: Vec<(PartitionId, ReplicaItem)>,
-    ) {
-        let goal = Goal::Merge { node: from, call };
-        let bytes = items.iter().map(|(_, item)| item_bytes(item)).sum();
-        let mut keys: Vec<&Key> = items.iter().map(|(_, item)| &item.key).collect();
-        keys.sort_unstable();
-        if keys.is_empty() || keys.windows(2).any(|pair| pair[0] == pair[1]) {
-            let refusal = Some(Nack::NotOwner);
-            return self.send(step, Seq(0), from, Message::ReplicateAck { call, refusal });
-        }
-        if self.has_room_for(bytes).is_err() {
-            let refusal = Some(Nack::Overloaded);
-            return self.send(step, Seq(0), from, Message::ReplicateAck { call, refusal });
-        }
-        let parts = self.parts(items, |(partition, _)| *partition, HoldWork::Merge);
-        self.hold(step, (goal, None), bytes, left_ms, parts);
+/// Starts a batch that may also delete keys, in which case it always uses a batch log.
+pub(super) fn begin_with_deletions<T: Table>(
+    cx: &mut Context<'_, T>,
+    origin: Origin,
+    request: Request,
+    deletions: Vec<Deletion>,
+) -> Result<(), Fault> {
+    if deletions.is_empty() {
+        return begin(cx, origin, request);
     }
+    let written = items(&request.op).iter().map(|item| &item.key);
+    let keys = written.chain(deletions.iter().map(|deletion| &deletion.key));
+    let places: Vec<_> = keys.map(|key| cx.view.place(key)).collect::<Result<_, _>>()?;
+    needed("w", request.w, &request, &places[0].replica_set)?;
+    let partitions = places.iter().map(|place| place.partition);
+    let replica_sets = cx.view.write_sets(partitions, Quorum::of_write(&request));
+    LoggedBatchOp::begin(cx, origin, (request, deletions), &replica_sets)
+}
 
-    /// Returns the nodes that replicate every key of a batch (possibly none), placed at the first
-    /// key's partition, and the batch's distinct replica sets with their write quorums.
-    fn common_row(
-        &self,
-        request: &Request,
-    ) -> Result<(KeyPlacement, Vec<(ReplicaSet, usize)>), Fault> {
-        let keys = items(&request.op).iter().map(|item| &item.key);
-        let mut replica_sets: Vec<(ReplicaSet, usize)> = Vec::new();
-        let mut common: Option<(PartitionId, Vec<NodeId>)> = None;
-        for key in keys {
-            let KeyPlacement { partition, replica_set } = self.place(key)?;
-            let (_, nodes) = common.get_or_insert_with(|| (partition, replica_set.to_vec()));
-            if replica_sets.iter().all(|(other, _)| other[..] != replica_set[..]) {
-                nodes.retain(|node| replica_set.contains(node));
-                replica_sets.push((replica_set, needed("w", request.w, request, &replica_set)?));
-            }
-        }
-        let (partition, nodes) = common
-            .ok_or_else(|| Fault::BadRequest { text: String::from("the batch has no keys") })?;
-        if let Some(layout) = self.layout().filter(|layout| layout.stage().is_some()) {
-            let ids = items(&request.op).iter().map(|it| it.key.token.partition(layout.partitions));
-            replica_sets = self.write_sets(ids, Quorum::of_write(request));
-        }
-        Ok((KeyPlacement { partition, replica_set: ReplicaSet::new(&nodes) }, replica_sets))
+/// Coordinates a batch that another node forwarded to this one.
+pub(super) fn on_forward<T: Table>(
+    cx: &mut Context<'_, T>,
+    origin: Origin,
+    request: Request,
+) -> Result<(), Fault> {
+    let (place, replica_sets) = common_replicas(cx.view, &request)?;
+    if cx.view.me().is_none_or(|me| !place.replica_set.contains(&me)) {
+        return Err(cx.view.fault_of(Nack::NotOwner));
     }
+    for (replica_set, needed) in &replica_sets {
+        cx.view.check_reach(replica_set, *needed)?;
+    }
+    lead_batch(cx, origin, request, None)
+}
 
-    /// The different replica sets that a write of these partitions needs a quorum of, each with the
-    /// size of that quorum.
-    fn write_sets(
-        &self,
-        partitions: impl Iterator<Item = PartitionId>,
-        quorum: Quorum,
-    ) -> Vec<(ReplicaSet, usize)> {
-        let Some(layout) = self.layout() else { return Vec::new() };
-        let mut sets: Vec<(ReplicaSet, usize)> = Vec::new();
-        for set in
-            partitions.flat_map(|id| [layout.row(id)].into_iter().chain(layout.joint_row(id)))
-        {
-            if sets.iter().all(|(other, _)| other[..] != *set) {
-                sets.push((ReplicaSet::new(set), quorum.size(set.len())));
-            }
-        }
-        sets
+/// Atomically merges this node's share of a batch that another replica coordinated.
+pub(super) fn on_replicate<T: Table>(
+    cx: &mut Context<'_, T>,
+    from: NodeId,
+    call: CallId,
+    left_ms: u32,
+    items: Vec<(PartitionId, ReplicaItem)>,
+) {
+    let goal = Goal::Merge { node: from, call };
+    let bytes = items.iter().map(|(_, item)| item_bytes(item)).sum();
+    let mut keys: Vec<&Key> = items.iter().map(|(_, item)| &item.key).collect();
+    keys.sort_unstable();
+    if keys.is_empty() || keys.windows(2).any(|pair| pair[0] == pair[1]) {
+        let refusal = Some(Nack::NotOwner);
+        return cx.send(Seq(0), from, Message::ReplicateAck { call, refusal });
     }
+    if check_room(cx, bytes).is_err() {
+        let refusal = Some(Nack::Overloaded);
+        return cx.send(Seq(0), from, Message::ReplicateAck { call, refusal });
+    }
+    let parts = split_by_shard(cx, items, |(partition, _)| *partition, HoldWork::Merge);
+    begin_locking(cx, (goal, None), bytes, left_ms, parts);
+}
 
-    fn lead_batch<T: Table>(
-        &mut self,
-        step: &mut StepContext<'_, T>,
-        origin: Origin,
-        request: Request,
-        elsewhere: Option<(KeyPlacement, Request, Vec<NodeId>)>,
-    ) -> Result<(), Fault> {
-        if let Err(fault) = self.check_clock(step.now, &request.op) {
-            let (place, request, others) = elsewhere.ok_or(fault)?;
-            self.forward(step, origin, place, Box::new(request), 1, others);
-            return Ok(());
+/// Returns the nodes that replicate every key of a batch (possibly none), placed at the first
+/// key's partition, and the batch's distinct replica sets with their write quorums.
+fn common_replicas(
+    view: &ShardView,
+    request: &Request,
+) -> Result<(KeyPlacement, Vec<(ReplicaSet, usize)>), Fault> {
+    let keys = items(&request.op).iter().map(|item| &item.key);
+    let mut replica_sets: Vec<(ReplicaSet, usize)> = Vec::new();
+    let mut common: Option<(PartitionId, Vec<NodeId>)> = None;
+    for key in keys {
+        let KeyPlacement { partition, replica_set } = view.place(key)?;
+        let (_, nodes) = common.get_or_insert_with(|| (partition, replica_set.to_vec()));
+        if replica_sets.iter().all(|(other, _)| other[..] != replica_set[..]) {
+            nodes.retain(|node| replica_set.contains(node));
+            replica_sets.push((replica_set, needed("w", request.w, request, &replica_set)?));
         }
-        // A request without an id cannot be retried.
-        let Request { request_id: given, attempt, .. } = request;
-        let quorum = Quorum::of_write(&request);
-        let reads = PreReads::of(self, &request, step.now);
-        let request_id = given.unwrap_or_else(|| self.new_request_id(step.now));
-        let Op::Batch { items, kind } = request.op else {
-            unreachable!("the caller matched a batch")
-        };
-        check_for_doubles(&items)?;
-        let bytes = items.iter().map(Item::bytes).sum();
-        self.has_room_for(bytes)?;
-        let partitions = self.layout().ok_or_else(|| self.no_cluster())?.partitions;
-        let count = u32::try_from(items.len()).unwrap_or(u32::MAX);
-        let items: Vec<_> =
-            items.into_iter().map(|item| (item.key.token.partition(partitions), item)).collect();
-        let rid = request_id.mark();
-        let parts = self.parts(
-            items,
-            |(partition, _)| *partition,
-            |items| HoldWork::Put { rid, given, attempt, kind, items },
-        );
-        let elsewhere = elsewhere.map(|(place, mut request, nodes)| {
-            request.request_id = Some(request_id);
-            Box::new((place, request, nodes))
-        });
-        let (origin, events) = (Some(origin), request.session.map(|_| Vec::new()));
-        let (replica_sets, items) = (Vec::new(), Vec::new());
-        let writing =
-            Writing { origin, request_id, count, replica_sets, quorum, items, events, elsewhere };
-        self.hold(step, (Goal::Write(Box::new(writing)), reads), bytes, request.left_ms, parts);
-        Ok(())
     }
+    let (partition, nodes) =
+        common.ok_or_else(|| Fault::BadRequest { text: String::from("the batch has no keys") })?;
+    if let Some(layout) = view.layout().filter(|layout| layout.stage().is_some()) {
+        let ids = items(&request.op).iter().map(|it| it.key.token.partition(layout.partitions));
+        replica_sets = view.write_sets(ids, Quorum::of_write(request));
+    }
+    Ok((KeyPlacement { partition, replica_set: ReplicaSet::new(&nodes) }, replica_sets))
+}
 
-    /// Fails if this many more bytes would exceed the shard's limit on batches in flight.
-    pub(super) fn has_room_for(&self, bytes: usize) -> Result<(), Fault> {
-        let under_way: usize = self
-            .operations
-            .machines()
-            .map(|operation| match operation {
-                Operation::Batch(operation) => operation.bytes,
-                Operation::LoggedBatch(operation) => operation.bytes(),
-                Operation::LogRecovery(_)
-                | Operation::Forward(_)
-                | Operation::Write(_)
-                | Operation::Read(_)
-                | Operation::Scan(_)
-                | Operation::Count(_)
-                | Operation::Define(_)
-                | Operation::Search(_)
-                | Operation::Redis(_)
-                | Operation::Explain(_)
-                | Operation::VerifyClocks(_)
-                | Operation::VerifyKeys(_)
-                | Operation::Outcome(_)
-                | Operation::Push(_)
-                | Operation::KeyCompare(_)
-                | Operation::Handoff(_) => 0,
-            })
-            .sum();
-        if under_way > 0 && under_way + bytes > BATCHES_BYTES_MAX {
-            return Err(overloaded("too many batches are in progress"));
-        }
-        Ok(())
+fn lead_batch<T: Table>(
+    cx: &mut Context<'_, T>,
+    origin: Origin,
+    request: Request,
+    elsewhere: Option<(KeyPlacement, Request, Vec<NodeId>)>,
+) -> Result<(), Fault> {
+    if let Err(fault) = cx.check_clock(&request.op) {
+        let (place, request, others) = elsewhere.ok_or(fault)?;
+        ForwardOp::begin(cx, origin, place, Box::new(request), 1, others);
+        return Ok(());
     }
+    // A request without an id cannot be retried.
+    let Request { request_id: given, attempt, .. } = request;
+    let quorum = Quorum::of_write(&request);
+    let reads = PreReads::of(cx, &request);
+    let request_id = given.unwrap_or_else(|| cx.new_request_id());
+    let Op::Batch { items, kind } = request.op else { unreachable!("the caller matched a batch") };
+    check_for_doubles(&items)?;
+    let bytes = items.iter().map(Item::bytes).sum();
+    check_room(cx, bytes)?;
+    let partitions = cx.view.layout().ok_or_else(|| cx.view.no_cluster())?.partitions;
+    let count = u32::try_from(items.len()).unwrap_or(u32::MAX);
+    let items: Vec<_> =
+        items.into_iter().map(|item| (item.key.token.partition(partitions), item)).collect();
+    let rid = request_id.mark();
+    let parts = split_by_shard(
+        cx,
+        items,
+        |(partition, _)| *partition,
+        |items| HoldWork::Put { rid, given, attempt, kind, items },
+    );
+    let elsewhere = elsewhere.map(|(place, mut request, nodes)| {
+        request.request_id = Some(request_id);
+        Box::new((place, request, nodes))
+    });
+    let (origin, events) = (Some(origin), request.session.map(|_| Vec::new()));
+    let (replica_sets, items) = (Vec::new(), Vec::new());
+    let writing =
+        Writing { origin, request_id, count, replica_sets, quorum, items, events, elsewhere };
+    begin_locking(cx, (Goal::Write(Box::new(writing)), reads), bytes, request.left_ms, parts);
+    Ok(())
+}
 
-    /// Splits the work among the shards of this node.
-    fn parts<I>(
-        &self,
-        items: Vec<I>,
-        partition: impl Fn(&I) -> PartitionId,
-        work: impl Fn(Vec<I>) -> HoldWork,
-    ) -> Vec<Part> {
-        let mut by_shard = std::collections::BTreeMap::<u16, Vec<I>>::new();
-        for item in items {
-            by_shard.entry(self.partitions.shard_of(partition(&item))).or_default().push(item);
-        }
-        let part = |items: Vec<I>| Part {
-            partition: partition(items.first().expect("a part has an item")),
-            work: Some(work(items)),
-        };
-        by_shard.into_values().map(part).collect()
+/// Fails if this many more bytes would exceed the shard's limit on batches in flight.
+fn check_room<T: Table>(cx: &Context<'_, T>, bytes: usize) -> Result<(), Fault> {
+    let under_way: usize = cx
+        .operations
+        .machines()
+        .map(|operation| match operation {
+            Operation::Batch(operation) => operation.bytes,
+            Operation::LoggedBatch(operation) => operation.bytes(),
+            Operation::LogRecovery(_)
+            | Operation::Forward(_)
+            | Operation::Write(_)
+            | Operation::Read(_)
+            | Operation::Scan(_)
+            | Operation::Count(_)
+            | Operation::Define(_)
+            | Operation::Search(_)
+            | Operation::Redis(_)
+            | Operation::Explain(_)
+            | Operation::VerifyClocks(_)
+            | Operation::VerifyKeys(_)
+            | Operation::Outcome(_)
+            | Operation::Push(_)
+            | Operation::KeyCompare(_)
+            | Operation::Handoff(_) => 0,
+        })
+        .sum();
+    if under_way > 0 && under_way + bytes > BATCHES_BYTES_MAX {
+        return Err(overloaded("too many batches are in progress"));
     }
+    Ok(())
+}
 
-    fn hold<T: Table>(
-        &mut self,
-        step: &mut StepContext<'_, T>,
-        (goal, reads): (Goal, Option<PreReads>),
-        bytes: usize,
-        left_ms: u32,
-        parts: Vec<Part>,
-    ) {
-        let id = self.operations.open();
-        let deadline = step.now.mono.plus_ms(u64::from(left_ms));
-        let stage = reads.map_or(Stage::Holding { last: 0 }, Stage::Reading);
-        let mut operation = BatchOp { id, goal, bytes, deadline, parts, stage };
-        operation.start(self, step);
-        self.wait(id, Some(Operation::Batch(Box::new(operation))));
+/// Splits the work among the shards of this node.
+fn split_by_shard<I, T: Table>(
+    cx: &Context<'_, T>,
+    items: Vec<I>,
+    partition: impl Fn(&I) -> PartitionId,
+    work: impl Fn(Vec<I>) -> HoldWork,
+) -> Vec<Part> {
+    let mut by_shard = std::collections::BTreeMap::<u16, Vec<I>>::new();
+    for item in items {
+        by_shard.entry(cx.partitions.shard_of(partition(&item))).or_default().push(item);
     }
+    let part = |items: Vec<I>| Part {
+        partition: partition(items.first().expect("a part has an item")),
+        work: Some(work(items)),
+    };
+    by_shard.into_values().map(part).collect()
+}
+
+fn begin_locking<T: Table>(
+    cx: &mut Context<'_, T>,
+    (goal, reads): (Goal, Option<PreReads>),
+    bytes: usize,
+    left_ms: u32,
+    parts: Vec<Part>,
+) {
+    let id = cx.operations.open();
+    let deadline = cx.now.mono.plus_ms(u64::from(left_ms));
+    let stage = reads.map_or(Stage::Holding { last: 0 }, Stage::Reading);
+    let mut operation = BatchOp { id, goal, bytes, deadline, parts, stage };
+    operation.start(cx);
+    cx.wait(id, Some(Operation::Batch(Box::new(operation))));
 }
 
 impl BatchOp {
@@ -372,8 +339,7 @@ impl BatchOp {
     /// Handles a shard's response to the lock request.
     pub(super) fn on_held<T: Table>(
         mut self: Box<Self>,
-        shard: &mut Shard,
-        step: &mut StepContext<'_, T>,
+        cx: &mut Context<'_, T>,
         request_index: usize,
         refusal: Option<Fault>,
     ) -> Option<Box<Self>> {
@@ -382,22 +348,22 @@ impl BatchOp {
             return Some(self);
         }
         if let Some(fault) = refusal {
-            self.release(shard, step, last);
-            (*self).refuse(shard, step, fault);
+            self.release(cx, last);
+            (*self).refuse(cx, fault);
             return None;
         }
         if last + 1 < self.parts.len() {
             self.stage = Stage::Holding { last: last + 1 };
-            self.ask(shard, step, last + 1);
+            self.ask(cx, last + 1);
             return Some(self);
         }
         let count = self.parts.len();
         sometimes!("a batch was written by several shards", count > 1);
         let parts = u16::try_from(count).expect("a node has at most 64 shards");
         for (index, part) in self.parts.iter().enumerate() {
-            let call = shard.operations.call(self.id, HOLD_QUESTIONS + index);
-            let (partition, batch) = (part.partition, self.batch(shard));
-            shard.send_home(step, Seq(0), Message::Apply { call, partition, batch, parts });
+            let call = cx.operations.call(self.id, HOLD_QUESTIONS + index);
+            let (partition, batch) = (part.partition, self.batch(cx));
+            cx.send_local(Seq(0), Message::Apply { call, partition, batch, parts });
         }
         self.stage = Stage::Applying { left: count, items: Vec::new() };
         Some(self)
@@ -406,8 +372,7 @@ impl BatchOp {
     /// Handles a shard's report that its part, and so the whole group, is durable.
     pub(super) fn on_applied<T: Table>(
         mut self: Box<Self>,
-        shard: &mut Shard,
-        step: &mut StepContext<'_, T>,
+        cx: &mut Context<'_, T>,
         more: Vec<(PartitionId, ReplicaItem)>,
     ) -> Option<Box<Self>> {
         let Stage::Applying { left, items } = &mut self.stage else { return Some(self) };
@@ -421,18 +386,17 @@ impl BatchOp {
             Goal::Merge { node, call } => {
                 sometimes!("a replicated batch was merged");
                 let done = Message::ReplicateAck { call: *call, refusal: None };
-                shard.send(step, Seq(0), *node, done);
+                cx.send(Seq(0), *node, done);
                 None
             }
-            Goal::Write(_) => self.spread(shard, step, items),
+            Goal::Write(_) => self.spread(cx, items),
         }
     }
 
     /// Handles a replica's acknowledgement or refusal.
     pub(super) fn on_ack<T: Table>(
         mut self: Box<Self>,
-        shard: &mut Shard,
-        step: &mut StepContext<'_, T>,
+        cx: &mut Context<'_, T>,
         request_index: usize,
         from: NodeId,
         refusal: Option<Nack>,
@@ -440,8 +404,8 @@ impl BatchOp {
         if let Stage::Reading(reads) = &mut self.stage {
             reads.on_ack();
             // At the deadline the timer refuses the batch.
-            if step.now.mono < self.deadline {
-                self.start(shard, step);
+            if cx.now.mono < self.deadline {
+                self.start(cx);
             }
             return Some(self);
         }
@@ -454,101 +418,95 @@ impl BatchOp {
             // A repeated acknowledgement counts once.
             Ack::Durable | Ack::Refused(_) => return Some(self),
         }
-        self.advance(shard, step)
+        self.advance(cx)
     }
 
     /// Handles the deadline.
     pub(super) fn on_timer<T: Table>(
         mut self: Box<Self>,
-        shard: &mut Shard,
-        step: &mut StepContext<'_, T>,
+        cx: &mut Context<'_, T>,
     ) -> Option<Box<Self>> {
         match self.stage {
             Stage::Reading(_) => {
-                self.refuse_finally(shard, step, Fault::TimedOut);
+                self.refuse_finally(cx, Fault::TimedOut);
                 None
             }
             Stage::Holding { last } => {
                 sometimes!("a batch was let go at its deadline");
-                self.release(shard, step, last + 1);
-                self.refuse_finally(shard, step, Fault::TimedOut);
+                self.release(cx, last + 1);
+                self.refuse_finally(cx, Fault::TimedOut);
                 None
             }
             Stage::Applying { .. } => {
                 sometimes!("a batch was answered before its fate was known");
-                self.answer_unknown(shard, step, "the coordinator has not yet made it durable");
+                self.answer_unknown(cx, "the coordinator has not yet made it durable");
                 self.deadline = Mono(u64::MAX);
                 Some(self)
             }
             Stage::Spreading { .. } => {
-                self.give_up(shard, step);
+                self.give_up(cx);
                 None
             }
         }
     }
 
     /// Sends a batch that is waiting for acknowledgements again, to the current replica sets.
-    pub(super) fn on_ring_change<T: Table>(
-        mut self: Box<Self>,
-        shard: &mut Shard,
-        step: &mut StepContext<'_, T>,
-    ) {
+    pub(super) fn on_ring_change<T: Table>(mut self: Box<Self>, cx: &mut Context<'_, T>) {
         let (Goal::Write(writing), Stage::Spreading { .. }) = (&mut self.goal, &self.stage) else {
-            return shard.wait(self.id, Some(Operation::Batch(self)));
+            return cx.wait(self.id, Some(Operation::Batch(self)));
         };
-        let (id, items) = (shard.operations.open(), std::mem::take(&mut writing.items));
+        let (id, items) = (cx.operations.open(), std::mem::take(&mut writing.items));
         self.id = id;
-        let operation = self.spread(shard, step, items);
-        shard.wait(id, operation.map(Operation::Batch));
+        let operation = self.spread(cx, items);
+        cx.wait(id, operation.map(Operation::Batch));
     }
 
     /// Stops waiting for replicas that became unreachable.
     pub(super) fn on_reach<T: Table>(
         mut self: Box<Self>,
-        shard: &mut Shard,
-        step: &mut StepContext<'_, T>,
+        cx: &mut Context<'_, T>,
     ) -> Option<Box<Self>> {
         let Stage::Spreading { members } = &mut self.stage else { return Some(self) };
         for (node, ack) in members {
-            if *ack == Ack::Waiting && !shard.reaches(*node) {
+            if *ack == Ack::Waiting && !cx.view.reaches(*node) {
                 *ack = Ack::Lost;
             }
         }
-        self.advance(shard, step)
+        self.advance(cx)
     }
 
     /// Continues the pre-reads, if any, and starts locking when they are over.
-    fn start<T: Table>(&mut self, shard: &mut Shard, step: &mut StepContext<'_, T>) {
-        let call = shard.operations.call(self.id, 0);
+    fn start<T: Table>(&mut self, cx: &mut Context<'_, T>) {
+        let call = cx.operations.call(self.id, 0);
         if let Stage::Reading(reads) = &mut self.stage
-            && !reads.advance(shard, step, call)
+            && !reads.advance(cx, call)
         {
             return;
         }
         self.stage = Stage::Holding { last: 0 };
-        self.ask(shard, step, 0);
+        self.ask(cx, 0);
     }
 
     /// Asks a shard to lock its keys.
-    fn ask<T: Table>(&mut self, shard: &mut Shard, step: &mut StepContext<'_, T>, index: usize) {
-        let call = shard.operations.call(self.id, index);
-        let batch = self.batch(shard);
+    fn ask<T: Table>(&mut self, cx: &mut Context<'_, T>, index: usize) {
+        let call = cx.operations.call(self.id, index);
+        let batch = self.batch(cx);
         let part = &mut self.parts[index];
         let work = part.work.take().expect("a shard is asked once");
         let partition = part.partition;
-        shard.send_home(step, Seq(0), Message::Hold { call, partition, batch, work });
+        cx.send_local(Seq(0), Message::Hold { call, partition, batch, work });
     }
 
     /// Releases the locks of the first `count` shards.
-    fn release<T: Table>(&self, shard: &mut Shard, step: &mut StepContext<'_, T>, count: usize) {
-        let batch = self.batch(shard);
+    fn release<T: Table>(&self, cx: &mut Context<'_, T>, count: usize) {
+        let batch = self.batch(cx);
         for part in &self.parts[..count] {
-            shard.send_home(step, Seq(0), Message::Release { partition: part.partition, batch });
+            cx.send_local(Seq(0), Message::Release { partition: part.partition, batch });
         }
     }
 
     /// Handles a local refusal by forwarding the batch, if another node may be able to apply it.
-    fn refuse<T: Table>(mut self, shard: &mut Shard, step: &mut StepContext<'_, T>, fault: Fault) {
+    fn refuse<T: Table>(mut self, cx: &mut Context<'_, T>, fault: Fault) {
         if let Goal::Write(writing) = &mut self.goal
             && may_succeed_elsewhere(&fault)
             && let Some(origin) = writing.origin
@@ -556,27 +514,22 @@ impl BatchOp {
         {
             sometimes!("a batch that was refused here went elsewhere");
             let (place, mut request, nodes) = *elsewhere;
-            request.left_ms = left_ms(step.now.mono, self.deadline);
-            return shard.forward(step, origin, place, Box::new(request), 1, nodes);
+            request.left_ms = left_ms(cx.now.mono, self.deadline);
+            return ForwardOp::begin(cx, origin, place, Box::new(request), 1, nodes);
         }
-        self.refuse_finally(shard, step, fault);
+        self.refuse_finally(cx, fault);
     }
 
-    fn refuse_finally<T: Table>(
-        &self,
-        shard: &mut Shard,
-        step: &mut StepContext<'_, T>,
-        fault: Fault,
-    ) {
+    fn refuse_finally<T: Table>(&self, cx: &mut Context<'_, T>, fault: Fault) {
         match &self.goal {
             Goal::Write(writing) => {
                 if let Some(origin) = writing.origin {
-                    shard.fail(step, origin, fault);
+                    cx.fail(origin, fault);
                 }
             }
             Goal::Merge { node, call } => {
                 let refusal = Some(nack(&fault));
-                shard.send(step, Seq(0), *node, Message::ReplicateAck { call: *call, refusal });
+                cx.send(Seq(0), *node, Message::ReplicateAck { call: *call, refusal });
             }
         }
     }
@@ -584,16 +537,15 @@ impl BatchOp {
     /// Sends every other replica the items that it owns.
     fn spread<T: Table>(
         mut self: Box<Self>,
-        shard: &mut Shard,
-        step: &mut StepContext<'_, T>,
+        cx: &mut Context<'_, T>,
         items: Vec<(PartitionId, ReplicaItem)>,
     ) -> Option<Box<Self>> {
         let Goal::Write(writing) = &mut self.goal else { unreachable!("a merge is not sent on") };
         if let Some(events) = &mut writing.events {
             *events = events_of(&items);
         }
-        writing.replica_sets = shard.write_sets(items.iter().map(|(id, _)| *id), writing.quorum);
-        let me = shard.me();
+        writing.replica_sets = cx.view.write_sets(items.iter().map(|(id, _)| *id), writing.quorum);
+        let me = cx.view.me();
         let mut members: Vec<NodeId> = writing
             .replica_sets
             .iter()
@@ -603,27 +555,23 @@ impl BatchOp {
         members.dedup();
         members.retain(|&node| Some(node) != me);
         // Replicate even if the client has already been told that the outcome is unknown.
-        let left_ms = left_ms(step.now.mono, self.deadline).max(1);
+        let left_ms = left_ms(cx.now.mono, self.deadline).max(1);
         for (index, &node) in members.iter().enumerate() {
-            let owns = |id: PartitionId| shard.layout().is_some_and(|it| it.holds(node, id));
+            let owns = |id: PartitionId| cx.view.layout().is_some_and(|it| it.holds(node, id));
             let items: Vec<_> = items.iter().filter(|(id, _)| owns(*id)).cloned().collect();
-            let call = shard.operations.call(self.id, MEMBER_QUESTIONS + index);
+            let call = cx.operations.call(self.id, MEMBER_QUESTIONS + index);
             let partition = items.first().expect("a member owns a key of the batch").0;
             let message = Message::ReplicateBatch { call, partition, left_ms, items };
-            shard.send(step, Seq(0), node, message);
+            cx.send(Seq(0), node, message);
         }
         writing.items = items;
         let members = members.into_iter().map(|node| (node, Ack::Waiting)).collect();
         self.stage = Stage::Spreading { members };
-        self.advance(shard, step)
+        self.advance(cx)
     }
 
     /// Replies once every replica set has reached its quorum, or one no longer can.
-    fn advance<T: Table>(
-        mut self: Box<Self>,
-        shard: &mut Shard,
-        step: &mut StepContext<'_, T>,
-    ) -> Option<Box<Self>> {
+    fn advance<T: Table>(mut self: Box<Self>, cx: &mut Context<'_, T>) -> Option<Box<Self>> {
         let (Goal::Write(writing), Stage::Spreading { members }) = (&mut self.goal, &self.stage)
         else {
             unreachable!("only a client's batch is spread");
@@ -636,28 +584,28 @@ impl BatchOp {
                 .count()
         };
         let durable = |replica_set: &ReplicaSet| {
-            let is_member = shard.me().is_some_and(|me| replica_set.contains(&me));
+            let is_member = cx.view.me().is_some_and(|me| replica_set.contains(&me));
             usize::from(is_member) + count(replica_set, Ack::Durable)
         };
         if writing.replica_sets.iter().all(|(replica_set, needed)| durable(replica_set) >= *needed)
         {
             let (count, events) = (writing.count, writing.events.take().unwrap_or_default());
             let reply = Reply::BatchWritten { count, isolated: true, events };
-            shard.answer(step, origin, Seq(0), reply);
+            cx.answer(origin, Seq(0), reply);
             return None;
         }
         let hopeless = |(replica_set, needed): &(ReplicaSet, usize)| {
             durable(replica_set) + count(replica_set, Ack::Waiting) < *needed
         };
         if writing.replica_sets.iter().any(hopeless) {
-            self.give_up(shard, step);
+            self.give_up(cx);
             return None;
         }
         Some(self)
     }
 
     /// Reports an unknown outcome: the batch is durable here but on too few other replicas.
-    fn give_up<T: Table>(&mut self, shard: &mut Shard, step: &mut StepContext<'_, T>) {
+    fn give_up<T: Table>(&mut self, cx: &mut Context<'_, T>) {
         let Stage::Spreading { members } = &self.stage else {
             unreachable!("only a batch that was spread misses members");
         };
@@ -665,36 +613,31 @@ impl BatchOp {
             .iter()
             .filter_map(|&(node, ack)| match ack {
                 Ack::Durable => None,
-                Ack::Waiting => Some(format!("{} did not answer", shard.name(node))),
-                Ack::Lost => Some(format!("{} cannot be reached", shard.name(node))),
-                Ack::Refused(why) => Some(format!("{} {}", shard.name(node), words(why))),
+                Ack::Waiting => Some(format!("{} did not answer", cx.view.name(node))),
+                Ack::Lost => Some(format!("{} cannot be reached", cx.view.name(node))),
+                Ack::Refused(why) => Some(format!("{} {}", cx.view.name(node), words(why))),
             })
             .collect();
         let detail = format!(
             "the coordinator wrote the whole batch, but too few other replicas acknowledged it: {}",
             troubles.join(", ")
         );
-        self.answer_unknown(shard, step, &detail);
+        self.answer_unknown(cx, &detail);
     }
 
     /// Tells the client, at most once, that the outcome is unknown.
-    fn answer_unknown<T: Table>(
-        &mut self,
-        shard: &mut Shard,
-        step: &mut StepContext<'_, T>,
-        detail: &str,
-    ) {
+    fn answer_unknown<T: Table>(&mut self, cx: &mut Context<'_, T>, detail: &str) {
         if let Goal::Write(writing) = &mut self.goal
             && let Some(origin) = writing.origin.take()
         {
             let (request_id, detail) = (writing.request_id, String::from(detail));
-            shard.fail(step, origin, Fault::OutcomeUnknown { request_id, detail });
+            cx.fail(origin, Fault::OutcomeUnknown { request_id, detail });
         }
     }
 
     /// The batch's id within this node.
-    fn batch(&self, shard: &Shard) -> u64 {
-        shard.operations.call(self.id, 0).0
+    fn batch<T: Table>(&self, cx: &Context<'_, T>) -> u64 {
+        cx.operations.call(self.id, 0).0
     }
 }
 

@@ -12,8 +12,9 @@ use crate::limits::PRE_READ_PATIENCE_MS;
 use crate::planted::{Bug, planted};
 use crate::shard::coordinator::{needed, rest_ms};
 use crate::shard::message::CallId;
-use crate::shard::{Origin, Shard, StepContext, Table};
-use crate::time::{Mono, Now};
+use crate::shard::write::pre_read;
+use crate::shard::{Context, Origin, Table};
+use crate::time::Mono;
 
 /// Reads in flight at a time; far fewer than may wait for the disk at a shard.
 const WINDOW: usize = 128;
@@ -32,18 +33,18 @@ pub(super) struct PreReads {
 
 impl PreReads {
     /// The reads that a batch needs; `None` = it needs none.
-    pub(super) fn of(shard: &Shard, request: &Request, now: Now) -> Option<Self> {
+    pub(super) fn of<T: Table>(cx: &Context<'_, T>, request: &Request) -> Option<Self> {
         let Op::Batch { items, kind } = &request.op else { return None };
         // A replayed batch supersedes nothing.
         if matches!(kind, BatchKind::Finish(_)) || planted(Bug::OverwrittenReturns) {
             return None;
         }
         let needs_read = |item: &&Item| {
-            item.expiry != Expiry::Never && !shard.keeps_losers(&item.key)
-                || request.level != Level::One && shard.doubts_timestamp(&item.key, now)
+            item.expiry != Expiry::Never && !cx.view.keeps_losers(&item.key)
+                || request.level != Level::One && cx.doubts_timestamp(&item.key)
         };
         let left: Vec<Key> = items.iter().filter(needs_read).map(|item| item.key.clone()).collect();
-        let replica_set = shard.place(left.first()?).ok()?.replica_set;
+        let replica_set = cx.view.place(left.first()?).ok()?.replica_set;
         let majority = Level::Quorum.required(replica_set.len());
         // A batch that cannot be acknowledged without a majority gains nothing by giving up early.
         let patience_ms = if needed("w", request.w, request, &replica_set).ok()? >= majority {
@@ -51,7 +52,7 @@ impl PreReads {
         } else {
             request.left_ms.div_ceil(2).min(PRE_READ_PATIENCE_MS)
         };
-        let until = now.mono.plus_ms(u64::from(patience_ms));
+        let until = cx.now.mono.plus_ms(u64::from(patience_ms));
         (majority > 1).then_some(Self { left, in_flight: 0, until, request_id: request.request_id })
     }
 
@@ -61,14 +62,9 @@ impl PreReads {
     }
 
     /// Starts more reads, which report to `call`. Returns whether all are over.
-    pub(super) fn advance<T: Table>(
-        &mut self,
-        shard: &mut Shard,
-        step: &mut StepContext<'_, T>,
-        call: CallId,
-    ) -> bool {
-        let node = shard.me().expect("a shard that leads a batch knows its node");
-        let left_ms = rest_ms(step.now.mono, self.until);
+    pub(super) fn advance<T: Table>(&mut self, cx: &mut Context<'_, T>, call: CallId) -> bool {
+        let node = cx.view.me().expect("a shard that leads a batch knows its node");
+        let left_ms = rest_ms(cx.now.mono, self.until);
         while left_ms > 0
             && self.in_flight < WINDOW
             && let Some(key) = self.left.pop()
@@ -76,7 +72,7 @@ impl PreReads {
             let get = Request::new(Op::Get { key });
             let get = Request { level: Level::Quorum, left_ms, request_id: self.request_id, ..get };
             // Without a reachable majority there is nothing to wait for.
-            let started = shard.catch_up_for_batch(step, Origin::Peer { node, call }, &get);
+            let started = pre_read::read_for_batch(cx, Origin::Peer { node, call }, &get);
             self.in_flight += usize::from(started.is_ok());
         }
         self.in_flight == 0

@@ -1,7 +1,7 @@
-//! The durable state of a Paxos acceptor: its promise and the last slot that it accepted.
+//! The durable state of a Paxos acceptor: its promise and the last entry that it accepted.
 //!
 //! It is one record per partition, in a bucket that never leaves the node and that the store syncs
-//! at every durability level. One slot is enough, because a replica accepts a slot only after it
+//! at every durability level. One entry is enough, because a replica accepts an entry only after it
 //! has applied all earlier ones.
 //!
 //! A replica that may have lost the record (an emptied or restored disk, corruption, a partition
@@ -16,7 +16,7 @@ use rand::RngExt;
 use serde::{Deserialize, Serialize};
 
 use super::env::Env;
-use super::message::{Ballot, Standing, Vote};
+use super::message::{Ballot, Vote, VoterStatus};
 use crate::causality::{Actor, Dot, Entry, Object, VersionVector};
 use crate::hash::{BucketId, Key};
 use crate::marks::sometimes;
@@ -34,7 +34,7 @@ pub(super) struct Acceptor {
     is_lost: bool,
     #[serde(skip)]
     ticket: u64,
-    /// When it accepted its slot, or read the record.
+    /// When it accepted its entry, or read the record.
     #[serde(skip)]
     voted_at: Mono,
 }
@@ -43,7 +43,7 @@ impl Acceptor {
     /// Reads the record. `None` = it is being read from disk.
     pub(super) fn load<T: Table>(env: &mut Env<'_, '_, T>) -> Option<Self> {
         let key = key(env);
-        let found: Option<Self> = match env.step.table.get(&key).0 {
+        let found: Option<Self> = match env.cx.table.get(&key).0 {
             Lookup::Absent => Some(Self::default()),
             Lookup::Found(object) => {
                 object.entries.first().and_then(|entry| postcard::from_bytes(&entry.payload).ok())
@@ -56,7 +56,7 @@ impl Acceptor {
         };
         let is_corrupt = found.is_none();
         let mut acceptor = found.unwrap_or_default();
-        (acceptor.ticket, acceptor.voted_at) = (env.shard.random.random(), env.now());
+        (acceptor.ticket, acceptor.voted_at) = (env.cx.random.random(), env.now());
         if planted(Bug::LogPromiseVolatile) {
             acceptor.promised = Ballot::default();
         }
@@ -83,11 +83,11 @@ impl Acceptor {
         self.is_lost.then_some(self.ticket)
     }
 
-    pub(super) fn standing<T: Table>(&self, env: &Env<'_, '_, T>) -> Standing {
+    pub(super) fn status<T: Table>(&self, env: &Env<'_, '_, T>) -> VoterStatus {
         if env.owned().is_ready() {
-            self.ticket().map_or(Standing::Voter, |ticket| Standing::Lost { ticket })
+            self.ticket().map_or(VoterStatus::Voter, |ticket| VoterStatus::Lost { ticket })
         } else {
-            Standing::NotReady
+            VoterStatus::NotReady
         }
     }
 
@@ -95,7 +95,7 @@ impl Acceptor {
     pub(super) fn lose<T: Table>(&mut self, env: &mut Env<'_, '_, T>) {
         if !self.is_lost && !planted(Bug::LogVoteAfterLoss) {
             self.is_lost = true;
-            self.ticket = env.shard.random.random();
+            self.ticket = env.cx.random.random();
             self.store(env);
         }
     }
@@ -117,7 +117,7 @@ impl Acceptor {
         }
     }
 
-    /// Accepts a slot, unless it has accepted this one or a later one.
+    /// Accepts an entry, unless it has accepted this one or a later one.
     pub(super) fn accept<T: Table>(&mut self, env: &mut Env<'_, '_, T>, vote: Vote) {
         assert!(vote.0 >= self.promised, "a promise is never taken back");
         if self.vote.as_ref().is_none_or(|old| rank(old) < rank(&vote)) {
@@ -127,10 +127,10 @@ impl Acceptor {
         }
     }
 
-    /// Keeps only the head of its slot, which is applied here or can no longer be chosen.
+    /// Keeps only the head of its entry, which is applied here or can no longer be chosen.
     pub(super) fn drop_values<T: Table>(&mut self, env: &mut Env<'_, '_, T>) {
-        if let Some((_, slot)) = &mut self.vote {
-            *slot = Arc::new(slot.without_values());
+        if let Some((_, entry)) = &mut self.vote {
+            *entry = Arc::new(entry.without_values());
             self.store(env);
         }
     }
@@ -142,13 +142,13 @@ impl Acceptor {
         let entry = Entry::register(Dot { actor: Actor(0), seq: 1 }, Hlc(0), payload.into());
         let object = Object { entries: vec![entry], ctx: VersionVector::new() };
         let record = Record::without_event(key(env), env.partition, object);
-        env.shard.partitions.store(env.step.table, [Box::new(record)].into(), None);
+        env.cx.partitions.store(env.cx.table, [Box::new(record)].into(), None);
     }
 }
 
 /// The order in which a new leader prefers votes.
-pub(super) fn rank((ballot, slot): &Vote) -> (Ballot, u64) {
-    (*ballot, slot.head.id.index)
+pub(super) fn rank((ballot, entry): &Vote) -> (Ballot, u64) {
+    (*ballot, entry.head.id.index)
 }
 
 /// The record lies at the first token of its partition.

@@ -28,10 +28,10 @@ const JITTER_MS: u64 = 200;
 #[derive(Debug)]
 pub(super) struct Election {
     /// The leader or candidate that spoke last.
-    speaker: Option<NodeId>,
+    last_leader: Option<NodeId>,
     /// When that was, or when this replica started.
     heard: Mono,
-    /// The replica in whose favour the speaker has stepped down, if it has.
+    /// The replica in whose favour the last leader has stepped down, if it has.
     successor: Option<NodeId>,
     jitter_ms: u64,
     next_poll: Mono,
@@ -40,14 +40,14 @@ pub(super) struct Election {
 
 impl Election {
     pub(super) fn new<T: Table>(env: &mut Env<'_, '_, T>) -> Self {
-        let (now, jitter_ms) = (env.now(), env.shard.random.random_range(0..JITTER_MS));
-        let (speaker, successor, supporters) = (None, None, BTreeSet::new());
-        Self { speaker, heard: now, successor, jitter_ms, next_poll: now, supporters }
+        let (now, jitter_ms) = (env.now(), env.cx.random.random_range(0..JITTER_MS));
+        let (last_leader, successor, supporters) = (None, None, BTreeSet::new());
+        Self { last_leader, heard: now, successor, jitter_ms, next_poll: now, supporters }
     }
 
     /// A leader or candidate with the highest ballot has spoken.
     pub(super) fn hear(&mut self, from: NodeId, now: Mono) {
-        (self.speaker, self.heard, self.successor) = (Some(from), now, None);
+        (self.last_leader, self.heard, self.successor) = (Some(from), now, None);
         self.supporters.clear();
     }
 
@@ -60,7 +60,7 @@ impl Election {
     /// The other node that leads or campaigns, as far as this replica can tell.
     pub(super) fn live_leader<T: Table>(&self, env: &Env<'_, '_, T>) -> Option<NodeId> {
         let is_recent = env.now().ms_since(self.heard) < ELECTION_TIMEOUT_MS;
-        self.speaker.filter(|&node| is_recent && !self.is_gone(env, node))
+        self.last_leader.filter(|&node| is_recent && !self.is_gone(env, node))
     }
 
     pub(super) fn on_support(&mut self, from: NodeId) {
@@ -77,8 +77,8 @@ impl Election {
         position: Dot,
         is_first: bool,
     ) -> bool {
-        let preferred = env.shard.layout().and_then(|layout| layout.extension.first_primary);
-        let timeout_ms = match (self.speaker, preferred.filter(|_| is_first)) {
+        let preferred = env.cx.view.layout().and_then(|layout| layout.extension.first_primary);
+        let timeout_ms = match (self.last_leader, preferred.filter(|_| is_first)) {
             _ if env.quorums.is_single() => 0,
             (None, Some(node)) if node == env.me => 0,
             (None, Some(_)) => PREFERENCE_MS + self.jitter_ms,
@@ -93,7 +93,7 @@ impl Election {
             return false;
         }
         if is_named || quorums.count(|it| self.supporters.contains(&it)) >= quorums.promises() {
-            self.jitter_ms = env.shard.random.random_range(0..JITTER_MS);
+            self.jitter_ms = env.cx.random.random_range(0..JITTER_MS);
             self.hear(env.me, now);
             return true;
         }
@@ -101,7 +101,7 @@ impl Election {
             self.next_poll = now.plus_ms(JITTER_MS);
             self.supporters = BTreeSet::from([env.me]);
             for &node in quorums.current.iter() {
-                if node != env.me && env.shard.reaches(node) {
+                if node != env.me && env.cx.view.reaches(node) {
                     env.send(node, Body::Poll { position });
                 }
             }
@@ -109,11 +109,11 @@ impl Election {
         false
     }
 
-    /// Whether the speaker certainly does not lead any more, or cannot be followed from here.
+    /// Whether the last leader certainly does not lead any more, or cannot be followed from here.
     fn is_gone<T: Table>(&self, env: &Env<'_, '_, T>, node: NodeId) -> bool {
         self.successor.is_some()
             || node == env.me
-            || !env.shard.reaches(node)
+            || !env.cx.view.reaches(node)
             || !env.quorums.current.contains(&node)
     }
 }

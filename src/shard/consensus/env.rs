@@ -1,14 +1,16 @@
-//! The log's access to its shard during one step: messages, local reads, and applying slots.
+//! What a consensus log can touch during one step: messages, local reads, and applying entries.
 
-use super::message::{Body, Envelope, Slot};
+use super::message::{Body, Envelope, LogEntry};
 use super::quorums::Quorums;
 use crate::causality::{Actor, Dot, NodeId, Object};
 use crate::cluster::Layout;
 use crate::hash::{Key, PartitionId, Token};
+use crate::shard::anti_entropy::AntiEntropy;
+use crate::shard::consensus::fitness::Fitness;
 use crate::shard::message::{Message, ReadAnswer, ReplicaItem};
 use crate::shard::partition::Partition;
 use crate::shard::replica::Local;
-use crate::shard::{Lookup, Records, Seq, Shard, StepContext, Table};
+use crate::shard::{Context, Lookup, Records, Seq, Table, replica};
 use crate::time::Mono;
 
 /// Records that one pass asks the disk for.
@@ -16,8 +18,14 @@ pub(super) const COLD_READS_MAX: usize = 32;
 
 /// The surroundings of the log of one partition, of which this shard is a replica.
 pub(super) struct Env<'a, 'b, T> {
-    pub(super) shard: &'a mut Shard,
-    pub(super) step: &'a mut StepContext<'b, T>,
+    pub(super) cx: &'a mut Context<'b, T>,
+    /// Sends other replicas the decided writes that they lack.
+    pub(super) anti_entropy: &'a mut AntiEntropy,
+    pub(super) fitness: &'a mut Fitness,
+    /// Bytes of the result records that the shard's other logs keep in memory.
+    pub(super) other_result_bytes: usize,
+    /// The same for the results that exist only in memory.
+    pub(super) other_recent_bytes: usize,
     pub(super) partition: PartitionId,
     pub(super) quorums: Quorums,
     pub(super) me: NodeId,
@@ -35,19 +43,19 @@ pub(super) enum Fetch<V> {
 
 impl<T: Table> Env<'_, '_, T> {
     pub(super) fn now(&self) -> Mono {
-        self.step.now.mono
+        self.cx.now.mono
     }
 
     pub(super) fn owned(&self) -> &Partition {
-        self.shard.partitions.owned(self.partition).expect("a log runs at a replica")
+        self.cx.partitions.owned(self.partition).expect("a log runs at a replica")
     }
 
     pub(super) fn has_level_3(&self) -> bool {
-        self.shard.layout().is_some_and(Layout::has_level_3)
+        self.cx.view.layout().is_some_and(Layout::has_level_3)
     }
 
     pub(super) fn reaches_majority(&self) -> bool {
-        self.quorums.count(|node| self.shard.reaches(node)) >= self.quorums.majority()
+        self.quorums.count(|node| self.cx.view.reaches(node)) >= self.quorums.majority()
     }
 
     /// The first and the last token of the partition.
@@ -79,14 +87,14 @@ impl<T: Table> Env<'_, '_, T> {
 
     pub(super) fn send_after(&mut self, depends_on: Seq, to: NodeId, body: Body) {
         let envelope = Box::new(Envelope { partition: self.partition, body });
-        self.shard.send(self.step, depends_on, to, Message::Consensus(envelope));
+        self.cx.send(depends_on, to, Message::Consensus(envelope));
     }
 
     /// Reads a key with its full context. Without `needs_value` the payloads are left out, which
     /// usually saves the read from disk.
     pub(super) fn fetch(&mut self, key: &Key, needs_value: bool) -> Fetch<Object> {
         let full_up_to = if needs_value { u32::MAX } else { 0 };
-        match self.shard.read_here(self.step, self.partition, key, full_up_to, true) {
+        match replica::read_local(self.cx, self.partition, key, full_up_to, true) {
             Local::Answer(ReadAnswer::Object(object), _) => Fetch::Found(object),
             Local::Answer(..) => Fetch::Corrupt,
             Local::Blocked => {
@@ -96,21 +104,21 @@ impl<T: Table> Env<'_, '_, T> {
         }
     }
 
-    /// Merges a decided slot into the store, as one put unless records must come from disk first.
+    /// Merges a decided entry into the store, as one put unless records must come from disk first.
     /// Returns whether that is finished. A key with a corrupt record is left to anti-entropy.
-    pub(super) fn apply(&mut self, slot: &Slot) -> bool {
+    pub(super) fn apply(&mut self, entry: &LogEntry) -> bool {
         let (mut records, mut waiting) = (Records::new(), 0);
-        for item in &slot.items {
+        for item in &entry.items {
             if item.dots.iter().all(|&dot| self.owned().clock().contains(dot)) {
                 continue;
             }
             match self.stored(item) {
                 Fetch::Found(stored) => {
                     if let Some(entry) = item.object.winner() {
-                        self.shard.clock.observe(entry.hlc, self.step.now);
+                        self.cx.clocks.hybrid.observe(entry.hlc, self.cx.now);
                     }
-                    let now = self.now();
-                    let record = self.shard.absorb(now, self.partition, stored, item.clone());
+
+                    let record = replica::absorb(self.cx, self.partition, stored, item.clone());
                     records.extend(record.map(Box::new));
                 }
                 Fetch::Waiting => waiting += 1,
@@ -121,7 +129,7 @@ impl<T: Table> Env<'_, '_, T> {
             }
         }
         if !records.is_empty() {
-            self.shard.partitions.store(self.step.table, records, None);
+            self.cx.partitions.store(self.cx.table, records, None);
         }
         self.is_stalled |= waiting > 0;
         waiting == 0
@@ -130,19 +138,19 @@ impl<T: Table> Env<'_, '_, T> {
     /// The stored object that an item is merged with; `None` if the item replaces a corrupt one.
     fn stored(&mut self, item: &ReplicaItem) -> Fetch<Option<Object>> {
         let key = &item.key;
-        if self.shard.queues.parked.blocks(key.token) {
+        if self.cx.queues.parked.blocks(key.token) {
             return Fetch::Waiting;
         }
-        if let Some(dot) = self.step.table.plain_event(key)
+        if let Some(dot) = self.cx.table.plain_event(key)
             && item.object.supersedes(dot)
         {
             return Fetch::Found(Some(Object::of_event(dot)));
         }
-        match self.step.table.get(key).0 {
+        match self.cx.table.get(key).0 {
             Lookup::Found(object) => Fetch::Found(Some(object)),
             Lookup::Absent => Fetch::Found(Some(Object::default())),
             Lookup::Cold => {
-                self.shard.queues.parked.await_record(key.token);
+                self.cx.queues.parked.await_record(key.token);
                 Fetch::Waiting
             }
             Lookup::Unknown if self.quorums.is_single() => Fetch::Found(None),
@@ -152,7 +160,7 @@ impl<T: Table> Env<'_, '_, T> {
                 Fetch::Found(None)
             }
             Lookup::Unknown => {
-                self.shard.note_damaged(self.step.now.mono, key);
+                self.cx.repairs.add_corrupt(self.cx.now.mono, key.token, Some(key));
                 Fetch::Corrupt
             }
         }

@@ -29,8 +29,8 @@ pub(super) struct Fitness {
 
 impl<T: Table> Env<'_, '_, T> {
     pub(super) fn unfit(&self) -> Option<Unfit> {
-        let Fitness { is_stopping, probe: (put, since) } = self.shard.consensus.fitness;
-        let is_waiting = put > self.shard.loopback.durable();
+        let Fitness { is_stopping, probe: (put, since) } = *self.fitness;
+        let is_waiting = put > self.cx.loopback.durable();
         if is_waiting && self.now().ms_since(since) >= LOG_DISK_STALL_MS {
             Some(Unfit::Stalled(since))
         } else if is_stopping {
@@ -41,13 +41,13 @@ impl<T: Table> Env<'_, '_, T> {
     }
 
     pub(super) fn is_full(&self) -> bool {
-        self.step.table.is_full() || self.step.table.is_out_of_memory()
+        self.cx.table.is_full() || self.cx.table.is_out_of_memory()
     }
 
     /// Starts to time this partition's newest put, unless an earlier one is still being timed.
     pub(super) fn time_disk(&mut self) {
-        if self.shard.consensus.fitness.probe.0 <= self.shard.loopback.durable() {
-            self.shard.consensus.fitness.probe = (self.owned().newest(), self.now());
+        if self.fitness.probe.0 <= self.cx.loopback.durable() {
+            self.fitness.probe = (self.owned().newest(), self.now());
         }
     }
 }

@@ -1,9 +1,9 @@
-//! What every replica does for the leader, the leader's own replica included: it accepts slots,
+//! What every replica does for the leader, the leader's own replica included: it accepts entries,
 //! applies decided ones, and answers majority reads.
 //!
-//! A slot is accepted only when all earlier ones are applied. So when a slot is decided, a majority
-//! holds everything before it, and the acceptor record can forget it. A replica with a gap sends
-//! its clock instead, and the leader fills the gap through anti-entropy.
+//! An entry is accepted only when all earlier ones are applied. So when an entry is decided, a
+//! majority holds everything before it, and the acceptor record can forget it. A replica with a gap
+//! sends its clock instead, and the leader fills the gap through anti-entropy.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -11,7 +11,7 @@ use std::sync::Arc;
 use super::acceptor::Acceptor;
 use super::env::{COLD_READS_MAX, Env, Fetch};
 use super::message::{
-    Append, Ballot, Body, Head, Phase, Progress, ReadSet, Slot, SlotId, Standing, Vote,
+    Append, Ballot, Body, EntryId, Head, LogEntry, Phase, Progress, ReadSet, Vote, VoterStatus,
     payload_bytes,
 };
 use super::recent::RecentResults;
@@ -24,24 +24,24 @@ use crate::shard::Table;
 use crate::shard::replica::REPLICATED_BYTES_MAX;
 use crate::time::Mono;
 
-/// Decided slots that wait for the disk. Older ones are dropped and come back by anti-entropy.
+/// Decided entries that wait for the disk. Older ones are dropped and come back by anti-entropy.
 const DECIDED_MAX: usize = 8;
 /// Shortest time between two requests for missing writes, in milliseconds.
 const CATCH_UP_MS: u64 = 40;
 
 #[derive(Debug, Default)]
 pub(super) struct Follower {
-    /// The newest `Append`, without its slot and its read.
+    /// The newest `Append`, without its entry and its read.
     latest: Option<(NodeId, Append)>,
-    /// The newest slot that was proposed, while it is neither accepted nor applied.
+    /// The newest entry that was proposed, while it is neither accepted nor applied.
     offered: Option<Vote>,
-    /// Decided slots that are not applied yet, oldest first.
-    decided: VecDeque<Arc<Slot>>,
-    /// The newest slot that was queued there.
+    /// Decided entries that are not applied yet, oldest first.
+    decided: VecDeque<Arc<LogEntry>>,
+    /// The newest entry that was queued there.
     learned: Option<Head>,
     pub(super) recent: RecentResults,
     read: Option<Read>,
-    owes_answer: bool,
+    must_answer: bool,
     next_catch_up: Mono,
 }
 
@@ -54,12 +54,12 @@ struct Read {
 }
 
 impl Follower {
-    /// Whether decided slots wait to be applied.
+    /// Whether decided entries wait to be applied.
     pub(super) fn is_applying(&self) -> bool {
         !self.decided.is_empty()
     }
 
-    /// The newest slot that this replica has learned to be decided.
+    /// The newest entry that this replica has learned to be decided.
     pub(super) fn learned(&self) -> Option<Head> {
         self.learned
     }
@@ -80,7 +80,7 @@ impl Follower {
         for id in append.head.parent.into_iter().chain(decided) {
             self.learn_by_id(env, acceptor, id);
         }
-        if let Standing::Lost { ticket } = acceptor.standing(env)
+        if let VoterStatus::Lost { ticket } = acceptor.status(env)
             && append.readmitted.contains(&ticket)
             && append.ballot.epoch >= env.quorums.lowest_epoch()
         {
@@ -90,8 +90,8 @@ impl Follower {
         let is_current = self.latest().is_none_or(|latest| {
             (latest.ballot, latest.head.id.index) <= (ballot, append.head.id.index)
         });
-        if let Some(slot) = append.slot.take().filter(|_| is_current) {
-            self.offered = Some((ballot, slot));
+        if let Some(entry) = append.entry.take().filter(|_| is_current) {
+            self.offered = Some((ballot, entry));
         }
         let read = append.read.take();
         if self.latest().is_none_or(|it| (it.ballot, it.serial) <= (ballot, append.serial)) {
@@ -105,36 +105,36 @@ impl Follower {
             }
             self.latest = Some((from, append));
         }
-        self.owes_answer = true;
-        self.advance_slots(env, acceptor);
+        self.must_answer = true;
+        self.advance_entries(env, acceptor);
     }
 
-    /// Queues a slot that is known to be decided.
-    pub(super) fn learn(&mut self, slot: Arc<Slot>, now: Mono) {
-        self.recent.learn(&slot, now);
-        if self.learned.replace(slot.head) != Some(slot.head) {
+    /// Queues an entry that is known to be decided.
+    pub(super) fn learn(&mut self, entry: Arc<LogEntry>, now: Mono) {
+        self.recent.learn(&entry, now);
+        if self.learned.replace(entry.head) != Some(entry.head) {
             if self.decided.len() == DECIDED_MAX {
                 self.decided.pop_front();
             }
-            self.decided.push_back(slot);
+            self.decided.push_back(entry);
         }
     }
 
-    fn learn_by_id<T: Table>(&mut self, env: &Env<'_, '_, T>, acceptor: &Acceptor, id: SlotId) {
-        let is_named = |(_, slot): &&Vote| slot.head.id == id;
+    fn learn_by_id<T: Table>(&mut self, env: &Env<'_, '_, T>, acceptor: &Acceptor, id: EntryId) {
+        let is_named = |(_, entry): &&Vote| entry.head.id == id;
         let accepted = acceptor.vote().filter(is_named);
-        let Some((_, slot)) = accepted.or(self.offered.as_ref().filter(is_named)) else { return };
-        let slot = Arc::clone(slot);
-        if !env.has_applied(slot.head.last) && (accepted.is_some() || has_room(env, &slot)) {
-            self.learn(slot, env.now());
+        let Some((_, entry)) = accepted.or(self.offered.as_ref().filter(is_named)) else { return };
+        let entry = Arc::clone(entry);
+        if !env.has_applied(entry.head.last) && (accepted.is_some() || has_room(env, &entry)) {
+            self.learn(entry, env.now());
         } else {
-            self.recent.learn(&slot, env.now());
+            self.recent.learn(&entry, env.now());
         }
     }
 
-    /// Applies the decided slots, as far as their records are in memory.
+    /// Applies the decided entries, as far as their records are in memory.
     pub(super) fn apply<T: Table>(&mut self, env: &mut Env<'_, '_, T>) {
-        while self.decided.front().is_some_and(|slot| env.apply(slot)) {
+        while self.decided.front().is_some_and(|entry| env.apply(entry)) {
             self.decided.pop_front();
         }
     }
@@ -142,26 +142,26 @@ impl Follower {
     /// Does what can be done, and answers the leader if there is news.
     pub(super) fn advance<T: Table>(&mut self, env: &mut Env<'_, '_, T>, acceptor: &mut Acceptor) {
         let newest = env.owned().newest();
-        self.advance_slots(env, acceptor);
-        // A decided slot that this replica could not accept comes back through anti-entropy.
+        self.advance_entries(env, acceptor);
+        // A decided entry that this replica could not accept comes back through anti-entropy.
         let decided = self.latest().filter(|it| it.phase == Phase::Decided).map(|it| it.head.id);
-        self.offered.take_if(|(_, slot)| Some(slot.head.id) == decided);
+        self.offered.take_if(|(_, entry)| Some(entry.head.id) == decided);
         let objects = self.advance_read(env);
-        let has_news = objects.is_some() || env.owned().newest() != newest;
-        if std::mem::take(&mut self.owes_answer) || has_news {
+        let has_changed = objects.is_some() || env.owned().newest() != newest;
+        if std::mem::take(&mut self.must_answer) || has_changed {
             self.answer(env, acceptor, objects);
         }
     }
 
-    fn advance_slots<T: Table>(&mut self, env: &mut Env<'_, '_, T>, acceptor: &mut Acceptor) {
+    fn advance_entries<T: Table>(&mut self, env: &mut Env<'_, '_, T>, acceptor: &mut Acceptor) {
         self.apply(env);
-        let insists = self.latest().is_some_and(|latest| latest.insists);
-        let is_voter = acceptor.standing(env) == Standing::Voter;
-        let may_accept = |(ballot, slot): &mut (Ballot, Arc<Slot>)| {
+        let must_accept = self.latest().is_some_and(|latest| latest.must_accept);
+        let is_voter = acceptor.status(env) == VoterStatus::Voter;
+        let may_accept = |(ballot, entry): &mut (Ballot, Arc<LogEntry>)| {
             is_voter
                 && *ballot >= acceptor.promised()
-                && (env.has_applied(slot.head.before) || planted(Bug::LogAcceptWithGap))
-                && (has_room(env, slot) || insists)
+                && (env.has_applied(entry.head.before) || planted(Bug::LogAcceptWithGap))
+                && (has_room(env, entry) || must_accept)
         };
         if let Some(vote) = self.offered.take_if(may_accept) {
             acceptor.accept(env, vote);
@@ -176,7 +176,7 @@ impl Follower {
             if object.is_some() || waiting == COLD_READS_MAX {
                 continue;
             }
-            match fetch_news(env, key, known) {
+            match fetch_missing(env, key, known) {
                 Fetch::Found(found) if bytes <= ANSWER_BYTES_MAX => {
                     bytes += payload_bytes(&found);
                     *object = Some(found);
@@ -203,8 +203,8 @@ impl Follower {
         if latest.ballot < acceptor.promised() {
             return;
         }
-        let standing = acceptor.standing(env);
-        let is_behind = standing != Standing::NotReady
+        let status = acceptor.status(env);
+        let is_behind = status != VoterStatus::NotReady
             && !self.is_applying()
             && !env.has_applied(latest.decided())
             && env.now() >= self.next_catch_up;
@@ -216,8 +216,8 @@ impl Follower {
         let progress = Progress {
             ballot: latest.ballot,
             serial: latest.serial,
-            standing,
-            accepted: vote.map(|(_, slot)| slot.head.id.index),
+            status,
+            accepted: vote.map(|(_, entry)| entry.head.id.index),
             applied: env.owned().clock().base_of(latest.head.last.actor),
             is_full: env.is_full(),
             clock: is_behind.then(|| env.owned().clock().clone()),
@@ -228,7 +228,7 @@ impl Follower {
 }
 
 /// Reads a key, and leaves out the values that the leader holds already.
-fn fetch_news<T: Table>(env: &mut Env<'_, '_, T>, key: &Key, known: &[Dot]) -> Fetch<Object> {
+fn fetch_missing<T: Table>(env: &mut Env<'_, '_, T>, key: &Key, known: &[Dot]) -> Fetch<Object> {
     let mut fetched = env.fetch(key, false);
     if matches!(&fetched, Fetch::Found(object) if object.dots().any(|dot| !known.contains(&dot))) {
         fetched = env.fetch(key, true);
@@ -241,6 +241,6 @@ fn fetch_news<T: Table>(env: &mut Env<'_, '_, T>, key: &Key, known: &[Dot]) -> F
     fetched
 }
 
-fn has_room<T: Table>(env: &Env<'_, '_, T>, slot: &Slot) -> bool {
-    env.step.table.undurable_bytes() <= REPLICATED_BYTES_MAX && !(slot.adds && env.is_full())
+fn has_room<T: Table>(env: &Env<'_, '_, T>, entry: &LogEntry) -> bool {
+    env.cx.table.undurable_bytes() <= REPLICATED_BYTES_MAX && !(entry.adds && env.is_full())
 }

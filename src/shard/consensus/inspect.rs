@@ -10,29 +10,30 @@ use crate::causality::Dot;
 use crate::shard::Record;
 use crate::shard::message::ReplicaItem;
 
-/// A slot that a replica has accepted.
+/// An entry that a replica has accepted.
 #[derive(Clone, Debug)]
-pub(crate) struct AcceptedSlot {
+pub(crate) struct AcceptedEntry {
     ballot: Ballot,
-    /// The last dot of the earlier slots.
+    /// The last dot of the earlier entries.
     pub(crate) before: Dot,
     pub(crate) items: Vec<ReplicaItem>,
-    /// The request behind each dot, where the slot records it.
+    /// The request behind each dot, where the entry records it.
     pub(crate) requests: Vec<(Dot, RequestId)>,
 }
 
-impl AcceptedSlot {
-    /// The slot in an acceptor record, unless it has no writes or has dropped them.
+impl AcceptedEntry {
+    /// The entry in an acceptor record, unless it has no writes or has dropped them.
     pub(crate) fn of(record: &Record) -> Option<Self> {
         let acceptor: Acceptor =
             postcard::from_bytes(&record.object.entries.first()?.payload).ok()?;
-        let (ballot, slot) = acceptor.vote().cloned().filter(|(_, slot)| !slot.items.is_empty())?;
-        let slot = Arc::unwrap_or_clone(slot);
-        let requests = slot.items.iter().flat_map(results::requests_in).collect();
-        Some(Self { ballot, before: slot.head.before, items: slot.items, requests })
+        let (ballot, entry) =
+            acceptor.vote().cloned().filter(|(_, entry)| !entry.items.is_empty())?;
+        let entry = Arc::unwrap_or_clone(entry);
+        let requests = entry.items.iter().flat_map(results::requests_in).collect();
+        Some(Self { ballot, before: entry.head.before, items: entry.items, requests })
     }
 
-    /// Of two slots with the same dots, only the one with the higher ballot can be decided.
+    /// Of two entries with the same dots, only the one with the higher ballot can be decided.
     pub(crate) fn outbids(&self, other: &Self) -> bool {
         self.ballot > other.ballot
     }

@@ -1,6 +1,6 @@
-//! What a replica does about the last slot that it accepted, once no further slot follows.
+//! What a replica does about the last entry that it accepted, once no further entry follows.
 //!
-//! If the slot is applied or superseded, its values are dropped from the acceptor record, or each
+//! If the entry is applied or superseded, its values are dropped from the acceptor record, or each
 //! idle log would keep a copy of its last write in memory and on disk. If its fate is unknown, a
 //! ballot is requested that decides it. Otherwise it could be decided by the partition's next
 //! write, and bring back long afterwards what clients have read as absent.
@@ -14,9 +14,9 @@ use crate::planted::{ExtraBug, planted};
 use crate::shard::Table;
 use crate::time::Mono;
 
-/// A larger slot drops its values as soon as it is applied. A smaller one waits, because the next
-/// slot usually replaces it and saves the write.
-const SMALL_SLOT_BYTES: usize = 16 * 1024;
+/// A larger entry drops its values as soon as it is applied. A smaller one waits, because the next
+/// entry usually replaces it and saves the write.
+const SMALL_ENTRY_BYTES: usize = 16 * 1024;
 
 /// The state of the last vote.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -36,14 +36,14 @@ pub(super) fn settle<T: Table>(
     acceptor: &mut Acceptor,
     follower: &Follower,
 ) -> LastVote {
-    let Some(vote) = acceptor.vote().filter(|(_, slot)| !slot.items.is_empty()) else {
+    let Some(vote) = acceptor.vote().filter(|(_, entry)| !entry.items.is_empty()) else {
         return LastVote::Settled;
     };
     let due = acceptor.voted_at().plus_ms(LOG_QUIET_MS);
     let is_known = env.owned().is_ready()
         && !follower.is_applying()
         && (env.has_applied(vote.1.head.last) || is_superseded(vote, follower));
-    let is_large = || !env.quorums.has_primary && vote.1.bytes() > SMALL_SLOT_BYTES;
+    let is_large = || !env.quorums.has_primary && vote.1.bytes() > SMALL_ENTRY_BYTES;
     if is_known && (env.now() >= due || is_large()) {
         acceptor.drop_values(env);
         LastVote::Settled

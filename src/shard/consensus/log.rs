@@ -12,7 +12,7 @@ use super::env::Env;
 use super::follower::Follower;
 use super::last_vote::{self, LastVote};
 use super::leader::{Caller, Leader, POLL_MS, Resign, Waiter};
-use super::message::{Append, Ballot, Body, Done, Phase, Standing, Task};
+use super::message::{Append, Ballot, Body, Done, Phase, Task, VoterStatus};
 use super::quorums::Quorums;
 use super::results::ResultCache;
 use crate::api::{Lag, Replication};
@@ -23,9 +23,9 @@ use crate::shard::Table;
 use crate::time::Mono;
 
 /// How long a replica that could not lead leaves that to the others, in milliseconds.
-const STAND_BACK_MS: u64 = 1_000;
+const BACK_OFF_MS: u64 = 1_000;
 /// How long a new ballot is safe from takeovers while its leader is heard, in milliseconds. On slow
-/// disks a campaign outlasts a coordinator's patience, and leaders would outbid each other forever.
+/// disks a campaign outlasts a coordinator's timeout, and leaders would outbid each other forever.
 const NEW_BALLOT_GRACE_MS: u64 = 3_000;
 /// Time between two requests for a ballot, by a replica that needs one, in milliseconds.
 pub(super) const NUDGE_MS: u32 = 1_000;
@@ -36,7 +36,7 @@ const OLD_OWNER_NUDGE_MS: u64 = 4_000;
 const READY_CHECK_MS: u64 = 250;
 
 #[derive(Debug, Default)]
-pub(super) struct Log {
+pub(super) struct ConsensusLog {
     /// Messages with their senders and times of arrival.
     inbox: VecDeque<(NodeId, Mono, Body)>,
     /// `None` until the acceptor record is read.
@@ -67,7 +67,7 @@ pub(super) struct Replica {
     following_since: Mono,
     election: Election,
     /// It does not try to lead before this time.
-    resting_until: Mono,
+    backoff_until: Mono,
     next_nudge: Mono,
     /// The joint epoch in which it last began to wait for new owners.
     awaits_owners_in: u64,
@@ -77,8 +77,8 @@ pub(super) struct Replica {
     lags: Vec<Lag>,
 }
 
-impl Log {
-    /// Queues a message for the next [`Log::advance`]. If too many wait, it is dropped.
+impl ConsensusLog {
+    /// Queues a message for the next [`ConsensusLog::advance`]. If too many wait, it is dropped.
     pub(super) fn receive(&mut self, from: NodeId, now: Mono, body: Body) {
         self.is_used = true;
         if self.inbox.len() < LOG_QUEUE_REQUESTS_MAX {
@@ -121,7 +121,7 @@ impl Log {
             LastVote::Recent(due) => Some(due),
             LastVote::Settled | LastVote::Pending => None,
         };
-        let evicting = replica.follower.recent.evict(env.now(), env.shard.consensus.recent_bytes);
+        let evicting = replica.follower.recent.evict(env.now(), env.other_recent_bytes);
         env.time_disk();
         [leading, watching, settling, evicting, replica.nudge(env)].into_iter().flatten().min()
     }
@@ -141,15 +141,15 @@ impl Log {
         self.leader.is_some()
     }
 
-    /// Whether it has a leader that is finishing its slot in order to step down.
+    /// Whether it has a leader that is finishing its entry in order to step down.
     pub(super) fn is_handing_off(&self) -> bool {
         self.leader.as_ref().is_some_and(Leader::is_leaving)
     }
 
-    /// Whether no request and no slot is under way here. `clock` is that of the partition.
+    /// Whether no request and no entry is under way here. `clock` is that of the partition.
     pub(super) fn is_quiet(&self, clock: &PartitionClock) -> bool {
         let is_applied = |replica: &Replica| {
-            let last = replica.acceptor.vote().map(|(_, slot)| slot.head.last);
+            let last = replica.acceptor.vote().map(|(_, entry)| entry.head.last);
             last.is_none_or(|last| clock.base_of(last.actor) >= last.seq)
         };
         self.inbox.is_empty()
@@ -164,7 +164,7 @@ impl Log {
             .is_some_and(|it| it.handed_over == epoch && it.acceptor.ticket().is_none())
     }
 
-    /// Whether this replica lacks its vote or the fate of its slot, or a ring change waits for the
+    /// Whether this replica lacks its vote or the fate of its entry, or a ring change waits for the
     /// handover.
     pub(super) fn needs_ballot(&self, quorums: &Quorums) -> bool {
         self.replica.as_ref().is_some_and(|replica| replica.needs_ballot(quorums))
@@ -210,7 +210,7 @@ impl Replica {
             handed_off: None,
             last_vote: LastVote::default(),
             following_since: Mono(0),
-            resting_until: Mono(0),
+            backoff_until: Mono(0),
             next_nudge: Mono(0),
             awaits_owners_in: 0,
             handed_over: 0,
@@ -223,15 +223,15 @@ impl Replica {
         let newest = quorums.target.map_or(quorums.lowest_epoch(), |_| quorums.joint_epoch());
         quorums.current.contains(&env.me)
             && env.owned().is_ready()
-            && env.shard.view.as_ref().is_some_and(|view| view.actor.is_some())
+            && env.cx.view.get().is_some_and(|view| view.actor.is_some())
             && self.highest.epoch <= newest
-            && env.now() >= self.resting_until
+            && env.now() >= self.backoff_until
             && !has_suspect_clock(env)
     }
 
     /// Leaves the lead to other replicas for a while.
-    pub(super) fn stand_back(&mut self, now: Mono) {
-        self.resting_until = now.plus_ms(STAND_BACK_MS);
+    pub(super) fn back_off(&mut self, now: Mono) {
+        self.backoff_until = now.plus_ms(BACK_OFF_MS);
     }
 
     /// Lets this replica's leader work. Returns it, unless it has stepped down.
@@ -309,7 +309,7 @@ impl Replica {
                 if from == self.highest.node && self.successor().is_none() {
                     self.election.hear(from, env.now());
                 }
-                env.shard.push_missing(env.step, (env.partition, from), &clock);
+                env.anti_entropy.push_missing(env.cx, (env.partition, from), &clock);
             }
             Body::HandOff { ballot, successor } => self.on_hand_off(ballot, successor, env.now()),
             Body::Done { .. } => unreachable!("the coordinator takes these"),
@@ -325,7 +325,7 @@ impl Replica {
     ) {
         if leader.is_none() && !env.quorums.has_primary {
             let last = self.successor().unwrap_or(self.highest.node);
-            let is_usable = env.quorums.current.contains(&last) && env.shard.reaches(last);
+            let is_usable = env.quorums.current.contains(&last) && env.cx.view.reaches(last);
             let is_starting = env.now().ms_since(self.following_since) < NEW_BALLOT_GRACE_MS
                 && self.election.live_leader(env) == Some(last);
             if last != env.me && is_usable && (is_starting || !avoid.contains(&last)) {
@@ -335,9 +335,9 @@ impl Replica {
                 }
                 return waiter.caller.answer(env, Done::Elsewhere(Some(last)));
             }
-            let is_untried =
-                |node| node != env.me && env.shard.reaches(node) && !avoid.contains(&node);
-            let declines = env.unfit().is_some() && env.quorums.count(is_untried) > 0;
+            let is_candidate =
+                |node| node != env.me && env.cx.view.reaches(node) && !avoid.contains(&node);
+            let declines = env.unfit().is_some() && env.quorums.count(is_candidate) > 0;
             let is_possible = waiter.job.task == Task::Barrier || env.reaches_majority();
             if self.may_lead(env) && is_possible && !declines {
                 *leader = Some(Leader::new(env, self));
@@ -372,10 +372,10 @@ impl Replica {
     }
 
     fn on_prepare<T: Table>(&mut self, env: &mut Env<'_, '_, T>, from: NodeId, ballot: Ballot) {
-        let standing = self.acceptor.standing(env);
-        if standing != Standing::NotReady && self.follows(env, from, ballot) {
+        let status = self.acceptor.status(env);
+        if status != VoterStatus::NotReady && self.follows(env, from, ballot) {
             self.acceptor.promise(env, ballot);
-            let (vote, is_trusted) = (self.acceptor.vote().cloned(), standing == Standing::Voter);
+            let (vote, is_trusted) = (self.acceptor.vote().cloned(), status == VoterStatus::Voter);
             env.send_durably(from, Body::Promise { ballot, vote, is_trusted });
         }
     }
@@ -390,7 +390,7 @@ impl Replica {
         if let Some(lags) = append.lags.take() {
             self.lags = lags;
         }
-        env.shard.consensus.client.note_leader(env.partition, from);
+        env.cx.log_client.set_leader(env.partition, from);
         self.follower.on_append(env, &mut self.acceptor, from, append);
     }
 
@@ -410,9 +410,9 @@ impl Replica {
         })
     }
 
-    /// How far this replica gets without help: what it has applied, and the slot that it accepted.
+    /// How far this replica gets without help: what it has applied, and the entry that it accepted.
     fn position<T: Table>(&self, env: &Env<'_, '_, T>) -> Dot {
-        let head = self.acceptor.vote().map(|(_, slot)| slot.head);
+        let head = self.acceptor.vote().map(|(_, entry)| entry.head);
         let accepted = head.filter(|head| env.has_applied(head.before)).map(|head| head.last);
         env.position().max(accepted.unwrap_or_default())
     }
@@ -441,16 +441,16 @@ impl Replica {
             self.next_nudge = now.plus_ms(interval_ms);
         }
         let is_possible = env.owned().is_ready()
-            && quorums.count(|node| env.shard.reaches(node)) >= quorums.promises();
+            && quorums.count(|node| env.cx.view.reaches(node)) >= quorums.promises();
         if is_possible && now >= self.next_nudge {
             self.next_nudge = now.plus_ms(interval_ms);
             sometimes!("a replica asked for the fate of a pending slot", is_pending);
-            env.shard.consensus.nudges.request(env.partition);
+            env.cx.log_client.nudges.request(env.partition);
         }
         Some(self.next_nudge.max(now.plus_ms(READY_CHECK_MS)))
     }
 }
 
 fn has_suspect_clock<T: Table>(env: &Env<'_, '_, T>) -> bool {
-    env.shard.clock_check.is_suspect(env.step.now)
+    env.cx.clocks.check.is_suspect(env.cx.now)
 }

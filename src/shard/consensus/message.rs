@@ -24,27 +24,27 @@ pub(super) struct Ballot {
 
 /// The identity of a proposed value. It stays the same when a later leader proposes it again.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct SlotId {
+pub(super) struct EntryId {
     /// The ballot in which it was first proposed.
     pub(super) ballot: Ballot,
     /// Its position in the log.
     pub(super) index: u64,
 }
 
-/// The description of a slot, without its writes.
+/// The description of an entry, without its writes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Head {
-    pub(super) id: SlotId,
-    /// The slot before it, which was decided before this one was proposed.
-    pub(super) parent: Option<SlotId>,
-    /// The last dot of the earlier slots; its number is 0 if they have none.
+    pub(super) id: EntryId,
+    /// The entry before it, which was decided before this one was proposed.
+    pub(super) parent: Option<EntryId>,
+    /// The last dot of the earlier entries; its number is 0 if they have none.
     pub(super) before: Dot,
-    /// The last dot of this slot; equal to `before` if the slot is empty.
+    /// The last dot of this entry; equal to `before` if the entry is empty.
     pub(super) last: Dot,
     pub(super) window: Window,
 }
 
-/// The result records that exist once a slot is applied (see `results.rs`).
+/// The result records that exist once an entry is applied (see `results.rs`).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Window {
     /// The number of the oldest record.
@@ -59,7 +59,7 @@ pub(super) struct Window {
 
 /// One entry of the log: a batch of writes with consecutive dots.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct Slot {
+pub(super) struct LogEntry {
     pub(super) head: Head,
     /// One item for each key that it writes, and perhaps one for its results (`recent.rs`).
     pub(super) items: Vec<ReplicaItem>,
@@ -67,8 +67,8 @@ pub(super) struct Slot {
     pub(super) adds: bool,
 }
 
-/// An accepted slot, and the ballot in which it was accepted.
-pub(super) type Vote = (Ballot, Arc<Slot>);
+/// An accepted entry, and the ballot in which it was accepted.
+pub(super) type Vote = (Ballot, Arc<LogEntry>);
 
 /// Keys to read, each with the dots of the values that the leader holds already.
 pub(super) type ReadSet = Arc<Vec<(Key, Vec<Dot>)>>;
@@ -126,7 +126,7 @@ pub(super) struct Job {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) enum Task {
     Run(Command),
-    /// Looks up the result of a request id, and bars the id if it has none.
+    /// Looks up the result of a request id, and fences the id if it has none.
     Outcome {
         key: Key,
         id: RequestId,
@@ -153,13 +153,13 @@ pub(super) struct Append {
     pub(super) ballot: Ballot,
     /// Counts the leader's broadcasts. An answer confirms the ballot as of this broadcast.
     pub(super) serial: u64,
-    /// The newest slot.
+    /// The newest entry.
     pub(super) head: Head,
     pub(super) phase: Phase,
     /// Its writes, if the receiver is to accept it.
-    pub(super) slot: Option<Arc<Slot>>,
+    pub(super) entry: Option<Arc<LogEntry>>,
     /// Whether to accept on a full disk, because no quorum has room.
-    pub(super) insists: bool,
+    pub(super) must_accept: bool,
     /// The tickets of replicas without a vote that were known before this ballot began.
     pub(super) readmitted: Vec<u64>,
     /// Whether a majority of the new replica set of a ring change holds the log.
@@ -170,12 +170,12 @@ pub(super) struct Append {
     pub(super) lags: Option<Vec<Lag>>,
 }
 
-/// How far the leader is with its newest slot.
+/// How far the leader is with its newest entry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) enum Phase {
-    /// It is the first slot of the ballot, and not decided yet.
+    /// It is the first entry of the ballot, and not decided yet.
     Establishing,
-    /// It is a later slot, and not decided yet.
+    /// It is a later entry, and not decided yet.
     Proposed,
     Decided,
 }
@@ -184,8 +184,8 @@ pub(super) enum Phase {
 pub(super) struct Progress {
     pub(super) ballot: Ballot,
     pub(super) serial: u64,
-    pub(super) standing: Standing,
-    /// The index of the newest slot accepted in this ballot.
+    pub(super) status: VoterStatus,
+    /// The index of the newest entry accepted in this ballot.
     pub(super) accepted: Option<u64>,
     /// Every dot of the log up to this number is applied and durable.
     pub(super) applied: u64,
@@ -198,7 +198,7 @@ pub(super) struct Progress {
 
 /// Whether a replica's answers count.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) enum Standing {
+pub(super) enum VoterStatus {
     Voter,
     /// It lost its acceptor record. A ballot that begins after this ticket was seen readmits it.
     Lost {
@@ -244,9 +244,10 @@ impl Append {
     }
 }
 
-impl Slot {
-    /// The same decided slot without its writes. It counts them among those of the earlier slots,
-    /// so a leader that recovers it, and every replica that accepts it, must have applied them.
+impl LogEntry {
+    /// The same decided entry without its writes. It counts them among those of the earlier
+    /// entries, so a leader that recovers it, and every replica that accepts it, must have applied
+    /// them.
     pub(super) fn without_values(&self) -> Self {
         Self { head: Head { before: self.head.last, ..self.head }, items: Vec::new(), adds: false }
     }

@@ -5,16 +5,17 @@
 
 use std::collections::{BTreeSet, VecDeque};
 
-use super::log::Log;
+use super::log::ConsensusLog;
 use crate::hash::PartitionId;
-use crate::shard::{Shard, StepContext, Table};
+use crate::shard::consensus::{Consensus, routing};
+use crate::shard::{Context, Table};
 
 /// The nudges of one shard that may be in flight.
 const RUNNING_MAX: usize = 32;
 
 /// The partitions that wait for their nudge, each once, in the order in which they asked.
 #[derive(Debug, Default)]
-pub(super) struct Nudges {
+pub(in crate::shard) struct Nudges {
     queue: VecDeque<PartitionId>,
     queued: BTreeSet<PartitionId>,
     /// Those of them that a coordinator asked for, whatever the local replica needs.
@@ -30,13 +31,13 @@ impl Nudges {
     }
 
     /// A request to this log has ended without an answer. A new ballot replaces a silent leader,
-    /// and decides whether its last slot counts.
+    /// and decides whether its last entry counts.
     pub(super) fn request_after_silence(&mut self, partition: PartitionId) {
         self.unconditional.insert(partition);
         self.request(partition);
     }
 
-    pub(super) fn can_start(&self) -> bool {
+    pub(in crate::shard) fn can_start(&self) -> bool {
         self.running < RUNNING_MAX && !self.queue.is_empty()
     }
 
@@ -46,21 +47,23 @@ impl Nudges {
     }
 }
 
-impl Shard {
-    /// Sends the next nudges, as far as there is room and their logs still need them.
-    pub(super) fn start_nudges<T: Table>(&mut self, step: &mut StepContext<'_, T>) {
-        while self.consensus.nudges.can_start()
-            && let Some(partition) = self.consensus.nudges.queue.pop_front()
+impl Consensus {
+    /// Sends the next nudge that its log still needs, if there is room. Returns whether it did.
+    pub(in crate::shard) fn start_nudge<T: Table>(&mut self, cx: &mut Context<'_, T>) -> bool {
+        while cx.log_client.nudges.can_start()
+            && let Some(partition) = cx.log_client.nudges.queue.pop_front()
         {
-            self.consensus.nudges.queued.remove(&partition);
-            let log = self.consensus.logs.get(&partition).map(Box::as_ref);
-            let needs_ballot = |quorums| log.is_some_and(|log: &Log| log.needs_ballot(&quorums));
-            let is_needed = self.log_quorums(partition).is_some_and(needs_ballot);
-            if self.consensus.nudges.unconditional.remove(&partition) || is_needed {
-                self.consensus.nudges.running += 1;
-                self.nudge_log(step, partition);
-                self.run_loopback(step);
+            cx.log_client.nudges.queued.remove(&partition);
+            let log = self.logs.get(&partition).map(Box::as_ref);
+            let needs_ballot =
+                |quorums| log.is_some_and(|log: &ConsensusLog| log.needs_ballot(&quorums));
+            let is_needed = super::log_quorums(cx, partition).is_some_and(needs_ballot);
+            if cx.log_client.nudges.unconditional.remove(&partition) || is_needed {
+                cx.log_client.nudges.running += 1;
+                routing::nudge(cx, partition);
+                return true;
             }
         }
+        false
     }
 }

@@ -2,9 +2,9 @@
 //!
 //! Promises come from the current replica set alone. While data is copied to a new replica set, the
 //! log first goes on in the current one, so that it does not wait for the copy. Once a majority of
-//! the new set is ready, the leader takes a *joint* ballot, whose slots need a majority of both
-//! sets. When the new majority has accepted and applied such a slot, the log is *handed over*, and
-//! only then may the ring change go on and make the new set the current one.
+//! the new set is ready, the leader takes a *joint* ballot, whose entries need a majority of both
+//! sets. When the new majority has accepted and applied such an entry, the log is *handed over*,
+//! and only then may the ring change go on and make the new set the current one.
 //!
 //! The epoch of a ballot is twice the ring epoch, plus one if the ballot is joint. So each of these
 //! stages outbids all leaders of the stages before it.
@@ -78,7 +78,7 @@ impl Quorums {
         self.current.iter().filter(|&&node| holds(node)).count()
     }
 
-    /// Whether the replicas for which `holds` is true can decide a slot in this ballot.
+    /// Whether the replicas for which `holds` is true can decide an entry in this ballot.
     pub(super) fn is_quorum(&self, ballot: Ballot, holds: impl Fn(NodeId) -> bool) -> bool {
         self.count(&holds) >= self.majority()
             && (ballot.epoch != self.joint_epoch() || self.is_target_majority(holds))

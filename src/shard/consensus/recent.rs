@@ -2,9 +2,9 @@
 //!
 //! A coordinator gives such a write an id of its own, so that it can retry after a change of
 //! leader. Retries are rare and end at the request's deadline, so these results are not worth a
-//! record. They travel in their slot, as an item without dots that no replica applies, and every
-//! replica keeps them in memory for a few seconds. A replica that has missed or dropped a slot
-//! notes how new its ids may have been, and answers their retries as unknown.
+//! record. They travel in their entry, as an item without dots that no replica applies, and every
+//! replica keeps them in memory for a few seconds. A replica that has missed or dropped an entry
+//! records how new its ids may have been, and answers their retries as unknown.
 //!
 //! Only first attempts that wrote something are kept here. The result of a retry is a record
 //! (`results.rs`), because it must stop a first attempt that arrives much later.
@@ -13,8 +13,8 @@ use std::collections::VecDeque;
 
 use bytes::Bytes;
 
-use super::message::{Head, Slot, SlotId};
-use super::results::{RESULT_BUCKET, encode, made_ms};
+use super::message::{EntryId, Head, LogEntry};
+use super::results::{RESULT_BUCKET, created_ms, encode};
 use crate::api::RequestId;
 use crate::causality::{Dot, Entry, Object};
 use crate::hash::{Key, Token};
@@ -22,29 +22,29 @@ use crate::limits::{LOG_RECENT_BYTES_MAX, LOG_RECENT_MS};
 use crate::shard::message::ReplicaItem;
 use crate::time::{Hlc, Mono};
 
-/// The memory that a slot's results take besides their encoding, in bytes.
+/// The memory that an entry's results take besides their encoding, in bytes.
 const OVERHEAD_BYTES: usize = 96;
 
-/// The encoded replies of one slot, by request id.
+/// The encoded replies of one entry, by request id.
 pub(super) type Replies = Vec<(RequestId, Bytes)>;
 
-/// The results of the last decided slots of one log.
+/// The results of the last decided entries of one log.
 #[derive(Debug, Default)]
 pub(super) struct RecentResults {
     /// Oldest first.
-    slots: VecDeque<Kept>,
+    entries: VecDeque<CachedReplies>,
     bytes: usize,
-    /// The newest slot that was taken in.
-    last: Option<SlotId>,
+    /// The newest entry that was taken in.
+    last: Option<EntryId>,
     /// Results of ids made up to this Unix time, in milliseconds, may be missing.
     forgotten_ms: u64,
 }
 
 #[derive(Debug)]
-struct Kept {
+struct CachedReplies {
     /// See [`item`].
     payload: Bytes,
-    /// No id in this slot or an earlier one was made after this Unix time, in milliseconds.
+    /// No id in this entry or an earlier one was made after this Unix time, in milliseconds.
     newest_ms: u64,
     expiry: Mono,
 }
@@ -54,15 +54,15 @@ impl RecentResults {
         self.bytes
     }
 
-    /// Takes in a decided slot.
-    pub(super) fn learn(&mut self, slot: &Slot, now: Mono) {
-        let Head { id, parent, window, .. } = slot.head;
+    /// Takes in a decided entry.
+    pub(super) fn learn(&mut self, entry: &LogEntry, now: Mono) {
+        let Head { id, parent, window, .. } = entry.head;
         if self.last.is_some_and(|last| last == id || last.index > id.index) {
             return;
         }
-        let carrier = slot.items.last().filter(|item| item.dots.is_empty());
+        let carrier = entry.items.last().filter(|item| item.dots.is_empty());
         let payload = carrier.and_then(|item| Some(&item.object.entries.first()?.payload));
-        if parent.is_none() || parent != self.last || slot.items.is_empty() {
+        if parent.is_none() || parent != self.last || entry.items.is_empty() {
             let earlier = payload.and_then(|it| postcard::take_from_bytes::<u64>(it).ok());
             let missed_ms = earlier.map_or(window.newest_ms, |(earlier_ms, _)| earlier_ms);
             self.forgotten_ms = self.forgotten_ms.max(missed_ms);
@@ -70,22 +70,22 @@ impl RecentResults {
         self.last = Some(id);
         if let Some(payload) = payload {
             self.bytes += OVERHEAD_BYTES + payload.len();
-            // A copy, so that the buffer of a large slot is not kept alive.
+            // A copy, so that the buffer of a large entry is not kept alive.
             let (payload, expiry) = (Bytes::copy_from_slice(payload), now.plus_ms(LOG_RECENT_MS));
-            self.slots.push_back(Kept { payload, newest_ms: window.newest_ms, expiry });
+            self.entries.push_back(CachedReplies { payload, newest_ms: window.newest_ms, expiry });
         }
     }
 
-    /// The encoded reply to a request, if a slot has it.
+    /// The encoded reply to a request, if an entry has it.
     pub(super) fn find(&self, id: RequestId) -> Option<Bytes> {
-        let made_ms = made_ms(id)?;
-        let slots = self.slots.iter().rev().take_while(|kept| kept.newest_ms >= made_ms);
+        let created_ms = created_ms(id)?;
+        let entries = self.entries.iter().rev().take_while(|cached| cached.newest_ms >= created_ms);
         let decoded =
-            slots.filter_map(|it| postcard::from_bytes::<(u64, Replies)>(&it.payload).ok());
+            entries.filter_map(|it| postcard::from_bytes::<(u64, Replies)>(&it.payload).ok());
         decoded.flat_map(|(_, replies)| replies).find(|it| it.0 == id).map(|(_, reply)| reply)
     }
 
-    /// The newest time of an id that a slot up to `head` may hold and that `find` does not know.
+    /// The newest time of an id that an entry up to `head` may hold and that `find` does not know.
     pub(super) fn forgotten_ms(&self, head: &Head) -> u64 {
         let missed_ms = if self.last == Some(head.id) { 0 } else { head.window.newest_ms };
         self.forgotten_ms.max(missed_ms)
@@ -96,21 +96,22 @@ impl RecentResults {
     pub(super) fn evict(&mut self, now: Mono, other_bytes: usize) -> Option<Mono> {
         loop {
             let is_crowded = self.bytes + other_bytes > LOG_RECENT_BYTES_MAX;
-            let Some(kept) = self.slots.pop_front_if(|it| is_crowded || it.expiry <= now) else {
+            let Some(cached) = self.entries.pop_front_if(|it| is_crowded || it.expiry <= now)
+            else {
                 break;
             };
-            self.bytes -= OVERHEAD_BYTES + kept.payload.len();
-            self.forgotten_ms = self.forgotten_ms.max(kept.newest_ms);
+            self.bytes -= OVERHEAD_BYTES + cached.payload.len();
+            self.forgotten_ms = self.forgotten_ms.max(cached.newest_ms);
         }
-        if self.slots.is_empty() {
-            self.slots.shrink_to_fit();
+        if self.entries.is_empty() {
+            self.entries.shrink_to_fit();
         }
-        self.slots.back().map(|kept| kept.expiry)
+        self.entries.back().map(|cached| cached.expiry)
     }
 }
 
-/// The last item of a slot, which carries its replies. `earlier_ms` is the time of the newest id in
-/// the slots before it.
+/// The last item of an entry, which carries its replies. `earlier_ms` is the time of the newest id
+/// in the entries before it.
 pub(super) fn item(earlier_ms: u64, replies: &Replies) -> ReplicaItem {
     let entry = Entry::register(Dot::default(), Hlc(0), encode(&(earlier_ms, replies)));
     let object = Object { entries: vec![entry], ..Object::default() };

@@ -1,10 +1,10 @@
 //! The results of requests with an id, so that a retry returns the first result.
 //!
-//! A slot stores the results of its requests as one more key, in an internal bucket. So results are
-//! decided together with their writes, and they reach a rebuilt or new replica as all data does.
-//! Records are numbered, and the head of each slot says which numbers exist. The leader deletes the
-//! oldest ones through the log, and notes how new the ids in them were: a retry of an id that may
-//! have been dropped is answered as unknown.
+//! An entry stores the results of its requests as one more key, in an internal bucket. So results
+//! are decided together with their writes, and they reach a rebuilt or new replica as all data
+//! does. Records are numbered, and the head of each entry says which numbers exist. The leader
+//! deletes the oldest ones through the log, and records how new the ids in them were: a retry of an
+//! id that may have been dropped is answered as unknown.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -30,22 +30,22 @@ pub(crate) const RESULT_BUCKET: BucketId = BucketId(u32::MAX - 17);
 
 /// The memory that a result takes besides its reply, in bytes.
 const RESULT_OVERHEAD_BYTES: usize = 200;
-/// Records that one slot deletes at most.
+/// Records that one entry deletes at most.
 const EVICTIONS_MAX: usize = 16;
 /// An id that leads the clock by more than this many milliseconds says nothing about time.
 const ID_LEAD_MS_MAX: u64 = 60_000;
 
 /// A request id, and the token of the first key of its request.
-type Name = (RequestId, Token);
+type ResultKey = (RequestId, Token);
 
 /// The results of one record, or of all.
-type Results = BTreeMap<Name, Remembered>;
+type Results = BTreeMap<ResultKey, StoredResult>;
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
-struct Remembered {
+struct StoredResult {
     kind: Kind,
     /// Tells the request from another one under the same id.
-    print: u64,
+    fingerprint: u64,
     /// The encoded reply.
     reply: Bytes,
 }
@@ -57,7 +57,7 @@ enum Kind {
     Delete,
     Batch,
     /// OUTCOME reported the id as not applied, so it never may be.
-    Barred,
+    Fenced,
 }
 
 /// The result records of one partition, in memory.
@@ -75,7 +75,7 @@ pub(super) struct ResultCache {
 
 #[derive(Debug)]
 struct Cached {
-    names: Vec<Name>,
+    result_keys: Vec<ResultKey>,
     bytes: usize,
     /// When it was loaded. Its age is measured from there, so that no wall clock can shorten it.
     since: Mono,
@@ -88,9 +88,9 @@ pub(super) struct RoundResults<'a> {
     recent: &'a RecentResults,
     head: Head,
     uses_recent: bool,
-    /// The results for the slot's record.
+    /// The results for the entry's record.
     fresh: Results,
-    /// Those that only travel with the slot.
+    /// Those that only travel with the entry.
     carried: recent::Replies,
 }
 
@@ -99,28 +99,28 @@ impl ResultCache {
         self.bytes
     }
 
-    /// Brings the cache up to a slot that is applied here. Returns whether that is finished.
+    /// Brings the cache up to an entry that is applied here. Returns whether that is finished.
     pub(super) fn load<T: Table>(&mut self, env: &mut Env<'_, '_, T>, head: &Head) -> bool {
         let window = head.window;
-        if self.actor != head.last.actor || self.end() < window.oldest {
+        if self.actor != head.last.actor || self.next_number() < window.oldest {
             *self = Self { actor: head.last.actor, first: window.oldest, ..Self::default() };
         }
         while self.first < window.oldest {
             let cached = self.records.pop_front().expect("the cache reaches the oldest record");
-            for name in &cached.names {
-                self.results.remove(name);
+            for result_key in &cached.result_keys {
+                self.results.remove(result_key);
             }
             self.bytes -= cached.bytes;
             self.first += 1;
         }
-        while self.end() < window.next {
-            let found: Option<Results> = match env.fetch(&self.key(env, self.end()), true) {
+        while self.next_number() < window.next {
+            let found: Option<Results> = match env.fetch(&self.key(env, self.next_number()), true) {
                 Fetch::Found(object) => {
                     object.winner().and_then(|entry| postcard::from_bytes(&entry.payload).ok())
                 }
                 Fetch::Corrupt => None,
                 Fetch::Waiting => {
-                    for number in (self.end() + 1..window.next).take(COLD_READS_MAX) {
+                    for number in (self.next_number() + 1..window.next).take(COLD_READS_MAX) {
                         env.fetch(&self.key(env, number), true);
                     }
                     return false;
@@ -134,7 +134,7 @@ impl ResultCache {
         true
     }
 
-    /// Adds the results of a slot to it, deletes old records, and returns the new window.
+    /// Adds the results of an entry to it, deletes old records, and returns the new window.
     fn write<T: Table>(
         &self,
         env: &Env<'_, '_, T>,
@@ -143,8 +143,8 @@ impl ResultCache {
         mut window: Window,
     ) -> Window {
         let mut bytes = self.bytes;
-        let others = env.shard.consensus.result_bytes;
-        let bytes_max = env.shard.memory.result_bytes();
+        let others = env.other_result_bytes;
+        let bytes_max = env.cx.memory.result_bytes();
         let fair = bytes_max / usize::from(env.quorums.partitions);
         let share = bytes_max.saturating_sub(others).max(fair);
         for cached in self.records.iter().take(EVICTIONS_MAX) {
@@ -153,8 +153,8 @@ impl ResultCache {
             if age_ms < REQUEST_MEMORY_MS && !is_crowded && bytes <= bytes_max {
                 break;
             }
-            let latest_ms = env.step.now.unix_ms.saturating_add(ID_LEAD_MS_MAX);
-            let times = cached.names.iter().filter_map(|(id, _)| made_ms(*id));
+            let latest_ms = env.cx.now.unix_ms.saturating_add(ID_LEAD_MS_MAX);
+            let times = cached.result_keys.iter().filter_map(|(id, _)| created_ms(*id));
             let times = times.filter(|&ms| ms <= latest_ms).chain([self.gap_ms]);
             window.forgotten_ms = times.fold(window.forgotten_ms, u64::max);
             write_record(workspace, &self.key(env, window.oldest), None);
@@ -162,7 +162,7 @@ impl ResultCache {
             bytes -= cached.bytes;
         }
         if !fresh.is_empty() {
-            let times = fresh.keys().filter_map(|(id, _)| made_ms(*id));
+            let times = fresh.keys().filter_map(|(id, _)| created_ms(*id));
             window.newest_ms = times.fold(window.newest_ms, u64::max);
             write_record(workspace, &self.key(env, window.next), Some(encode(fresh)));
             window.next += 1;
@@ -171,7 +171,7 @@ impl ResultCache {
     }
 
     /// The number after the last record in the cache.
-    fn end(&self) -> u64 {
+    fn next_number(&self) -> u64 {
         self.first + self.records.len() as u64
     }
 
@@ -179,7 +179,11 @@ impl ResultCache {
         let sizes = results.values().map(|result| RESULT_OVERHEAD_BYTES + result.reply.len());
         let bytes = RESULT_OVERHEAD_BYTES + sizes.sum::<usize>();
         self.bytes += bytes;
-        self.records.push_back(Cached { names: results.keys().copied().collect(), bytes, since });
+        self.records.push_back(Cached {
+            result_keys: results.keys().copied().collect(),
+            bytes,
+            since,
+        });
         self.results.extend(results);
     }
 
@@ -187,9 +191,9 @@ impl ResultCache {
         &'a self,
         fresh: &'a Results,
         id: RequestId,
-    ) -> impl Iterator<Item = (Token, &'a Remembered)> {
-        let names = (id, Token(0))..=(id, Token::MAX);
-        let all = self.results.range(names.clone()).chain(fresh.range(names));
+    ) -> impl Iterator<Item = (Token, &'a StoredResult)> {
+        let result_keys = (id, Token(0))..=(id, Token::MAX);
+        let all = self.results.range(result_keys.clone()).chain(fresh.range(result_keys));
         all.map(|((_, token), result)| (*token, result))
     }
 
@@ -203,7 +207,7 @@ impl ResultCache {
 }
 
 impl<'a> RoundResults<'a> {
-    /// The results of a round that follows the slot `head`. With `uses_recent`, those of a
+    /// The results of a round that follows the entry `head`. With `uses_recent`, those of a
     /// coordinator's first attempts need no record.
     pub(super) fn new(
         cache: &'a ResultCache,
@@ -214,7 +218,7 @@ impl<'a> RoundResults<'a> {
         Self { cache, recent, head, uses_recent, fresh: Results::new(), carried: Vec::new() }
     }
 
-    /// Whether it needs no slot of its own.
+    /// Whether it needs no entry of its own.
     pub(super) fn is_empty(&self) -> bool {
         self.fresh.is_empty()
     }
@@ -222,13 +226,15 @@ impl<'a> RoundResults<'a> {
     /// The reply that a write gets without being evaluated, because of its id.
     pub(super) fn replay(&self, job: &Job) -> Option<Reply> {
         let (id, command) = (job.id?, job.task.command()?);
-        let own = name(id, command).1;
+        let own = result_key(id, command).1;
         for (token, other) in self.cache.of_id(&self.fresh, id) {
             let is_same = match other.kind {
-                Kind::Barred if command.keys().any(|key| key.token == token) => true,
-                Kind::Barred => continue,
+                Kind::Fenced if command.keys().any(|key| key.token == token) => true,
+                Kind::Fenced => continue,
                 Kind::Delete if token != own && kind(command) == Kind::Delete => continue,
-                Kind::Single | Kind::Delete | Kind::Batch => other.print == print(command),
+                Kind::Single | Kind::Delete | Kind::Batch => {
+                    other.fingerprint == fingerprint(command)
+                }
             };
             sometimes!("a retry through the log returned the first result", is_same);
             let reused = || Reply::Fault(Fault::RequestIdReused { request_id: id });
@@ -247,10 +253,10 @@ impl<'a> RoundResults<'a> {
         })
     }
 
-    /// Answers OUTCOME. An id that was certainly never applied is barred from now on.
-    pub(super) fn outcome(&mut self, name: Name) -> Settled {
-        let (id, token) = name;
-        let is_meant = |(of, it): &(Token, &Remembered)| *of == token || it.kind == Kind::Batch;
+    /// Answers OUTCOME. An id that was certainly never applied is fenced from now on.
+    pub(super) fn outcome(&mut self, result_key: ResultKey) -> Settled {
+        let (id, token) = result_key;
+        let is_meant = |(of, it): &(Token, &StoredResult)| *of == token || it.kind == Kind::Batch;
         let recorded = self.cache.of_id(&self.fresh, id).find(is_meant);
         let found = recorded.map(|(_, it)| decode(&it.reply, id)).or_else(|| self.in_memory(id));
         let (known, detail) = match found {
@@ -258,7 +264,8 @@ impl<'a> RoundResults<'a> {
             Some(_) => (Known::NotApplied, "it changed nothing, and no retry of it will"),
             None if self.may_have_dropped(id) == Some(false) => {
                 let reply = encode(&Reply::Fault(Fault::RequestIdRefused { request_id: id }));
-                self.fresh.insert(name, Remembered { kind: Kind::Barred, print: 0, reply });
+                self.fresh
+                    .insert(result_key, StoredResult { kind: Kind::Fenced, fingerprint: 0, reply });
                 (Known::NotApplied, "no replica knows of it, and none will take it any more")
             }
             None => (Known::Unknown, "no replica knows of it, but some may have forgotten it"),
@@ -266,7 +273,7 @@ impl<'a> RoundResults<'a> {
         Settled { known, detail: String::from(detail) }
     }
 
-    /// Notes the result of a write that was just evaluated, if it has an id.
+    /// Records the result of a write that was just evaluated, if it has an id.
     pub(super) fn remember(&mut self, job: &Job, reply: &Reply) {
         let (Some(id), Task::Run(command)) = (job.id, &job.task) else { return };
         if self.uses_recent && job.has_node_id() && !job.is_retry {
@@ -276,11 +283,11 @@ impl<'a> RoundResults<'a> {
         // A coordinator acts on one reply only, so its retry gets the whole of it.
         let for_retries = commands::reply_for_retries(command, reply).filter(|_| id.is_given());
         let reply = encode(for_retries.as_ref().unwrap_or(reply));
-        let result = Remembered { kind: kind(command), print: print(command), reply };
-        self.fresh.insert(name(id, command), result);
+        let result = StoredResult { kind: kind(command), fingerprint: fingerprint(command), reply };
+        self.fresh.insert(result_key(id, command), result);
     }
 
-    /// Writes the records of the slot. Returns its window, and the item for the other results.
+    /// Writes the records of the entry. Returns its window, and the item for the other results.
     pub(super) fn write<T: Table>(
         self,
         env: &Env<'_, '_, T>,
@@ -288,7 +295,7 @@ impl<'a> RoundResults<'a> {
     ) -> (Window, Option<ReplicaItem>) {
         let earlier = self.head.window;
         let mut window = self.cache.write(env, workspace, &self.fresh, earlier);
-        let times = self.carried.iter().filter_map(|(id, _)| made_ms(*id));
+        let times = self.carried.iter().filter_map(|(id, _)| created_ms(*id));
         window.newest_ms = times.fold(window.newest_ms, u64::max);
         (window, (!self.carried.is_empty()).then(|| recent::item(earlier.newest_ms, &self.carried)))
     }
@@ -306,7 +313,7 @@ impl<'a> RoundResults<'a> {
     /// Whether the result of an id may have been dropped. `None` if the id carries no time.
     fn may_have_dropped(&self, id: RequestId) -> Option<bool> {
         let in_memory = if id.is_given() { 0 } else { self.recent.forgotten_ms(&self.head) };
-        Some(made_ms(id)? <= self.head.window.forgotten_ms.max(self.cache.gap_ms).max(in_memory))
+        Some(created_ms(id)? <= self.head.window.forgotten_ms.max(self.cache.gap_ms).max(in_memory))
     }
 }
 
@@ -340,7 +347,7 @@ fn write_record(workspace: &mut Workspace, key: &Key, value: Option<Bytes>) {
     workspace.write_internal(key, value);
 }
 
-fn name(id: RequestId, command: &Command) -> Name {
+fn result_key(id: RequestId, command: &Command) -> ResultKey {
     (id, command.keys().next().map_or(Token(0), |key| key.token))
 }
 
@@ -356,23 +363,23 @@ fn kind(command: &Command) -> Kind {
 
 /// What depends on the node or the connection that the attempt came through is left out: limits,
 /// cached scripts and watched versions.
-fn print(command: &Command) -> u64 {
-    let mut print = Fingerprint::default();
+fn fingerprint(command: &Command) -> u64 {
+    let mut fingerprint = Fingerprint::default();
     if let Command::Append { key, suffix, .. } = command {
-        print.add(&encode(key));
-        print.add(suffix);
+        fingerprint.add(&encode(key));
+        fingerprint.add(suffix);
     } else if let Command::Transaction(transaction) = command {
-        print.add(&encode(&(transaction.bucket, transaction.is_block)));
+        fingerprint.add(&encode(&(transaction.bucket, transaction.is_block)));
         for statement in &transaction.statements {
-            print.add(&encode(&(&statement.frame, &statement.marks)));
+            fingerprint.add(&encode(&(&statement.frame, &statement.marks)));
         }
     } else {
-        print.add(&encode(command));
+        fingerprint.add(&encode(command));
     }
-    print.finish()
+    fingerprint.finish()
 }
 
-pub(super) fn made_ms(id: RequestId) -> Option<u64> {
+pub(super) fn created_ms(id: RequestId) -> Option<u64> {
     id.unix_ms().or_else(|| id.unix_ms_of_node())
 }
 

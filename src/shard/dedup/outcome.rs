@@ -12,12 +12,13 @@ use crate::api::{Fault, Known, Op, Request, RequestId, Settled};
 use crate::causality::NodeId;
 use crate::hash::{Key, PartitionId};
 use crate::marks::sometimes;
+use crate::shard::consensus::routing;
 use crate::shard::coordinator::{KeyPlacement, rest_ms};
 use crate::shard::dispatch::Operation;
 use crate::shard::dispatch::parked::Waiting;
 use crate::shard::message::{CallId, Message, Recollection};
 use crate::shard::partition::Partition;
-use crate::shard::{Lookup, Origin, Records, Seq, Shard, StepContext, Table, Ticket};
+use crate::shard::{Context, Lookup, Origin, Records, Seq, ShardView, Table, Ticket};
 use crate::time::Mono;
 
 /// An outcome query that is waiting for replicas.
@@ -64,147 +65,136 @@ pub(in crate::shard) struct Inquiry {
     pub left_ms: u32,
 }
 
-impl Shard {
+/// Reports whether this replica knows a write.
+pub(in crate::shard) fn on_outcome<T: Table>(
+    cx: &mut Context<'_, T>,
+    from: NodeId,
+    inquiry: Inquiry,
+) {
+    let Inquiry { call, partition, id, .. } = inquiry;
+    if cx.queues.parked.blocks(inquiry.key.token) {
+        return park_outcome(cx, from, inquiry);
+    }
+    let Some(owned) = cx.partitions.owned(partition) else {
+        let answer = Recollection::Unsure;
+        return cx.send(Seq(0), from, Message::OutcomeReply { call, answer });
+    };
+    // Any knowledge of a request comes from some put of its partition, so wait for the newest.
+    let depends_on = owned.newest();
+    if cx.requests.is_done(inquiry.key.token, id) {
+        let answer = Recollection::Applied;
+        return cx.send(depends_on, from, Message::OutcomeReply { call, answer });
+    }
+    let is_ready = owned.is_ready();
+    let answer = match cx.table.get(&inquiry.key).0 {
+        Lookup::Found(object) if object.entries.iter().any(|entry| entry.rid == id.mark()) => {
+            Recollection::Applied
+        }
+        Lookup::Cold => {
+            cx.queues.parked.await_record(inquiry.key.token);
+            return park_outcome(cx, from, inquiry);
+        }
+        Lookup::Found(_) | Lookup::Absent if is_ready && inquiry.deny => {
+            return fence_request(cx, from, inquiry);
+        }
+        Lookup::Found(_) | Lookup::Absent if is_ready => Recollection::Unheard,
+        Lookup::Found(_) | Lookup::Absent | Lookup::Unknown => Recollection::Unsure,
+    };
+    cx.send(depends_on, from, Message::OutcomeReply { call, answer });
+}
+
+/// Fences a request id, if this replica is certain that it never saw the write.
+fn fence_request<T: Table>(cx: &mut Context<'_, T>, from: NodeId, inquiry: Inquiry) {
+    let Inquiry { call, partition, key, id, .. } = inquiry;
+    if cx.requests.is_refused(key.token, id) {
+        let depends_on = cx.partitions.owned(partition).map_or(Seq(0), Partition::newest);
+        let answer = Recollection::Denied;
+        return cx.send(depends_on, from, Message::OutcomeReply { call, answer });
+    }
+    if cx.table.is_full() || !cx.requests.can_deny(id, cx.now.mono) {
+        sometimes!("a member could not say that a write never was", !cx.table.is_full());
+        let answer = Recollection::Unsure;
+        return cx.send(Seq(0), from, Message::OutcomeReply { call, answer });
+    }
+    sometimes!("a member noted that it leads a write no more");
+    let refusal = Refusal::new(&key, id);
+    let partitions = cx.view.layout().map_or(1, |layout| layout.partitions);
+    let old = cx.requests.refuse(refusal.clone(), cx.now.mono);
+    let mut records = Records::from([Box::new(refusal.record(partition))]);
+    records.extend(old.into_iter().map(|old| {
+        let home = old.token().partition(partitions);
+        Box::new(old.end(home))
+    }));
+    records.retain(|record| cx.partitions.owned(record.partition).is_some());
+    let depends_on = cx.partitions.store(cx.table, records, None);
+    let answer = Recollection::Denied;
+    cx.send(depends_on, from, Message::OutcomeReply { call, answer });
+}
+
+fn park_outcome<T: Table>(cx: &mut Context<'_, T>, from: NodeId, inquiry: Inquiry) {
+    let Inquiry { call, partition, key, id, deny, left_ms } = inquiry;
+    let token = key.token;
+    let message = Message::Outcome { call, partition, key, id, deny, left_ms };
+    cx.park(token, Waiting::Peer { from, message });
+}
+
+impl OutcomeOp {
     /// Starts an OUTCOME request.
-    pub(in crate::shard) fn begin_outcome<T: Table>(
-        &mut self,
-        step: &mut StepContext<'_, T>,
+    pub(in crate::shard) fn begin<T: Table>(
+        cx: &mut Context<'_, T>,
         ticket: Ticket,
         request: Request,
     ) -> Result<(), Fault> {
         let Op::Outcome { id, key } = request.op else { unreachable!("the caller matched it") };
-        let KeyPlacement { partition, replica_set } = self.place(&key)?;
-        let nodes = self.layout().map_or(0, |layout| layout.roles.len());
-        let is_settled = self.layout().is_some_and(|layout| layout.stage().is_none());
+        let KeyPlacement { partition, replica_set } = cx.view.place(&key)?;
+        let nodes = cx.view.layout().map_or(0, |layout| layout.roles.len());
+        let is_settled = cx.view.layout().is_some_and(|layout| layout.stage().is_none());
         let deny = is_settled
             && replica_set.len() == nodes
-            && replica_set.iter().all(|&node| self.reaches(node));
+            && replica_set.iter().all(|&node| cx.view.reaches(node));
         let left_ms = request.left_ms;
         let purpose = Purpose::Tell { denies: deny, id, key: key.clone() };
         let inquiry = Inquiry { call: CallId(0), partition, key, id, deny, left_ms };
-        self.inquire(step, Origin::Client(ticket), &replica_set, &inquiry, purpose);
+        Self::start(cx, Origin::Client(ticket), &replica_set, &inquiry, purpose);
         Ok(())
     }
 
     /// Asks all other replicas whether they have applied a late write.
-    pub(in crate::shard) fn inquire_of_others<T: Table>(
-        &mut self,
-        step: &mut StepContext<'_, T>,
+    pub(super) fn begin_for_late_write<T: Table>(
+        cx: &mut Context<'_, T>,
         origin: Origin,
         late: LateWrite,
     ) {
-        let (inquiry, me) = (late.inquiry(), self.me());
+        let (inquiry, me) = (late.inquiry(), cx.view.me());
         let others = late.replica_set().iter().copied().filter(|&node| Some(node) != me);
         let others: Vec<NodeId> = others.collect();
-        self.inquire(step, origin, &others, &inquiry, Purpose::Lead(late));
+        Self::start(cx, origin, &others, &inquiry, Purpose::Lead(late));
     }
 
-    fn inquire<T: Table>(
-        &mut self,
-        step: &mut StepContext<'_, T>,
+    fn start<T: Table>(
+        cx: &mut Context<'_, T>,
         origin: Origin,
         nodes: &[NodeId],
         inquiry: &Inquiry,
         purpose: Purpose,
     ) {
         let Inquiry { partition, ref key, id, deny, left_ms, .. } = *inquiry;
-        let operation_id = self.operations.open();
+        let operation_id = cx.operations.open();
         let mut members = Vec::with_capacity(nodes.len());
         for (request_index, &node) in nodes.iter().enumerate() {
-            let is_reached = self.reaches(node);
+            let is_reached = cx.view.reaches(node);
             members.push((node, if is_reached { Answer::Waiting } else { Answer::Silent }));
             if is_reached {
-                let (call, key) = (self.operations.call(operation_id, request_index), key.clone());
+                let (call, key) = (cx.operations.call(operation_id, request_index), key.clone());
                 let message = Message::Outcome { call, partition, key, id, deny, left_ms };
-                self.send(step, Seq(0), node, message);
+                cx.send(Seq(0), node, message);
             }
         }
-        let deadline = step.now.mono.plus_ms(u64::from(left_ms));
-        let operation = OutcomeOp { origin, deadline, purpose, members }.advance(self, step);
-        self.wait(operation_id, operation.map(|operation| Operation::Outcome(Box::new(operation))));
+        let deadline = cx.now.mono.plus_ms(u64::from(left_ms));
+        let operation = Self { origin, deadline, purpose, members }.advance(cx);
+        cx.wait(operation_id, operation.map(|operation| Operation::Outcome(Box::new(operation))));
     }
 
-    /// Reports whether this replica knows a write.
-    pub(in crate::shard) fn on_outcome<T: Table>(
-        &mut self,
-        step: &mut StepContext<'_, T>,
-        from: NodeId,
-        inquiry: Inquiry,
-    ) {
-        let Inquiry { call, partition, id, .. } = inquiry;
-        if self.queues.parked.blocks(inquiry.key.token) {
-            return self.park_outcome(step, from, inquiry);
-        }
-        let Some(owned) = self.partitions.owned(partition) else {
-            let answer = Recollection::Unsure;
-            return self.send(step, Seq(0), from, Message::OutcomeReply { call, answer });
-        };
-        // Any knowledge of a request comes from some put of its partition, so wait for the newest.
-        let depends_on = owned.newest();
-        if self.dedup.requests.is_done(inquiry.key.token, id) {
-            let answer = Recollection::Applied;
-            return self.send(step, depends_on, from, Message::OutcomeReply { call, answer });
-        }
-        let is_ready = owned.is_ready();
-        let answer = match step.table.get(&inquiry.key).0 {
-            Lookup::Found(object) if object.entries.iter().any(|entry| entry.rid == id.mark()) => {
-                Recollection::Applied
-            }
-            Lookup::Cold => {
-                self.queues.parked.await_record(inquiry.key.token);
-                return self.park_outcome(step, from, inquiry);
-            }
-            Lookup::Found(_) | Lookup::Absent if is_ready && inquiry.deny => {
-                return self.deny(step, from, inquiry);
-            }
-            Lookup::Found(_) | Lookup::Absent if is_ready => Recollection::Unheard,
-            Lookup::Found(_) | Lookup::Absent | Lookup::Unknown => Recollection::Unsure,
-        };
-        self.send(step, depends_on, from, Message::OutcomeReply { call, answer });
-    }
-
-    /// Fences a request id, if this replica is certain that it never saw the write.
-    fn deny<T: Table>(&mut self, step: &mut StepContext<'_, T>, from: NodeId, inquiry: Inquiry) {
-        let Inquiry { call, partition, key, id, .. } = inquiry;
-        if self.dedup.requests.is_refused(key.token, id) {
-            let depends_on = self.partitions.owned(partition).map_or(Seq(0), Partition::newest);
-            let answer = Recollection::Denied;
-            return self.send(step, depends_on, from, Message::OutcomeReply { call, answer });
-        }
-        if step.table.is_full() || !self.dedup.requests.can_deny(id, step.now.mono) {
-            sometimes!("a member could not say that a write never was", !step.table.is_full());
-            let answer = Recollection::Unsure;
-            return self.send(step, Seq(0), from, Message::OutcomeReply { call, answer });
-        }
-        sometimes!("a member noted that it leads a write no more");
-        let refusal = Refusal::new(&key, id);
-        let partitions = self.layout().map_or(1, |layout| layout.partitions);
-        let old = self.dedup.requests.refuse(refusal.clone(), step.now.mono);
-        let mut records = Records::from([Box::new(refusal.record(partition))]);
-        records.extend(old.into_iter().map(|old| {
-            let home = old.token().partition(partitions);
-            Box::new(old.end(home))
-        }));
-        records.retain(|record| self.partitions.owned(record.partition).is_some());
-        let depends_on = self.partitions.store(step.table, records, None);
-        let answer = Recollection::Denied;
-        self.send(step, depends_on, from, Message::OutcomeReply { call, answer });
-    }
-
-    fn park_outcome<T: Table>(
-        &mut self,
-        step: &mut StepContext<'_, T>,
-        from: NodeId,
-        inquiry: Inquiry,
-    ) {
-        let Inquiry { call, partition, key, id, deny, left_ms } = inquiry;
-        let token = key.token;
-        let message = Message::Outcome { call, partition, key, id, deny, left_ms };
-        self.park(step, token, Waiting::Peer { from, message });
-    }
-}
-
-impl OutcomeOp {
     /// The time of the next timer event.
     pub(in crate::shard) fn wake(&self) -> Mono {
         self.deadline
@@ -213,8 +203,7 @@ impl OutcomeOp {
     /// Records one replica's response.
     pub(in crate::shard) fn on_recollection<T: Table>(
         mut self,
-        shard: &mut Shard,
-        step: &mut StepContext<'_, T>,
+        cx: &mut Context<'_, T>,
         request_index: usize,
         from: NodeId,
         said: Recollection,
@@ -223,29 +212,25 @@ impl OutcomeOp {
         if let Some((_, answer)) = member {
             *answer = Answer::Said(said);
         }
-        self.advance(shard, step)
+        self.advance(cx)
     }
 
     /// Times out the replicas that have not answered.
-    pub(in crate::shard) fn on_timer<T: Table>(
-        mut self,
-        shard: &mut Shard,
-        step: &mut StepContext<'_, T>,
-    ) -> Option<Self> {
+    pub(in crate::shard) fn on_timer<T: Table>(mut self, cx: &mut Context<'_, T>) -> Option<Self> {
         for (_, answer) in &mut self.members {
             if *answer == Answer::Waiting {
                 *answer = Answer::Silent;
             }
         }
-        self.advance(shard, step)
+        self.advance(cx)
     }
 
     /// After a ring change, nodes that were not asked may come to lead the write.
-    pub(in crate::shard) fn on_ring_change(&mut self, shard: &Shard) {
+    pub(in crate::shard) fn on_ring_change(&mut self, view: &ShardView) {
         match &mut self.purpose {
             Purpose::Tell { denies, .. } => *denies = false,
             Purpose::Lead(late) => {
-                let now = shard.replica_set(late.inquiry().partition);
+                let now = view.replica_set(late.inquiry().partition);
                 if now.is_none_or(|now| !now.is_same(late.replica_set())) {
                     self.members.clear();
                 }
@@ -254,20 +239,16 @@ impl OutcomeOp {
     }
 
     /// Stops waiting for replicas that became unreachable.
-    pub(in crate::shard) fn on_reach<T: Table>(
-        mut self,
-        shard: &mut Shard,
-        step: &mut StepContext<'_, T>,
-    ) -> Option<Self> {
+    pub(in crate::shard) fn on_reach<T: Table>(mut self, cx: &mut Context<'_, T>) -> Option<Self> {
         for (node, answer) in &mut self.members {
-            if *answer == Answer::Waiting && !shard.reaches(*node) {
+            if *answer == Answer::Waiting && !cx.view.reaches(*node) {
                 *answer = Answer::Silent;
             }
         }
-        self.advance(shard, step)
+        self.advance(cx)
     }
 
-    fn advance<T: Table>(self, shard: &mut Shard, step: &mut StepContext<'_, T>) -> Option<Self> {
+    fn advance<T: Table>(self, cx: &mut Context<'_, T>) -> Option<Self> {
         let count = |wanted: Answer| self.members.iter().filter(|(_, is)| *is == wanted).count();
         let applied = count(Answer::Said(Recollection::Applied));
         if applied == 0 && count(Answer::Waiting) > 0 {
@@ -278,7 +259,7 @@ impl OutcomeOp {
         let (denies, id, key) = match self.purpose {
             Purpose::Tell { denies, id, key } => (denies, id, key),
             Purpose::Lead(late) => {
-                late.settle(shard, step, self.origin, (applied > 0, unheard));
+                late.settle(cx, self.origin, (applied > 0, unheard));
                 return None;
             }
         };
@@ -289,19 +270,19 @@ impl OutcomeOp {
             let detail = "no replica has applied it, and none will accept it from now on";
             Settled { known: Known::NotApplied, detail: String::from(detail) }
         } else {
-            let detail = why_not(shard, &self.members, denies);
+            let detail = why_not(cx.view, &self.members, denies);
             Settled { known: Known::Unknown, detail }
         };
-        let left_ms = rest_ms(step.now.mono, self.deadline);
-        shard.ask_log_for_outcome(step, self.origin, (id, key, left_ms), Some(settled));
+        let left_ms = rest_ms(cx.now.mono, self.deadline);
+        routing::ask_for_outcome(cx, self.origin, (id, key, left_ms), Some(settled));
         None
     }
 }
 
 /// Explains why the outcome is unknown.
-fn why_not(shard: &Shard, members: &[(NodeId, Answer)], denies: bool) -> String {
+fn why_not(view: &ShardView, members: &[(NodeId, Answer)], denies: bool) -> String {
     let silent = members.iter().filter(|(_, answer)| *answer == Answer::Silent);
-    let silent: Vec<String> = silent.map(|(node, _)| shard.name(*node)).collect();
+    let silent: Vec<String> = silent.map(|(node, _)| view.name(*node)).collect();
     if !silent.is_empty() {
         return format!(
             "{} did not answer, and no other replica has a record of it",

@@ -1,9 +1,11 @@
-//! Routes responses and timers to the operations in flight, and queues inputs that must wait.
+//! Routes inputs to features (`inputs.rs`) and responses and timers to the operations in flight,
+//! and queues inputs that must wait.
 //!
 //! An operation is a state machine that waits in [`operations::Operations`] for a response or for
 //! its timer. Given one, it returns itself to wait again, or nothing once it has replied. So each
 //! request is answered exactly once.
 
+mod inputs;
 pub(super) mod latency;
 pub(super) mod loopback;
 pub(super) mod operations;
@@ -11,6 +13,7 @@ pub(super) mod parked;
 
 use super::admin::buckets::DefineOp;
 use super::admin::explain::ExplainOp;
+use super::admin::verify_clocks;
 use super::admin::verify_clocks::VerifyClocksOp;
 use super::admin::verify_keys::VerifyKeysOp;
 use super::anti_entropy::{KeyCompareOp, PushOp};
@@ -27,9 +30,11 @@ use super::redis::RedisOperation;
 use super::search::SearchOperation;
 use super::write::WriteOp;
 use super::write::forward::ForwardOp;
-use super::{Seq, Shard, StepContext, Table};
+use super::{Context, Seq, Table};
 use crate::causality::NodeId;
 use crate::marks::sometimes;
+use crate::time::Mono;
+pub(super) use inputs::Features;
 use operations::OperationId;
 
 /// An operation that waits for answers.
@@ -73,197 +78,247 @@ pub(super) enum Operation {
     Redis(RedisOperation),
 }
 
-impl Shard {
+impl Operation {
+    /// The time of the next timer event.
+    pub(super) fn wake(&self) -> Mono {
+        match self {
+            Self::Batch(operation) => operation.wake(),
+            Self::LoggedBatch(operation) => operation.wake(),
+            Self::LogRecovery(operation) => operation.wake(),
+            Self::Forward(operation) => operation.wake(),
+            Self::Write(operation) => operation.wake(),
+            Self::Read(operation) => operation.wake(),
+            Self::Scan(operation) => operation.wake(),
+            Self::Count(operation) => operation.wake(),
+            Self::Define(operation) => operation.wake(),
+            Self::Explain(operation) => operation.wake(),
+            Self::VerifyClocks(operation) => operation.wake(),
+            Self::VerifyKeys(operation) => operation.wake(),
+            Self::Outcome(operation) => operation.wake(),
+            Self::Search(operation) => operation.wake(),
+            Self::Redis(operation) => operation.wake(),
+            Self::Push(operation) => operation.wake(),
+            Self::KeyCompare(operation) => operation.wake(),
+            Self::Handoff(operation) => operation.wake(),
+        }
+    }
+}
+
+impl Features {
     /// Routes a response to its operation. Responses to finished operations are dropped.
-    pub(super) fn on_answer<T: Table>(
+    fn on_answer<T: Table>(
         &mut self,
-        step: &mut StepContext<'_, T>,
+        cx: &mut Context<'_, T>,
         from: NodeId,
         call: CallId,
         message: Message,
     ) {
         let (id, index) = OperationId::of_call(call);
-        let Some(operation) = self.operations.take(id) else {
+        let Some(operation) = cx.operations.take(id) else {
             sometimes!("an answer came for a question that was over");
-            return self.answer_stray(step, from, id, &message);
+            return on_stray_answer(cx, from, id, &message);
         };
         let index = usize::from(index);
         let asked = (index, from);
         let operation = match (operation, message) {
             (Operation::Forward(operation), Message::ForwardReply { reply, .. }) => {
-                operation.on_reply(self, step, index, from, *reply).map(Operation::Forward)
+                operation.on_reply(cx, index, from, *reply).map(Operation::Forward)
             }
             (Operation::LoggedBatch(operation), Message::ForwardReply { reply, .. })
-                if Some(from) == self.me() =>
+                if Some(from) == cx.view.me() =>
             {
-                operation.on_reply(self, step, index, *reply).map(Operation::LoggedBatch)
+                operation
+                    .on_reply(cx, &mut self.batch_logs, index, *reply)
+                    .map(Operation::LoggedBatch)
             }
             (
                 Operation::LogRecovery(operation),
                 Message::PageReply { items, next, refusal, .. },
-            ) if Some(from) == self.me() => {
-                return operation.on_page(self, step, (items, next), refusal.is_some());
+            ) if Some(from) == cx.view.me() => {
+                return operation.on_page(
+                    cx,
+                    &mut self.batch_logs,
+                    (items, next),
+                    refusal.is_some(),
+                );
             }
             (Operation::Batch(operation), Message::Held { refusal, .. })
-                if Some(from) == self.me() =>
+                if Some(from) == cx.view.me() =>
             {
-                operation.on_held(self, step, index, refusal).map(Operation::Batch)
+                operation.on_held(cx, index, refusal).map(Operation::Batch)
             }
             (Operation::Batch(operation), Message::Applied { items, .. })
-                if Some(from) == self.me() =>
+                if Some(from) == cx.view.me() =>
             {
-                operation.on_applied(self, step, items).map(Operation::Batch)
+                operation.on_applied(cx, items).map(Operation::Batch)
             }
             (Operation::Batch(operation), Message::ReplicateAck { refusal, .. }) => {
-                operation.on_ack(self, step, index, from, refusal).map(Operation::Batch)
+                operation.on_ack(cx, index, from, refusal).map(Operation::Batch)
             }
             (Operation::Write(operation), Message::ReplicateAck { refusal, .. }) => {
-                operation.on_ack(self, step, index, from, refusal).map(Operation::Write)
+                operation.on_ack(cx, index, from, refusal).map(Operation::Write)
             }
             (Operation::Read(operation), Message::ReadReply { answer, witness, .. }) => {
-                operation.on_answer(self, step, index, from, (answer, witness)).map(Operation::Read)
+                operation.on_answer(cx, index, from, (answer, witness)).map(Operation::Read)
             }
             (Operation::Read(operation), Message::ReplicateAck { refusal, .. }) => {
-                operation.on_ack(self, step, index, from, refusal).map(Operation::Read)
+                operation.on_ack(cx, index, from, refusal).map(Operation::Read)
             }
             (Operation::Scan(operation), message @ Message::PageReply { .. }) => {
-                operation.on_page(self, step, index, from, message).map(Operation::Scan)
+                operation.on_page(cx, index, from, message).map(Operation::Scan)
             }
             (Operation::Count(operation), Message::CountReply { count, events, .. }) => {
-                operation.on_count(self, step, index, from, (count, events)).map(Operation::Count)
+                operation.on_count(cx, index, from, (count, events)).map(Operation::Count)
             }
             (Operation::Explain(operation), Message::ExplainReply { holding, .. }) => {
-                operation.on_holding(self, step, index, from, holding).map(explaining)
+                operation.on_holding(cx, index, from, holding).map(explaining)
             }
             (Operation::Outcome(operation), Message::OutcomeReply { answer, .. }) => {
-                operation.on_recollection(self, step, index, from, answer).map(inquiring)
+                operation.on_recollection(cx, index, from, answer).map(inquiring)
             }
             (operation @ (Operation::VerifyClocks(_) | Operation::VerifyKeys(_)), message) => {
-                self.on_compared(step, operation, asked, message)
+                verify_clocks::on_answer(cx, operation, asked, message)
             }
-            (Operation::Redis(redis), message) => redis.on_answer(self, step, asked, message),
-            (Operation::Search(search), message) => search.on_answer(self, step, asked, message),
+            (Operation::Redis(redis), message) => {
+                redis.on_answer(cx, &mut self.redis, asked, message)
+            }
+            (Operation::Search(search), message) => search.on_answer(cx, asked, message),
             (Operation::Handoff(operation), Message::ReplicateAck { refusal, .. }) => {
-                operation.on_ack(self, step, asked, refusal).map(Operation::Handoff)
+                operation.on_ack(cx, &mut self.hints, asked, refusal).map(Operation::Handoff)
             }
             (operation @ (Operation::Push(_) | Operation::KeyCompare(_)), message) => {
-                self.on_sync_answer(step, operation, asked, message)
+                let operation = self.anti_entropy.on_answer(cx, operation, asked, message);
+                self.on_comparison_finished(cx);
+                operation
             }
             // Ignore a response of the wrong type: it is forged, or the peer has a bug.
             (operation, _) => Some(operation),
         };
-        self.wait(id, operation);
-    }
-
-    /// Handles a response to a finished operation. Only a granted lock needs action: the batch's
-    /// `Release` overtook its `Hold`, so the lock must be released again.
-    fn answer_stray<T: Table>(
-        &mut self,
-        step: &mut StepContext<'_, T>,
-        from: NodeId,
-        id: OperationId,
-        message: &Message,
-    ) {
-        if let Message::Held { partition, refusal: None, .. } = *message
-            && Some(from) == self.me()
-        {
-            let batch = self.operations.call(id, 0).0;
-            self.send_home(step, Seq(0), Message::Release { partition, batch });
-        }
+        cx.wait(id, operation);
     }
 
     /// Fires an operation's timer.
-    pub(super) fn on_timer<T: Table>(
+    fn on_timer<T: Table>(
         &mut self,
-        step: &mut StepContext<'_, T>,
+        cx: &mut Context<'_, T>,
         id: OperationId,
         operation: Operation,
     ) {
         let operation = match operation {
-            Operation::Batch(operation) => operation.on_timer(self, step).map(Operation::Batch),
-            Operation::LoggedBatch(operation) => {
-                operation.on_timer(self, step).map(Operation::LoggedBatch)
-            }
-            Operation::LogRecovery(operation) => return operation.ask(self, step),
-            Operation::Forward(operation) => operation.on_timer(self, step).map(Operation::Forward),
-            Operation::Write(operation) => operation.on_timer(self, step).map(Operation::Write),
-            Operation::Read(operation) => operation.on_timer(self, step).map(Operation::Read),
-            Operation::Scan(operation) => operation.on_timer(self, step).map(Operation::Scan),
-            Operation::Count(operation) => operation.on_timer(self, step).map(Operation::Count),
-            Operation::Define(operation) => return operation.on_timer(self, step),
-            Operation::Explain(operation) => operation.on_timer(self, step).map(explaining),
+            Operation::Batch(operation) => operation.on_timer(cx).map(Operation::Batch),
+            Operation::LoggedBatch(operation) => operation.on_timer(cx).map(Operation::LoggedBatch),
+            Operation::LogRecovery(operation) => return operation.ask(cx),
+            Operation::Forward(operation) => operation.on_timer(cx).map(Operation::Forward),
+            Operation::Write(operation) => operation.on_timer(cx).map(Operation::Write),
+            Operation::Read(operation) => operation.on_timer(cx).map(Operation::Read),
+            Operation::Scan(operation) => operation.on_timer(cx).map(Operation::Scan),
+            Operation::Count(operation) => operation.on_timer(cx).map(Operation::Count),
+            Operation::Define(operation) => return operation.on_timer(cx),
+            Operation::Explain(operation) => operation.on_timer(cx).map(explaining),
             Operation::VerifyClocks(operation) => {
-                operation.on_timer(self, step).map(Operation::VerifyClocks)
+                operation.on_timer(cx).map(Operation::VerifyClocks)
             }
-            Operation::VerifyKeys(operation) => {
-                operation.on_timer(self, step).map(Operation::VerifyKeys)
+            Operation::VerifyKeys(operation) => operation.on_timer(cx).map(Operation::VerifyKeys),
+            Operation::Outcome(operation) => operation.on_timer(cx).map(inquiring),
+            Operation::Search(operation) => operation.resume(cx),
+            Operation::Redis(operation) => operation.on_timer(cx, &mut self.redis),
+            Operation::Push(operation) => {
+                operation.on_timer(cx, &mut self.anti_entropy).map(Operation::Push)
             }
-            Operation::Outcome(operation) => operation.on_timer(self, step).map(inquiring),
-            Operation::Search(operation) => operation.resume(self, step),
-            Operation::Redis(operation) => operation.on_timer(self, step),
-            Operation::Push(operation) => operation.on_timer(self, step).map(Operation::Push),
             Operation::KeyCompare(operation) => {
-                operation.on_timer(self, step).map(Operation::KeyCompare)
+                operation.on_timer(cx, &mut self.anti_entropy).map(Operation::KeyCompare)
             }
-            Operation::Handoff(operation) => operation.on_timer(self, step).map(Operation::Handoff),
+            Operation::Handoff(operation) => {
+                operation.on_timer(cx, &mut self.hints).map(Operation::Handoff)
+            }
         };
-        self.wait(id, operation);
+        cx.wait(id, operation);
     }
 
     /// Tells an operation that the set of reachable nodes may have changed.
-    pub(super) fn on_reach<T: Table>(&mut self, step: &mut StepContext<'_, T>, id: OperationId) {
-        let Some(operation) = self.operations.take(id) else { return };
+    fn on_reach<T: Table>(&mut self, cx: &mut Context<'_, T>, id: OperationId) {
+        let Some(operation) = cx.operations.take(id) else { return };
         let operation = match operation {
-            Operation::Batch(operation) => operation.on_reach(self, step).map(Operation::Batch),
+            Operation::Batch(operation) => operation.on_reach(cx).map(Operation::Batch),
             // Their sub-operations are notified directly.
             operation @ (Operation::LoggedBatch(_) | Operation::LogRecovery(_)) => Some(operation),
-            Operation::Forward(operation) => operation.on_reach(self, step).map(Operation::Forward),
-            Operation::Write(operation) => operation.on_reach(self, step).map(Operation::Write),
-            Operation::Read(operation) => operation.on_reach(self, step).map(Operation::Read),
-            Operation::Scan(operation) => operation.on_reach(self, step).map(Operation::Scan),
-            Operation::Count(operation) => operation.on_reach(self, step).map(Operation::Count),
-            Operation::Define(operation) => operation.on_reach(self, step).map(Operation::Define),
-            Operation::Explain(operation) => operation.on_reach(self, step).map(explaining),
+            Operation::Forward(operation) => operation.on_reach(cx).map(Operation::Forward),
+            Operation::Write(operation) => operation.on_reach(cx).map(Operation::Write),
+            Operation::Read(operation) => operation.on_reach(cx).map(Operation::Read),
+            Operation::Scan(operation) => operation.on_reach(cx).map(Operation::Scan),
+            Operation::Count(operation) => operation.on_reach(cx).map(Operation::Count),
+            Operation::Define(operation) => operation.on_reach(cx).map(Operation::Define),
+            Operation::Explain(operation) => operation.on_reach(cx).map(explaining),
             Operation::VerifyClocks(operation) => {
-                operation.on_reach(self, step).map(Operation::VerifyClocks)
+                operation.on_reach(cx).map(Operation::VerifyClocks)
             }
-            Operation::VerifyKeys(operation) => {
-                operation.on_reach(self, step).map(Operation::VerifyKeys)
+            Operation::VerifyKeys(operation) => operation.on_reach(cx).map(Operation::VerifyKeys),
+            Operation::Outcome(operation) => operation.on_reach(cx).map(inquiring),
+            Operation::Search(operation) => operation.resume(cx),
+            Operation::Redis(operation) => operation.on_reach(cx),
+            Operation::Push(operation) => {
+                operation.on_reach(cx, &mut self.anti_entropy).map(Operation::Push)
             }
-            Operation::Outcome(operation) => operation.on_reach(self, step).map(inquiring),
-            Operation::Search(operation) => operation.resume(self, step),
-            Operation::Redis(operation) => operation.on_reach(self, step),
-            Operation::Push(operation) => operation.on_reach(self, step).map(Operation::Push),
-            Operation::KeyCompare(operation) => operation.on_reach(self).map(Operation::KeyCompare),
-            Operation::Handoff(operation) => operation.on_reach(self, step).map(Operation::Handoff),
+            Operation::KeyCompare(operation) => {
+                operation.on_reach(cx, &mut self.anti_entropy).map(Operation::KeyCompare)
+            }
+            Operation::Handoff(operation) => {
+                operation.on_reach(cx, &mut self.hints).map(Operation::Handoff)
+            }
         };
-        self.wait(id, operation);
+        cx.wait(id, operation);
     }
 
-    pub(super) fn wait(&mut self, id: OperationId, operation: Option<Operation>) {
-        if let Some(operation) = operation {
-            let wake = match &operation {
-                Operation::Batch(operation) => operation.wake(),
-                Operation::LoggedBatch(operation) => operation.wake(),
-                Operation::LogRecovery(operation) => operation.wake(),
-                Operation::Forward(operation) => operation.wake(),
-                Operation::Write(operation) => operation.wake(),
-                Operation::Read(operation) => operation.wake(),
-                Operation::Scan(operation) => operation.wake(),
-                Operation::Count(operation) => operation.wake(),
-                Operation::Define(operation) => operation.wake(),
-                Operation::Explain(operation) => operation.wake(),
-                Operation::VerifyClocks(operation) => operation.wake(),
-                Operation::VerifyKeys(operation) => operation.wake(),
-                Operation::Outcome(operation) => operation.wake(),
-                Operation::Search(operation) => operation.wake(),
-                Operation::Redis(operation) => operation.wake(),
-                Operation::Push(operation) => operation.wake(),
-                Operation::KeyCompare(operation) => operation.wake(),
-                Operation::Handoff(operation) => operation.wake(),
-            };
-            self.operations.wait(id, wake, operation);
+    /// Called when a view brings a new ring epoch, before any message of that epoch is handled.
+    /// Operations in flight go on with the new replica sets.
+    #[expect(clippy::wildcard_enum_match_arm, reason = "the others count no quorum")]
+    fn on_ring_change<T: Table>(&mut self, cx: &mut Context<'_, T>) {
+        for id in cx.operations.ids() {
+            let Some(operation) = cx.operations.take(id) else { continue };
+            match operation {
+                Operation::Write(operation) => operation.on_ring_change(cx),
+                Operation::Batch(operation) => operation.on_ring_change(cx),
+                Operation::Read(operation) => operation.on_ring_change(cx),
+                Operation::Scan(operation) => operation.on_ring_change(cx),
+                Operation::Count(operation) => operation.on_ring_change(cx),
+                Operation::Forward(mut operation) => {
+                    operation.on_ring_change(cx.view);
+                    cx.wait(id, Some(Operation::Forward(operation)));
+                }
+                Operation::Outcome(mut operation) => {
+                    operation.on_ring_change(cx.view);
+                    cx.wait(id, Some(Operation::Outcome(operation)));
+                }
+                Operation::KeyCompare(operation) => operation.abandon(cx, &mut self.anti_entropy),
+                other => cx.wait(id, Some(other)),
+            }
         }
+    }
+
+    /// Passes on the result of a key comparison that has just ended, and starts the next ones.
+    fn on_comparison_finished<T: Table>(&mut self, cx: &mut Context<'_, T>) {
+        let Some(finished) = self.anti_entropy.take_finished() else { return };
+        self.ownership.report_rebuilt(cx);
+        if let Some(sources) = finished.sources {
+            self.ring.on_keys_copied(cx, finished.partition, &sources);
+        }
+        self.anti_entropy.start_comparisons(cx, &self.ring);
+    }
+}
+
+/// Handles a response to a finished operation. Only a granted lock needs action: the batch's
+/// `Release` overtook its `Hold`, so the lock must be released again.
+fn on_stray_answer<T: Table>(
+    cx: &mut Context<'_, T>,
+    from: NodeId,
+    id: OperationId,
+    message: &Message,
+) {
+    if let Message::Held { partition, refusal: None, .. } = *message
+        && Some(from) == cx.view.me()
+    {
+        let batch = cx.operations.call(id, 0).0;
+        cx.send_local(Seq(0), Message::Release { partition, batch });
     }
 }
 

@@ -9,10 +9,10 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use crate::api::{Reply, Request};
 use crate::causality::NodeId;
 use crate::hash::Token;
-use crate::limits::{PARKED_INPUTS_MAX, READ_TIMEOUT_MS, TIMEOUT_MS_MAX};
+use crate::limits::PARKED_INPUTS_MAX;
 use crate::shard::message::{Message, Nack};
 use crate::shard::write::pre_read::PreRead;
-use crate::shard::{Origin, Seq, Shard, StepContext, Table, Ticket};
+use crate::shard::{Context, Origin, Seq, Table, Ticket, replica};
 use crate::time::Mono;
 
 /// An input that can be run again.
@@ -63,10 +63,38 @@ pub(in crate::shard) enum Queue {
 }
 
 impl WaitQueues {
-    fn of(&mut self, queue: Queue) -> &mut Parked {
+    pub(in crate::shard) fn of(&mut self, queue: Queue) -> &mut Parked {
         match queue {
             Queue::Record => &mut self.parked,
             Queue::PreRead => &mut self.behind,
+        }
+    }
+
+    pub(in crate::shard) fn unlock(&mut self, tokens: Vec<Token>) {
+        for token in tokens {
+            if self.parked.release(token) {
+                self.freed.push_back((token, Queue::Record));
+            }
+        }
+    }
+
+    /// The request's token, if it must queue behind a pending write to the same key.
+    pub(in crate::shard) fn blocking_write(&self, request: &Request) -> Option<Token> {
+        let token = request.op.key()?.token;
+        self.behind.blocks(token).then_some(token)
+    }
+
+    /// Queues client requests for this key until the other replicas have answered.
+    pub(in crate::shard) fn block_clients(&mut self, origin: Origin, token: Token) {
+        if matches!(origin, Origin::Client(_)) && !self.behind.blocks(token) {
+            self.behind.hold(token);
+        }
+    }
+
+    /// Releases the requests queued behind a write, whatever its outcome.
+    pub(in crate::shard) fn unblock_clients(&mut self, origin: Origin, token: Token) {
+        if matches!(origin, Origin::Client(_)) && self.behind.release(token) {
+            self.freed.push_back((token, Queue::PreRead));
         }
     }
 }
@@ -90,7 +118,7 @@ struct TokenQueue {
 }
 
 impl Waiting {
-    fn is_merge(&self) -> bool {
+    pub(super) fn is_merge(&self) -> bool {
         matches!(self, Self::Peer { message: Message::Replicate { .. }, .. })
     }
 }
@@ -193,91 +221,23 @@ impl Parked {
     }
 }
 
-impl Shard {
-    /// Reruns a token's waiting inputs in order, until one blocks it again.
-    pub(in crate::shard) fn run_again<T: Table>(
-        &mut self,
-        step: &mut StepContext<'_, T>,
-        token: Token,
-        queue: Queue,
-    ) {
-        let mut inputs = self.queues.of(queue).take(token);
-        // Run merges first, so that a leader learns if another replica has since applied its write.
-        inputs.make_contiguous().sort_by_key(|(.., waiting)| !waiting.is_merge());
-        while let Some((_, deadline, waiting)) = inputs.pop_front() {
-            let left_ms = deadline.ms_since(step.now.mono);
-            let left_ms = u32::try_from(left_ms).unwrap_or(u32::MAX);
-            match waiting {
-                Waiting::Client { ticket, mut request } => {
-                    request.left_ms = left_ms;
-                    self.on_client(step, ticket, request);
-                }
-                Waiting::Peer { from, mut message } => {
-                    message.set_left_ms(left_ms);
-                    self.on_message(step, from, message);
-                }
-                Waiting::PreRead(mut pre_read) => {
-                    pre_read.request.left_ms = left_ms;
-                    pre_read.go_on(self, step);
-                }
-                Waiting::Part { batch } => self.gather(step, batch),
-            }
-            if self.queues.of(queue).blocks(token) {
-                self.queues.of(queue).put_back(token, inputs);
-                return;
-            }
+/// Tells the sender of a parked input that it was refused.
+pub(in crate::shard) fn refuse_waiting<T: Table>(
+    cx: &mut Context<'_, T>,
+    waiting: Waiting,
+    why: Nack,
+) {
+    match waiting {
+        Waiting::Client { ticket, .. } => {
+            let reply = Reply::Fault(cx.view.fault_of(why));
+            cx.answer(Origin::Client(ticket), Seq(0), reply);
         }
-    }
-
-    /// Parks an input under a blocked token.
-    pub(in crate::shard) fn park<T: Table>(
-        &mut self,
-        step: &mut StepContext<'_, T>,
-        token: Token,
-        waiting: Waiting,
-    ) {
-        self.park_in(step, token, waiting, Queue::Record);
-    }
-
-    pub(in crate::shard) fn park_in<T: Table>(
-        &mut self,
-        step: &mut StepContext<'_, T>,
-        token: Token,
-        waiting: Waiting,
-        queue: Queue,
-    ) {
-        let left_ms = match &waiting {
-            Waiting::Client { request, .. } => request.left_ms,
-            Waiting::PreRead(pre_read) => pre_read.request.left_ms,
-            Waiting::Peer { message, .. } => message.left_ms().unwrap_or(READ_TIMEOUT_MS),
-            // The batch times out sooner and releases the part.
-            Waiting::Part { .. } => 2 * TIMEOUT_MS_MAX,
-        };
-        let deadline = step.now.mono.plus_ms(u64::from(left_ms));
-        if let Err(waiting) = self.queues.of(queue).park(token, deadline, waiting) {
-            self.refuse_waiting(step, *waiting, Nack::Overloaded);
+        Waiting::PreRead(pre_read) => {
+            let reply = Reply::Fault(cx.view.fault_of(why));
+            cx.answer(pre_read.origin, Seq(0), reply);
         }
-    }
-
-    /// Tells the sender of a parked input that it was refused.
-    pub(in crate::shard) fn refuse_waiting<T: Table>(
-        &mut self,
-        step: &mut StepContext<'_, T>,
-        waiting: Waiting,
-        why: Nack,
-    ) {
-        match waiting {
-            Waiting::Client { ticket, .. } => {
-                let reply = Reply::Fault(self.fault_of(why));
-                self.answer(step, Origin::Client(ticket), Seq(0), reply);
-            }
-            Waiting::PreRead(pre_read) => {
-                let reply = Reply::Fault(self.fault_of(why));
-                self.answer(step, pre_read.origin, Seq(0), reply);
-            }
-            Waiting::Peer { from, message } => self.refuse_message(step, from, &message, why),
-            Waiting::Part { batch } => self.refuse_part(step, batch, why),
-        }
+        Waiting::Peer { from, message } => replica::refuse_message(cx, from, &message, why),
+        Waiting::Part { .. } => unreachable!("the batch locks refuse their own parts"),
     }
 }
 

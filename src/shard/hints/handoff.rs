@@ -5,7 +5,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
 
-use super::{AGAIN_MS, Hint, RateLimit, parse, record};
+use super::{AGAIN_MS, Hint, Hints, RateLimit, parse, record};
 use crate::api::Cause;
 use crate::causality::{NodeId, Object};
 use crate::cluster::ring::Stage;
@@ -18,7 +18,7 @@ use crate::shard::dispatch::Operation;
 use crate::shard::dispatch::operations::OperationId;
 use crate::shard::message::{Message, Nack};
 use crate::shard::partition::owned::Partitions;
-use crate::shard::{Lookup, Seq, Shard, StepContext, Table};
+use crate::shard::{Context, Lookup, Seq, Table};
 use crate::time::Mono;
 
 /// Maximum requests in flight; the last hint's requests may exceed it.
@@ -62,100 +62,73 @@ struct Sent {
     node: NodeId,
 }
 
-impl Shard {
+impl Hints {
     /// Starts a handoff for each target that is due.
-    pub(in crate::shard) fn hand_off_on_time<T: Table>(&mut self, step: &mut StepContext<'_, T>) {
-        if self.hints.next_look.is_none_or(|at| at > step.now.mono) {
+    pub(in crate::shard) fn on_timer<T: Table>(&mut self, cx: &mut Context<'_, T>) {
+        if self.next_look.is_none_or(|at| at > cx.now.mono) {
             return;
         }
-        self.hints.next_look = None;
+        self.next_look = None;
         let mut due = Vec::new();
         let mut later = None;
-        for (&node, target) in &self.hints.targets {
+        for (&node, target) in &self.targets {
             if target.hints.is_empty() || target.handoff.is_some() {
                 continue;
             }
-            if target.again <= step.now.mono {
+            if target.again <= cx.now.mono {
                 due.push(node);
             } else if target.again < NOT_BY_ITSELF {
                 later = Some(later.map_or(target.again, |at: Mono| at.min(target.again)));
             }
         }
         if let Some(at) = later {
-            self.hints.look_at(at);
+            self.look_at(at);
         }
         for target in due {
-            self.begin_handoff(step, target);
+            Handoff::begin(cx, self, target);
         }
-    }
-
-    fn begin_handoff<T: Table>(&mut self, step: &mut StepContext<'_, T>, target: NodeId) {
-        let id = self.operations.open();
-        let entry = self.hints.targets.entry(target).or_default();
-        (entry.handoff, entry.again) = (Some(id), NOT_BY_ITSELF);
-        let handoff = Handoff {
-            id,
-            target,
-            last: None,
-            reading: BTreeSet::new(),
-            sent: BTreeMap::new(),
-            refused: BTreeSet::new(),
-            closed: BTreeSet::new(),
-            questions: 0,
-            is_closing: false,
-            is_cut_short: false,
-            deadline: step.now.mono,
-            next: None,
-        };
-        let operation = handoff.progress(self, step).map(Operation::Handoff);
-        self.wait(id, operation);
     }
 
     /// Passes a record that was just read from disk to any handoff that is waiting for it.
-    pub(in crate::shard) fn hand_off_fetched<T: Table>(
+    pub(in crate::shard) fn resume_handoffs<T: Table>(
         &mut self,
-        step: &mut StepContext<'_, T>,
+        cx: &mut Context<'_, T>,
         token: Token,
     ) {
-        let handoffs = self.hints.targets.values().filter_map(|target| target.handoff);
+        let handoffs = self.targets.values().filter_map(|target| target.handoff);
         for id in handoffs.collect::<Vec<_>>() {
-            let operation = match self.operations.take(id) {
+            let operation = match cx.operations.take(id) {
                 Some(Operation::Handoff(handoff)) => {
-                    handoff.on_fetched(self, step, token).map(Operation::Handoff)
+                    handoff.on_fetched(cx, self, token).map(Operation::Handoff)
                 }
                 other => other,
             };
-            self.wait(id, operation);
+            cx.wait(id, operation);
         }
     }
 
     /// Records that a replica has the whole hint as of `seq`. Once all replicas do, the hint is
     /// deleted, unless it has changed since.
-    fn on_delivered<T: Table>(
-        &mut self,
-        step: &mut StepContext<'_, T>,
-        target: NodeId,
-        sent: &Sent,
-    ) {
-        let Some(layout) = self.layout() else { return };
+    fn on_delivered<T: Table>(&mut self, cx: &mut Context<'_, T>, target: NodeId, sent: &Sent) {
+        let Some(layout) = cx.view.layout() else { return };
         let partition = sent.name.token.partition(layout.partitions);
         let member = layout.holders(partition).iter().position(|&node| node == sent.node);
-        let Some(entry) = self.hints.targets.get_mut(&target) else { return };
+        let Some(entry) = self.targets.get_mut(&target) else { return };
         let kept = entry.hints.get_mut(&sent.name).filter(|kept| kept.seq == sent.seq);
         let (Some(kept), Some(member)) = (kept, member) else { return };
         kept.told |= 1 << member;
-        self.delete_if_delivered(step, target, &sent.name);
+        self.delete_if_delivered(cx, target, &sent.name);
     }
 
     /// Deletes a hint that all replicas have. A ring change that has moved waits for the hints of
     /// a leaving node, so those hints cannot wait for a member that is being removed as dead.
     fn delete_if_delivered<T: Table>(
         &mut self,
-        step: &mut StepContext<'_, T>,
+        cx: &mut Context<'_, T>,
         target: NodeId,
         name: &Key,
     ) {
-        let (Some(layout), Some(kept)) = (self.layout(), self.hints.kept(target, name)) else {
+        let (Some(layout), Some(kept)) = (cx.view.layout(), self.kept(target, name)) else {
             return;
         };
         let partition = name.token.partition(layout.partitions);
@@ -167,12 +140,12 @@ impl Shard {
         if kept.told == 0 || !is_delivered && !planted(Bug::HintDeletedWhenSent) {
             return;
         }
-        if let Some(entry) = self.hints.targets.get_mut(&target) {
+        if let Some(entry) = self.targets.get_mut(&target) {
             entry.delivered += 1;
-            entry.pace.note(step.now.mono);
+            entry.pace.note(cx.now.mono);
         }
-        Partitions::store_hint(step.table, record(name, partition, Object::default()));
-        self.hints.forget(target, name);
+        Partitions::store_hint(cx.table, record(name, partition, Object::default()));
+        self.forget(target, name);
     }
 }
 
@@ -180,6 +153,28 @@ impl Shard {
 const NOT_BY_ITSELF: Mono = Mono(u64::MAX);
 
 impl Handoff {
+    fn begin<T: Table>(cx: &mut Context<'_, T>, hints: &mut Hints, target: NodeId) {
+        let id = cx.operations.open();
+        let entry = hints.targets.entry(target).or_default();
+        (entry.handoff, entry.again) = (Some(id), NOT_BY_ITSELF);
+        let handoff = Self {
+            id,
+            target,
+            last: None,
+            reading: BTreeSet::new(),
+            sent: BTreeMap::new(),
+            refused: BTreeSet::new(),
+            closed: BTreeSet::new(),
+            questions: 0,
+            is_closing: false,
+            is_cut_short: false,
+            deadline: cx.now.mono,
+            next: None,
+        };
+        let operation = handoff.progress(cx, hints).map(Operation::Handoff);
+        cx.wait(id, operation);
+    }
+
     /// The time of the next timer event.
     pub(in crate::shard) fn wake(&self) -> Mono {
         self.next.map_or(self.deadline, |next| next.min(self.deadline))
@@ -188,8 +183,8 @@ impl Handoff {
     /// Handles a replica's acknowledgement or refusal.
     pub(in crate::shard) fn on_ack<T: Table>(
         mut self,
-        shard: &mut Shard,
-        step: &mut StepContext<'_, T>,
+        cx: &mut Context<'_, T>,
+        hints: &mut Hints,
         (request_index, from): (usize, NodeId),
         refusal: Option<Nack>,
     ) -> Option<Self> {
@@ -202,7 +197,7 @@ impl Handoff {
                 let has_more = self.sent.values().any(|other| *other == sent);
                 let was_refused = self.refused.contains(&(sent.name.clone(), from));
                 if !has_more && !was_refused {
-                    shard.on_delivered(step, self.target, &sent);
+                    hints.on_delivered(cx, self.target, &sent);
                 }
             }
             // Another replica will repair the corruption there; the hint is accepted afterwards.
@@ -215,38 +210,38 @@ impl Handoff {
                 self.closed.insert(from);
             }
         }
-        self.progress(shard, step)
+        self.progress(cx, hints)
     }
 
     /// Resumes sending, or gives up on silent replicas.
     pub(in crate::shard) fn on_timer<T: Table>(
         mut self,
-        shard: &mut Shard,
-        step: &mut StepContext<'_, T>,
+        cx: &mut Context<'_, T>,
+        hints: &mut Hints,
     ) -> Option<Self> {
-        if step.now.mono >= self.deadline {
+        if cx.now.mono >= self.deadline {
             let silent = std::mem::take(&mut self.sent).into_values();
             self.refused.extend(silent.map(|sent| (sent.name, sent.node)));
             self.reading.clear();
             (self.is_closing, self.is_cut_short) = (true, true);
         }
-        self.advance(shard, step)
+        self.advance(cx, hints)
     }
 
     /// Stops waiting for replicas that became unreachable.
     pub(in crate::shard) fn on_reach<T: Table>(
         mut self,
-        shard: &mut Shard,
-        step: &mut StepContext<'_, T>,
+        cx: &mut Context<'_, T>,
+        hints: &mut Hints,
     ) -> Option<Self> {
-        self.sent.retain(|_, sent| shard.reaches(sent.node));
-        self.advance(shard, step)
+        self.sent.retain(|_, sent| cx.view.reaches(sent.node));
+        self.advance(cx, hints)
     }
 
     fn on_fetched<T: Table>(
         mut self,
-        shard: &mut Shard,
-        step: &mut StepContext<'_, T>,
+        cx: &mut Context<'_, T>,
+        hints: &mut Hints,
         token: Token,
     ) -> Option<Self> {
         let names: Vec<Key> = self.reading.extract_if(.., |name| name.token == token).collect();
@@ -254,50 +249,42 @@ impl Handoff {
             return Some(self);
         }
         for name in names {
-            self.send(shard, step, name);
+            self.send(cx, hints, name);
         }
-        self.progress(shard, step)
+        self.progress(cx, hints)
     }
 
     /// Extends the deadline after a response, and continues.
-    fn progress<T: Table>(
-        mut self,
-        shard: &mut Shard,
-        step: &mut StepContext<'_, T>,
-    ) -> Option<Self> {
-        self.deadline = step.now.mono.plus_ms(2 * u64::from(WRITE_TIMEOUT_MS));
-        self.advance(shard, step)
+    fn progress<T: Table>(mut self, cx: &mut Context<'_, T>, hints: &mut Hints) -> Option<Self> {
+        self.deadline = cx.now.mono.plus_ms(2 * u64::from(WRITE_TIMEOUT_MS));
+        self.advance(cx, hints)
     }
 
-    fn advance<T: Table>(
-        mut self,
-        shard: &mut Shard,
-        step: &mut StepContext<'_, T>,
-    ) -> Option<Self> {
+    fn advance<T: Table>(mut self, cx: &mut Context<'_, T>, hints: &mut Hints) -> Option<Self> {
         self.next = None;
         let mut looks = 0;
         while !self.is_closing && self.reading.len() + self.sent.len() < WINDOW {
-            let pause = (looks == LOOKS_MAX).then(|| step.now.mono.plus_ms(PAUSE_MS));
-            self.next = pause.or_else(|| shard.anti_entropy.pace.wait(step.now.mono));
+            let pause = (looks == LOOKS_MAX).then(|| cx.now.mono.plus_ms(PAUSE_MS));
+            self.next = pause.or_else(|| cx.repairs.pace.wait(cx.now.mono));
             if self.next.is_some() {
                 return Some(self);
             }
             looks += 1;
-            match self.next_name(shard) {
-                Some(name) => self.send(shard, step, name),
+            match self.next_name(hints) {
+                Some(name) => self.send(cx, hints, name),
                 None => self.is_closing = true,
             }
         }
         if self.is_closing && self.reading.is_empty() && self.sent.is_empty() {
-            self.end(shard, step);
+            self.end(cx, hints);
             return None;
         }
         Some(self)
     }
 
     /// The next hint in key order.
-    fn next_name(&mut self, shard: &Shard) -> Option<Key> {
-        let hints = &shard.hints.targets.get(&self.target)?.hints;
+    fn next_name(&mut self, hints: &Hints) -> Option<Key> {
+        let hints = &hints.targets.get(&self.target)?.hints;
         let after = self.last.as_ref().map_or(Bound::Unbounded, Bound::Excluded);
         let (name, _) = hints.range::<Key, _>((after, Bound::Unbounded)).next()?;
         self.last = Some(name.clone());
@@ -305,22 +292,22 @@ impl Handoff {
     }
 
     /// Sends the current version of a hint to the reachable replicas that have not acknowledged it.
-    fn send<T: Table>(&mut self, shard: &mut Shard, step: &mut StepContext<'_, T>, name: Key) {
-        let kept = shard.hints.kept(self.target, &name);
-        let (Some((_, key)), Some(kept), Some(layout)) = (parse(&name), kept, shard.layout())
+    fn send<T: Table>(&mut self, cx: &mut Context<'_, T>, hints: &mut Hints, name: Key) {
+        let kept = hints.kept(self.target, &name);
+        let (Some((_, key)), Some(kept), Some(layout)) = (parse(&name), kept, cx.view.layout())
         else {
             return;
         };
         let partition = key.token.partition(layout.partitions);
         let lacks = |&(member, node): &(usize, NodeId)| {
-            kept.told & 1 << member == 0 && shard.reaches(node) && !self.closed.contains(&node)
+            kept.told & 1 << member == 0 && cx.view.reaches(node) && !self.closed.contains(&node)
         };
         let replica_set = layout.holders(partition).into_iter().enumerate();
         let members: Vec<NodeId> = replica_set.filter(lacks).map(|(_, node)| node).collect();
         if members.is_empty() {
-            return shard.delete_if_delivered(step, self.target, &name);
+            return hints.delete_if_delivered(cx, self.target, &name);
         }
-        let (lookup, depends_on) = step.table.get(&name);
+        let (lookup, depends_on) = cx.table.get(&name);
         let hint = match lookup {
             Lookup::Found(stored) => Hint::decode(&stored),
             Lookup::Absent | Lookup::Unknown => None,
@@ -333,15 +320,15 @@ impl Handoff {
         let Some(hint) = hint else {
             // The hint is corrupt, so this copy of the write is lost.
             sometimes!("a hint was lost to damage");
-            return shard.hints.forget(self.target, &name);
+            return hints.forget(self.target, &name);
         };
         let items = hint.items(&key);
         for (node, item) in members.iter().flat_map(|node| items.iter().map(move |i| (*node, i))) {
             self.questions = self.questions.wrapping_add(1);
             let request_index = usize::from(self.questions);
-            shard.anti_entropy.pace.spend(step.now.mono, MESSAGE_BYTES + bytes_of(item));
+            cx.repairs.pace.spend(cx.now.mono, MESSAGE_BYTES + bytes_of(item));
             let message = Message::Replicate {
-                call: shard.operations.call(self.id, request_index),
+                call: cx.operations.call(self.id, request_index),
                 partition,
                 left_ms: WRITE_TIMEOUT_MS,
                 items: vec![item.clone()],
@@ -350,27 +337,27 @@ impl Handoff {
             };
             let sent = Sent { name: name.clone(), seq: kept.seq, node };
             if planted(Bug::HintDeletedWhenSent) {
-                shard.on_delivered(step, self.target, &sent);
+                hints.on_delivered(cx, self.target, &sent);
             }
             self.sent.insert(request_index, sent);
-            shard.send(step, depends_on, node, message);
+            cx.send(depends_on, node, message);
         }
     }
 
     /// Finishes the pass. Refused or timed-out hints are retried after a delay, and the rest when
     /// reachability changes.
-    fn end<T: Table>(self, shard: &mut Shard, step: &StepContext<'_, T>) {
-        let Some(target) = shard.hints.targets.get_mut(&self.target) else { return };
+    fn end<T: Table>(self, cx: &Context<'_, T>, hints: &mut Hints) {
+        let Some(target) = hints.targets.get_mut(&self.target) else { return };
         target.handoff = None;
         target.pace = RateLimit::default();
         sometimes!("the members of a row were given all that was kept", target.hints.is_empty());
         if self.is_cut_short || !self.refused.is_empty() {
-            target.again = target.again.min(step.now.mono.plus_ms(AGAIN_MS));
+            target.again = target.again.min(cx.now.mono.plus_ms(AGAIN_MS));
         }
         let again = target.again;
-        shard.hints.has_news = true;
+        hints.has_news = true;
         if again < NOT_BY_ITSELF {
-            shard.hints.look_at(again);
+            hints.look_at(again);
         }
     }
 }

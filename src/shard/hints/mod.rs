@@ -24,14 +24,14 @@ use std::mem;
 use bytes::{BufMut, BytesMut};
 use serde::{Deserialize, Serialize};
 
-use super::dedup::requests::Named;
+use super::dedup::requests::WriteIdentity;
 use super::dispatch::operations::OperationId;
 use super::dispatch::parked::Waiting;
 use super::message::{CallId, Message, Nack, ReplicaItem};
 use super::partition::owned::Partitions;
 use super::replica::REPLICATED_BYTES_MAX;
 use super::table::{Record, Stamp};
-use super::{Lookup, Seq, Shard, StepContext, Table};
+use super::{Context, Lookup, Seq, Table};
 use crate::api::Cause;
 use crate::causality::{Actor, Dot, Dots, Entry, NodeId, Object, merge};
 use crate::hash::{BucketId, Key, PartitionId};
@@ -189,7 +189,7 @@ impl Hint {
         self.dots.sort_unstable();
         self.dots.dedup();
         for stamp in later.stamps {
-            let is_passed_on = |stamp: &&Stamp| Named::of_stamp(stamp).is_passed_on();
+            let is_passed_on = |stamp: &&Stamp| WriteIdentity::of_stamp(stamp).is_passed_on();
             let is_too_much = is_passed_on(&&stamp)
                 && self.stamps.iter().filter(is_passed_on).count() >= PASSED_ON_MAX;
             if !is_too_much && !self.stamps.contains(&stamp) {
@@ -260,7 +260,7 @@ impl Hints {
     }
 
     /// The hint statistics for each target.
-    fn held(&self) -> impl Iterator<Item = (NodeId, HintsHeld)> + '_ {
+    pub(super) fn held(&self) -> impl Iterator<Item = (NodeId, HintsHeld)> + '_ {
         self.targets.iter().map(|(&node, target)| {
             let hints = u64::try_from(target.hints.len()).unwrap_or(u64::MAX);
             (
@@ -275,13 +275,14 @@ impl Hints {
         })
     }
 
-    /// The number of hints for all targets.
-    pub(super) fn count(&self) -> u64 {
-        self.held().map(|(_, held)| held.hints).sum()
+    /// The memory of the list of hints, in bytes.
+    pub(super) fn memory_bytes(&self) -> usize {
+        let count: u64 = self.held().map(|(_, held)| held.hints).sum();
+        usize::try_from(count * HINT_BYTES_LEAST).unwrap_or(usize::MAX)
     }
 
     /// The sum, if anything has changed since the last call.
-    fn take_news(&mut self) -> Option<HintsHeld> {
+    pub(super) fn take_news(&mut self) -> Option<HintsHeld> {
         let sum = |sum: HintsHeld, (_, held)| sum.and(held);
         mem::take(&mut self.has_news).then(|| self.held().fold(HintsHeld::default(), sum))
     }
@@ -341,6 +342,81 @@ impl Hints {
         }
         self.look_at(now);
     }
+
+    /// Stores a hint, and acknowledges it once it is durable.
+    pub(super) fn on_hint<T: Table>(
+        &mut self,
+        cx: &mut Context<'_, T>,
+        from: NodeId,
+        offer: Offer,
+    ) {
+        let call = offer.call;
+        if let Err(why) = self.check_offer(cx, &offer) {
+            let refusal = Some(why);
+            return cx.send(Seq(0), from, Message::ReplicateAck { call, refusal });
+        }
+        let (token, name) = (offer.item.key.token, name(offer.target, &offer.item.key));
+        let lookup =
+            if cx.queues.parked.blocks(token) { Lookup::Cold } else { cx.table.get(&name).0 };
+        let earlier = match lookup {
+            Lookup::Found(stored) => Hint::decode(&stored),
+            Lookup::Absent | Lookup::Unknown => None,
+            Lookup::Cold => {
+                if !cx.queues.parked.blocks(token) {
+                    cx.queues.parked.await_record(token);
+                }
+                let Offer { call, partition, left_ms, target, item } = offer;
+                let message = Message::Hint { call, partition, left_ms, target, item };
+                return cx.park(token, Waiting::Peer { from, message });
+            }
+        };
+        let later = Hint::of(*offer.item);
+        sometimes!("a hint was merged with an earlier one of its key", earlier.is_some());
+        let hint = match earlier {
+            Some(earlier) => earlier.and(later),
+            None => later,
+        };
+        let object = hint.encode();
+        let bytes = cost(&name, &object);
+        let before = self.kept(offer.target, &name).map_or(0, |kept| kept.bytes);
+        if self.bytes - before + bytes > self.bytes_max {
+            sometimes!("a hint was refused because there were too many");
+            let refusal = Some(Nack::HintsFull);
+            return cx.send(Seq(0), from, Message::ReplicateAck { call, refusal });
+        }
+        let seq = Partitions::store_hint(cx.table, record(&name, offer.partition, object));
+        self.note(offer.target, name, Kept { bytes, seq, told: 0 });
+        self.try_again(offer.target, cx.now.mono.plus_ms(YOUNG_MS));
+        let depends_on = if planted(Bug::HintNotDurable) { Seq(0) } else { seq };
+        cx.send(depends_on, from, Message::ReplicateAck { call, refusal: None });
+    }
+
+    /// Whether a hint may be kept here.
+    fn check_offer<T: Table>(&self, cx: &Context<'_, T>, offer: &Offer) -> Result<(), Nack> {
+        let layout = cx.view.layout().ok_or(Nack::NotOwner)?;
+        let partition = offer.item.key.token.partition(layout.partitions);
+        let replica_set = layout.holders(partition);
+        let is_in_row = |node: Option<NodeId>| node.is_some_and(|node| replica_set.contains(&node));
+        // A replica of the key stores writes as its own data, never as hints.
+        if partition != offer.partition || !is_in_row(Some(offer.target)) || is_in_row(cx.view.me())
+        {
+            return Err(Nack::NotOwner);
+        }
+        if cx.view.me().is_some_and(|me| layout.is_leaving(me)) {
+            return Err(Nack::Stopping);
+        }
+        if cx.table.is_full() {
+            return Err(Nack::DiskFull);
+        }
+        if self.memory_bytes() >= cx.memory.hint_bytes() {
+            return Err(Nack::HintsFull);
+        }
+        let is_busy = cx.table.undurable_bytes() > REPLICATED_BYTES_MAX;
+        if is_busy || cx.table.is_out_of_memory() {
+            return Err(Nack::Overloaded);
+        }
+        Ok(())
+    }
 }
 
 impl RateLimit {
@@ -368,92 +444,6 @@ pub(super) struct Offer {
     pub(super) left_ms: u32,
     pub(super) target: NodeId,
     pub(super) item: Box<ReplicaItem>,
-}
-
-impl Shard {
-    /// This shard's hint statistics for each target node.
-    pub fn hints(&self) -> impl Iterator<Item = (NodeId, HintsHeld)> + '_ {
-        self.hints.held()
-    }
-
-    /// The totals over all targets, if they changed since the last call.
-    pub fn take_hint_news(&mut self) -> Option<HintsHeld> {
-        self.hints.take_news()
-    }
-
-    /// Stores a hint, and acknowledges it once it is durable.
-    pub(super) fn on_hint<T: Table>(
-        &mut self,
-        step: &mut StepContext<'_, T>,
-        from: NodeId,
-        offer: Offer,
-    ) {
-        let call = offer.call;
-        if let Err(why) = self.may_keep(step, &offer) {
-            let refusal = Some(why);
-            return self.send(step, Seq(0), from, Message::ReplicateAck { call, refusal });
-        }
-        let (token, name) = (offer.item.key.token, name(offer.target, &offer.item.key));
-        let lookup =
-            if self.queues.parked.blocks(token) { Lookup::Cold } else { step.table.get(&name).0 };
-        let earlier = match lookup {
-            Lookup::Found(stored) => Hint::decode(&stored),
-            Lookup::Absent | Lookup::Unknown => None,
-            Lookup::Cold => {
-                if !self.queues.parked.blocks(token) {
-                    self.queues.parked.await_record(token);
-                }
-                let Offer { call, partition, left_ms, target, item } = offer;
-                let message = Message::Hint { call, partition, left_ms, target, item };
-                return self.park(step, token, Waiting::Peer { from, message });
-            }
-        };
-        let later = Hint::of(*offer.item);
-        sometimes!("a hint was merged with an earlier one of its key", earlier.is_some());
-        let hint = match earlier {
-            Some(earlier) => earlier.and(later),
-            None => later,
-        };
-        let object = hint.encode();
-        let bytes = cost(&name, &object);
-        let before = self.hints.kept(offer.target, &name).map_or(0, |kept| kept.bytes);
-        if self.hints.bytes - before + bytes > self.hints.bytes_max {
-            sometimes!("a hint was refused because there were too many");
-            let refusal = Some(Nack::HintsFull);
-            return self.send(step, Seq(0), from, Message::ReplicateAck { call, refusal });
-        }
-        let seq = Partitions::store_hint(step.table, record(&name, offer.partition, object));
-        self.hints.note(offer.target, name, Kept { bytes, seq, told: 0 });
-        self.hints.try_again(offer.target, step.now.mono.plus_ms(YOUNG_MS));
-        let depends_on = if planted(Bug::HintNotDurable) { Seq(0) } else { seq };
-        self.send(step, depends_on, from, Message::ReplicateAck { call, refusal: None });
-    }
-
-    /// Whether a hint may be kept here.
-    fn may_keep<T: Table>(&self, step: &StepContext<'_, T>, offer: &Offer) -> Result<(), Nack> {
-        let layout = self.layout().ok_or(Nack::NotOwner)?;
-        let partition = offer.item.key.token.partition(layout.partitions);
-        let replica_set = layout.holders(partition);
-        let is_in_row = |node: Option<NodeId>| node.is_some_and(|node| replica_set.contains(&node));
-        // A replica of the key stores writes as its own data, never as hints.
-        if partition != offer.partition || !is_in_row(Some(offer.target)) || is_in_row(self.me()) {
-            return Err(Nack::NotOwner);
-        }
-        if self.me().is_some_and(|me| layout.is_leaving(me)) {
-            return Err(Nack::Stopping);
-        }
-        if step.table.is_full() {
-            return Err(Nack::DiskFull);
-        }
-        if !self.has_memory_for_hints() {
-            return Err(Nack::HintsFull);
-        }
-        let is_busy = step.table.undurable_bytes() > REPLICATED_BYTES_MAX;
-        if is_busy || step.table.is_out_of_memory() {
-            return Err(Nack::Overloaded);
-        }
-        Ok(())
-    }
 }
 
 /// The record that stores a hint, or deletes it if the object is void. It changes no clock.

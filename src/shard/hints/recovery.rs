@@ -3,10 +3,10 @@
 
 use std::collections::BTreeSet;
 
-use super::{HINT_BUCKET, Kept, cost, parse};
+use super::{HINT_BUCKET, Hints, Kept, cost, parse};
 use crate::hash::{PartitionId, Token};
 use crate::marks::sometimes;
-use crate::shard::{Lookup, Seq, Shard, StepContext, Table};
+use crate::shard::{Context, Lookup, Seq, Table};
 
 /// Maximum records read at once.
 const WINDOW: usize = 64;
@@ -28,27 +28,26 @@ impl Recall {
     }
 }
 
-impl Shard {
+impl Hints {
     /// Starts or continues the scan for stored hints, once the layout is known.
-    pub(in crate::shard) fn recall_hints<T: Table>(&mut self, step: &mut StepContext<'_, T>) {
-        let Some(layout) = self.layout() else { return };
+    pub(in crate::shard) fn recover<T: Table>(&mut self, cx: &mut Context<'_, T>) {
+        let Some(layout) = cx.view.layout() else { return };
         let count = layout.partitions;
-        if self.hints.recall.is_none() {
-            let mine =
-                (0..count).map(PartitionId).filter(|&id| self.partitions.is_of_this_shard(id));
-            let partitions = mine.filter(|&id| step.table.count(id, HINT_BUCKET) > 0).collect();
-            self.hints.recall = Some(Recall { partitions, ..Recall::default() });
+        if self.recall.is_none() {
+            let mine = (0..count).map(PartitionId).filter(|&id| cx.partitions.is_of_this_shard(id));
+            let partitions = mine.filter(|&id| cx.table.count(id, HINT_BUCKET) > 0).collect();
+            self.recall = Some(Recall { partitions, ..Recall::default() });
         }
-        while let Some(recall) = &self.hints.recall
+        while let Some(recall) = &self.recall
             && recall.cold.is_empty()
             && let Some(&partition) = recall.partitions.last()
         {
             let (first, last) = partition.tokens(count);
             let mut found = Vec::new();
-            step.table.page(recall.from.max(first), last, WINDOW, &mut found);
+            cx.table.page(recall.from.max(first), last, WINDOW, &mut found);
             let mut tokens: Vec<Token> = found.iter().map(|entry| entry.token).collect();
             tokens.dedup();
-            let recall = self.hints.recall.as_mut().expect("it is there, see above");
+            let recall = self.recall.as_mut().expect("it is there, see above");
             match tokens.last() {
                 Some(&token) if token < last => recall.from = Token(token.0 + 1),
                 Some(_) | None => {
@@ -57,43 +56,43 @@ impl Shard {
                 }
             }
             for token in tokens {
-                self.recall_token(step, token);
+                self.recover_token(cx, token);
             }
         }
     }
 
     /// Continues the scan if it was waiting for this record.
-    pub(in crate::shard) fn recall_fetched<T: Table>(
+    pub(in crate::shard) fn resume_recovery<T: Table>(
         &mut self,
-        step: &mut StepContext<'_, T>,
+        cx: &mut Context<'_, T>,
         token: Token,
     ) {
-        let recall = self.hints.recall.as_mut();
+        let recall = self.recall.as_mut();
         if recall.is_some_and(|recall| recall.cold.remove(&token)) {
-            self.recall_token(step, token);
-            self.recall_hints(step);
+            self.recover_token(cx, token);
+            self.recover(cx);
         }
     }
 
-    fn recall_token<T: Table>(&mut self, step: &mut StepContext<'_, T>, token: Token) {
+    fn recover_token<T: Table>(&mut self, cx: &mut Context<'_, T>, token: Token) {
         let mut found = Vec::new();
-        step.table.page(token, token, 1, &mut found);
+        cx.table.page(token, token, 1, &mut found);
         for entry in found {
-            let (name, object) = match step.table.read(&entry).0 {
+            let (name, object) = match cx.table.read(&entry).0 {
                 Some((name, Lookup::Found(object))) => (name, object),
                 Some((_, Lookup::Cold)) => {
-                    let recall = self.hints.recall.as_mut().expect("hints are being recalled");
+                    let recall = self.recall.as_mut().expect("hints are being recalled");
                     recall.cold.insert(token);
                     continue;
                 }
                 Some((_, Lookup::Absent | Lookup::Unknown)) | None => continue,
             };
             let Some((target, _)) = parse(&name) else { continue };
-            if self.hints.kept(target, &name).is_none() {
+            if self.kept(target, &name).is_none() {
                 sometimes!("a hint was found in the log after a restart");
                 let bytes = cost(&name, &object);
-                self.hints.note(target, name, Kept { bytes, seq: Seq(0), told: 0 });
-                self.hints.try_again(target, step.now.mono);
+                self.note(target, name, Kept { bytes, seq: Seq(0), told: 0 });
+                self.try_again(target, cx.now.mono);
             }
         }
     }

@@ -17,7 +17,7 @@ use crate::causality::{Dot, NodeId, PartitionClock};
 use crate::hash::{BucketId, Key, Token};
 use crate::limits::REPLICAS_MAX;
 use crate::marks::sometimes;
-use crate::shard::dedup::requests::Named;
+use crate::shard::dedup::requests::WriteIdentity;
 use crate::shard::table::{Record, Stamp};
 
 /// A bitmap over a replica set; bit 0 is the first replica.
@@ -197,7 +197,8 @@ impl Event {
     /// coordinator-generated one is dropped: its id will not be retried any more.
     fn add_to(&self, changes: &mut Vec<Change>, is_old: bool) {
         let stamp = self.stamp.as_deref().copied();
-        let stamp = stamp.filter(|stamp| !(is_old && Named::of_stamp(stamp).is_passed_on()));
+        let stamp =
+            stamp.filter(|stamp| !(is_old && WriteIdentity::of_stamp(stamp).is_passed_on()));
         match changes.last_mut().filter(|last| last.stamp.is_none() || stamp.is_none()) {
             Some(last) => {
                 last.dots.push(self.dot);

@@ -18,8 +18,8 @@ use crate::causality::Object;
 use crate::hash::{Key, PartitionId, Token};
 use crate::limits::{EXPIRED_KEPT_MS, EXPIRED_LOOK_MS, EXPIRED_RECORDS_MAX, UNDURABLE_BYTES_MAX};
 use crate::marks::sometimes;
+use crate::shard::Context;
 use crate::shard::table::{Lookup, Record, Records, Table};
-use crate::shard::{Shard, StepContext};
 use crate::time::{Mono, Now};
 
 /// Pause between slices when more tokens are due than one slice handles.
@@ -98,96 +98,95 @@ impl Expiring {
     }
 }
 
-impl Shard {
-    /// Purges one slice of the tokens that are due.
-    pub(in crate::shard) fn purge<T: Table>(&mut self, step: &mut StepContext<'_, T>) {
-        if self.partitions.expiring.deadline().is_none_or(|deadline| deadline > step.now.mono) {
-            return;
-        }
-        if !self.clock_check.allows_purge(step.now) {
-            self.partitions.expiring.next_look = Some(step.now.mono.plus_ms(CLOCK_PAUSE_MS));
-            return;
-        }
-        for _ in 0..EXPIRED_RECORDS_MAX {
-            let Some(token) = self.partitions.expiring.take_due(step.now.unix_ms) else { break };
-            self.purge_token(step, token);
-        }
-        self.partitions.expiring.plan(step.now);
+/// Purges one slice of the tokens that are due.
+pub(in crate::shard) fn on_timer<T: Table>(cx: &mut Context<'_, T>) {
+    if cx.partitions.expiring.deadline().is_none_or(|deadline| deadline > cx.now.mono) {
+        return;
     }
-
-    /// Resumes the purge of a token whose record was just read from disk.
-    pub(in crate::shard) fn purge_fetched<T: Table>(
-        &mut self,
-        step: &mut StepContext<'_, T>,
-        token: Token,
-    ) {
-        if self.partitions.expiring.cold.remove(&token) {
-            sometimes!("what is over had to be read from the disk to be taken away");
-            self.purge_token(step, token);
-        }
+    if !cx.clocks.check.allows_purge(cx.now) {
+        cx.partitions.expiring.next_look = Some(cx.now.mono.plus_ms(CLOCK_PAUSE_MS));
+        return;
     }
+    for _ in 0..EXPIRED_RECORDS_MAX {
+        let Some(token) = cx.partitions.expiring.take_due(cx.now.unix_ms) else { break };
+        purge_token(cx, token);
+    }
+    cx.partitions.expiring.plan(cx.now);
+}
 
-    fn purge_token<T: Table>(&mut self, step: &mut StepContext<'_, T>, token: Token) {
-        if !self.clock_check.allows_purge(step.now) {
-            return self.partitions.expiring.look_at(token, 0);
-        }
-        let Some(layout) = self.layout() else { return self.purge_later(step, token) };
-        let partition = token.partition(layout.partitions);
-        let Some(owned) = self.partitions.owned(partition) else { return };
-        let is_full = step.table.undurable_bytes() > UNDURABLE_BYTES_MAX;
-        // A rebuilding replica has no clock with which to cover removed versions.
-        if !owned.is_ready() || self.queues.parked.blocks(token) || is_full {
-            sometimes!("what is over stayed because its key was in use", owned.is_ready());
-            return self.purge_later(step, token);
-        }
-        let mut found = Vec::new();
-        step.table.page(token, token, 1, &mut found);
-        let mut records = Records::new();
-        for entry in found {
-            let (key, object) = match step.table.read(&entry).0 {
-                Some((key, Lookup::Found(object))) => (key, object),
-                Some((_, Lookup::Cold)) => {
-                    self.partitions.expiring.cold.insert(token);
-                    continue;
-                }
-                Some((_, Lookup::Absent | Lookup::Unknown)) | None => continue,
-            };
-            let owned = self.partitions.owned(partition).expect("it is owned, see above");
-            let until_ms = step.now.unix_ms.saturating_sub(EXPIRED_KEPT_MS);
-            match owned.tidied(key.clone(), &object, until_ms) {
-                // On a full disk, do not rewrite a value just to shrink its context.
-                Some(record)
-                    if step.table.is_full()
-                        && record.removed.is_empty()
-                        && !object.entries.is_empty() =>
-                {
-                    self.purge_later(step, token);
-                }
-                Some(record) => records.push(Box::new(record)),
-                None => self.keep_looking(step.now.mono, partition, &key, &object),
+/// Resumes the purge of a token whose record was just read from disk.
+pub(in crate::shard) fn on_fetched<T: Table>(cx: &mut Context<'_, T>, token: Token) {
+    if cx.partitions.expiring.cold.remove(&token) {
+        sometimes!("what is over had to be read from the disk to be taken away");
+        purge_token(cx, token);
+    }
+}
+
+fn purge_token<T: Table>(cx: &mut Context<'_, T>, token: Token) {
+    if !cx.clocks.check.allows_purge(cx.now) {
+        return cx.partitions.expiring.look_at(token, 0);
+    }
+    let Some(layout) = cx.view.layout() else { return purge_later(cx, token) };
+    let partition = token.partition(layout.partitions);
+    let Some(owned) = cx.partitions.owned(partition) else { return };
+    let is_full = cx.table.undurable_bytes() > UNDURABLE_BYTES_MAX;
+    // A rebuilding replica has no clock with which to cover removed versions.
+    if !owned.is_ready() || cx.queues.parked.blocks(token) || is_full {
+        sometimes!("what is over stayed because its key was in use", owned.is_ready());
+        return purge_later(cx, token);
+    }
+    let mut found = Vec::new();
+    cx.table.page(token, token, 1, &mut found);
+    let mut records = Records::new();
+    for entry in found {
+        let (key, object) = match cx.table.read(&entry).0 {
+            Some((key, Lookup::Found(object))) => (key, object),
+            Some((_, Lookup::Cold)) => {
+                cx.partitions.expiring.cold.insert(token);
+                continue;
             }
-        }
-        if !records.is_empty() {
-            self.counters.expired += count(&records);
-            self.partitions.store(step.table, records, None);
+            Some((_, Lookup::Absent | Lookup::Unknown)) | None => continue,
+        };
+        let owned = cx.partitions.owned(partition).expect("it is owned, see above");
+        let until_ms = cx.now.unix_ms.saturating_sub(EXPIRED_KEPT_MS);
+        match owned.tidied(key.clone(), &object, until_ms) {
+            // On a full disk, do not rewrite a value just to shrink its context.
+            Some(record)
+                if cx.table.is_full()
+                    && record.removed.is_empty()
+                    && !object.entries.is_empty() =>
+            {
+                purge_later(cx, token);
+            }
+            Some(record) => records.push(Box::new(record)),
+            None => reschedule(cx, partition, &key, &object),
         }
     }
+    if !records.is_empty() {
+        cx.counters.expired += count(&records);
+        cx.partitions.store(cx.table, records, None);
+    }
+}
 
-    /// Reschedules a record from which nothing can be removed yet.
-    fn keep_looking(&mut self, now: Mono, partition: PartitionId, key: &Key, object: &Object) {
-        self.partitions.expiring.note(key.token, object);
-        if object.ctx.has_notes() {
-            self.anti_entropy.wake(now);
-        }
-        if let Some(owned) = self.partitions.owned_mut(partition) {
-            owned.note_residue(key, object);
-        }
+/// Reschedules a record from which nothing can be removed yet.
+fn reschedule<T: Table>(
+    cx: &mut Context<'_, T>,
+    partition: PartitionId,
+    key: &Key,
+    object: &Object,
+) {
+    cx.partitions.expiring.note(key.token, object);
+    if object.ctx.has_notes() {
+        cx.repairs.wake(cx.now.mono);
     }
+    if let Some(owned) = cx.partitions.owned_mut(partition) {
+        owned.note_residue(key, object);
+    }
+}
 
-    fn purge_later<T: Table>(&mut self, step: &StepContext<'_, T>, token: Token) {
-        let at_ms = step.now.unix_ms.saturating_add(EXPIRED_LOOK_MS);
-        self.partitions.expiring.look_at(token, at_ms);
-    }
+fn purge_later<T: Table>(cx: &mut Context<'_, T>, token: Token) {
+    let at_ms = cx.now.unix_ms.saturating_add(EXPIRED_LOOK_MS);
+    cx.partitions.expiring.look_at(token, at_ms);
 }
 
 fn count(records: &[Box<Record>]) -> u64 {

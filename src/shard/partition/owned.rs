@@ -15,7 +15,7 @@ use crate::hash::{Key, PartitionId, Token};
 use crate::prefetch;
 use crate::shard::Seq;
 use crate::shard::batch::log::BATCH_LOG_BUCKET;
-use crate::shard::dedup::requests::Named;
+use crate::shard::dedup::requests::WriteIdentity;
 use crate::shard::search::IndexFeed;
 use crate::shard::table::{Batch, Group, Record, Records, Table};
 
@@ -37,6 +37,8 @@ pub(in crate::shard) struct Partitions {
     pub(in crate::shard) unclaimed: BTreeSet<Token>,
     /// The current anti-entropy round, which separates old events from those still in flight.
     pub(in crate::shard) round: u32,
+    /// A partition is to be given up, and a batch still has keys of it locked.
+    pub(in crate::shard) is_settling: bool,
     /// Whether anything was put since the flag was last taken.
     has_news: bool,
     /// Scratch buffer for the partitions of the current put, reused to avoid allocation.
@@ -56,6 +58,7 @@ impl Partitions {
             feed: IndexFeed::default(),
             unclaimed: BTreeSet::new(),
             round: 0,
+            is_settling: false,
             has_news: false,
             ids: Vec::new(),
         }
@@ -144,7 +147,8 @@ impl Partitions {
             if let Some(comparison) = &mut owned.comparison {
                 comparison.touch(&record.key, record.cause);
             }
-            record.stamp = record.stamp.filter(|stamp| !Named::of_stamp(stamp).is_passed_on());
+            record.stamp =
+                record.stamp.filter(|stamp| !WriteIdentity::of_stamp(stamp).is_passed_on());
         }
         self.has_news = true;
         let deleted = records.iter().filter(|record| record.object.is_void());

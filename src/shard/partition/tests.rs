@@ -21,7 +21,7 @@ fn a_damaged_record_is_healed_and_deletes_nothing() {
         seen: Seen::All,
         hlc: Hlc(1),
         rid: 0,
-        named: None,
+        identity: None,
         attempt: Attempt::First,
         done: None,
         keeps_value: false,
@@ -111,7 +111,7 @@ fn replica(actor: Actor) -> Partition {
 fn write(value: &'static str, expiry: Expiry) -> Write {
     let (key, value) = (Key::plain("k"), Some(Bytes::from_static(value.as_bytes())));
     let (seen, hlc) = (Seen::All, Hlc(1));
-    let (rid, named, done, keeps_value, keeps_losers) = (0, None, None, false, false);
+    let (rid, identity, done, keeps_value, keeps_losers) = (0, None, None, false, false);
     let attempt = Attempt::First;
     Write {
         key,
@@ -120,7 +120,7 @@ fn write(value: &'static str, expiry: Expiry) -> Write {
         seen,
         hlc,
         rid,
-        named,
+        identity,
         attempt,
         done,
         keeps_value,

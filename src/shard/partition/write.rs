@@ -12,7 +12,7 @@ use crate::hash::Key;
 use crate::limits::{LOSER_AGE_MS_MAX, LOSER_BYTES_MAX, LOSERS_MAX};
 use crate::marks::sometimes;
 use crate::planted::{Bug, planted};
-use crate::shard::dedup::requests::Named;
+use crate::shard::dedup::requests::WriteIdentity;
 use crate::shard::message::ReplicaItem;
 use crate::shard::table::{Record, Stamp};
 use crate::time::Hlc;
@@ -46,7 +46,7 @@ pub(in crate::shard) struct Write {
     /// The fingerprint of the request id; 0 if there is none.
     pub rid: u64,
     /// The deduplication identity, if the request may be retried.
-    pub named: Option<Named>,
+    pub identity: Option<WriteIdentity>,
     /// Whether another leader may also have applied the write.
     pub attempt: Attempt,
     /// The idempotency record of an earlier attempt, if this replica has one.
@@ -183,7 +183,7 @@ impl Partition {
         if let Some(dot) = twin(&held, &write) {
             sometimes!("a retry met its own earlier try");
             let existed = shown_count(&held) > 1;
-            let stamp = write.named.map(|named| stamp_of(named, dot, existed, unix_ms));
+            let stamp = write.identity.map(|identity| stamp_of(identity, dot, existed, unix_ms));
             return self.repeated(held, write, dot, stamp);
         }
         let is_repeated = self.has_noted(&write, &held);
@@ -199,10 +199,10 @@ impl Partition {
         let shown = held.live_winner(unix_ms);
         let (existed, expiry_ms) = (shown.is_some(), write.expiry.at_leader(unix_ms, shown));
         write.overwrite(&held, expiry_ms);
-        let Write { key, value, seen, hlc, rid, named, keeps_losers, is_ordered, .. } = write;
+        let Write { key, value, seen, hlc, rid, identity, keeps_losers, is_ordered, .. } = write;
         // A write with a context never discards a value that it has not seen.
         let keeps_losers = keeps_losers || matches!(seen, Seen::Upto(_));
-        let stamp = named.map(|named| stamp_of(named, dot, existed, unix_ms));
+        let stamp = identity.map(|identity| stamp_of(identity, dot, existed, unix_ms));
         let previous = replaced(&held, &seen, unix_ms);
         // A value that is already expired leaves only its dot behind.
         let register = |payload| Entry { expiry_ms, rid, ..Entry::register(dot, hlc, payload) };
@@ -249,7 +249,7 @@ impl Partition {
 
     /// Adds a retry marker if another replica may hold an unknown attempt of this write.
     fn note_retry(&mut self, held: &mut Object, write: &Write, name: impl Fn() -> Option<Actor>) {
-        let may_hide = write.attempt == Attempt::Again && write.named.is_some();
+        let may_hide = write.attempt == Attempt::Again && write.identity.is_some();
         if may_hide
             && self.log.others != 0
             && !planted(Bug::RetryNotNoted)
@@ -287,8 +287,8 @@ impl Partition {
     }
 }
 
-fn stamp_of(named: Named, dot: Dot, existed: bool, at_ms: u64) -> Stamp {
-    Stamp { id: named.id, at_ms, dot, print: named.print, existed, owed: named.owed }
+fn stamp_of(identity: WriteIdentity, dot: Dot, existed: bool, at_ms: u64) -> Stamp {
+    Stamp { id: identity.id, at_ms, dot, print: identity.print, existed, owed: identity.owed }
 }
 
 /// The live sibling that the request of this write made earlier, here or at another leader.

@@ -18,7 +18,7 @@ use crate::shard::coordinator::{required, unavailable};
 use crate::shard::dispatch::Operation;
 use crate::shard::dispatch::operations::OperationId;
 use crate::shard::message::Message;
-use crate::shard::{Origin, ReplicaSet, Seq, Shard, StepContext, Table, Ticket};
+use crate::shard::{Context, Origin, ReplicaSet, Seq, ShardView, Table, Ticket};
 use crate::time::Mono;
 
 /// Maximum partitions queried at once.
@@ -59,25 +59,43 @@ struct Tally {
     best: (u64, u64),
 }
 
-impl Shard {
+/// Reports this replica's key count for a partition.
+pub(in crate::shard) fn on_count<T: Table>(
+    cx: &mut Context<'_, T>,
+    from: NodeId,
+    call: crate::shard::message::CallId,
+    partition: PartitionId,
+    bucket: BucketId,
+) {
+    let owned = cx.partitions.owned(partition).filter(|owned| owned.is_ready());
+    let (count, events, depends_on) = match owned {
+        Some(owned) => {
+            let count = cx.table.count(partition, bucket);
+            (Some(count), owned.clock().events(), owned.newest())
+        }
+        None => (None, 0, Seq(0)),
+    };
+    cx.send(depends_on, from, Message::CountReply { call, count, events });
+}
+
+impl CountOp {
     /// Starts a COUNT request.
-    pub(in crate::shard) fn begin_count<T: Table>(
-        &mut self,
-        step: &mut StepContext<'_, T>,
+    pub(in crate::shard) fn begin<T: Table>(
+        cx: &mut Context<'_, T>,
         ticket: Ticket,
         request: &Request,
     ) -> Result<(), Fault> {
         let Op::Count { bucket } = request.op else { unreachable!("the caller matched a count") };
-        let partitions = self.layout().ok_or_else(|| self.no_cluster())?.partitions;
-        let operation = CountOp {
-            id: self.operations.open(),
+        let partitions = cx.view.layout().ok_or_else(|| cx.view.no_cluster())?.partitions;
+        let operation = Self {
+            id: cx.operations.open(),
             origin: Origin::Client(ticket),
             bucket,
             level: request.level,
             r: request.r,
             is_upper_bound: request.previous,
-            deadline: step.now.mono.plus_ms(u64::from(request.left_ms)),
-            next_ask: step.now.mono.plus_ms(MEMBER_PATIENCE_MS),
+            deadline: cx.now.mono.plus_ms(u64::from(request.left_ms)),
+            next_ask: cx.now.mono.plus_ms(MEMBER_PATIENCE_MS),
             silent: Vec::new(),
             open: BTreeMap::new(),
             next: 0,
@@ -85,33 +103,11 @@ impl Shard {
             sum: 0,
         };
         let id = operation.id;
-        let operation = Box::new(operation).advance(self, step);
-        self.wait(id, operation.map(Operation::Count));
+        let operation = Box::new(operation).advance(cx);
+        cx.wait(id, operation.map(Operation::Count));
         Ok(())
     }
 
-    /// Reports this replica's key count for a partition.
-    pub(in crate::shard) fn on_count<T: Table>(
-        &mut self,
-        step: &mut StepContext<'_, T>,
-        from: NodeId,
-        call: crate::shard::message::CallId,
-        partition: PartitionId,
-        bucket: BucketId,
-    ) {
-        let owned = self.partitions.owned(partition).filter(|owned| owned.is_ready());
-        let (count, events, depends_on) = match owned {
-            Some(owned) => {
-                let count = step.table.count(partition, bucket);
-                (Some(count), owned.clock().events(), owned.newest())
-            }
-            None => (None, 0, Seq(0)),
-        };
-        self.send(step, depends_on, from, Message::CountReply { call, count, events });
-    }
-}
-
-impl CountOp {
     /// The time of the next timer event.
     pub(in crate::shard) fn wake(&self) -> Mono {
         self.next_ask.min(self.deadline)
@@ -120,8 +116,7 @@ impl CountOp {
     /// Records one replica's count.
     pub(in crate::shard) fn on_count<T: Table>(
         mut self: Box<Self>,
-        shard: &mut Shard,
-        step: &mut StepContext<'_, T>,
+        cx: &mut Context<'_, T>,
         request_index: usize,
         from: NodeId,
         answer: (Option<u64>, u64),
@@ -139,20 +134,19 @@ impl CountOp {
         if tally.answers < tally.needed && tally.lacks() == 0 {
             return Some(self);
         }
-        self.advance(shard, step)
+        self.advance(cx)
     }
 
     /// Asks additional replicas in place of silent ones, or fails at the deadline.
     pub(in crate::shard) fn on_timer<T: Table>(
         mut self: Box<Self>,
-        shard: &mut Shard,
-        step: &mut StepContext<'_, T>,
+        cx: &mut Context<'_, T>,
     ) -> Option<Box<Self>> {
-        if step.now.mono >= self.deadline {
-            shard.fail(step, self.origin, Fault::TimedOut);
+        if cx.now.mono >= self.deadline {
+            cx.fail(self.origin, Fault::TimedOut);
             return None;
         }
-        self.next_ask = step.now.mono.plus_ms(MEMBER_PATIENCE_MS);
+        self.next_ask = cx.now.mono.plus_ms(MEMBER_PATIENCE_MS);
         for node in self.open.values().flat_map(|tally| &tally.waiting) {
             if !self.silent.contains(node) {
                 self.silent.push(*node);
@@ -160,41 +154,32 @@ impl CountOp {
         }
         let late: Vec<PartitionId> = self.open.keys().copied().collect();
         for partition in late {
-            self.ask_one(shard, step, partition);
+            self.ask_one(cx, partition);
         }
-        self.advance(shard, step)
+        self.advance(cx)
     }
 
     /// Counts again from the start, because the replica sets may have changed.
-    pub(in crate::shard) fn on_ring_change<T: Table>(
-        mut self: Box<Self>,
-        shard: &mut Shard,
-        step: &mut StepContext<'_, T>,
-    ) {
-        let id = shard.operations.open();
+    pub(in crate::shard) fn on_ring_change<T: Table>(mut self: Box<Self>, cx: &mut Context<'_, T>) {
+        let id = cx.operations.open();
         (self.id, self.next, self.sum) = (id, 0, 0);
         self.open.clear();
-        let operation = self.advance(shard, step);
-        shard.wait(id, operation.map(Operation::Count));
+        let operation = self.advance(cx);
+        cx.wait(id, operation.map(Operation::Count));
     }
 
     /// Stops waiting for replicas that became unreachable.
     pub(in crate::shard) fn on_reach<T: Table>(
         mut self: Box<Self>,
-        shard: &mut Shard,
-        step: &mut StepContext<'_, T>,
+        cx: &mut Context<'_, T>,
     ) -> Option<Box<Self>> {
         for tally in self.open.values_mut() {
-            tally.waiting.retain(|&node| shard.reaches(node));
+            tally.waiting.retain(|&node| cx.view.reaches(node));
         }
-        self.advance(shard, step)
+        self.advance(cx)
     }
 
-    fn advance<T: Table>(
-        mut self: Box<Self>,
-        shard: &mut Shard,
-        step: &mut StepContext<'_, T>,
-    ) -> Option<Box<Self>> {
+    fn advance<T: Table>(mut self: Box<Self>, cx: &mut Context<'_, T>) -> Option<Box<Self>> {
         let sum = &mut self.sum;
         self.open.retain(|_, tally| {
             let is_open = tally.answers < tally.needed;
@@ -204,34 +189,34 @@ impl CountOp {
             is_open
         });
         while self.open.len() < WINDOW && self.next < u32::from(self.partitions) {
-            if let Err(fault) = self.open_next(shard) {
-                shard.fail(step, self.origin, fault);
+            if let Err(fault) = self.open_next(cx.view) {
+                cx.fail(self.origin, fault);
                 return None;
             }
         }
         let open: Vec<PartitionId> = self.open.keys().copied().collect();
         for partition in open {
             while self.open.get(&partition).is_some_and(|tally| tally.lacks() > 0) {
-                if !self.ask_one(shard, step, partition) {
-                    let fault = self.open[&partition].fault(shard);
-                    shard.fail(step, self.origin, fault);
+                if !self.ask_one(cx, partition) {
+                    let fault = self.open[&partition].fault(cx.view);
+                    cx.fail(self.origin, fault);
                     return None;
                 }
             }
         }
         if self.open.is_empty() {
-            shard.answer(step, self.origin, Seq(0), Reply::Count(self.sum));
+            cx.answer(self.origin, Seq(0), Reply::Count(self.sum));
             return None;
         }
         Some(self)
     }
 
-    fn open_next(&mut self, shard: &Shard) -> Result<(), Fault> {
+    fn open_next(&mut self, view: &ShardView) -> Result<(), Fault> {
         let number = u16::try_from(self.next).expect("a ring has at most 16,384 partitions");
         let partition = PartitionId(number);
-        let replica_set = shard.replica_set(partition).ok_or_else(|| shard.no_cluster())?;
+        let replica_set = view.replica_set(partition).ok_or_else(|| view.no_cluster())?;
         let needed = required("r", self.r, self.level, &replica_set)?;
-        let left = shard.members_to_ask(&replica_set, &self.silent);
+        let left = view.members_to_ask(&replica_set, &self.silent);
         let (waiting, answers, best) = (Vec::with_capacity(needed), 0, (0, 0));
         self.open.insert(partition, Tally { replica_set, needed, left, waiting, answers, best });
         self.next += 1;
@@ -239,18 +224,13 @@ impl CountOp {
     }
 
     /// Asks one more replica about a partition. Returns `false` if none is left.
-    fn ask_one<T: Table>(
-        &mut self,
-        shard: &mut Shard,
-        step: &mut StepContext<'_, T>,
-        partition: PartitionId,
-    ) -> bool {
+    fn ask_one<T: Table>(&mut self, cx: &mut Context<'_, T>, partition: PartitionId) -> bool {
         let tally = self.open.get_mut(&partition).expect("the caller found it open");
         let Some(node) = tally.left.pop() else { return false };
         tally.waiting.push(node);
-        let call = shard.operations.call(self.id, usize::from(partition.0));
+        let call = cx.operations.call(self.id, usize::from(partition.0));
         let message = Message::Count { call, partition, bucket: self.bucket };
-        shard.send(step, Seq(0), node, message);
+        cx.send(Seq(0), node, message);
         true
     }
 }
@@ -261,10 +241,10 @@ impl Tally {
         self.needed.saturating_sub(self.answers + self.waiting.len())
     }
 
-    fn fault(&self, shard: &Shard) -> Fault {
-        let missing = self.replica_set.iter().filter(|&&node| !shard.reaches(node));
+    fn fault(&self, view: &ShardView) -> Fault {
+        let missing = self.replica_set.iter().filter(|&&node| !view.reaches(node));
         let troubles: Vec<String> =
-            missing.map(|&node| format!("{} cannot be reached", shard.name(node))).collect();
+            missing.map(|&node| format!("{} cannot be reached", view.name(node))).collect();
         unavailable(self.needed, self.answers, &troubles)
     }
 }

@@ -5,11 +5,11 @@ use crate::api::Fault;
 use crate::marks::sometimes;
 use crate::shard::coordinator::{byte, unavailable, words};
 use crate::shard::message::Nack;
-use crate::shard::{Shard, StepContext, Table};
+use crate::shard::{Context, ShardView, Table};
 
 impl ReadOp {
     /// Fails a read that has too few answers, saying which are missing and why.
-    pub(super) fn fail<T: Table>(&mut self, shard: &mut Shard, step: &mut StepContext<'_, T>) {
+    pub(super) fn fail<T: Table>(&mut self, cx: &mut Context<'_, T>) {
         let answered = self.count(|answer| {
             matches!(answer, Answer::Object(_) | Answer::Digest(_) | Answer::Repaired)
         });
@@ -19,27 +19,27 @@ impl ReadOp {
         let overloaded = self.count(|answer| matches!(answer, Answer::Refused(Nack::Overloaded)));
         // Report the cause without which the read would have succeeded.
         let fault = if self.behind_ms > 0 {
-            self.stale(shard)
+            self.stale(cx.view)
         } else if damaged > 0 && answered + waiting + damaged >= needed {
             sometimes!("a read failed because a record is damaged");
             Fault::Damaged { damaged: byte(damaged) }
         } else if overloaded > 0 && answered + waiting + overloaded >= needed {
-            shard.fault_of(Nack::Overloaded)
+            cx.view.fault_of(Nack::Overloaded)
         } else {
-            unavailable(needed, answered, &self.troubles(shard))
+            unavailable(needed, answered, &self.troubles(cx.view))
         };
         match self.learning.take() {
             Some(learning) => {
-                learning.on_failed(shard, step, (self.origin, self.place), self.deadline, fault);
+                learning.on_failed(cx, (self.origin, self.place), self.deadline, fault);
             }
-            None => shard.fail(step, self.origin, fault),
+            None => cx.fail(self.origin, fault),
         }
     }
 
     /// The fault for a session that has seen events that no responding replica has.
-    fn stale(&self, shard: &Shard) -> Fault {
+    fn stale(&self, view: &ShardView) -> Fault {
         sometimes!("a read was refused because no replica knew what its session had seen");
-        let troubles = self.troubles(shard);
+        let troubles = self.troubles(view);
         let is_known = !troubles.is_empty();
         let detail =
             if is_known { troubles.join(", ") } else { String::from("all replicas answered") };
@@ -47,14 +47,14 @@ impl ReadOp {
     }
 
     /// Describes the problem with each replica that gave no usable answer.
-    fn troubles(&self, shard: &Shard) -> Vec<String> {
+    fn troubles(&self, view: &ShardView) -> Vec<String> {
         let asked = self.asked.iter();
         let asked = asked.filter_map(|asked| trouble(&asked.answer).map(|why| (asked.node, why)));
         let others = self.place.replica_set.iter().filter(|&&node| {
-            !shard.reaches(node) && self.asked.iter().all(|asked| asked.node != node)
+            !view.reaches(node) && self.asked.iter().all(|asked| asked.node != node)
         });
         let others = others.map(|&node| (node, "cannot be reached"));
-        asked.chain(others).map(|(node, why)| format!("{} {why}", shard.name(node))).collect()
+        asked.chain(others).map(|(node, why)| format!("{} {why}", view.name(node))).collect()
     }
 }
 

@@ -5,13 +5,12 @@
 use super::{Answer, ReadOp};
 use crate::api::{Cause, Level};
 use crate::causality::{NodeId, Object};
-use crate::hash::PartitionId;
 use crate::marks::sometimes;
 use crate::shard::coordinator::{left_ms, unavailable};
 use crate::shard::dispatch::Operation;
 use crate::shard::message::{Message, Nack, ReplicaItem};
 use crate::shard::write::Ack;
-use crate::shard::{Shard, StepContext, Table};
+use crate::shard::{Context, Table};
 
 /// The request index of the first member of the second set; those below are of the read itself.
 const FIRST_REQUEST: usize = 64;
@@ -32,49 +31,37 @@ impl Confirming {
     }
 }
 
-impl Shard {
-    /// Whether the owners of a partition are changing.
-    pub(in crate::shard) fn is_joint(&self, partition: PartitionId) -> bool {
-        self.layout().is_some_and(|layout| layout.joint_row(partition).is_some())
-    }
-}
-
 impl ReadOp {
     /// Discards all answers and starts again, unless the replica set is still the same.
-    pub(in crate::shard) fn on_ring_change<T: Table>(
-        mut self: Box<Self>,
-        shard: &mut Shard,
-        step: &mut StepContext<'_, T>,
-    ) {
-        let now = shard.replica_set(self.place.partition).unwrap_or(self.place.replica_set);
+    pub(in crate::shard) fn on_ring_change<T: Table>(mut self: Box<Self>, cx: &mut Context<'_, T>) {
+        let now = cx.view.replica_set(self.place.partition).unwrap_or(self.place.replica_set);
         if now.is_same(&self.place.replica_set) && self.confirming.is_none() {
-            return shard.wait(self.id, Some(Operation::Read(self)));
+            return cx.wait(self.id, Some(Operation::Read(self)));
         }
         sometimes!("a read in flight started again with other replicas");
-        self.id = shard.operations.open();
+        self.id = cx.operations.open();
         self.place.replica_set = now;
         let is_strict = self.quorum.level == Level::Strict;
         self.durable_on = if is_strict { Level::Strict.required(now.len()) } else { 0 };
         self.needed = self.quorum.size(now.len()).max(self.durable_on);
-        self.left = shard.members(&now).collect();
+        self.left = cx.view.members(&now).collect();
         self.asked.clear();
         (self.repairing, self.confirming) = (None, None);
         (self.next_ask, self.behind_ms) = (self.deadline, 0);
-        self.start(shard, step);
+        self.start(cx);
     }
 
     /// Shows the result, after sending it to the second replica set if the level asks for that.
     pub(super) fn conclude<T: Table>(
         mut self,
-        shard: &mut Shard,
-        step: &mut StepContext<'_, T>,
+        cx: &mut Context<'_, T>,
         object: Object,
     ) -> Option<Self> {
         let partition = self.place.partition;
         let is_strict = self.quorum.level == Level::Strict && self.learning.is_none();
-        let joint = shard.layout().filter(|_| is_strict).and_then(|it| it.joint_row(partition));
+        let joint = cx.view.layout().filter(|_| is_strict).and_then(|it| it.joint_row(partition));
         let Some(joint) = joint else {
-            self.show(shard, step, object);
+            self.show(cx, object);
             return None;
         };
         let has_it = |node: NodeId| {
@@ -87,28 +74,27 @@ impl ReadOp {
         for (index, &(node, _)) in members.iter().enumerate().filter(|it| it.1.1 == Ack::Waiting) {
             let (key, object) = (self.key.clone(), object.clone());
             let message = Message::Replicate {
-                call: shard.operations.call(self.id, FIRST_REQUEST + index),
+                call: cx.operations.call(self.id, FIRST_REQUEST + index),
                 partition,
-                left_ms: left_ms(step.now.mono, self.deadline),
+                left_ms: left_ms(cx.now.mono, self.deadline),
                 items: vec![ReplicaItem { key, object, dots: Vec::new(), stamp: None }],
                 repair: false,
                 cause: Cause::ReadRepair,
             };
-            shard.send(step, self.depends_on, node, message);
+            cx.send(self.depends_on, node, message);
         }
         self.left.clear();
         (self.next_ask, self.behind_ms) = (self.deadline, 0);
-        self.advance_confirming(shard, step, Box::new(Confirming { object, members }))
+        self.advance_confirming(cx, Box::new(Confirming { object, members }))
     }
 
     pub(super) fn advance_confirming<T: Table>(
         mut self,
-        shard: &mut Shard,
-        step: &mut StepContext<'_, T>,
+        cx: &mut Context<'_, T>,
         mut confirming: Box<Confirming>,
     ) -> Option<Self> {
         for (node, ack) in &mut confirming.members {
-            if *ack == Ack::Waiting && !shard.reaches(*node) {
+            if *ack == Ack::Waiting && !cx.view.reaches(*node) {
                 *ack = Ack::Lost;
             }
         }
@@ -116,13 +102,14 @@ impl ReadOp {
         let count = |wanted: Ack| members.iter().filter(|(_, ack)| *ack == wanted).count();
         let (durable, needed) = (count(Ack::Durable), Level::Strict.required(members.len()));
         if durable >= needed {
-            self.show(shard, step, confirming.object);
+            self.show(cx, confirming.object);
             return None;
         }
         if durable + count(Ack::Waiting) < needed {
-            let troubles = members.iter().filter_map(|&(node, ack)| ack.trouble(&shard.name(node)));
+            let troubles =
+                members.iter().filter_map(|&(node, ack)| ack.trouble(&cx.view.name(node)));
             let fault = unavailable(needed, durable, &troubles.collect::<Vec<_>>());
-            shard.fail(step, self.origin, fault);
+            cx.fail(self.origin, fault);
             return None;
         }
         self.next_ask = self.deadline;

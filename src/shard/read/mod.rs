@@ -26,7 +26,7 @@ use super::message::{Message, Nack, ReadAnswer, Witness};
 use super::replica::{Local, digest};
 use super::ring::Quorum;
 use super::write::pre_read::Learning;
-use super::{Late, Origin, Seq, Shard, StepContext, Table};
+use super::{Context, Late, Origin, Seq, Table, replica};
 use crate::api::{Fault, Level, Read, Reply, Request};
 use crate::causality::{
     Entry, NodeId, Object, PartitionClock, VersionVector, encode_context, merge,
@@ -117,100 +117,97 @@ enum Answer {
     Repaired,
 }
 
-impl Shard {
-    /// Starts a client read.
-    pub(super) fn begin_read<T: Table>(
-        &mut self,
-        step: &mut StepContext<'_, T>,
-        origin: Origin,
-        request: &Request,
-    ) -> Result<(), Fault> {
-        let place = self.place_for(origin, key_of(request))?;
-        self.read(step, origin, place, request, None)
-    }
+/// Starts a client read.
+pub(super) fn begin<T: Table>(
+    cx: &mut Context<'_, T>,
+    origin: Origin,
+    request: &Request,
+) -> Result<(), Fault> {
+    let place = cx.place_for(origin, key_of(request))?;
+    begin_at(cx, origin, place, request, None)
+}
 
-    /// Reads a request's key, either to reply with it or as the first step of a write.
-    pub(super) fn read<T: Table>(
-        &mut self,
-        step: &mut StepContext<'_, T>,
-        origin: Origin,
-        place: KeyPlacement,
-        request: &Request,
-        learning: Option<Learning>,
-    ) -> Result<(), Fault> {
-        let key = key_of(request);
-        let needed = needed("r", request.r, request, &place.replica_set)?;
-        self.check_reach(&place.replica_set, needed)?;
-        // A strict read needs its result durable on a majority, so it asks one regardless of `r`.
-        let durable_on = match request.level {
-            Level::Strict => Level::Strict.required(place.replica_set.len()),
-            Level::One | Level::Sloppy | Level::Quorum | Level::All => 0,
-        };
-        let needed = needed.max(durable_on);
-        let session = request.session.as_ref().filter(|_| learning.is_none());
-        let session = session.map(|session| Box::new(session.seen.clone()));
-        self.latency.earn_hedge();
-        let now = step.now.mono;
-        let deadline = now.plus_ms(u64::from(request.left_ms));
-        let wants_context = request.context || learning.is_some();
-        // Fast path: one answer is enough and this replica can give it.
-        if needed == 1
-            && self.partitions.owned(place.partition).is_some()
-            && self.serves(place.partition)
-            && (durable_on == 0 || !self.is_joint(place.partition))
-            && let Local::Answer(ReadAnswer::Object(object), depends_on) =
-                self.read_here(step, place.partition, key, u32::MAX, wants_context)
-        {
-            let (witness, of_all) = self.witness(place.partition, key, session.as_deref());
-            let knows = |seen| witness.as_ref().is_some_and(|it| it.known.lacks(seen) == 0);
-            let knows_all = session.as_deref().is_none_or(knows);
-            if knows_all || planted(Bug::SessionIgnored) {
-                let depends_on = depends_on.max(of_all);
-                let unsettled = witness.map(|witness| witness.unsettled).unwrap_or_default();
-                let context = request.context;
-                let end = End { origin, key, place, deadline, depends_on, context, unsettled };
-                end.show(self, step, object, learning);
-                return Ok(());
-            }
+/// Reads a request's key, either to reply with it or as the first step of a write.
+pub(super) fn begin_at<T: Table>(
+    cx: &mut Context<'_, T>,
+    origin: Origin,
+    place: KeyPlacement,
+    request: &Request,
+    learning: Option<Learning>,
+) -> Result<(), Fault> {
+    let key = key_of(request);
+    let needed = needed("r", request.r, request, &place.replica_set)?;
+    cx.view.check_reach(&place.replica_set, needed)?;
+    // A strict read needs its result durable on a majority, so it asks one regardless of `r`.
+    let durable_on = match request.level {
+        Level::Strict => Level::Strict.required(place.replica_set.len()),
+        Level::One | Level::Sloppy | Level::Quorum | Level::All => 0,
+    };
+    let needed = needed.max(durable_on);
+    let session = request.session.as_ref().filter(|_| learning.is_none());
+    let session = session.map(|session| Box::new(session.seen.clone()));
+    cx.latency.earn_hedge();
+    let now = cx.now.mono;
+    let deadline = now.plus_ms(u64::from(request.left_ms));
+    let wants_context = request.context || learning.is_some();
+    // Fast path: one answer is enough and this replica can give it.
+    if needed == 1
+        && cx.partitions.owned(place.partition).is_some()
+        && cx.view.serves(place.partition)
+        && (durable_on == 0 || !cx.view.is_joint(place.partition))
+        && let Local::Answer(ReadAnswer::Object(object), depends_on) =
+            replica::read_local(cx, place.partition, key, u32::MAX, wants_context)
+    {
+        let (witness, of_all) =
+            replica::session_clocks(cx, place.partition, key, session.as_deref());
+        let knows = |seen| witness.as_ref().is_some_and(|it| it.known.lacks(seen) == 0);
+        let knows_all = session.as_deref().is_none_or(knows);
+        if knows_all || planted(Bug::SessionIgnored) {
+            let depends_on = depends_on.max(of_all);
+            let unsettled = witness.map(|witness| witness.unsettled).unwrap_or_default();
+            let context = request.context;
+            let end = End { origin, key, place, deadline, depends_on, context, unsettled };
+            end.show(cx, object, learning);
+            return Ok(());
         }
-        let mut left: Vec<NodeId> = self.members(&place.replica_set).collect();
-        self.latency.put_silent_last(&mut left, now);
-        let operation = ReadOp {
-            id: self.operations.open(),
-            origin,
-            key: key.clone(),
-            place,
-            quorum: Quorum::of_read(request),
-            needed,
-            context: request.context,
-            durable_on,
-            deadline,
-            next_ask: deadline,
-            hedges: true,
-            left: left.into(),
-            asked: Vec::with_capacity(needed),
-            depends_on: Seq(0),
-            repairing: None,
-            confirming: None,
-            learning,
-            session,
-            unsettled: PartitionClock::new(),
-            behind_ms: 0,
-        };
-        operation.start(self, step);
-        Ok(())
     }
+    let mut left: Vec<NodeId> = cx.view.members(&place.replica_set).collect();
+    cx.latency.put_silent_last(&mut left, now);
+    let operation = ReadOp {
+        id: cx.operations.open(),
+        origin,
+        key: key.clone(),
+        place,
+        quorum: Quorum::of_read(request),
+        needed,
+        context: request.context,
+        durable_on,
+        deadline,
+        next_ask: deadline,
+        hedges: true,
+        left: left.into(),
+        asked: Vec::with_capacity(needed),
+        depends_on: Seq(0),
+        repairing: None,
+        confirming: None,
+        learning,
+        session,
+        unsettled: PartitionClock::new(),
+        behind_ms: 0,
+    };
+    operation.start(cx);
+    Ok(())
 }
 
 impl ReadOp {
     /// Asks the first replicas, and waits for them.
-    fn start<T: Table>(self, shard: &mut Shard, step: &mut StepContext<'_, T>) {
+    fn start<T: Table>(self, cx: &mut Context<'_, T>) {
         let id = self.id;
-        let operation = self.advance(shard, step).map(|mut operation| {
-            operation.next_ask = operation.next_ask.min(operation.hedge_at(shard, step.now.mono));
+        let operation = self.advance(cx).map(|mut operation| {
+            operation.next_ask = operation.next_ask.min(operation.hedge_at(cx));
             Operation::Read(Box::new(operation))
         });
-        shard.wait(id, operation);
+        cx.wait(id, operation);
     }
 
     /// The time of the next timer event.
@@ -221,15 +218,14 @@ impl ReadOp {
     /// Records one replica's answer.
     pub(super) fn on_answer<T: Table>(
         mut self: Box<Self>,
-        shard: &mut Shard,
-        step: &mut StepContext<'_, T>,
+        cx: &mut Context<'_, T>,
         request_index: usize,
         from: NodeId,
         (answer, witness): (ReadAnswer, Option<Box<Witness>>),
     ) -> Option<Box<Self>> {
-        if self.learning.is_some() && step.now.mono >= self.deadline {
+        if self.learning.is_some() && cx.now.mono >= self.deadline {
             // This node was paused, so the answers may be stale.
-            self.fail(shard, step);
+            self.fail(cx);
             return None;
         }
         let asked = self.asked.get_mut(request_index).filter(|asked| asked.node == from);
@@ -237,160 +233,146 @@ impl ReadOp {
         if !matches!(asked.answer, Answer::Waiting | Answer::Lost) {
             return Some(self);
         }
-        let now = step.now.mono;
+        let now = cx.now.mono;
         if self.learning.is_some() && now.ms_since(asked.sent) >= u64::from(LATE_MS) {
             return Some(self);
         }
-        shard.latency.note_read(from, asked.sent, now);
+        cx.latency.note_read(from, asked.sent, now);
         if answer == ReadAnswer::Refused(Nack::Done)
             && let Some(learning) = self.learning.take()
         {
-            learning.on_done(shard, step, (self.origin, self.place), self.deadline);
+            learning.on_done(cx, (self.origin, self.place), self.deadline);
             return None;
         }
         asked.answer = answer.into();
         self.note_witness(request_index, witness);
-        self.advance(shard, step).map(Box::new)
+        self.advance(cx).map(Box::new)
     }
 
     /// Handles a replica's acknowledgement or refusal of a read repair.
     pub(super) fn on_ack<T: Table>(
         mut self: Box<Self>,
-        shard: &mut Shard,
-        step: &mut StepContext<'_, T>,
+        cx: &mut Context<'_, T>,
         request_index: usize,
         from: NodeId,
         refusal: Option<Nack>,
     ) -> Option<Box<Self>> {
         if let Some(confirming) = &mut self.confirming {
             confirming.on_ack(request_index, from, refusal);
-            return self.advance(shard, step).map(Box::new);
+            return self.advance(cx).map(Box::new);
         }
         let asked = self.asked.get_mut(request_index).filter(|asked| asked.node == from);
         let Some(asked) = asked.filter(|asked| matches!(asked.answer, Answer::Repairing)) else {
             return Some(self);
         };
         asked.answer = refusal.map_or(Answer::Repaired, Answer::Refused);
-        self.advance(shard, step).map(Box::new)
+        self.advance(cx).map(Box::new)
     }
 
     /// Asks another replica because an answer is late, or fails at the deadline.
     pub(super) fn on_timer<T: Table>(
         mut self: Box<Self>,
-        shard: &mut Shard,
-        step: &mut StepContext<'_, T>,
+        cx: &mut Context<'_, T>,
     ) -> Option<Box<Self>> {
-        let now = step.now.mono;
+        let now = cx.now.mono;
         if now >= self.deadline {
-            self.fail(shard, step);
+            self.fail(cx);
             return None;
         }
         if self.behind_ms > 0 && self.left.is_empty() {
-            self.ask_all_again(shard, step);
-            return self.advance(shard, step).map(Box::new);
+            self.ask_all_again(cx);
+            return self.advance(cx).map(Box::new);
         }
         let is_hedge = std::mem::replace(&mut self.hedges, false);
         if !is_hedge {
             for asked in self.asked.iter().filter(|asked| matches!(asked.answer, Answer::Waiting)) {
-                shard.latency.note_late_read(asked.node, asked.sent, now);
+                cx.latency.note_late_read(asked.node, asked.sent, now);
             }
         }
-        let may_ask = !is_hedge || shard.latency.spend_hedge();
+        let may_ask = !is_hedge || cx.latency.spend_hedge();
         if may_ask
             && self.repairing.is_none()
             && let Some(node) = self.left.pop_front()
         {
-            shard.counters.hedges += u64::from(is_hedge);
+            cx.counters.hedges += u64::from(is_hedge);
             sometimes!("a read was hedged because an answer was late", is_hedge);
-            self.ask(shard, step, node, FULL_UP_TO);
+            self.ask(cx, node, FULL_UP_TO);
         }
         self.next_ask = match self.asked.last() {
             Some(last) if !self.left.is_empty() || self.behind_ms > 0 => {
-                shard.latency.read_patience(last.node, now).max(Mono(now.0 + 1))
+                cx.latency.read_patience(last.node, now).max(Mono(now.0 + 1))
             }
             Some(_) | None => self.deadline,
         };
-        self.advance(shard, step).map(Box::new)
+        self.advance(cx).map(Box::new)
     }
 
     /// Stops waiting for replicas that became unreachable.
     pub(super) fn on_reach<T: Table>(
         mut self: Box<Self>,
-        shard: &mut Shard,
-        step: &mut StepContext<'_, T>,
+        cx: &mut Context<'_, T>,
     ) -> Option<Box<Self>> {
-        self.left.retain(|&node| shard.reaches(node));
+        self.left.retain(|&node| cx.view.reaches(node));
         for asked in &mut self.asked {
-            if matches!(asked.answer, Answer::Waiting) && !shard.reaches(asked.node) {
+            if matches!(asked.answer, Answer::Waiting) && !cx.view.reaches(asked.node) {
                 asked.answer = Answer::Lost;
             }
         }
-        self.advance(shard, step).map(Box::new)
+        self.advance(cx).map(Box::new)
     }
 
     /// Asks as many replicas as needed, and replies once enough have answered.
-    fn advance<T: Table>(
-        mut self,
-        shard: &mut Shard,
-        step: &mut StepContext<'_, T>,
-    ) -> Option<Self> {
+    fn advance<T: Table>(mut self, cx: &mut Context<'_, T>) -> Option<Self> {
         if let Some(confirming) = self.confirming.take() {
-            return self.advance_confirming(shard, step, confirming);
+            return self.advance_confirming(cx, confirming);
         }
         if let Some(merged) = self.repairing.take() {
-            return self.advance_repair(shard, step, merged);
+            return self.advance_repair(cx, merged);
         }
         loop {
             let counted =
                 self.count(|answer| matches!(answer, Answer::Object(_) | Answer::Digest(_)));
             let waiting = self.count(|answer| matches!(answer, Answer::Waiting));
             if counted >= self.needed {
-                return self.resolve(shard, step);
+                return self.resolve(cx);
             }
             if counted + waiting >= self.needed {
                 return Some(self);
             }
             let Some(node) = self.left.pop_front() else {
-                return self.heal(shard, step, counted, waiting);
+                return self.heal(cx, counted, waiting);
             };
             let full_up_to = if self.asked.is_empty() { u32::MAX } else { FULL_UP_TO };
-            self.ask(shard, step, node, full_up_to);
+            self.ask(cx, node, full_up_to);
         }
     }
 
     /// Asks one replica. The local replica is read without a message, unless the key is blocked.
-    fn ask<T: Table>(
-        &mut self,
-        shard: &mut Shard,
-        step: &mut StepContext<'_, T>,
-        node: NodeId,
-        full_up_to: u32,
-    ) {
+    fn ask<T: Table>(&mut self, cx: &mut Context<'_, T>, node: NodeId, full_up_to: u32) {
         let full_up_to = if self.is_about_events() { 0 } else { full_up_to };
         let request_index = self.asked.len();
-        let (sent, answer, known) = (step.now.mono, Answer::Waiting, PartitionClock::new());
+        let (sent, answer, known) = (cx.now.mono, Answer::Waiting, PartitionClock::new());
         self.asked.push(Asked { node, sent, answer, known });
-        self.ask_again(shard, step, request_index, full_up_to);
+        self.ask_again(cx, request_index, full_up_to);
     }
 
     fn ask_again<T: Table>(
         &mut self,
-        shard: &mut Shard,
-        step: &mut StepContext<'_, T>,
+        cx: &mut Context<'_, T>,
         request_index: usize,
         full_up_to: u32,
     ) {
-        let now = step.now.mono;
+        let now = cx.now.mono;
         let partition = self.place.partition;
         let asked = &mut self.asked[request_index];
         asked.sent = now;
         asked.answer = Answer::Waiting;
-        if Some(asked.node) == shard.me() && shard.partitions.is_of_this_shard(partition) {
-            match shard.read_here(step, partition, &self.key, full_up_to, true) {
+        if Some(asked.node) == cx.view.me() && cx.partitions.is_of_this_shard(partition) {
+            match replica::read_local(cx, partition, &self.key, full_up_to, true) {
                 Local::Answer(answer, depends_on) => {
                     asked.answer = answer.into();
                     let (witness, of_all) =
-                        shard.witness(partition, &self.key, self.session.as_deref());
+                        replica::session_clocks(cx, partition, &self.key, self.session.as_deref());
                     self.depends_on = self.depends_on.max(depends_on).max(of_all);
                     return self.note_witness(request_index, witness);
                 }
@@ -398,7 +380,7 @@ impl ReadOp {
             }
         }
         let message = Message::Read {
-            call: shard.operations.call(self.id, request_index),
+            call: cx.operations.call(self.id, request_index),
             partition,
             key: self.key.clone(),
             full_up_to,
@@ -406,21 +388,17 @@ impl ReadOp {
             session: self.session.clone(),
             write: self.learning.as_ref().and_then(Learning::id),
         };
-        shard.send(step, Seq(0), self.asked[request_index].node, message);
+        cx.send(Seq(0), self.asked[request_index].node, message);
     }
 
     /// Resolves a quorum of answers: replies if they agree, and otherwise merges and repairs.
-    fn resolve<T: Table>(
-        mut self,
-        shard: &mut Shard,
-        step: &mut StepContext<'_, T>,
-    ) -> Option<Self> {
+    fn resolve<T: Table>(mut self, cx: &mut Context<'_, T>) -> Option<Self> {
         if self.is_about_events()
             && let Some(learning) = self.learning.take()
         {
             // These answers carry no values, so they must not be used for read repair.
             let found = self.merged();
-            learning.on_found(shard, step, (self.origin, self.place), self.deadline, found);
+            learning.on_found(cx, (self.origin, self.place), self.deadline, found);
             return None;
         }
         let first = self.asked.iter().position(|asked| matches!(asked.answer, Answer::Object(_)));
@@ -431,86 +409,80 @@ impl ReadOp {
             && self.knows_enough()
         {
             let object = take_object(&mut self.asked[first].answer);
-            self.repair_unknown(shard, step, &object);
-            return self.conclude(shard, step, object);
+            self.repair_unknown(cx, &object);
+            return self.conclude(cx, object);
         }
         // With only digests, fetch one object. Otherwise fetch all, since their contexts are
         // needed.
         let most = if first.is_some() { usize::MAX } else { 1 };
-        if self.ask_in_full(shard, step, most) {
-            return self.advance(shard, step);
+        if self.ask_in_full(cx, most) {
+            return self.advance(cx);
         }
         if planted(Bug::TornFill) {
-            self.fill_again(shard);
+            self.fill_again(cx);
         }
         let merged = self.merged();
         if !self.knows_enough() {
-            return self.catch_up(shard, step);
+            return self.catch_up(cx);
         }
         sometimes!("a read in a session was shown what a later answer knew", self.behind_ms > 0);
-        self.repair(shard, step, merged, false)
+        self.repair(cx, merged, false)
     }
 
     /// Handles a shortage of usable answers. If some replicas lost their record and all the others
     /// answer, the lost records are repaired first. Otherwise the read fails.
     fn heal<T: Table>(
         mut self,
-        shard: &mut Shard,
-        step: &mut StepContext<'_, T>,
+        cx: &mut Context<'_, T>,
         counted: usize,
         waiting: usize,
     ) -> Option<Self> {
         let damaged = self.count(|answer| matches!(answer, Answer::Unknown(_)));
         let may_heal = damaged > 0 && counted + waiting > 0;
         if !may_heal || counted + waiting + damaged < self.needed {
-            self.fail(shard, step);
+            self.fail(cx);
             return None;
         }
         if waiting > 0 {
             return Some(self);
         }
-        if self.ask_in_full(shard, step, usize::MAX) {
-            return self.advance(shard, step);
+        if self.ask_in_full(cx, usize::MAX) {
+            return self.advance(cx);
         }
         if !self.is_of_all() {
-            self.fail(shard, step);
+            self.fail(cx);
             return None;
         }
         if self.is_about_events() {
-            return self.resolve(shard, step);
+            return self.resolve(cx);
         }
         self.durable_on = self.durable_on.max(self.needed);
         let merged = self.merged();
         if !self.knows_enough() {
-            return self.catch_up(shard, step);
+            return self.catch_up(cx);
         }
-        self.repair(shard, step, merged, true)
+        self.repair(cx, merged, true)
     }
 
     /// Requests the full object from up to `most` replicas that sent a digest. Returns whether
     /// there were any.
-    fn ask_in_full<T: Table>(
-        &mut self,
-        shard: &mut Shard,
-        step: &mut StepContext<'_, T>,
-        most: usize,
-    ) -> bool {
+    fn ask_in_full<T: Table>(&mut self, cx: &mut Context<'_, T>, most: usize) -> bool {
         let digests: Vec<usize> = (0..self.asked.len())
             .filter(|&index| matches!(self.asked[index].answer, Answer::Digest(_)))
             .take(most)
             .collect();
         for &request_index in &digests {
-            self.ask_again(shard, step, request_index, u32::MAX);
+            self.ask_again(cx, request_index, u32::MAX);
         }
         !digests.is_empty()
     }
 
     /// Refills the local object with the current clock. Only a planted bug does this.
-    fn fill_again(&mut self, shard: &Shard) {
-        let me = shard.me();
+    fn fill_again<T: Table>(&mut self, cx: &Context<'_, T>) {
+        let me = cx.view.me();
         for asked in self.asked.iter_mut().filter(|asked| Some(asked.node) == me) {
             if let (Answer::Object(object), Some(owned)) =
-                (&mut asked.answer, shard.partitions.owned(self.place.partition))
+                (&mut asked.answer, cx.partitions.owned(self.place.partition))
             {
                 *object = owned.filled(self.key.token, std::mem::take(object));
             }
@@ -559,20 +531,23 @@ impl ReadOp {
         object.dots().eq(shown.dots()) && (!is_gone || object.ctx == shown.ctx)
     }
 
-    fn show<T: Table>(self, shard: &mut Shard, step: &mut StepContext<'_, T>, object: Object) {
+    fn show<T: Table>(self, cx: &mut Context<'_, T>, object: Object) {
         let Self { origin, key, place, deadline, depends_on, learning, context, unsettled, .. } =
             self;
         let end = End { origin, key: &key, place, deadline, depends_on, context, unsettled };
-        end.show(shard, step, object, learning);
+        end.show(cx, object, learning);
     }
 
     /// When to hedge: once the replica expected to be slowest is overdue.
-    fn hedge_at(&self, shard: &Shard, now: Mono) -> Mono {
+    fn hedge_at<T: Table>(&self, cx: &Context<'_, T>) -> Mono {
         if self.left.is_empty() {
             return self.deadline;
         }
         let waiting = self.asked.iter().filter(|asked| matches!(asked.answer, Answer::Waiting));
-        waiting.map(|asked| shard.latency.hedge_at(asked.node, now)).max().unwrap_or(self.deadline)
+        waiting
+            .map(|asked| cx.latency.hedge_at(asked.node, cx.now.mono))
+            .max()
+            .unwrap_or(self.deadline)
     }
 
     fn count(&self, wanted: impl Fn(&Answer) -> bool) -> usize {
@@ -581,18 +556,12 @@ impl ReadOp {
 }
 
 impl End<'_> {
-    fn show<T: Table>(
-        self,
-        shard: &mut Shard,
-        step: &mut StepContext<'_, T>,
-        object: Object,
-        learning: Option<Learning>,
-    ) {
+    fn show<T: Table>(self, cx: &mut Context<'_, T>, object: Object, learning: Option<Learning>) {
         let Self { origin, key, place, deadline, depends_on, context, unsettled } = self;
         if let Some(learning) = learning {
-            return learning.on_found(shard, step, (origin, place), deadline, object);
+            return learning.on_found(cx, (origin, place), deadline, object);
         }
-        let merge = if object.entries.len() > 1 { shard.rule(key) } else { None };
+        let merge = if object.entries.len() > 1 { cx.view.merge_rule(key) } else { None };
         // A reader that sees a merged value needs the context, so that its write replaces all
         // siblings.
         let (context, vector_clock) = if context || merge.is_some() {
@@ -600,10 +569,10 @@ impl End<'_> {
         } else {
             (Bytes::new(), VersionVector::new())
         };
-        let siblings = shown(object, step.now.unix_ms);
+        let siblings = shown(object, cx.now.unix_ms);
         let read = Read { siblings, context, vector_clock, unsettled, merge };
         let reply = (depends_on, Reply::Read(read));
-        shard.answer_by(step, origin, reply, (deadline, Late::TimedOut));
+        cx.answer_by(origin, reply, (deadline, Late::TimedOut));
     }
 }
 

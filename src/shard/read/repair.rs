@@ -6,15 +6,14 @@ use crate::causality::Object;
 use crate::marks::sometimes;
 use crate::shard::coordinator::left_ms;
 use crate::shard::message::{Message, ReplicaItem};
-use crate::shard::{Shard, StepContext, Table};
+use crate::shard::{Context, Table};
 
 impl ReadOp {
     /// Sends the merged object to the replicas that lack it. The read waits for them only at
     /// `strict`, or if it needs the replicas that lost their record to reach its quorum.
     pub(super) fn repair<T: Table>(
         mut self,
-        shard: &mut Shard,
-        step: &mut StepContext<'_, T>,
+        cx: &mut Context<'_, T>,
         merged: Object,
         heals: bool,
     ) -> Option<Self> {
@@ -33,22 +32,21 @@ impl ReadOp {
         sometimes!("a read repaired a stale replica", !heals && !stale.is_empty());
         sometimes!("a read healed who had lost the record", heals);
         for &request_index in &stale {
-            self.send_repair(shard, step, request_index, &merged);
+            self.send_repair(cx, request_index, &merged);
         }
         if !heals {
-            self.repair_unknown(shard, step, &merged);
+            self.repair_unknown(cx, &merged);
         }
         for request_index in stale {
             self.asked[request_index].answer = Answer::Repairing;
         }
-        self.advance_repair(shard, step, merged)
+        self.advance_repair(cx, merged)
     }
 
     /// Replies once the merged object is durable on enough replicas.
     pub(super) fn advance_repair<T: Table>(
         mut self,
-        shard: &mut Shard,
-        step: &mut StepContext<'_, T>,
+        cx: &mut Context<'_, T>,
         merged: Object,
     ) -> Option<Self> {
         // The answer to a hedged request may have come after the repairs were sent, and be stale.
@@ -58,10 +56,10 @@ impl ReadOp {
         });
         let repairing = self.count(|answer| matches!(answer, Answer::Repairing));
         if durable >= self.durable_on {
-            return self.conclude(shard, step, merged);
+            return self.conclude(cx, merged);
         }
         if durable + repairing < self.durable_on {
-            self.fail(shard, step);
+            self.fail(cx);
             return None;
         }
         sometimes!("a strict read waited for what it repaired");
@@ -73,30 +71,24 @@ impl ReadOp {
     /// Repairs replicas that lost their record, but only if all replicas have answered. A repaired
     /// replica claims everything that its clock covers, so no other replica may know more than the
     /// repair says.
-    pub(super) fn repair_unknown<T: Table>(
-        &mut self,
-        shard: &mut Shard,
-        step: &mut StepContext<'_, T>,
-        merged: &Object,
-    ) {
+    pub(super) fn repair_unknown<T: Table>(&mut self, cx: &mut Context<'_, T>, merged: &Object) {
         if !self.is_of_all() {
             return;
         }
         for request_index in 0..self.asked.len() {
             if matches!(self.asked[request_index].answer, Answer::Unknown(_)) {
-                self.send_repair(shard, step, request_index, merged);
+                self.send_repair(cx, request_index, merged);
             }
         }
     }
 
     fn send_repair<T: Table>(
         &mut self,
-        shard: &mut Shard,
-        step: &mut StepContext<'_, T>,
+        cx: &mut Context<'_, T>,
         request_index: usize,
         merged: &Object,
     ) {
-        shard.counters.read_repairs += 1;
+        cx.counters.read_repairs += 1;
         let item = ReplicaItem {
             key: self.key.clone(),
             object: merged.clone(),
@@ -104,14 +96,14 @@ impl ReadOp {
             stamp: None,
         };
         let message = Message::Replicate {
-            call: shard.operations.call(self.id, request_index),
+            call: cx.operations.call(self.id, request_index),
             partition: self.place.partition,
-            left_ms: left_ms(step.now.mono, self.deadline),
+            left_ms: left_ms(cx.now.mono, self.deadline),
             items: vec![item],
             repair: self.is_of_all(),
             cause: Cause::ReadRepair,
         };
-        shard.send(step, self.depends_on, self.asked[request_index].node, message);
+        cx.send(self.depends_on, self.asked[request_index].node, message);
     }
 
     /// Whether every replica has reported its state of the key.

@@ -25,7 +25,7 @@ use crate::shard::coordinator::{left_ms, required, unavailable, words};
 use crate::shard::dispatch::Operation;
 use crate::shard::dispatch::operations::OperationId;
 use crate::shard::message::{Message, Nack, PageOf};
-use crate::shard::{Origin, ReplicaSet, Seq, Shard, StepContext, Table, Ticket};
+use crate::shard::{Context, Origin, ReplicaSet, Seq, ShardView, Table, Ticket};
 use crate::time::Mono;
 
 /// Initial number of partitions queried at once.
@@ -93,15 +93,14 @@ enum Answer {
     Page { items: Vec<(Key, Object)>, known: VersionVector, next: Option<Token> },
 }
 
-impl Shard {
+impl ScanOp {
     /// Starts a SCAN, KEYS or CONFLICTS page.
-    pub(in crate::shard) fn begin_scan<T: Table>(
-        &mut self,
-        step: &mut StepContext<'_, T>,
+    pub(in crate::shard) fn begin<T: Table>(
+        cx: &mut Context<'_, T>,
         ticket: Ticket,
         request: Request,
     ) -> Result<(), Fault> {
-        let layout = self.layout().ok_or_else(|| self.no_cluster())?;
+        let layout = cx.view.layout().ok_or_else(|| cx.view.no_cluster())?;
         let (partitions, mark) = (layout.partitions, layout.cluster.cursor_mark());
         let (mut scan, conflicts) = match request.op {
             Op::Scan(scan) => (scan, false),
@@ -131,15 +130,15 @@ impl Shard {
         // List conflicts as one replica sees them; a read shows the result across replicas.
         let (level, r) = if conflicts { (Level::One, None) } else { (request.level, request.r) };
         let limit = usize::try_from(scan.limit).unwrap_or(usize::MAX).clamp(1, PAGE_KEYS_MAX);
-        let operation = ScanOp {
-            id: self.operations.open(),
+        let operation = Self {
+            id: cx.operations.open(),
             origin: Origin::Client(ticket),
             mark,
             conflicts,
             level,
             r,
             limit,
-            deadline: step.now.mono.plus_ms(u64::from(request.left_ms)),
+            deadline: cx.now.mono.plus_ms(u64::from(request.left_ms)),
             silent: Vec::new(),
             arcs: VecDeque::new(),
             next: u32::from(scan.cursor.partition(partitions).0),
@@ -152,13 +151,11 @@ impl Shard {
             scan,
         };
         let id = operation.id;
-        let operation = Box::new(operation).advance(self, step);
-        self.wait(id, operation.map(Operation::Scan));
+        let operation = Box::new(operation).advance(cx);
+        cx.wait(id, operation.map(Operation::Scan));
         Ok(())
     }
-}
 
-impl ScanOp {
     /// The time of the next timer event.
     pub(in crate::shard) fn wake(&self) -> Mono {
         let asks = self.arcs.iter().filter(|arc| !arc.left.is_empty()).map(|arc| arc.next_ask);
@@ -168,8 +165,7 @@ impl ScanOp {
     /// Records one replica's page for a partition.
     pub(in crate::shard) fn on_page<T: Table>(
         mut self: Box<Self>,
-        shard: &mut Shard,
-        step: &mut StepContext<'_, T>,
+        cx: &mut Context<'_, T>,
         request_index: usize,
         from: NodeId,
         message: Message,
@@ -190,18 +186,17 @@ impl ScanOp {
             Some(why) => Answer::Refused(why),
             None => Answer::Page { items, known: known.bases(), next },
         };
-        self.advance(shard, step)
+        self.advance(cx)
     }
 
     /// Asks additional replicas in place of silent ones, or ends the page at the deadline.
     pub(in crate::shard) fn on_timer<T: Table>(
         mut self: Box<Self>,
-        shard: &mut Shard,
-        step: &mut StepContext<'_, T>,
+        cx: &mut Context<'_, T>,
     ) -> Option<Box<Self>> {
-        let now = step.now.mono;
+        let now = cx.now.mono;
         if now >= self.deadline {
-            self.end(shard, step, Some(Fault::TimedOut));
+            self.end(cx, Some(Fault::TimedOut));
             return None;
         }
         for arc in self.arcs.iter().filter(|arc| arc.next_ask <= now) {
@@ -217,87 +212,74 @@ impl ScanOp {
             let is_late =
                 arc.next_ask <= now || arc.waiting().any(|node| self.silent.contains(&node));
             if is_late && !arc.left.is_empty() {
-                self.ask_one(shard, step, index);
+                self.ask_one(cx, index);
             }
         }
-        self.advance(shard, step)
+        self.advance(cx)
     }
 
     /// Asks again for what is not in the page yet, because the replica sets may have changed.
-    pub(in crate::shard) fn on_ring_change<T: Table>(
-        mut self: Box<Self>,
-        shard: &mut Shard,
-        step: &mut StepContext<'_, T>,
-    ) {
-        let id = shard.operations.open();
+    pub(in crate::shard) fn on_ring_change<T: Table>(mut self: Box<Self>, cx: &mut Context<'_, T>) {
+        let id = cx.operations.open();
         self.id = id;
         self.next = self.arcs.front().map_or(self.next, |arc| u32::from(arc.partition.0));
         self.arcs.clear();
-        let operation = self.advance(shard, step);
-        shard.wait(id, operation.map(Operation::Scan));
+        let operation = self.advance(cx);
+        cx.wait(id, operation.map(Operation::Scan));
     }
 
     /// Stops waiting for replicas that became unreachable.
     pub(in crate::shard) fn on_reach<T: Table>(
         mut self: Box<Self>,
-        shard: &mut Shard,
-        step: &mut StepContext<'_, T>,
+        cx: &mut Context<'_, T>,
     ) -> Option<Box<Self>> {
         for asked in self.arcs.iter_mut().flat_map(|arc| &mut arc.asked) {
-            if matches!(asked.answer, Answer::Waiting) && !shard.reaches(asked.node) {
+            if matches!(asked.answer, Answer::Waiting) && !cx.view.reaches(asked.node) {
                 asked.answer = Answer::Lost;
             }
         }
-        self.advance(shard, step)
+        self.advance(cx)
     }
 
     /// Sends pending requests and consumes responses. Replies when the page is full, the ring is
     /// exhausted, or the next partition is unavailable.
-    fn advance<T: Table>(
-        mut self: Box<Self>,
-        shard: &mut Shard,
-        step: &mut StepContext<'_, T>,
-    ) -> Option<Box<Self>> {
+    fn advance<T: Table>(mut self: Box<Self>, cx: &mut Context<'_, T>) -> Option<Box<Self>> {
         loop {
-            if let Err(fault) = self.open_arcs(shard, step) {
-                self.end(shard, step, Some(fault));
+            if let Err(fault) = self.open_arcs(cx) {
+                self.end(cx, Some(fault));
                 return None;
             }
             for index in 0..self.arcs.len() {
                 while self.arcs[index].lacks() > 0 && !self.arcs[index].left.is_empty() {
-                    self.ask_one(shard, step, index);
+                    self.ask_one(cx, index);
                 }
             }
             let Some(arc) = self.arcs.front() else {
-                self.end(shard, step, None);
+                self.end(cx, None);
                 return None;
             };
             if arc.answers() < arc.needed {
                 if arc.lacks() == 0 {
                     return Some(self);
                 }
-                let fault = arc.fault(shard);
-                self.end(shard, step, Some(fault));
+                let fault = arc.fault(cx.view);
+                self.end(cx, Some(fault));
                 return None;
             }
-            if self.take(shard) {
-                self.end(shard, step, None);
+            if self.take(cx.view) {
+                self.end(cx, None);
                 return None;
             }
         }
     }
 
     /// Opens partitions until the window is full.
-    fn open_arcs<T: Table>(
-        &mut self,
-        shard: &mut Shard,
-        step: &mut StepContext<'_, T>,
-    ) -> Result<(), Fault> {
+    fn open_arcs<T: Table>(&mut self, cx: &Context<'_, T>) -> Result<(), Fault> {
         while self.arcs.len() < self.window && self.next < u32::from(self.partitions) {
             let number = u16::try_from(self.next).expect("the ring has at most 16,384 partitions");
             let partition = PartitionId(number);
             let (first, last) = partition.tokens(self.partitions);
-            let replica_set = shard.replica_set(partition).ok_or_else(|| shard.no_cluster())?;
+            let replica_set = cx.view.replica_set(partition).ok_or_else(|| cx.view.no_cluster())?;
             let needed = required("r", self.r, self.level, &replica_set)?;
             self.arcs.push_back(Arc {
                 partition,
@@ -306,9 +288,9 @@ impl ScanOp {
                 from: first.max(self.reached),
                 last,
                 round: 0,
-                left: shard.members_to_ask(&replica_set, &self.silent),
+                left: cx.view.members_to_ask(&replica_set, &self.silent),
                 asked: Vec::with_capacity(needed),
-                next_ask: step.now.mono.plus_ms(MEMBER_PATIENCE_MS),
+                next_ask: cx.now.mono.plus_ms(MEMBER_PATIENCE_MS),
             });
             self.next += 1;
         }
@@ -316,12 +298,7 @@ impl ScanOp {
     }
 
     /// Asks one more replica for a partition.
-    fn ask_one<T: Table>(
-        &mut self,
-        shard: &mut Shard,
-        step: &mut StepContext<'_, T>,
-        index: usize,
-    ) {
+    fn ask_one<T: Table>(&mut self, cx: &mut Context<'_, T>, index: usize) {
         let wanted = self.limit.saturating_sub(self.items.len()).max(1);
         // Request less from later partitions, whose keys may never be needed.
         let limit = if index == 0 { wanted } else { (wanted / 8).max(16) };
@@ -330,19 +307,19 @@ impl ScanOp {
         let request_index = arc.round % STRETCHES * QUESTION_STRIDE + usize::from(arc.partition.0);
         let limit = u32::try_from(limit).unwrap_or(u32::MAX);
         let message = Message::Page {
-            call: shard.operations.call(self.id, request_index),
+            call: cx.operations.call(self.id, request_index),
             partition: arc.partition,
             scan: Scan { cursor: arc.from, limit, ..self.scan.clone() },
             of: if self.conflicts { PageOf::Conflicts } else { PageOf::Bucket },
-            left_ms: left_ms(step.now.mono, self.deadline),
+            left_ms: left_ms(cx.now.mono, self.deadline),
         };
         arc.asked.push(Asked { node, answer: Answer::Waiting });
-        arc.next_ask = step.now.mono.plus_ms(MEMBER_PATIENCE_MS);
-        shard.send(step, Seq(0), node, message);
+        arc.next_ask = cx.now.mono.plus_ms(MEMBER_PATIENCE_MS);
+        cx.send(Seq(0), node, message);
     }
 
     /// Appends the merged range of the first partition. Returns whether the page is full.
-    fn take(&mut self, shard: &Shard) -> bool {
+    fn take(&mut self, view: &ShardView) -> bool {
         let arc = self.arcs.front_mut().expect("the caller looked at it");
         let (merged, next) = arc.merged();
         for (key, object) in merged {
@@ -361,7 +338,7 @@ impl ScanOp {
         let is_full = self.items.len() >= self.limit || self.bytes >= PAGE_BYTES_MAX;
         if let Some(next) = next {
             self.reached = next;
-            arc.go_on(next, shard.members_to_ask(&arc.replica_set, &self.silent));
+            arc.go_on(next, view.members_to_ask(&arc.replica_set, &self.silent));
             return is_full && !is_inside(&self.items, next);
         }
         self.reached = arc.last.0.checked_add(1).map_or(DONE, Token);
@@ -383,12 +360,7 @@ impl ScanOp {
     }
 
     /// Replies with the keys collected, or with the fault if the scan made no progress.
-    fn end<T: Table>(
-        &mut self,
-        shard: &mut Shard,
-        step: &mut StepContext<'_, T>,
-        fault: Option<Fault>,
-    ) {
+    fn end<T: Table>(&mut self, cx: &mut Context<'_, T>, fault: Option<Fault>) {
         let next = self.reached.block();
         if next != DONE {
             // A fault may have come in the middle of a block.
@@ -400,21 +372,25 @@ impl ScanOp {
                 let mut items = std::mem::take(&mut self.items);
                 // Check expiry now rather than on arrival, since the page took time to collect.
                 for (_, object) in &mut items {
-                    object.hide_expired(step.now.unix_ms);
+                    object.hide_expired(cx.now.unix_ms);
                 }
                 items.retain(|(_, object)| !object.entries.is_empty());
                 let next = if next == DONE { DONE } else { next.with_mark(self.mark) };
-                if self.conflicts { conflicts(items, next) } else { self.page(shard, items, next) }
+                if self.conflicts {
+                    conflicts(items, next)
+                } else {
+                    self.page(cx.view, items, next)
+                }
             }
         };
         // No durability dependency: every shard, this one too, sends only pages that are durable.
-        shard.answer(step, self.origin, Seq(0), reply);
+        cx.answer(self.origin, Seq(0), reply);
     }
 
-    fn page(&self, shard: &Shard, items: Vec<(Key, Object)>, next: Token) -> Reply {
+    fn page(&self, view: &ShardView, items: Vec<(Key, Object)>, next: Token) -> Reply {
         let values = self.scan.values;
         let item = |(key, object): (Key, Object)| {
-            let merge = if object.entries.len() > 1 { shard.rule(&key) } else { None };
+            let merge = if object.entries.len() > 1 { view.merge_rule(&key) } else { None };
             let siblings = || object.shown().into_iter().cloned().collect();
             let read = values.then(|| Read::of(siblings(), merge));
             (key, read)
@@ -472,7 +448,7 @@ impl Arc {
     }
 
     /// The fault that explains why this partition is unavailable.
-    fn fault(&self, shard: &Shard) -> Fault {
+    fn fault(&self, view: &ShardView) -> Fault {
         let troubles: Vec<String> = self
             .replica_set
             .iter()
@@ -480,10 +456,10 @@ impl Arc {
                 let asked = self.asked.iter().find(|asked| asked.node == node);
                 match asked.map(|asked| &asked.answer) {
                     None | Some(Answer::Lost) => {
-                        Some(format!("{} cannot be reached", shard.name(node)))
+                        Some(format!("{} cannot be reached", view.name(node)))
                     }
                     Some(Answer::Refused(why)) => {
-                        Some(format!("{} {}", shard.name(node), words(*why)))
+                        Some(format!("{} {}", view.name(node), words(*why)))
                     }
                     Some(Answer::Waiting | Answer::Page { .. }) => None,
                 }

@@ -9,7 +9,7 @@ use crate::causality::PartitionClock;
 use crate::marks::sometimes;
 use crate::planted::{Bug, planted};
 use crate::shard::message::Witness;
-use crate::shard::{Shard, StepContext, Table};
+use crate::shard::{Context, Table};
 use crate::time::Mono;
 
 /// Initial delay before asking lagging replicas again, in milliseconds; the missing events are
@@ -46,39 +46,31 @@ impl ReadOp {
 
     /// Handles answers that are behind the session: asks the next replica or, if none is left,
     /// schedules a retry with all of them.
-    pub(super) fn catch_up<T: Table>(
-        mut self,
-        shard: &mut Shard,
-        step: &mut StepContext<'_, T>,
-    ) -> Option<Self> {
+    pub(super) fn catch_up<T: Table>(mut self, cx: &mut Context<'_, T>) -> Option<Self> {
         self.behind_ms = self.behind_ms.max(CATCH_UP_MS);
         self.hedges = false;
         if self.count(|answer| matches!(answer, Answer::Waiting)) > 0 {
             return Some(self);
         }
-        let now = step.now.mono;
+        let now = cx.now.mono;
         let Some(node) = self.left.pop_front() else {
             self.next_ask = now.plus_ms(self.behind_ms);
             return Some(self);
         };
-        self.ask(shard, step, node, u32::MAX);
-        self.next_ask = shard.latency.read_patience(node, now).max(Mono(now.0 + 1));
-        self.advance(shard, step)
+        self.ask(cx, node, u32::MAX);
+        self.next_ask = cx.latency.read_patience(node, now).max(Mono(now.0 + 1));
+        self.advance(cx)
     }
 
     /// Asks every reachable replica again, regardless of its earlier answer.
-    pub(super) fn ask_all_again<T: Table>(
-        &mut self,
-        shard: &mut Shard,
-        step: &mut StepContext<'_, T>,
-    ) {
+    pub(super) fn ask_all_again<T: Table>(&mut self, cx: &mut Context<'_, T>) {
         sometimes!("a read in a session waited until a replica had caught up");
         self.behind_ms *= 2;
-        self.next_ask = step.now.mono.plus_ms(self.behind_ms);
-        for node in shard.members(&self.place.replica_set).collect::<Vec<_>>() {
+        self.next_ask = cx.now.mono.plus_ms(self.behind_ms);
+        for node in cx.view.members(&self.place.replica_set).collect::<Vec<_>>() {
             match self.asked.iter().position(|asked| asked.node == node) {
-                Some(request_index) => self.ask_again(shard, step, request_index, u32::MAX),
-                None => self.ask(shard, step, node, u32::MAX),
+                Some(request_index) => self.ask_again(cx, request_index, u32::MAX),
+                None => self.ask(cx, node, u32::MAX),
             }
         }
     }

@@ -7,8 +7,8 @@
 
 use std::collections::BTreeMap;
 
-use super::RedisOperation;
 use super::scripts::Scripts;
+use super::{Redis, RedisOperation};
 use crate::api::transaction::{Broadcast, Notice, Scope};
 use crate::api::{Command, Fault, Op, Reply, Request};
 use crate::causality::NodeId;
@@ -17,7 +17,7 @@ use crate::limits::BROADCAST_PATIENCE_MS;
 use crate::redis::{Evaluated, Value};
 use crate::shard::dispatch::Operation;
 use crate::shard::message::Message;
-use crate::shard::{Origin, Seq, Shard, StepContext, Table};
+use crate::shard::{Context, Origin, Seq, Table};
 use crate::time::Mono;
 
 /// A broadcast that waits for other shards.
@@ -31,59 +31,21 @@ pub(in crate::shard) struct BroadcastOp {
     deadline: Mono,
 }
 
-impl Shard {
-    pub(in crate::shard) fn begin_broadcast<T: Table>(
-        &mut self,
-        step: &mut StepContext<'_, T>,
-        origin: Origin,
-        Broadcast { scope, notices }: &Broadcast,
-        left_ms: u32,
-    ) -> Result<(), Fault> {
-        let view = self.view.as_ref().ok_or_else(|| self.no_cluster())?;
-        // Partition p belongs to shard p mod S, so the partition s stands for the shard s.
-        let mut targets = Vec::new();
-        if *scope == Scope::Cluster {
-            self.upgraded_layout("publishing a message or loading a script")?;
-            let others = view.members.keys().filter(|&&node| node != view.me && view.reaches(node));
-            targets.extend(others.map(|&node| (node, PartitionId(0), Scope::Node)));
-        }
-        if *scope != Scope::Shard {
-            let others = (0..self.redis.shards).filter(|&shard| shard != self.id.0);
-            targets.extend(others.map(|shard| (view.me, PartitionId(shard), Scope::Shard)));
-        }
-        let (id, left_ms) = (self.operations.open(), left_ms.min(BROADCAST_PATIENCE_MS));
-        let mut waiting = BTreeMap::new();
-        for (index, (node, partition, scope)) in targets.into_iter().enumerate() {
-            let command = Command::Broadcast(Broadcast { scope, notices: notices.clone() });
-            let request = Request::new(Op::Conditional(Box::new(command)));
-            // The next level gives up earlier, so that its sums arrive in time.
-            let request = Box::new(Request { left_ms: left_ms - left_ms / 4, ..request });
-            let call = self.operations.call(id, index);
-            self.send(step, Seq(0), node, Message::Forward { call, partition, request });
-            waiting.insert(index, node);
-        }
-        let sums = notices.iter().map(|notice| self.on_notice(step, notice)).collect();
-        let deadline = step.now.mono.plus_ms(left_ms.into());
-        let operation = BroadcastOp { origin, sums, waiting, deadline }.advance(self, step);
-        self.wait(id, operation.map(RedisOperation::Broadcast).map(Operation::Redis));
-        Ok(())
-    }
-
-    fn on_notice<T: Table>(&mut self, step: &StepContext<'_, T>, notice: &Notice) -> i64 {
-        let redis = &mut self.redis;
+impl Redis {
+    fn on_notice<T: Table>(&mut self, cx: &Context<'_, T>, notice: &Notice) -> i64 {
         let answer = match notice {
             Notice::Publish { channel, message } => {
-                redis.subscriptions.publish(channel, message) as u64
+                self.subscriptions.publish(channel, message) as u64
             }
-            Notice::CountSubscribers(channel) => redis.subscriptions.count(channel) as u64,
-            Notice::LoadScript(source) => redis.scripts.insert(source).into(),
-            Notice::HasScript(digest) => redis.scripts.get(digest).is_some().into(),
+            Notice::CountSubscribers(channel) => self.subscriptions.count(channel) as u64,
+            Notice::LoadScript(source) => self.scripts.insert(source).into(),
+            Notice::HasScript(digest) => self.scripts.get(digest).is_some().into(),
             Notice::FlushScripts => {
-                redis.scripts = Scripts::default();
+                self.scripts = Scripts::default();
                 0
             }
             Notice::CountKeys(bucket) => {
-                self.partitions.iter().map(|it| step.table.count(it.id(), *bucket)).sum()
+                cx.partitions.iter().map(|it| cx.table.count(it.id(), *bucket)).sum()
             }
         };
         i64::try_from(answer).unwrap_or(i64::MAX)
@@ -91,14 +53,50 @@ impl Shard {
 }
 
 impl BroadcastOp {
+    pub(in crate::shard) fn begin<T: Table>(
+        cx: &mut Context<'_, T>,
+        redis: &mut Redis,
+        origin: Origin,
+        Broadcast { scope, notices }: &Broadcast,
+        left_ms: u32,
+    ) -> Result<(), Fault> {
+        let view = cx.view.get().ok_or_else(|| cx.view.no_cluster())?;
+        // Partition p belongs to shard p mod S, so the partition s stands for the shard s.
+        let mut targets = Vec::new();
+        if *scope == Scope::Cluster {
+            cx.view.upgraded_layout("publishing a message or loading a script")?;
+            let others = view.members.keys().filter(|&&node| node != view.me && view.reaches(node));
+            targets.extend(others.map(|&node| (node, PartitionId(0), Scope::Node)));
+        }
+        if *scope != Scope::Shard {
+            let others = (0..redis.shards).filter(|&shard| shard != cx.id.0);
+            targets.extend(others.map(|shard| (view.me, PartitionId(shard), Scope::Shard)));
+        }
+        let (id, left_ms) = (cx.operations.open(), left_ms.min(BROADCAST_PATIENCE_MS));
+        let mut waiting = BTreeMap::new();
+        for (index, (node, partition, scope)) in targets.into_iter().enumerate() {
+            let command = Command::Broadcast(Broadcast { scope, notices: notices.clone() });
+            let request = Request::new(Op::Conditional(Box::new(command)));
+            // The next level gives up earlier, so that its sums arrive in time.
+            let request = Box::new(Request { left_ms: left_ms - left_ms / 4, ..request });
+            let call = cx.operations.call(id, index);
+            cx.send(Seq(0), node, Message::Forward { call, partition, request });
+            waiting.insert(index, node);
+        }
+        let sums = notices.iter().map(|notice| redis.on_notice(cx, notice)).collect();
+        let deadline = cx.now.mono.plus_ms(left_ms.into());
+        let operation = Self { origin, sums, waiting, deadline }.advance(cx);
+        cx.wait(id, operation.map(RedisOperation::Broadcast).map(Operation::Redis));
+        Ok(())
+    }
+
     pub(super) fn wake(&self) -> Mono {
         self.deadline
     }
 
     pub(super) fn on_reply<T: Table>(
         mut self,
-        shard: &mut Shard,
-        step: &mut StepContext<'_, T>,
+        cx: &mut Context<'_, T>,
         (index, from): (usize, NodeId),
         reply: &Reply,
     ) -> Option<Self> {
@@ -109,24 +107,20 @@ impl BroadcastOp {
                 *sum = sum.saturating_add(more);
             }
         }
-        self.advance(shard, step)
+        self.advance(cx)
     }
 
     /// Replies once every shard that can be reached has answered.
-    pub(super) fn advance<T: Table>(
-        self,
-        shard: &mut Shard,
-        step: &mut StepContext<'_, T>,
-    ) -> Option<Self> {
-        if self.waiting.values().any(|&node| shard.reaches(node)) {
+    pub(super) fn advance<T: Table>(self, cx: &mut Context<'_, T>) -> Option<Self> {
+        if self.waiting.values().any(|&node| cx.view.reaches(node)) {
             return Some(self);
         }
-        self.finish(shard, step);
+        self.finish(cx);
         None
     }
 
-    pub(super) fn finish<T: Table>(self, shard: &mut Shard, step: &mut StepContext<'_, T>) {
+    pub(super) fn finish<T: Table>(self, cx: &mut Context<'_, T>) {
         let sums = Value::Array(self.sums.into_iter().map(Value::Integer).collect());
-        shard.answer(step, self.origin, Seq(0), Evaluated::of(sums).into_reply());
+        cx.answer(self.origin, Seq(0), Evaluated::of(sums).into_reply());
     }
 }

@@ -13,15 +13,13 @@ mod transaction;
 
 use super::dispatch::Operation;
 use super::message::Message;
-use super::{Origin, Shard, StepContext, Table};
+use super::{Context, Origin, Table};
 use crate::api::{Command, Fault, Op, Request};
 use crate::causality::NodeId;
-use crate::cluster::Layout;
 use crate::hash::BucketId;
 use crate::limits::TURN_STEPS;
-use crate::redis::pubsub::{Change, Delivery, Subscriber};
 use crate::time::Mono;
-use broadcast::BroadcastOp;
+pub(super) use broadcast::BroadcastOp;
 use scripts::Scripts;
 use subscriptions::Subscriptions;
 use transaction::TransactionOp;
@@ -31,9 +29,8 @@ use transaction::TransactionOp;
 pub(super) struct Redis {
     /// The number of shards of this node.
     shards: u16,
-    subscriptions: Subscriptions,
+    pub(super) subscriptions: Subscriptions,
     scripts: Scripts,
-    pub(super) budget: TurnBudget,
 }
 
 /// The steps that transactions have run for in the current turn. Once there were enough, the next
@@ -54,7 +51,7 @@ pub(super) enum RedisOperation {
 impl Redis {
     pub(super) fn new(shards: u16) -> Self {
         let (subscriptions, scripts) = (Subscriptions::default(), Scripts::default());
-        Self { shards, subscriptions, scripts, budget: TurnBudget::default() }
+        Self { shards, subscriptions, scripts }
     }
 
     /// Sets the size of the script cache, in bytes.
@@ -65,6 +62,25 @@ impl Redis {
     /// The memory of the cached scripts, in bytes.
     pub(super) fn script_bytes(&self) -> usize {
         self.scripts.bytes
+    }
+
+    /// Starts a transaction or a broadcast.
+    pub(super) fn begin<T: Table>(
+        &mut self,
+        cx: &mut Context<'_, T>,
+        origin: Origin,
+        mut request: Request,
+    ) -> Result<(), Fault> {
+        // The rest of the request serves as a template for its parts.
+        let op = std::mem::replace(&mut request.op, Op::Count { bucket: BucketId::default() });
+        let Op::Conditional(command) = op else { unreachable!("the caller matched it") };
+        if let Command::Broadcast(broadcast) = &*command {
+            return BroadcastOp::begin(cx, self, origin, broadcast, request.left_ms);
+        }
+        let Command::Transaction(transaction) = *command else {
+            unreachable!("the caller matched it")
+        };
+        TransactionOp::begin(cx, self, origin, request, transaction)
     }
 }
 
@@ -79,56 +95,10 @@ impl TurnBudget {
     }
 }
 
-/// Whether a request is one for [`Shard::begin_redis`].
+/// Whether a request is one for [`Redis::begin`].
 pub(super) fn is_for_redis(request: &Request) -> bool {
     matches!(&request.op, Op::Conditional(command)
         if matches!(**command, Command::Transaction(_) | Command::Broadcast(_)))
-}
-
-impl Shard {
-    /// Changes the subscriptions of a connection.
-    pub(crate) fn change_subscription(&mut self, subscriber: Subscriber, change: Change) {
-        self.redis.subscriptions.change(subscriber, change);
-    }
-
-    /// Takes the messages for this shard's subscribers, in the order of their publication.
-    pub(crate) fn take_deliveries(&mut self) -> Vec<Delivery> {
-        self.redis.subscriptions.take_deliveries()
-    }
-
-    /// Starts a transaction or a broadcast.
-    pub(super) fn begin_redis<T: Table>(
-        &mut self,
-        step: &mut StepContext<'_, T>,
-        origin: Origin,
-        mut request: Request,
-    ) -> Result<(), Fault> {
-        // The rest of the request serves as a template for its parts.
-        let op = std::mem::replace(&mut request.op, Op::Count { bucket: BucketId::default() });
-        let Op::Conditional(command) = op else { unreachable!("the caller matched it") };
-        if let Command::Broadcast(broadcast) = &*command {
-            return self.begin_broadcast(step, origin, broadcast, request.left_ms);
-        }
-        let Command::Transaction(transaction) = *command else {
-            unreachable!("the caller matched it")
-        };
-        self.begin_transaction(step, origin, request, transaction)
-    }
-
-    /// The layout, if the cluster may use what was added after the first release.
-    pub(super) fn upgraded_layout(&self, what: &str) -> Result<&Layout, Fault> {
-        let layout = self.layout().ok_or_else(|| self.no_cluster())?;
-        if layout.has_level_2() {
-            return Ok(layout);
-        }
-        Err(Fault::NotSupported {
-            what: what.to_owned(),
-            instead: String::from(
-                "the cluster still uses the formats of the first release; upgrade every node, then \
-                 run `peerage cluster upgrade`",
-            ),
-        })
-    }
 }
 
 impl RedisOperation {
@@ -142,8 +112,8 @@ impl RedisOperation {
 
     pub(super) fn on_answer<T: Table>(
         self,
-        shard: &mut Shard,
-        step: &mut StepContext<'_, T>,
+        cx: &mut Context<'_, T>,
+        redis: &mut Redis,
         (index, from): (usize, NodeId),
         message: Message,
     ) -> Option<Operation> {
@@ -151,12 +121,12 @@ impl RedisOperation {
             return Some(Operation::Redis(self));
         };
         let operation = match self {
-            Self::Transaction(operation) if Some(from) == shard.me() => {
-                operation.on_reply(shard, step, index, *reply).map(Self::Transaction)
+            Self::Transaction(operation) if Some(from) == cx.view.me() => {
+                operation.on_reply(cx, redis, index, *reply).map(Self::Transaction)
             }
             Self::Transaction(_) => Some(self),
             Self::Broadcast(operation) => {
-                operation.on_reply(shard, step, (index, from), &reply).map(Self::Broadcast)
+                operation.on_reply(cx, (index, from), &reply).map(Self::Broadcast)
             }
         };
         operation.map(Operation::Redis)
@@ -164,27 +134,23 @@ impl RedisOperation {
 
     pub(super) fn on_timer<T: Table>(
         self,
-        shard: &mut Shard,
-        step: &mut StepContext<'_, T>,
+        cx: &mut Context<'_, T>,
+        redis: &mut Redis,
     ) -> Option<Operation> {
         match self {
             Self::Transaction(operation) => {
-                operation.on_timer(shard, step).map(Self::Transaction).map(Operation::Redis)
+                operation.on_timer(cx, redis).map(Self::Transaction).map(Operation::Redis)
             }
             Self::Broadcast(operation) => {
-                operation.finish(shard, step);
+                operation.finish(cx);
                 None
             }
         }
     }
 
     /// The set of reachable nodes may have changed.
-    pub(super) fn on_reach<T: Table>(
-        self,
-        shard: &mut Shard,
-        step: &mut StepContext<'_, T>,
-    ) -> Option<Operation> {
+    pub(super) fn on_reach<T: Table>(self, cx: &mut Context<'_, T>) -> Option<Operation> {
         let Self::Broadcast(operation) = self else { return Some(Operation::Redis(self)) };
-        operation.advance(shard, step).map(Self::Broadcast).map(Operation::Redis)
+        operation.advance(cx).map(Self::Broadcast).map(Operation::Redis)
     }
 }

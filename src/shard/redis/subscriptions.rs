@@ -8,7 +8,7 @@ use crate::redis::Glob;
 use crate::redis::pubsub::{Change, Delivery, Subscriber, Topic};
 
 #[derive(Debug, Default)]
-pub(super) struct Subscriptions {
+pub(in crate::shard) struct Subscriptions {
     channels: BTreeMap<Bytes, BTreeSet<Subscriber>>,
     patterns: BTreeMap<Bytes, (Glob, BTreeSet<Subscriber>)>,
     topics: BTreeMap<Subscriber, BTreeSet<Topic>>,
@@ -17,7 +17,7 @@ pub(super) struct Subscriptions {
 }
 
 impl Subscriptions {
-    pub(super) fn change(&mut self, subscriber: Subscriber, change: Change) {
+    pub(in crate::shard) fn change(&mut self, subscriber: Subscriber, change: Change) {
         match change {
             Change::Subscribe(topic) => {
                 let subscribers = match &topic {
@@ -65,7 +65,7 @@ impl Subscriptions {
         self.channels.get(channel).map_or(0, BTreeSet::len)
     }
 
-    pub(super) fn take_deliveries(&mut self) -> Vec<Delivery> {
+    pub(in crate::shard) fn take_deliveries(&mut self) -> Vec<Delivery> {
         std::mem::take(&mut self.deliveries)
     }
 

@@ -13,7 +13,7 @@ use std::collections::BTreeMap;
 
 use rand::RngExt;
 
-use super::RedisOperation;
+use super::{Redis, RedisOperation};
 use crate::api::transaction::{Broadcast, Impact, Notice, Scope, Transaction, absent_at};
 use crate::api::{
     BatchKind, Command, Expiry, Fault, Item, Level, Op, Read, Rejection, Reply, Request,
@@ -25,10 +25,12 @@ use crate::redis::eval::{self, Effect, Keyspace};
 use crate::redis::transaction::is_unconditional;
 use crate::redis::{Arguments, Evaluated, Value, script};
 use crate::shard::batch::log::Deletion;
+use crate::shard::consensus::routing;
 use crate::shard::coordinator::rest_ms;
 use crate::shard::dispatch::Operation;
 use crate::shard::dispatch::operations::OperationId;
-use crate::shard::{Origin, Seq, Shard, StepContext, Table};
+use crate::shard::redis::broadcast::BroadcastOp;
+use crate::shard::{Context, Origin, Seq, Table, batch, read};
 use crate::time::Mono;
 
 /// Reads in flight at a time; far fewer than may wait for the disk at a shard.
@@ -73,73 +75,11 @@ struct Preparation {
     resume: Option<Mono>,
 }
 
-impl Shard {
-    pub(super) fn begin_transaction<T: Table>(
-        &mut self,
-        step: &mut StepContext<'_, T>,
-        origin: Origin,
-        mut request: Request,
-        mut transaction: Transaction,
-    ) -> Result<(), Fault> {
-        let layout = self.upgraded_layout("a transaction, script, hash or set")?;
-        let spans = transaction.spans(layout.partitions);
-        if spans && (layout.is_linearizable(transaction.bucket) || !is_unconditional(&transaction))
-        {
-            return Err(Rejection::SeveralPartitions.into());
-        }
-        if let Some(max) =
-            layout.buckets.policy(transaction.bucket).and_then(|it| it.value_bytes_max)
-        {
-            transaction.value_bytes_max = transaction.value_bytes_max.min(max.into());
-        }
-        if !layout.has_level_3() {
-            // An older leader knows only that an absent key has no versions.
-            let watched = transaction.watched.iter_mut().map(|(_, versions)| versions);
-            watched.filter(|versions| absent_at(versions).is_some()).for_each(Vec::clear);
-        }
-        let Some(notices) = self.resolve_scripts(&mut transaction) else {
-            let result = Evaluated::of(Value::Error(script::NO_SCRIPT.to_owned()));
-            self.answer(step, origin, Seq(0), result.into_reply());
-            return Ok(());
-        };
-        let uses_log = !spans && !transaction.keys.is_empty();
-        if uses_log && !transaction.may_publish() {
-            request.op = Op::Conditional(Box::new(Command::Transaction(transaction)));
-            return self.run_through_log(step, origin, request);
-        }
-        let (id, deadline) =
-            (self.operations.open(), step.now.mono.plus_ms(request.left_ms.into()));
-        let stage = Stage::Committing(None);
-        let mut operation =
-            Box::new(TransactionOp { id, origin, request, deadline, notices, stage });
-        let operation = if uses_log {
-            let op = Op::Conditional(Box::new(Command::Transaction(transaction)));
-            self.run_through_log(step, operation.part(self, COMMIT), operation.request(step, op))?;
-            Some(operation)
-        } else {
-            let keys =
-                if spans { keys_to_read(&transaction, step.now.unix_ms)? } else { Vec::new() };
-            if !keys.is_empty() && operation.request.request_id.is_some() {
-                return Err(Fault::NotSupported {
-                    what: String::from(
-                        "a request id on a transaction that deletes across partitions",
-                    ),
-                    instead: String::from("give its keys one {tag}, or send it without an id"),
-                });
-            }
-            let (asked, reads, resume) = (0, BTreeMap::new(), None);
-            operation.stage =
-                Stage::Preparing(Preparation { transaction, keys, asked, reads, resume });
-            operation.prepare(self, step)
-        };
-        self.wait(id, operation.map(RedisOperation::Transaction).map(Operation::Redis));
-        Ok(())
-    }
-
+impl Redis {
     /// Caches the scripts that a transaction carries, and attaches those that it names. Returns the
     /// notices for the new ones; `None` if it is a single EVALSHA of an unknown script.
     fn resolve_scripts(&mut self, transaction: &mut Transaction) -> Option<Vec<Notice>> {
-        let (scripts, mut notices) = (&mut self.redis.scripts, Vec::new());
+        let (scripts, mut notices) = (&mut self.scripts, Vec::new());
         for statement in &mut transaction.statements {
             let arguments = Arguments::of(statement, transaction.bucket);
             if script::has_source(arguments) && scripts.insert(arguments.at(1)) {
@@ -163,6 +103,65 @@ fn keys_to_read(transaction: &Transaction, unix_ms: u64) -> Result<Vec<Key>, Fau
 }
 
 impl TransactionOp {
+    pub(super) fn begin<T: Table>(
+        cx: &mut Context<'_, T>,
+        redis: &mut Redis,
+        origin: Origin,
+        mut request: Request,
+        mut transaction: Transaction,
+    ) -> Result<(), Fault> {
+        let layout = cx.view.upgraded_layout("a transaction, script, hash or set")?;
+        let spans = transaction.spans(layout.partitions);
+        if spans && (layout.is_linearizable(transaction.bucket) || !is_unconditional(&transaction))
+        {
+            return Err(Rejection::SeveralPartitions.into());
+        }
+        if let Some(max) =
+            layout.buckets.policy(transaction.bucket).and_then(|it| it.value_bytes_max)
+        {
+            transaction.value_bytes_max = transaction.value_bytes_max.min(max.into());
+        }
+        if !layout.has_level_3() {
+            // An older leader knows only that an absent key has no versions.
+            let watched = transaction.watched.iter_mut().map(|(_, versions)| versions);
+            watched.filter(|versions| absent_at(versions).is_some()).for_each(Vec::clear);
+        }
+        let Some(notices) = redis.resolve_scripts(&mut transaction) else {
+            let result = Evaluated::of(Value::Error(script::NO_SCRIPT.to_owned()));
+            cx.answer(origin, Seq(0), result.into_reply());
+            return Ok(());
+        };
+        let uses_log = !spans && !transaction.keys.is_empty();
+        if uses_log && !transaction.may_publish() {
+            request.op = Op::Conditional(Box::new(Command::Transaction(transaction)));
+            return routing::submit_keyed(cx, origin, request);
+        }
+        let (id, deadline) = (cx.operations.open(), cx.now.mono.plus_ms(request.left_ms.into()));
+        let stage = Stage::Committing(None);
+        let mut operation = Box::new(Self { id, origin, request, deadline, notices, stage });
+        let operation = if uses_log {
+            let op = Op::Conditional(Box::new(Command::Transaction(transaction)));
+            routing::submit_keyed(cx, operation.origin_for(cx, COMMIT), operation.request(cx, op))?;
+            Some(operation)
+        } else {
+            let keys = if spans { keys_to_read(&transaction, cx.now.unix_ms)? } else { Vec::new() };
+            if !keys.is_empty() && operation.request.request_id.is_some() {
+                return Err(Fault::NotSupported {
+                    what: String::from(
+                        "a request id on a transaction that deletes across partitions",
+                    ),
+                    instead: String::from("give its keys one {tag}, or send it without an id"),
+                });
+            }
+            let (asked, reads, resume) = (0, BTreeMap::new(), None);
+            operation.stage =
+                Stage::Preparing(Preparation { transaction, keys, asked, reads, resume });
+            operation.prepare(cx, redis)
+        };
+        cx.wait(id, operation.map(RedisOperation::Transaction).map(Operation::Redis));
+        Ok(())
+    }
+
     pub(super) fn wake(&self) -> Mono {
         match &self.stage {
             Stage::Preparing(preparation) => preparation.resume.unwrap_or(self.deadline),
@@ -174,35 +173,35 @@ impl TransactionOp {
 
     pub(super) fn on_reply<T: Table>(
         mut self: Box<Self>,
-        shard: &mut Shard,
-        step: &mut StepContext<'_, T>,
+        cx: &mut Context<'_, T>,
+        redis: &mut Redis,
         index: usize,
         reply: Reply,
     ) -> Option<Box<Self>> {
         match (&mut self.stage, index, reply) {
             (Stage::Preparing(_), _, Reply::Fault(fault))
-            | (Stage::Committing(_), COMMIT, Reply::Fault(fault)) => self.fail(shard, step, fault),
+            | (Stage::Committing(_), COMMIT, Reply::Fault(fault)) => self.fail(cx, fault),
             (Stage::Preparing(preparation), _, Reply::Read(read)) => {
                 preparation.reads.insert(preparation.keys[index - FIRST_READ].clone(), read);
-                self.prepare(shard, step)
+                self.prepare(cx, redis)
             }
             (Stage::Committing(Some(result)), COMMIT, Reply::BatchWritten { events, .. }) => {
                 let result =
                     Evaluated { events, ..std::mem::replace(result, Evaluated::of(Value::Null)) };
-                self.publish(shard, step, result)
+                self.publish(cx, redis, result)
             }
             (Stage::Committing(None), COMMIT, reply) => {
                 let Some(result) = Evaluated::in_reply(&reply) else {
-                    shard.answer(step, self.origin, Seq(0), reply);
+                    cx.answer(self.origin, Seq(0), reply);
                     return None;
                 };
-                self.publish(shard, step, result)
+                self.publish(cx, redis, result)
             }
             (Stage::Publishing(result), BROADCAST, reply) => {
                 let receivers = Evaluated::in_reply(&reply).map(|it| it.sums()).unwrap_or_default();
                 let mut result = std::mem::replace(result, Evaluated::of(Value::Null));
                 result.count_receivers(&receivers);
-                shard.answer(step, self.origin, Seq(0), result.into_reply());
+                cx.answer(self.origin, Seq(0), result.into_reply());
                 None
             }
             _ => Some(self),
@@ -211,65 +210,62 @@ impl TransactionOp {
 
     pub(super) fn on_timer<T: Table>(
         self: Box<Self>,
-        shard: &mut Shard,
-        step: &mut StepContext<'_, T>,
+        cx: &mut Context<'_, T>,
+        redis: &mut Redis,
     ) -> Option<Box<Self>> {
         if matches!(self.stage, Stage::Preparing(_)) {
-            return self.prepare(shard, step);
+            return self.prepare(cx, redis);
         }
-        let request_id = self.request.request_id.unwrap_or_else(|| shard.new_request_id(step.now));
+        let request_id = self.request.request_id.unwrap_or_else(|| cx.new_request_id());
         let detail = String::from("the transaction was not confirmed in time");
-        self.fail(shard, step, Fault::OutcomeUnknown { request_id, detail })
+        self.fail(cx, Fault::OutcomeUnknown { request_id, detail })
     }
 
     /// Starts more reads, or runs the transaction once all are done.
     fn prepare<T: Table>(
         mut self: Box<Self>,
-        shard: &mut Shard,
-        step: &mut StepContext<'_, T>,
+        cx: &mut Context<'_, T>,
+        redis: &mut Redis,
     ) -> Option<Box<Self>> {
         let Stage::Preparing(mut it) = std::mem::replace(&mut self.stage, Stage::Committing(None))
         else {
             unreachable!("the caller matched the stage")
         };
-        if rest_ms(step.now.mono, self.deadline) == 0 {
-            return self.fail(shard, step, Fault::TimedOut);
+        if rest_ms(cx.now.mono, self.deadline) == 0 {
+            return self.fail(cx, Fault::TimedOut);
         }
         while it.asked < it.keys.len().min(it.reads.len() + READS_MAX) {
             let get = Request::new(Op::Get { key: it.keys[it.asked].clone() });
-            let left_ms = rest_ms(step.now.mono, self.deadline);
+            let left_ms = rest_ms(cx.now.mono, self.deadline);
             let get = Request { level: Level::Quorum, left_ms, ..get };
-            if let Err(fault) =
-                shard.begin_read(step, self.part(shard, FIRST_READ + it.asked), &get)
-            {
-                return self.fail(shard, step, fault);
+            if let Err(fault) = read::begin(cx, self.origin_for(cx, FIRST_READ + it.asked), &get) {
+                return self.fail(cx, fault);
             }
             it.asked += 1;
         }
-        it.resume = shard.redis.budget.is_spent(step.now.mono).then(|| step.now.mono.plus_ms(1));
+        it.resume = cx.turn_budget.is_spent(cx.now.mono).then(|| cx.now.mono.plus_ms(1));
         if it.reads.len() < it.keys.len() || it.resume.is_some() {
             self.stage = Stage::Preparing(it);
             return Some(self);
         }
-        match self.run_here(shard, step, &it) {
+        match self.run_here(cx, &it) {
             Ok(None) => Some(self),
-            Ok(Some(result)) => self.publish(shard, step, result),
-            Err(fault) => self.fail(shard, step, fault),
+            Ok(Some(result)) => self.publish(cx, redis, result),
+            Err(fault) => self.fail(cx, fault),
         }
     }
 
     /// Runs the transaction, and starts the batch of its writes. Returns its result if it has none.
     fn run_here<T: Table>(
         &mut self,
-        shard: &mut Shard,
-        step: &mut StepContext<'_, T>,
+        cx: &mut Context<'_, T>,
         Preparation { transaction, reads, .. }: &Preparation,
     ) -> Result<Option<Evaluated>, Fault> {
-        let time = (step.now.unix_ms, shard.random.random());
+        let time = (cx.now.unix_ms, cx.random.random());
         let mut keyspace = Keyspace::new(transaction, time, |key| reads.get(key)?.siblings.first());
-        keyspace.keeps_types = shard.layout().is_some_and(Layout::has_level_3);
+        keyspace.keeps_types = cx.view.layout().is_some_and(Layout::has_level_3);
         let value = eval::run(&mut keyspace, transaction);
-        shard.redis.budget.spend(step.now.mono, keyspace.meter().steps());
+        cx.turn_budget.spend(cx.now.mono, keyspace.meter().steps());
         let result = Evaluated { published: keyspace.take_published(), ..Evaluated::of(value?) };
         let (mut items, mut deletions) = (Vec::new(), Vec::new());
         for (key, effect) in keyspace.into_effects() {
@@ -293,8 +289,8 @@ impl TransactionOp {
         }
         debug_assert_ne!(transaction.impact, Impact::Reads, "only writes change keys");
         sometimes!("a transaction deleted across partitions", !deletions.is_empty());
-        let request = self.request(step, Op::Batch { items, kind: BatchKind::Any });
-        shard.begin_batch_with(step, self.part(shard, COMMIT), request, deletions)?;
+        let request = self.request(cx, Op::Batch { items, kind: BatchKind::Any });
+        batch::begin_with_deletions(cx, self.origin_for(cx, COMMIT), request, deletions)?;
         self.stage = Stage::Committing(Some(result));
         Ok(None)
     }
@@ -302,8 +298,8 @@ impl TransactionOp {
     /// Sends the messages and the new scripts of a committed transaction, and then replies.
     fn publish<T: Table>(
         mut self: Box<Self>,
-        shard: &mut Shard,
-        step: &mut StepContext<'_, T>,
+        cx: &mut Context<'_, T>,
+        redis: &mut Redis,
         mut result: Evaluated,
     ) -> Option<Box<Self>> {
         let published = std::mem::take(&mut result.published).into_iter();
@@ -311,35 +307,31 @@ impl TransactionOp {
         let notices: Vec<Notice> = published.chain(self.notices.drain(..)).collect();
         if !notices.is_empty() {
             let broadcast = Broadcast { scope: Scope::Cluster, notices };
-            let left_ms = rest_ms(step.now.mono, self.deadline).max(GRACE_MS);
-            if shard.begin_broadcast(step, self.part(shard, BROADCAST), &broadcast, left_ms).is_ok()
+            let left_ms = rest_ms(cx.now.mono, self.deadline).max(GRACE_MS);
+            if BroadcastOp::begin(cx, redis, self.origin_for(cx, BROADCAST), &broadcast, left_ms)
+                .is_ok()
             {
                 self.stage = Stage::Publishing(result);
                 return Some(self);
             }
         }
-        shard.answer(step, self.origin, Seq(0), result.into_reply());
+        cx.answer(self.origin, Seq(0), result.into_reply());
         None
     }
 
     /// The origin of a request whose reply comes back to this operation.
-    fn part(&self, shard: &Shard, index: usize) -> Origin {
-        let node = shard.me().expect("a shard that runs a transaction knows its node");
-        Origin::Peer { node, call: shard.operations.call(self.id, index) }
+    fn origin_for<T: Table>(&self, cx: &Context<'_, T>, index: usize) -> Origin {
+        let node = cx.view.me().expect("a shard that runs a transaction knows its node");
+        Origin::Peer { node, call: cx.operations.call(self.id, index) }
     }
 
     /// A request with the client's options and the remaining timeout.
-    fn request<T>(&self, step: &StepContext<'_, T>, op: Op) -> Request {
-        Request { op, left_ms: rest_ms(step.now.mono, self.deadline), ..self.request.clone() }
+    fn request<T: Table>(&self, cx: &Context<'_, T>, op: Op) -> Request {
+        Request { op, left_ms: rest_ms(cx.now.mono, self.deadline), ..self.request.clone() }
     }
 
-    fn fail<T: Table>(
-        &self,
-        shard: &mut Shard,
-        step: &mut StepContext<'_, T>,
-        fault: Fault,
-    ) -> Option<Box<Self>> {
-        shard.fail(step, self.origin, fault);
+    fn fail<T: Table>(&self, cx: &mut Context<'_, T>, fault: Fault) -> Option<Box<Self>> {
+        cx.fail(self.origin, fault);
         None
     }
 }

@@ -11,14 +11,13 @@ use sha2::{Digest, Sha256};
 use super::batch::log::is_log_of_deletes;
 use super::dispatch::parked::Waiting;
 use super::message::{Message, Nack, ReadAnswer, Recollection, ReplicaItem, Witness};
-use super::{Lookup, Record, Records, Seq, Shard, StepContext, Table};
+use super::{Context, Lookup, Record, Records, Seq, Table, anti_entropy};
 use crate::api::{Cause, Holding, Reply};
 use crate::causality::{Dot, Entry, NodeId, Object, PartitionClock};
 use crate::hash::{Key, PartitionId};
 use crate::limits::UNDURABLE_BYTES_MAX;
 use crate::marks::sometimes;
 use crate::planted::{Bug, planted};
-use crate::time::Mono;
 
 /// The limit on undurable bytes above which replicated writes are refused. It is twice the limit
 /// for client writes, so a node that applies backpressure to clients still serves its peers.
@@ -43,341 +42,323 @@ enum Stored {
     Damaged,
 }
 
-impl Shard {
-    /// Merges items from another replica, and acknowledges them once they are durable.
-    pub(super) fn on_replicate<T: Table>(
-        &mut self,
-        step: &mut StepContext<'_, T>,
-        from: NodeId,
-        message: Message,
-    ) {
-        let Message::Replicate { call, partition, left_ms, items, repair, cause } = message else {
-            unreachable!("the caller matched a Replicate");
-        };
-        if let Err(why) = self.accepts(step, partition, &items, cause) {
-            let is_told = !(planted(Bug::DiskFullAcknowledged) && why == Nack::DiskFull);
-            return self.acknowledge(step, from, call, Seq(0), is_told.then_some(why));
-        }
-        let heals = repair.then_some(from);
-        let (stored, depends_on) = match self.stored(step, partition, &items, heals) {
-            Stored::All(stored, depends_on) => (stored, depends_on),
-            Stored::Blocked(index) => {
-                let token = items[index].key.token;
-                let message = Message::Replicate { call, partition, left_ms, items, repair, cause };
-                return self.park(step, token, Waiting::Peer { from, message });
-            }
-            Stored::Damaged => {
-                return self.acknowledge(step, from, call, Seq(0), Some(Nack::Rebuilding));
-            }
-        };
-        let newest = items.iter().flat_map(|item| &item.object.entries).map(|entry| entry.hlc);
-        if newest.max().is_some_and(|hlc| !self.observe_timestamp(hlc, step.now)) {
-            sometimes!("a timestamp too far ahead was not adopted");
-            self.counters.clock_skews += 1;
-        }
-        let mut records = Records::with_capacity(items.len());
-        for (item, stored) in items.into_iter().zip(stored) {
-            let record = self.absorb(step.now.mono, partition, stored, item);
-            records.extend(record.map(|record| Box::new(Record { cause, ..record })));
-        }
-        let owned = self.partitions.owned(partition).expect("it was accepted as owned");
-        let is_late = |record: &Record| {
-            cause == Cause::Write && record.dots.is_empty() && !record.removed.is_empty()
-        };
-        let late: Vec<ReplicaItem> = records
-            .iter()
-            .filter(|record| is_late(record))
-            .map(|record| owned.item(record))
-            .collect();
-        // A duplicate is acknowledged only once the original put is durable.
-        let depends_on = if records.is_empty() {
-            depends_on.max(owned.adopted())
-        } else {
-            self.partitions.store(step.table, records, None)
-        };
-        self.acknowledge(step, from, call, depends_on, None);
-        self.pass_on(step, partition, depends_on, &late);
+/// Merges items from another replica, and acknowledges them once they are durable.
+pub(super) fn on_replicate<T: Table>(cx: &mut Context<'_, T>, from: NodeId, message: Message) {
+    let Message::Replicate { call, partition, left_ms, items, repair, cause } = message else {
+        unreachable!("the caller matched a Replicate");
+    };
+    if let Err(why) = check_merge(cx, partition, &items, cause) {
+        let is_told = !(planted(Bug::DiskFullAcknowledged) && why == Nack::DiskFull);
+        return acknowledge(cx, from, call, Seq(0), is_told.then_some(why));
     }
-
-    /// Merges an item and records its request id. Returns `None` if nothing changed.
-    pub(super) fn absorb(
-        &mut self,
-        now: Mono,
-        partition: PartitionId,
-        stored: Option<Object>,
-        item: ReplicaItem,
-    ) -> Option<Record> {
-        let (token, stamp) = (item.key.token, item.stamp);
-        let is_news = stamp.is_some_and(|stamp| self.dedup.requests.is_news(token, &stamp));
-        if let Some(stamp) = stamp.filter(|_| is_news) {
-            self.dedup.requests.note(token, stamp, now);
+    let heals = repair.then_some(from);
+    let (stored, depends_on) = match stored_objects(cx, partition, &items, heals) {
+        Stored::All(stored, depends_on) => (stored, depends_on),
+        Stored::Blocked(index) => {
+            let token = items[index].key.token;
+            let message = Message::Replicate { call, partition, left_ms, items, repair, cause };
+            return cx.park(token, Waiting::Peer { from, message });
         }
-        let owned = self.partitions.owned_mut(partition).expect("it was accepted as owned");
-        owned.absorb(stored, item, is_news)
+        Stored::Damaged => {
+            return acknowledge(cx, from, call, Seq(0), Some(Nack::Rebuilding));
+        }
+    };
+    let newest = items.iter().flat_map(|item| &item.object.entries).map(|entry| entry.hlc);
+    if newest.max().is_some_and(|hlc| !cx.observe_timestamp(hlc)) {
+        sometimes!("a timestamp too far ahead was not adopted");
+        cx.counters.clock_skews += 1;
     }
+    let mut records = Records::with_capacity(items.len());
+    for (item, stored) in items.into_iter().zip(stored) {
+        let record = absorb(cx, partition, stored, item);
+        records.extend(record.map(|record| Box::new(Record { cause, ..record })));
+    }
+    let owned = cx.partitions.owned(partition).expect("it was accepted as owned");
+    let is_late = |record: &Record| {
+        cause == Cause::Write && record.dots.is_empty() && !record.removed.is_empty()
+    };
+    let late: Vec<ReplicaItem> =
+        records.iter().filter(|record| is_late(record)).map(|record| owned.item(record)).collect();
+    // A duplicate is acknowledged only once the original put is durable.
+    let depends_on = if records.is_empty() {
+        depends_on.max(owned.adopted())
+    } else {
+        cx.partitions.store(cx.table, records, None)
+    };
+    acknowledge(cx, from, call, depends_on, None);
+    anti_entropy::forward_removals(cx, partition, depends_on, &late);
+}
 
-    /// Answers a peer's read of one key.
-    pub(super) fn on_read<T: Table>(
-        &mut self,
-        step: &mut StepContext<'_, T>,
-        from: NodeId,
-        message: Message,
-    ) {
-        let Message::Read { call, partition, key, full_up_to, left_ms, session, write } = message
-        else {
-            unreachable!("the caller matched a Read");
-        };
-        if let Some(owned) = self.partitions.owned(partition)
-            && write.is_some_and(|id| self.dedup.requests.is_done(key.token, id))
-        {
-            let (answer, depends_on) = (ReadAnswer::Refused(Nack::Done), owned.newest());
-            let message = Message::ReadReply { call, answer, witness: None };
-            return self.send(step, depends_on, from, message);
+/// Merges an item and records its request id. Returns `None` if nothing changed.
+pub(super) fn absorb<T: Table>(
+    cx: &mut Context<'_, T>,
+    partition: PartitionId,
+    stored: Option<Object>,
+    item: ReplicaItem,
+) -> Option<Record> {
+    let (token, stamp) = (item.key.token, item.stamp);
+    let is_news = stamp.is_some_and(|stamp| cx.requests.is_news(token, &stamp));
+    if let Some(stamp) = stamp.filter(|_| is_news) {
+        cx.requests.note(token, stamp, cx.now.mono);
+    }
+    let owned = cx.partitions.owned_mut(partition).expect("it was accepted as owned");
+    owned.absorb(stored, item, is_news)
+}
+
+/// Answers a peer's read of one key.
+pub(super) fn on_read<T: Table>(cx: &mut Context<'_, T>, from: NodeId, message: Message) {
+    let Message::Read { call, partition, key, full_up_to, left_ms, session, write } = message
+    else {
+        unreachable!("the caller matched a Read");
+    };
+    if let Some(owned) = cx.partitions.owned(partition)
+        && write.is_some_and(|id| cx.requests.is_done(key.token, id))
+    {
+        let (answer, depends_on) = (ReadAnswer::Refused(Nack::Done), owned.newest());
+        let message = Message::ReadReply { call, answer, witness: None };
+        return cx.send(depends_on, from, message);
+    }
+    match read_local(cx, partition, &key, full_up_to, true) {
+        Local::Answer(answer, depends_on) => {
+            let (witness, of_all) = session_clocks(cx, partition, &key, session.as_deref());
+            let message = Message::ReadReply { call, answer, witness };
+            cx.send(depends_on.max(of_all), from, message);
         }
-        match self.read_here(step, partition, &key, full_up_to, true) {
-            Local::Answer(answer, depends_on) => {
-                let (witness, of_all) = self.witness(partition, &key, session.as_deref());
-                let message = Message::ReadReply { call, answer, witness };
-                self.send(step, depends_on.max(of_all), from, message);
-            }
-            Local::Blocked => {
-                let token = key.token;
-                let message =
-                    Message::Read { call, partition, key, full_up_to, left_ms, session, write };
-                self.park(step, token, Waiting::Peer { from, message });
-            }
+        Local::Blocked => {
+            let token = key.token;
+            let message =
+                Message::Read { call, partition, key, full_up_to, left_ms, session, write };
+            cx.park(token, Waiting::Peer { from, message });
         }
     }
+}
 
-    /// The session clocks for a key that was read in this step, and the put that they depend on.
-    pub(super) fn witness(
-        &self,
-        partition: PartitionId,
-        key: &Key,
-        session: Option<&PartitionClock>,
-    ) -> (Option<Box<Witness>>, Seq) {
-        match (session, self.partitions.owned(partition)) {
-            (Some(seen), Some(owned)) => {
-                let (witness, depends_on) = owned.witness(key, seen);
-                (Some(Box::new(witness)), depends_on)
-            }
-            _ => (None, Seq(0)),
+/// The session clocks for a key that was read in this step, and the put that they depend on.
+pub(super) fn session_clocks<T: Table>(
+    cx: &Context<'_, T>,
+    partition: PartitionId,
+    key: &Key,
+    session: Option<&PartitionClock>,
+) -> (Option<Box<Witness>>, Seq) {
+    match (session, cx.partitions.owned(partition)) {
+        (Some(seen), Some(owned)) => {
+            let (witness, depends_on) = owned.witness(key, seen);
+            (Some(Box::new(witness)), depends_on)
         }
+        _ => (None, Seq(0)),
     }
+}
 
-    /// Reads a key locally. Returns the object, filled in this step, or its digest if the payloads
-    /// total more than `full_up_to`; 0 returns the object without payloads. Without
-    /// `wants_context`, a single value is returned unfilled, so the caller must not merge it.
-    pub(super) fn read_here<T: Table>(
-        &mut self,
-        step: &mut StepContext<'_, T>,
-        partition: PartitionId,
-        key: &Key,
-        full_up_to: u32,
-        wants_context: bool,
-    ) -> Local {
-        let Some(owned) = self.partitions.owned(partition) else {
-            return Local::Answer(ReadAnswer::Refused(Nack::NotOwner), Seq(0));
-        };
-        if self.queues.parked.blocks(key.token) {
+/// Reads a key locally. Returns the object, filled in this step, or its digest if the payloads
+/// total more than `full_up_to`; 0 returns the object without payloads. Without
+/// `wants_context`, a single value is returned unfilled, so the caller must not merge it.
+pub(super) fn read_local<T: Table>(
+    cx: &mut Context<'_, T>,
+    partition: PartitionId,
+    key: &Key,
+    full_up_to: u32,
+    wants_context: bool,
+) -> Local {
+    let Some(owned) = cx.partitions.owned(partition) else {
+        return Local::Answer(ReadAnswer::Refused(Nack::NotOwner), Seq(0));
+    };
+    if cx.queues.parked.blocks(key.token) {
+        return Local::Blocked;
+    }
+    if full_up_to == 0
+        && owned.is_ready()
+        && let Some(dot) = cx.table.plain_event(key)
+    {
+        // No value is wanted, so skip the disk read.
+        let object = owned.filled(key.token, Object::of_event(dot));
+        return Local::Answer(ReadAnswer::Object(object), owned.newest());
+    }
+    let (lookup, depends_on) = cx.table.get(key);
+    let mut stored = match lookup {
+        Lookup::Found(object) => object,
+        Lookup::Absent => Object::default(),
+        Lookup::Unknown => {
+            sometimes!("a damaged record was answered as unknown");
+            cx.repairs.add_corrupt(cx.now.mono, key.token, Some(key));
+            return Local::Answer(ReadAnswer::Unknown(Object::default()), Seq(0));
+        }
+        Lookup::Cold => {
+            cx.queues.parked.await_record(key.token);
             return Local::Blocked;
         }
-        if full_up_to == 0
-            && owned.is_ready()
-            && let Some(dot) = step.table.plain_event(key)
-        {
-            // No value is wanted, so skip the disk read.
-            let object = owned.filled(key.token, Object::of_event(dot));
-            return Local::Answer(ReadAnswer::Object(object), owned.newest());
+    };
+    if !owned.is_ready() {
+        return Local::Answer(ReadAnswer::Unknown(owned.filled(key.token, stored)), depends_on);
+    }
+    if !wants_context && stored.entries.len() == 1 {
+        return Local::Answer(ReadAnswer::Object(stored), depends_on);
+    }
+    if full_up_to == 0 {
+        stored.entries.iter_mut().for_each(Entry::leave_out_value);
+    }
+    let bytes: usize = stored.entries.iter().map(|entry| entry.payload.len()).sum();
+    let answer = if u32::try_from(bytes).is_ok_and(|bytes| bytes <= full_up_to) {
+        ReadAnswer::Object(owned.filled(key.token, stored))
+    } else {
+        ReadAnswer::Digest(digest(stored.dots()))
+    };
+    Local::Answer(answer, depends_on)
+}
+
+/// Whether these items may be merged here now.
+fn check_merge<T: Table>(
+    cx: &mut Context<'_, T>,
+    partition: PartitionId,
+    items: &[ReplicaItem],
+    cause: Cause,
+) -> Result<(), Nack> {
+    let layout = cx.view.layout().ok_or(Nack::NotOwner)?;
+    let owned = cx.partitions.owned(partition).ok_or(Nack::NotOwner)?;
+    if items.iter().any(|item| item.key.token.partition(layout.partitions) != partition) {
+        return Err(Nack::NotOwner);
+    }
+    if cx.table.undurable_bytes() > REPLICATED_BYTES_MAX {
+        return Err(Nack::Overloaded);
+    }
+    let is_for_deletes = |item: &ReplicaItem| {
+        item.object.entries.iter().all(|entry| is_log_of_deletes(&item.key, &entry.payload))
+    };
+    if items.iter().all(is_for_deletes) {
+        return Ok(());
+    }
+    // A delete may leave siblings, which bring nothing new to a replica that has seen them.
+    let is_new = |dot| cause != Cause::Write || !owned.clock().contains(dot);
+    if cx.table.is_full() && items.iter().any(|item| item.object.dots().any(is_new)) {
+        sometimes!("a full disk refused what another replica sent");
+        return Err(Nack::DiskFull);
+    }
+    // Memory grows with the keys, so a key that is here may change, for example in its expiry.
+    if cx.table.is_out_of_memory() && items.iter().any(|item| adds_key(cx.table, item)) {
+        return Err(Nack::Overloaded);
+    }
+    Ok(())
+}
+
+fn stored_objects<T: Table>(
+    cx: &mut Context<'_, T>,
+    partition: PartitionId,
+    items: &[ReplicaItem],
+    repair: Option<NodeId>,
+) -> Stored {
+    let is_alone = cx.view.replica_set(partition).is_some_and(|replica_set| replica_set.len() == 1);
+    let mut objects = Vec::with_capacity(items.len());
+    let mut newest = Seq(0);
+    for (index, item) in items.iter().enumerate() {
+        if cx.queues.parked.blocks(item.key.token) {
+            return Stored::Blocked(index);
         }
-        let (lookup, depends_on) = step.table.get(key);
-        let mut stored = match lookup {
-            Lookup::Found(object) => object,
-            Lookup::Absent => Object::default(),
+        let plain = cx.table.plain_event(&item.key);
+        if let Some(dot) = plain.filter(|&dot| item.object.supersedes(dot)) {
+            // A value that is about to be replaced need not be read.
+            objects.push(Some(Object::of_event(dot)));
+            continue;
+        }
+        let (lookup, depends_on) = cx.table.get(&item.key);
+        newest = newest.max(depends_on);
+        match lookup {
+            Lookup::Found(_) if repair.is_some() && planted(Bug::ReadRepairDowngrades) => {
+                objects.push(None);
+            }
+            Lookup::Found(object) => objects.push(Some(object)),
+            Lookup::Absent => objects.push(Some(Object::default())),
+            Lookup::Unknown
+                if is_alone
+                    || repair.is_some_and(|of| may_replace_corrupt(cx, of, partition, item)) =>
+            {
+                objects.push(None);
+            }
             Lookup::Unknown => {
-                sometimes!("a damaged record was answered as unknown");
-                self.note_damaged(step.now.mono, key);
-                return Local::Answer(ReadAnswer::Unknown(Object::default()), Seq(0));
+                cx.repairs.add_corrupt(cx.now.mono, item.key.token, Some(&item.key));
+                return Stored::Damaged;
             }
             Lookup::Cold => {
-                self.queues.parked.await_record(key.token);
-                return Local::Blocked;
-            }
-        };
-        if !owned.is_ready() {
-            return Local::Answer(ReadAnswer::Unknown(owned.filled(key.token, stored)), depends_on);
-        }
-        if !wants_context && stored.entries.len() == 1 {
-            return Local::Answer(ReadAnswer::Object(stored), depends_on);
-        }
-        if full_up_to == 0 {
-            stored.entries.iter_mut().for_each(Entry::leave_out_value);
-        }
-        let bytes: usize = stored.entries.iter().map(|entry| entry.payload.len()).sum();
-        let answer = if u32::try_from(bytes).is_ok_and(|bytes| bytes <= full_up_to) {
-            ReadAnswer::Object(owned.filled(key.token, stored))
-        } else {
-            ReadAnswer::Digest(digest(stored.dots()))
-        };
-        Local::Answer(answer, depends_on)
-    }
-
-    /// Whether these items may be merged here now.
-    fn accepts<T: Table>(
-        &self,
-        step: &mut StepContext<'_, T>,
-        partition: PartitionId,
-        items: &[ReplicaItem],
-        cause: Cause,
-    ) -> Result<(), Nack> {
-        let layout = self.layout().ok_or(Nack::NotOwner)?;
-        let owned = self.partitions.owned(partition).ok_or(Nack::NotOwner)?;
-        if items.iter().any(|item| item.key.token.partition(layout.partitions) != partition) {
-            return Err(Nack::NotOwner);
-        }
-        if step.table.undurable_bytes() > REPLICATED_BYTES_MAX {
-            return Err(Nack::Overloaded);
-        }
-        let is_for_deletes = |item: &ReplicaItem| {
-            item.object.entries.iter().all(|entry| is_log_of_deletes(&item.key, &entry.payload))
-        };
-        if items.iter().all(is_for_deletes) {
-            return Ok(());
-        }
-        // A delete may leave siblings, which bring nothing new to a replica that has seen them.
-        let is_new = |dot| cause != Cause::Write || !owned.clock().contains(dot);
-        if step.table.is_full() && items.iter().any(|item| item.object.dots().any(is_new)) {
-            sometimes!("a full disk refused what another replica sent");
-            return Err(Nack::DiskFull);
-        }
-        // Memory grows with the keys, so a key that is here may change, for example in its expiry.
-        if step.table.is_out_of_memory() && items.iter().any(|item| adds_key(step.table, item)) {
-            return Err(Nack::Overloaded);
-        }
-        Ok(())
-    }
-
-    fn stored<T: Table>(
-        &mut self,
-        step: &mut StepContext<'_, T>,
-        partition: PartitionId,
-        items: &[ReplicaItem],
-        repair: Option<NodeId>,
-    ) -> Stored {
-        let is_alone =
-            self.replica_set(partition).is_some_and(|replica_set| replica_set.len() == 1);
-        let mut objects = Vec::with_capacity(items.len());
-        let mut newest = Seq(0);
-        for (index, item) in items.iter().enumerate() {
-            if self.queues.parked.blocks(item.key.token) {
+                cx.queues.parked.await_record(item.key.token);
                 return Stored::Blocked(index);
             }
-            let plain = step.table.plain_event(&item.key);
-            if let Some(dot) = plain.filter(|&dot| item.object.supersedes(dot)) {
-                // A value that is about to be replaced need not be read.
-                objects.push(Some(Object::of_event(dot)));
-                continue;
-            }
-            let (lookup, depends_on) = step.table.get(&item.key);
-            newest = newest.max(depends_on);
-            match lookup {
-                Lookup::Found(_) if repair.is_some() && planted(Bug::ReadRepairDowngrades) => {
-                    objects.push(None);
-                }
-                Lookup::Found(object) => objects.push(Some(object)),
-                Lookup::Absent => objects.push(Some(Object::default())),
-                Lookup::Unknown
-                    if is_alone || repair.is_some_and(|of| self.heals(of, partition, item)) =>
-                {
-                    objects.push(None);
-                }
-                Lookup::Unknown => {
-                    self.note_damaged(step.now.mono, &item.key);
-                    return Stored::Damaged;
-                }
-                Lookup::Cold => {
-                    self.queues.parked.await_record(item.key.token);
-                    return Stored::Blocked(index);
-                }
-            }
         }
-        Stored::All(objects, newest)
     }
+    Stored::All(objects, newest)
+}
 
-    /// Whether an object merged from all other replicas may replace a corrupt record. Afterwards
-    /// this replica claims everything that its clock covers for the key. So either the others were
-    /// asked after the loss, as in this replica's own repairs, or their context must cover the
-    /// clock, because a delayed repair may predate a write and another loss.
-    fn heals(&self, from: NodeId, partition: PartitionId, item: &ReplicaItem) -> bool {
-        let owned = self.partitions.owned(partition).expect("it was accepted as owned");
-        Some(from) == self.me() || owned.clock().is_within(&item.object.ctx)
-    }
+/// Whether an object merged from all other replicas may replace a corrupt record. Afterwards
+/// this replica claims everything that its clock covers for the key. So either the others were
+/// asked after the loss, as in this replica's own repairs, or their context must cover the
+/// clock, because a delayed repair may predate a write and another loss.
+fn may_replace_corrupt<T: Table>(
+    cx: &Context<'_, T>,
+    from: NodeId,
+    partition: PartitionId,
+    item: &ReplicaItem,
+) -> bool {
+    let owned = cx.partitions.owned(partition).expect("it was accepted as owned");
+    Some(from) == cx.view.me() || owned.clock().is_within(&item.object.ctx)
+}
 
-    fn acknowledge<T: Table>(
-        &mut self,
-        step: &mut StepContext<'_, T>,
-        to: NodeId,
-        call: super::CallId,
-        depends_on: Seq,
-        refusal: Option<Nack>,
-    ) {
-        self.send(step, depends_on, to, Message::ReplicateAck { call, refusal });
-    }
+fn acknowledge<T: Table>(
+    cx: &mut Context<'_, T>,
+    to: NodeId,
+    call: super::CallId,
+    depends_on: Seq,
+    refusal: Option<Nack>,
+) {
+    cx.send(depends_on, to, Message::ReplicateAck { call, refusal });
+}
 
-    /// Tells the sender of a request that it was refused. Responses are dropped.
-    pub(super) fn refuse_message<T: Table>(
-        &mut self,
-        step: &mut StepContext<'_, T>,
-        from: NodeId,
-        message: &Message,
-        why: Nack,
-    ) {
-        let answer = match *message {
-            Message::Forward { call, .. } => {
-                let reply = Box::new(Reply::Fault(self.fault_of(why)));
-                Message::ForwardReply { call, reply }
-            }
-            Message::Replicate { call, .. }
-            | Message::ReplicateBatch { call, .. }
-            | Message::Hint { call, .. } => Message::ReplicateAck { call, refusal: Some(why) },
-            Message::Read { call, .. } => {
-                Message::ReadReply { call, answer: ReadAnswer::Refused(why), witness: None }
-            }
-            Message::Page { call, .. } => {
-                let (items, known) = (Vec::new(), PartitionClock::new());
-                Message::PageReply { call, items, known, next: None, refusal: Some(why) }
-            }
-            Message::Count { call, .. } => Message::CountReply { call, count: None, events: 0 },
-            Message::Outcome { call, .. } => {
-                Message::OutcomeReply { call, answer: Recollection::Unsure }
-            }
-            Message::Explain { call, .. } => {
-                Message::ExplainReply { call, holding: Holding::Unknown }
-            }
-            Message::Verify { call, .. } => Message::VerifyReply { call, clock: None, equal_ms: 0 },
-            Message::Hold { call, partition, .. } => {
-                Message::Held { call, partition, refusal: Some(self.fault_of(why)) }
-            }
-            Message::Apply { .. }
-            | Message::Consensus(_)
-            | Message::Release { .. }
-            | Message::ClockSummary { .. }
-            | Message::Search(_)
-            | Message::CompareKeys { .. }
-            | Message::ForwardReply { .. }
-            | Message::ReplicateAck { .. }
-            | Message::ReadReply { .. }
-            | Message::PageReply { .. }
-            | Message::CountReply { .. }
-            | Message::ExplainReply { .. }
-            | Message::VerifyReply { .. }
-            | Message::OutcomeReply { .. }
-            | Message::Held { .. }
-            | Message::Ring(_)
-            | Message::Applied { .. } => return,
-        };
-        self.send(step, Seq(0), from, answer);
-    }
+/// Tells the sender of a request that it was refused. Responses are dropped.
+pub(super) fn refuse_message<T: Table>(
+    cx: &mut Context<'_, T>,
+    from: NodeId,
+    message: &Message,
+    why: Nack,
+) {
+    let answer = match *message {
+        Message::Forward { call, .. } => {
+            let reply = Box::new(Reply::Fault(cx.view.fault_of(why)));
+            Message::ForwardReply { call, reply }
+        }
+        Message::Replicate { call, .. }
+        | Message::ReplicateBatch { call, .. }
+        | Message::Hint { call, .. } => Message::ReplicateAck { call, refusal: Some(why) },
+        Message::Read { call, .. } => {
+            Message::ReadReply { call, answer: ReadAnswer::Refused(why), witness: None }
+        }
+        Message::Page { call, .. } => {
+            let (items, known) = (Vec::new(), PartitionClock::new());
+            Message::PageReply { call, items, known, next: None, refusal: Some(why) }
+        }
+        Message::Count { call, .. } => Message::CountReply { call, count: None, events: 0 },
+        Message::Outcome { call, .. } => {
+            Message::OutcomeReply { call, answer: Recollection::Unsure }
+        }
+        Message::Explain { call, .. } => Message::ExplainReply { call, holding: Holding::Unknown },
+        Message::Verify { call, .. } => Message::VerifyReply { call, clock: None, equal_ms: 0 },
+        Message::Hold { call, partition, .. } => {
+            Message::Held { call, partition, refusal: Some(cx.view.fault_of(why)) }
+        }
+        Message::Apply { .. }
+        | Message::Consensus(_)
+        | Message::Release { .. }
+        | Message::ClockSummary { .. }
+        | Message::Search(_)
+        | Message::CompareKeys { .. }
+        | Message::ForwardReply { .. }
+        | Message::ReplicateAck { .. }
+        | Message::ReadReply { .. }
+        | Message::PageReply { .. }
+        | Message::CountReply { .. }
+        | Message::ExplainReply { .. }
+        | Message::VerifyReply { .. }
+        | Message::OutcomeReply { .. }
+        | Message::Held { .. }
+        | Message::Ring(_)
+        | Message::Applied { .. } => return,
+    };
+    cx.send(Seq(0), from, answer);
 }
 
 /// The first 16 bytes of SHA-256 over sorted dots: actor, number, little-endian.

@@ -19,7 +19,7 @@ use crate::shard::admin::contents::replace_value_by_digest;
 use crate::shard::message::{CallId, Message, Nack, PageOf};
 use crate::shard::partition::Partition;
 use crate::shard::table::{IndexEntry, Lookup};
-use crate::shard::{ACCEPTOR_BUCKET, HINT_BUCKET, REFUSED_BUCKET, Seq, Shard, StepContext, Table};
+use crate::shard::{ACCEPTOR_BUCKET, Context, HINT_BUCKET, REFUSED_BUCKET, Seq, Table};
 use crate::time::Mono;
 
 /// Index entries fetched at a time.
@@ -103,30 +103,78 @@ enum Slice {
     Damaged,
 }
 
-impl Shard {
+fn is_still_owned<T: Table>(cx: &Context<'_, T>, page: &Page) -> bool {
+    cx.partitions.owned(page.partition).is_some_and(|owned| owned.since == page.since)
+}
+
+/// Decides how a page treats a corrupt record. It is omitted if this is the only replica, if
+/// the page is for a key comparison that will treat it as missing, or if no other replica holds
+/// the key. Otherwise the page fails, so that a replica that may still hold the value answers
+/// instead.
+fn on_corrupt_record<T: Table>(
+    cx: &Context<'_, T>,
+    page: &Page,
+    token: Token,
+) -> Result<Slot, Damaged> {
+    let is_alone =
+        cx.view.replica_set(page.partition).is_some_and(|replica_set| replica_set.len() == 1);
+    let is_for_itself = page.filter.of == PageOf::Replica && Some(page.from) == cx.view.me();
+    let has_forgotten = cx.partitions.owned(page.partition).is_some_and(Partition::has_forgotten);
+    let is_left_out = is_alone
+        || is_for_itself
+        || page.filter.of == PageOf::Remains && has_forgotten
+        || page.filter.of == PageOf::Token
+        || cx.partitions.unclaimed.contains(&token);
+    if is_left_out { Ok(Slot::Read(None)) } else { Err(Damaged) }
+}
+
+fn answer_page<T: Table>(
+    cx: &mut Context<'_, T>,
+    to: NodeId,
+    call: CallId,
+    answer: Result<(Page, Option<Token>), Nack>,
+) {
+    let (items, known, next, refusal, depends_on) = match answer {
+        Ok((page, next)) => (page.items, page.known, next, None, page.depends_on),
+        Err(why) => (Vec::new(), PartitionClock::new(), None, Some(why), Seq(0)),
+    };
+    cx.send(depends_on, to, Message::PageReply { call, items, known, next, refusal });
+}
+
+impl Pages {
+    /// Whether any page is runnable.
+    pub(in crate::shard) fn has_work(&self) -> bool {
+        !self.ready.is_empty()
+    }
+
+    /// Number of pages in progress.
+    pub(in crate::shard) fn len(&self) -> usize {
+        self.jobs.len()
+    }
+
     /// Begins to read a page.
     pub(in crate::shard) fn on_page<T: Table>(
         &mut self,
-        step: &mut StepContext<'_, T>,
+        cx: &mut Context<'_, T>,
         from: NodeId,
         message: Message,
     ) {
-        self.serve_page(step, from, message, false);
+        self.serve_page(cx, from, message, false);
     }
 
     /// Begins to read a page with a digest in place of each value.
     pub(in crate::shard) fn begin_digests<T: Table>(
         &mut self,
-        step: &mut StepContext<'_, T>,
+        cx: &mut Context<'_, T>,
         from: NodeId,
         message: Message,
     ) {
-        self.serve_page(step, from, message, true);
+        self.serve_page(cx, from, message, true);
     }
 
     fn serve_page<T: Table>(
         &mut self,
-        step: &mut StepContext<'_, T>,
+        cx: &mut Context<'_, T>,
         from: NodeId,
         message: Message,
         digests: bool,
@@ -134,16 +182,15 @@ impl Shard {
         let Message::Page { call, partition, scan, of, left_ms } = message else {
             unreachable!("the caller matched a Page");
         };
-        if let Err(why) = self.begin_page(step, from, call, partition, scan, (of, digests), left_ms)
-        {
-            self.answer_page(step, from, call, Err(why));
+        if let Err(why) = self.begin_page(cx, from, call, partition, scan, (of, digests), left_ms) {
+            answer_page(cx, from, call, Err(why));
         }
     }
 
     #[expect(clippy::too_many_arguments, reason = "the fields of the question")]
     fn begin_page<T: Table>(
         &mut self,
-        step: &mut StepContext<'_, T>,
+        cx: &mut Context<'_, T>,
         from: NodeId,
         call: CallId,
         partition: PartitionId,
@@ -151,10 +198,10 @@ impl Shard {
         (of, digests): (PageOf, bool),
         left_ms: u32,
     ) -> Result<(), Nack> {
-        let layout = self.layout().ok_or(Nack::NotOwner)?;
+        let layout = cx.view.layout().ok_or(Nack::NotOwner)?;
         let (first, last) = partition.tokens(layout.partitions);
-        let owned = self.partitions.owned(partition).ok_or(Nack::NotOwner)?;
-        let is_for_itself = of == PageOf::Replica && Some(from) == self.me();
+        let owned = cx.partitions.owned(partition).ok_or(Nack::NotOwner)?;
+        let is_for_itself = of == PageOf::Replica && Some(from) == cx.view.me();
         let last = if of == PageOf::Token { scan.cursor } else { last };
         let says_what_is_left =
             of == PageOf::Token || of == PageOf::Remains && owned.has_forgotten();
@@ -163,7 +210,7 @@ impl Shard {
         }
         let claims = owned.is_ready() || is_for_itself;
         let known = if claims { owned.clock().clone() } else { PartitionClock::new() };
-        if self.pages.jobs.len() >= PAGES_MAX {
+        if self.jobs.len() >= PAGES_MAX {
             return Err(Nack::Overloaded);
         }
         let limit = usize::try_from(scan.limit).unwrap_or(usize::MAX).clamp(1, PAGE_KEYS_MAX);
@@ -173,7 +220,7 @@ impl Shard {
             call,
             partition,
             since: owned.since,
-            deadline: step.now.mono.plus_ms(u64::from(left_ms)),
+            deadline: cx.now.mono.plus_ms(u64::from(left_ms)),
             limit,
             cursor: scan.cursor.max(first),
             last,
@@ -185,43 +232,30 @@ impl Shard {
             bytes: 0,
             looked_at: 0,
         };
-        self.pages.next += 1;
-        let id = self.pages.next;
-        self.pages.jobs.insert(id, page);
-        self.pages.ready.push_back(id);
+        self.next += 1;
+        let id = self.next;
+        self.jobs.insert(id, page);
+        self.ready.push_back(id);
         // Most pages in a large ring are short, so try to answer in this step.
         let mut left = FIRST_RECORDS;
-        self.work_on_page(step, &mut left);
+        self.work_on_page(cx, &mut left);
         Ok(())
     }
 
     /// Runs one slice of the pages in progress.
-    pub(in crate::shard) fn work_on_pages<T: Table>(
-        &mut self,
-        step: &mut StepContext<'_, T>,
-        records: u32,
-    ) {
+    pub(in crate::shard) fn work<T: Table>(&mut self, cx: &mut Context<'_, T>, records: u32) {
         let mut left = usize::try_from(records).unwrap_or(usize::MAX);
-        while left > 0 && !self.pages.ready.is_empty() {
-            self.work_on_page(step, &mut left);
+        while left > 0 && !self.ready.is_empty() {
+            self.work_on_page(cx, &mut left);
         }
     }
 
-    /// Whether any page is runnable.
-    pub(in crate::shard) fn has_pages(&self) -> bool {
-        !self.pages.ready.is_empty()
-    }
-
     /// Lets waiting pages read a record in the step in which it arrived from disk.
-    pub(in crate::shard) fn read_fetched<T: Table>(
-        &mut self,
-        step: &mut StepContext<'_, T>,
-        token: Token,
-    ) {
-        for id in self.pages.cold.remove(&token).unwrap_or_default() {
-            let Some(mut page) = self.pages.jobs.remove(&id) else { continue };
-            if !self.is_still_owned(&page) {
-                self.answer_page(step, page.from, page.call, Err(Nack::NotOwner));
+    pub(in crate::shard) fn on_fetched<T: Table>(&mut self, cx: &mut Context<'_, T>, token: Token) {
+        for id in self.cold.remove(&token).unwrap_or_default() {
+            let Some(mut page) = self.jobs.remove(&id) else { continue };
+            if !is_still_owned(cx, &page) {
+                answer_page(cx, page.from, page.call, Err(Nack::NotOwner));
                 continue;
             }
             let was_waiting = page.is_waiting();
@@ -231,45 +265,41 @@ impl Shard {
                 }
             }
             // Keep ring order: read only this token in this step.
-            let read = self.read_ahead(step, &mut page, id, Some(token));
+            let read = self.read_ahead(cx, &mut page, id, Some(token));
             let goes_on = was_waiting && !page.is_waiting();
-            self.pages.jobs.insert(id, page);
+            self.jobs.insert(id, page);
             if read.is_err() {
-                self.end_page(step, id, Err(Nack::Rebuilding));
+                self.finish_page(cx, id, Err(Nack::Rebuilding));
             } else if goes_on {
-                self.pages.ready.push_back(id);
+                self.ready.push_back(id);
             }
         }
     }
 
     /// Runs the next runnable page.
-    fn work_on_page<T: Table>(&mut self, step: &mut StepContext<'_, T>, left: &mut usize) {
-        let Some(id) = self.pages.ready.pop_front() else { return };
-        let Some(mut page) = self.pages.jobs.remove(&id) else { return };
+    fn work_on_page<T: Table>(&mut self, cx: &mut Context<'_, T>, left: &mut usize) {
+        let Some(id) = self.ready.pop_front() else { return };
+        let Some(mut page) = self.jobs.remove(&id) else { return };
         *left = left.saturating_sub(1);
-        if page.deadline <= step.now.mono {
+        if page.deadline <= cx.now.mono {
             return;
         }
-        if !self.is_still_owned(&page) {
-            return self.answer_page(step, page.from, page.call, Err(Nack::NotOwner));
+        if !is_still_owned(cx, &page) {
+            return answer_page(cx, page.from, page.call, Err(Nack::NotOwner));
         }
-        let slice = self.slice(step, &mut page, id, left);
-        self.pages.jobs.insert(id, page);
+        let slice = self.slice(cx, &mut page, id, left);
+        self.jobs.insert(id, page);
         match slice {
-            Slice::More => self.pages.ready.push_back(id),
+            Slice::More => self.ready.push_back(id),
             Slice::Cold => {}
-            Slice::Full(next) => self.end_page(step, id, Ok(next)),
-            Slice::Damaged => self.end_page(step, id, Err(Nack::Rebuilding)),
+            Slice::Full(next) => self.finish_page(cx, id, Ok(next)),
+            Slice::Damaged => self.finish_page(cx, id, Err(Nack::Rebuilding)),
         }
-    }
-
-    fn is_still_owned(&self, page: &Page) -> bool {
-        self.partitions.owned(page.partition).is_some_and(|owned| owned.since == page.since)
     }
 
     fn slice<T: Table>(
         &mut self,
-        step: &mut StepContext<'_, T>,
+        cx: &mut Context<'_, T>,
         page: &mut Page,
         id: u64,
         left: &mut usize,
@@ -279,11 +309,11 @@ impl Shard {
                 if page.is_full() {
                     return Slice::Full(Some(page.cursor));
                 }
-                if !page.look_ahead(step.table) {
+                if !page.look_ahead(cx.table) {
                     return Slice::Full(None);
                 }
             }
-            if self.read_ahead(step, page, id, None).is_err() {
+            if self.read_ahead(cx, page, id, None).is_err() {
                 return Slice::Damaged;
             }
             let before = page.looked_at;
@@ -302,7 +332,7 @@ impl Shard {
     /// Reads the first few records ahead, or only those of a token.
     fn read_ahead<T: Table>(
         &mut self,
-        step: &mut StepContext<'_, T>,
+        cx: &mut Context<'_, T>,
         page: &mut Page,
         id: u64,
         only: Option<Token>,
@@ -316,28 +346,28 @@ impl Shard {
                 index += 1;
                 continue;
             }
-            let (read, depends_on) = step.table.read(entry);
+            let (read, depends_on) = cx.table.read(entry);
             page.depends_on = page.depends_on.max(depends_on);
             let slot = match read {
                 Some((_, Lookup::Cold)) => {
-                    let waiting = self.pages.cold.entry(token).or_default();
+                    let waiting = self.cold.entry(token).or_default();
                     if waiting.last() != Some(&id) {
                         waiting.push(id);
                     }
                     Slot::Cold
                 }
                 Some((key, Lookup::Found(stored))) => {
-                    let owned = self.partitions.owned(page.partition).expect("it stays owned");
+                    let owned = cx.partitions.owned(page.partition).expect("it stays owned");
                     let wanted = page.filter.takes(&key, &stored);
                     Slot::Read(wanted.then(|| (key, page.filter.cut(owned, token, stored))))
                 }
                 Some((_, Lookup::Absent)) => Slot::Read(None),
-                Some((_, Lookup::Unknown)) => self.damaged(page, token)?,
-                None if again == Some(token) => self.damaged(page, token)?,
+                Some((_, Lookup::Unknown)) => on_corrupt_record(cx, page, token)?,
+                None if again == Some(token) => on_corrupt_record(cx, page, token)?,
                 None => {
                     // The record was replaced after the index lookup.
                     again = Some(token);
-                    page.look_again(step.table, token);
+                    page.look_again(cx.table, token);
                     index = 0;
                     continue;
                 }
@@ -348,54 +378,15 @@ impl Shard {
         Ok(())
     }
 
-    /// Decides how a page treats a corrupt record. It is omitted if this is the only replica, if
-    /// the page is for a key comparison that will treat it as missing, or if no other replica holds
-    /// the key. Otherwise the page fails, so that a replica that may still hold the value answers
-    /// instead.
-    fn damaged(&self, page: &Page, token: Token) -> Result<Slot, Damaged> {
-        let is_alone =
-            self.replica_set(page.partition).is_some_and(|replica_set| replica_set.len() == 1);
-        let is_for_itself = page.filter.of == PageOf::Replica && Some(page.from) == self.me();
-        let has_forgotten =
-            self.partitions.owned(page.partition).is_some_and(Partition::has_forgotten);
-        let is_left_out = is_alone
-            || is_for_itself
-            || page.filter.of == PageOf::Remains && has_forgotten
-            || page.filter.of == PageOf::Token
-            || self.partitions.unclaimed.contains(&token);
-        if is_left_out { Ok(Slot::Read(None)) } else { Err(Damaged) }
-    }
-
-    fn end_page<T: Table>(
+    fn finish_page<T: Table>(
         &mut self,
-        step: &mut StepContext<'_, T>,
+        cx: &mut Context<'_, T>,
         id: u64,
         end: Result<Option<Token>, Nack>,
     ) {
-        let page = self.pages.jobs.remove(&id).expect("a page that ends is under way");
+        let page = self.jobs.remove(&id).expect("a page that ends is under way");
         let (from, call) = (page.from, page.call);
-        self.answer_page(step, from, call, end.map(|next| (page, next)));
-    }
-
-    fn answer_page<T: Table>(
-        &mut self,
-        step: &mut StepContext<'_, T>,
-        to: NodeId,
-        call: CallId,
-        answer: Result<(Page, Option<Token>), Nack>,
-    ) {
-        let (items, known, next, refusal, depends_on) = match answer {
-            Ok((page, next)) => (page.items, page.known, next, None, page.depends_on),
-            Err(why) => (Vec::new(), PartitionClock::new(), None, Some(why), Seq(0)),
-        };
-        self.send(step, depends_on, to, Message::PageReply { call, items, known, next, refusal });
-    }
-}
-
-impl Pages {
-    /// Number of pages in progress.
-    pub(in crate::shard) fn len(&self) -> usize {
-        self.jobs.len()
+        answer_page(cx, from, call, end.map(|next| (page, next)));
     }
 }
 

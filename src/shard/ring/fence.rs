@@ -6,21 +6,18 @@
 //! outdated replicas once one of them has moved on. Requests from an earlier epoch are served: a
 //! merge is always safe, and the reply holds up their sender.
 
-use std::collections::VecDeque;
-use std::mem;
-
-use super::RingMessage;
+use super::{Ring, RingMessage};
 use crate::causality::NodeId;
 use crate::limits::{FENCED_MESSAGES_MAX, FENCED_WAIT_MS};
 use crate::marks::sometimes;
 use crate::planted::{Bug, planted};
 use crate::shard::message::{Message, Nack};
-use crate::shard::{Shard, StepContext, Table};
+use crate::shard::{Context, Table, replica};
 use crate::time::Mono;
 
 /// The messages that wait for a view, in the order of their arrival.
 #[derive(Debug, Default)]
-pub(super) struct Fence(VecDeque<Held>);
+pub(super) struct Fence(Vec<Held>);
 
 #[derive(Debug)]
 struct Held {
@@ -36,12 +33,12 @@ impl Fence {
     }
 }
 
-impl Shard {
+impl Ring {
     /// Returns a message without its envelope if it may be handled now.
     #[inline]
     pub(in crate::shard) fn pass_fence<T: Table>(
         &mut self,
-        step: &mut StepContext<'_, T>,
+        cx: &mut Context<'_, T>,
         from: NodeId,
         message: Message,
     ) -> Option<Message> {
@@ -51,65 +48,68 @@ impl Shard {
             } else {
                 (0, message)
             };
-        let own = self.ring_epoch();
+        let own = cx.view.ring_epoch();
         if epoch == own || planted(Bug::NoFence) {
             return Some(message);
         }
         if epoch < own {
             // What a removed member still had, or has in flight, must not come back.
-            let is_member = self.layout().is_some_and(|layout| layout.roles.contains_key(&from));
-            return (is_member || self.me() == Some(from)).then_some(message);
+            let is_member = cx.view.layout().is_some_and(|layout| layout.roles.contains_key(&from));
+            return (is_member || cx.view.me() == Some(from)).then_some(message);
         }
         sometimes!("a message waited for the layout of its sender");
-        let held = Held { from, epoch, message, since: step.now.mono };
-        if self.ring.fence.0.len() >= FENCED_MESSAGES_MAX && self.me() != Some(from) {
-            self.turn_away(step, held);
-        } else {
-            self.ring.fence.0.push_back(held);
-            self.ring.touch();
+        if self.fence.0.len() >= FENCED_MESSAGES_MAX && cx.view.me() != Some(from) {
+            return reject(cx, from, message);
         }
+        self.fence.0.push(Held { from, epoch, message, since: cx.now.mono });
+        self.touch();
         None
     }
 
-    /// Handles the messages whose epoch this shard has reached.
-    pub(in crate::shard) fn release_fenced<T: Table>(&mut self, step: &mut StepContext<'_, T>) {
-        for held in mem::take(&mut self.ring.fence.0) {
-            if held.epoch > self.ring_epoch() {
-                self.ring.fence.0.push_back(held);
-                continue;
-            }
-            let Held { from, epoch, mut message, since } = held;
+    /// Takes the messages whose epoch this shard has reached.
+    pub(in crate::shard) fn release_fenced<T: Table>(
+        &mut self,
+        cx: &Context<'_, T>,
+    ) -> Vec<(NodeId, Message)> {
+        let release = |Held { from, epoch, mut message, since }| {
             if let Some(left_ms) = message.left_ms() {
-                let waited_ms = u32::try_from(step.now.mono.ms_since(since)).unwrap_or(u32::MAX);
+                let waited_ms = u32::try_from(cx.now.mono.ms_since(since)).unwrap_or(u32::MAX);
                 message.set_left_ms(left_ms.saturating_sub(waited_ms));
             }
-            self.on_peer(step, from, message.fenced(epoch));
-        }
+            (from, message.fenced(epoch))
+        };
+        self.fence
+            .0
+            .extract_if(.., |held| held.epoch <= cx.view.ring_epoch())
+            .map(release)
+            .collect()
     }
 
-    /// Gives up on messages that have waited too long. Those of this node's other shards stay:
+    /// Takes the messages that have waited too long. Those of this node's other shards stay:
     /// batches rely on them, and the view that they wait for is on its way.
-    pub(super) fn expire_fenced<T: Table>(&mut self, step: &mut StepContext<'_, T>) {
-        for held in mem::take(&mut self.ring.fence.0) {
-            let is_own = self.me().is_none_or(|me| me == held.from);
-            if is_own || step.now.mono < held.since.plus_ms(FENCED_WAIT_MS) {
-                self.ring.fence.0.push_back(held);
-            } else {
-                self.turn_away(step, held);
-            }
-        }
+    pub(in crate::shard) fn expire_fenced<T: Table>(
+        &mut self,
+        cx: &Context<'_, T>,
+    ) -> Vec<(NodeId, Message)> {
+        let is_expired = |held: &mut Held| {
+            cx.view.me().is_some_and(|me| me != held.from)
+                && cx.now.mono >= held.since.plus_ms(FENCED_WAIT_MS)
+        };
+        self.fence.0.extract_if(.., is_expired).map(|held| (held.from, held.message)).collect()
     }
+}
 
-    /// Drops a message as the network might. The outcome of a forwarded write counts towards no
-    /// quorum here, so it is still delivered.
-    ///
-    /// A forwarded write is not refused: it may be a duplicate of one that was applied.
-    fn turn_away<T: Table>(&mut self, step: &mut StepContext<'_, T>, held: Held) {
-        let Held { from, message, .. } = held;
-        if matches!(message, Message::ForwardReply { .. }) {
-            self.on_message(step, from, message);
-        } else if !matches!(message, Message::Forward { .. }) {
-            self.refuse_message(step, from, &message, Nack::NotOwner);
-        }
+/// Drops a message as the network might. The outcome of a forwarded write counts towards no
+/// quorum here, so it is returned for delivery.
+///
+/// A forwarded write is not refused: it may be a duplicate of one that was applied.
+pub(in crate::shard) fn reject<T: Table>(
+    cx: &mut Context<'_, T>,
+    from: NodeId,
+    message: Message,
+) -> Option<Message> {
+    if !matches!(message, Message::Forward { .. }) {
+        replica::refuse_message(cx, from, &message, Nack::NotOwner);
     }
+    matches!(message, Message::ForwardReply { .. }).then_some(message)
 }

@@ -7,13 +7,15 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::{Coverage, RETRY_MS, RingMessage};
+use super::{Coverage, RETRY_MS, Ring, RingMessage};
 use crate::causality::{Actor, NodeId, PartitionClock};
 use crate::hash::PartitionId;
 use crate::marks::sometimes;
+use crate::shard::anti_entropy::AntiEntropy;
+use crate::shard::batch::locks::BatchLocks;
 use crate::shard::message::Message;
 use crate::shard::partition::Partition;
-use crate::shard::{Seq, Shard, StepContext, Table};
+use crate::shard::{Context, Seq, Table};
 use crate::time::Mono;
 
 /// Partitions whose owners are asked for their clocks in one round.
@@ -67,87 +69,85 @@ impl Coverage {
     }
 }
 
-impl Shard {
-    pub(super) fn handovers_on_time<T: Table>(&mut self, step: &mut StepContext<'_, T>) {
-        let Some(view) = self.view.clone() else { return };
+impl Ring {
+    pub(super) fn advance_handovers<T: Table>(
+        &mut self,
+        cx: &mut Context<'_, T>,
+        locks: &BatchLocks,
+    ) {
+        let Some(view) = cx.view.get() else { return };
         let Some(layout) = view.layout.as_deref() else { return };
         let is_due =
             |owned: &&Partition| owned.is_ready() && layout.must_hand_over(view.me, owned.id());
         let mut open = Vec::new();
-        for owned in self.partitions.iter().filter(is_due) {
-            self.ring.handovers.renew(owned);
-            open.extend((!self.ring.handovers.is_done(owned.id())).then_some(owned.id()));
+        for owned in cx.partitions.iter().filter(is_due) {
+            self.handovers.renew(owned);
+            open.extend((!self.handovers.is_done(owned.id())).then_some(owned.id()));
         }
         let mut asked = 0;
         for id in open {
             // A batch that was admitted before the move may still mint here.
-            let has_begun = self.ring.handovers.open.contains_key(&id);
-            if !has_begun && self.batches.locks.is_writing(id) {
+            let has_begun = self.handovers.open.contains_key(&id);
+            if !has_begun && locks.is_writing(id) {
                 continue;
             }
-            let Some(owned) = self.partitions.owned(id) else { continue };
-            let coverage = self.ring.handovers.open.entry(id);
+            let Some(owned) = cx.partitions.owned(id) else { continue };
+            let coverage = self.handovers.open.entry(id);
             let coverage = coverage.or_insert_with(|| Coverage::of(owned.clock().clone()));
             let owners = layout.row(id);
             let living = owners.iter().filter(|&&node| !layout.is_given_up(node)).count();
             if coverage.covered_by.len() >= living.min(owners.len() / 2 + 1) {
-                self.ring.handovers.open.remove(&id);
-                self.ring.handovers.done.insert(id);
+                self.handovers.open.remove(&id);
+                self.handovers.done.insert(id);
             } else if asked < ASKED_MAX {
-                let nodes = coverage.take_due(owners, step.now.mono);
+                let nodes = coverage.take_due(owners, cx.now.mono);
                 asked += usize::from(!nodes.is_empty());
-                self.ask_for_clocks(step, id, nodes);
+                ask_for_clocks(cx, id, nodes);
             }
-        }
-    }
-
-    pub(super) fn ask_for_clocks<T: Table>(
-        &mut self,
-        step: &mut StepContext<'_, T>,
-        partition: PartitionId,
-        nodes: Vec<NodeId>,
-    ) {
-        for node in nodes {
-            if self.reaches(node) {
-                self.send(step, Seq(0), node, Message::Ring(RingMessage::AskClock { partition }));
-            }
-        }
-    }
-
-    pub(super) fn on_ask_clock<T: Table>(
-        &mut self,
-        step: &mut StepContext<'_, T>,
-        from: NodeId,
-        partition: PartitionId,
-    ) {
-        if let Some(owned) = self.partitions.owned(partition).filter(|owned| owned.is_ready()) {
-            let (clock, depends_on) = (owned.clock().clone(), owned.newest());
-            self.send(
-                step,
-                depends_on,
-                from,
-                Message::Ring(RingMessage::Clock { partition, clock }),
-            );
         }
     }
 
     pub(super) fn on_clock<T: Table>(
         &mut self,
-        step: &mut StepContext<'_, T>,
+        cx: &mut Context<'_, T>,
+        anti_entropy: &mut AntiEntropy,
         from: NodeId,
         partition: PartitionId,
         clock: &PartitionClock,
     ) {
-        if !self.replica_set(partition).is_some_and(|owners| owners.contains(&from)) {
+        if !cx.view.replica_set(partition).is_some_and(|owners| owners.contains(&from)) {
             return;
         }
-        self.ring.touch();
-        self.ring.purges.on_clock(partition, from, clock);
-        if let Some(coverage) = self.ring.handovers.open.get_mut(&partition)
+        self.touch();
+        self.purges.on_clock(partition, from, clock);
+        if let Some(coverage) = self.handovers.open.get_mut(&partition)
             && !coverage.on_clock(from, clock)
         {
             sometimes!("an old owner had writes that a new owner lacked");
-            self.on_clock_summary(step, from, partition, Some(clock), false);
+            anti_entropy.on_clock_summary(cx, from, partition, Some(clock), false);
         }
+    }
+}
+
+pub(super) fn ask_for_clocks<T: Table>(
+    cx: &mut Context<'_, T>,
+    partition: PartitionId,
+    nodes: Vec<NodeId>,
+) {
+    for node in nodes {
+        if cx.view.reaches(node) {
+            cx.send(Seq(0), node, Message::Ring(RingMessage::AskClock { partition }));
+        }
+    }
+}
+
+pub(super) fn on_ask_clock<T: Table>(
+    cx: &mut Context<'_, T>,
+    from: NodeId,
+    partition: PartitionId,
+) {
+    if let Some(owned) = cx.partitions.owned(partition).filter(|owned| owned.is_ready()) {
+        let (clock, depends_on) = (owned.clock().clone(), owned.newest());
+        cx.send(depends_on, from, Message::Ring(RingMessage::Clock { partition, clock }));
     }
 }

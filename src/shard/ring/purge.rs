@@ -9,14 +9,15 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::Coverage;
 use super::handover::ASKED_MAX;
+use super::{Coverage, Ring, handover};
 use crate::causality::{NodeId, Object, PartitionClock};
 use crate::hash::{PartitionId, Token};
 use crate::limits::UNDURABLE_BYTES_MAX;
 use crate::marks::sometimes;
 use crate::planted::{Bug, planted};
-use crate::shard::{HINT_BUCKET, Lookup, Record, Shard, StepContext, Table};
+use crate::shard::ownership::Ownership;
+use crate::shard::{Context, HINT_BUCKET, Lookup, Record, Table};
 
 /// Records that are read at a time.
 const WINDOW: usize = 128;
@@ -61,55 +62,55 @@ impl Purges {
     }
 }
 
-impl Shard {
-    pub(super) fn purges_on_time<T: Table>(&mut self, step: &mut StepContext<'_, T>) {
-        let Some(view) = self.view.clone() else { return };
+impl Ring {
+    pub(super) fn advance_purges<T: Table>(
+        &mut self,
+        cx: &mut Context<'_, T>,
+        ownership: &Ownership,
+    ) {
+        let Some(view) = cx.view.get() else { return };
         let Some(layout) = view.layout.as_deref().filter(|it| it.ring_epoch() > 0) else { return };
-        if !std::mem::replace(&mut self.ring.purges.is_listed, true) {
-            for id in layout.partition_ids().filter(|&id| self.partitions.is_of_this_shard(id)) {
+        if !std::mem::replace(&mut self.purges.is_listed, true) {
+            for id in layout.partition_ids().filter(|&id| cx.partitions.is_of_this_shard(id)) {
                 let is_early = planted(Bug::DroppedTooEarly)
                     && layout.joint_row(id).is_some_and(|it| !it.contains(&view.me));
                 let ((first, last), mut found) = (id.tokens(layout.partitions), Vec::new());
-                if self.partitions.owned(id).is_none() || is_early {
-                    step.table.page(first, last, 1, &mut found);
+                if cx.partitions.owned(id).is_none() || is_early {
+                    cx.table.page(first, last, 1, &mut found);
                 }
                 if !found.is_empty() {
                     let coverage =
-                        Coverage::of(self.ownership.stored_clock(id).without_node(view.me.tag()));
-                    self.ring.purges.leftovers.insert(id, coverage);
+                        Coverage::of(ownership.stored_clock(id).without_node(view.me.tag()));
+                    self.purges.leftovers.insert(id, coverage);
                 }
             }
         }
         let mut due = Vec::new();
-        for (&id, coverage) in &mut self.ring.purges.leftovers {
+        for (&id, coverage) in &mut self.purges.leftovers {
             if due.len() < ASKED_MAX {
-                let nodes = coverage.take_due(layout.row(id), step.now.mono);
+                let nodes = coverage.take_due(layout.row(id), cx.now.mono);
                 due.extend((!nodes.is_empty()).then_some((id, nodes)));
             }
         }
         for (id, nodes) in due {
-            self.ask_for_clocks(step, id, nodes);
+            handover::ask_for_clocks(cx, id, nodes);
         }
-        self.ring.purges.budget = WINDOWS_MAX;
-        self.go_on_purging(step);
+        self.purges.budget = WINDOWS_MAX;
+        self.continue_purge(cx);
     }
 
     /// A record is in memory during this step, perhaps one that is to be deleted.
-    pub(in crate::shard) fn leftover_fetched<T: Table>(
-        &mut self,
-        step: &mut StepContext<'_, T>,
-        token: Token,
-    ) {
-        if self.ring.purges.current.as_mut().is_some_and(|purge| purge.cold.remove(&token)) {
-            self.delete_leftovers(step, (token, token));
-            self.go_on_purging(step);
+    pub(in crate::shard) fn on_fetched<T: Table>(&mut self, cx: &mut Context<'_, T>, token: Token) {
+        if self.purges.current.as_mut().is_some_and(|purge| purge.cold.remove(&token)) {
+            self.delete_leftovers(cx, (token, token));
+            self.continue_purge(cx);
         }
     }
 
-    fn go_on_purging<T: Table>(&mut self, step: &mut StepContext<'_, T>) {
-        let Some(layout) = self.view.as_ref().and_then(|view| view.layout.clone()) else { return };
+    fn continue_purge<T: Table>(&mut self, cx: &mut Context<'_, T>) {
+        let Some(layout) = cx.view.get().and_then(|view| view.layout.clone()) else { return };
         loop {
-            let purges = &mut self.ring.purges;
+            let purges = &mut self.purges;
             if purges.current.is_none() {
                 let mut leftovers = purges.leftovers.iter();
                 let covered =
@@ -119,21 +120,21 @@ impl Shard {
                 purges.current = Some(Purge { partition, from, cold: BTreeSet::new() });
             }
             let Some(purge) = purges.current.as_mut() else { return };
-            let is_busy = step.table.undurable_bytes() > UNDURABLE_BYTES_MAX / 2;
+            let is_busy = cx.table.undurable_bytes() > UNDURABLE_BYTES_MAX / 2;
             if !purge.cold.is_empty() || purges.budget == 0 || is_busy {
-                return self.ring.touch();
+                return self.touch();
             }
             let Some(from) = purge.from else {
                 sometimes!("an old owner deleted a partition");
                 purges.leftovers.remove(&purge.partition);
                 purges.current = None;
-                self.ring.touch();
+                self.touch();
                 continue;
             };
             purges.budget -= 1;
             let (_, last) = purge.partition.tokens(layout.partitions);
-            let reached = self.delete_leftovers(step, (from, last));
-            if let Some(purge) = &mut self.ring.purges.current {
+            let reached = self.delete_leftovers(cx, (from, last));
+            if let Some(purge) = &mut self.purges.current {
                 purge.from = reached.filter(|&token| token < last).map(|token| Token(token.0 + 1));
             }
         }
@@ -142,17 +143,17 @@ impl Shard {
     /// Deletes a window of the records in a range. Returns its last token if more remain.
     fn delete_leftovers<T: Table>(
         &mut self,
-        step: &mut StepContext<'_, T>,
+        cx: &mut Context<'_, T>,
         (from, to): (Token, Token),
     ) -> Option<Token> {
-        let purge = self.ring.purges.current.as_mut()?;
+        let purge = self.purges.current.as_mut()?;
         let mut found = Vec::new();
-        step.table.page(from, to, WINDOW, &mut found);
+        cx.table.page(from, to, WINDOW, &mut found);
         for entry in &found {
-            match step.table.read(entry).0 {
+            match cx.table.read(entry).0 {
                 Some((key, Lookup::Found(_))) if key.bucket != HINT_BUCKET => {
                     let record = Record::without_event(key, purge.partition, Object::default());
-                    self.partitions.store_local(step.table, record);
+                    cx.partitions.store_local(cx.table, record);
                 }
                 Some((_, Lookup::Cold)) => {
                     purge.cold.insert(entry.token);

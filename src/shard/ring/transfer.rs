@@ -11,16 +11,16 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 
 use super::message::{Cursor, Requests, RequestsPage};
-use super::{RETRY_MS, RingMessage};
+use super::{RETRY_MS, Ring, RingMessage};
 use crate::causality::{NodeId, Object};
 use crate::cluster::ring::meets_every_majority;
 use crate::hash::{Key, PartitionId, Token};
 use crate::limits::PAGE_KEYS_MAX;
 use crate::marks::sometimes;
 use crate::planted::{Bug, planted};
-use crate::shard::dedup::requests::{Named, Refusal};
+use crate::shard::dedup::requests::{Refusal, WriteIdentity};
 use crate::shard::message::Message;
-use crate::shard::{REFUSED_BUCKET, Record, Recovered, Seq, Shard, Stamp, StepContext, Table};
+use crate::shard::{Context, REFUSED_BUCKET, Record, Recovered, Seq, ShardView, Stamp, Table};
 use crate::time::Mono;
 
 /// How long a source keeps its sorted list of request ids, in milliseconds.
@@ -80,105 +80,92 @@ impl Transfers {
     }
 }
 
-impl Shard {
+impl Ring {
     /// Whether a partition has yet to be copied from other replicas, after a loss or for a change.
-    pub(in crate::shard) fn needs_transfer(&self, id: PartitionId) -> bool {
-        let (Some(layout), Some(me)) = (self.layout(), self.me()) else { return false };
-        let Some(owned) = self.partitions.owned(id) else { return false };
-        let transfers = &self.ring.transfers;
+    pub(in crate::shard) fn needs_transfer<T: Table>(
+        &self,
+        cx: &Context<'_, T>,
+        id: PartitionId,
+    ) -> bool {
+        let (Some(layout), Some(me)) = (cx.view.layout(), cx.view.me()) else { return false };
+        let Some(owned) = cx.partitions.owned(id) else { return false };
+        let transfers = &self.transfers;
         owned.is_rebuilding()
             || layout.must_receive(me, id)
                 && owned.is_ready()
-                && !self.ownership.is_settling
+                && !cx.partitions.is_settling
                 && !transfers.is_done(id, layout.ring_epoch())
                 && !transfers.fetching.contains_key(&id)
-    }
-
-    /// The replicas to copy a partition from; `None` if too few can be reached.
-    pub(in crate::shard) fn sources(&self, id: PartitionId) -> Option<Vec<NodeId>> {
-        let (row, me) = (self.layout()?.row(id), self.me()?);
-        let mut sources: Vec<NodeId> =
-            row.iter().copied().filter(|&node| node != me && self.reaches(node)).collect();
-        let counts_itself = row.contains(&me) && self.partitions.owned(id)?.is_ready();
-        let mut needed = (meets_every_majority(row.len()) - usize::from(counts_itself)).max(1);
-        if planted(Bug::OneSourceTooFew) && !row.contains(&me) {
-            needed = (needed - 1).max(1);
-            sources.truncate(needed);
-        }
-        // The first source sends the values, so each takes its turn at being first.
-        let first = usize::from(id.0).checked_rem(sources.len())?;
-        sources.rotate_left(first);
-        (sources.len() >= needed).then_some(sources)
     }
 
     /// The keys of a partition have been copied from these sources; their request ids follow.
     pub(in crate::shard) fn on_keys_copied<T: Table>(
         &mut self,
-        step: &mut StepContext<'_, T>,
+        cx: &mut Context<'_, T>,
         id: PartitionId,
         sources: &[NodeId],
     ) {
-        self.ring.touch();
-        if self.layout().is_some_and(crate::cluster::Layout::has_level_2) {
+        self.touch();
+        if cx.view.layout().is_some_and(crate::cluster::Layout::has_level_2) {
             let sources = sources.iter().map(|&node| (node, None)).collect();
-            self.ring.transfers.fetching.insert(id, Fetch { sources, retry_at: step.now.mono });
-            self.ask_for_requests(step, id);
+            self.transfers.fetching.insert(id, Fetch { sources, retry_at: cx.now.mono });
+            self.ask_for_requests(cx, id);
         }
     }
 
     /// Forgets the transfers of the last ring epoch, and deletes their marks.
-    pub(super) fn restart_transfers<T: Table>(&mut self, step: &mut StepContext<'_, T>) {
-        let epoch = self.ring_epoch();
-        let transfers = &mut self.ring.transfers;
+    pub(super) fn restart_transfers<T: Table>(&mut self, cx: &mut Context<'_, T>) {
+        let epoch = cx.view.ring_epoch();
+        let transfers = &mut self.transfers;
         transfers.fetching.clear();
         transfers.index = None;
         let outdated: Vec<_> = transfers.received.extract_if(.., |_, it| *it < epoch).collect();
         for (id, epoch) in outdated {
-            let record = Record::without_event(self.mark_key(id, epoch), id, Object::default());
-            self.partitions.store_local(step.table, record);
+            let record = Record::without_event(mark_key(cx.view, id, epoch), id, Object::default());
+            cx.partitions.store_local(cx.table, record);
         }
     }
 
-    pub(super) fn transfers_on_time<T: Table>(&mut self, step: &mut StepContext<'_, T>) {
-        let now = step.now.mono;
-        self.ring.transfers.index.take_if(|(until, _)| *until <= now);
-        let due = self.ring.transfers.fetching.iter().filter(|(_, fetch)| fetch.retry_at <= now);
+    pub(super) fn advance_transfers<T: Table>(&mut self, cx: &mut Context<'_, T>) {
+        let now = cx.now.mono;
+        self.transfers.index.take_if(|(until, _)| *until <= now);
+        let due = self.transfers.fetching.iter().filter(|(_, fetch)| fetch.retry_at <= now);
         for id in due.map(|(&id, _)| id).collect::<Vec<_>>() {
-            self.ask_for_requests(step, id);
+            self.ask_for_requests(cx, id);
         }
     }
 
     /// Asks every source for its next page. If one is gone, a change copies the partition again.
-    fn ask_for_requests<T: Table>(&mut self, step: &mut StepContext<'_, T>, id: PartitionId) {
-        let Some(mut fetch) = self.ring.transfers.fetching.remove(&id) else { return };
-        if fetch.sources.keys().any(|&node| !self.reaches(node)) {
-            return self.anti_entropy.wake(step.now.mono);
+    fn ask_for_requests<T: Table>(&mut self, cx: &mut Context<'_, T>, id: PartitionId) {
+        let Some(mut fetch) = self.transfers.fetching.remove(&id) else { return };
+        if fetch.sources.keys().any(|&node| !cx.view.reaches(node)) {
+            return cx.repairs.wake(cx.now.mono);
         }
         for (&node, &after) in &fetch.sources {
-            let page = RequestsPage { partition: id, epoch: self.ring_epoch(), after };
-            self.send(step, Seq(0), node, Message::Ring(RingMessage::AskRequests(page)));
+            let page = RequestsPage { partition: id, epoch: cx.view.ring_epoch(), after };
+            cx.send(Seq(0), node, Message::Ring(RingMessage::AskRequests(page)));
         }
-        fetch.retry_at = step.now.mono.plus_ms(RETRY_MS);
-        self.ring.transfers.fetching.insert(id, fetch);
+        fetch.retry_at = cx.now.mono.plus_ms(RETRY_MS);
+        self.transfers.fetching.insert(id, fetch);
     }
 
     /// Answers with a page of request ids. The list is made after the fence, and the ids of later
     /// writes come from the dot log for as long as any replica may lack them.
     pub(super) fn on_ask_requests<T: Table>(
         &mut self,
-        step: &mut StepContext<'_, T>,
+        cx: &mut Context<'_, T>,
         from: NodeId,
         page: RequestsPage,
     ) {
-        let (Some(layout), Some(owned)) = (self.layout(), self.partitions.owned(page.partition))
+        let (Some(layout), Some(owned)) = (cx.view.layout(), cx.partitions.owned(page.partition))
         else {
             return;
         };
         let (first, last) = page.partition.tokens(layout.partitions);
-        let requests = &self.dedup.requests;
-        let (_, index) = self.ring.transfers.index.get_or_insert_with(|| {
+        let requests = &cx.requests;
+        let (_, index) = self.transfers.index.get_or_insert_with(|| {
             let (requests, refusals) = requests.in_ring_order();
-            (step.now.mono.plus_ms(INDEX_MS), RequestIndex { requests, refusals })
+            (cx.now.mono.plus_ms(INDEX_MS), RequestIndex { requests, refusals })
         });
         let start = index.requests.partition_point(|it| it.0 < first || Some(*it) <= page.after);
         let rest = index.requests[start..].iter().take_while(|(token, ..)| *token <= last);
@@ -194,19 +181,19 @@ impl Shard {
             refusals.extend(rest.cloned());
         }
         let reply = RingMessage::Requests(Box::new(Requests { page, stamps, refusals, next }));
-        self.send(step, owned.newest(), from, Message::Ring(reply));
-        self.ring.touch();
+        cx.send(owned.newest(), from, Message::Ring(reply));
+        self.touch();
     }
 
     pub(super) fn on_requests<T: Table>(
         &mut self,
-        step: &mut StepContext<'_, T>,
+        cx: &mut Context<'_, T>,
         from: NodeId,
         reply: Requests,
     ) {
         let Requests { page, stamps, refusals, next } = reply;
-        let (id, epoch) = (page.partition, self.ring_epoch());
-        let Some(fetch) = self.ring.transfers.fetching.get_mut(&id) else { return };
+        let (id, epoch) = (page.partition, cx.view.ring_epoch());
+        let Some(fetch) = self.transfers.fetching.get_mut(&id) else { return };
         if page.epoch != epoch || fetch.sources.get(&from) != Some(&page.after) {
             return;
         }
@@ -214,74 +201,92 @@ impl Shard {
             Some(_) => fetch.sources.insert(from, next),
             None => fetch.sources.remove(&from),
         };
-        fetch.retry_at = step.now.mono.plus_ms(RETRY_MS);
+        fetch.retry_at = cx.now.mono.plus_ms(RETRY_MS);
         let is_complete = fetch.sources.is_empty();
-        self.anti_entropy.pace.spend(step.now.mono, STAMP_BYTES * (stamps.len() + refusals.len()));
-        self.store_requests(step, id, stamps, refusals);
+        cx.repairs.pace.spend(cx.now.mono, STAMP_BYTES * (stamps.len() + refusals.len()));
+        store_requests(cx, id, stamps, refusals);
         if next.is_some() {
             let page = RequestsPage { after: next, ..page };
-            self.send(step, Seq(0), from, Message::Ring(RingMessage::AskRequests(page)));
+            cx.send(Seq(0), from, Message::Ring(RingMessage::AskRequests(page)));
         } else if is_complete {
-            self.ring.transfers.fetching.remove(&id);
-            self.mark_received(step, id);
+            self.transfers.fetching.remove(&id);
+            self.mark_received(cx, id);
         }
     }
 
-    /// Remembers request ids and refusals, also in the log. An id counts only if its write is known
-    /// here: a retry is answered from it, and would otherwise acknowledge a value that is missing.
-    fn store_requests<T: Table>(
-        &mut self,
-        step: &mut StepContext<'_, T>,
-        id: PartitionId,
-        stamps: Vec<(Token, Stamp)>,
-        refusals: Vec<Key>,
-    ) {
-        let Some(partitions) = self.layout().map(|layout| layout.partitions) else { return };
-        let now = step.now.mono;
-        for (token, stamp) in stamps {
-            let is_known =
-                self.partitions.owned(id).is_some_and(|it| it.clock().contains(stamp.dot));
-            let is_here = token.partition(partitions) == id;
-            if !is_known || !is_here || !self.dedup.requests.is_news(token, &stamp) {
-                continue;
-            }
-            sometimes!("a request id moved with its partition");
-            self.dedup.requests.note(token, stamp, now);
-            if !Named::of_stamp(&stamp).is_passed_on() {
-                let key = Key::at(token, REFUSED_BUCKET, Bytes::new());
-                let record = Record::without_event(key, id, Object::default());
-                self.partitions.store_local(step.table, Record { stamp: Some(stamp), ..record });
-            }
-        }
-        let refusals = refusals.into_iter().filter(|key| key.token.partition(partitions) == id);
-        for refusal in refusals.filter_map(Refusal::of_key) {
-            if !self.dedup.requests.has_refusal(&refusal) {
-                self.partitions.store_local(step.table, refusal.record(id));
-                for old in self.dedup.requests.refuse(refusal, now) {
-                    let home = old.token().partition(partitions);
-                    self.partitions.store_local(step.table, old.end(home));
-                }
-            }
-        }
-    }
-
-    fn mark_received<T: Table>(&mut self, step: &mut StepContext<'_, T>, id: PartitionId) {
-        let (Some(layout), Some(me)) = (self.layout(), self.me()) else { return };
+    fn mark_received<T: Table>(&mut self, cx: &mut Context<'_, T>, id: PartitionId) {
+        let (Some(layout), Some(me)) = (cx.view.layout(), cx.view.me()) else { return };
         if !layout.must_receive(me, id) {
             return;
         }
         sometimes!("a new owner received a partition");
         let epoch = layout.ring_epoch();
-        let record = Record::without_event(self.mark_key(id, epoch), id, Refusal::presence());
-        self.partitions.store_local(step.table, record);
-        self.ring.transfers.received.insert(id, epoch);
-        self.ring.touch();
+        let record = Record::without_event(mark_key(cx.view, id, epoch), id, Refusal::presence());
+        cx.partitions.store_local(cx.table, record);
+        self.transfers.received.insert(id, epoch);
+        self.touch();
     }
+}
 
-    /// The key of a mark. It lies among the refusal records, which are node-local and are listed
-    /// at startup; their keys are longer.
-    fn mark_key(&self, id: PartitionId, epoch: u32) -> Key {
-        let (first, _) = id.tokens(self.layout().map_or(1, |layout| layout.partitions));
-        Key::at(first, REFUSED_BUCKET, Bytes::copy_from_slice(&epoch.to_be_bytes()))
+/// The replicas to copy a partition from; `None` if too few can be reached.
+pub(in crate::shard) fn sources<T: Table>(
+    cx: &Context<'_, T>,
+    id: PartitionId,
+) -> Option<Vec<NodeId>> {
+    let (row, me) = (cx.view.layout()?.row(id), cx.view.me()?);
+    let mut sources: Vec<NodeId> =
+        row.iter().copied().filter(|&node| node != me && cx.view.reaches(node)).collect();
+    let counts_itself = row.contains(&me) && cx.partitions.owned(id)?.is_ready();
+    let mut needed = (meets_every_majority(row.len()) - usize::from(counts_itself)).max(1);
+    if planted(Bug::OneSourceTooFew) && !row.contains(&me) {
+        needed = (needed - 1).max(1);
+        sources.truncate(needed);
     }
+    // The first source sends the values, so each takes its turn at being first.
+    let first = usize::from(id.0).checked_rem(sources.len())?;
+    sources.rotate_left(first);
+    (sources.len() >= needed).then_some(sources)
+}
+
+/// Remembers request ids and refusals, also in the log. An id counts only if its write is known
+/// here: a retry is answered from it, and would otherwise acknowledge a value that is missing.
+fn store_requests<T: Table>(
+    cx: &mut Context<'_, T>,
+    id: PartitionId,
+    stamps: Vec<(Token, Stamp)>,
+    refusals: Vec<Key>,
+) {
+    let Some(partitions) = cx.view.layout().map(|layout| layout.partitions) else { return };
+    let now = cx.now.mono;
+    for (token, stamp) in stamps {
+        let is_known = cx.partitions.owned(id).is_some_and(|it| it.clock().contains(stamp.dot));
+        let is_here = token.partition(partitions) == id;
+        if !is_known || !is_here || !cx.requests.is_news(token, &stamp) {
+            continue;
+        }
+        sometimes!("a request id moved with its partition");
+        cx.requests.note(token, stamp, now);
+        if !WriteIdentity::of_stamp(&stamp).is_passed_on() {
+            let key = Key::at(token, REFUSED_BUCKET, Bytes::new());
+            let record = Record::without_event(key, id, Object::default());
+            cx.partitions.store_local(cx.table, Record { stamp: Some(stamp), ..record });
+        }
+    }
+    let refusals = refusals.into_iter().filter(|key| key.token.partition(partitions) == id);
+    for refusal in refusals.filter_map(Refusal::of_key) {
+        if !cx.requests.has_refusal(&refusal) {
+            cx.partitions.store_local(cx.table, refusal.record(id));
+            for old in cx.requests.refuse(refusal, now) {
+                let home = old.token().partition(partitions);
+                cx.partitions.store_local(cx.table, old.end(home));
+            }
+        }
+    }
+}
+
+/// The key of a mark. It lies among the refusal records, which are node-local and are listed
+/// at startup; their keys are longer.
+fn mark_key(view: &ShardView, id: PartitionId, epoch: u32) -> Key {
+    let (first, _) = id.tokens(view.layout().map_or(1, |layout| layout.partitions));
+    Key::at(first, REFUSED_BUCKET, Bytes::copy_from_slice(&epoch.to_be_bytes()))
 }

@@ -28,10 +28,12 @@ use crate::search::protocol::{
     Embedding, Findings, IndexAnswer, IndexRead, IndexRequest, Scope, Statistics, Task,
 };
 use crate::search::query;
+use crate::shard::admin::buckets::DefineOp;
+use crate::shard::consensus::routing;
 use crate::shard::coordinator::{left_ms, overloaded};
 use crate::shard::dispatch::Operation;
 use crate::shard::dispatch::operations::OperationId;
-use crate::shard::{Origin, Seq, Shard, StepContext, Table, Ticket};
+use crate::shard::{Context, Origin, Seq, ShardView, Table, Ticket, read};
 use crate::time::Mono;
 
 /// Hybrid ranking scales the scores of at least this many candidates of each kind.
@@ -77,23 +79,22 @@ enum Phase {
     Done(Results),
 }
 
-impl Shard {
-    pub(in crate::shard) fn begin_search<T: Table>(
-        &mut self,
-        step: &mut StepContext<'_, T>,
+impl SearchOp {
+    pub(in crate::shard) fn begin<T: Table>(
+        cx: &mut Context<'_, T>,
         ticket: Ticket,
         request: Request,
     ) -> Result<(), Fault> {
         let Op::Search(search) = request.op else { unreachable!("the caller matched a search") };
         if let Goal::Define(definition) = search.goal {
-            return self.define(step, ticket, definition, request.left_ms);
+            return DefineOp::start(cx, ticket, definition, request.left_ms);
         }
-        let layout = self.layout().ok_or_else(|| self.no_cluster())?;
+        let layout = cx.view.layout().ok_or_else(|| cx.view.no_cluster())?;
         let (settings, partitions) = (settings_for(layout, &search)?, layout.partitions);
         let query = text_query(&search.goal);
         let parsed = query.as_ref().map(|query| query::parse(query, settings.language));
         let parsed = parsed.transpose().map_err(|text| Fault::BadRequest { text })?;
-        let (now, timeout_ms) = (step.now.mono, u64::from(request.left_ms));
+        let (now, timeout_ms) = (cx.now.mono, u64::from(request.left_ms));
         let timing = Timing {
             deadline: now.plus_ms(timeout_ms),
             patience_ms: (timeout_ms / 4).max(MEMBER_PATIENCE_MS),
@@ -108,8 +109,8 @@ impl Shard {
         } else {
             None
         };
-        let id = self.operations.open();
-        let mut operation = Box::new(SearchOp {
+        let id = cx.operations.open();
+        let mut operation = Box::new(Self {
             id,
             origin: Origin::Client(ticket),
             read: Request { op: Op::Count { bucket: search.bucket }, context: false, ..request },
@@ -119,7 +120,7 @@ impl Shard {
             query,
             warnings: parsed.map(|(_, warnings)| warnings).unwrap_or_default(),
             timing,
-            unix_ms: step.now.unix_ms,
+            unix_ms: cx.now.unix_ms,
             last_index: 0,
             phase: Phase::Local,
             cover,
@@ -127,14 +128,12 @@ impl Shard {
             statistics: Statistics::default(),
             is_deeper: false,
         });
-        operation.start(self, step)?;
-        let operation = operation.advance(self, step);
-        self.wait(id, operation);
+        operation.start(cx)?;
+        let operation = operation.advance(cx);
+        cx.wait(id, operation);
         Ok(())
     }
-}
 
-impl SearchOp {
     pub(super) fn wake(&self) -> Mono {
         let due = match &self.phase {
             Phase::Clocks(freshness) => Some(freshness.wake()),
@@ -146,12 +145,11 @@ impl SearchOp {
 
     pub(super) fn on_index_answer<T: Table>(
         mut self: Box<Self>,
-        shard: &mut Shard,
-        step: &mut StepContext<'_, T>,
+        cx: &mut Context<'_, T>,
         (request_index, from): (usize, NodeId),
         answer: IndexAnswer,
     ) -> Option<Operation> {
-        let is_awaited = request_index == self.last_index && Some(from) == shard.me();
+        let is_awaited = request_index == self.last_index && Some(from) == cx.view.me();
         let mut result = Ok(());
         match (&mut self.phase, answer) {
             (Phase::Clocks(freshness), IndexAnswer::Clocks(clocks)) => {
@@ -163,7 +161,7 @@ impl SearchOp {
                 }
             }
             (Phase::Local, IndexAnswer::Embedded(embedding)) if is_awaited => {
-                result = self.on_embedded(shard, embedding);
+                result = self.on_embedded(cx.view, embedding);
             }
             (Phase::Local, IndexAnswer::Described(descriptions)) if is_awaited => {
                 self.checker.on_described(descriptions);
@@ -175,19 +173,18 @@ impl SearchOp {
             // An answer to an earlier step.
             (_, _) => {}
         }
-        self.go_on(shard, step, result)
+        self.go_on(cx, result)
     }
 
     /// A read has ended: that of a candidate, or that of the subject.
     pub(super) fn on_read<T: Table>(
         mut self: Box<Self>,
-        shard: &mut Shard,
-        step: &mut StepContext<'_, T>,
+        cx: &mut Context<'_, T>,
         request_index: usize,
         reply: Reply,
     ) -> Option<Operation> {
         let values = if let Reply::Read(mut read) = reply {
-            read.siblings.retain(|entry| !entry.is_over(step.now.unix_ms));
+            read.siblings.retain(|entry| !entry.is_over(cx.now.unix_ms));
             Ok(read.siblings)
         } else if let Reply::Fault(fault) = reply {
             Err(fault)
@@ -196,29 +193,24 @@ impl SearchOp {
         };
         let result = match (self.checker.end_read(request_index), values) {
             (Some(candidate), Ok(values)) => self.checker.on_values(candidate, values),
-            (Some(candidate), Err(fault)) => self.on_unreadable(shard, &candidate.key, fault),
+            (Some(candidate), Err(fault)) => self.on_unreadable(cx.view, &candidate.key, fault),
             (None, Err(fault)) => Err(fault),
-            (None, Ok(values)) => self.on_subject(shard, step, values.first()),
+            (None, Ok(values)) => self.on_subject(cx, values.first()),
         };
-        self.go_on(shard, step, result)
+        self.go_on(cx, result)
     }
 
     /// Sends whatever is due, and replies once the search has ended.
-    pub(super) fn advance<T: Table>(
-        self: Box<Self>,
-        shard: &mut Shard,
-        step: &mut StepContext<'_, T>,
-    ) -> Option<Operation> {
-        self.go_on(shard, step, Ok(()))
+    pub(super) fn advance<T: Table>(self: Box<Self>, cx: &mut Context<'_, T>) -> Option<Operation> {
+        self.go_on(cx, Ok(()))
     }
 
     fn go_on<T: Table>(
         mut self: Box<Self>,
-        shard: &mut Shard,
-        step: &mut StepContext<'_, T>,
+        cx: &mut Context<'_, T>,
         so_far: Result<(), Fault>,
     ) -> Option<Operation> {
-        let reply = match (so_far.and_then(|()| self.run(shard, step)), &mut self.phase) {
+        let reply = match (so_far.and_then(|()| self.run(cx)), &mut self.phase) {
             (Err(fault), _) => Reply::Fault(fault),
             (Ok(()), Phase::Done(results)) => {
                 let results = std::mem::replace(results, Results::NoKey);
@@ -228,44 +220,40 @@ impl SearchOp {
             }
             (Ok(()), _) => return Some(Operation::Search(SearchOperation::Search(self))),
         };
-        shard.answer(step, self.origin, Seq(0), reply);
+        cx.answer(self.origin, Seq(0), reply);
         None
     }
 
     /// Goes from phase to phase until one has to wait.
-    fn run<T: Table>(
-        &mut self,
-        shard: &mut Shard,
-        step: &mut StepContext<'_, T>,
-    ) -> Result<(), Fault> {
-        let now = step.now.mono;
+    fn run<T: Table>(&mut self, cx: &mut Context<'_, T>) -> Result<(), Fault> {
+        let now = cx.now.mono;
         loop {
             let is_late = now >= self.timing.deadline;
             match &mut self.phase {
                 Phase::Done(_) => return Ok(()),
                 _ if self.last_index > REQUESTS_MAX => return Err(overloaded("search retries")),
-                Phase::Clocks(freshness) if is_late => return Err(freshness.fault(shard)),
+                Phase::Clocks(freshness) if is_late => return Err(freshness.fault(cx.view)),
                 Phase::Scatter(..) if is_late && !self.cover.is_complete() => {
-                    return Err(self.cover.fault(shard));
+                    return Err(self.cover.fault(cx.view));
                 }
                 Phase::Local | Phase::Check if is_late => return Err(Fault::TimedOut),
                 Phase::Local => return Ok(()),
                 Phase::Check if self.checker.is_reading() => return Ok(()),
-                Phase::Check => self.check(shard, step)?,
+                Phase::Check => self.check(cx)?,
                 Phase::Clocks(freshness) => {
                     let Some(nodes) =
-                        freshness.advance(shard, (now, self.timing), &mut self.cover)?
+                        freshness.advance(cx.view, (now, self.timing), &mut self.cover)?
                     else {
                         self.scatter(self.first_task());
                         continue;
                     };
                     for node in nodes {
-                        self.ask(shard, step, (0, node), IndexRequest::Clocks);
+                        self.ask(cx, (0, node), IndexRequest::Clocks);
                     }
                     return Ok(());
                 }
                 Phase::Scatter(..) => {
-                    self.assign(shard, step)?;
+                    self.assign(cx)?;
                     if !self.cover.is_complete() {
                         return Ok(());
                     }
@@ -275,24 +263,20 @@ impl SearchOp {
         }
     }
 
-    fn start<T: Table>(
-        &mut self,
-        shard: &mut Shard,
-        step: &mut StepContext<'_, T>,
-    ) -> Result<(), Fault> {
+    fn start<T: Table>(&mut self, cx: &mut Context<'_, T>) -> Result<(), Fault> {
         match self.search.goal.clone() {
             Goal::Text(_) | Goal::TermFrequency(_) | Goal::Terms { .. } => {
-                return self.begin_rounds(shard);
+                return self.begin_rounds(cx.view);
             }
             Goal::Hybrid(text)
             | Goal::Meaning { subject: Subject::Text(text), .. }
-            | Goal::Embedding(Subject::Text(text)) => self.embed(shard, step, &text),
+            | Goal::Embedding(Subject::Text(text)) => self.embed(cx, &text),
             Goal::Meaning { subject: Subject::Key(key), .. }
             | Goal::Embedding(Subject::Key(key)) => {
                 self.last_index += 1;
-                return self.read_key(shard, step, self.last_index, key);
+                return self.read_key(cx, self.last_index, key);
             }
-            Goal::Rebuild => self.ask_here(shard, step, IndexRequest::Rebuild),
+            Goal::Rebuild => self.ask_here(cx, IndexRequest::Rebuild),
             Goal::Define(_) => unreachable!("the control plane changes buckets"),
         }
         Ok(())
@@ -300,13 +284,12 @@ impl SearchOp {
 
     fn on_subject<T: Table>(
         &mut self,
-        shard: &mut Shard,
-        step: &mut StepContext<'_, T>,
+        cx: &mut Context<'_, T>,
         value: Option<&Entry>,
     ) -> Result<(), Fault> {
         match value.map(searchable).as_ref().map(|text| indexed_text(text)) {
             None => self.phase = Phase::Done(Results::NoKey),
-            Some(Some(text)) => self.embed(shard, step, text),
+            Some(Some(text)) => self.embed(cx, text),
             Some(None) => {
                 let text = "the value of the key is not UTF-8, so it has no embedding".to_owned();
                 return Err(Fault::BadRequest { text });
@@ -315,18 +298,18 @@ impl SearchOp {
         Ok(())
     }
 
-    fn embed<T: Table>(&mut self, shard: &mut Shard, step: &mut StepContext<'_, T>, text: &str) {
+    fn embed<T: Table>(&mut self, cx: &mut Context<'_, T>, text: &str) {
         let text = truncated(text, EMBEDDED_BYTES_MAX).to_owned();
-        self.ask_here(shard, step, IndexRequest::Embed(self.settings.embedder, text));
+        self.ask_here(cx, IndexRequest::Embed(self.settings.embedder, text));
     }
 
     fn on_embedded(
         &mut self,
-        shard: &Shard,
+        view: &ShardView,
         embedding: Result<Embedding, String>,
     ) -> Result<(), Fault> {
         let embedding = embedding.map_err(|instead| {
-            let node = shard.me().map(|me| shard.name(me)).unwrap_or_default();
+            let node = view.me().map(|me| view.name(me)).unwrap_or_default();
             Fault::NotSupported { what: format!("search by meaning on {node}"), instead }
         })?;
         if matches!(self.search.goal, Goal::Embedding(_)) {
@@ -334,12 +317,12 @@ impl SearchOp {
             return Ok(());
         }
         self.embedding = Some(embedding);
-        self.begin_rounds(shard)
+        self.begin_rounds(view)
     }
 
-    fn begin_rounds(&mut self, shard: &Shard) -> Result<(), Fault> {
+    fn begin_rounds(&mut self, view: &ShardView) -> Result<(), Fault> {
         if self.search.fresh {
-            self.phase = Phase::Clocks(Freshness::new(shard, &self.cover, &self.read)?);
+            self.phase = Phase::Clocks(Freshness::new(view, &self.cover, &self.read)?);
         } else {
             self.scatter(self.first_task());
         }
@@ -387,15 +370,11 @@ impl SearchOp {
     }
 
     /// Sends the task of this round for the partitions that nobody is working on.
-    fn assign<T: Table>(
-        &mut self,
-        shard: &mut Shard,
-        step: &mut StepContext<'_, T>,
-    ) -> Result<(), Fault> {
+    fn assign<T: Table>(&mut self, cx: &mut Context<'_, T>) -> Result<(), Fault> {
         let Phase::Scatter(task, _) = &self.phase else { unreachable!("a round is under way") };
         let is_fresh = self.search.fresh || self.read.session.is_some();
         let (bucket, settings, unix_ms) = (self.search.bucket, self.settings, self.unix_ms);
-        for assignment in self.cover.assign(shard, step.now.mono, &mut self.last_index)? {
+        for assignment in self.cover.assign(cx.view, cx.now.mono, &mut self.last_index)? {
             let read = IndexRead {
                 scope: Scope { bucket, settings, partitions: assignment.partitions, unix_ms },
                 task: task.clone(),
@@ -403,7 +382,7 @@ impl SearchOp {
                 wanted: assignment.wanted,
             };
             let to = (assignment.request_index, assignment.node);
-            self.ask(shard, step, to, IndexRequest::Read(Box::new(read)));
+            self.ask(cx, to, IndexRequest::Read(Box::new(read)));
         }
         Ok(())
     }
@@ -433,15 +412,11 @@ impl SearchOp {
     }
 
     /// No read is under way: describes what was read, reads on, ranks again or finishes.
-    fn check<T: Table>(
-        &mut self,
-        shard: &mut Shard,
-        step: &mut StepContext<'_, T>,
-    ) -> Result<(), Fault> {
+    fn check<T: Table>(&mut self, cx: &mut Context<'_, T>) -> Result<(), Fault> {
         let candidates = self.checker.to_describe();
         if !candidates.is_empty() {
             let (query, language) = (self.query.clone(), self.settings.language);
-            self.ask_here(shard, step, IndexRequest::Describe { query, language, candidates });
+            self.ask_here(cx, IndexRequest::Describe { query, language, candidates });
             return Ok(());
         }
         let reads = self.checker.next_reads(&mut self.last_index);
@@ -453,74 +428,67 @@ impl SearchOp {
             self.phase = Phase::Done(Results::Hits(self.checker.finish()));
         }
         for (request_index, key) in reads {
-            if let Err(fault) = self.read_key(shard, step, request_index, key.clone()) {
+            if let Err(fault) = self.read_key(cx, request_index, key.clone()) {
                 self.checker.end_read(request_index);
-                self.on_unreadable(shard, &key, fault)?;
+                self.on_unreadable(cx.view, &key, fault)?;
             }
         }
         Ok(())
     }
 
     /// A candidate cannot be checked, so it cannot be shown.
-    fn on_unreadable(&mut self, shard: &Shard, key: &Key, fault: Fault) -> Result<(), Fault> {
+    fn on_unreadable(&mut self, view: &ShardView, key: &Key, fault: Fault) -> Result<(), Fault> {
         if !self.search.allow_partial || matches!(fault, Fault::BadLevel { .. }) {
             return Err(fault);
         }
-        self.cover.leave_out(shard.place(key)?.partition);
+        self.cover.leave_out(view.place(key)?.partition);
         Ok(())
     }
 
     /// Reads a key as the client's GET would. The reply comes to [`SearchOp::on_read`].
     fn read_key<T: Table>(
         &self,
-        shard: &mut Shard,
-        step: &mut StepContext<'_, T>,
+        cx: &mut Context<'_, T>,
         request_index: usize,
         key: Key,
     ) -> Result<(), Fault> {
-        let seen = self.search.seen.get(&shard.place(&key)?.partition);
+        let seen = self.search.seen.get(&cx.view.place(&key)?.partition);
         let session = self.read.session.as_ref().map(|session| {
             Box::new(SessionPart { ring: session.ring, seen: seen.cloned().unwrap_or_default() })
         });
-        let left_ms = left_ms(step.now.mono, self.timing.deadline);
+        let left_ms = left_ms(cx.now.mono, self.timing.deadline);
         // A partial answer needs time to go on after a read has failed.
         let left_ms = if self.search.allow_partial { left_ms.div_ceil(2) } else { left_ms };
         let mut read = Request { op: Op::Get { key }, session, left_ms, ..self.read.clone() };
         if planted(Bug::HitCheckedOnOneReplica) {
             (read.r, read.session) = (Some(1), None);
         }
-        let node = shard.me().ok_or_else(|| shard.no_cluster())?;
-        let call = shard.operations.call(self.id, request_index);
-        if shard.uses_log(&read) {
-            shard.run_through_log(step, Origin::Peer { node, call }, read)
+        let node = cx.view.me().ok_or_else(|| cx.view.no_cluster())?;
+        let call = cx.operations.call(self.id, request_index);
+        if routing::uses_log(cx, &read) {
+            routing::submit_keyed(cx, Origin::Peer { node, call }, read)
         } else {
-            shard.begin_read(step, Origin::Peer { node, call }, &read)
+            read::begin(cx, Origin::Peer { node, call }, &read)
         }
     }
 
     /// Asks the index of this node, and waits for its answer.
-    fn ask_here<T: Table>(
-        &mut self,
-        shard: &mut Shard,
-        step: &mut StepContext<'_, T>,
-        request: IndexRequest,
-    ) {
-        let me = shard.me().expect("a shard that has a layout knows its node");
+    fn ask_here<T: Table>(&mut self, cx: &mut Context<'_, T>, request: IndexRequest) {
+        let me = cx.view.me().expect("a shard that has a layout knows its node");
         self.last_index += 1;
         self.phase = Phase::Local;
-        self.ask(shard, step, (self.last_index, me), request);
+        self.ask(cx, (self.last_index, me), request);
     }
 
     fn ask<T: Table>(
         &self,
-        shard: &mut Shard,
-        step: &mut StepContext<'_, T>,
+        cx: &mut Context<'_, T>,
         (request_index, node): (usize, NodeId),
         request: IndexRequest,
     ) {
-        let call = shard.operations.call(self.id, request_index);
-        let left_ms = left_ms(step.now.mono, self.timing.deadline);
-        shard.send(step, Seq(0), node, Envelope::Request { call, left_ms, request }.into());
+        let call = cx.operations.call(self.id, request_index);
+        let left_ms = left_ms(cx.now.mono, self.timing.deadline);
+        cx.send(Seq(0), node, Envelope::Request { call, left_ms, request }.into());
     }
 }
 

@@ -12,7 +12,7 @@ use crate::hash::PartitionId;
 use crate::marks::sometimes;
 use crate::planted::{Bug, planted};
 use crate::search::protocol::{Clocks, Refusal};
-use crate::shard::Shard;
+use crate::shard::ShardView;
 use crate::time::Mono;
 
 /// The first pause before replicas that refused are asked again, in milliseconds. It doubles.
@@ -172,11 +172,11 @@ impl Cover {
     /// Assigns the partitions that nobody is working on. Fails if one has no reachable replica.
     pub(super) fn assign(
         &mut self,
-        shard: &Shard,
+        view: &ShardView,
         now: Mono,
         next_index: &mut usize,
     ) -> Result<Vec<Assignment>, Fault> {
-        self.abandon_silent(shard, now);
+        self.abandon_silent(view, now);
         if self.retry_at.take_if(|at| *at <= now).is_some() {
             self.pause_ms = (2 * self.pause_ms).min(PAUSE_MS_MAX);
             let waiting = self.partitions.iter_mut().filter(|it| it.state == State::Unassigned);
@@ -184,9 +184,9 @@ impl Cover {
         }
         let mut offers: BTreeMap<NodeId, Vec<PartitionId>> = BTreeMap::new();
         for id in self.in_state(State::Unassigned).collect::<Vec<_>>() {
-            let candidates = self.candidates(shard, id);
+            let candidates = self.candidates(view, id);
             if candidates.is_empty() {
-                self.on_stuck(shard, now, id)?;
+                self.on_stuck(view, now, id)?;
             }
             for node in candidates {
                 offers.entry(node).or_default().push(id);
@@ -194,7 +194,7 @@ impl Cover {
         }
         let mut assignments = Vec::new();
         while let Some((&node, _)) =
-            offers.iter().max_by_key(|&(&node, ids)| (Some(node) == shard.me(), ids.len()))
+            offers.iter().max_by_key(|&(&node, ids)| (Some(node) == view.me(), ids.len()))
         {
             let partitions = offers.remove(&node).expect("it was just found");
             *next_index += 1;
@@ -208,7 +208,7 @@ impl Cover {
     }
 
     /// Why the search is incomplete.
-    pub(super) fn fault(&self, shard: &Shard) -> Fault {
+    pub(super) fn fault(&self, view: &ShardView) -> Fault {
         let waiting = self.in_state(State::Unassigned).chain(self.in_state(State::Asked));
         let waiting: Vec<PartitionId> = waiting.collect();
         let refusals = waiting.iter().map(|id| self.partitions[usize::from(id.0)].last_refusal);
@@ -223,7 +223,7 @@ impl Cover {
                 Refusal::Model => "lacks the embedding model (`peerage model fetch` installs it)",
                 Refusal::Silent => "did not answer in time",
             };
-            format!("{} {what}", shard.name(node))
+            format!("{} {what}", view.name(node))
         });
         incomplete(waiting.len(), &words.collect::<Vec<_>>(), (0, 1))
     }
@@ -253,13 +253,12 @@ impl Cover {
     }
 
     /// Gives up on unreachable nodes, and on silent ones if others can take their partitions.
-    fn abandon_silent(&mut self, shard: &Shard, now: Mono) {
+    fn abandon_silent(&mut self, view: &ShardView, now: Mono) {
         for (index, mut request) in std::mem::take(&mut self.requests) {
             let node = request.node;
-            let has_other =
-                |&id: &PartitionId| self.untried(shard, id).iter().any(|&it| it != node);
+            let has_other = |&id: &PartitionId| self.untried(view, id).iter().any(|&it| it != node);
             let is_late = request.due <= now;
-            let is_abandoned = !shard.reaches(node)
+            let is_abandoned = !view.reaches(node)
                 || is_late
                     && (self.timing.settles_for_less(now)
                         || request.partitions.iter().all(has_other));
@@ -278,18 +277,18 @@ impl Cover {
     }
 
     /// Every reachable replica of a partition has refused it, if there is any.
-    fn on_stuck(&mut self, shard: &Shard, now: Mono, id: PartitionId) -> Result<(), Fault> {
-        let replica_set = shard.replica_set(id).ok_or_else(|| shard.no_cluster())?;
-        let is_unreachable = shard.members(&replica_set).next().is_none();
+    fn on_stuck(&mut self, view: &ShardView, now: Mono, id: PartitionId) -> Result<(), Fault> {
+        let replica_set = view.replica_set(id).ok_or_else(|| view.no_cluster())?;
+        let is_unreachable = view.members(&replica_set).next().is_none();
         // A stale replica catches up within moments; one that is indexing may take minutes.
         let is_brief = matches!(self.progress(id).last_refusal, Some((_, Refusal::Stale)));
         let is_worth_waiting = !is_unreachable && is_brief && !self.timing.settles_for_less(now);
         if self.timing.partial_from.is_some() && !is_worth_waiting {
             self.leave_out(id);
         } else if is_unreachable {
-            let name = |&node: &NodeId| format!("{} cannot be reached", shard.name(node));
+            let name = |&node: &NodeId| format!("{} cannot be reached", view.name(node));
             let is_lost = |&id: &PartitionId| {
-                shard.replica_set(id).is_none_or(|set| shard.members(&set).next().is_none())
+                view.replica_set(id).is_none_or(|set| view.members(&set).next().is_none())
             };
             let reasons: Vec<String> = replica_set.iter().map(name).collect();
             return Err(incomplete(self.ids().filter(is_lost).count(), &reasons, (0, 1)));
@@ -300,16 +299,16 @@ impl Cover {
     }
 
     /// The replicas to choose from: the one that answered before, or else all untried ones.
-    fn candidates(&self, shard: &Shard, id: PartitionId) -> Vec<NodeId> {
-        let untried = self.untried(shard, id);
+    fn candidates(&self, view: &ShardView, id: PartitionId) -> Vec<NodeId> {
+        let untried = self.untried(view, id);
         let served_by = self.partitions[usize::from(id.0)].served_by;
         served_by.filter(|node| untried.contains(node)).map_or(untried, |node| vec![node])
     }
 
-    fn untried(&self, shard: &Shard, id: PartitionId) -> Vec<NodeId> {
-        let Some(replica_set) = shard.replica_set(id) else { return Vec::new() };
+    fn untried(&self, view: &ShardView, id: PartitionId) -> Vec<NodeId> {
+        let Some(replica_set) = view.replica_set(id) else { return Vec::new() };
         let tried = &self.partitions[usize::from(id.0)].tried;
-        shard.members(&replica_set).filter(|node| !tried.contains(node)).collect()
+        view.members(&replica_set).filter(|node| !tried.contains(node)).collect()
     }
 
     fn in_state(&self, state: State) -> impl Iterator<Item = PartitionId> + '_ {

@@ -21,7 +21,7 @@ use crate::shard::dispatch::Operation;
 use crate::shard::message::{Message, PageOf};
 use crate::shard::partition::Partition;
 use crate::shard::table::Record;
-use crate::shard::{Seq, Shard, StepContext, Table};
+use crate::shard::{Context, Seq, Table};
 use crate::time::Mono;
 
 /// The time that a page may take, in milliseconds.
@@ -94,7 +94,7 @@ impl IndexFeed {
         self.asks.push(Job::Ask(ask));
     }
 
-    pub(super) fn take(&mut self, durable: Seq) -> Vec<Job> {
+    pub(in crate::shard) fn take(&mut self, durable: Seq) -> Vec<Job> {
         let ready = self.queue.iter().take_while(|(seq, _)| *seq <= durable).count();
         if ready == 0 && self.asks.is_empty() {
             return Vec::new();
@@ -104,84 +104,76 @@ impl IndexFeed {
     }
 }
 
-impl Shard {
-    /// Opens and closes slots of the index, so that it has those of the indexed buckets in the
-    /// partitions that are ready. O(partitions) if some bucket has an index.
-    pub(in crate::shard) fn update_index_feed<T: Table>(&mut self, step: &mut StepContext<'_, T>) {
-        let Some((layout, me)) = self.layout().zip(self.me()) else { return };
-        let buckets: BTreeMap<_, _> = layout.extension.indexes.enabled().collect();
-        let old = &self.partitions.feed;
-        // A future replica is fed while it receives its copy, so that it can search once it serves.
-        let ids = (0..layout.partitions).map(PartitionId).take_while(|_| !buckets.is_empty());
-        let held: Vec<PartitionId> = ids
-            .filter(|&id| self.partitions.is_of_this_shard(id) && layout.holds(me, id))
-            .collect();
-        let ready =
-            || held.iter().filter_map(|&id| self.partitions.owned(id).filter(|it| it.is_ready()));
-        let partitions: BTreeSet<PartitionId> = ready().map(Partition::id).collect();
-        let mut news = Vec::new();
-        for partition in ready() {
-            let (id, newest) = (partition.id(), partition.newest());
-            let was_fed = old.partitions.contains(&id);
-            if !was_fed {
-                news.push((newest, Feed::Clock(id, partition.clock().clone())));
-            }
-            for (&bucket, &settings) in &buckets {
-                if !was_fed || old.buckets.get(&bucket) != Some(&settings) {
-                    // A corrupt record is not counted, and may be of any bucket that existed.
-                    let is_new = old.layout.as_ref().is_some_and(|old| !old.buckets.exists(bucket));
-                    let is_empty = step.table.count(id, bucket) == 0
-                        && (is_new || !has_records(step.table, id.tokens(layout.partitions)));
-                    let is_untouched = newest == Seq(0);
-                    let open = Feed::Open { slot: (id, bucket), settings, is_empty, is_untouched };
-                    news.push((newest, open));
-                }
+/// Opens and closes slots of the index, so that it has those of the indexed buckets in the
+/// partitions that are ready. O(partitions) if some bucket has an index.
+pub(in crate::shard) fn update<T: Table>(cx: &mut Context<'_, T>) {
+    let Some((layout, me)) = cx.view.layout().zip(cx.view.me()) else { return };
+    let buckets: BTreeMap<_, _> = layout.extension.indexes.enabled().collect();
+    let old = &cx.partitions.feed;
+    // A future replica is fed while it receives its copy, so that it can search once it serves.
+    let ids = (0..layout.partitions).map(PartitionId).take_while(|_| !buckets.is_empty());
+    let held: Vec<PartitionId> =
+        ids.filter(|&id| cx.partitions.is_of_this_shard(id) && layout.holds(me, id)).collect();
+    let ready = || held.iter().filter_map(|&id| cx.partitions.owned(id).filter(|it| it.is_ready()));
+    let partitions: BTreeSet<PartitionId> = ready().map(Partition::id).collect();
+    let mut news = Vec::new();
+    for partition in ready() {
+        let (id, newest) = (partition.id(), partition.newest());
+        let was_fed = old.partitions.contains(&id);
+        if !was_fed {
+            news.push((newest, Feed::Clock(id, partition.clock().clone())));
+        }
+        for (&bucket, &settings) in &buckets {
+            if !was_fed || old.buckets.get(&bucket) != Some(&settings) {
+                // A corrupt record is not counted, and may be of any bucket that existed.
+                let is_new = old.layout.as_ref().is_some_and(|old| !old.buckets.exists(bucket));
+                let is_empty = cx.table.count(id, bucket) == 0
+                    && (is_new || !has_records(cx.table, id.tokens(layout.partitions)));
+                let is_untouched = newest == Seq(0);
+                let open = Feed::Open { slot: (id, bucket), settings, is_empty, is_untouched };
+                news.push((newest, open));
             }
         }
-        // After the new slots: the index forgets the clock of a partition with its last slot.
-        for &id in &old.partitions {
-            let is_gone =
-                |bucket: &&BucketId| !partitions.contains(&id) || !buckets.contains_key(bucket);
-            let gone = old.buckets.keys().filter(is_gone);
-            news.extend(gone.map(|&bucket| (Seq(0), Feed::Close((id, bucket)))));
-        }
-        let is_waiting = held.len() > partitions.len();
-        let feed = &mut self.partitions.feed;
-        (feed.buckets, feed.partitions) = (buckets, partitions);
-        feed.layout = self.view.as_ref().and_then(|view| view.layout.clone());
-        feed.queue.extend(news);
-        feed.recheck_at = is_waiting.then(|| step.now.mono.plus_ms(RECHECK_MS));
     }
+    // After the new slots: the index forgets the clock of a partition with its last slot.
+    for &id in &old.partitions {
+        let is_gone =
+            |bucket: &&BucketId| !partitions.contains(&id) || !buckets.contains_key(bucket);
+        let gone = old.buckets.keys().filter(is_gone);
+        news.extend(gone.map(|&bucket| (Seq(0), Feed::Close((id, bucket)))));
+    }
+    let is_waiting = held.len() > partitions.len();
+    let feed = &mut cx.partitions.feed;
+    (feed.buckets, feed.partitions) = (buckets, partitions);
+    feed.layout = cx.view.get().and_then(|view| view.layout.clone());
+    feed.queue.extend(news);
+    feed.recheck_at = is_waiting.then(|| cx.now.mono.plus_ms(RECHECK_MS));
+}
 
-    /// Looks for partitions that have become ready, if that is due.
-    pub(in crate::shard) fn recheck_index_feed<T: Table>(&mut self, step: &mut StepContext<'_, T>) {
-        if self.partitions.feed.recheck_at.is_some_and(|at| at <= step.now.mono) {
-            self.update_index_feed(step);
-        }
+/// Looks for partitions that have become ready, if that is due.
+pub(in crate::shard) fn on_timer<T: Table>(cx: &mut Context<'_, T>) {
+    if cx.partitions.feed.recheck_at.is_some_and(|at| at <= cx.now.mono) {
+        update(cx);
     }
+}
 
-    /// Reads a page for the index, as a page of a scan is read.
-    pub(super) fn read_page_for_index<T: Table>(
-        &mut self,
-        step: &mut StepContext<'_, T>,
-        request: PageRequest,
-    ) {
-        let scan = Scan {
-            bucket: request.bucket,
-            cursor: request.from,
-            limit: u32::try_from(PAGE_KEYS_MAX).expect("a page holds a thousand keys"),
-            prefix: Bytes::new(),
-            pattern: Bytes::new(),
-            values: true,
-        };
-        let id = self.operations.open();
-        let (call, partition, left_ms) =
-            (self.operations.call(id, 0), request.partition, PAGE_TIMEOUT_MS);
-        let message = Message::Page { call, partition, scan, of: PageOf::Bucket, left_ms };
-        self.send_home(step, Seq(0), message);
-        let operation = PageOp { request, deadline: step.now.mono.plus_ms(u64::from(left_ms)) };
-        self.wait(id, Some(Operation::Search(SearchOperation::Page(operation))));
-    }
+/// Reads a page for the index, as a page of a scan is read.
+pub(super) fn read_page<T: Table>(cx: &mut Context<'_, T>, request: PageRequest) {
+    let scan = Scan {
+        bucket: request.bucket,
+        cursor: request.from,
+        limit: u32::try_from(PAGE_KEYS_MAX).expect("a page holds a thousand keys"),
+        prefix: Bytes::new(),
+        pattern: Bytes::new(),
+        values: true,
+    };
+    let id = cx.operations.open();
+    let (call, partition, left_ms) =
+        (cx.operations.call(id, 0), request.partition, PAGE_TIMEOUT_MS);
+    let message = Message::Page { call, partition, scan, of: PageOf::Bucket, left_ms };
+    cx.send_local(Seq(0), message);
+    let operation = PageOp { request, deadline: cx.now.mono.plus_ms(u64::from(left_ms)) };
+    cx.wait(id, Some(Operation::Search(SearchOperation::Page(operation))));
 }
 
 /// Whether a range of tokens has any record, of whatever bucket and however corrupt.
@@ -200,10 +192,10 @@ impl PageOp {
     }
 
     /// Feeds the page, which is durable by now; `None` = it was refused or took too long.
-    pub(super) fn finish(self, shard: &mut Shard, page: Option<Page>) {
+    pub(super) fn finish<T: Table>(self, cx: &mut Context<'_, T>, page: Option<Page>) {
         let page = page.map(|(items, next)| {
             (items.into_iter().map(|(key, object)| Document::new(key, &object)).collect(), next)
         });
-        shard.partitions.feed.queue.push_back((Seq(0), Feed::Page(self.request, page)));
+        cx.partitions.feed.queue.push_back((Seq(0), Feed::Page(self.request, page)));
     }
 }

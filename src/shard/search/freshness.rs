@@ -13,7 +13,7 @@ use crate::causality::NodeId;
 use crate::hash::PartitionId;
 use crate::search::protocol::Clocks;
 use crate::shard::coordinator::{byte, needed};
-use crate::shard::{ReplicaSet, Shard};
+use crate::shard::{ReplicaSet, ShardView};
 use crate::time::Mono;
 
 /// The clocks that have been collected.
@@ -29,10 +29,10 @@ pub(super) struct Freshness {
 impl Freshness {
     /// The round for a search at the level of `read`. If one replica is a quorum, it has nothing to
     /// do: the replica that searches is that quorum.
-    pub(super) fn new(shard: &Shard, cover: &Cover, read: &Request) -> Result<Self, Fault> {
+    pub(super) fn new(view: &ShardView, cover: &Cover, read: &Request) -> Result<Self, Fault> {
         let mut open = BTreeMap::new();
         for id in cover.ids() {
-            let replica_set = shard.replica_set(id).ok_or_else(|| shard.no_cluster())?;
+            let replica_set = view.replica_set(id).ok_or_else(|| view.no_cluster())?;
             let needed = needed("r", read.r, read, &replica_set)?;
             if needed > 1 {
                 open.insert(id, (replica_set, needed));
@@ -53,7 +53,7 @@ impl Freshness {
     /// Returns the nodes to ask now, or `None` once `cover` has been told what to require.
     pub(super) fn advance(
         &mut self,
-        shard: &Shard,
+        view: &ShardView,
         (now, timing): (Mono, Timing),
         cover: &mut Cover,
     ) -> Result<Option<BTreeSet<NodeId>>, Fault> {
@@ -61,7 +61,7 @@ impl Freshness {
         for (id, (replica_set, needed)) in std::mem::take(&mut self.open) {
             let clock_of = |node: &NodeId| Some((*node, self.answers.get(node)?.get(&id)?));
             let clocks = || replica_set.iter().filter_map(clock_of);
-            let silent = || shard.members(&replica_set).filter(|node| clock_of(node).is_none());
+            let silent = || view.members(&replica_set).filter(|node| clock_of(node).is_none());
             let is_hopeless = clocks().count() + silent().count() < needed;
             if clocks().count() >= needed {
                 clocks().for_each(|(_, clock)| cover.require(id, clock));
@@ -69,7 +69,7 @@ impl Freshness {
             } else if timing.settles_for_less(now) || is_hopeless && timing.partial_from.is_some() {
                 cover.leave_out(id);
             } else if is_hopeless {
-                shard.check_reach(&replica_set, needed)?;
+                view.check_reach(&replica_set, needed)?;
                 unreachable!("fewer replicas than needed are reachable");
             } else {
                 to_ask.extend(silent());
@@ -87,14 +87,14 @@ impl Freshness {
     }
 
     /// Why the round did not end in time.
-    pub(super) fn fault(&self, shard: &Shard) -> Fault {
+    pub(super) fn fault(&self, view: &ShardView) -> Fault {
         let Some((id, (replica_set, needed))) = self.open.first_key_value() else {
             return Fault::TimedOut;
         };
         let is_silent =
             |node: &&NodeId| self.answers.get(node).is_none_or(|it| !it.contains_key(id));
         let name =
-            |&node: &NodeId| format!("{} did not report its writes in time", shard.name(node));
+            |&node: &NodeId| format!("{} did not report its writes in time", view.name(node));
         let reasons: Vec<String> = replica_set.iter().filter(is_silent).map(name).collect();
         let answered = replica_set.len() - reasons.len();
         incomplete(self.open.len(), &reasons, (byte(answered), byte(*needed)))

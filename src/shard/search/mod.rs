@@ -5,7 +5,7 @@
 
 mod coordinator;
 mod cover;
-mod feed;
+pub(super) mod feed;
 mod freshness;
 mod hits;
 
@@ -13,14 +13,13 @@ use serde::{Deserialize, Serialize};
 
 use super::dispatch::Operation;
 use super::message::{CallId, Message, Route};
-use super::{Seq, Shard, ShardId, StepContext, Table};
-use crate::api::search::Definition;
+use super::{Context, Seq, ShardId, Table};
 use crate::causality::NodeId;
 use crate::hash::PartitionId;
+use crate::search::Ask;
 use crate::search::protocol::{Asker, IndexAnswer, IndexRequest, PageRequest};
-use crate::search::{Ask, Job};
 use crate::time::Mono;
-use coordinator::SearchOp;
+pub(super) use coordinator::SearchOp;
 pub(super) use feed::IndexFeed;
 use feed::PageOp;
 
@@ -58,6 +57,11 @@ impl SearchMessage {
         Envelope::Page(request).into()
     }
 
+    /// The call that it answers, if it is an answer to a coordinator.
+    pub(super) fn answered_call(&self) -> Option<CallId> {
+        if let Envelope::Answer { call, .. } = self.0 { Some(call) } else { None }
+    }
+
     pub(super) fn route(&self) -> Route {
         match &self.0 {
             // Any shard will do, and a partition number names one on a node of any size.
@@ -75,41 +79,20 @@ impl From<Envelope> for Message {
     }
 }
 
-impl Shard {
-    pub(super) fn on_search_message<T: Table>(
-        &mut self,
-        step: &mut StepContext<'_, T>,
-        from: NodeId,
-        message: SearchMessage,
-    ) {
-        match message.0 {
-            Envelope::Request { call, left_ms, request } => {
-                let asker = Asker { node: from, call: call.0, via: self.id.0 };
-                let deadline = step.now.mono.plus_ms(u64::from(left_ms));
-                self.partitions.feed.ask(Ask { asker, deadline, request });
-            }
-            answer @ Envelope::Answer { call, .. } => {
-                self.on_answer(step, from, call, answer.into());
-            }
-            Envelope::Relay { .. } | Envelope::Page(_) if Some(from) != self.me() => {}
-            Envelope::Relay { asker, answer } => {
-                let answer = Envelope::Answer { call: CallId(asker.call), answer };
-                self.send(step, Seq(0), asker.node, answer.into());
-            }
-            Envelope::Page(request) => self.read_page_for_index(step, request),
+pub(super) fn on_message<T: Table>(cx: &mut Context<'_, T>, from: NodeId, message: SearchMessage) {
+    match message.0 {
+        Envelope::Request { call, left_ms, request } => {
+            let asker = Asker { node: from, call: call.0, via: cx.id.0 };
+            let deadline = cx.now.mono.plus_ms(u64::from(left_ms));
+            cx.partitions.feed.ask(Ask { asker, deadline, request });
         }
-    }
-
-    /// Takes the jobs for the index whose puts are durable. The shell must queue them before it
-    /// delivers the messages and replies of the same turn: then every write that this node has
-    /// acknowledged is ahead of any later search.
-    pub(crate) fn take_index_jobs(&mut self, durable: Seq) -> Vec<Job> {
-        self.partitions.feed.take(durable)
-    }
-
-    /// Takes the bucket changes with search settings, with their timeouts in milliseconds.
-    pub(crate) fn take_index_changes(&mut self) -> Vec<(Definition, u32)> {
-        std::mem::take(&mut self.partitions.feed.definitions)
+        Envelope::Answer { .. } => unreachable!("answers are routed to their operations"),
+        Envelope::Relay { .. } | Envelope::Page(_) if Some(from) != cx.view.me() => {}
+        Envelope::Relay { asker, answer } => {
+            let answer = Envelope::Answer { call: CallId(asker.call), answer };
+            cx.send(Seq(0), asker.node, answer.into());
+        }
+        Envelope::Page(request) => feed::read_page(cx, request),
     }
 }
 
@@ -123,26 +106,25 @@ impl SearchOperation {
 
     pub(super) fn on_answer<T: Table>(
         self,
-        shard: &mut Shard,
-        step: &mut StepContext<'_, T>,
+        cx: &mut Context<'_, T>,
         (request_index, from): (usize, NodeId),
         message: Message,
     ) -> Option<Operation> {
-        let is_local = Some(from) == shard.me();
+        let is_local = Some(from) == cx.view.me();
         match (self, message) {
             (Self::Search(operation), Message::Search(message)) => {
                 let Envelope::Answer { answer, .. } = message.0 else {
                     unreachable!("only answers are routed to operations");
                 };
-                operation.on_index_answer(shard, step, (request_index, from), answer)
+                operation.on_index_answer(cx, (request_index, from), answer)
             }
             (Self::Search(operation), Message::ForwardReply { reply, .. }) if is_local => {
-                operation.on_read(shard, step, request_index, *reply)
+                operation.on_read(cx, request_index, *reply)
             }
             (Self::Page(operation), Message::PageReply { items, next, refusal, .. })
                 if is_local =>
             {
-                operation.finish(shard, refusal.is_none().then_some((items, next)));
+                operation.finish(cx, refusal.is_none().then_some((items, next)));
                 None
             }
             (operation, _) => Some(Operation::Search(operation)),
@@ -150,15 +132,11 @@ impl SearchOperation {
     }
 
     /// Its time has come, or other nodes can be reached than before.
-    pub(super) fn resume<T: Table>(
-        self,
-        shard: &mut Shard,
-        step: &mut StepContext<'_, T>,
-    ) -> Option<Operation> {
+    pub(super) fn resume<T: Table>(self, cx: &mut Context<'_, T>) -> Option<Operation> {
         match self {
-            Self::Search(operation) => operation.advance(shard, step),
-            Self::Page(operation) if operation.wake() <= step.now.mono => {
-                operation.finish(shard, None);
+            Self::Search(operation) => operation.advance(cx),
+            Self::Page(operation) if operation.wake() <= cx.now.mono => {
+                operation.finish(cx, None);
                 None
             }
             operation @ Self::Page(_) => Some(Operation::Search(operation)),

@@ -246,8 +246,10 @@ fn what_comes_late_while_keys_are_compared_brings_no_value_back() {
     let (mut world, late, message) = world_with_a_late_message(world);
     let partition = world.place(&late).0;
     let is_compared = |world: &World| {
-        let mut owned =
-            world.nodes[2].units.iter().filter_map(|it| it.shard.partitions.owned(partition));
+        let mut owned = world.nodes[2]
+            .units
+            .iter()
+            .filter_map(|it| it.shard.shared.partitions.owned(partition));
         owned.any(|it| it.comparison.as_ref().is_some_and(|it| it.known_of(late.token).is_some()))
     };
     while !is_compared(&world) {
@@ -376,7 +378,7 @@ fn two_that_lost_something_get_it_back_from_the_third_one() {
     }
     world.run();
     for node in &world.nodes {
-        let owned = || node.units.iter().flat_map(|unit| unit.shard.partitions.iter());
+        let owned = || node.units.iter().flat_map(|unit| unit.shard.shared.partitions.iter());
         assert!(owned().count() > 0 && owned().all(|owned| !owned.is_rebuilding()));
     }
     check_equal(&mut world, &keys);

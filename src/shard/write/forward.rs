@@ -15,7 +15,7 @@ use crate::shard::coordinator::{KeyPlacement, left_ms, unavailable};
 use crate::shard::dispatch::Operation;
 use crate::shard::dispatch::operations::OperationId;
 use crate::shard::message::Message;
-use crate::shard::{Origin, Seq, Shard, StepContext, Table};
+use crate::shard::{Context, Origin, Seq, ShardView, Table};
 use crate::time::Mono;
 
 /// A write forwarded to another replica.
@@ -46,11 +46,10 @@ struct Asked {
     answer: Option<Reply>,
 }
 
-impl Shard {
+impl ForwardOp {
     /// Forwards a write to another replica.
-    pub(in crate::shard) fn forward<T: Table>(
-        &mut self,
-        step: &mut StepContext<'_, T>,
+    pub(in crate::shard) fn begin<T: Table>(
+        cx: &mut Context<'_, T>,
         origin: Origin,
         place: KeyPlacement,
         mut request: Box<Request>,
@@ -58,20 +57,18 @@ impl Shard {
         left: Vec<NodeId>,
     ) {
         if request.request_id.is_none() {
-            request.request_id = Some(self.new_request_id(step.now));
+            request.request_id = Some(cx.new_request_id());
         }
-        let id = self.operations.open();
-        let deadline = step.now.mono.plus_ms(u64::from(request.left_ms));
+        let id = cx.operations.open();
+        let deadline = cx.now.mono.plus_ms(u64::from(request.left_ms));
         let asked = Vec::with_capacity(1);
-        let next_ask = step.now.mono;
+        let next_ask = cx.now.mono;
         let operation =
-            ForwardOp { id, origin, place, request, needed, deadline, next_ask, left, asked };
-        let operation = Box::new(operation).ask_next(self, step);
-        self.wait(id, operation.map(Operation::Forward));
+            Self { id, origin, place, request, needed, deadline, next_ask, left, asked };
+        let operation = Box::new(operation).ask_next(cx);
+        cx.wait(id, operation.map(Operation::Forward));
     }
-}
 
-impl ForwardOp {
     /// The time of the next timer event.
     pub(in crate::shard) fn wake(&self) -> Mono {
         self.deadline.min(self.next_ask)
@@ -80,8 +77,7 @@ impl ForwardOp {
     /// Handles a leader's reply.
     pub(in crate::shard) fn on_reply<T: Table>(
         mut self: Box<Self>,
-        shard: &mut Shard,
-        step: &mut StepContext<'_, T>,
+        cx: &mut Context<'_, T>,
         request_index: usize,
         from: NodeId,
         reply: Reply,
@@ -89,7 +85,7 @@ impl ForwardOp {
         let asked = self.asked.get_mut(request_index).filter(|asked| asked.node == from);
         let Some(asked) = asked.filter(|asked| asked.answer.is_none()) else { return Some(self) };
         if !matches!(self.request.op, Op::Batch { .. }) {
-            shard.latency.note_write(from, asked.sent, step.now.mono);
+            cx.latency.note_write(from, asked.sent, cx.now.mono);
         }
         match reply {
             // This leader was slow, and the next one may by now be partitioned away with its own
@@ -99,24 +95,24 @@ impl ForwardOp {
             {
                 asked.answer = Some(reply);
                 if !self.is_waiting() {
-                    return self.give_up(shard, step);
+                    return self.give_up(cx);
                 }
                 sometimes!("a slow leader was told that another one had been asked too");
                 self.left.push(from);
-                self.ask_next(shard, step)
+                self.ask_next(cx)
             }
             Reply::Fault(ref fault) if fault.outcome() == Outcome::Refused => {
                 if !may_succeed_elsewhere(fault) {
                     self.left.clear();
                 }
                 asked.answer = Some(reply);
-                if self.is_waiting() { Some(self) } else { self.ask_next(shard, step) }
+                if self.is_waiting() { Some(self) } else { self.ask_next(cx) }
             }
             // This leader changed nothing, but an earlier one may have.
             Reply::Unchanged { .. } => {
                 self.left.clear();
                 asked.answer = Some(reply);
-                if self.is_waiting() { Some(self) } else { self.give_up(shard, step) }
+                if self.is_waiting() { Some(self) } else { self.give_up(cx) }
             }
             // The leader sent this reply only after its puts were durable.
             Reply::Fault(_)
@@ -131,7 +127,7 @@ impl ForwardOp {
             | Reply::Defined { .. }
             | Reply::Conflicts(_)
             | Reply::Outcome(_) => {
-                shard.answer(step, self.origin, Seq(0), reply);
+                cx.answer(self.origin, Seq(0), reply);
                 None
             }
         }
@@ -140,22 +136,21 @@ impl ForwardOp {
     /// Fails over from a silent leader, or gives up at the deadline.
     pub(in crate::shard) fn on_timer<T: Table>(
         self: Box<Self>,
-        shard: &mut Shard,
-        step: &mut StepContext<'_, T>,
+        cx: &mut Context<'_, T>,
     ) -> Option<Box<Self>> {
-        if step.now.mono >= self.deadline {
-            return self.give_up(shard, step);
+        if cx.now.mono >= self.deadline {
+            return self.give_up(cx);
         }
         if let Some(last) = self.asked.last().filter(|last| last.answer.is_none()) {
             // Raise the estimate, or a slow disk would cause every write to be duplicated forever.
-            shard.latency.note_late_write(last.node, last.sent, step.now.mono);
+            cx.latency.note_late_write(last.node, last.sent, cx.now.mono);
         }
-        self.ask_next(shard, step)
+        self.ask_next(cx)
     }
 
     /// Adds the replicas that a ring change has brought to those that may be asked to lead.
-    pub(in crate::shard) fn on_ring_change(&mut self, shard: &Shard) {
-        let Some(now) = shard.replica_set(self.place.partition) else { return };
+    pub(in crate::shard) fn on_ring_change(&mut self, view: &ShardView) {
+        let Some(now) = view.replica_set(self.place.partition) else { return };
         let is_asked = |node: &NodeId| self.asked.iter().any(|asked| asked.node == *node);
         let is_new = |node: &&NodeId| !self.place.replica_set.contains(node) && !is_asked(node);
         let new: Vec<NodeId> = now.iter().filter(is_new).copied().collect();
@@ -167,34 +162,29 @@ impl ForwardOp {
     /// Fails over or gives up if the current leader became unreachable.
     pub(in crate::shard) fn on_reach<T: Table>(
         self: Box<Self>,
-        shard: &mut Shard,
-        step: &mut StepContext<'_, T>,
+        cx: &mut Context<'_, T>,
     ) -> Option<Box<Self>> {
         let last = self.asked.last().expect("a write was forwarded before it waits");
-        if last.answer.is_some() || shard.reaches(last.node) {
+        if last.answer.is_some() || cx.view.reaches(last.node) {
             return Some(self);
         }
         if self.is_log() {
             // If the batch log was written, a replay will complete the batch.
-            return self.give_up(shard, step);
+            return self.give_up(cx);
         }
         if self.request.takes() {
             sometimes!("a leader was lost that was to show what it replaced");
-            return self.give_up(shard, step);
+            return self.give_up(cx);
         }
-        if self.left.is_empty() { Some(self) } else { self.ask_next(shard, step) }
+        if self.left.is_empty() { Some(self) } else { self.ask_next(cx) }
     }
 
     /// Asks the next replica with the same request id. If none is left, waits for those already
     /// asked.
-    fn ask_next<T: Table>(
-        mut self: Box<Self>,
-        shard: &mut Shard,
-        step: &mut StepContext<'_, T>,
-    ) -> Option<Box<Self>> {
-        let now = step.now.mono;
+    fn ask_next<T: Table>(mut self: Box<Self>, cx: &mut Context<'_, T>) -> Option<Box<Self>> {
+        let now = cx.now.mono;
         while let Some(node) = self.left.pop() {
-            if !shard.reaches(node) {
+            if !cx.view.reaches(node) {
                 continue;
             }
             sometimes!("a forwarded write was retried by another leader", !self.asked.is_empty());
@@ -203,9 +193,9 @@ impl ForwardOp {
             }
             let mut request = self.request.clone();
             request.left_ms = left_ms(now, self.deadline);
-            let call = shard.operations.call(self.id, self.asked.len());
+            let call = cx.operations.call(self.id, self.asked.len());
             let message = Message::Forward { call, partition: self.place.partition, request };
-            shard.send(step, Seq(0), node, message);
+            cx.send(Seq(0), node, message);
             self.asked.push(Asked { node, sent: now, attempt: self.request.attempt, answer: None });
             // Batches are slow anyway, so they fail over only when the leader is unreachable. A
             // write that returns the replaced value never fails over: a second leader would return
@@ -213,12 +203,12 @@ impl ForwardOp {
             self.next_ask = if self.is_batch() || self.is_log() || self.request.takes() {
                 self.deadline
             } else {
-                shard.latency.write_patience(node, now)
+                cx.latency.write_patience(node, now)
             };
             return Some(self);
         }
         self.next_ask = self.deadline;
-        if self.is_waiting() { Some(self) } else { self.give_up(shard, step) }
+        if self.is_waiting() { Some(self) } else { self.give_up(cx) }
     }
 
     fn is_batch(&self) -> bool {
@@ -236,16 +226,12 @@ impl ForwardOp {
 
     /// Stops failing over. The outcome is unknown if a leader is still silent. Otherwise replies
     /// with a success if there was one, or else with the last answer.
-    fn give_up<T: Table>(
-        mut self: Box<Self>,
-        shard: &mut Shard,
-        step: &mut StepContext<'_, T>,
-    ) -> Option<Box<Self>> {
+    fn give_up<T: Table>(mut self: Box<Self>, cx: &mut Context<'_, T>) -> Option<Box<Self>> {
         let silent: Vec<String> = self
             .asked
             .iter()
             .filter(|asked| asked.answer.is_none())
-            .map(|asked| shard.name(asked.node))
+            .map(|asked| cx.view.name(asked.node))
             .collect();
         let answers = self.asked.drain(..).filter_map(|asked| asked.answer);
         let is_written = |it: &Reply| matches!(it, Reply::Written(_) | Reply::BatchWritten { .. });
@@ -259,11 +245,11 @@ impl ForwardOp {
             answer
         } else {
             // The replicas that were reachable when the write arrived have since gone down.
-            let now = shard.check_reach(&self.place.replica_set, self.needed);
+            let now = cx.view.check_reach(&self.place.replica_set, self.needed);
             Reply::Fault(now.err().unwrap_or_else(|| unavailable(self.needed, 0, &[])))
         };
         // The leader sent this reply only after its puts were durable.
-        shard.answer(step, self.origin, Seq(0), reply);
+        cx.answer(self.origin, Seq(0), reply);
         None
     }
 }

@@ -16,7 +16,7 @@ use std::mem;
 use bytes::Bytes;
 
 use super::pre_read::Asked;
-use super::{Goal, Led, decode, parts};
+use super::{Goal, Led, decode, parts, pre_read, set_expiry};
 use crate::api::collection::Kind;
 use crate::api::{Expiry, Fault, Op, Rejection, Request, RequestId, WriteContext};
 use crate::causality::{Entry, Object};
@@ -24,14 +24,17 @@ use crate::hash::{Key, PartitionId};
 use crate::limits::{SIBLING_BYTES_MAX, SIBLINGS_MAX, UNDURABLE_BYTES_MAX};
 use crate::marks::sometimes;
 use crate::planted::{Bug, planted};
+use crate::shard::batch::log;
 use crate::shard::batch::log::{BATCH_LOG_BUCKET, check_replaced, is_log_of_deletes};
+use crate::shard::consensus::routing;
 use crate::shard::coordinator::{KeyPlacement, needed, overloaded};
-use crate::shard::dedup::late_writes::{dated, may_be_done, named};
-use crate::shard::dedup::requests::Named;
+use crate::shard::dedup::late_writes;
+use crate::shard::dedup::late_writes::{dated, identity, may_be_done};
+use crate::shard::dedup::requests::WriteIdentity;
 use crate::shard::message::Nack;
 use crate::shard::partition::{Partition, Seen, Write};
 use crate::shard::ring::Quorum;
-use crate::shard::{Lookup, Origin, Seq, Shard, Stamp, StepContext, Table};
+use crate::shard::{Context, Lookup, Origin, Seq, Stamp, Table};
 
 /// A write that this replica may coordinate.
 struct Admitted {
@@ -42,7 +45,7 @@ struct Admitted {
     /// The versions that it supersedes.
     seen: Seen,
     /// Its request id, if it can be retried.
-    named: Option<Named>,
+    identity: Option<WriteIdentity>,
     /// The result of an earlier attempt, if this replica remembers one.
     done: Option<Stamp>,
     /// Whether concurrent values of its key are exempt from the cap on losing values.
@@ -59,227 +62,220 @@ enum Consult {
     Versions,
 }
 
-impl Shard {
-    /// Coordinates a write. An error means that nothing was applied. A request that is done has
-    /// given up its key and value.
-    pub(in crate::shard) fn lead<T: Table>(
-        &mut self,
-        step: &mut StepContext<'_, T>,
-        origin: Origin,
-        place: KeyPlacement,
-        request: &mut Request,
-        asked: Asked,
-    ) -> Result<Led, Fault> {
-        let Some(admitted) = self.admit(step, origin, place, request)? else {
-            return Ok(Led::Blocked);
-        };
-        let (found, reads_first) = match self.consult(step, &admitted, request, asked)? {
-            Consult::EarlierAttempts => return Ok(self.begin_late(step, origin, place, request)),
-            Consult::Versions => (None, true),
-            Consult::Nobody(found) => (found, false),
-        };
-        let has_read = found.is_some();
-        // Also before a pre-read: a write that this replica must refuse costs the others nothing.
-        let Some(held) = self.load(step, &admitted, request, found)? else {
-            return Ok(Led::Blocked);
-        };
-        if reads_first {
-            return self.begin_learning(step, origin, place, request);
+/// Coordinates a write. An error means that nothing was applied. A request that is done has
+/// given up its key and value.
+pub(in crate::shard) fn coordinate<T: Table>(
+    cx: &mut Context<'_, T>,
+    origin: Origin,
+    place: KeyPlacement,
+    request: &mut Request,
+    asked: Asked,
+) -> Result<Led, Fault> {
+    let Some(admitted) = admit(cx, origin, place, request)? else {
+        return Ok(Led::Blocked);
+    };
+    let (found, reads_first) = match consult(cx, &admitted, request, asked)? {
+        Consult::EarlierAttempts => {
+            return Ok(late_writes::check_other_replicas(cx, origin, place, request));
         }
-        if matches!(request.op, Op::Expire { .. })
-            && admitted.done.is_none()
-            && let Some(winner) = held.0.live_winner(step.now.unix_ms)
-        {
-            // A new expiry for a value from the log must be ordered with the log's other writes.
-            if winner.dot.actor.is_log() {
-                return self.run_through_log(step, origin, request.clone()).map(|()| Led::Done);
-            }
-            self.check_late_expire(step.now, &place, admitted.named, winner.hlc)?;
-        }
-        let is_collection = |winner: &Entry| Kind::of(winner) != Kind::String;
-        if request.previous
-            && admitted.done.is_none()
-            && held.0.live_winner(step.now.unix_ms).is_some_and(is_collection)
-        {
-            return Err(Rejection::WrongType.into());
-        }
-        let (goal, write) = self.prepare(step, admitted, request, (&held.0, has_read));
-        self.commit(step, &request.op, goal, write, held);
-        Ok(Led::Done)
+        Consult::Versions => (None, true),
+        Consult::Nobody(found) => (found, false),
+    };
+    let has_read = found.is_some();
+    // Also before a pre-read: a write that this replica must refuse costs the others nothing.
+    let Some(held) = load(cx, &admitted, request, found)? else {
+        return Ok(Led::Blocked);
+    };
+    if reads_first {
+        return pre_read::begin_pre_read(cx, origin, place, request);
     }
+    if matches!(request.op, Op::Expire { .. })
+        && admitted.done.is_none()
+        && let Some(winner) = held.0.live_winner(cx.now.unix_ms)
+    {
+        // A new expiry for a value from the log must be ordered with the log's other writes.
+        if winner.dot.actor.is_log() {
+            return routing::submit_keyed(cx, origin, request.clone()).map(|()| Led::Done);
+        }
+        late_writes::check_late_expire(cx, &place, admitted.identity, winner.hlc)?;
+    }
+    let is_collection = |winner: &Entry| Kind::of(winner) != Kind::String;
+    if request.previous
+        && admitted.done.is_none()
+        && held.0.live_winner(cx.now.unix_ms).is_some_and(is_collection)
+    {
+        return Err(Rejection::WrongType.into());
+    }
+    let (goal, write) = prepare(cx, admitted, request, (&held.0, has_read));
+    commit(cx, &request.op, goal, write, held);
+    Ok(Led::Done)
+}
 
-    /// Checks that this replica may coordinate the write. `None` = its key is locked or on disk.
-    fn admit<T: Table>(
-        &self,
-        step: &StepContext<'_, T>,
-        origin: Origin,
-        place: KeyPlacement,
-        request: &Request,
-    ) -> Result<Option<Admitted>, Fault> {
-        let needed = needed("w", request.w, request, &place.replica_set)?;
-        let owned = self.partitions.owned(place.partition);
-        let owned = owned.filter(|_| self.serves(place.partition));
-        let owned = owned.ok_or_else(|| self.fault_of(Nack::NotOwner))?;
-        if let Some(why) = owned.why_not_minting() {
-            let is_new = owned.is_ready();
-            sometimes!("a write came before the epoch of its leader was durable", is_new);
-            return Err(self.unavailable_here(why));
+/// Checks that this replica may coordinate the write. `None` = its key is locked or on disk.
+fn admit<T: Table>(
+    cx: &Context<'_, T>,
+    origin: Origin,
+    place: KeyPlacement,
+    request: &Request,
+) -> Result<Option<Admitted>, Fault> {
+    let needed = needed("w", request.w, request, &place.replica_set)?;
+    let owned = cx.partitions.owned(place.partition);
+    let owned = owned.filter(|_| cx.view.serves(place.partition));
+    let owned = owned.ok_or_else(|| cx.view.fault_of(Nack::NotOwner))?;
+    if let Some(why) = owned.why_not_minting() {
+        let is_new = owned.is_ready();
+        sometimes!("a write came before the epoch of its leader was durable", is_new);
+        return Err(cx.view.unavailable_here(why));
+    }
+    cx.check_clock(&request.op)?;
+    let (key, _, context) = parts(&request.op);
+    let seen = seen(place.partition, owned, context)?;
+    let identity = identity(request);
+    let done = cx.requests.earlier_attempt(key.token, identity);
+    let adds = done.is_none() && !removes(&request.op, cx.now.unix_ms);
+    check_room(cx.table, &request.op, adds)?;
+    if matches!(origin, Origin::Peer { .. }) {
+        // The forwarding node could reach enough replicas; this node may not.
+        cx.view.check_write_reach(&place, Quorum::of_write(request))?;
+    }
+    if cx.queues.parked.blocks(key.token) {
+        return Ok(None);
+    }
+    cx.requests.check_identity(key.token, identity)?;
+    let keeps_losers = matches!(context, WriteContext::Token(_)) || cx.view.keeps_losers(key);
+    Ok(Some(Admitted { origin, place, needed, seen, identity, done, keeps_losers }))
+}
+
+/// Decides what to ask other replicas, given what they were `asked` already.
+fn consult<T: Table>(
+    cx: &Context<'_, T>,
+    write: &Admitted,
+    request: &Request,
+    asked: Asked,
+) -> Result<Consult, Fault> {
+    if write.done.is_some() {
+        return Ok(Consult::Nobody(None));
+    }
+    let is_late = || write.needed > 1 && may_be_done(cx.now, write.identity, &write.place);
+    Ok(match asked {
+        Asked::What(found) => Consult::Nobody(Some(found)),
+        Asked::Nothing
+            if pre_read::needs_pre_read(cx, request, &write.place, write.keeps_losers)? =>
+        {
+            Consult::Versions
         }
-        self.check_clock(step.now, &request.op)?;
-        let (key, _, context) = parts(&request.op);
-        let seen = seen(place.partition, owned, context)?;
-        let named = named(request);
-        let done = self.done(key.token, named);
-        let adds = done.is_none() && !removes(&request.op, step.now.unix_ms);
-        check_room(step.table, &request.op, adds)?;
-        if matches!(origin, Origin::Peer { .. }) {
-            // The forwarding node could reach enough replicas; this node may not.
-            self.check_write_reach(&place, Quorum::of_write(request))?;
+        Asked::Nothing | Asked::InVain if is_late() => Consult::EarlierAttempts,
+        Asked::Nothing | Asked::InVain | Asked::Whether => Consult::Nobody(None),
+    })
+}
+
+/// The versions that the write meets, including those `found` by a pre-read, and the put that
+/// they depend on. `None` = the record is being read from disk.
+fn load<T: Table>(
+    cx: &mut Context<'_, T>,
+    write: &Admitted,
+    request: &Request,
+    found: Option<Object>,
+) -> Result<Option<(Object, Seq)>, Fault> {
+    let (key, value, _) = parts(&request.op);
+    let log = value.filter(|_| key.bucket == BATCH_LOG_BUCKET);
+    log::check_batch_log(cx, log)?;
+    let is_deletion = matches!(request.op, Op::Delete { .. });
+    // A pre-read's result is stored with the local values, unless all are being deleted.
+    let needs_value = log.is_some() || write.done.is_some() || found.is_some() && !is_deletion;
+    let replaced = if needs_value { None } else { replaced(cx.table, request, &write.seen) };
+    let held = match replaced {
+        Some(replaced) => Some((replaced, Seq(0))),
+        None => local_versions(cx, write.place, key)?,
+    };
+    let Some(mut held) = held else { return Ok(None) };
+    if let Some(found) = found {
+        held = pre_read::merge_pre_read(cx, write.place.partition, (key, is_deletion), held, found);
+    }
+    check_replaced(&held.0, log)?;
+    if write.keeps_losers && write.done.is_none() {
+        check_siblings(&held.0, &write.seen, request)?;
+    }
+    Ok(Some(held))
+}
+
+/// The local versions of a key, and the put that they depend on. `None` = the record is being
+/// read from disk.
+fn local_versions<T: Table>(
+    cx: &mut Context<'_, T>,
+    place: KeyPlacement,
+    key: &Key,
+) -> Result<Option<(Object, Seq)>, Fault> {
+    let (lookup, held_since) = cx.table.get(key);
+    let stored = match lookup {
+        Lookup::Found(object) => object,
+        Lookup::Absent => Object::default(),
+        // The only replica has no peer to repair from; a new value is better than none.
+        Lookup::Unknown if place.replica_set.len() == 1 => Object::default(),
+        Lookup::Unknown if planted(Bug::DamageTakenForAbsent) => Object::default(),
+        Lookup::Unknown => {
+            sometimes!("a write was refused because its record is damaged");
+            return Err(Fault::Damaged { damaged: 1 });
         }
-        if self.queues.parked.blocks(key.token) {
+        Lookup::Cold => {
+            cx.queues.parked.await_record(key.token);
             return Ok(None);
         }
-        self.check_named(key.token, named)?;
-        let keeps_losers = matches!(context, WriteContext::Token(_)) || self.keeps_losers(key);
-        Ok(Some(Admitted { origin, place, needed, seen, named, done, keeps_losers }))
-    }
+    };
+    Ok(Some((stored, held_since)))
+}
 
-    /// Decides what to ask other replicas, given what they were `asked` already.
-    fn consult<T: Table>(
-        &self,
-        step: &StepContext<'_, T>,
-        write: &Admitted,
-        request: &Request,
-        asked: Asked,
-    ) -> Result<Consult, Fault> {
-        if write.done.is_some() {
-            return Ok(Consult::Nobody(None));
-        }
-        let is_late = || write.needed > 1 && may_be_done(step.now, write.named, &write.place);
-        Ok(match asked {
-            Asked::What(found) => Consult::Nobody(Some(found)),
-            Asked::Nothing
-                if self.must_learn(step.now, request, &write.place, write.keeps_losers)? =>
-            {
-                Consult::Versions
-            }
-            Asked::Nothing | Asked::InVain if is_late() => Consult::EarlierAttempts,
-            Asked::Nothing | Asked::InVain | Asked::Whether => Consult::Nobody(None),
-        })
+/// Turns the request into the write to mint, and the reply that is owed for it.
+fn prepare<T: Table>(
+    cx: &mut Context<'_, T>,
+    admitted: Admitted,
+    request: &mut Request,
+    (stored, has_read): (&Object, bool),
+) -> (Goal, Write) {
+    let Admitted { origin, place, needed, seen, identity, done, keeps_losers } = admitted;
+    let request_id = match request.request_id {
+        Some(id) => id,
+        // If the leader's own copy suffices, no retry can reach a second leader.
+        None if needed == 1 => RequestId(0),
+        None => cx.new_request_id(),
+    };
+    let (key, value) = take_parts(&mut request.op);
+    let (mut hlc, is_ordered) = (cx.timestamp(), cx.view.orders_writes(&key));
+    // A pre-read would have reported another attempt that was acknowledged.
+    if !(has_read && is_ordered) {
+        hlc = dated(hlc, cx.now.unix_ms, request, stored);
     }
+    let write = Write {
+        key,
+        value,
+        expiry: request.op.expiry(),
+        seen,
+        hlc,
+        rid: request_id.mark(),
+        identity,
+        attempt: request.attempt,
+        done,
+        keeps_value: false,
+        keeps_losers,
+        is_ordered,
+    };
+    let Request { left_ms, previous, context, .. } = *request;
+    let quorum = Quorum::of_write(request);
+    (Goal { origin, place, request_id, needed, quorum, left_ms, previous, context }, write)
+}
 
-    /// The versions that the write meets, including those `found` by a pre-read, and the put that
-    /// they depend on. `None` = the record is being read from disk.
-    fn load<T: Table>(
-        &mut self,
-        step: &mut StepContext<'_, T>,
-        write: &Admitted,
-        request: &Request,
-        found: Option<Object>,
-    ) -> Result<Option<(Object, Seq)>, Fault> {
-        let (key, value, _) = parts(&request.op);
-        let log = value.filter(|_| key.bucket == BATCH_LOG_BUCKET);
-        self.check_log(log)?;
-        let is_deletion = matches!(request.op, Op::Delete { .. });
-        // A pre-read's result is stored with the local values, unless all are being deleted.
-        let needs_value = log.is_some() || write.done.is_some() || found.is_some() && !is_deletion;
-        let replaced = if needs_value { None } else { replaced(step.table, request, &write.seen) };
-        let held = match replaced {
-            Some(replaced) => Some((replaced, Seq(0))),
-            None => self.held(step, write.place, key)?,
-        };
-        let Some(mut held) = held else { return Ok(None) };
-        if let Some(found) = found {
-            held = self.with_learned(step, write.place.partition, (key, is_deletion), held, found);
-        }
-        check_replaced(&held.0, log)?;
-        if write.keeps_losers && write.done.is_none() {
-            check_siblings(&held.0, &write.seen, request)?;
-        }
-        Ok(Some(held))
-    }
-
-    /// The local versions of a key, and the put that they depend on. `None` = the record is being
-    /// read from disk.
-    fn held<T: Table>(
-        &mut self,
-        step: &mut StepContext<'_, T>,
-        place: KeyPlacement,
-        key: &Key,
-    ) -> Result<Option<(Object, Seq)>, Fault> {
-        let (lookup, held_since) = step.table.get(key);
-        let stored = match lookup {
-            Lookup::Found(object) => object,
-            Lookup::Absent => Object::default(),
-            // The only replica has no peer to repair from; a new value is better than none.
-            Lookup::Unknown if place.replica_set.len() == 1 => Object::default(),
-            Lookup::Unknown if planted(Bug::DamageTakenForAbsent) => Object::default(),
-            Lookup::Unknown => {
-                sometimes!("a write was refused because its record is damaged");
-                return Err(Fault::Damaged { damaged: 1 });
-            }
-            Lookup::Cold => {
-                self.queues.parked.await_record(key.token);
-                return Ok(None);
-            }
-        };
-        Ok(Some((stored, held_since)))
-    }
-
-    /// Turns the request into the write to mint, and the reply that is owed for it.
-    fn prepare<T: Table>(
-        &mut self,
-        step: &StepContext<'_, T>,
-        admitted: Admitted,
-        request: &mut Request,
-        (stored, has_read): (&Object, bool),
-    ) -> (Goal, Write) {
-        let Admitted { origin, place, needed, seen, named, done, keeps_losers } = admitted;
-        let request_id = match request.request_id {
-            Some(id) => id,
-            // If the leader's own copy suffices, no retry can reach a second leader.
-            None if needed == 1 => RequestId(0),
-            None => self.new_request_id(step.now),
-        };
-        let (key, value) = take_parts(&mut request.op);
-        let (mut hlc, is_ordered) = (self.timestamp(step.now), self.orders_writes(&key));
-        // A pre-read would have reported another attempt that was acknowledged.
-        if !(has_read && is_ordered) {
-            hlc = dated(hlc, step.now.unix_ms, request, stored);
-        }
-        let write = Write {
-            key,
-            value,
-            expiry: request.op.expiry(),
-            seen,
-            hlc,
-            rid: request_id.mark(),
-            named,
-            attempt: request.attempt,
-            done,
-            keeps_value: false,
-            keeps_losers,
-            is_ordered,
-        };
-        let Request { left_ms, previous, context, .. } = *request;
-        let quorum = Quorum::of_write(request);
-        (Goal { origin, place, request_id, needed, quorum, left_ms, previous, context }, write)
-    }
-
-    /// Applies the write and replies once its quorum has acknowledged it.
-    fn commit<T: Table>(
-        &mut self,
-        step: &mut StepContext<'_, T>,
-        op: &Op,
-        goal: Goal,
-        write: Write,
-        held: (Object, Seq),
-    ) {
-        if let Op::Expire { only_if, .. } = *op {
-            self.expire(step, goal, write, only_if, held);
-        } else {
-            self.write(step, goal, write, held.0, held.1);
-        }
+/// Applies the write and replies once its quorum has acknowledged it.
+fn commit<T: Table>(
+    cx: &mut Context<'_, T>,
+    op: &Op,
+    goal: Goal,
+    write: Write,
+    held: (Object, Seq),
+) {
+    if let Op::Expire { only_if, .. } = *op {
+        set_expiry::set_expiry(cx, goal, write, only_if, held);
+    } else {
+        super::apply(cx, goal, write, held.0, held.1);
     }
 }
 

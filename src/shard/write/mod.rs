@@ -8,7 +8,7 @@
 
 pub(super) mod clock;
 pub(super) mod forward;
-mod lead;
+pub(super) mod lead;
 pub(super) mod pre_read;
 pub(super) mod set_expiry;
 pub(super) mod sloppy_quorum;
@@ -18,20 +18,18 @@ use bytes::Bytes;
 use super::coordinator::{KeyPlacement, byte, left_ms, needed, unavailable};
 use super::dispatch::operations::OperationId;
 use super::dispatch::parked::Waiting;
-use super::message::{CallId, Message, Nack, ReplicaItem};
+use super::message::{Message, Nack, ReplicaItem};
 use super::partition::{Made, Minted, Write};
 use super::ring::Quorum;
-use super::{Late, Origin, Seq, Shard, StepContext, Table, Ticket};
-use crate::api::{
-    Cause, Command, Concurrent, Fault, Level, Merge, Op, Reply, Request, RequestId, WriteContext,
-    Written,
-};
+use super::{Context, Late, Origin, Seq, ShardView, Table, Ticket};
+use crate::api::{Cause, Fault, Level, Op, Reply, Request, RequestId, WriteContext, Written};
 use crate::causality::{NodeId, Object, decode_context, encode_context};
 use crate::hash::{Key, PartitionId};
 use crate::marks::sometimes;
 use crate::planted::{Bug, planted};
 use crate::shard::dispatch::Operation;
 use crate::time::Mono;
+use forward::ForwardOp;
 use pre_read::Asked;
 use sloppy_quorum::Fallbacks;
 
@@ -89,299 +87,234 @@ pub(super) enum Led {
     Blocked,
 }
 
-impl Shard {
-    /// Starts a client's write.
-    pub(super) fn begin_write<T: Table>(
-        &mut self,
-        step: &mut StepContext<'_, T>,
-        ticket: Ticket,
-        mut request: Box<Request>,
-    ) -> Result<(), Fault> {
-        let (key, _, context) = parts(&request.op);
-        let origin = Origin::Client(ticket);
-        let place = self.place_for(origin, key)?;
-        let needed = needed("w", request.w, &request, &place.replica_set)?;
-        if let WriteContext::Token(token) = context {
-            decode(place.partition, token)?;
-        }
-        self.check_write_reach(&place, Quorum::of_write(&request))?;
-        let mut refusal = None;
-        if self.partitions.owned(place.partition).is_some() && self.serves(place.partition) {
-            let token = key.token;
-            match self.lead(step, origin, place, &mut request, Asked::Nothing) {
-                Ok(Led::Done | Led::Asking) => return Ok(()),
-                Ok(Led::Blocked) => {
-                    self.park(step, token, Waiting::Client { ticket, request });
-                    return Ok(());
-                }
-                Err(fault) if !may_succeed_elsewhere(&fault) => return Err(fault),
-                Err(fault) => refusal = Some(fault),
-            }
-        }
-        let tried = if refusal.is_some() { self.me() } else { None };
-        let mut left: Vec<NodeId> =
-            self.members(&place.replica_set).filter(|&node| Some(node) != tried).collect();
-        self.latency.put_silent_last(&mut left, step.now.mono);
-        left.reverse();
-        match refusal {
-            Some(fault) if left.is_empty() => Err(fault),
-            Some(_) | None => {
-                sometimes!("a leader that could not lead passed the write on", tried.is_some());
-                self.forward(step, origin, place, request, needed, left);
-                Ok(())
-            }
-        }
+/// Starts a client's write.
+pub(super) fn begin<T: Table>(
+    cx: &mut Context<'_, T>,
+    ticket: Ticket,
+    mut request: Box<Request>,
+) -> Result<(), Fault> {
+    let (key, _, context) = parts(&request.op);
+    let origin = Origin::Client(ticket);
+    let place = cx.place_for(origin, key)?;
+    let needed = needed("w", request.w, &request, &place.replica_set)?;
+    if let WriteContext::Token(token) = context {
+        decode(place.partition, token)?;
     }
-
-    /// Coordinates a write that another shard forwarded to this replica.
-    pub(super) fn on_forward<T: Table>(
-        &mut self,
-        step: &mut StepContext<'_, T>,
-        from: NodeId,
-        call: CallId,
-        partition: PartitionId,
-        mut request: Box<Request>,
-    ) {
-        let origin = Origin::Peer { node: from, call };
-        let led = match &request.op {
-            Op::Put { key, .. } | Op::Delete { key, .. } | Op::Expire { key, .. } => {
-                match self.place(key) {
-                    Ok(place) if place.partition == partition => {
-                        self.lead(step, origin, place, &mut request, Asked::Nothing)
-                    }
-                    Ok(_) => Err(self.fault_of(Nack::NotOwner)),
-                    Err(fault) => Err(fault),
-                }
-            }
-            Op::Conditional(command) if let Command::Broadcast(broadcast) = &**command => {
-                self.begin_broadcast(step, origin, broadcast, request.left_ms).map(|()| Led::Done)
-            }
-            Op::Batch { .. } => {
-                self.on_forwarded_batch(step, origin, (*request).clone()).map(|()| Led::Done)
-            }
-            Op::Get { .. }
-            | Op::Scan(_)
-            | Op::Count { .. }
-            | Op::Explain { .. }
-            | Op::Verify { .. }
-            | Op::Outcome { .. }
-            | Op::Search(_)
-            | Op::Define(_)
-            | Op::Conditional(_)
-            | Op::Conflicts { .. } => {
-                Err(Fault::BadRequest { text: String::from("only writes are forwarded") })
-            }
-        };
-        self.on_led(step, (origin, partition), request, led);
-    }
-
-    /// Parks a blocked write, or replies to a failed one.
-    pub(super) fn on_led<T: Table>(
-        &mut self,
-        step: &mut StepContext<'_, T>,
-        (origin, partition): (Origin, PartitionId),
-        request: Box<Request>,
-        led: Result<Led, Fault>,
-    ) {
-        match led {
-            Ok(Led::Done | Led::Asking) => {}
+    cx.view.check_write_reach(&place, Quorum::of_write(&request))?;
+    let mut refusal = None;
+    if cx.partitions.owned(place.partition).is_some() && cx.view.serves(place.partition) {
+        let token = key.token;
+        match lead::coordinate(cx, origin, place, &mut request, Asked::Nothing) {
+            Ok(Led::Done | Led::Asking) => return Ok(()),
             Ok(Led::Blocked) => {
-                let token = parts(&request.op).0.token;
-                let waiting = match origin {
-                    Origin::Client(ticket) => Waiting::Client { ticket, request },
-                    Origin::Peer { node: from, call } => {
-                        let message = Message::Forward { call, partition, request };
-                        Waiting::Peer { from, message }
-                    }
-                };
-                self.park(step, token, waiting);
+                cx.park(token, Waiting::Client { ticket, request });
+                return Ok(());
             }
-            Err(fault) => self.fail(step, origin, fault),
+            Err(fault) if !may_succeed_elsewhere(&fault) => return Err(fault),
+            Err(fault) => refusal = Some(fault),
         }
     }
-
-    /// Whether a key's siblings are kept until a write supersedes them.
-    pub(super) fn keeps_losers(&self, key: &Key) -> bool {
-        let policy = self.layout().and_then(|layout| layout.buckets.policy(key.bucket));
-        policy.is_some_and(|policy| policy.view == Concurrent::Siblings) || self.rule(key).is_some()
-    }
-
-    /// The merge rule that plain reads apply to a key's siblings.
-    pub(super) fn rule(&self, key: &Key) -> Option<Merge> {
-        self.layout()?.buckets.rule(key)
-    }
-
-    /// Applies a write locally and replicates it.
-    pub(super) fn write<T: Table>(
-        &mut self,
-        step: &mut StepContext<'_, T>,
-        goal: Goal,
-        write: Write,
-        stored: Object,
-        held_since: Seq,
-    ) {
-        let token = write.key.token;
-        let owned = self.partitions.owned_mut(goal.place.partition);
-        let owned = owned.expect("a leader owns the partition");
-        let minted = owned.mint(stored, write, step.now.unix_ms);
-        if let Some(stamp) = minted.stamp() {
-            self.dedup.requests.note(token, stamp, step.now.mono);
+    let tried = if refusal.is_some() { cx.view.me() } else { None };
+    let mut left: Vec<NodeId> =
+        cx.view.members(&place.replica_set).filter(|&node| Some(node) != tried).collect();
+    cx.latency.put_silent_last(&mut left, cx.now.mono);
+    left.reverse();
+    match refusal {
+        Some(fault) if left.is_empty() => Err(fault),
+        Some(_) | None => {
+            sometimes!("a leader that could not lead passed the write on", tried.is_some());
+            ForwardOp::begin(cx, origin, place, request, needed, left);
+            Ok(())
         }
-        self.spread(step, goal, minted, held_since);
     }
+}
 
-    /// Stores a minted write, sends it to the other replicas, and replies once a quorum has it.
-    fn spread<T: Table>(
-        &mut self,
-        step: &mut StepContext<'_, T>,
-        goal: Goal,
-        minted: Minted,
-        held_since: Seq,
-    ) {
-        let Goal { origin, place, request_id, needed, quorum, left_ms, previous, context } = goal;
-        if previous && minted.is_repeated && minted.previous.is_none() {
-            if let Made::Change(record) = minted.made {
-                // The clock has gained a dot, and without its record a restart would leave a gap.
-                self.partitions.store(step.table, [record].into(), None);
-            }
-            let detail = String::from(
-                "an earlier attempt was applied, and the value that it replaced is no longer known",
-            );
-            return self.fail(step, origin, Fault::OutcomeUnknown { request_id, detail });
-        }
-        self.counters.conflicts_dropped += u64::try_from(minted.dropped).unwrap_or(u64::MAX);
-        let token = || encode_context(place.partition, &minted.seen()).into();
-        let written = Written {
-            dot: minted.dot,
-            existed: minted.existed,
-            context: if context { token() } else { Bytes::new() },
-            acks_home: 1,
-            acks_fallback: 0,
-            siblings: u32::try_from(minted.siblings).unwrap_or(u32::MAX),
-            previous: minted.previous.filter(|_| previous),
-        };
-        let partition = place.partition;
-        let is_joint = self.is_joint(partition);
-        let has_others = is_joint || place.replica_set.len() > 1;
-        let (depends_on, item) = match minted.made {
-            Made::Change(record) => {
-                let owned = self.partitions.owned(place.partition).expect("it minted this");
-                let item = has_others.then(|| owned.item(&record));
-                (self.partitions.store(step.table, [record].into(), None), item)
-            }
-            Made::Nothing(item, Some(noted)) if !step.table.is_full() => {
-                (self.partitions.store(step.table, [noted].into(), None), Some(*item))
-            }
-            // On a full disk, leave the retry marker to the other replicas.
-            Made::Nothing(item, _) => (held_since, Some(*item)),
-        };
-        let deadline = step.now.mono.plus_ms(u64::from(left_ms));
-        let id = self.operations.open();
-        let mut members = Vec::new();
-        if has_others {
-            let me = self.me();
-            let others = self.holders(partition).into_iter().filter(|&node| Some(node) != me);
-            members.extend(others.map(|node| (node, Ack::Waiting)));
-        }
-        let item = match item {
-            Some(item) if needed > 1 || is_joint => Box::new(item),
-            item => {
-                if let Some(item) = item {
-                    self.replicate(step, (id, partition), &members, &item, (depends_on, left_ms));
+/// Parks a blocked write, or replies to a failed one.
+pub(super) fn park_or_fail<T: Table>(
+    cx: &mut Context<'_, T>,
+    (origin, partition): (Origin, PartitionId),
+    request: Box<Request>,
+    led: Result<Led, Fault>,
+) {
+    match led {
+        Ok(Led::Done | Led::Asking) => {}
+        Ok(Led::Blocked) => {
+            let token = parts(&request.op).0.token;
+            let waiting = match origin {
+                Origin::Client(ticket) => Waiting::Client { ticket, request },
+                Origin::Peer { node: from, call } => {
+                    let message = Message::Forward { call, partition, request };
+                    Waiting::Peer { from, message }
                 }
-                let reply = (depends_on, Reply::Written(written));
-                return self.answer_by(step, origin, reply, (deadline, Late::Unknown(request_id)));
-            }
-        };
-        let operation = WriteOp {
-            id,
-            origin,
-            request_id,
-            partition,
-            quorum,
-            item,
-            deadline,
-            depends_on,
-            written,
-            members,
-            fallbacks: None,
-        };
-        operation.start(self, step);
+            };
+            cx.park(token, waiting);
+        }
+        Err(fault) => cx.fail(origin, fault),
     }
+}
 
-    /// Sends a write to the members that do not have it. The messages leave only once the write is
-    /// durable here, so every acknowledgement implies ours.
-    fn replicate<T: Table>(
-        &mut self,
-        step: &mut StepContext<'_, T>,
-        (id, partition): (OperationId, PartitionId),
-        members: &[(NodeId, Ack)],
-        item: &ReplicaItem,
-        (depends_on, left_ms): (Seq, u32),
-    ) {
-        for (request_index, &(node, ack)) in members.iter().enumerate() {
-            if ack == Ack::Waiting {
-                let call = self.operations.call(id, request_index);
-                let (items, repair, cause) = (vec![item.clone()], false, Cause::Write);
-                let message = Message::Replicate { call, partition, left_ms, items, repair, cause };
-                self.send(step, depends_on, node, message);
+/// Applies a write locally and replicates it.
+fn apply<T: Table>(
+    cx: &mut Context<'_, T>,
+    goal: Goal,
+    write: Write,
+    stored: Object,
+    held_since: Seq,
+) {
+    let token = write.key.token;
+    let owned = cx.partitions.owned_mut(goal.place.partition);
+    let owned = owned.expect("a leader owns the partition");
+    let minted = owned.mint(stored, write, cx.now.unix_ms);
+    if let Some(stamp) = minted.stamp() {
+        cx.requests.note(token, stamp, cx.now.mono);
+    }
+    store_and_replicate(cx, goal, minted, held_since);
+}
+
+/// Stores a minted write, sends it to the other replicas, and replies once a quorum has it.
+fn store_and_replicate<T: Table>(
+    cx: &mut Context<'_, T>,
+    goal: Goal,
+    minted: Minted,
+    held_since: Seq,
+) {
+    let Goal { origin, place, request_id, needed, quorum, left_ms, previous, context } = goal;
+    if previous && minted.is_repeated && minted.previous.is_none() {
+        if let Made::Change(record) = minted.made {
+            // The clock has gained a dot, and without its record a restart would leave a gap.
+            cx.partitions.store(cx.table, [record].into(), None);
+        }
+        let detail = String::from(
+            "an earlier attempt was applied, and the value that it replaced is no longer known",
+        );
+        return cx.fail(origin, Fault::OutcomeUnknown { request_id, detail });
+    }
+    cx.counters.conflicts_dropped += u64::try_from(minted.dropped).unwrap_or(u64::MAX);
+    let token = || encode_context(place.partition, &minted.seen()).into();
+    let written = Written {
+        dot: minted.dot,
+        existed: minted.existed,
+        context: if context { token() } else { Bytes::new() },
+        acks_home: 1,
+        acks_fallback: 0,
+        siblings: u32::try_from(minted.siblings).unwrap_or(u32::MAX),
+        previous: minted.previous.filter(|_| previous),
+    };
+    let partition = place.partition;
+    let is_joint = cx.view.is_joint(partition);
+    let has_others = is_joint || place.replica_set.len() > 1;
+    let (depends_on, item) = match minted.made {
+        Made::Change(record) => {
+            let owned = cx.partitions.owned(place.partition).expect("it minted this");
+            let item = has_others.then(|| owned.item(&record));
+            (cx.partitions.store(cx.table, [record].into(), None), item)
+        }
+        Made::Nothing(item, Some(noted)) if !cx.table.is_full() => {
+            (cx.partitions.store(cx.table, [noted].into(), None), Some(*item))
+        }
+        // On a full disk, leave the retry marker to the other replicas.
+        Made::Nothing(item, _) => (held_since, Some(*item)),
+    };
+    let deadline = cx.now.mono.plus_ms(u64::from(left_ms));
+    let id = cx.operations.open();
+    let mut members = Vec::new();
+    if has_others {
+        let me = cx.view.me();
+        let others = cx.view.holders(partition).into_iter().filter(|&node| Some(node) != me);
+        members.extend(others.map(|node| (node, Ack::Waiting)));
+    }
+    let item = match item {
+        Some(item) if needed > 1 || is_joint => Box::new(item),
+        item => {
+            if let Some(item) = item {
+                replicate(cx, (id, partition), &members, &item, (depends_on, left_ms));
             }
+            let reply = (depends_on, Reply::Written(written));
+            return cx.answer_by(origin, reply, (deadline, Late::Unknown(request_id)));
+        }
+    };
+    let operation = WriteOp {
+        id,
+        origin,
+        request_id,
+        partition,
+        quorum,
+        item,
+        deadline,
+        depends_on,
+        written,
+        members,
+        fallbacks: None,
+    };
+    operation.start(cx);
+}
+
+/// Sends a write to the members that do not have it. The messages leave only once the write is
+/// durable here, so every acknowledgement implies ours.
+fn replicate<T: Table>(
+    cx: &mut Context<'_, T>,
+    (id, partition): (OperationId, PartitionId),
+    members: &[(NodeId, Ack)],
+    item: &ReplicaItem,
+    (depends_on, left_ms): (Seq, u32),
+) {
+    for (request_index, &(node, ack)) in members.iter().enumerate() {
+        if ack == Ack::Waiting {
+            let call = cx.operations.call(id, request_index);
+            let (items, repair, cause) = (vec![item.clone()], false, Cause::Write);
+            let message = Message::Replicate { call, partition, left_ms, items, repair, cause };
+            cx.send(depends_on, node, message);
         }
     }
 }
 
 impl WriteOp {
     /// Sends the write to the other holders of its partition, and waits for them.
-    fn start<T: Table>(mut self, shard: &mut Shard, step: &mut StepContext<'_, T>) {
-        let (id, now) = (self.id, step.now.mono);
+    fn start<T: Table>(mut self, cx: &mut Context<'_, T>) {
+        let (id, now) = (self.id, cx.now.mono);
         let sending = (self.depends_on, left_ms(now, self.deadline));
-        shard.replicate(step, (id, self.partition), &self.members, &self.item, sending);
+        replicate(cx, (id, self.partition), &self.members, &self.item, sending);
         let may_fall_back = self.quorum.level == Level::Sloppy
-            && shard.layout().is_some_and(|layout| layout.roles.len() > self.members.len() + 1);
+            && cx.view.layout().is_some_and(|layout| layout.roles.len() > self.members.len() + 1);
         self.fallbacks = may_fall_back.then(|| {
             Fallbacks::new(id, self.partition, (*self.item).clone(), self.members.len(), now)
         });
         // Do not wait for unreachable replicas if a fallback node can take their place.
-        let operation =
-            if may_fall_back { self.on_reach(shard, step) } else { self.advance(shard, step) };
-        shard.wait(id, operation.map(Operation::Write));
+        let operation = if may_fall_back { self.on_reach(cx) } else { self.advance(cx) };
+        cx.wait(id, operation.map(Operation::Write));
     }
 
     /// Starts again if the partition has other holders now. Acknowledgements stay valid.
-    pub(super) fn on_ring_change<T: Table>(
-        mut self,
-        shard: &mut Shard,
-        step: &mut StepContext<'_, T>,
-    ) {
-        let mut others = shard.holders(self.partition);
-        others.retain(|node| Some(*node) != shard.me());
+    pub(super) fn on_ring_change<T: Table>(mut self, cx: &mut Context<'_, T>) {
+        let mut others = cx.view.holders(self.partition);
+        others.retain(|node| Some(*node) != cx.view.me());
         let is_asked = |node: &NodeId| self.members.iter().any(|(asked, _)| asked == node);
         if others.len() == self.members.len() && others.iter().all(is_asked) {
-            return shard.wait(self.id, Some(Operation::Write(self)));
+            return cx.wait(self.id, Some(Operation::Write(self)));
         }
         sometimes!("a write in flight went on with other replicas");
         let is_durable = |node| self.members.contains(&(node, Ack::Durable));
         let ack = |node| (node, if is_durable(node) { Ack::Durable } else { Ack::Waiting });
         self.members = others.into_iter().map(ack).collect();
-        self.id = shard.operations.open();
-        self.start(shard, step);
+        self.id = cx.operations.open();
+        self.start(cx);
     }
 
     /// How many more nodes the write needs, if this one and the members in these states count.
-    fn missing(&self, shard: &Shard, counted: &[Ack]) -> usize {
-        let layout = shard.layout().expect("a shard that led a write has a layout");
+    fn missing(&self, view: &ShardView, counted: &[Ack]) -> usize {
+        let layout = view.layout().expect("a shard that led a write has a layout");
         let counts = |node: NodeId| match self.members.iter().find(|(other, _)| *other == node) {
             Some((_, ack)) => counted.contains(ack),
-            None => shard.me() == Some(node),
+            None => view.me() == Some(node),
         };
         self.quorum.missing(layout, self.partition, counts)
     }
 
     /// The replicas that have the write; during a ring change, in the set that has fewer.
-    fn at_home(&self, shard: &Shard) -> usize {
-        let layout = shard.layout().expect("a shard that led a write has a layout");
+    fn at_home(&self, view: &ShardView) -> usize {
+        let layout = view.layout().expect("a shard that led a write has a layout");
         let has = |node: &&NodeId| {
-            shard.me() == Some(**node) || self.members.contains(&(**node, Ack::Durable))
+            view.me() == Some(**node) || self.members.contains(&(**node, Ack::Durable))
         };
         let sets = [layout.row(self.partition)].into_iter().chain(layout.joint_row(self.partition));
         sets.map(|set| set.iter().filter(has).count()).min().unwrap_or(0)
@@ -395,8 +328,7 @@ impl WriteOp {
     /// Handles an acknowledgement or refusal from a replica or fallback node.
     pub(super) fn on_ack<T: Table>(
         mut self,
-        shard: &mut Shard,
-        step: &mut StepContext<'_, T>,
+        cx: &mut Context<'_, T>,
         request_index: usize,
         from: NodeId,
         refusal: Option<Nack>,
@@ -405,7 +337,7 @@ impl WriteOp {
             && let Some(fallbacks) = &mut self.fallbacks
         {
             fallbacks.on_ack(request_index, from, refusal);
-            return self.advance(shard, step);
+            return self.advance(cx);
         }
         let member = self.members.get_mut(request_index).filter(|member| member.0 == from);
         let Some((_, ack)) = member else { return Some(self) };
@@ -417,53 +349,41 @@ impl WriteOp {
                 return Some(self);
             }
         }
-        self.advance(shard, step)
+        self.advance(cx)
     }
 
     /// Turns to fallback nodes for silent replicas, or gives up at the deadline. The write may
     /// still spread.
-    pub(super) fn on_timer<T: Table>(
-        mut self,
-        shard: &mut Shard,
-        step: &mut StepContext<'_, T>,
-    ) -> Option<Self> {
-        if step.now.mono < self.deadline
+    pub(super) fn on_timer<T: Table>(mut self, cx: &mut Context<'_, T>) -> Option<Self> {
+        if cx.now.mono < self.deadline
             && let Some(fallbacks) = &mut self.fallbacks
         {
-            fallbacks.on_timer(step.now.mono);
-            return self.advance(shard, step);
+            fallbacks.on_timer(cx.now.mono);
+            return self.advance(cx);
         }
         sometimes!("a write was unknown at its deadline");
-        self.give_up(shard, step)
+        self.give_up(cx)
     }
 
     /// Stops waiting for nodes that became unreachable.
-    pub(super) fn on_reach<T: Table>(
-        mut self,
-        shard: &mut Shard,
-        step: &mut StepContext<'_, T>,
-    ) -> Option<Self> {
+    pub(super) fn on_reach<T: Table>(mut self, cx: &mut Context<'_, T>) -> Option<Self> {
         for (node, ack) in &mut self.members {
-            if *ack == Ack::Waiting && !shard.reaches(*node) {
+            if *ack == Ack::Waiting && !cx.view.reaches(*node) {
                 *ack = Ack::Lost;
             }
         }
         if let Some(fallbacks) = &mut self.fallbacks {
-            fallbacks.on_reach(shard);
+            fallbacks.on_reach(cx.view);
         }
-        self.advance(shard, step)
+        self.advance(cx)
     }
 
-    fn advance<T: Table>(
-        mut self,
-        shard: &mut Shard,
-        step: &mut StepContext<'_, T>,
-    ) -> Option<Self> {
+    fn advance<T: Table>(mut self, cx: &mut Context<'_, T>) -> Option<Self> {
         let kept = self.fallbacks.as_ref().map_or(0, |fallbacks| fallbacks.durable());
-        let missing = self.missing(shard, &[Ack::Durable]).saturating_sub(kept);
+        let missing = self.missing(cx.view, &[Ack::Durable]).saturating_sub(kept);
         let has_answer = self.members.iter().any(|(_, ack)| *ack != Ack::Waiting);
         if missing == 0 || missing == 1 && has_answer && planted(Bug::QuorumOneShort) {
-            let home = self.at_home(shard);
+            let home = self.at_home(cx.view);
             let durable = home + kept;
             let is_all_home = planted(Bug::SloppyCountedAsHome);
             sometimes!("a write was acknowledged by fewer members than a majority", kept > 0);
@@ -471,30 +391,30 @@ impl WriteOp {
             (self.written.acks_home, self.written.acks_fallback) = (byte(home), byte(kept));
             let reply = (self.depends_on, Reply::Written(self.written));
             let late = (self.deadline, Late::Unknown(self.request_id));
-            shard.answer_by(step, self.origin, reply, late);
+            cx.answer_by(self.origin, reply, late);
             return None;
         }
         let mut waiting = 0;
         if let Some(fallbacks) = &mut self.fallbacks {
             let wanted = (missing, self.depends_on, self.deadline);
-            fallbacks.ask(shard, step, &self.members, wanted);
+            fallbacks.ask(cx, &self.members, wanted);
             waiting += fallbacks.waiting();
         }
-        if kept + waiting < self.missing(shard, &[Ack::Durable, Ack::Waiting]) {
+        if kept + waiting < self.missing(cx.view, &[Ack::Durable, Ack::Waiting]) {
             sometimes!("a write was unknown when too few members were left");
-            return self.give_up(shard, step);
+            return self.give_up(cx);
         }
         Some(self)
     }
 
-    fn give_up<T: Table>(self, shard: &mut Shard, step: &mut StepContext<'_, T>) -> Option<Self> {
+    fn give_up<T: Table>(self, cx: &mut Context<'_, T>) -> Option<Self> {
         let durable = self.members.iter().filter(|(_, ack)| *ack == Ack::Durable).count();
-        let needed = 1 + self.missing(shard, &[]);
+        let needed = 1 + self.missing(cx.view, &[]);
         let members = self.members.iter();
         let mut troubles: Vec<String> =
-            members.filter_map(|&(node, ack)| ack.trouble(&shard.name(node))).collect();
+            members.filter_map(|&(node, ack)| ack.trouble(&cx.view.name(node))).collect();
         if let Some(fallbacks) = &self.fallbacks {
-            troubles.extend(fallbacks.troubles(shard));
+            troubles.extend(fallbacks.troubles(cx.view));
         }
         let detail = format!(
             "the coordinator wrote it, but too few other replicas acknowledged it ({durable} of \
@@ -507,7 +427,7 @@ impl WriteOp {
         } else {
             Fault::OutcomeUnknown { request_id: self.request_id, detail }
         };
-        shard.fail(step, self.origin, fault);
+        cx.fail(self.origin, fault);
         None
     }
 }

@@ -14,7 +14,7 @@
 //! Any other plain write makes that read only if its timestamp might lose against an acknowledged
 //! write: its leader is unsure of its clock (`clock.rs`), or it was forwarded and has come late.
 
-use super::{Led, parts};
+use super::{Led, lead, parts};
 use crate::api::{Cause, Expiry, Fault, Level, Op, Request, RequestId, WriteContext};
 use crate::causality::{Object, merge};
 use crate::hash::{Key, PartitionId, Token};
@@ -22,11 +22,12 @@ use crate::limits::PRE_READ_PATIENCE_MS;
 use crate::marks::sometimes;
 use crate::planted::{Bug, planted};
 use crate::shard::coordinator::{KeyPlacement, needed, rest_ms};
+use crate::shard::dedup::late_writes;
 use crate::shard::dedup::late_writes::{LATE_MS, delayed_since};
-use crate::shard::dispatch::parked::{Queue, Waiting};
+use crate::shard::dispatch::parked::Waiting;
 use crate::shard::message::{Message, ReplicaItem};
-use crate::shard::{Origin, Seq, Shard, StepContext, Table};
-use crate::time::{Mono, Now};
+use crate::shard::{Context, Origin, Seq, ShardView, Table, read, replica};
+use crate::time::Mono;
 
 /// The queries that a write's leader has already made to other replicas.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -60,13 +61,9 @@ pub(in crate::shard) struct PreRead {
 
 impl PreRead {
     /// Resumes the write once its record is in memory.
-    pub(in crate::shard) fn go_on<T: Table>(
-        self,
-        shard: &mut Shard,
-        step: &mut StepContext<'_, T>,
-    ) {
+    pub(in crate::shard) fn go_on<T: Table>(self, cx: &mut Context<'_, T>) {
         let Self { origin, request, place, asked } = self;
-        shard.lead_again(step, (origin, place), request, asked);
+        resume(cx, (origin, place), request, asked);
     }
 }
 
@@ -75,164 +72,137 @@ fn is_best_effort(request: &Request) -> bool {
     matches!(request.op, Op::Put { .. })
 }
 
-impl Shard {
-    /// Whether a write depends on versions of its key that only other replicas may hold.
-    pub(in crate::shard) fn must_learn(
-        &self,
-        now: Now,
-        request: &Request,
-        place: &KeyPlacement,
-        keeps_losers: bool,
-    ) -> Result<bool, Fault> {
-        let replica_set = &place.replica_set;
-        if let Op::Put { key, expiry, .. } = &request.op {
-            let expires = *expiry != Expiry::Never && !planted(Bug::OverwrittenReturns);
-            let majority = Level::Quorum.required(replica_set.len());
-            let may_lose = (self.doubts_timestamp(key, now)
-                || delayed_since(now.unix_ms, request).is_some() && self.orders_writes(key))
-                && needed("w", request.w, request, replica_set)? >= majority;
-            return Ok((expires || request.previous || may_lose)
-                && !keeps_losers
-                && majority > 1
-                && self.check_reach(replica_set, majority).is_ok());
-        }
-        let is_deletion = matches!(request.op, Op::Delete { context: WriteContext::Known, .. });
-        let asks_others = is_deletion && needed("r", request.r, request, replica_set)? > 1;
-        let is_planted = planted(Bug::DeletedUnheard);
-        Ok(matches!(request.op, Op::Expire { .. }) || asks_others && !is_planted)
-    }
-
-    /// Starts the read that precedes a write.
-    pub(in crate::shard) fn begin_learning<T: Table>(
-        &mut self,
-        step: &mut StepContext<'_, T>,
-        origin: Origin,
-        place: KeyPlacement,
-        request: &Request,
-    ) -> Result<Led, Fault> {
-        let mut learning = Learning { request: Box::new(request.clone()), spare_ms: 0 };
-        if is_best_effort(request) {
-            let left_ms = self.pre_read_ms(request, &place)?;
-            learning.spare_ms = request.left_ms - left_ms;
-            let get = Request::new(Op::Get { key: parts(&request.op).0.clone() });
-            let get = Request { level: Level::Quorum, left_ms, ..get };
-            return self.read(step, origin, place, &get, Some(learning)).map(|()| Led::Asking);
-        }
-        let token = learning.token();
-        self.hold_behind(origin, token);
-        let asked = self.read(step, origin, place, request, Some(learning));
-        if asked.is_err() {
-            self.go_on_behind(origin, token);
-        }
-        asked.map(|()| Led::Asking)
-    }
-
-    /// Reads a key for the batch at `origin`, and merges the result into this node's replica.
-    pub(in crate::shard) fn catch_up_for_batch<T: Table>(
-        &mut self,
-        step: &mut StepContext<'_, T>,
-        origin: Origin,
-        get: &Request,
-    ) -> Result<(), Fault> {
-        let place = self.place(get.op.key().expect("it is about a key"))?;
-        let learning = Learning { request: Box::new(get.clone()), spare_ms: 0 };
-        self.read(step, origin, place, get, Some(learning))
-    }
-
-    /// How long a best-effort pre-read waits for a majority. A write that cannot be acknowledged
-    /// without one gains nothing by giving up early.
-    fn pre_read_ms(&self, request: &Request, place: &KeyPlacement) -> Result<u32, Fault> {
-        let replica_set = &place.replica_set;
+/// Whether a write depends on versions of its key that only other replicas may hold.
+pub(super) fn needs_pre_read<T: Table>(
+    cx: &Context<'_, T>,
+    request: &Request,
+    place: &KeyPlacement,
+    keeps_losers: bool,
+) -> Result<bool, Fault> {
+    let replica_set = &place.replica_set;
+    if let Op::Put { key, expiry, .. } = &request.op {
+        let expires = *expiry != Expiry::Never && !planted(Bug::OverwrittenReturns);
         let majority = Level::Quorum.required(replica_set.len());
-        let is_sloppy = request.level == Level::Sloppy && self.has_fallbacks(replica_set);
-        if !is_sloppy && needed("w", request.w, request, replica_set)? >= majority {
-            return Ok(request.left_ms);
-        }
-        Ok(request.left_ms.div_ceil(2).min(PRE_READ_PATIENCE_MS))
+        let may_lose = (cx.doubts_timestamp(key)
+            || delayed_since(cx.now.unix_ms, request).is_some() && cx.view.orders_writes(key))
+            && needed("w", request.w, request, replica_set)? >= majority;
+        return Ok((expires || request.previous || may_lose)
+            && !keeps_losers
+            && majority > 1
+            && cx.view.check_reach(replica_set, majority).is_ok());
     }
+    let is_deletion = matches!(request.op, Op::Delete { context: WriteContext::Known, .. });
+    let asks_others = is_deletion && needed("r", request.r, request, replica_set)? > 1;
+    let is_planted = planted(Bug::DeletedUnheard);
+    Ok(matches!(request.op, Op::Expire { .. }) || asks_others && !is_planted)
+}
 
-    /// The request's token, if it must queue behind a pending write to the same key.
-    pub(in crate::shard) fn comes_behind(&self, request: &Request) -> Option<Token> {
-        let token = request.op.key()?.token;
-        self.queues.behind.blocks(token).then_some(token)
+/// Starts the read that precedes a write.
+pub(super) fn begin_pre_read<T: Table>(
+    cx: &mut Context<'_, T>,
+    origin: Origin,
+    place: KeyPlacement,
+    request: &Request,
+) -> Result<Led, Fault> {
+    let mut learning = Learning { request: Box::new(request.clone()), spare_ms: 0 };
+    if is_best_effort(request) {
+        let left_ms = pre_read_ms(cx.view, request, &place)?;
+        learning.spare_ms = request.left_ms - left_ms;
+        let get = Request::new(Op::Get { key: parts(&request.op).0.clone() });
+        let get = Request { level: Level::Quorum, left_ms, ..get };
+        return read::begin_at(cx, origin, place, &get, Some(learning)).map(|()| Led::Asking);
     }
-
-    /// Queues client requests for this key until the other replicas have answered.
-    pub(in crate::shard) fn hold_behind(&mut self, origin: Origin, token: Token) {
-        if matches!(origin, Origin::Client(_)) && !self.queues.behind.blocks(token) {
-            self.queues.behind.hold(token);
-        }
+    let token = learning.token();
+    cx.queues.block_clients(origin, token);
+    let asked = read::begin_at(cx, origin, place, request, Some(learning));
+    if asked.is_err() {
+        cx.queues.unblock_clients(origin, token);
     }
+    asked.map(|()| Led::Asking)
+}
 
-    /// Releases the requests queued behind a write, whatever its outcome.
-    pub(in crate::shard) fn go_on_behind(&mut self, origin: Origin, token: Token) {
-        if matches!(origin, Origin::Client(_)) && self.queues.behind.release(token) {
-            self.queues.freed.push_back((token, Queue::PreRead));
-        }
+/// Reads a key for the batch at `origin`, and merges the result into this node's replica.
+pub(in crate::shard) fn read_for_batch<T: Table>(
+    cx: &mut Context<'_, T>,
+    origin: Origin,
+    get: &Request,
+) -> Result<(), Fault> {
+    let place = cx.view.place(get.op.key().expect("it is about a key"))?;
+    let learning = Learning { request: Box::new(get.clone()), spare_ms: 0 };
+    read::begin_at(cx, origin, place, get, Some(learning))
+}
+
+/// How long a best-effort pre-read waits for a majority. A write that cannot be acknowledged
+/// without one gains nothing by giving up early.
+fn pre_read_ms(view: &ShardView, request: &Request, place: &KeyPlacement) -> Result<u32, Fault> {
+    let replica_set = &place.replica_set;
+    let majority = Level::Quorum.required(replica_set.len());
+    let is_sloppy = request.level == Level::Sloppy && view.has_fallbacks(replica_set);
+    if !is_sloppy && needed("w", request.w, request, replica_set)? >= majority {
+        return Ok(request.left_ms);
     }
+    Ok(request.left_ms.div_ceil(2).min(PRE_READ_PATIENCE_MS))
+}
 
-    /// Resumes a write after the other replicas have answered, or after a later wait for its
-    /// record.
-    pub(in crate::shard) fn lead_again<T: Table>(
-        &mut self,
-        step: &mut StepContext<'_, T>,
-        (origin, place): (Origin, KeyPlacement),
-        mut request: Box<Request>,
-        asked: Asked,
-    ) {
-        let token = request.op.key().expect("it is about a key").token;
-        // The ring may have changed while the write waited.
-        let replica_set = self.replica_set(place.partition).unwrap_or(place.replica_set);
-        let place = KeyPlacement { replica_set, ..place };
-        let holds_key = !is_best_effort(&request) || asked == Asked::Whether;
-        let led = if request.left_ms == 0 {
-            // The client has timed out and may have retried at another replica.
-            Err(Fault::TimedOut)
-        } else {
-            self.lead(step, origin, place, &mut request, asked.clone())
-        };
-        if holds_key && !matches!(led, Ok(Led::Asking)) {
-            self.go_on_behind(origin, token);
-        }
-        match led {
-            Ok(Led::Done | Led::Asking) => {}
-            Ok(Led::Blocked) => {
-                // A longer wait would make the other replicas' answers stale.
-                request.left_ms = request.left_ms.min(LATE_MS);
-                let pre_read = PreRead { origin, request, place, asked };
-                self.park(step, token, Waiting::PreRead(pre_read));
-            }
-            Err(fault) => self.fail_or_pass_on(step, (origin, place), request, fault),
-        }
+/// Resumes a write after the other replicas have answered, or after a later wait for its
+/// record.
+pub(in crate::shard) fn resume<T: Table>(
+    cx: &mut Context<'_, T>,
+    (origin, place): (Origin, KeyPlacement),
+    mut request: Box<Request>,
+    asked: Asked,
+) {
+    let token = request.op.key().expect("it is about a key").token;
+    // The ring may have changed while the write waited.
+    let replica_set = cx.view.replica_set(place.partition).unwrap_or(place.replica_set);
+    let place = KeyPlacement { replica_set, ..place };
+    let holds_key = !is_best_effort(&request) || asked == Asked::Whether;
+    let led = if request.left_ms == 0 {
+        // The client has timed out and may have retried at another replica.
+        Err(Fault::TimedOut)
+    } else {
+        lead::coordinate(cx, origin, place, &mut request, asked.clone())
+    };
+    if holds_key && !matches!(led, Ok(Led::Asking)) {
+        cx.queues.unblock_clients(origin, token);
     }
+    match led {
+        Ok(Led::Done | Led::Asking) => {}
+        Ok(Led::Blocked) => {
+            // A longer wait would make the other replicas' answers stale.
+            request.left_ms = request.left_ms.min(LATE_MS);
+            let pre_read = PreRead { origin, request, place, asked };
+            cx.park(token, Waiting::PreRead(pre_read));
+        }
+        Err(fault) => late_writes::fail_or_forward(cx, (origin, place), request, fault),
+    }
+}
 
-    /// Merges the local object with the one found on other replicas. Returns the result and the put
-    /// that it depends on.
-    pub(in crate::shard) fn with_learned<T: Table>(
-        &mut self,
-        step: &mut StepContext<'_, T>,
-        partition: PartitionId,
-        (key, is_deletion): (&Key, bool),
-        (stored, held_since): (Object, Seq),
-        found: Object,
-    ) -> (Object, Seq) {
-        if is_deletion {
-            // Everything is about to be deleted, so store nothing; the disk may be full.
-            let owned = self.partitions.owned(partition).expect("a leader owns the partition");
-            return (merge(&owned.filled(key.token, stored), &found), held_since);
+/// Merges the local object with the one found on other replicas. Returns the result and the put
+/// that it depends on.
+pub(super) fn merge_pre_read<T: Table>(
+    cx: &mut Context<'_, T>,
+    partition: PartitionId,
+    (key, is_deletion): (&Key, bool),
+    (stored, held_since): (Object, Seq),
+    found: Object,
+) -> (Object, Seq) {
+    if is_deletion {
+        // Everything is about to be deleted, so store nothing; the disk may be full.
+        let owned = cx.partitions.owned(partition).expect("a leader owns the partition");
+        return (merge(&owned.filled(key.token, stored), &found), held_since);
+    }
+    if found.dots().eq(stored.dots()) {
+        return (stored, held_since);
+    }
+    let item = ReplicaItem { key: key.clone(), object: found, dots: Vec::new(), stamp: None };
+    match replica::absorb(cx, partition, Some(stored.clone()), item) {
+        Some(record) => {
+            sometimes!("a leader learned of a value before it gave it another end");
+            let object = record.object.clone();
+            (object, cx.partitions.store(cx.table, [Box::new(record)].into(), None))
         }
-        if found.dots().eq(stored.dots()) {
-            return (stored, held_since);
-        }
-        let item = ReplicaItem { key: key.clone(), object: found, dots: Vec::new(), stamp: None };
-        match self.absorb(step.now.mono, partition, Some(stored.clone()), item) {
-            Some(record) => {
-                sometimes!("a leader learned of a value before it gave it another end");
-                let object = record.object.clone();
-                (object, self.partitions.store(step.table, [Box::new(record)].into(), None))
-            }
-            None => (stored, held_since),
-        }
+        None => (stored, held_since),
     }
 }
 
@@ -261,41 +231,39 @@ impl Learning {
     /// Resumes the write with the object that a quorum returned.
     pub(in crate::shard) fn on_found<T: Table>(
         self,
-        shard: &mut Shard,
-        step: &mut StepContext<'_, T>,
+        cx: &mut Context<'_, T>,
         waiting: (Origin, KeyPlacement),
         deadline: Mono,
         found: Object,
     ) {
         if self.is_for_batch() {
-            return self.tell_batch(shard, step, waiting, Some(found));
+            return self.tell_batch(cx, waiting, Some(found));
         }
-        let request = self.resume(step.now.mono, deadline);
-        shard.lead_again(step, waiting, request, Asked::What(found));
+        let request = self.resume(cx.now.mono, deadline);
+        resume(cx, waiting, request, Asked::What(found));
     }
 
     /// Too few replicas answered, for this reason.
     pub(in crate::shard) fn on_failed<T: Table>(
         self,
-        shard: &mut Shard,
-        step: &mut StepContext<'_, T>,
+        cx: &mut Context<'_, T>,
         (origin, place): (Origin, KeyPlacement),
         deadline: Mono,
         fault: Fault,
     ) {
         if self.is_for_batch() {
-            return self.tell_batch(shard, step, (origin, place), None);
+            return self.tell_batch(cx, (origin, place), None);
         }
         let token = self.token();
-        let request = self.resume(step.now.mono, deadline);
+        let request = self.resume(cx.now.mono, deadline);
         if !is_best_effort(&request) {
-            shard.fail(step, origin, fault);
-            shard.go_on_behind(origin, token);
+            cx.fail(origin, fault);
+            cx.queues.unblock_clients(origin, token);
         } else if request.left_ms == 0 {
-            shard.fail(step, origin, fault);
+            cx.fail(origin, fault);
         } else {
             sometimes!("a write went ahead after its pre-read found no majority");
-            shard.lead_again(step, (origin, place), request, Asked::InVain);
+            resume(cx, (origin, place), request, Asked::InVain);
         }
     }
 
@@ -303,20 +271,19 @@ impl Learning {
     /// later writes.
     pub(in crate::shard) fn on_done<T: Table>(
         self,
-        shard: &mut Shard,
-        step: &mut StepContext<'_, T>,
+        cx: &mut Context<'_, T>,
         (origin, place): (Origin, KeyPlacement),
         deadline: Mono,
     ) {
         if self.is_for_batch() {
-            return self.tell_batch(shard, step, (origin, place), None);
+            return self.tell_batch(cx, (origin, place), None);
         }
         let token = self.token();
-        let request = self.resume(step.now.mono, deadline);
+        let request = self.resume(cx.now.mono, deadline);
         let holds_key = !is_best_effort(&request);
-        shard.leave_to_others(step, (origin, place), request);
+        late_writes::forward_applied(cx, (origin, place), request);
         if holds_key {
-            shard.go_on_behind(origin, token);
+            cx.queues.unblock_clients(origin, token);
         }
     }
 
@@ -327,8 +294,7 @@ impl Learning {
     /// Acknowledges the read to its batch, once this node's replica has merged what was `found`.
     fn tell_batch<T: Table>(
         self,
-        shard: &mut Shard,
-        step: &mut StepContext<'_, T>,
+        cx: &mut Context<'_, T>,
         (origin, place): (Origin, KeyPlacement),
         found: Option<Object>,
     ) {
@@ -346,7 +312,7 @@ impl Learning {
                 cause: Cause::ReadRepair,
             },
         };
-        shard.send_home(step, Seq(0), message);
+        cx.send_local(Seq(0), message);
     }
 
     /// The write with the time that it has left, after a read with this `deadline`.

@@ -10,43 +10,40 @@ use crate::api::{Expiry, OnlyIf, Reply};
 use crate::causality::{Entry, Object};
 use crate::marks::sometimes;
 use crate::shard::partition::{Seen, Write};
-use crate::shard::{Late, Seq, Shard, StepContext, Table};
+use crate::shard::{Context, Late, Seq, Table};
 
-impl Shard {
-    /// Changes the expiry of the key's live winner, if the condition allows it.
-    pub(in crate::shard) fn expire<T: Table>(
-        &mut self,
-        step: &mut StepContext<'_, T>,
-        goal: Goal,
-        write: Write,
-        only_if: OnlyIf,
-        (stored, held_since): (Object, Seq),
-    ) {
-        let mut write = Write { keeps_value: true, ..write };
-        if write.done.is_none() {
-            let unix_ms = step.now.unix_ms;
-            let shown = stored.live_winner(unix_ms);
-            let expiry_ms = write.expiry.at_leader(unix_ms, shown);
-            let may_end = |entry: &&Entry| only_if.allows(entry.expiry_ms, expiry_ms);
-            let Some(renewed) = shown.filter(may_end) else {
-                sometimes!("a value kept its end");
-                let payload = shown.map(|entry| entry.payload.clone());
-                let (existed, shown) = (shown.is_some(), payload.filter(|_| goal.previous));
-                let reply = (held_since, Reply::Unchanged { existed, shown });
-                let deadline = step.now.mono.plus_ms(u64::from(goal.left_ms));
-                return self.answer_by(step, goal.origin, reply, (deadline, Late::TimedOut));
-            };
-            sometimes!("a value got another end");
-            write.value = Some(renewed.payload.clone());
-            (write.hlc, write.rid) = (renewed.hlc, renewed.mark());
-            write.expiry = if expiry_ms == 0 { Expiry::Never } else { Expiry::At(expiry_ms) };
-            let is_deletion = (1..=unix_ms).contains(&expiry_ms);
-            if write.keeps_losers && !is_deletion {
-                // Replace all copies of this value, but no concurrent sibling.
-                let copies = stored.entries.iter().filter(|entry| entry.mark() == write.rid);
-                write.seen = Seen::These(copies.map(|entry| entry.dot).collect());
-            }
+/// Changes the expiry of the key's live winner, if the condition allows it.
+pub(super) fn set_expiry<T: Table>(
+    cx: &mut Context<'_, T>,
+    goal: Goal,
+    write: Write,
+    only_if: OnlyIf,
+    (stored, held_since): (Object, Seq),
+) {
+    let mut write = Write { keeps_value: true, ..write };
+    if write.done.is_none() {
+        let unix_ms = cx.now.unix_ms;
+        let shown = stored.live_winner(unix_ms);
+        let expiry_ms = write.expiry.at_leader(unix_ms, shown);
+        let may_end = |entry: &&Entry| only_if.allows(entry.expiry_ms, expiry_ms);
+        let Some(renewed) = shown.filter(may_end) else {
+            sometimes!("a value kept its end");
+            let payload = shown.map(|entry| entry.payload.clone());
+            let (existed, shown) = (shown.is_some(), payload.filter(|_| goal.previous));
+            let reply = (held_since, Reply::Unchanged { existed, shown });
+            let deadline = cx.now.mono.plus_ms(u64::from(goal.left_ms));
+            return cx.answer_by(goal.origin, reply, (deadline, Late::TimedOut));
+        };
+        sometimes!("a value got another end");
+        write.value = Some(renewed.payload.clone());
+        (write.hlc, write.rid) = (renewed.hlc, renewed.mark());
+        write.expiry = if expiry_ms == 0 { Expiry::Never } else { Expiry::At(expiry_ms) };
+        let is_deletion = (1..=unix_ms).contains(&expiry_ms);
+        if write.keeps_losers && !is_deletion {
+            // Replace all copies of this value, but no concurrent sibling.
+            let copies = stored.entries.iter().filter(|entry| entry.mark() == write.rid);
+            write.seen = Seen::These(copies.map(|entry| entry.dot).collect());
         }
-        self.write(step, goal, write, stored, held_since);
     }
+    super::apply(cx, goal, write, stored, held_since);
 }

@@ -7,17 +7,14 @@
 //! acknowledged write. If no replica is reachable, the write is refused.
 
 use super::Ack;
-use crate::api::{Fault, Level};
 use crate::causality::NodeId;
-use crate::cluster::Layout;
 use crate::hash::PartitionId;
 use crate::limits::MEMBER_PATIENCE_MS;
 use crate::marks::sometimes;
-use crate::shard::coordinator::{KeyPlacement, left_ms, words};
+use crate::shard::coordinator::{left_ms, words};
 use crate::shard::dispatch::operations::OperationId;
 use crate::shard::message::{Message, Nack, ReplicaItem};
-use crate::shard::ring::Quorum;
-use crate::shard::{ReplicaSet, Seq, Shard, StepContext, Table};
+use crate::shard::{Context, Seq, ShardView, Table};
 use crate::time::Mono;
 
 /// The fallback state of one sloppy write.
@@ -34,48 +31,6 @@ pub(in crate::shard) struct Fallbacks {
     late: usize,
     /// When the currently unanswered requests become overdue.
     next_look: Mono,
-}
-
-impl Shard {
-    /// Refuses a write if too few nodes are reachable. At `sloppy`, fallback nodes count too,
-    /// provided that one replica is reachable.
-    pub(in crate::shard) fn check_write_reach(
-        &self,
-        place: &KeyPlacement,
-        quorum: Quorum,
-    ) -> Result<(), Fault> {
-        let joint = self.layout().and_then(|layout| layout.joint_row(place.partition));
-        self.check_set_reach(place.partition, &place.replica_set, quorum)?;
-        joint.map_or(Ok(()), |it| {
-            self.check_set_reach(place.partition, &ReplicaSet::new(it), quorum)
-        })
-    }
-
-    fn check_set_reach(
-        &self,
-        partition: PartitionId,
-        replica_set: &ReplicaSet,
-        quorum: Quorum,
-    ) -> Result<(), Fault> {
-        let needed = quorum.size(replica_set.len());
-        let refusal = match self.check_reach(replica_set, needed) {
-            Err(fault) if quorum.level == Level::Sloppy => fault,
-            result => return result,
-        };
-        let members = replica_set.iter().filter(|&&node| self.reaches(node)).count();
-        let fallbacks =
-            self.fallbacks(partition).into_iter().filter(|&node| self.reaches(node)).count();
-        if members > 0 && members + fallbacks >= needed { Ok(()) } else { Err(refusal) }
-    }
-
-    fn fallbacks(&self, partition: PartitionId) -> Vec<NodeId> {
-        self.layout().map(|layout| layout.fallbacks(partition)).unwrap_or_default()
-    }
-
-    /// Whether the cluster has nodes outside this replica set.
-    pub(in crate::shard) fn has_fallbacks(&self, replica_set: &ReplicaSet) -> bool {
-        self.layout().is_some_and(|layout: &Layout| layout.roles.len() > replica_set.len())
-    }
 }
 
 impl Fallbacks {
@@ -119,9 +74,9 @@ impl Fallbacks {
     }
 
     /// Stops waiting for fallback nodes that became unreachable.
-    pub(in crate::shard) fn on_reach(&mut self, shard: &Shard) {
+    pub(in crate::shard) fn on_reach(&mut self, view: &ShardView) {
         for (node, _, ack) in &mut self.asked {
-            if *ack == Ack::Waiting && !shard.reaches(*node) {
+            if *ack == Ack::Waiting && !view.reaches(*node) {
                 *ack = Ack::Lost;
             }
         }
@@ -141,8 +96,7 @@ impl Fallbacks {
     /// still expected in time.
     pub(in crate::shard) fn ask<T: Table>(
         &mut self,
-        shard: &mut Shard,
-        step: &mut StepContext<'_, T>,
+        cx: &mut Context<'_, T>,
         members: &[(NodeId, Ack)],
         (missing, depends_on, deadline): (usize, Seq, Mono),
     ) {
@@ -154,9 +108,9 @@ impl Fallbacks {
             return;
         }
         let was_asked = |node: &NodeId| self.asked.iter().any(|(other, ..)| other == node);
-        let left = shard.fallbacks(self.partition).into_iter();
+        let left = cx.view.fallbacks(self.partition).into_iter();
         let left: Vec<NodeId> = left
-            .filter(|node| shard.reaches(*node) && !was_asked(node))
+            .filter(|node| cx.view.reaches(*node) && !was_asked(node))
             .take(missing - likely)
             .collect();
         for node in left {
@@ -164,15 +118,15 @@ impl Fallbacks {
             sometimes!("a write was kept for a member that did not acknowledge it");
             let request_index = self.members + self.asked.len();
             let message = Message::Hint {
-                call: shard.operations.call(self.id, request_index),
+                call: cx.operations.call(self.id, request_index),
                 partition: self.partition,
-                left_ms: left_ms(step.now.mono, deadline),
+                left_ms: left_ms(cx.now.mono, deadline),
                 target,
                 item: Box::new(self.item.clone()),
             };
-            shard.send(step, depends_on, node, message);
+            cx.send(depends_on, node, message);
             self.asked.push((node, target, Ack::Waiting));
-            self.next_look = step.now.mono.plus_ms(MEMBER_PATIENCE_MS);
+            self.next_look = cx.now.mono.plus_ms(MEMBER_PATIENCE_MS);
         }
     }
 
@@ -187,9 +141,9 @@ impl Fallbacks {
     }
 
     /// Describes the problem with each fallback node that has not stored the write.
-    pub(in crate::shard) fn troubles(&self, shard: &Shard) -> Vec<String> {
+    pub(in crate::shard) fn troubles(&self, view: &ShardView) -> Vec<String> {
         let asked = self.asked.iter();
-        asked.filter_map(|&(node, _, ack)| ack.trouble(&shard.name(node))).collect()
+        asked.filter_map(|&(node, _, ack)| ack.trouble(&view.name(node))).collect()
     }
 }
 

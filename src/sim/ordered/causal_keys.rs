@@ -7,7 +7,7 @@ use std::rc::Rc;
 
 use crate::causality::Dot;
 use crate::hash::{Key, PartitionId};
-use crate::shard::{AcceptedSlot, Record};
+use crate::shard::{AcceptedEntry, Record};
 use crate::sim::oracle::Mint;
 use crate::sim::pipelines::is_pipeline_key;
 use crate::sim::world::World;
@@ -20,7 +20,7 @@ impl World {
     }
 
     /// Remembers a slot that a replica has accepted.
-    pub(super) fn on_proposal(&mut self, partition: PartitionId, slot: AcceptedSlot) {
+    pub(super) fn on_proposal(&mut self, partition: PartitionId, slot: AcceptedEntry) {
         let slot = Rc::new(slot);
         for item in &slot.items {
             if !self.is_causal(&item.key) {

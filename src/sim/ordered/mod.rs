@@ -31,7 +31,7 @@ use crate::causality::Dot;
 use crate::cluster;
 use crate::hash::{BucketId, Key};
 use crate::limits::CHANGE_TIMEOUT_MS;
-use crate::shard::{ACCEPTOR_BUCKET, AcceptedSlot, RESULT_BUCKET, Record};
+use crate::shard::{ACCEPTOR_BUCKET, AcceptedEntry, RESULT_BUCKET, Record};
 use client::Running;
 
 /// The buckets of ordered keys in masterless mode. A key's name begins with that of its bucket.
@@ -61,7 +61,7 @@ pub(super) struct Ordered {
     /// Accepted slots that are not durable yet, each with the last dot before it.
     votes: BTreeMap<PutId, Event>,
     /// For each dot of a log on a key of the causal oracle, until it is stored: its slot.
-    proposals: BTreeMap<Event, Rc<AcceptedSlot>>,
+    proposals: BTreeMap<Event, Rc<AcceptedEntry>>,
     /// Writes whose clients were told that they took effect.
     pub(super) acknowledged: usize,
 }
@@ -165,7 +165,7 @@ impl World {
     pub(super) fn observe_ordered(&mut self, put: PutId, record: &Record) -> bool {
         let (key, partition) = (&record.key, record.partition);
         if key.bucket == ACCEPTOR_BUCKET {
-            if let Some(slot) = AcceptedSlot::of(record) {
+            if let Some(slot) = AcceptedEntry::of(record) {
                 let before = Some(slot.before).filter(|before| before.seq > 0);
                 self.ordered.votes.extend(before.map(|before| (put, (partition, before))));
                 self.on_proposal(partition, slot);

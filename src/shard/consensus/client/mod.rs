@@ -6,7 +6,7 @@
 //! only after an answer which says that it was not applied. The client gets a refusal only if every
 //! attempt was answered so; otherwise the outcome is unknown.
 
-mod routing;
+pub(in crate::shard) mod routing;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -20,33 +20,36 @@ use crate::causality::NodeId;
 use crate::hash::PartitionId;
 use crate::marks::sometimes;
 use crate::planted::{ExtraBug, planted};
+use crate::shard::consensus::nudges::Nudges;
 use crate::shard::coordinator::{byte, rest_ms};
 use crate::shard::dispatch::operations::OperationId;
 use crate::shard::message::CallId;
-use crate::shard::{Shard, StepContext, Table};
+use crate::shard::{Context, ShardView, Table};
 use crate::time::Mono;
-use routing::Then;
+use routing::Continuation;
 
 /// Time after which a silent leader is asked again, in milliseconds.
-const PATIENCE_MS: u64 = 250;
+const RETRY_MS: u64 = 250;
 /// The same for a write whose client did not ask for retries by giving an id. It is longer, because
 /// a retry adds work for a leader that may only be busy.
-const UNNAMED_PATIENCE_MS: u64 = 500;
+const NODE_ID_RETRY_MS: u64 = 500;
 /// The same for a script. It outlasts any script, which so never runs on a second node meanwhile.
-const SCRIPT_PATIENCE_MS: u64 = 1_500;
+const SCRIPT_RETRY_MS: u64 = 1_500;
 /// Shortest pause before another attempt, once a request has been passed on twice.
 const BACKOFF_MS: u64 = 20;
 /// The leader gives up this much earlier, so that its refusal arrives in time.
 const MARGIN_MS: u32 = 150;
 
+/// The requests that one shard has submitted to consensus logs.
 #[derive(Debug, Default)]
-pub(super) struct Client {
+pub(in crate::shard) struct LogClient {
+    pub(in crate::shard) nudges: Nudges,
     pending: BTreeMap<OperationId, Box<Submission>>,
     timers: BTreeSet<(Mono, OperationId)>,
     /// The node that led each partition last, as far as this shard knows.
     leaders: BTreeMap<PartitionId, NodeId>,
     /// Whether a secondary refuses writes instead of forwarding them.
-    pub(super) redirects: bool,
+    pub(in crate::shard) redirects: bool,
 }
 
 /// A request on its way through the log.
@@ -55,7 +58,7 @@ struct Submission {
     id: OperationId,
     partition: PartitionId,
     job: Job,
-    then: Then,
+    continuation: Continuation,
     deadline: Mono,
     /// When the next attempt is made, or the deadline.
     wake: Mono,
@@ -73,12 +76,12 @@ struct Submission {
     refusal: Option<Fault>,
 }
 
-impl Client {
-    pub(super) fn deadline(&self) -> Option<Mono> {
+impl LogClient {
+    pub(in crate::shard) fn deadline(&self) -> Option<Mono> {
         self.timers.first().map(|&(at, _)| at)
     }
 
-    pub(super) fn note_leader(&mut self, partition: PartitionId, node: NodeId) {
+    pub(super) fn set_leader(&mut self, partition: PartitionId, node: NodeId) {
         self.leaders.insert(partition, node);
     }
 
@@ -94,66 +97,62 @@ impl Client {
     }
 }
 
-impl Shard {
-    /// Sends a request to the leader of a partition.
-    fn submit<T: Table>(
-        &mut self,
-        step: &mut StepContext<'_, T>,
-        (partition, left_ms): (PartitionId, u32),
-        job: Job,
-        then: Then,
-    ) {
-        let deadline = step.now.mono.plus_ms(left_ms.into());
-        let submission = Box::new(Submission {
-            id: self.operations.open(),
-            partition,
-            job,
-            then,
-            deadline,
-            wake: deadline,
-            attempts: 0,
-            open: Vec::new(),
-            is_uncertain: false,
-            first_retry: None,
-            avoid: Vec::new(),
-            referrer: None,
-            refusal: None,
-        });
-        submission.attempt(self, step);
-    }
+/// Sends a request to the leader of a partition.
+fn submit<T: Table>(
+    cx: &mut Context<'_, T>,
+    (partition, left_ms): (PartitionId, u32),
+    job: Job,
+    continuation: Continuation,
+) {
+    let deadline = cx.now.mono.plus_ms(left_ms.into());
+    let submission = Box::new(Submission {
+        id: cx.operations.open(),
+        partition,
+        job,
+        continuation,
+        deadline,
+        wake: deadline,
+        attempts: 0,
+        open: Vec::new(),
+        is_uncertain: false,
+        first_retry: None,
+        avoid: Vec::new(),
+        referrer: None,
+        refusal: None,
+    });
+    submission.attempt(cx);
+}
 
-    pub(super) fn on_log_answer<T: Table>(
-        &mut self,
-        step: &mut StepContext<'_, T>,
-        from: NodeId,
-        call: CallId,
-        result: Done,
-    ) {
-        let (id, attempt) = OperationId::of_call(call);
-        if let Some(submission) = self.consensus.client.take(id) {
-            submission.on_answer(self, step, (attempt, from), result);
-        }
+pub(super) fn on_answer<T: Table>(
+    cx: &mut Context<'_, T>,
+    from: NodeId,
+    call: CallId,
+    result: Done,
+) {
+    let (id, attempt) = OperationId::of_call(call);
+    if let Some(submission) = cx.log_client.take(id) {
+        submission.on_answer(cx, (attempt, from), result);
     }
+}
 
-    pub(super) fn retry_log_requests<T: Table>(&mut self, step: &mut StepContext<'_, T>) {
-        while let Some(&(at, id)) = self.consensus.client.timers.first()
-            && at <= step.now.mono
-        {
-            let submission = self.consensus.client.take(id).expect("a timer has its request");
-            submission.on_timer(self, step);
-        }
+pub(super) fn on_timer<T: Table>(cx: &mut Context<'_, T>) {
+    while let Some(&(at, id)) = cx.log_client.timers.first()
+        && at <= cx.now.mono
+    {
+        let submission = cx.log_client.take(id).expect("a timer has its request");
+        submission.on_timer(cx);
     }
+}
 
-    /// Stops waiting for leaders that cannot be reached any more.
-    pub(super) fn reroute_log_requests<T: Table>(&mut self, step: &mut StepContext<'_, T>) {
-        let is_cut_off = |it: &Submission| it.open.iter().any(|&(_, node)| !self.reaches(node));
-        let pending = self.consensus.client.pending.values();
-        let ids: Vec<_> = pending.filter(|it| is_cut_off(it)).map(|it| it.id).collect();
-        for id in ids {
-            let Some(mut submission) = self.consensus.client.take(id) else { continue };
-            submission.open.retain(|&(_, node)| self.reaches(node));
-            submission.on_uncertainty(self, step);
-        }
+/// Stops waiting for leaders that cannot be reached any more.
+pub(super) fn on_view<T: Table>(cx: &mut Context<'_, T>) {
+    let is_cut_off = |it: &Submission| it.open.iter().any(|&(_, node)| !cx.view.reaches(node));
+    let pending = cx.log_client.pending.values();
+    let ids: Vec<_> = pending.filter(|it| is_cut_off(it)).map(|it| it.id).collect();
+    for id in ids {
+        let Some(mut submission) = cx.log_client.take(id) else { continue };
+        submission.open.retain(|&(_, node)| cx.view.reaches(node));
+        submission.on_uncertainty(cx);
     }
 }
 
@@ -167,52 +166,53 @@ impl Submission {
         self.job.task.is_write() && (self.is_uncertain || !self.open.is_empty())
     }
 
-    fn quorums(&self, shard: &Shard) -> Quorums {
-        let quorums = shard.layout().and_then(|layout| Quorums::of(layout, self.partition));
+    fn quorums(&self, view: &ShardView) -> Quorums {
+        let quorums = view.layout().and_then(|layout| Quorums::of(layout, self.partition));
         quorums.expect("a request was placed by a layout")
     }
 
     /// Whether the client is to be sent to the primary, unless that is this node.
-    fn redirects(&self, shard: &Shard, quorums: &Quorums) -> bool {
-        shard.consensus.client.redirects
+    fn redirects<T: Table>(&self, cx: &Context<'_, T>, quorums: &Quorums) -> bool {
+        cx.log_client.redirects
             && quorums.has_primary
             && self.job.task.is_write()
             && !self.may_be_applied()
     }
 
-    fn attempt<T: Table>(mut self: Box<Self>, shard: &mut Shard, step: &mut StepContext<'_, T>) {
-        let (now, quorums) = (step.now.mono, self.quorums(shard));
-        let needed = if matches!(self.then, Then::Nothing) { 1 } else { quorums.majority() };
-        if let Err(fault) = shard.check_reach(&quorums.current, needed) {
-            return self.on_refusal(shard, step, without_level_advice(fault));
+    fn attempt<T: Table>(mut self: Box<Self>, cx: &mut Context<'_, T>) {
+        let (now, quorums) = (cx.now.mono, self.quorums(cx.view));
+        let needed =
+            if matches!(self.continuation, Continuation::Nothing) { 1 } else { quorums.majority() };
+        if let Err(fault) = cx.view.check_reach(&quorums.current, needed) {
+            return self.on_refusal(cx, without_level_advice(fault));
         }
-        let node = self.choose(shard, &quorums);
+        let node = self.choose(cx, &quorums);
         let left_ms = rest_ms(now, self.deadline);
         if self.may_be_applied() {
             self.first_retry.get_or_insert(self.attempts);
         }
         let body = Body::Submit {
-            call: shard.operations.call(self.id, self.attempts.into()),
+            call: cx.operations.call(self.id, self.attempts.into()),
             left_ms: left_ms - MARGIN_MS.min(left_ms / 4),
             avoid: self.avoid.iter().copied().chain(self.referrer).collect(),
             job: Job { is_retry: self.job.is_retry || self.may_be_applied(), ..self.job.clone() },
         };
-        shard.send_to_log(step, node, Envelope { partition: self.partition, body });
+        super::send_to_log(cx, node, Envelope { partition: self.partition, body });
         self.open.push((self.attempts, node));
         self.attempts += 1;
-        // Asking another replica starts a takeover in masterless mode, so patience grows there.
+        // Asking another replica starts a takeover in masterless mode, so the timeout grows there.
         let doublings = if quorums.has_primary { 0 } else { (self.open.len() - 1).min(8) };
-        let again = self.is_repeatable().then(|| now.plus_ms(self.patience_ms() << doublings));
-        self.wait_until(shard, again);
+        let again = self.is_repeatable().then(|| now.plus_ms(self.retry_ms() << doublings));
+        self.wait_until(cx, again);
     }
 
-    fn patience_ms(&self) -> u64 {
+    fn retry_ms(&self) -> u64 {
         if self.job.task.has_script() {
-            SCRIPT_PATIENCE_MS
+            SCRIPT_RETRY_MS
         } else if self.job.has_node_id() {
-            UNNAMED_PATIENCE_MS
+            NODE_ID_RETRY_MS
         } else {
-            PATIENCE_MS
+            RETRY_MS
         }
     }
 
@@ -224,11 +224,11 @@ impl Submission {
     }
 
     /// The replica to ask. At least one can be reached.
-    fn choose(&mut self, shard: &Shard, quorums: &Quorums) -> NodeId {
-        let me = shard.me().filter(|_| quorums.has_primary);
-        let leader = shard.consensus.client.leaders.get(&self.partition).copied();
-        let is_usable = |node: &NodeId| quorums.current.contains(node) && shard.reaches(*node);
-        if let Some(me) = me.filter(|me| is_usable(me) && self.redirects(shard, quorums)) {
+    fn choose<T: Table>(&mut self, cx: &Context<'_, T>, quorums: &Quorums) -> NodeId {
+        let me = cx.view.me().filter(|_| quorums.has_primary);
+        let leader = cx.log_client.leaders.get(&self.partition).copied();
+        let is_usable = |node: &NodeId| quorums.current.contains(node) && cx.view.reaches(*node);
+        if let Some(me) = me.filter(|me| is_usable(me) && self.redirects(cx, quorums)) {
             return me;
         }
         // Every coordinator tries the replicas in the same order, so they agree on a leader.
@@ -241,144 +241,129 @@ impl Submission {
         })
     }
 
-    fn wait_until(mut self: Box<Self>, shard: &mut Shard, again: Option<Mono>) {
+    fn wait_until<T: Table>(mut self: Box<Self>, cx: &mut Context<'_, T>, again: Option<Mono>) {
         self.wake = again.map_or(self.deadline, |again| again.min(self.deadline));
-        shard.consensus.client.wait(self);
+        cx.log_client.wait(self);
     }
 
     fn on_answer<T: Table>(
         mut self: Box<Self>,
-        shard: &mut Shard,
-        step: &mut StepContext<'_, T>,
+        cx: &mut Context<'_, T>,
         asked: (u16, NodeId),
         result: Done,
     ) {
         let Some(position) = self.open.iter().position(|open| *open == asked) else {
-            return shard.consensus.client.wait(self);
+            return cx.log_client.wait(self);
         };
         self.open.remove(position);
         let is_latest = asked.0 + 1 == self.attempts;
         match result {
             Done::Reply(reply) if !self.is_final(asked.0, &reply) && self.may_be_applied() => {
-                shard.consensus.client.wait(self);
+                cx.log_client.wait(self);
             }
             Done::Reply(reply) => {
-                shard.consensus.client.note_leader(self.partition, asked.1);
-                self.then.finish(shard, step, &self.job, *reply);
+                cx.log_client.set_leader(self.partition, asked.1);
+                self.continuation.finish(cx, &self.job, *reply);
             }
-            Done::Refused(fault) => self.on_refusal(shard, step, fault),
-            Done::Unknown => self.on_uncertainty(shard, step),
-            Done::Elsewhere(leader) if is_latest => self.on_referral(shard, step, asked.1, leader),
-            Done::Elsewhere(_) => shard.consensus.client.wait(self),
+            Done::Refused(fault) => self.on_refusal(cx, fault),
+            Done::Unknown => self.on_uncertainty(cx),
+            Done::Elsewhere(leader) if is_latest => self.on_referral(cx, asked.1, leader),
+            Done::Elsewhere(_) => cx.log_client.wait(self),
         }
     }
 
     fn on_referral<T: Table>(
         mut self: Box<Self>,
-        shard: &mut Shard,
-        step: &mut StepContext<'_, T>,
+        cx: &mut Context<'_, T>,
         from: NodeId,
         leader: Option<NodeId>,
     ) {
-        let quorums = self.quorums(shard);
+        let quorums = self.quorums(cx.view);
         match leader {
             Some(node)
-                if Some(node) != shard.me()
-                    && shard.reaches(node)
-                    && self.redirects(shard, &quorums) =>
+                if Some(node) != cx.view.me()
+                    && cx.view.reaches(node)
+                    && self.redirects(cx, &quorums) =>
             {
-                let fault = not_primary(shard, node);
-                return self.on_refusal(shard, step, fault);
+                let fault = not_primary(cx.view, node);
+                return self.on_refusal(cx, fault);
             }
-            Some(node) if shard.reaches(node) => {
+            Some(node) if cx.view.reaches(node) => {
                 self.avoid.retain(|&other| other != node);
                 self.referrer = Some(from);
-                shard.consensus.client.note_leader(self.partition, node);
+                cx.log_client.set_leader(self.partition, node);
             }
             Some(node) => {
                 self.avoid.push(node);
-                shard.consensus.client.note_leader(self.partition, from);
+                cx.log_client.set_leader(self.partition, from);
             }
             None => self.avoid.push(from),
         }
         self.avoid.sort_unstable();
         self.avoid.dedup();
-        self.try_again(shard, step);
+        self.retry(cx);
     }
 
     /// An attempt may have been applied, and no answer will say so.
-    fn on_uncertainty<T: Table>(
-        mut self: Box<Self>,
-        shard: &mut Shard,
-        step: &mut StepContext<'_, T>,
-    ) {
+    fn on_uncertainty<T: Table>(mut self: Box<Self>, cx: &mut Context<'_, T>) {
         self.is_uncertain = true;
-        if self.is_repeatable() { self.try_again(shard, step) } else { self.give_up(shard, step) }
+        if self.is_repeatable() { self.retry(cx) } else { self.give_up(cx) }
     }
 
-    fn on_refusal<T: Table>(
-        mut self: Box<Self>,
-        shard: &mut Shard,
-        step: &mut StepContext<'_, T>,
-        fault: Fault,
-    ) {
+    fn on_refusal<T: Table>(mut self: Box<Self>, cx: &mut Context<'_, T>, fault: Fault) {
         self.refusal = Some(fault);
-        if self.open.is_empty() { self.give_up(shard, step) } else { self.wait_until(shard, None) }
+        if self.open.is_empty() { self.give_up(cx) } else { self.wait_until(cx, None) }
     }
 
-    fn try_again<T: Table>(self: Box<Self>, shard: &mut Shard, step: &mut StepContext<'_, T>) {
+    fn retry<T: Table>(self: Box<Self>, cx: &mut Context<'_, T>) {
         if self.attempts < 3 {
-            return self.attempt_in_time(shard, step);
+            return self.attempt_in_time(cx);
         }
-        let pause_ms = shard.random.random_range(BACKOFF_MS..3 * BACKOFF_MS);
-        self.wait_until(shard, Some(step.now.mono.plus_ms(pause_ms)));
+        let pause_ms = cx.random.random_range(BACKOFF_MS..3 * BACKOFF_MS);
+        self.wait_until(cx, Some(cx.now.mono.plus_ms(pause_ms)));
     }
 
-    fn on_timer<T: Table>(mut self: Box<Self>, shard: &mut Shard, step: &mut StepContext<'_, T>) {
+    fn on_timer<T: Table>(mut self: Box<Self>, cx: &mut Context<'_, T>) {
         if let Some(&(attempt, node)) = self.open.last()
             && attempt + 1 == self.attempts
-            && (self.open.len() > 1 || self.quorums(shard).has_primary)
+            && (self.open.len() > 1 || self.quorums(cx.view).has_primary)
             && !self.avoid.contains(&node)
         {
             self.avoid.push(node);
         }
-        self.attempt_in_time(shard, step);
+        self.attempt_in_time(cx);
     }
 
     /// An attempt that is made too late could not be answered, and would leave the outcome unknown.
-    fn attempt_in_time<T: Table>(
-        self: Box<Self>,
-        shard: &mut Shard,
-        step: &mut StepContext<'_, T>,
-    ) {
-        let now = step.now.mono;
+    fn attempt_in_time<T: Table>(self: Box<Self>, cx: &mut Context<'_, T>) {
+        let now = cx.now.mono;
         if self.deadline.ms_since(now) > BACKOFF_MS {
-            self.attempt(shard, step);
+            self.attempt(cx);
         } else if now < self.deadline && !self.open.is_empty() {
-            self.wait_until(shard, None);
+            self.wait_until(cx, None);
         } else {
-            self.give_up(shard, step);
+            self.give_up(cx);
         }
     }
 
-    fn give_up<T: Table>(self: Box<Self>, shard: &mut Shard, step: &mut StepContext<'_, T>) {
+    fn give_up<T: Table>(self: Box<Self>, cx: &mut Context<'_, T>) {
         if !self.open.is_empty() {
-            shard.consensus.client.leaders.remove(&self.partition);
+            cx.log_client.leaders.remove(&self.partition);
         }
-        let quorums = self.quorums(shard);
+        let quorums = self.quorums(cx.view);
         let is_unanswered = self.is_uncertain || !self.open.is_empty();
         if is_unanswered
             && !quorums.has_primary
-            && !matches!(self.then, Then::Nothing)
+            && !matches!(self.continuation, Continuation::Nothing)
             && !planted(ExtraBug::LogSlotLeftPending)
-            && shard.check_reach(&quorums.current, quorums.majority()).is_ok()
+            && cx.view.check_reach(&quorums.current, quorums.majority()).is_ok()
         {
-            shard.consensus.nudges.request_after_silence(self.partition);
+            cx.log_client.nudges.request_after_silence(self.partition);
         }
         let leader = if quorums.has_primary { "primary" } else { "leader of its partition" };
         let fault = if self.may_be_applied() {
             sometimes!("the outcome of a write through the log was unknown");
-            let request_id = self.job.id.unwrap_or_else(|| shard.new_request_id(step.now));
+            let request_id = self.job.id.unwrap_or_else(|| cx.new_request_id());
             let detail = format!("the {leader} did not confirm it in time");
             Fault::OutcomeUnknown { request_id, detail }
         } else {
@@ -387,7 +372,7 @@ impl Submission {
                 Fault::Unavailable { needed: byte(quorums.majority()), answered: 0, detail }
             })
         };
-        self.then.fail(shard, step, fault);
+        self.continuation.fail(cx, fault);
     }
 }
 
@@ -398,18 +383,18 @@ impl Job {
     }
 }
 
-fn not_primary(shard: &Shard, node: NodeId) -> Fault {
-    let member = shard.view.as_ref().and_then(|view| view.members.get(&node));
+fn not_primary(view: &ShardView, node: NodeId) -> Fault {
+    let member = view.get().and_then(|view| view.members.get(&node));
     let client_addr = member.map(|member| member.client_addr.clone()).unwrap_or_default();
-    Rejection::NotPrimary { primary: shard.name(node), client_addr }.into()
+    Rejection::NotPrimary { primary: view.name(node), client_addr }.into()
 }
 
 /// A lower consistency level does not help a request that needs the log.
 fn without_level_advice(mut fault: Fault) -> Fault {
     if let Fault::Unavailable { detail, .. } = &mut fault
-        && let Some((troubles, _)) = detail.split_once("; ")
+        && let Some((problems, _)) = detail.split_once("; ")
     {
-        *detail = format!("{troubles}; this request needs a majority; nothing was applied");
+        *detail = format!("{problems}; this request needs a majority; nothing was applied");
     }
     fault
 }

@@ -10,27 +10,31 @@
 //! | a read of a key | plain | log; in a primary's ordinary buckets, local at level `one` |
 //! | a scan or a count | plain | plain; with a primary, after the log is applied on a majority |
 //!
-//! Deletes and EXPIRE stay plain where [`Shard::orders_writes`] is false, except for an EXPIRE of a
-//! value that came from the log.
+//! Deletes and EXPIRE stay plain where `ShardView::orders_writes` is false, except for an EXPIRE of
+//! a value that came from the log.
 
 use crate::api::{
-    Attempt, Command, Condition, Expiry, Fault, Known, Level, Mode, Op, Outcome, Rejection, Reply,
+    Attempt, Command, Condition, Expiry, Fault, Known, Level, Op, Outcome, Rejection, Reply,
     Request, RequestId, Settled, WriteContext,
 };
 use crate::causality::{PartitionClock, decode_context};
 use crate::cluster::Layout;
-use crate::hash::{BucketId, Key, PartitionId};
+use crate::hash::{Key, PartitionId};
 use crate::planted::{Bug, ExtraBug, planted};
+use crate::shard::consensus::Consensus;
 use crate::shard::consensus::log::NUDGE_MS;
 use crate::shard::consensus::message::{Job, Task, reads};
 use crate::shard::coordinator::{KeyPlacement, byte, needed, rest_ms};
-use crate::shard::dedup::late_writes::named;
-use crate::shard::{Origin, Seq, Shard, StepContext, Table, Ticket};
-use crate::time::{Mono, Now};
+use crate::shard::dedup::late_writes::identity;
+use crate::shard::read::count::CountOp;
+use crate::shard::read::scan::ScanOp;
+use crate::shard::search::SearchOp;
+use crate::shard::{Context, Origin, Seq, ShardView, Table, Ticket, write};
+use crate::time::Mono;
 
 /// What the coordinator does with the result of a request.
 #[derive(Debug)]
-pub(super) enum Then {
+pub(super) enum Continuation {
     /// Sends it on. A session that reads must also remember what it had seen before.
     Answer { origin: Origin, seen: Option<PartitionClock> },
     /// Runs this scan or count, now that a majority has applied the log.
@@ -51,297 +55,287 @@ pub(super) struct Plain {
     deadline: Mono,
 }
 
-impl Shard {
-    /// Whether a client's request needs the log.
-    pub(in crate::shard) fn uses_log(&self, request: &Request) -> bool {
-        let has_primary = self.has_primary();
-        let is_linearizable = || request.op.bucket().is_some_and(|it| self.is_linearizable(it));
-        match &request.op {
-            Op::Conditional(_) => true,
-            Op::Get { .. } => has_primary && request.level != Level::One || is_linearizable(),
-            Op::Put { context, .. } | Op::Delete { context, .. } => {
-                has_primary
-                    || is_linearizable()
-                    || request.previous && self.prefers_log(request, context)
-                    || *context == WriteContext::Known && self.changes_through_log(request)
-            }
-            Op::Expire { .. } => {
-                has_primary || is_linearizable() || self.changes_through_log(request)
-            }
-            Op::Batch { .. } => has_primary || is_linearizable(),
-            Op::Scan(_) | Op::Count { .. } | Op::Conflicts { .. } => {
-                has_primary && request.level != Level::One
-            }
-            Op::Outcome { .. } => has_primary,
-            Op::Search(search) => has_primary && search.fresh && request.level != Level::One,
-            Op::Explain { .. } | Op::Verify { .. } | Op::Define(_) => false,
-        }
-    }
-
-    /// Begins a request for which [`Shard::uses_log`] holds.
-    pub(in crate::shard) fn begin_through_log<T: Table>(
-        &mut self,
-        step: &mut StepContext<'_, T>,
-        ticket: Ticket,
-        request: Box<Request>,
-    ) -> Result<(), Fault> {
-        let (origin, left_ms) = (Origin::Client(ticket), request.left_ms);
-        let deadline = step.now.mono.plus_ms(left_ms.into());
-        if let Op::Outcome { id, key } = &request.op {
-            self.ask_log_for_outcome(step, origin, (*id, key.clone(), left_ms), None);
-        } else if matches!(
-            request.op,
-            Op::Scan(_) | Op::Count { .. } | Op::Conflicts { .. } | Op::Search(_)
-        ) {
-            let then = Then::Resume(Plain { ticket, request, deadline });
-            self.submit(step, (PartitionId(0), left_ms), Job::internal(Task::Barrier, 1), then);
-        } else if self.may_fall_back(&request) {
-            let (place, job) = self.job(step.now, origin, (*request).clone())?;
-            let then = Then::AnswerOrFallBack(Plain { ticket, request, deadline });
-            self.submit(step, (place.partition, left_ms.div_ceil(2)), job, then);
-        } else {
-            self.run_through_log(step, origin, *request)?;
-        }
-        Ok(())
-    }
-
-    /// Sends a read or write of keys through the log of their partition.
-    pub(in crate::shard) fn run_through_log<T: Table>(
-        &mut self,
-        step: &mut StepContext<'_, T>,
-        origin: Origin,
-        request: Request,
-    ) -> Result<(), Fault> {
-        let (left_ms, seen) = (request.left_ms, request.session.as_ref().map(|it| it.seen.clone()));
-        let (place, job) = self.job(step.now, origin, request)?;
-        self.submit(step, (place.partition, left_ms), job, Then::Answer { origin, seen });
-        Ok(())
-    }
-
-    /// Answers OUTCOME for a write that may have gone through the log. `plain` is what the replicas
-    /// know about a plain write of that id.
-    pub(in crate::shard) fn ask_log_for_outcome<T: Table>(
-        &mut self,
-        step: &mut StepContext<'_, T>,
-        origin: Origin,
-        (id, key, left_ms): (RequestId, Key, u32),
-        plain: Option<Settled>,
-    ) {
-        let has_log = self.layout().is_some_and(Layout::has_level_2);
-        match (self.place(&key), plain) {
-            (_, Some(plain)) if !has_log || plain.known == Known::Applied => {
-                self.answer(step, origin, Seq(0), Reply::Outcome(plain));
-            }
-            (Ok(place), plain) => {
-                let job = Job::internal(Task::Outcome { key, id }, 0);
-                self.submit(step, (place.partition, left_ms), job, Then::Outcome { origin, plain });
-            }
-            (Err(fault), _) => self.fail(step, origin, fault),
-        }
-    }
-
-    /// Makes the leader of a partition talk to all replicas, or a replica become the leader.
-    pub(in crate::shard::consensus) fn nudge_log<T: Table>(
-        &mut self,
-        step: &mut StepContext<'_, T>,
-        partition: PartitionId,
-    ) {
-        self.submit(step, (partition, NUDGE_MS), Job::internal(Task::Barrier, 0), Then::Nothing);
-    }
-
-    pub(in crate::shard::consensus) fn is_linearizable(&self, bucket: BucketId) -> bool {
-        self.layout().is_some_and(|layout| layout.is_linearizable(bucket))
-    }
-
-    /// Whether the plain and the conditional writes of a key are put into one order: in a bucket of
-    /// a masterless cluster that shows one winner and has no merge rule for the key.
-    pub(in crate::shard) fn orders_writes(&self, key: &Key) -> bool {
-        self.layout().is_some_and(Layout::has_level_3)
-            && !key.bucket.is_own()
-            && !self.has_primary()
-            && !self.is_linearizable(key.bucket)
-            && !self.keeps_losers(key)
-    }
-
-    /// Whether a request is a delete or EXPIRE that needs a majority anyway, and must be ordered
-    /// with the conditional writes of its key.
-    fn changes_through_log(&self, request: &Request) -> bool {
-        let (Op::Delete { key, .. } | Op::Expire { key, .. }) = &request.op else { return false };
-        let Ok(place) = self.place(key) else { return false };
-        let majority = Level::Quorum.required(place.replica_set.len());
-        let is_majority =
-            |number| needed("", number, request, &place.replica_set).is_ok_and(|it| it >= majority);
+impl Consensus {
+    /// Whether a client's request goes through the log.
+    pub(in crate::shard) fn takes<T: Table>(&self, cx: &Context<'_, T>, request: &Request) -> bool {
         // All attempts of a request with an id must take the same path, or none finds the others.
-        let may_skip_log = || request.request_id.is_none() && self.is_alone_and_quiet(&place);
-        self.orders_writes(key)
-            && is_majority(request.r)
-            && is_majority(request.w)
-            && !may_skip_log()
-            && !self.has_plain_record(key.token, named(request))
-            && !planted(ExtraBug::DeleteBypassesLog)
-            && !planted(Bug::DeletedUnheard)
+        let may_skip_log = || {
+            let place = request.op.key().and_then(|key| cx.view.place(key).ok());
+            request.request_id.is_none() && place.is_some_and(|it| self.is_alone_and_quiet(cx, &it))
+        };
+        requires_log(cx.view, request)
+            || (is_ordered_change(cx, request) || expiry_needs_log(cx, request)) && !may_skip_log()
     }
 
     /// Whether this shard has the only replica of a partition and its log has nothing under way. A
     /// plain write is then ordered with the log as it is, and saves an fsync.
-    fn is_alone_and_quiet(&self, place: &KeyPlacement) -> bool {
-        let log = self.consensus.logs.get(&place.partition);
+    fn is_alone_and_quiet<T: Table>(&self, cx: &Context<'_, T>, place: &KeyPlacement) -> bool {
+        let log = self.logs.get(&place.partition);
         place.replica_set.len() == 1
-            && !self.is_joint(place.partition)
-            && self.serves(place.partition)
-            && self.partitions.owned(place.partition).is_some_and(|owned| {
+            && !cx.view.is_joint(place.partition)
+            && cx.view.serves(place.partition)
+            && cx.partitions.owned(place.partition).is_some_and(|owned| {
                 owned.is_ready() && log.is_none_or(|log| log.is_quiet(owned.clock()))
             })
     }
+}
 
-    fn has_primary(&self) -> bool {
-        self.layout().is_some_and(|layout| layout.mode() == Mode::PrimarySecondary)
-    }
+/// The same for a read or a delete that another request makes on its own behalf.
+pub(in crate::shard) fn uses_log<T: Table>(cx: &Context<'_, T>, request: &Request) -> bool {
+    requires_log(cx.view, request) || is_ordered_change(cx, request)
+}
 
-    /// Whether a SET must be ordered by the log because of its expiry: it keeps the TTL of the old
-    /// value, or it has already expired and is a delete.
-    pub(in crate::shard) fn expiry_needs_log(&self, request: &Request, now: Now) -> bool {
-        let Op::Put { key, expiry, context, .. } = &request.op else { return false };
-        let may_skip_log = |place| request.request_id.is_none() && self.is_alone_and_quiet(&place);
-        (*expiry == Expiry::Kept || matches!(expiry, Expiry::At(ms) if *ms <= now.unix_ms))
-            && *context == WriteContext::Known
-            && self.orders_writes(key)
-            && self.prefers_log(request, context)
-            && !self.place(key).is_ok_and(may_skip_log)
-            && !self.has_plain_record(key.token, named(request))
-    }
+/// Whether a request is a delete without a context or an EXPIRE that the log must order.
+fn is_ordered_change<T: Table>(cx: &Context<'_, T>, request: &Request) -> bool {
+    matches!(request.op, Op::Delete { context: WriteContext::Known, .. } | Op::Expire { .. })
+        && changes_through_log(cx, request)
+}
 
-    /// Whether a write that depends on the old value needs a majority anyway. Otherwise it stays on
-    /// the plain path. So does a write with a context token, which may leave siblings.
-    fn prefers_log(&self, request: &Request, context: &WriteContext) -> bool {
-        if request.level == Level::One
-            || matches!(context, WriteContext::Token(_))
-            || !self.layout().is_some_and(Layout::has_level_2)
-        {
-            return false;
+/// Whether a request needs the log even on the only replica of its partition.
+fn requires_log(view: &ShardView, request: &Request) -> bool {
+    let has_primary = view.has_primary();
+    let is_linearizable = || request.op.bucket().is_some_and(|it| view.is_linearizable(it));
+    match &request.op {
+        Op::Conditional(_) => true,
+        Op::Get { .. } => has_primary && request.level != Level::One || is_linearizable(),
+        Op::Put { context, .. } | Op::Delete { context, .. } => {
+            has_primary
+                || is_linearizable()
+                || request.previous && prefers_log(view, request, context)
         }
-        let Some(Ok(KeyPlacement { replica_set, .. })) =
-            request.op.key().map(|key| self.place(key))
-        else {
-            return false;
-        };
-        let majority = Level::Quorum.required(replica_set.len());
-        let is_majority = |number: Option<u8>| number.is_none_or(|it| usize::from(it) >= majority);
-        let reads_majority = matches!(request.op, Op::Delete { .. }) && is_majority(request.r);
-        is_majority(request.w)
-            && (reads_majority || self.check_reach(&replica_set, majority).is_ok())
-    }
-
-    /// Whether the plain path could still acknowledge a `SET ... GET` with the help of hints.
-    fn may_fall_back(&self, request: &Request) -> bool {
-        let Op::Put { key, .. } = &request.op else { return false };
-        request.level == Level::Sloppy
-            && !self.has_primary()
-            && !self.is_linearizable(key.bucket)
-            && self.place(key).is_ok_and(|place| self.has_fallbacks(&place.replica_set))
-    }
-
-    /// Checks a request, and turns it into a job for the leader.
-    fn job(
-        &mut self,
-        now: Now,
-        origin: Origin,
-        request: Request,
-    ) -> Result<(KeyPlacement, Job), Fault> {
-        let layout = self.upgraded_layout("a conditional write")?;
-        let names_writes = layout.has_level_3();
-        let policy = request.op.bucket().and_then(|bucket| layout.buckets.policy(bucket));
-        let bucket_bytes_max = policy.and_then(|policy| policy.value_bytes_max);
-        let place = self.place_all(origin, &request.op)?;
-        let mut replicas = needed("w", request.w, &request, &place.replica_set)?;
-        let readers = needed("r", request.r, &request, &place.replica_set)?;
-        if self.changes_through_log(&request) {
-            // The leader reads as many replicas as must apply the write.
-            replicas = replicas.max(readers);
-            self.check_reach(&place.replica_set, replicas)?;
+        Op::Expire { .. } | Op::Batch { .. } => has_primary || is_linearizable(),
+        Op::Scan(_) | Op::Count { .. } | Op::Conflicts { .. } => {
+            has_primary && request.level != Level::One
         }
-        let mut command = command(request.op, place.partition)?;
-        if let (Command::Append { bytes_max, .. }, Some(max)) = (&mut command, bucket_bytes_max) {
-            *bytes_max = (*bytes_max).min(max.into());
-        }
-        let is_write = command.is_write();
-        let wants_more = is_write && replicas > Level::Quorum.required(place.replica_set.len());
-        let own_id = || (is_write && names_writes).then(|| self.new_request_id(now));
-        let id = request.request_id.filter(|_| is_write).or_else(own_id);
-        let job = Job {
-            task: Task::Run(command),
-            id,
-            is_retry: request.attempt == Attempt::Again,
-            previous: request.previous,
-            has_session: request.session.is_some(),
-            copies: if wants_more { byte(replicas) } else { u8::from(!self.has_primary()) },
-        };
-        Ok((place, job))
-    }
-
-    /// The one partition in which all keys of an operation lie.
-    fn place_all(&mut self, origin: Origin, op: &Op) -> Result<KeyPlacement, Fault> {
-        let command = if let Op::Conditional(command) = op { Some(&**command) } else { None };
-        let items = if let Op::Batch { items, .. } = op { items.as_slice() } else { &[] };
-        let many =
-            command.into_iter().flat_map(Command::keys).chain(items.iter().map(|it| &it.key));
-        let mut keys = op.key().into_iter().chain(many);
-        let no_key = || Fault::BadRequest { text: String::from("the request names no key") };
-        let place = self.place_for(origin, keys.next().ok_or_else(no_key)?)?;
-        let partitions = self.layout().map_or(1, |layout| layout.partitions);
-        if keys.any(|key| key.token.partition(partitions) != place.partition) {
-            return Err(Rejection::SeveralPartitions.into());
-        }
-        Ok(place)
+        Op::Outcome { .. } => has_primary,
+        Op::Search(search) => has_primary && search.fresh && request.level != Level::One,
+        Op::Explain { .. } | Op::Verify { .. } | Op::Define(_) => false,
     }
 }
 
-impl Then {
-    /// The log has answered.
-    pub(super) fn finish<T: Table>(
-        self,
-        shard: &mut Shard,
-        step: &mut StepContext<'_, T>,
-        job: &Job,
-        mut reply: Reply,
+/// Begins a request for which [`Consensus::takes`] holds.
+pub(in crate::shard) fn begin<T: Table>(
+    cx: &mut Context<'_, T>,
+    ticket: Ticket,
+    request: Box<Request>,
+) -> Result<(), Fault> {
+    let (origin, left_ms) = (Origin::Client(ticket), request.left_ms);
+    let deadline = cx.now.mono.plus_ms(left_ms.into());
+    if let Op::Outcome { id, key } = &request.op {
+        ask_for_outcome(cx, origin, (*id, key.clone(), left_ms), None);
+    } else if matches!(
+        request.op,
+        Op::Scan(_) | Op::Count { .. } | Op::Conflicts { .. } | Op::Search(_)
     ) {
+        let continuation = Continuation::Resume(Plain { ticket, request, deadline });
+        super::submit(cx, (PartitionId(0), left_ms), Job::internal(Task::Barrier, 1), continuation);
+    } else if may_fall_back(cx.view, &request) {
+        let (place, job) = build_job(cx, origin, (*request).clone())?;
+        let continuation = Continuation::AnswerOrFallBack(Plain { ticket, request, deadline });
+        super::submit(cx, (place.partition, left_ms.div_ceil(2)), job, continuation);
+    } else {
+        submit_keyed(cx, origin, *request)?;
+    }
+    Ok(())
+}
+
+/// Sends a read or write of keys through the log of their partition.
+pub(in crate::shard) fn submit_keyed<T: Table>(
+    cx: &mut Context<'_, T>,
+    origin: Origin,
+    request: Request,
+) -> Result<(), Fault> {
+    let (left_ms, seen) = (request.left_ms, request.session.as_ref().map(|it| it.seen.clone()));
+    let (place, job) = build_job(cx, origin, request)?;
+    super::submit(cx, (place.partition, left_ms), job, Continuation::Answer { origin, seen });
+    Ok(())
+}
+
+/// Answers OUTCOME for a write that may have gone through the log. `plain` is what the replicas
+/// know about a plain write of that id.
+pub(in crate::shard) fn ask_for_outcome<T: Table>(
+    cx: &mut Context<'_, T>,
+    origin: Origin,
+    (id, key, left_ms): (RequestId, Key, u32),
+    plain: Option<Settled>,
+) {
+    let has_log = cx.view.layout().is_some_and(Layout::has_level_2);
+    match (cx.view.place(&key), plain) {
+        (_, Some(plain)) if !has_log || plain.known == Known::Applied => {
+            cx.answer(origin, Seq(0), Reply::Outcome(plain));
+        }
+        (Ok(place), plain) => {
+            let job = Job::internal(Task::Outcome { key, id }, 0);
+            super::submit(
+                cx,
+                (place.partition, left_ms),
+                job,
+                Continuation::Outcome { origin, plain },
+            );
+        }
+        (Err(fault), _) => cx.fail(origin, fault),
+    }
+}
+
+/// Makes the leader of a partition talk to all replicas, or a replica become the leader.
+pub(in crate::shard) fn nudge<T: Table>(cx: &mut Context<'_, T>, partition: PartitionId) {
+    super::submit(
+        cx,
+        (partition, NUDGE_MS),
+        Job::internal(Task::Barrier, 0),
+        Continuation::Nothing,
+    );
+}
+
+/// Whether a request is a delete or EXPIRE that needs a majority anyway, and must be ordered
+/// with the conditional writes of its key.
+fn changes_through_log<T: Table>(cx: &Context<'_, T>, request: &Request) -> bool {
+    let (Op::Delete { key, .. } | Op::Expire { key, .. }) = &request.op else { return false };
+    let Ok(place) = cx.view.place(key) else { return false };
+    let majority = Level::Quorum.required(place.replica_set.len());
+    let is_majority =
+        |number| needed("", number, request, &place.replica_set).is_ok_and(|it| it >= majority);
+
+    cx.view.orders_writes(key)
+        && is_majority(request.r)
+        && is_majority(request.w)
+        && !cx.requests.has_plain_record(key.token, identity(request))
+        && !planted(ExtraBug::DeleteBypassesLog)
+        && !planted(Bug::DeletedUnheard)
+}
+
+/// Whether a SET must be ordered by the log because of its expiry: it keeps the TTL of the old
+/// value, or it has already expired and is a delete.
+fn expiry_needs_log<T: Table>(cx: &Context<'_, T>, request: &Request) -> bool {
+    let Op::Put { key, expiry, context, .. } = &request.op else { return false };
+
+    (*expiry == Expiry::Kept || matches!(expiry, Expiry::At(ms) if *ms <= cx.now.unix_ms))
+        && *context == WriteContext::Known
+        && cx.view.orders_writes(key)
+        && prefers_log(cx.view, request, context)
+        && !cx.requests.has_plain_record(key.token, identity(request))
+}
+
+/// Whether a write that depends on the old value needs a majority anyway. Otherwise it stays on
+/// the plain path. So does a write with a context token, which may leave siblings.
+fn prefers_log(view: &ShardView, request: &Request, context: &WriteContext) -> bool {
+    if request.level == Level::One
+        || matches!(context, WriteContext::Token(_))
+        || !view.layout().is_some_and(Layout::has_level_2)
+    {
+        return false;
+    }
+    let Some(Ok(KeyPlacement { replica_set, .. })) = request.op.key().map(|key| view.place(key))
+    else {
+        return false;
+    };
+    let majority = Level::Quorum.required(replica_set.len());
+    let is_majority = |number: Option<u8>| number.is_none_or(|it| usize::from(it) >= majority);
+    let reads_majority = matches!(request.op, Op::Delete { .. }) && is_majority(request.r);
+    is_majority(request.w) && (reads_majority || view.check_reach(&replica_set, majority).is_ok())
+}
+
+/// Whether the plain path could still acknowledge a `SET ... GET` with the help of hints.
+fn may_fall_back(view: &ShardView, request: &Request) -> bool {
+    let Op::Put { key, .. } = &request.op else { return false };
+    request.level == Level::Sloppy
+        && !view.has_primary()
+        && !view.is_linearizable(key.bucket)
+        && view.place(key).is_ok_and(|place| view.has_fallbacks(&place.replica_set))
+}
+
+/// Checks a request, and turns it into a job for the leader.
+fn build_job<T: Table>(
+    cx: &mut Context<'_, T>,
+    origin: Origin,
+    request: Request,
+) -> Result<(KeyPlacement, Job), Fault> {
+    let layout = cx.view.upgraded_layout("a conditional write")?;
+    let assigns_ids = layout.has_level_3();
+    let policy = request.op.bucket().and_then(|bucket| layout.buckets.policy(bucket));
+    let bucket_bytes_max = policy.and_then(|policy| policy.value_bytes_max);
+    let place = place_all(cx, origin, &request.op)?;
+    let mut replicas = needed("w", request.w, &request, &place.replica_set)?;
+    let readers = needed("r", request.r, &request, &place.replica_set)?;
+    if changes_through_log(cx, &request) {
+        // The leader reads as many replicas as must apply the write.
+        replicas = replicas.max(readers);
+        cx.view.check_reach(&place.replica_set, replicas)?;
+    }
+    let mut command = command(request.op, place.partition)?;
+    if let (Command::Append { bytes_max, .. }, Some(max)) = (&mut command, bucket_bytes_max) {
+        *bytes_max = (*bytes_max).min(max.into());
+    }
+    let is_write = command.is_write();
+    let wants_more = is_write && replicas > Level::Quorum.required(place.replica_set.len());
+    let own_id = || (is_write && assigns_ids).then(|| cx.new_request_id());
+    let id = request.request_id.filter(|_| is_write).or_else(own_id);
+    let job = Job {
+        task: Task::Run(command),
+        id,
+        is_retry: request.attempt == Attempt::Again,
+        previous: request.previous,
+        has_session: request.session.is_some(),
+        copies: if wants_more { byte(replicas) } else { u8::from(!cx.view.has_primary()) },
+    };
+    Ok((place, job))
+}
+
+/// The one partition in which all keys of an operation lie.
+fn place_all<T: Table>(
+    cx: &mut Context<'_, T>,
+    origin: Origin,
+    op: &Op,
+) -> Result<KeyPlacement, Fault> {
+    let command = if let Op::Conditional(command) = op { Some(&**command) } else { None };
+    let items = if let Op::Batch { items, .. } = op { items.as_slice() } else { &[] };
+    let many = command.into_iter().flat_map(Command::keys).chain(items.iter().map(|it| &it.key));
+    let mut keys = op.key().into_iter().chain(many);
+    let no_key = || Fault::BadRequest { text: String::from("the request names no key") };
+    let place = cx.place_for(origin, keys.next().ok_or_else(no_key)?)?;
+    let partitions = cx.view.layout().map_or(1, |layout| layout.partitions);
+    if keys.any(|key| key.token.partition(partitions) != place.partition) {
+        return Err(Rejection::SeveralPartitions.into());
+    }
+    Ok(place)
+}
+
+impl Continuation {
+    /// The log has answered.
+    pub(super) fn finish<T: Table>(self, cx: &mut Context<'_, T>, job: &Job, mut reply: Reply) {
         match self {
             Self::Answer { origin, seen } => {
                 let seen = seen.unwrap_or_default();
                 for (read, key) in reads(&mut reply).into_iter().zip(job.task.keys()) {
                     read.unsettled.join(&seen);
-                    read.merge = if read.siblings.len() > 1 { shard.rule(key) } else { None };
+                    read.merge =
+                        if read.siblings.len() > 1 { cx.view.merge_rule(key) } else { None };
                 }
-                shard.answer(step, origin, Seq(0), reply);
+                cx.answer(origin, Seq(0), reply);
             }
-            Self::Resume(plain) => plain.run(shard, step),
+            Self::Resume(plain) => plain.run(cx),
             Self::AnswerOrFallBack(plain) => {
-                shard.answer(step, Origin::Client(plain.ticket), Seq(0), reply);
+                cx.answer(Origin::Client(plain.ticket), Seq(0), reply);
             }
             Self::Outcome { origin, plain } => {
                 let is_applied = matches!(&reply, Reply::Outcome(it) if it.known == Known::Applied);
                 let unsure = plain.filter(|plain| plain.known == Known::Unknown && !is_applied);
-                shard.answer(step, origin, Seq(0), unsure.map_or(reply, Reply::Outcome));
+                cx.answer(origin, Seq(0), unsure.map_or(reply, Reply::Outcome));
             }
-            Self::Nothing => shard.consensus.nudges.on_end(),
+            Self::Nothing => cx.log_client.nudges.on_end(),
         }
     }
 
     /// The log has refused, or the outcome is unknown.
-    pub(super) fn fail<T: Table>(
-        self,
-        shard: &mut Shard,
-        step: &mut StepContext<'_, T>,
-        fault: Fault,
-    ) {
+    pub(super) fn fail<T: Table>(self, cx: &mut Context<'_, T>, fault: Fault) {
         match self {
-            Self::Answer { origin, .. } => shard.fail(step, origin, fault),
+            Self::Answer { origin, .. } => cx.fail(origin, fault),
             Self::AnswerOrFallBack(plain) if matches!(fault, Fault::Unavailable { .. }) => {
                 debug_assert_eq!(fault.outcome(), Outcome::Refused, "the log did not apply it");
-                plain.run(shard, step);
+                plain.run(cx);
             }
             Self::Resume(plain) | Self::AnswerOrFallBack(plain) => {
-                shard.fail(step, Origin::Client(plain.ticket), fault);
+                cx.fail(Origin::Client(plain.ticket), fault);
             }
             Self::Outcome { origin, plain } => {
                 let unsure = plain.filter(|plain| plain.known == Known::Unknown);
@@ -349,23 +343,30 @@ impl Then {
                     known: Known::Unknown,
                     detail: format!("the log of its partition could not be asked: {fault}"),
                 });
-                shard.answer(step, origin, Seq(0), Reply::Outcome(settled));
+                cx.answer(origin, Seq(0), Reply::Outcome(settled));
             }
-            Self::Nothing => shard.consensus.nudges.on_end(),
+            Self::Nothing => cx.log_client.nudges.on_end(),
         }
     }
 }
 
 impl Plain {
-    fn run<T: Table>(mut self, shard: &mut Shard, step: &mut StepContext<'_, T>) {
-        self.request.left_ms = rest_ms(step.now.mono, self.deadline);
-        let begun = if self.request.left_ms == 0 {
+    fn run<T: Table>(mut self, cx: &mut Context<'_, T>) {
+        self.request.left_ms = rest_ms(cx.now.mono, self.deadline);
+        let Self { ticket, request, .. } = self;
+        let begun = if request.left_ms == 0 {
             Err(Fault::TimedOut)
+        } else if matches!(request.op, Op::Put { .. }) {
+            write::begin(cx, ticket, request)
+        } else if matches!(request.op, Op::Count { .. }) {
+            CountOp::begin(cx, ticket, &request)
+        } else if matches!(request.op, Op::Search(_)) {
+            SearchOp::begin(cx, ticket, *request)
         } else {
-            shard.begin_plain(step, self.ticket, self.request)
+            ScanOp::begin(cx, ticket, *request)
         };
         if let Err(fault) = begun {
-            shard.fail(step, Origin::Client(self.ticket), fault);
+            cx.fail(Origin::Client(ticket), fault);
         }
     }
 }

@@ -1,4 +1,4 @@
-//! Runs a Redis transaction on the keys of a slot, and writes its effects only if all of it ran.
+//! Runs a Redis transaction on the keys of an entry, and writes its effects only if all of it ran.
 
 use super::{Growth, Workspace};
 use crate::api::collection::Kind;

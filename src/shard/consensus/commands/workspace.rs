@@ -1,8 +1,8 @@
-//! The keys that the commands of one slot read and write, in memory.
+//! The keys that the commands of one entry read and write, in memory.
 //!
 //! Commands run one after the other and see each other's writes. Each write takes the next dot of
 //! the log and replaces every version that was read. Nothing here touches the store: the writes
-//! become the items of a slot, and count only once that slot is decided.
+//! become the items of an entry, and count only once that entry is decided.
 //!
 //! Where plain writes share a key with the log, a write of the log is ordered directly after the
 //! version that it read, and so takes that version's timestamp. A plain write that the log missed

@@ -1,8 +1,8 @@
-//! How a replica becomes the leader: Paxos phase 1, and the recovery of the last slot.
+//! How a replica becomes the leader: Paxos phase 1, and the recovery of the last entry.
 //!
 //! The candidate collects promises, takes the vote with the highest (ballot, index), catches up to
-//! the slot before it, and proposes that slot again. It never continues from its own clock: a slot
-//! may have reached it in parts, and a decided one may not have reached it at all.
+//! the entry before it, and proposes that entry again. It never continues from its own clock: an
+//! entry may have reached it in parts, and a decided one may not have reached it at all.
 //!
 //! Where the end of the log cannot be recovered, because it is empty or most replicas have lost
 //! their records, the log continues under a new actor. So no dot ever names two writes.
@@ -20,7 +20,7 @@ use crate::shard::consensus::commands::Deletions;
 use crate::shard::consensus::env::Env;
 use crate::shard::consensus::log::Replica;
 use crate::shard::consensus::message::{
-    Ballot, Body, Head, Phase, Slot, SlotId, Standing, Vote, Window,
+    Ballot, Body, EntryId, Head, LogEntry, Phase, Vote, VoterStatus, Window,
 };
 use crate::time::Mono;
 
@@ -58,7 +58,7 @@ impl Leader {
     ) {
         let quorums = &env.quorums;
         let wanted = if wants_joint { quorums.joint_epoch() } else { quorums.lowest_epoch() };
-        let actor = env.shard.view.as_ref().and_then(|view| view.actor);
+        let actor = env.cx.view.get().and_then(|view| view.actor);
         self.ballot = Ballot {
             epoch: wanted.max(replica.highest.epoch),
             round: replica.highest.round + 1,
@@ -67,7 +67,7 @@ impl Leader {
         };
         replica.highest = self.ballot;
         for (node, member) in std::mem::take(&mut self.members) {
-            if let Standing::Lost { ticket } = member.standing {
+            if let VoterStatus::Lost { ticket } = member.status {
                 self.tickets.insert(node, ticket);
             }
         }
@@ -90,11 +90,11 @@ impl Leader {
         if is_outdated && !env.quorums.has_primary && !self.has_requests() {
             return Err(Resign(None));
         }
-        let is_ready = |node| self.member(node).standing != Standing::NotReady;
+        let is_ready = |node| self.member(node).status != VoterStatus::NotReady;
         let wants_joint = self.ballot.epoch == env.quorums.lowest_epoch()
             && env.quorums.is_target_majority(is_ready);
         let has_new_ticket = self.members.iter().any(|(node, member)| {
-            matches!(member.standing, Standing::Lost { ticket }
+            matches!(member.status, VoterStatus::Lost { ticket }
                 if self.tickets.get(node) != Some(&ticket))
         });
         if is_outdated || wants_joint || has_new_ticket {
@@ -110,21 +110,21 @@ impl Leader {
     ) {
         let Stage::Campaign(campaign) = &mut self.stage else { return };
         let is_due = self.next_broadcast.is_none_or(|due| due <= env.now());
-        if let Some(slot) = campaign.first_slot(env, replica, self.ballot, is_due) {
+        if let Some(entry) = campaign.first_entry(env, replica, self.ballot, is_due) {
             // With two replicas, whatever was acknowledged is applied here too. Asking for no more
             // lets the log move on without a dead second replica.
-            let applied = env.owned().clock().base_of(slot.head.last.actor);
+            let applied = env.owned().clock().base_of(entry.head.last.actor);
             self.handover =
-                if env.quorums.current.len() == 2 { applied } else { slot.head.last.seq };
-            self.deletions = Deletions::new(slot.head.last, env.quorums.partitions);
-            self.replies.keep_only(env, slot.head.id);
-            return self.propose(env, replica, (slot, Phase::Establishing));
+                if env.quorums.current.len() == 2 { applied } else { entry.head.last.seq };
+            self.deletions = Deletions::new(entry.head.last, env.quorums.partitions);
+            self.replies.keep_only(env, entry.head.id);
+            return self.propose(env, replica, (entry, Phase::Establishing));
         }
         if is_due {
             self.next_broadcast = Some(env.now().plus_ms(POLL_MS));
             let quorums = env.quorums;
             for &node in quorums.current.iter() {
-                if !campaign.promises.contains_key(&node) && env.shard.reaches(node) {
+                if !campaign.promises.contains_key(&node) && env.cx.view.reaches(node) {
                     env.send(node, Body::Prepare { ballot: self.ballot });
                 }
             }
@@ -133,14 +133,14 @@ impl Leader {
 }
 
 impl Campaign {
-    /// The slot to propose first, once the promises are there and this replica has caught up.
-    fn first_slot<T: Table>(
+    /// The entry to propose first, once the promises are there and this replica has caught up.
+    fn first_entry<T: Table>(
         &mut self,
         env: &mut Env<'_, '_, T>,
         replica: &mut Replica,
         ballot: Ballot,
         is_due: bool,
-    ) -> Option<Arc<Slot>> {
+    ) -> Option<Arc<LogEntry>> {
         let quorums = env.quorums;
         let trusted = quorums.count(|node| self.promises.get(&node).is_some_and(|it| it.1));
         let has_all =
@@ -150,12 +150,12 @@ impl Campaign {
             return None;
         }
         let votes = self.promises.values().filter_map(|(vote, _)| vote.as_ref());
-        let Some((_, slot)) = votes.max_by_key(|vote| rank(vote)).cloned() else {
+        let Some((_, entry)) = votes.max_by_key(|vote| rank(vote)).cloned() else {
             return Some(restart(env, ballot, None));
         };
-        let head = slot.head;
-        // A slot that has lost its values was applied, and so decided.
-        let is_decided = |id| head.parent == Some(id) || head.id == id && slot.items.is_empty();
+        let head = entry.head;
+        // An entry that has lost its values was applied, and so decided.
+        let is_decided = |id| head.parent == Some(id) || head.id == id && entry.items.is_empty();
         if let Some((_, own)) = replica.acceptor.vote()
             && is_decided(own.head.id)
         {
@@ -167,13 +167,13 @@ impl Campaign {
             || planted(Bug::LogContinuedFromClock) && applied > head.before.seq
         {
             let last = Dot { seq: applied, ..head.last };
-            let id = SlotId { ballot, index: head.id.index + 1 };
+            let id = EntryId { ballot, index: head.id.index + 1 };
             return Some(empty(Head { id, parent: None, before: last, last, ..head }));
         }
         let has_gap = !env.has_applied(head.before) && !planted(Bug::LogLeadsWithoutCatchUp);
         if !is_certain || has_gap && quorums.is_single() && !replica.follower.is_applying() {
-            // The slot may have been acknowledged, and nobody can tell any more: keep its writes.
-            replica.follower.learn(slot, env.now());
+            // The entry may have been acknowledged, and nobody can tell any more: keep its writes.
+            replica.follower.learn(entry, env.now());
             replica.follower.apply(env);
             return Some(restart(env, ballot, Some(head)));
         }
@@ -189,12 +189,13 @@ impl Campaign {
             return None;
         }
         sometimes!("a new leader recovered a slot", !env.has_applied(head.last));
-        Some(slot)
+        Some(entry)
     }
 
-    /// Asks a replica that accepted the slot, and so holds all earlier ones.
-    fn ask_for_missing<T: Table>(&mut self, env: &mut Env<'_, '_, T>, id: SlotId) {
-        let holds = |vote: &Option<Vote>| vote.as_ref().is_some_and(|(_, slot)| slot.head.id == id);
+    /// Asks a replica that accepted the entry, and so holds all earlier ones.
+    fn ask_for_missing<T: Table>(&mut self, env: &mut Env<'_, '_, T>, id: EntryId) {
+        let holds =
+            |vote: &Option<Vote>| vote.as_ref().is_some_and(|(_, entry)| entry.head.id == id);
         let others = self.promises.iter().filter(|(node, _)| **node != env.me);
         let mut sources: Vec<_> = others.map(|(node, (vote, _))| (!holds(vote), *node)).collect();
         sources.sort_unstable();
@@ -206,17 +207,17 @@ impl Campaign {
     }
 }
 
-/// The first slot under a new actor, after the slot `last` if there was one.
-fn restart<T: Table>(env: &Env<'_, '_, T>, ballot: Ballot, last: Option<Head>) -> Arc<Slot> {
+/// The first entry under a new actor, after the entry `last` if there was one.
+fn restart<T: Table>(env: &Env<'_, '_, T>, ballot: Ballot, last: Option<Head>) -> Arc<LogEntry> {
     let known = env.position().actor.max(last.map_or(Actor(0), |head| head.last.actor));
-    let unix_ms = env.step.now.unix_ms;
+    let unix_ms = env.cx.now.unix_ms;
     // By the time too, because this replica may not have heard of the newest actor.
     let seconds = u32::try_from(unix_ms / 1_000).unwrap_or(0);
     let start = Dot { actor: Actor::of_log(seconds.max(known.epoch().saturating_add(1))), seq: 0 };
     let newest_ms = last.map_or(0, |head| head.window.newest_ms);
     let forgotten_ms = if known == Actor(0) { 0 } else { unix_ms.max(newest_ms) };
     empty(Head {
-        id: SlotId { ballot, index: last.map_or(0, |head| head.id.index + 1) },
+        id: EntryId { ballot, index: last.map_or(0, |head| head.id.index + 1) },
         parent: None,
         before: start,
         last: start,
@@ -224,6 +225,6 @@ fn restart<T: Table>(env: &Env<'_, '_, T>, ballot: Ballot, last: Option<Head>) -
     })
 }
 
-fn empty(head: Head) -> Arc<Slot> {
-    Arc::new(Slot { head, items: Vec::new(), adds: false })
+fn empty(head: Head) -> Arc<LogEntry> {
+    Arc::new(LogEntry { head, items: Vec::new(), adds: false })
 }

@@ -1,4 +1,4 @@
-//! Runs the requests of a round in order, and turns their writes and results into a slot.
+//! Runs the requests of a round in order, and turns their writes and results into an entry.
 
 use std::collections::BTreeSet;
 
@@ -12,13 +12,13 @@ use crate::shard::Table;
 use crate::shard::consensus::commands::{self, Deletions, Workspace};
 use crate::shard::consensus::env::Env;
 use crate::shard::consensus::log::Replica;
-use crate::shard::consensus::message::{Head, Job, Slot, SlotId, Task};
+use crate::shard::consensus::message::{EntryId, Head, Job, LogEntry, Task};
 use crate::shard::consensus::results::RoundResults;
 use crate::time::Hlc;
 
 pub(super) struct Evaluation<'a> {
     workspace: Workspace,
-    /// The last decided slot.
+    /// The last decided entry.
     head: Head,
     /// What was read, without the objects, which are in the workspace.
     snapshot: Snapshot,
@@ -36,17 +36,17 @@ impl<'a> Evaluation<'a> {
         mut snapshot: Snapshot,
         (no_room, deletions): (Option<Fault>, Deletions),
     ) -> Self {
-        let (time, objects) = ((env.step.now.unix_ms, hlc), std::mem::take(&mut snapshot.objects));
+        let (time, objects) = ((env.cx.now.unix_ms, hlc), std::mem::take(&mut snapshot.objects));
         let mut workspace = Workspace::new(env.partition, time, head.last, objects);
         (workspace.no_room, workspace.deletions) = (no_room, deletions);
         workspace.has_level_3 = env.has_level_3();
-        workspace.common_time = env.shard.write_clock.common_time(hlc, env.now());
+        workspace.common_time = env.cx.clocks.write.common_time(hlc, env.now());
         let results =
             RoundResults::new(&replica.results, &replica.follower.recent, head, env.has_level_3());
         Self { workspace, head, snapshot, results, seen: BTreeSet::new() }
     }
 
-    /// Whether the slot and the turn have room for another request.
+    /// Whether the entry and the turn have room for another request.
     pub(super) fn takes_more(&self) -> bool {
         self.workspace.bytes() < LOG_SLOT_BYTES && self.steps() < TURN_STEPS
     }
@@ -84,7 +84,8 @@ impl<'a> Evaluation<'a> {
         if !is_blind && command.keys().any(|key| corrupt.contains(key)) {
             return Err(Fault::Damaged { damaged: 1 });
         }
-        self.workspace.meets_plain_writes = command.keys().all(|key| env.shard.orders_writes(key));
+        self.workspace.meets_plain_writes =
+            command.keys().all(|key| env.cx.view.orders_writes(key));
         let mut reply = commands::run(&mut self.workspace, command, job.previous);
         if let Reply::Fault(fault @ (Fault::DiskFull | Fault::OutOfMemory)) = reply {
             return Err(fault);
@@ -101,8 +102,12 @@ impl<'a> Evaluation<'a> {
         Ok(reply)
     }
 
-    /// The slot of the round. `None` = nothing was written.
-    pub(super) fn into_slot<T: Table>(self, env: &Env<'_, '_, T>, id: SlotId) -> Option<Slot> {
+    /// The entry of the round. `None` = nothing was written.
+    pub(super) fn into_entry<T: Table>(
+        self,
+        env: &Env<'_, '_, T>,
+        id: EntryId,
+    ) -> Option<LogEntry> {
         let Self { mut workspace, head, snapshot, results, seen } = self;
         for key in &seen {
             workspace.settle(key, !snapshot.unsettled.contains(key));
@@ -119,6 +124,10 @@ impl<'a> Evaluation<'a> {
             }
         }
         items.extend(carrier);
-        Some(Slot { head: Head { id, parent: Some(head.id), before, last, window }, items, adds })
+        Some(LogEntry {
+            head: Head { id, parent: Some(head.id), before, last, window },
+            items,
+            adds,
+        })
     }
 }

@@ -1,7 +1,7 @@
 //! How a leader that is [unfit](Unfit) hands its log to another replica.
 //!
 //! It does so only if the other replicas form a healthy majority without it; otherwise it is still
-//! the best leader for reads and deletes. It first finishes the slot in flight, so that no outcome
+//! the best leader for reads and deletes. It first finishes the entry in flight, so that no outcome
 //! becomes unknown. Then it names the most advanced replica as its successor, which need not wait
 //! for a timeout. Source: leadership transfer in Ongaro, "Consensus: Bridging Theory and Practice".
 
@@ -14,7 +14,7 @@ use crate::shard::consensus::env::Env;
 use crate::shard::consensus::fitness::Unfit;
 use crate::shard::consensus::message::{Ballot, Phase};
 
-/// How long a leader tries to finish its slot before it steps down anyway, in milliseconds.
+/// How long a leader tries to finish its entry before it steps down anyway, in milliseconds.
 const FINISH_MS: u64 = 500;
 /// How long a new leader without room waits to hear whether the others have any, in milliseconds.
 const INQUIRY_MS: u64 = 200;
@@ -45,14 +45,14 @@ impl Leader {
         Some((self.ballot, successor))
     }
 
-    /// Whether it is finishing its slot in order to step down.
+    /// Whether it is finishing its entry in order to step down.
     pub(in crate::shard::consensus) fn is_leaving(&self) -> bool {
         self.leaves_by.is_some()
     }
 
     /// Whether requests stay queued, because a successor may soon run them.
     pub(super) fn holds_requests<T: Table>(&self, env: &Env<'_, '_, T>) -> bool {
-        let is_unheard = |node| env.shard.reaches(node) && self.member(node).answered == 0;
+        let is_unheard = |node| env.cx.view.reaches(node) && self.member(node).answered == 0;
         let is_inquiring = env.is_full()
             && env.now().ms_since(self.since) < INQUIRY_MS
             && env.quorums.count(is_unheard) > 0;
@@ -71,7 +71,7 @@ impl Leader {
             }
         };
         let is_healthy =
-            |node| node != env.me && env.shard.reaches(node) && is_better(self.member(node));
+            |node| node != env.me && env.cx.view.reaches(node) && is_better(self.member(node));
         if env.quorums.count(is_healthy) < env.quorums.majority() {
             return None;
         }

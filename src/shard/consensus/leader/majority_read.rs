@@ -84,7 +84,7 @@ impl Leader {
         (snapshot, wants): (&mut Snapshot, usize),
     ) -> bool {
         let has_answered = |node| read.has_answered(node);
-        let is_awaited = |node| !has_answered(node) && env.shard.reaches(node);
+        let is_awaited = |node| !has_answered(node) && env.cx.view.reaches(node);
         let lacks_some = env.quorums.count(has_answered) < wants
             && env.quorums.count(is_awaited) > 0
             && env.now().ms_since(read.began) < MEMBER_PATIENCE_MS;
@@ -137,7 +137,7 @@ impl Leader {
         for (index, (key, own)) in snapshot.objects.iter_mut().enumerate() {
             let merged = read.merged(index, own);
             // Two empty answers can hide a plain delete that only one replica has seen.
-            let is_exact = !merged.entries.is_empty() || env.shard.is_linearizable(key.bucket);
+            let is_exact = !merged.entries.is_empty() || env.cx.view.is_linearizable(key.bucket);
             let agrees = |node| {
                 let answer = read.answers.get(&node).map(|objects| &objects[index]);
                 answer.or((node == env.me).then_some(&*own)).is_some_and(|object| {
@@ -149,7 +149,7 @@ impl Leader {
                 snapshot.unsettled.insert(key.clone());
             }
             let is_new = |dot: Dot| !own.ctx.covers(dot);
-            if merged.dots().any(is_new) && env.shard.orders_writes(key) {
+            if merged.dots().any(is_new) && env.cx.view.orders_writes(key) {
                 changed.push(key.clone());
             }
             *own = merged;

@@ -1,8 +1,8 @@
-//! The leader of a partition's log: Multi-Paxos with one slot in flight.
+//! The leader of a partition's log: Multi-Paxos with one entry in flight.
 //!
 //! A leader wins a ballot (`campaign.rs`), then works in rounds (`round.rs`): it reads the keys of
 //! all waiting requests (`majority_read.rs`), runs them (`evaluation.rs`), and proposes their
-//! writes as one slot. Replies wait until they are safe (`replies.rs`). A leader that is unfit
+//! writes as one entry. Replies wait until they are safe (`replies.rs`). A leader that is unfit
 //! steps down (`handoff.rs`). This file tracks the replicas and sends to them (`broadcast`).
 //!
 //! In masterless mode an idle leader has no timer and sends nothing. A primary sends heartbeats,
@@ -23,7 +23,7 @@ pub(super) use replies::{Caller, Waiter};
 use super::commands::Deletions;
 use super::env::Env;
 use super::log::Replica;
-use super::message::{Append, Ballot, Body, Done, Phase, Progress, Slot, Standing, Task};
+use super::message::{Append, Ballot, Body, Done, LogEntry, Phase, Progress, Task, VoterStatus};
 use crate::api::{Command, Lag};
 use crate::causality::NodeId;
 use crate::limits::{
@@ -40,13 +40,13 @@ use round::Round;
 
 /// Time after which replicas that have not answered are asked again, in milliseconds.
 pub(super) const POLL_MS: u64 = 50;
-/// Time after which a slot or a read is sent again, in milliseconds, ...
+/// Time after which an entry or a read is sent again, in milliseconds, ...
 const RESEND_MS: u64 = 100;
 /// ... plus one millisecond for so many bytes.
 const RESEND_BYTES_PER_MS: usize = 16 * 1024;
-/// How long a commit notice waits for the next slot to carry it, in milliseconds.
+/// How long a commit notice waits for the next entry to carry it, in milliseconds.
 const NOTICE_MS: u64 = 2;
-/// Time after which a leader gives up a campaign, or a slot that nobody waits for.
+/// Time after which a leader gives up a campaign, or an entry that nobody waits for.
 const GIVE_UP_MS: u64 = 5_000;
 
 #[derive(Debug)]
@@ -73,26 +73,26 @@ pub(super) struct Leader {
     next_broadcast: Option<Mono>,
     next_heartbeat: Mono,
     next_sweep: Mono,
-    /// The number of the last dot before its newest slot, against which lags are measured.
+    /// The number of the last dot before its newest entry, against which lags are measured.
     lag_base: u64,
     /// How far a majority of a new replica set must apply the log before it is handed over.
     handover: u64,
     is_handed_over: bool,
-    /// When it steps down at the latest, if it is finishing its slot in order to do so.
+    /// When it steps down at the latest, if it is finishing its entry in order to do so.
     leaves_by: Option<Mono>,
 }
 
 #[derive(Debug)]
 enum Stage {
     Campaign(Campaign),
-    /// Its newest slot, and how far that is. A decided one is kept without its values.
-    Leading(Arc<Slot>, Phase),
+    /// Its newest entry, and how far that is. A decided one is kept without its values.
+    Leading(Arc<LogEntry>, Phase),
 }
 
 /// What the leader knows of one replica.
 #[derive(Clone, Copy, Debug, Default)]
 struct Member {
-    standing: Standing,
+    status: VoterStatus,
     /// The last broadcast that it answered, and the last one that it answered as a voter.
     answered: u64,
     confirmed: u64,
@@ -100,7 +100,7 @@ struct Member {
     applied: u64,
     is_full: bool,
     heard: Option<Mono>,
-    /// When the current slot or read may be sent to it again.
+    /// When the current entry or read may be sent to it again.
     resend: Mono,
 }
 
@@ -166,11 +166,11 @@ impl Leader {
         let member = self.members.entry(from).or_default();
         if progress.serial >= member.answered {
             member.answered = progress.serial;
-            (member.standing, member.is_full) = (progress.standing, progress.is_full);
+            (member.status, member.is_full) = (progress.status, progress.is_full);
         }
         member.accepted = member.accepted.max(progress.accepted);
         member.applied = member.applied.max(progress.applied);
-        if progress.standing == Standing::Voter {
+        if progress.status == VoterStatus::Voter {
             member.confirmed = member.confirmed.max(progress.serial);
             member.heard = Some(env.now());
             if let (Some(round), Some(objects)) = (&mut self.round, progress.objects) {
@@ -178,7 +178,7 @@ impl Leader {
             }
         }
         if let Some(clock) = progress.clock.filter(|_| from != env.me) {
-            env.shard.push_missing(env.step, (env.partition, from), &clock);
+            env.anti_entropy.push_missing(env.cx, (env.partition, from), &clock);
         }
     }
 
@@ -188,7 +188,7 @@ impl Leader {
         env: &mut Env<'_, '_, T>,
         replica: &mut Replica,
     ) -> Result<(), Resign> {
-        self.check_office(env, replica)?;
+        self.check_leadership(env, replica)?;
         self.renew_ballot(env, replica)?;
         if env.now() >= self.next_sweep {
             self.next_sweep = env.now().plus_ms(POLL_MS);
@@ -198,7 +198,7 @@ impl Leader {
         self.decide(env, replica);
         while self.advance_round(env, replica)? {}
         self.release_replies(env);
-        self.note_handover(env);
+        self.check_handover(env);
         self.broadcast(env);
         Ok(())
     }
@@ -211,7 +211,7 @@ impl Leader {
         [sweep, heartbeat, self.next_broadcast].into_iter().flatten().min()
     }
 
-    /// Whether a quorum has accepted a slot of its ballot.
+    /// Whether a quorum has accepted an entry of its ballot.
     pub(super) fn is_established(&self) -> bool {
         matches!(self.stage, Stage::Leading(_, Phase::Proposed | Phase::Decided))
     }
@@ -239,7 +239,7 @@ impl Leader {
     }
 
     /// Steps down if it was outbid, may not lead any more, or gets nowhere.
-    fn check_office<T: Table>(
+    fn check_leadership<T: Table>(
         &self,
         env: &Env<'_, '_, T>,
         replica: &mut Replica,
@@ -267,28 +267,28 @@ impl Leader {
             }
         };
         if is_stuck {
-            replica.stand_back(now);
+            replica.back_off(now);
         }
         if replica.may_lead(env) { Ok(()) } else { Err(Resign(None)) }
     }
 
-    /// Proposes a slot.
+    /// Proposes an entry.
     fn propose<T: Table>(
         &mut self,
         env: &mut Env<'_, '_, T>,
         replica: &mut Replica,
-        (slot, phase): (Arc<Slot>, Phase),
+        (entry, phase): (Arc<LogEntry>, Phase),
     ) {
         if planted(Bug::LogAppliedBeforeDecided) {
-            replica.follower.learn(Arc::clone(&slot), env.now());
+            replica.follower.learn(Arc::clone(&entry), env.now());
             replica.follower.apply(env);
         }
-        self.lag_base = slot.head.before.seq;
-        self.stage = Stage::Leading(slot, phase);
+        self.lag_base = entry.head.before.seq;
+        self.stage = Stage::Leading(entry, phase);
         self.send_to_all(env.now());
     }
 
-    /// Makes the next broadcast, which is due at once, carry the slot or read to every replica.
+    /// Makes the next broadcast, which is due at once, carry the entry or read to every replica.
     fn send_to_all(&mut self, now: Mono) {
         self.members.values_mut().for_each(|member| member.resend = now);
         self.broadcast_by(now);
@@ -298,24 +298,24 @@ impl Leader {
         self.next_broadcast = Some(self.next_broadcast.map_or(at, |next| next.min(at)));
     }
 
-    /// Commits the newest slot once a quorum has accepted it.
+    /// Commits the newest entry once a quorum has accepted it.
     fn decide<T: Table>(&mut self, env: &mut Env<'_, '_, T>, replica: &mut Replica) {
-        let Stage::Leading(slot, Phase::Establishing | Phase::Proposed) = &self.stage else {
+        let Stage::Leading(entry, Phase::Establishing | Phase::Proposed) = &self.stage else {
             return;
         };
-        let slot = Arc::clone(slot);
-        if !self.has_quorum(env, |member| member.accepted >= Some(slot.head.id.index)) {
+        let entry = Arc::clone(entry);
+        if !self.has_quorum(env, |member| member.accepted >= Some(entry.head.id.index)) {
             return;
         }
-        replica.follower.learn(Arc::clone(&slot), env.now());
+        replica.follower.learn(Arc::clone(&entry), env.now());
         replica.follower.apply(env);
-        self.replies.on_decided(slot.head.id);
+        self.replies.on_decided(entry.head.id);
         let is_awaited = !env.quorums.has_primary || self.replies.awaits_copies();
         self.broadcast_by(env.now().plus_ms(if is_awaited { 0 } else { NOTICE_MS }));
-        self.stage = Stage::Leading(Arc::new(slot.without_values()), Phase::Decided);
+        self.stage = Stage::Leading(Arc::new(entry.without_values()), Phase::Decided);
     }
 
-    fn note_handover<T: Table>(&mut self, env: &Env<'_, '_, T>) {
+    fn check_handover<T: Table>(&mut self, env: &Env<'_, '_, T>) {
         let holds_log = |node| {
             let member = self.member(node);
             member.accepted.is_some() && member.applied >= self.handover
@@ -331,8 +331,8 @@ impl Leader {
 
     /// Sends the state of the log to every replica, if that is due.
     fn broadcast<T: Table>(&mut self, env: &mut Env<'_, '_, T>) {
-        let Stage::Leading(slot, phase) = &self.stage else { return };
-        let (slot, phase, now) = (Arc::clone(slot), *phase, env.now());
+        let Stage::Leading(entry, phase) = &self.stage else { return };
+        let (entry, phase, now) = (Arc::clone(entry), *phase, env.now());
         let is_heartbeat = env.quorums.has_primary && now >= self.next_heartbeat;
         if self.next_broadcast.take_if(|due| *due <= now).is_some() || is_heartbeat {
             if is_heartbeat {
@@ -343,10 +343,10 @@ impl Leader {
             let append = Append {
                 ballot: self.ballot,
                 serial: self.serial,
-                head: slot.head,
+                head: entry.head,
                 phase,
-                slot: None,
-                insists: !self.has_quorum(env, |member| !member.is_full),
+                entry: None,
+                must_accept: !self.has_quorum(env, |member| !member.is_full),
                 readmitted: self.tickets.values().copied().collect(),
                 is_handed_over: self.is_handed_over,
                 read: None,
@@ -354,8 +354,8 @@ impl Leader {
             };
             let quorums = env.quorums;
             for node in quorums.members() {
-                if env.shard.reaches(node) {
-                    let append = self.append_for(env, node, &slot, append.clone());
+                if env.cx.view.reaches(node) {
+                    let append = self.append_for(env, node, &entry, append.clone());
                     env.send(node, Body::Append(append));
                 }
             }
@@ -365,12 +365,12 @@ impl Leader {
         }
     }
 
-    /// Adds the slot or the read that a replica has not answered, unless it was just sent.
+    /// Adds the entry or the read that a replica has not answered, unless it was just sent.
     fn append_for<T: Table>(
         &mut self,
         env: &Env<'_, '_, T>,
         node: NodeId,
-        slot: &Arc<Slot>,
+        entry: &Arc<LogEntry>,
         mut append: Append,
     ) -> Append {
         let member = self.members.entry(node).or_default();
@@ -378,9 +378,9 @@ impl Leader {
             return append;
         }
         let mut bytes = 0;
-        if append.phase != Phase::Decided && member.accepted < Some(slot.head.id.index) {
-            bytes = slot.bytes();
-            append.slot = Some(Arc::clone(slot));
+        if append.phase != Phase::Decided && member.accepted < Some(entry.head.id.index) {
+            bytes = entry.bytes();
+            append.entry = Some(Arc::clone(entry));
         }
         append.read = self.round.as_ref().and_then(|round| round.read_for(node));
         member.resend = env.now().plus_ms(RESEND_MS + (bytes / RESEND_BYTES_PER_MS) as u64);

@@ -1,6 +1,6 @@
 //! Requests that wait at the leader, and replies that wait until they are safe to send.
 //!
-//! The replies of a round are safe when its slot is decided. A round that writes nothing needs a
+//! The replies of a round are safe when its entry is decided. A round that writes nothing needs a
 //! quorum to confirm the ballot after its requests arrived, or a deposed leader would answer from
 //! old data. In masterless mode a reply also waits until a majority has applied the log, so that
 //! plain reads and deletes see what it reports.
@@ -10,7 +10,7 @@ use crate::api::{Command, Fault, Reply};
 use crate::causality::{Dot, NodeId};
 use crate::planted::{Bug, planted};
 use crate::shard::consensus::env::Env;
-use crate::shard::consensus::message::{Body, Done, Job, SlotId, reads};
+use crate::shard::consensus::message::{Body, Done, EntryId, Job, reads};
 use crate::shard::coordinator::byte;
 use crate::shard::message::CallId;
 use crate::shard::{Seq, Table};
@@ -33,7 +33,7 @@ pub(in crate::shard::consensus) struct Waiter {
 
 /// The reply to a request that was evaluated.
 #[derive(Debug)]
-pub(super) struct Held {
+pub(super) struct PendingReply {
     pub(super) caller: Caller,
     pub(super) reply: Box<Reply>,
     /// See [`Job::copies`].
@@ -43,10 +43,10 @@ pub(super) struct Held {
 
 /// The replies of one round.
 #[derive(Debug)]
-pub(super) struct Batch {
-    pub(super) held: Vec<Held>,
-    /// The slot of the round, if it wrote anything.
-    pub(super) slot: Option<SlotId>,
+pub(super) struct RoundReplies {
+    pub(super) pending: Vec<PendingReply>,
+    /// The entry of the round, if it wrote anything.
+    pub(super) entry: Option<EntryId>,
     /// Otherwise the first broadcast that can confirm the ballot.
     pub(super) serial: u64,
     pub(super) is_safe: bool,
@@ -55,7 +55,7 @@ pub(super) struct Batch {
 }
 
 #[derive(Debug, Default)]
-pub(super) struct Replies(Vec<Batch>);
+pub(super) struct Replies(Vec<RoundReplies>);
 
 type Answers = Vec<(Caller, Done)>;
 
@@ -80,39 +80,43 @@ impl Replies {
         self.0.is_empty()
     }
 
-    pub(super) fn push(&mut self, batch: Batch) {
-        self.0.push(batch);
+    pub(super) fn push(&mut self, round: RoundReplies) {
+        self.0.push(round);
     }
 
-    pub(super) fn on_decided(&mut self, id: SlotId) {
-        for batch in &mut self.0 {
-            batch.is_safe |= batch.slot == Some(id);
+    pub(super) fn on_decided(&mut self, id: EntryId) {
+        for round in &mut self.0 {
+            round.is_safe |= round.entry == Some(id);
         }
     }
 
     /// Whether a reply waits for replicas to apply the log.
     pub(super) fn awaits_copies(&self) -> bool {
-        self.0.iter().flat_map(|batch| &batch.held).any(|held| held.copies > 0)
+        self.0.iter().flat_map(|round| &round.pending).any(|pending| pending.copies > 0)
     }
 
     /// A new ballot cannot confirm what was read in the old one: those requests start again.
     pub(super) fn return_unconfirmed<T: Table>(&mut self, env: &mut Env<'_, '_, T>) {
-        let answers = self.abandon(Some(env.me), |batch| !batch.is_safe && batch.slot.is_none());
+        let answers = self.abandon(Some(env.me), |round| !round.is_safe && round.entry.is_none());
         answer_all(env, answers);
     }
 
-    /// A new ballot has recovered this slot. The fate of another undecided one is not known.
-    pub(super) fn keep_only<T: Table>(&mut self, env: &mut Env<'_, '_, T>, id: SlotId) {
-        let answers = self.abandon(Some(env.me), |batch| !batch.is_safe && batch.slot != Some(id));
+    /// A new ballot has recovered this entry. The fate of another undecided one is not known.
+    pub(super) fn keep_only<T: Table>(&mut self, env: &mut Env<'_, '_, T>, id: EntryId) {
+        let answers = self.abandon(Some(env.me), |round| !round.is_safe && round.entry != Some(id));
         answer_all(env, answers);
     }
 
     /// Takes out some rounds, and returns what their callers are told.
-    fn abandon(&mut self, next: Option<NodeId>, goes: impl Fn(&Batch) -> bool) -> Answers {
+    fn abandon(
+        &mut self,
+        next: Option<NodeId>,
+        is_abandoned: impl Fn(&RoundReplies) -> bool,
+    ) -> Answers {
         let mut answers = Vec::new();
-        for batch in self.0.extract_if(.., |batch| goes(batch)) {
-            let result = batch.slot.map_or(Done::Elsewhere(next), |_| Done::Unknown);
-            answers.extend(batch.held.iter().map(|held| (held.caller, result.clone())));
+        for round in self.0.extract_if(.., |round| is_abandoned(round)) {
+            let result = round.entry.map_or(Done::Elsewhere(next), |_| Done::Unknown);
+            answers.extend(round.pending.iter().map(|pending| (pending.caller, result.clone())));
         }
         answers
     }
@@ -138,28 +142,28 @@ impl Leader {
 
     /// Sends the replies that have become safe.
     pub(super) fn release_replies<T: Table>(&mut self, env: &mut Env<'_, '_, T>) {
-        let mut batches = std::mem::take(&mut self.replies.0);
-        for batch in &mut batches {
-            batch.is_safe |= batch.slot.is_none()
-                && (self.has_quorum(env, |member| member.confirmed >= batch.serial)
+        let mut rounds = std::mem::take(&mut self.replies.0);
+        for round in &mut rounds {
+            round.is_safe |= round.entry.is_none()
+                && (self.has_quorum(env, |member| member.confirmed >= round.serial)
                     || planted(Bug::LogBallotNotConfirmed));
-            if !batch.is_safe {
+            if !round.is_safe {
                 continue;
             }
-            let has_applied = |node| self.member(node).applied >= batch.upto.seq;
-            let is_spread = env.quorums.is_quorum(self.ballot, has_applied);
-            let copies = if is_spread { env.quorums.count(has_applied) } else { 0 };
+            let has_applied = |node| self.member(node).applied >= round.upto.seq;
+            let is_on_quorum = env.quorums.is_quorum(self.ballot, has_applied);
+            let copies = if is_on_quorum { env.quorums.count(has_applied) } else { 0 };
             let replicas = env.quorums.current.len();
-            let is_due = |held: &mut Held| {
-                usize::from(held.copies).min(replicas) <= copies
+            let is_due = |pending: &mut PendingReply| {
+                usize::from(pending.copies).min(replicas) <= copies
                     || planted(Bug::LogReplyBeforeApplied)
             };
-            for held in batch.held.extract_if(.., is_due) {
-                held.send(env, copies);
+            for pending in round.pending.extract_if(.., is_due) {
+                pending.send(env, copies);
             }
         }
-        batches.retain(|batch| !batch.held.is_empty());
-        self.replies.0 = batches;
+        rounds.retain(|round| !round.pending.is_empty());
+        self.replies.0 = rounds;
     }
 
     /// Answers the requests whose time is up.
@@ -179,18 +183,18 @@ impl Leader {
             !is_late
         });
         self.queued_bytes = queued_bytes;
-        for batch in &mut self.replies.0 {
-            for held in batch.held.extract_if(.., |held| held.caller.deadline <= now) {
+        for round in &mut self.replies.0 {
+            for pending in round.pending.extract_if(.., |pending| pending.caller.deadline <= now) {
                 let result =
-                    batch.slot.map_or_else(|| Done::Refused(too_slow(env)), |_| Done::Unknown);
-                held.caller.answer(env, result);
+                    round.entry.map_or_else(|| Done::Refused(too_slow(env)), |_| Done::Unknown);
+                pending.caller.answer(env, result);
             }
         }
-        self.replies.0.retain(|batch| !batch.held.is_empty());
+        self.replies.0.retain(|round| !round.pending.is_empty());
     }
 }
 
-impl Held {
+impl PendingReply {
     fn send<T: Table>(self, env: &mut Env<'_, '_, T>, copies: usize) {
         let Self { caller, mut reply, has_session, .. } = self;
         let mut depends_on = Seq(0);
@@ -210,7 +214,7 @@ impl Held {
 
 /// The refusal of a request that the leader could not handle in time.
 pub(super) fn too_slow<T: Table>(env: &Env<'_, '_, T>) -> Fault {
-    let name = env.shard.name(env.me);
+    let name = env.cx.view.name(env.me);
     let detail = format!("{name} did not hear from a majority in time; nothing was applied; retry");
     Fault::Unavailable { needed: byte(env.quorums.majority()), answered: 1, detail }
 }

@@ -1,4 +1,4 @@
-//! One round of the leader: read the keys of the waiting requests, evaluate them, propose a slot.
+//! One round of the leader: read the keys of the waiting requests, evaluate them, propose an entry.
 //!
 //! A primary reads its own store, because every write goes through its log. In masterless mode
 //! plain writes bypass the log, so the leader also reads a majority. The same answers confirm its
@@ -9,7 +9,7 @@ use std::sync::Arc;
 
 use super::evaluation::Evaluation;
 use super::majority_read::{MajorityRead, Snapshot};
-use super::replies::{Batch, Held, too_slow};
+use super::replies::{PendingReply, RoundReplies, too_slow};
 use super::{Leader, Resign, Stage, Waiter};
 use crate::api::Fault;
 use crate::causality::{NodeId, Object};
@@ -21,7 +21,7 @@ use crate::shard::Table;
 use crate::shard::consensus::commands;
 use crate::shard::consensus::env::{COLD_READS_MAX, Env, Fetch};
 use crate::shard::consensus::log::Replica;
-use crate::shard::consensus::message::{Done, Head, Job, Phase, ReadSet, SlotId, payload_bytes};
+use crate::shard::consensus::message::{Done, EntryId, Head, Job, Phase, ReadSet, payload_bytes};
 use crate::time::{Hlc, Mono};
 
 #[derive(Debug, Default)]
@@ -57,8 +57,8 @@ impl Leader {
         env: &mut Env<'_, '_, T>,
         replica: &mut Replica,
     ) -> Result<bool, Resign> {
-        let Stage::Leading(slot, Phase::Decided) = &self.stage else { return Ok(false) };
-        let head = slot.head;
+        let Stage::Leading(entry, Phase::Decided) = &self.stage else { return Ok(false) };
+        let head = entry.head;
         if self.round.is_none() && self.queue.is_empty() || replica.follower.is_applying() {
             return Ok(false);
         }
@@ -66,13 +66,13 @@ impl Leader {
             return Ok(false);
         }
         if !env.has_applied(head.last) && !planted(Bug::LogLeadsWithoutCatchUp) {
-            return Err(give_way(env, replica));
+            return Err(step_down(env, replica));
         }
-        if env.shard.redis.budget.is_spent(env.now()) {
+        if env.cx.turn_budget.is_spent(env.now()) {
             self.next_sweep = self.next_sweep.min(env.now().plus_ms(1));
             return Ok(false);
         }
-        let is_backed_up = env.step.table.undurable_bytes() > UNDURABLE_BYTES_MAX;
+        let is_backed_up = env.cx.table.undurable_bytes() > UNDURABLE_BYTES_MAX;
         if is_backed_up || !replica.results.load(env, &head) {
             return Ok(false);
         }
@@ -81,7 +81,7 @@ impl Leader {
             match round.gather(env) {
                 Gathered::Requests(count) => {
                     self.requeue(round.waiters.split_off(count));
-                    round.hlc = Some(env.shard.timestamp(env.step.now));
+                    round.hlc = Some(env.cx.timestamp());
                     round.read =
                         (!env.quorums.has_primary).then(|| self.begin_read(env, &round.snapshot));
                 }
@@ -94,7 +94,7 @@ impl Leader {
                 }
                 Gathered::Corrupt => {
                     self.requeue(round.waiters);
-                    return Err(give_way(env, replica));
+                    return Err(step_down(env, replica));
                 }
             }
         }
@@ -156,7 +156,7 @@ impl Leader {
     ) {
         let state = (self.no_room(env), std::mem::take(&mut self.deletions));
         let mut evaluation = Evaluation::new(env, replica, (head, hlc), round.snapshot, state);
-        let (mut held, mut waiters) = (Vec::new(), round.waiters.into_iter());
+        let (mut pending, mut waiters) = (Vec::new(), round.waiters.into_iter());
         while evaluation.takes_more()
             && let Some(Waiter { caller, job }) = waiters.next()
         {
@@ -169,34 +169,39 @@ impl Leader {
             match result {
                 Ok(reply) => {
                     let Job { copies, has_session, .. } = job;
-                    held.push(Held { caller, reply: Box::new(reply), copies, has_session });
+                    pending.push(PendingReply {
+                        caller,
+                        reply: Box::new(reply),
+                        copies,
+                        has_session,
+                    });
                 }
                 Err(fault) => caller.answer(env, Done::Refused(fault)),
             }
         }
         self.requeue(waiters.collect());
         self.deletions = evaluation.take_deletions();
-        env.shard.redis.budget.spend(env.step.now.mono, evaluation.steps());
-        let id = SlotId { ballot: self.ballot, index: head.id.index + 1 };
-        let slot = evaluation.into_slot(env, id);
-        self.replies.push(Batch {
-            held,
-            slot: slot.as_ref().map(|_| id),
+        env.cx.turn_budget.spend(env.cx.now.mono, evaluation.steps());
+        let id = EntryId { ballot: self.ballot, index: head.id.index + 1 };
+        let entry = evaluation.into_entry(env, id);
+        self.replies.push(RoundReplies {
+            pending,
+            entry: entry.as_ref().map(|_| id),
             serial: round.read.map_or(self.serial + 1, |read| read.serial),
             is_safe: false,
-            upto: slot.as_ref().map_or(head.last, |slot| slot.head.last),
+            upto: entry.as_ref().map_or(head.last, |entry| entry.head.last),
         });
-        match slot {
-            Some(slot) => self.propose(env, replica, (Arc::new(slot), Phase::Proposed)),
+        match entry {
+            Some(entry) => self.propose(env, replica, (Arc::new(entry), Phase::Proposed)),
             None if env.quorums.has_primary => self.broadcast_by(env.now()),
             None => {}
         }
     }
 
     fn no_room<T: Table>(&self, env: &Env<'_, '_, T>) -> Option<Fault> {
-        if env.step.table.is_full() {
+        if env.cx.table.is_full() {
             Some(Fault::DiskFull)
-        } else if env.step.table.is_out_of_memory() {
+        } else if env.cx.table.is_out_of_memory() {
             Some(Fault::OutOfMemory)
         } else {
             (!self.has_quorum(env, |member| !member.is_full)).then_some(Fault::DiskFull)
@@ -264,7 +269,7 @@ fn fetch<T: Table>(env: &mut Env<'_, '_, T>, key: &Key, needs_value: bool) -> Fe
 }
 
 /// Leaves the log to another replica, because a record is corrupt here.
-fn give_way<T: Table>(env: &Env<'_, '_, T>, replica: &mut Replica) -> Resign {
-    replica.stand_back(env.now());
+fn step_down<T: Table>(env: &Env<'_, '_, T>, replica: &mut Replica) -> Resign {
+    replica.back_off(env.now());
     Resign(None)
 }

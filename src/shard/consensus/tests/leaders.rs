@@ -37,7 +37,7 @@ fn without_any_room_the_log_still_deletes_and_memory_is_not_needed_for_a_ttl() {
     }
 }
 
-/// The leader stops or crashes after every number of events, so also in each phase of a slot.
+/// The leader stops or crashes after every number of events, so also in each phase of an entry.
 #[test]
 fn an_increment_without_an_id_is_applied_once_whenever_its_leader_goes() {
     for (events, is_graceful) in (0..45).flat_map(|events| [(events, false), (events, true)]) {
@@ -61,7 +61,7 @@ fn an_increment_without_an_id_is_applied_once_whenever_its_leader_goes() {
 
 /// Leader and coordinator crash together, so nobody retries.
 #[test]
-fn a_pending_slot_is_decided_without_a_further_write() {
+fn a_pending_entry_is_decided_without_a_further_write() {
     let mut applied = 0;
     for events in 0..30 {
         let mut world = upgraded_world(events);
@@ -79,7 +79,7 @@ fn a_pending_slot_is_decided_without_a_further_write() {
 }
 
 #[test]
-fn an_applied_slot_drops_its_values_and_the_next_leader_continues_from_it() {
+fn an_applied_entry_drops_its_values_and_the_next_leader_continues_from_it() {
     for bytes in [1_000, 100_000] {
         let mut world = upgraded_world(1);
         let (key, value) = (Key::plain("large"), vec![b'v'; bytes].into());

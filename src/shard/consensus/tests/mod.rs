@@ -40,7 +40,7 @@ fn pass(world: &mut World, ms: u64) {
 
 /// The nodes that take themselves for the leader.
 fn leaders(world: &World) -> Vec<usize> {
-    let logs = |node: usize| world.nodes[node].units[0].shard.consensus.logs.values();
+    let logs = |node: usize| world.nodes[node].units[0].shard.features.consensus.logs.values();
     (0..3).filter(|&node| logs(node).any(|log| log.has_leader())).collect()
 }
 

@@ -20,10 +20,11 @@ use crate::causality::{Actor, Dot, NodeId};
 use crate::cluster::{Health, Layout, Member, Phase, Recall, View};
 use crate::hash::{Key, PartitionId, Token};
 use crate::shard::message::CallId;
+use crate::shard::message::Route;
 use crate::shard::tests::ring::layout;
 use crate::shard::{
-    HintBytes, Input, Message, Output, Recovered, Route, Seq, Shard, ShardConfig, ShardId,
-    SyncConfig, Ticket,
+    HintBytes, Input, Message, Output, Recovered, Seq, Shard, ShardConfig, ShardId, SyncConfig,
+    Ticket,
 };
 use crate::time::{Mono, Now};
 

@@ -1,0 +1,54 @@
+//! When anti-entropy runs next, which corrupt records it must repair, and how fast it may send.
+//!
+//! This is the part of anti-entropy that every feature can reach: any read may find a corrupt
+//! record, and hints and transfers share the rate limit.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::ROUND_MS;
+use super::rate_limit::RateLimit;
+use crate::hash::{Key, PartitionId, Token};
+use crate::time::Mono;
+
+/// The repair work of one shard that is pending.
+#[derive(Debug)]
+pub(in crate::shard) struct RepairSchedule {
+    /// Tokens of corrupt records to repair from the other replicas, with the keys seen at each
+    /// token. A record may be too corrupt to reveal its own key.
+    pub(super) damaged: BTreeMap<Token, BTreeSet<Key>>,
+    /// Partitions for which a peer refused to help. They are retried, but do not keep the timer
+    /// running.
+    pub(super) refused: BTreeSet<PartitionId>,
+    pub(super) next_round: Mono,
+    /// Whether the next round has anything to do.
+    pub(super) is_awake: bool,
+    pub(in crate::shard) pace: RateLimit,
+}
+
+impl RepairSchedule {
+    pub(in crate::shard) fn new(bytes_per_s: u64) -> Self {
+        let (damaged, refused, pace) =
+            (BTreeMap::new(), BTreeSet::new(), RateLimit::new(bytes_per_s));
+        Self { damaged, refused, next_round: Mono(0), is_awake: false, pace }
+    }
+
+    /// When the next round is due, if one is needed.
+    pub(in crate::shard) fn deadline(&self) -> Option<Mono> {
+        self.is_awake.then_some(self.next_round)
+    }
+
+    /// Schedules a round after a write, a peer's rebuild or a change in reachability.
+    pub(in crate::shard) fn wake(&mut self, now: Mono) {
+        if !self.is_awake {
+            self.refused.clear();
+            self.is_awake = true;
+            self.next_round = now.plus_ms(ROUND_MS);
+        }
+    }
+
+    /// Schedules the repair of a token whose record is corrupt, and of its key if that is known.
+    pub(in crate::shard) fn add_corrupt(&mut self, now: Mono, token: Token, key: Option<&Key>) {
+        self.damaged.entry(token).or_default().extend(key.cloned());
+        self.wake(now);
+    }
+}

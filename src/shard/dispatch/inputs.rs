@@ -1,0 +1,336 @@
+//! Routes each input to the features that it concerns, and lends them the features that they need.
+//!
+//! The order of the calls is part of a shard's behaviour: it decides the order of its messages and
+//! of its random draws.
+
+use crate::causality::NodeId;
+use crate::cluster::{Layout, Recall, View};
+use crate::hash::Token;
+use crate::marks::sometimes;
+use crate::shard::admin::bootstrap::Bootstrap;
+use crate::shard::admin::{explain, verify_clocks};
+use crate::shard::anti_entropy::AntiEntropy;
+use crate::shard::batch::locks::{Address, BatchLocks};
+use crate::shard::batch::log::BatchLogs;
+use crate::shard::batch::log_recovery::LogRecoveryOp;
+use crate::shard::consensus::Consensus;
+use crate::shard::dedup::forwards::Forwards;
+use crate::shard::dedup::outcome;
+use crate::shard::dedup::outcome::Inquiry;
+use crate::shard::dispatch::parked;
+use crate::shard::dispatch::parked::{Queue, Waiting};
+use crate::shard::hints::{Hints, Offer};
+use crate::shard::message::{Message, Nack};
+use crate::shard::ownership::Ownership;
+use crate::shard::partition::expiry;
+use crate::shard::read::count;
+use crate::shard::redis::Redis;
+use crate::shard::replica::range_read::Pages;
+use crate::shard::ring::{Ring, fence};
+use crate::shard::search::feed;
+use crate::shard::{Context, Input, Table, batch, ownership, replica, search};
+
+/// The features of a shard that have state of their own. Only the router sees all of them.
+#[derive(Debug)]
+pub(in crate::shard) struct Features {
+    pub(in crate::shard) bootstrap: Bootstrap,
+    pub(in crate::shard) ownership: Ownership,
+    pub(in crate::shard) forwards: Forwards,
+    pub(in crate::shard) locks: BatchLocks,
+    pub(in crate::shard) batch_logs: BatchLogs,
+    pub(in crate::shard) pages: Pages,
+    pub(in crate::shard) anti_entropy: AntiEntropy,
+    pub(in crate::shard) hints: Hints,
+    pub(in crate::shard) ring: Ring,
+    pub(in crate::shard) consensus: Consensus,
+    pub(in crate::shard) redis: Redis,
+}
+
+impl Features {
+    /// Routes one input. `before` is the view that an [`Input::View`] has replaced.
+    pub(in crate::shard) fn on_input<T: Table>(
+        &mut self,
+        cx: &mut Context<'_, T>,
+        input: Input,
+        before: Option<&View>,
+    ) {
+        match input {
+            Input::Tick => self.on_tick(cx),
+            Input::Client { ticket, request } => self.on_client(cx, ticket, request),
+            Input::Peer { from, message } => self.on_peer(cx, from, message),
+            Input::Fetched { token } => self.on_fetched(cx, token),
+            Input::Durable { upto } => cx.loopback.on_durable(upto),
+            Input::View(view) => self.on_view(cx, before, &view),
+            Input::Digests { node, digests } => self.anti_entropy.on_digests(cx, node, &digests),
+        }
+        self.run_loopback(cx);
+        self.repair_found_corruption(cx);
+    }
+
+    /// Runs a slice of the range reads, and then the consensus logs.
+    pub(in crate::shard) fn work<T: Table>(&mut self, cx: &mut Context<'_, T>, units: u32) {
+        self.pages.work(cx, units);
+        self.run_loopback(cx);
+        self.run_consensus(cx);
+    }
+
+    /// Schedules the repair of newly found corruption, even if no client reads those keys.
+    fn repair_found_corruption<T: Table>(&mut self, cx: &mut Context<'_, T>) {
+        for token in cx.table.take_damaged() {
+            self.consensus.on_corruption(cx, token);
+            cx.repairs.add_corrupt(cx.now.mono, token, None);
+        }
+    }
+
+    fn on_tick<T: Table>(&mut self, cx: &mut Context<'_, T>) {
+        let now = cx.now.mono;
+        while let Some(waiting) =
+            cx.queues.parked.take_due(now).or_else(|| cx.queues.behind.take_due(now))
+        {
+            sometimes!("a parked input died with its deadline");
+            if let Waiting::Part { batch } = waiting {
+                self.locks.refuse_part(cx, batch, Nack::Expired);
+            } else {
+                parked::refuse_waiting(cx, waiting, Nack::Expired);
+            }
+        }
+        while let Some((id, operation)) = cx.operations.take_due(cx.now.mono) {
+            self.on_timer(cx, id, operation);
+        }
+        self.bootstrap.on_timer(cx);
+        self.batch_logs.on_timer(cx);
+        expiry::on_timer(cx);
+        self.anti_entropy.on_timer(cx, &self.ring);
+        self.hints.on_timer(cx);
+        feed::on_timer(cx);
+        self.on_ring_timer(cx);
+        self.consensus.on_timer(cx);
+    }
+
+    fn on_peer<T: Table>(&mut self, cx: &mut Context<'_, T>, from: NodeId, message: Message) {
+        let Some(message) = self.ring.pass_fence(cx, from, message) else { return };
+        if let Message::Forward { call, .. } = &message
+            && !self.forwards.is_news(from, *call)
+        {
+            sometimes!("a repeated forward was ignored");
+            return;
+        }
+        self.on_message(cx, from, message);
+    }
+
+    /// Dispatches a new or previously parked message to its handler.
+    fn on_message<T: Table>(&mut self, cx: &mut Context<'_, T>, from: NodeId, message: Message) {
+        if message.left_ms() == Some(0) {
+            return replica::refuse_message(cx, from, &message, Nack::Expired);
+        }
+        match message {
+            Message::Forward { call, partition, request } => {
+                self.on_forward(cx, from, call, partition, request);
+            }
+            Message::Replicate { .. } => replica::on_replicate(cx, from, message),
+            Message::Read { .. } => replica::on_read(cx, from, message),
+            Message::ForwardReply { call, .. }
+            | Message::ReplicateAck { call, .. }
+            | Message::ReadReply { call, .. }
+            | Message::PageReply { call, .. }
+            | Message::CountReply { call, .. }
+            | Message::ExplainReply { call, .. }
+            | Message::VerifyReply { call, .. }
+            | Message::OutcomeReply { call, .. }
+            | Message::Held { call, .. }
+            | Message::Applied { call, .. } => self.on_answer(cx, from, call, message),
+            Message::ReplicateBatch { call, left_ms, items, .. } => {
+                batch::on_replicate(cx, from, call, left_ms, items);
+            }
+            Message::Hold { call, partition, batch, work } => {
+                self.locks.on_hold(cx, from, Address { call, partition, batch }, work);
+            }
+            Message::Apply { call, batch, parts, .. } => {
+                self.locks.on_apply(cx, from, call, batch, parts);
+            }
+            Message::Release { batch, .. } => self.locks.on_release(cx, from, batch),
+            Message::Consensus(envelope) => {
+                self.consensus.on_message(cx, &mut self.forwards, from, *envelope);
+            }
+            Message::Page { .. } => self.pages.on_page(cx, from, message),
+            Message::Count { call, partition, bucket } => {
+                count::on_count(cx, from, call, partition, bucket);
+            }
+            Message::Outcome { call, partition, key, id, deny, left_ms } => {
+                let inquiry = Inquiry { call, partition, key, id, deny, left_ms };
+                outcome::on_outcome(cx, from, inquiry);
+            }
+            Message::Explain { call, partition, key } => {
+                explain::on_explain(cx, from, call, partition, key);
+            }
+            Message::Verify { call, partition } => {
+                verify_clocks::on_verify(cx, &self.anti_entropy, from, call, partition);
+            }
+            Message::ClockSummary { partition, clock, wants_answer } => {
+                self.anti_entropy.on_clock_summary(
+                    cx,
+                    from,
+                    partition,
+                    clock.as_ref(),
+                    wants_answer,
+                );
+            }
+            Message::Ring(message) => {
+                self.ring.on_message(cx, &mut self.pages, &mut self.anti_entropy, from, message);
+            }
+            Message::Search(ref search) if let Some(call) = search.answered_call() => {
+                self.on_answer(cx, from, call, message);
+            }
+            Message::Search(message) => search::on_message(cx, from, *message),
+            Message::CompareKeys { partition } => {
+                self.anti_entropy.on_compare_keys(cx, &self.ring, from, partition);
+            }
+            Message::Hint { call, partition, left_ms, target, item } => {
+                self.hints.on_hint(cx, from, Offer { call, partition, left_ms, target, item });
+            }
+        }
+    }
+
+    fn on_fetched<T: Table>(&mut self, cx: &mut Context<'_, T>, token: Token) {
+        self.pages.on_fetched(cx, token);
+        if cx.queues.parked.fetched(token) {
+            sometimes!("a cold record came and its inputs went on");
+            self.rerun_parked(cx, token, Queue::Record);
+        }
+        expiry::on_fetched(cx, token);
+        self.hints.resume_recovery(cx, token);
+        self.hints.resume_handoffs(cx, token);
+        self.ring.on_fetched(cx, token);
+        self.consensus.on_fetched();
+    }
+
+    /// Handles this shard's messages to itself whose puts are durable, and reruns the inputs that
+    /// waited for newly released keys.
+    fn run_loopback<T: Table>(&mut self, cx: &mut Context<'_, T>) {
+        loop {
+            if let Some((token, queue)) = cx.queues.freed.pop_front() {
+                self.rerun_parked(cx, token, queue);
+            } else if let Some(message) = cx.loopback.pop() {
+                let me = cx.view.me().expect("a shard that sends to itself knows its name");
+                self.on_message(cx, me, message);
+            } else {
+                break;
+            }
+        }
+        self.batch_logs.update(cx);
+    }
+
+    /// Reruns a token's waiting inputs in order, until one blocks it again.
+    fn rerun_parked<T: Table>(&mut self, cx: &mut Context<'_, T>, token: Token, queue: Queue) {
+        let mut inputs = cx.queues.of(queue).take(token);
+        // Run merges first, so that a leader learns if another replica has since applied its write.
+        inputs.make_contiguous().sort_by_key(|(.., waiting)| !waiting.is_merge());
+        while let Some((_, deadline, waiting)) = inputs.pop_front() {
+            let left_ms = deadline.ms_since(cx.now.mono);
+            let left_ms = u32::try_from(left_ms).unwrap_or(u32::MAX);
+            match waiting {
+                Waiting::Client { ticket, mut request } => {
+                    request.left_ms = left_ms;
+                    self.on_client(cx, ticket, request);
+                }
+                Waiting::Peer { from, mut message } => {
+                    message.set_left_ms(left_ms);
+                    self.on_message(cx, from, message);
+                }
+                Waiting::PreRead(mut pre_read) => {
+                    pre_read.request.left_ms = left_ms;
+                    pre_read.go_on(cx);
+                }
+                Waiting::Part { batch } => self.locks.lock_keys(cx, batch),
+            }
+            if cx.queues.of(queue).blocks(token) {
+                cx.queues.of(queue).put_back(token, inputs);
+                return;
+            }
+        }
+    }
+
+    /// Tells every feature of the view that has just replaced `before`.
+    fn on_view<T: Table>(&mut self, cx: &mut Context<'_, T>, before: Option<&View>, view: &View) {
+        let is_lost = self.ownership.notice_data_loss(view);
+        cx.clocks.write.on_view(before, view, cx.now.mono);
+        let was_on_trial = before.is_some_and(|view| view.recall == Recall::Asking);
+        let is_on_trial = view.recall == Recall::Asking;
+        let before = before.and_then(|view| view.layout.as_deref());
+        let is_new_ring = before.map_or(0, Layout::ring_epoch) != cx.view.ring_epoch();
+        if let Some(before) = before.filter(|_| is_new_ring) {
+            ownership::renumber_replicas(cx, &mut self.anti_entropy, before);
+        }
+        self.ownership.own_partitions(
+            cx,
+            &self.locks,
+            &mut self.anti_entropy,
+            &mut self.ring,
+            is_lost,
+            before.is_none(),
+        );
+        if was_on_trial && !is_on_trial {
+            self.anti_entropy.forget_who_is_equal();
+        }
+        let newest = cx.requests.recover(cx.now);
+        cx.clocks.hybrid.observe(newest, cx.now);
+        if is_lost {
+            let latest = cx.clocks.hybrid.tick(cx.now);
+            cx.requests.has_gaps(cx.now, latest);
+        }
+        if let Some(layout) = view.layout.as_deref().filter(|_| is_new_ring) {
+            cx.requests.may_lack_until(layout.ring_changed_unix_ms());
+            self.ring.on_new_epoch(cx);
+            self.hints.restart_handoffs();
+            self.on_ring_change(cx);
+        }
+        self.ring.touch();
+        self.ownership.report_rebuilt(cx);
+        cx.repairs.wake(cx.now.mono);
+        if !is_on_trial {
+            for id in std::mem::take(&mut self.ownership.unrecalled) {
+                LogRecoveryOp::begin(cx, id);
+            }
+            self.hints.recover(cx);
+        }
+        self.hints.on_reach(cx.now.mono);
+        self.consensus.on_view(cx);
+        for id in cx.operations.ids() {
+            self.on_reach(cx, id);
+        }
+        for (from, message) in self.ring.release_fenced(cx) {
+            self.on_peer(cx, from, message);
+        }
+        feed::update(cx);
+        for (ticket, request) in self.bootstrap.take_ready(cx) {
+            self.on_client(cx, ticket, request);
+        }
+    }
+
+    /// Runs the round of ring changes, if it is due.
+    fn on_ring_timer<T: Table>(&mut self, cx: &mut Context<'_, T>) {
+        if !self.ring.begin_round(cx.now.mono) {
+            return;
+        }
+        for (from, message) in self.ring.expire_fenced(cx) {
+            if let Some(reply) = fence::reject(cx, from, message) {
+                self.on_message(cx, from, reply);
+            }
+        }
+        self.ownership.retry(cx, &self.locks, &mut self.anti_entropy, &mut self.ring);
+        self.ring.run_round(cx, &self.ownership, &self.locks, &self.hints, &self.consensus);
+    }
+
+    /// Runs the logs that have something to do, until none has.
+    fn run_consensus<T: Table>(&mut self, cx: &mut Context<'_, T>) {
+        while self.consensus.has_work() || cx.log_client.nudges.can_start() {
+            while let Some(partition) = self.consensus.take_due() {
+                self.consensus.run(cx, &mut self.anti_entropy, partition);
+                self.run_loopback(cx);
+            }
+            while self.consensus.start_nudge(cx) {
+                self.run_loopback(cx);
+            }
+        }
+    }
+}

@@ -1,0 +1,252 @@
+//! What a shard derives from the cluster view: where keys live, which nodes can be reached, and
+//! which policies and features apply.
+
+use std::sync::Arc;
+
+use super::ReplicaSet;
+use super::coordinator::{KeyPlacement, overloaded, unavailable, words};
+use super::message::Nack;
+use super::ring::Quorum;
+use crate::api::{Concurrent, Fault, Level, Merge, Mode};
+use crate::causality::NodeId;
+use crate::cluster::{Layout, Phase, View};
+use crate::hash::{BucketId, Key, PartitionId};
+
+/// The newest view that a shard has been given. It is empty until the first one arrives.
+#[derive(Debug, Default)]
+pub(super) struct ShardView(Option<Arc<View>>);
+
+impl ShardView {
+    /// Takes a new view, and returns the one before.
+    pub(super) fn replace(&mut self, view: &Arc<View>) -> Option<Arc<View>> {
+        self.0.replace(Arc::clone(view))
+    }
+
+    pub(super) fn get(&self) -> Option<&View> {
+        self.0.as_deref()
+    }
+
+    pub(super) fn me(&self) -> Option<NodeId> {
+        self.get().map(|view| view.me)
+    }
+
+    pub(super) fn layout(&self) -> Option<&Layout> {
+        self.get()?.layout.as_deref()
+    }
+
+    /// Whether requests may be sent to `node` now.
+    pub(super) fn reaches(&self, node: NodeId) -> bool {
+        self.get().is_some_and(|view| view.reaches(node))
+    }
+
+    /// The replica set of a partition; `None` if there is no layout or no such partition.
+    pub(super) fn replica_set(&self, id: PartitionId) -> Option<ReplicaSet> {
+        Some(ReplicaSet::new(self.layout()?.table.get(usize::from(id.0))?))
+    }
+
+    /// Every node that stores a partition: its replica set, and during a change the other one too.
+    pub(super) fn holders(&self, id: PartitionId) -> smallvec::SmallVec<[NodeId; 4]> {
+        self.layout().map(|layout| layout.holders(id)).unwrap_or_default()
+    }
+
+    /// Whether this node is in the replica set that serves reads and coordinates writes.
+    pub(super) fn serves(&self, id: PartitionId) -> bool {
+        let row = self.layout().and_then(|layout| layout.table.get(usize::from(id.0)));
+        row.zip(self.me()).is_some_and(|(row, me)| row.contains(&me))
+    }
+
+    /// A node's display name.
+    pub(super) fn name(&self, node: NodeId) -> String {
+        let role = self.layout().and_then(|layout| layout.roles.get(&node));
+        role.map_or_else(|| node.to_string(), |role| role.name.clone())
+    }
+
+    /// Converts a peer refusal to a client fault.
+    pub(super) fn fault_of(&self, why: Nack) -> Fault {
+        match why {
+            Nack::Overloaded => overloaded("too many requests are waiting for the disk"),
+            Nack::DiskFull | Nack::HintsFull => Fault::DiskFull,
+            Nack::Expired => Fault::TimedOut,
+            Nack::Stopping => Fault::ShuttingDown,
+            Nack::Rebuilding | Nack::NotOwner | Nack::Done => self.unavailable_here(words(why)),
+        }
+    }
+
+    /// The fault for a request that this node cannot serve now. Nothing was changed.
+    pub(super) fn unavailable_here(&self, why: &str) -> Fault {
+        let name = self.me().map_or_else(String::new, |me| self.name(me));
+        Fault::Unavailable {
+            needed: 1,
+            answered: 0,
+            detail: format!("{name} {why}; nothing was applied; retry shortly"),
+        }
+    }
+
+    /// Looks up a key's partition and replica set.
+    pub(super) fn place(&self, key: &Key) -> Result<KeyPlacement, Fault> {
+        let layout = self.layout().ok_or_else(|| self.no_cluster())?;
+        let partition = key.token.partition(layout.partitions);
+        let replica_set = ReplicaSet::new(layout.row(partition));
+        Ok(KeyPlacement { partition, replica_set })
+    }
+
+    /// The fault that explains why there is no layout.
+    pub(super) fn no_cluster(&self) -> Fault {
+        let detail = match self.get().map(|view| &view.phase) {
+            None => String::from("the node is starting"),
+            Some(Phase::Unborn(detail) | Phase::Refused(detail)) => detail.clone(),
+            Some(Phase::Member) => String::from("the node is about to adopt the layout"),
+        };
+        Fault::NoCluster { detail }
+    }
+
+    /// The reachable replicas in the order in which to ask them: this node first, because it is
+    /// nearest, then the others in preference order.
+    pub(super) fn members(&self, replica_set: &ReplicaSet) -> impl Iterator<Item = NodeId> {
+        let me = self.me();
+        let own = replica_set.iter().copied().filter(move |&node| Some(node) == me);
+        let others = replica_set.iter().copied().filter(move |&node| Some(node) != me);
+        own.chain(others).filter(|&node| self.reaches(node))
+    }
+
+    /// The reachable replicas as a stack, with the first to ask on top. Replicas in `silent` go to
+    /// the bottom, so they are asked last.
+    pub(super) fn members_to_ask(
+        &self,
+        replica_set: &ReplicaSet,
+        silent: &[NodeId],
+    ) -> Vec<NodeId> {
+        let mut left: Vec<NodeId> = self.members(replica_set).collect();
+        left.reverse();
+        left.sort_by_key(|node| !silent.contains(node));
+        left
+    }
+
+    /// Fails if fewer than `needed` replicas are reachable.
+    pub(super) fn check_reach(&self, replica_set: &ReplicaSet, needed: usize) -> Result<(), Fault> {
+        let reachable = replica_set.iter().filter(|&&node| self.reaches(node)).count();
+        if reachable >= needed {
+            return Ok(());
+        }
+        let missing: Vec<String> = replica_set
+            .iter()
+            .filter(|&&node| !self.reaches(node))
+            .map(|&node| format!("{} cannot be reached", self.name(node)))
+            .collect();
+        Err(unavailable(needed, reachable, &missing))
+    }
+
+    /// The ring epoch of the current view.
+    pub(super) fn ring_epoch(&self) -> u32 {
+        self.layout().map_or(0, Layout::ring_epoch)
+    }
+
+    /// Whether the owners of a partition are changing.
+    pub(super) fn is_joint(&self, partition: PartitionId) -> bool {
+        self.layout().is_some_and(|layout| layout.joint_row(partition).is_some())
+    }
+
+    /// Whether the cluster has nodes outside this replica set.
+    pub(super) fn has_fallbacks(&self, replica_set: &ReplicaSet) -> bool {
+        self.layout().is_some_and(|layout: &Layout| layout.roles.len() > replica_set.len())
+    }
+
+    pub(super) fn fallbacks(&self, partition: PartitionId) -> Vec<NodeId> {
+        self.layout().map(|layout| layout.fallbacks(partition)).unwrap_or_default()
+    }
+
+    /// The layout, if the cluster may use what was added after the first release.
+    pub(super) fn upgraded_layout(&self, what: &str) -> Result<&Layout, Fault> {
+        let layout = self.layout().ok_or_else(|| self.no_cluster())?;
+        if layout.has_level_2() {
+            return Ok(layout);
+        }
+        Err(Fault::NotSupported {
+            what: what.to_owned(),
+            instead: String::from(
+                "the cluster still uses the formats of the first release; upgrade every node, then \
+                 run `peerage cluster upgrade`",
+            ),
+        })
+    }
+
+    /// Whether a key's siblings are kept until a write supersedes them.
+    pub(super) fn keeps_losers(&self, key: &Key) -> bool {
+        let policy = self.layout().and_then(|layout| layout.buckets.policy(key.bucket));
+        policy.is_some_and(|policy| policy.view == Concurrent::Siblings)
+            || self.merge_rule(key).is_some()
+    }
+
+    /// The merge rule that plain reads apply to a key's siblings.
+    pub(super) fn merge_rule(&self, key: &Key) -> Option<Merge> {
+        self.layout()?.buckets.rule(key)
+    }
+
+    /// Whether the plain and the conditional writes of a key are put into one order: in a bucket of
+    /// a masterless cluster that shows one winner and has no merge rule for the key.
+    pub(super) fn orders_writes(&self, key: &Key) -> bool {
+        self.layout().is_some_and(Layout::has_level_3)
+            && !key.bucket.is_own()
+            && !self.has_primary()
+            && !self.is_linearizable(key.bucket)
+            && !self.keeps_losers(key)
+    }
+
+    pub(super) fn is_linearizable(&self, bucket: BucketId) -> bool {
+        self.layout().is_some_and(|layout| layout.is_linearizable(bucket))
+    }
+
+    pub(super) fn has_primary(&self) -> bool {
+        self.layout().is_some_and(|layout| layout.mode() == Mode::PrimarySecondary)
+    }
+
+    /// Refuses a write if too few nodes are reachable. At `sloppy`, fallback nodes count too,
+    /// provided that one replica is reachable.
+    pub(super) fn check_write_reach(
+        &self,
+        place: &KeyPlacement,
+        quorum: Quorum,
+    ) -> Result<(), Fault> {
+        let joint = self.layout().and_then(|layout| layout.joint_row(place.partition));
+        self.check_set_reach(place.partition, &place.replica_set, quorum)?;
+        joint.map_or(Ok(()), |it| {
+            self.check_set_reach(place.partition, &ReplicaSet::new(it), quorum)
+        })
+    }
+
+    fn check_set_reach(
+        &self,
+        partition: PartitionId,
+        replica_set: &ReplicaSet,
+        quorum: Quorum,
+    ) -> Result<(), Fault> {
+        let needed = quorum.size(replica_set.len());
+        let refusal = match self.check_reach(replica_set, needed) {
+            Err(fault) if quorum.level == Level::Sloppy => fault,
+            result => return result,
+        };
+        let members = replica_set.iter().filter(|&&node| self.reaches(node)).count();
+        let fallbacks =
+            self.fallbacks(partition).into_iter().filter(|&node| self.reaches(node)).count();
+        if members > 0 && members + fallbacks >= needed { Ok(()) } else { Err(refusal) }
+    }
+
+    /// The different replica sets that a write of these partitions needs a quorum of, each with the
+    /// size of that quorum.
+    pub(super) fn write_sets(
+        &self,
+        partitions: impl Iterator<Item = PartitionId>,
+        quorum: Quorum,
+    ) -> Vec<(ReplicaSet, usize)> {
+        let Some(layout) = self.layout() else { return Vec::new() };
+        let mut sets: Vec<(ReplicaSet, usize)> = Vec::new();
+        for set in
+            partitions.flat_map(|id| [layout.row(id)].into_iter().chain(layout.joint_row(id)))
+        {
+            if sets.iter().all(|(other, _)| other[..] != *set) {
+                sets.push((ReplicaSet::new(set), quorum.size(set.len())));
+            }
+        }
+        sets
+    }
+}
