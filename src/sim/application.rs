@@ -84,8 +84,7 @@ use rand::rngs::Xoshiro256PlusPlus;
 
 use super::run::{Outcome, run_with};
 use super::scenario::options::Options;
-use super::scenario::{Context, Operation, Request, Scenario};
-use super::world::{Happening, World};
+use super::scenario::{Context, Request, Scenario};
 use crate::api::Level;
 use crate::hash::Key;
 
@@ -129,8 +128,8 @@ pub enum Next {
 /// A request to the store.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Question {
-    request: Request,
-    level: Level,
+    pub(super) request: Request,
+    pub(super) level: Level,
 }
 
 /// The store's reply to a request.
@@ -303,41 +302,14 @@ impl fmt::Debug for Driver {
     }
 }
 
-impl World {
-    /// Whether the application drives this client.
-    pub(super) fn is_driven(&self, client: usize) -> bool {
-        self.driver.is_some() && client < self.scenario.options.clients
-    }
-
-    /// Asks the application for a client's next action and performs it.
-    pub(super) fn drive(&mut self, client: usize) {
-        let Some(driver) = &mut self.driver else { return };
-        match driver.0.next(client, &mut Draws(&mut self.chance.client)) {
-            Next::Ask(Question { mut request, level }) => {
-                if let Request::Set { value, .. } = &mut request {
-                    *value = self.marked(value);
-                }
-                let via = self.draw_via(client);
-                self.on_operation(Operation { client, via, request, level, expect: None });
-            }
-            Next::Wait(us) => self.schedule(us.max(1), Happening::Client { client }),
-            Next::Stop => self.clients[client].draws = false,
+impl Driver {
+    /// A client's next action. A value gets the number of its `write` as a suffix.
+    pub(super) fn next(&mut self, client: usize, rng: &mut Xoshiro256PlusPlus, write: u64) -> Next {
+        let mut next = self.0.next(client, &mut Draws(rng));
+        if let Next::Ask(Question { request: Request::Set { value, .. }, .. }) = &mut next {
+            *value = Bytes::from(format!("{}{MARK}{write}", String::from_utf8_lossy(value)));
         }
-    }
-
-    /// Passes a client's reply to the application.
-    pub(super) fn tell_driver(&mut self, client: usize, answer: impl FnOnce() -> Answer) {
-        if self.is_driven(client)
-            && let Some(driver) = &mut self.driver
-        {
-            driver.0.answered(client, answer());
-        }
-    }
-
-    /// Adds a suffix that makes the value unique to this write.
-    fn marked(&self, value: &Bytes) -> Bytes {
-        let text = String::from_utf8_lossy(value);
-        Bytes::from(format!("{text}{MARK}{}", self.writes + 1))
+        next
     }
 }
 

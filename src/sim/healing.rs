@@ -28,9 +28,9 @@ fn cut_world(writes: usize, value_bytes: usize) -> World {
     let mut scenario = Scenario::of("a cut and its healing", options);
     scenario.clients = (0..2 * CLIENTS).map(|client| format!("c{client}")).collect();
     let mut world = World::new(scenario, false);
-    assert!(world.wait(|world| world.is_one_cluster(&[0, 1, 2, 3, 4])));
-    world.network.partition(&[vec![0, 1, 2], vec![3, 4]], 5);
-    world.run_until(world.now_us + 3_000_000);
+    assert!(world.wait(|world| world.hosts.is_one_cluster(&[0, 1, 2, 3, 4])));
+    world.env.network.partition(&[vec![0, 1, 2], vec![3, 4]], 5);
+    world.run_until(world.env.now_us + 3_000_000);
     for number in 0..2 * writes {
         let client = number % (2 * CLIENTS);
         let via = if client < CLIENTS { client % 3 } else { 3 + client % 2 };
@@ -39,25 +39,26 @@ fn cut_world(writes: usize, value_bytes: usize) -> World {
         let request = Request::Set { key, value: value.into(), context, ttl_us: 0 };
         let operation =
             Operation { client, via: Some(via), request, level: Level::One, expect: None };
-        world.on_operation(operation);
+        world.with_clients(|clients, io| clients.submit(io, operation));
     }
-    while world.clients.iter().any(|client| !client.is_idle()) {
-        world.run_until(world.now_us + 100_000);
+    while !world.clients.are_idle() {
+        world.run_until(world.env.now_us + 100_000);
     }
-    world.run_until(world.now_us + 3_000_000);
+    world.run_until(world.env.now_us + 3_000_000);
     world
 }
 
 /// Total bytes of the keys and values that replicas are missing.
 fn difference(world: &mut World) -> usize {
     type Held = BTreeMap<Key, BTreeMap<Dot, Bytes>>;
-    let disks: Vec<Held> = (0..5).map(|place| world.ledger.siblings(place)).collect();
-    let view = world.machines[0].process.as_ref().and_then(|process| process.view().cloned());
+    let disks: Vec<Held> = (0..5).map(|place| world.truth.ledger.siblings(place)).collect();
+    let view = world.hosts[0].process.as_ref().and_then(|process| process.view().cloned());
     let layout = view.and_then(|view| view.layout.clone()).expect("it is a member");
     let mut missing = 0;
-    for key in world.history.keys() {
-        let row = layout.row(world.partition(key));
-        let held: Vec<_> = row.iter().map(|node| disks[world.places[node]].get(key)).collect();
+    for key in world.truth.history.keys() {
+        let row = layout.row(world.truth.partition(key));
+        let held: Vec<_> =
+            row.iter().map(|node| disks[world.hosts.places[node]].get(key)).collect();
         let known: BTreeMap<&Dot, &Bytes> = held.iter().flatten().copied().flatten().collect();
         for (dot, value) in known {
             let holders = held.iter().flatten().filter(|held| held.contains_key(dot)).count();
@@ -74,14 +75,14 @@ fn both_sides_of_a_cut_are_equal_soon_and_are_sent_little_more_than_they_lack() 
     let mut world = cut_world(writes, value_bytes);
     let missing = difference(&mut world);
     assert!(missing > writes * value_bytes, "each write is missing somewhere: {missing}");
-    let (healed_us, before) = (world.now_us, world.tally.bytes);
-    world.network.heal();
+    let (healed_us, before) = (world.env.now_us, world.env.tally.bytes);
+    world.env.network.heal();
     while difference(&mut world) > 0 {
-        assert!(world.now_us < healed_us + 30_000_000, "still different after 30 s");
-        world.run_until(world.now_us + 500_000);
+        assert!(world.env.now_us < healed_us + 30_000_000, "still different after 30 s");
+        world.run_until(world.env.now_us + 500_000);
     }
-    let took_ms = (world.now_us - healed_us) / 1_000;
-    let moved = world.tally.bytes - before;
+    let took_ms = (world.env.now_us - healed_us) / 1_000;
+    let moved = world.env.tally.bytes - before;
     println!("{writes} writes of {value_bytes} bytes a side: equal after {took_ms} ms");
     println!("{moved} bytes were sent for {missing} that were missing");
     assert!(moved < 2 * missing as u64, "{moved} bytes were sent for {missing}");

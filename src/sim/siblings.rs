@@ -81,17 +81,19 @@ fn a_key_that_everybody_writes_has_few_siblings_and_a_short_context() {
     let writers = Writers { left: [writes; WRITERS], has_read: [false; WRITERS], most: 0 };
     world.driver = Some(Driver(Box::new(writers)));
     live(&mut world);
-    assert_eq!(world.history.violations(), []);
+    assert_eq!(world.truth.history.violations(), []);
     let driver = world.driver.take().expect("the world keeps its driver");
     assert_eq!(driver.0.judge(&End::default()), Ok(()));
 
-    let (client, key) = (world.judges().start, Key::plain(COUNTER));
+    let (client, key) = (world.clients.judges().start, Key::plain(COUNTER));
     let request = Request::Get { key: key.clone(), siblings: true };
     let via = Some(0);
-    world.on_operation(Operation { client, via, request, level: Level::Quorum, expect: None });
-    world.run_until(world.now_us + 1_000_000);
-    let token = URL_SAFE_NO_PAD.decode(&world.clients[client].memory[&key].token).unwrap();
-    let seen = decode_context(world.partition(&key), &token).unwrap();
+    world.with_clients(|clients, io| {
+        clients.submit(io, Operation { client, via, request, level: Level::Quorum, expect: None })
+    });
+    world.run_until(world.env.now_us + 1_000_000);
+    let token = URL_SAFE_NO_PAD.decode(&world.clients.json[client].memory[&key].token).unwrap();
+    let seen = decode_context(world.truth.partition(&key), &token).unwrap();
     println!("once quiet its context has {} entries", seen.len());
     assert!(seen.len() <= 3, "{seen:?}");
 }

@@ -7,12 +7,13 @@
 //! runs without duplicates.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
 
 use rand::RngExt as _;
 
+use super::clients::io::Io;
 use super::resp::replies::Reply;
 use super::resp::{Poll, words};
-use super::world::World;
 use super::world::rng::Family;
 
 const ONLY_PUBLISHED: &str = "U1 subscribers get only what was published, once";
@@ -25,6 +26,8 @@ const SCRIPT: &str = "redis.call('incr', KEYS[1]) redis.call('publish', 'news', 
 
 #[derive(Debug, Default)]
 pub(super) struct PubSub {
+    /// That of the publisher, and then those of the subscribers.
+    pub(super) connections: Range<usize>,
     /// When each connection's subscription was confirmed.
     subscribed: BTreeMap<usize, u64>,
     /// The messages that subscribers may get, each with the connections and sessions that did.
@@ -34,26 +37,29 @@ pub(super) struct PubSub {
     pending: Option<(u64, bool)>,
 }
 
-impl World {
-    pub(super) fn tick_pubsub(&mut self) {
-        let mut clients = self.connections.pubsub.clone();
+impl PubSub {
+    pub(super) fn new(connections: Range<usize>) -> Self {
+        Self { connections, ..Self::default() }
+    }
+
+    pub(super) fn tick(&mut self, io: &mut Io<'_>) {
+        let mut clients = self.connections.clone();
         let Some(publisher) = clients.next() else { return };
-        self.check_pubsub();
-        let mut random = self.chance.at(Family::Wire, publisher, self.now_us, 3);
+        self.check(io);
+        let mut random = io.env.rng_now(Family::Wire, publisher, 3);
         for client in clients {
-            if !self.is_connected(client) || random.random_range(0..50) == 0 {
-                self.pubsub.subscribed.remove(&client);
-                self.hang_up_resp(client);
+            if !io.is_connected(client) || random.random_range(0..50) == 0 {
+                self.subscribed.remove(&client);
+                io.hang_up(client);
                 let command = if random.random() { "SUBSCRIBE news" } else { "PSUBSCRIBE n*s" };
-                let via = random.random_range(0..self.machines.len());
-                self.send_resp(client, via, &[words(command)]);
+                let via = random.random_range(0..io.hosts.len());
+                io.send_resp(client, via, &[words(command)]);
             }
         }
-        if self.pubsub.pending.is_none() && random.random() {
-            let (via, kind) =
-                (random.random_range(0..self.machines.len()), random.random_range(0..8));
-            self.pubsub.last_message += 1;
-            let message = self.pubsub.last_message;
+        if self.pending.is_none() && random.random() {
+            let (via, kind) = (random.random_range(0..io.hosts.len()), random.random_range(0..8));
+            self.last_message += 1;
+            let message = self.last_message;
             let script = |aborts| {
                 let arguments = words(&format!("1 log:published {message} {aborts}"));
                 [vec![String::from("EVAL"), String::from(SCRIPT)], arguments].concat()
@@ -64,64 +70,64 @@ impl World {
                 2 => (words(&format!("PUBLISH noise {message}")), false),
                 _ => (words(&format!("PUBLISH news {message}")), true),
             };
-            if self.send_resp(publisher, via, &[words("SELECT 1"), command]) {
-                self.pubsub.receivers.extend(is_received.then(|| (message, BTreeSet::new())));
-                self.pubsub.pending = Some((self.now_us, kind >= 2));
+            if io.send_resp(publisher, via, &[words("SELECT 1"), command]) {
+                self.receivers.extend(is_received.then(|| (message, BTreeSet::new())));
+                self.pending = Some((io.env.now_us, kind >= 2));
             }
         }
     }
 
-    pub(super) fn end_pubsub(&mut self) {
-        self.check_pubsub();
-        self.pubsub.pending = None;
+    pub(super) fn end(&mut self, io: &mut Io<'_>) {
+        self.check(io);
+        self.pending = None;
     }
 
     /// Checks what the subscribers have received, and then the publisher's reply.
-    pub(super) fn check_pubsub(&mut self) {
-        let mut clients = self.connections.pubsub.clone();
+    pub(super) fn check(&mut self, io: &mut Io<'_>) {
+        let mut clients = self.connections.clone();
         let Some(publisher) = clients.next() else { return };
         for client in clients {
-            for reply in self.drain_resp(client) {
-                self.on_push(client, reply.items());
+            for reply in io.drain_resp(client) {
+                self.on_push(io, client, reply.items());
             }
         }
-        let Some((sent_us, has_count)) = self.pubsub.pending else { return };
-        let count = match self.poll_resp(publisher) {
+        let Some((sent_us, has_count)) = self.pending else { return };
+        let count = match io.poll_resp(publisher) {
             Poll::Waiting => return,
             Poll::Answered(replies) => replies.last().and_then(Reply::number),
             Poll::Lost => None,
         };
-        self.pubsub.pending = None;
+        self.pending = None;
         if let Some(count) = count.filter(|_| has_count) {
-            self.check_delivered(sent_us, count);
+            self.check_delivered(io, sent_us, count);
         }
     }
 
-    fn on_push(&mut self, client: usize, items: &[Reply]) {
+    fn on_push(&mut self, io: &mut Io<'_>, client: usize, items: &[Reply]) {
         let [Reply::Text(kind), .., last] = items else { return };
         if kind.ends_with("subscribe") {
-            self.pubsub.subscribed.insert(client, self.now_us);
+            self.subscribed.insert(client, io.env.now_us);
             return;
         }
-        let network = &self.scenario.options.network;
+        let network = &io.env.options.network;
         let may_repeat = network.dup > 0 || network.stale > 0;
-        let receivers = last.number().and_then(|it| self.pubsub.receivers.get_mut(&it));
-        let session = self.clients[client].session;
+        let receivers = last.number().and_then(|it| self.receivers.get_mut(&it));
+        let session = io.connections[client].session;
         if !receivers.is_some_and(|it| it.insert((client, session)) || may_repeat) {
-            self.complain(ONLY_PUBLISHED, format!("client {client} got {items:?}"));
+            io.truth.complain(ONLY_PUBLISHED, format!("client {client} got {items:?}"));
         }
     }
 
-    fn check_delivered(&mut self, sent_us: u64, count: u64) {
-        self.sample_health();
-        let PubSub { subscribed, receivers, last_message, .. } = &self.pubsub;
+    fn check_delivered(&mut self, io: &mut Io<'_>, sent_us: u64, count: u64) {
+        io.truth.sample_health(io.env, io.hosts);
+        let Self { subscribed, receivers, last_message, .. } = &*self;
         let receivers = receivers.get(last_message);
         let received = receivers.map_or(0, BTreeSet::len) as u64;
-        let is_calm = self.health.is_calm_since(sent_us.saturating_sub(LINKING_US));
+        let is_calm = io.truth.health.is_calm_since(sent_us.saturating_sub(LINKING_US));
         let has_missed = |(&client, &since_us): (&usize, &u64)| {
-            let connection = (client, self.clients[client].session);
+            let connection = (client, io.connections[client].session);
             since_us < sent_us
-                && self.is_connected(client)
+                && io.is_connected(client)
                 && receivers.is_some_and(|it| !it.contains(&connection))
         };
         if received < count || is_calm && subscribed.iter().any(has_missed) {
@@ -129,7 +135,7 @@ impl World {
                 "message {last_message} was counted {count} times and reached {receivers:?}, of \
                  the subscribers {subscribed:?}"
             );
-            self.complain(DELIVERED, text);
+            io.truth.complain(DELIVERED, text);
         }
     }
 }
@@ -145,7 +151,7 @@ mod tests {
                     [random]\nsubscribers = 3\n";
         let mut world = World::new(Scenario::from_toml(text).unwrap(), false);
         live(&mut world);
-        assert_eq!(world.history.violations(), []);
-        assert!(world.pubsub.receivers.values().filter(|it| it.len() == 3).count() > 10);
+        assert_eq!(world.truth.history.violations(), []);
+        assert!(world.clients.pubsub.receivers.values().filter(|it| it.len() == 3).count() > 10);
     }
 }

@@ -3,11 +3,12 @@
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 
+use super::Client;
+use super::io::Io;
 use crate::causality::{Actor, NodeId, VersionVector, decode_context, encode_context};
 use crate::hash::Key;
 use crate::sim::oracle::{Claim, Seen};
 use crate::sim::scenario::{Context, Forgery};
-use crate::sim::world::World;
 
 /// A counter value that no node reaches during a run.
 const FUTURE: u64 = 1 << 40;
@@ -34,12 +35,12 @@ impl Claimed {
     }
 }
 
-impl World {
+impl Client {
     /// Builds the context of a write. With `uses_shown`, a write without a context implicitly uses
     /// the last value read on the connection.
-    pub(in crate::sim) fn claim(
-        &mut self,
-        client: usize,
+    pub(super) fn claim(
+        &self,
+        io: &mut Io<'_>,
         key: &Key,
         context: Context,
         uses_shown: bool,
@@ -47,43 +48,46 @@ impl World {
         let claimed = match context {
             Context::Absent => None,
             Context::Empty => Some(Claimed::token("", Claim::Seen(Seen::default()))),
-            Context::LastRead => self.clients[client]
+            Context::LastRead => self
                 .memory
                 .get(key)
                 .map(|memory| Claimed::token(&memory.token, Claim::Seen(memory.seen.clone()))),
-            Context::Forged(forgery) => self.forge(client, key, forgery),
+            Context::Forged(forgery) => self.forge(io, key, forgery),
         };
         claimed.unwrap_or_else(|| {
             // A retry through another node lacks this connection's implicit context.
-            let is_once = self.id_of_write(client).is_none();
-            let shown = self.clients[client].shown.remove(key).filter(|_| uses_shown && is_once);
+            let is_once = io.id_of_write(self.index).is_none();
+            let shown =
+                io.connections[self.index].shown.remove(key).filter(|_| uses_shown && is_once);
             let claim = shown.map_or(Claim::Known, |value| {
-                Claim::Shown(self.history.seen_by(self.partition(key), key, &[value]).at_most)
+                Claim::Shown(
+                    io.truth.history.seen_by(io.truth.partition(key), key, &[value]).at_most,
+                )
             });
             Claimed { field: String::new(), claim, is_foreign: false }
         })
     }
 
     /// Forges a token that no reply gave for this key; `None` if the client has no material for it.
-    fn forge(&self, client: usize, key: &Key, forgery: Forgery) -> Option<Claimed> {
-        let partition = self.partition(key);
+    fn forge(&self, io: &Io<'_>, key: &Key, forgery: Forgery) -> Option<Claimed> {
+        let partition = io.truth.partition(key);
         let made = |seen: VersionVector| {
             let token = URL_SAFE_NO_PAD.encode(encode_context(partition, &seen));
             Claimed::token(&token, Claim::Forged(seen))
         };
-        let memory = &self.clients[client].memory;
+        let memory = &self.memory;
         match forgery {
             Forgery::OtherCluster => {
                 let stranger = Actor::new(NodeId([0xee; 16]).tag(), 3);
-                Some(made([(stranger, 1 + self.writes)].into_iter().collect()))
+                Some(made([(stranger, 1 + io.truth.writes)].into_iter().collect()))
             }
             Forgery::Future => {
-                let place = usize::try_from(self.writes).unwrap_or(0) % self.machines.len();
-                Some(made([(self.actor(place)?, FUTURE)].into_iter().collect()))
+                let place = usize::try_from(io.truth.writes).unwrap_or(0) % io.hosts.len();
+                Some(made([(io.hosts[place].actor()?, FUTURE)].into_iter().collect()))
             }
             Forgery::OtherKey => {
                 let (other, memory) = memory.iter().find(|(other, _)| *other != key)?;
-                if self.partition(other) != partition {
+                if io.truth.partition(other) != partition {
                     return Some(Claimed::foreign(&memory.token));
                 }
                 let token = URL_SAFE_NO_PAD.decode(&memory.token).ok()?;

@@ -1,32 +1,30 @@
 //! TTL fields and EXPIRE/PERSIST requests of the simulated clients.
 
+use super::io::Io;
 use crate::hash::Key;
 use crate::sim::oracle::{Claim, WriteId};
-use crate::sim::world::World;
 
-impl World {
-    /// Begins an EXPIRE or PERSIST, and returns the write and its request fields. It always has a
-    /// request id, because it has no unique value by which the oracle could identify it.
-    pub(in crate::sim) fn expire(
-        &mut self,
-        client: usize,
-        key: &Key,
-        ttl_us: u64,
-        only_if: &str,
-    ) -> (WriteId, String) {
-        self.clients[client].shown.remove(key);
-        let name = self.new_request_id(client);
-        self.writes += 1;
-        let id = WriteId(self.writes);
-        self.history.begin(id, key.clone(), Claim::Known, false);
-        self.history.keeps_value(key, id, name);
-        let command = if ttl_us == 0 { "PERSIST" } else { "EXPIRE" };
-        let fields = format!(
-            ",\"cmd\":\"{command}\",\"only_if\":\"{only_if}\",\"request_id\":\"{name}\"{}",
-            ttl(ttl_us)
-        );
-        (id, fields)
-    }
+/// Begins an EXPIRE or PERSIST, and returns the write and its request fields. It always has a
+/// request id, because it has no unique value by which the oracle could identify it.
+pub(super) fn expire(
+    io: &mut Io<'_>,
+    client: usize,
+    key: &Key,
+    ttl_us: u64,
+    only_if: &str,
+) -> (WriteId, String) {
+    io.connections[client].shown.remove(key);
+    let name = io.new_request_id(client);
+    io.truth.writes += 1;
+    let id = WriteId(io.truth.writes);
+    io.truth.history.begin(id, key.clone(), Claim::Known, false);
+    io.truth.history.keeps_value(key, id, name);
+    let command = if ttl_us == 0 { "PERSIST" } else { "EXPIRE" };
+    let fields = format!(
+        ",\"cmd\":\"{command}\",\"only_if\":\"{only_if}\",\"request_id\":\"{name}\"{}",
+        ttl(ttl_us)
+    );
+    (id, fields)
 }
 
 /// The `ttl` request field; empty for no expiry.

@@ -7,58 +7,55 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 
-use super::{Answer, Kind};
+use super::io::Io;
+use super::{Answer, Kind, Prepared};
 use crate::hash::Key;
 use crate::sim::oracle::Witnessed;
-use crate::sim::world::World;
 
 /// A client's session token, and what the session has seen of each key.
 #[derive(Debug, Default)]
 pub(in crate::sim) struct Carried {
+    /// Checker clients use no session: a value that they saw may survive only on a replica that
+    /// cannot serve it yet.
+    is_enabled: bool,
     token: String,
     keys: BTreeMap<Key, Witnessed>,
 }
 
 impl Carried {
-    /// The token, and what it stands for.
-    pub(in crate::sim) fn snapshot(&self) -> (String, BTreeMap<Key, Witnessed>) {
-        (self.token.clone(), self.keys.clone())
+    pub(super) fn new(is_enabled: bool) -> Self {
+        Self { is_enabled, ..Self::default() }
     }
-}
 
-impl World {
-    /// Adds the session token to a request if sessions are enabled. Checker clients use none: a
-    /// value that they saw may survive only on a replica that cannot serve it yet.
-    pub(in crate::sim) fn in_session(&self, client: usize, kind: &Kind, line: String) -> String {
-        let takes_part = matches!(kind, Kind::Read { .. } | Kind::Write { .. } | Kind::Bulk { .. })
-            && !self.judges().contains(&client);
-        match line.strip_suffix("}\n") {
-            Some(open) if takes_part && self.scenario.options.sessions => {
-                format!("{open},\"session\":\"{}\"}}\n", self.clients[client].carried.token)
-            }
-            Some(_) | None => line,
+    /// Adds the token to a read or write.
+    pub(super) fn attach(&self, kind: Kind, line: String) -> Prepared {
+        let takes_part = matches!(kind, Kind::Read { .. } | Kind::Write { .. } | Kind::Bulk { .. });
+        match line.strip_suffix("}\n").filter(|_| takes_part && self.is_enabled) {
+            Some(open) => (kind, format!("{open},\"session\":\"{}\"}}\n", self.token)),
+            None => (kind, line),
         }
     }
 
-    /// Updates a client's session from a reply, and checks reads against it.
-    pub(in crate::sim) fn on_session(&mut self, client: usize, kind: &Kind, answer: &Answer) {
+    /// Updates the session from a reply, and checks reads against it.
+    pub(super) fn on_answer(&mut self, io: &mut Io<'_>, kind: &Kind, answer: &Answer) {
         let Some(token) = &answer.session else { return };
-        let mut carried = std::mem::take(&mut self.clients[client].carried);
-        carried.token.clone_from(token);
+
+        self.token.clone_from(token);
         match kind {
             Kind::Read { key, siblings, .. } => {
-                self.tally.session_reads += 1;
+                io.env.tally.session_reads += 1;
                 let values: Vec<Bytes> =
                     answer.values.iter().chain(&answer.value).cloned().map(Bytes::from).collect();
-                let (partition, has_all) = (self.partition(key), *siblings || values.is_empty());
-                let witnessed = carried.keys.entry(key.clone()).or_default();
-                self.note_time();
-                self.history.witness_read(partition, key, &values, has_all, witnessed);
+                let (partition, has_all) =
+                    (io.truth.partition(key), *siblings || values.is_empty());
+                let witnessed = self.keys.entry(key.clone()).or_default();
+                io.note_time();
+                io.truth.history.witness_read(partition, key, &values, has_all, witnessed);
             }
             Kind::Write { .. } | Kind::Bulk { .. } if answer.ok => {
                 for &id in kind.writes() {
-                    if let Some((key, dots)) = self.history.write(id) {
-                        carried.keys.entry(key).or_default().note_written(&dots);
+                    if let Some((key, dots)) = io.truth.history.write(id) {
+                        self.keys.entry(key).or_default().note_written(&dots);
                     }
                 }
             }
@@ -70,6 +67,10 @@ impl World {
             | Kind::Ordered(_)
             | Kind::Verdict { .. } => {}
         }
-        self.clients[client].carried = carried;
+    }
+
+    /// The token, and what it stands for.
+    pub(in crate::sim) fn snapshot(&self) -> (String, BTreeMap<Key, Witnessed>) {
+        (self.token.clone(), self.keys.clone())
     }
 }

@@ -7,105 +7,83 @@ use std::collections::BTreeSet;
 
 use bytes::Bytes;
 use rand::RngExt as _;
+use rand::rngs::Xoshiro256PlusPlus;
 
 use crate::api::Level;
 use crate::hash::Key;
-use crate::sim::scenario::{Context, Forgery, ONLY_IF, Operation, Request};
+use crate::sim::Options;
+use crate::sim::scenario::{Context, Forgery, ONLY_IF, Request};
+use crate::sim::world::env::Env;
 use crate::sim::world::network::Place;
-use crate::sim::world::{Happening, World};
 
 /// With `moves_on`, the active window covers one key in this many.
 const MOVES: usize = 6;
 /// Maximum size of a random value: larger than the largest disk page.
 pub(in crate::sim) const VALUE_BYTES_MAX: usize = 9_000;
 
-impl World {
-    /// Starts all clients that generate random operations.
-    pub(in crate::sim) fn begin_work(&mut self) {
-        self.start_pipelines();
-        self.start_transactions();
-        self.start_resp_clients();
-        for client in 0..self.clients.len() {
-            if self.clients[client].draws {
-                self.think(client);
-            }
-        }
+/// Draws one operation.
+pub(in crate::sim) struct Workload<'a> {
+    pub(in crate::sim) rng: &'a mut Xoshiro256PlusPlus,
+    pub(in crate::sim) options: &'a Options,
+    keys: &'a [Key],
+    /// Number of writes so far.
+    writes: u64,
+    elapsed_us: u64,
+}
+
+impl<'a> Workload<'a> {
+    pub(super) fn new(env: &'a mut Env, keys: &'a [Key], writes: u64) -> Self {
+        let elapsed_us = env.since_birth_us();
+        Self { rng: &mut env.rng.client, options: &env.options, keys, writes, elapsed_us }
     }
 
-    /// Stops every client after its current operation, and cancels pending client faults.
-    pub(in crate::sim) fn end_work(&mut self) {
-        for client in &mut self.clients {
-            client.draws = false;
-            client.next_is_half = None;
+    /// An operation of a client that is connected to `node`, and the node to send it to. It
+    /// occasionally deletes the key that the client has just read.
+    pub(super) fn draw(
+        &mut self,
+        node: Option<Place>,
+        just_read: &mut Option<Key>,
+    ) -> (Place, (Request, Level)) {
+        let ordered = self.draw_ordered();
+        let via = self.draw_via(node);
+        if let Some(ordered) = ordered {
+            return (via, ordered);
         }
-    }
-
-    /// Schedules a client's next operation after a random think time.
-    pub(in crate::sim) fn think(&mut self, client: usize) {
-        let longest = self.scenario.options.pause_us();
-        let delay = if self.searcher() == Some(client) {
-            self.searcher_pause_us(client)
-        } else {
-            self.chance.client.random_range(1..=longest)
+        let level = self.draw_level();
+        let request = match just_read.take().filter(|_| self.draw_tenths(self.options.regrets)) {
+            Some(key) => Request::Delete { key, context: Context::LastRead },
+            None => self.draw_request(),
         };
-        self.schedule(delay, Happening::Client { client });
-    }
-
-    /// A client begins its next operation.
-    pub(in crate::sim) fn on_client(&mut self, client: usize) {
-        if self.poll_pipeline(client)
-            || self.poll_transactions(client)
-            || self.wake_resp(client)
-            || !self.clients[client].draws
-            || !self.clients[client].is_idle()
-        {
-            return;
-        }
-        if self.searcher() == Some(client) {
-            self.search(client);
-        } else if self.is_driven(client) {
-            self.drive(client);
-        } else if let Some((request, level)) = self.draw_ordered() {
-            let via = self.draw_via(client);
-            self.on_operation(Operation { client, via, request, level, expect: None });
-        } else {
-            let via = self.draw_via(client);
-            let mut level = self.draw_level();
-            let request = match self.draw_regret(client) {
-                Some(key) => Request::Delete { key, context: Context::LastRead },
-                None => self.draw_request(),
-            };
-            if matches!(request, Request::Bulk { .. }) && self.is_hasty() {
-                level = Level::One;
-            }
-            self.on_operation(Operation { client, via, request, level, expect: None });
-        }
+        let is_at_one =
+            matches!(request, Request::Bulk { .. }) && self.draw_tenths(self.options.hasty);
+        (via, (request, if is_at_one { Level::One } else { level }))
     }
 
     /// Picks a node: usually the current one, occasionally another.
-    pub(in crate::sim) fn draw_via(&mut self, client: usize) -> Option<Place> {
-        let roams = self.scenario.options.roams;
-        let stays = self.is_connected(client) && self.chance.client.random_range(0..10_u8) >= roams;
-        let connected = self.clients[client].connected.map(|(place, _)| place);
-        let nodes = self.machines.len();
-        connected.filter(|_| stays).or_else(|| Some(self.chance.client.random_range(0..nodes)))
+    pub(super) fn draw_via(&mut self, node: Option<Place>) -> Place {
+        node.filter(|_| self.rng.random_range(0..10_u8) >= self.options.roams)
+            .unwrap_or_else(|| self.rng.random_range(0..self.options.nodes))
+    }
+
+    fn draw_tenths(&mut self, tenths: u8) -> bool {
+        tenths > 0 && self.rng.random_range(0..10) < tenths
     }
 
     fn draw_request(&mut self) -> Request {
-        let looks = self.scenario.options.looks;
-        if looks > 0 && self.chance.client.random_range(0..1_000) < looks {
+        let looks = self.options.looks;
+        if looks > 0 && self.rng.random_range(0..1_000) < looks {
             return self.draw_look();
         }
-        if self.chance.client.random_range(0..100_u8) < self.scenario.options.bulks {
+        if self.rng.random_range(0..100_u8) < self.options.bulks {
             return self.draw_bulk();
         }
         let key = self.draw_key();
-        if self.scenario.options.ends > 0 && self.chance.client.random_range(0..10_u8) == 0 {
+        if self.options.ends > 0 && self.rng.random_range(0..10_u8) == 0 {
             let ttl_us = self.draw_ttl();
-            let only_if = ONLY_IF[self.chance.client.random_range(0..ONLY_IF.len())];
+            let only_if = ONLY_IF[self.rng.random_range(0..ONLY_IF.len())];
             return Request::Expire { key, ttl_us, only_if };
         }
-        match self.chance.client.random_range(0..92_u8) {
+        match self.rng.random_range(0..92_u8) {
             0..25 => Request::Get { key, siblings: true },
             25..40 => Request::Get { key, siblings: false },
             40..80 => {
@@ -117,19 +95,12 @@ impl World {
         }
     }
 
-    /// Occasionally returns the key that the client has just read, to be deleted.
-    fn draw_regret(&mut self, client: usize) -> Option<Key> {
-        let regrets = self.scenario.options.regrets;
-        let learned = self.clients[client].learned.take().filter(|_| regrets > 0)?;
-        (self.chance.client.random_range(0..10) < regrets).then_some(learned)
-    }
-
     fn draw_key(&mut self) -> Key {
         let mut number = self.draw_number();
-        if self.scenario.options.skewed {
+        if self.options.skewed {
             // With 26 keys, the first gets a third of the requests and the second half gets 1/25.
             for _ in 0..2 {
-                number = self.chance.client.random_range(0..=number);
+                number = self.rng.random_range(0..=number);
             }
         }
         self.keys[number].clone()
@@ -138,20 +109,20 @@ impl World {
     /// Picks a key index. With `moves_on`, it comes from a sliding window, so that only background
     /// repair makes the earlier keys converge.
     fn draw_number(&mut self) -> usize {
-        let (keys, options) = (self.keys.len(), &self.scenario.options);
+        let (keys, options) = (self.keys.len(), &self.options);
         if !options.moves_on {
-            return self.chance.client.random_range(0..keys);
+            return self.rng.random_range(0..keys);
         }
         let at_a_time = keys.div_ceil(MOVES);
-        let past_us = u128::from(self.now_us.saturating_sub(self.born_us));
+        let past_us = u128::from(self.elapsed_us);
         let first = past_us * (keys - at_a_time) as u128 / u128::from(options.duration_us.max(1));
         let first = usize::try_from(first).unwrap_or(keys).min(keys - at_a_time);
-        self.chance.client.random_range(first..first + at_a_time)
+        self.rng.random_range(first..first + at_a_time)
     }
 
     fn draw_look(&mut self) -> Request {
-        match self.chance.client.random_range(0..4_u8) {
-            0 => Request::Scan { limit: [3, 10, 100][self.chance.client.random_range(0..3)] },
+        match self.rng.random_range(0..4_u8) {
+            0 => Request::Scan { limit: [3, 10, 100][self.rng.random_range(0..3)] },
             1 => Request::Count,
             _ => Request::Explain { key: self.draw_key() },
         }
@@ -160,9 +131,9 @@ impl World {
     /// The value of the write whose number is `ahead` past the last one.
     pub(in crate::sim) fn draw_value(&mut self, ahead: u64) -> Bytes {
         let mut value = format!("w{}", self.writes + ahead);
-        let large = self.scenario.options.large;
-        if large > 0 && self.chance.client.random_range(0..1_000) < large {
-            let length = self.chance.client.random_range(500..VALUE_BYTES_MAX);
+        let large = self.options.large;
+        if large > 0 && self.rng.random_range(0..1_000) < large {
+            let length = self.rng.random_range(500..VALUE_BYTES_MAX);
             value.push_str(&".".repeat(length));
         }
         Bytes::from(value)
@@ -170,20 +141,20 @@ impl World {
 
     /// The TTL of the next value; 0 means no expiry.
     pub(in crate::sim) fn draw_ttl(&mut self) -> u64 {
-        let (ends, longest_us) = (self.scenario.options.ends, self.scenario.options.ttl_us);
-        if ends == 0 || self.chance.client.random_range(0..100_u8) >= ends {
+        let (ends, longest_us) = (self.options.ends, self.options.ttl_us);
+        if ends == 0 || self.rng.random_range(0..100_u8) >= ends {
             return 0;
         }
-        self.chance.client.random_range(1..=longest_us.div_ceil(1_000)) * 1_000
+        self.rng.random_range(1..=longest_us.div_ceil(1_000)) * 1_000
     }
 
     fn draw_context(&mut self) -> Context {
-        let forgeries = self.scenario.options.forgeries;
-        if forgeries > 0 && self.chance.client.random_range(0..1_000) < forgeries {
+        let forgeries = self.options.forgeries;
+        if forgeries > 0 && self.rng.random_range(0..1_000) < forgeries {
             let all = [Forgery::OtherCluster, Forgery::Future, Forgery::OtherKey, Forgery::Damaged];
-            return Context::Forged(all[self.chance.client.random_range(0..all.len())]);
+            return Context::Forged(all[self.rng.random_range(0..all.len())]);
         }
-        match self.chance.client.random_range(0..10_u8) {
+        match self.rng.random_range(0..10_u8) {
             0 => Context::Empty,
             1..7 => Context::LastRead,
             _ => Context::Absent,
@@ -191,9 +162,9 @@ impl World {
     }
 
     fn draw_level(&mut self) -> Level {
-        match self.chance.client.random_range(0..10_u8) {
+        match self.rng.random_range(0..10_u8) {
             0 => Level::One,
-            1..6 if self.scenario.options.sessions => Level::One,
+            1..6 if self.options.sessions => Level::One,
             1..4 => Level::Sloppy,
             4..8 => Level::Quorum,
             8 => Level::Strict,
@@ -201,22 +172,17 @@ impl World {
         }
     }
 
-    fn is_hasty(&mut self) -> bool {
-        let hasty = self.scenario.options.hasty;
-        hasty > 0 && self.chance.client.random_range(0..10) < hasty
-    }
-
     fn draw_bulk(&mut self) -> Request {
-        let tagged = self.chance.client.random::<bool>();
-        let most = [6, 6, 6, 40][self.chance.client.random_range(0..4)];
-        let keys: BTreeSet<Key> = (0..self.chance.client.random_range(2..most))
+        let tagged = self.rng.random::<bool>();
+        let most = [6, 6, 6, 40][self.rng.random_range(0..4)];
+        let keys: BTreeSet<Key> = (0..self.rng.random_range(2..most))
             .map(|_| {
                 let number = self.draw_number();
                 self.keys[if tagged { number / 3 * 3 } else { number }].clone()
             })
             .collect();
         let items = (1..).zip(keys).map(|(ahead, key)| (key, self.draw_value(ahead))).collect();
-        let isolated = self.chance.client.random_range(0..10_u8) == 0;
+        let isolated = self.rng.random_range(0..10_u8) == 0;
         Request::Bulk { items, isolated, ttl_us: self.draw_ttl() }
     }
 }

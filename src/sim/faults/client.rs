@@ -4,8 +4,8 @@
 
 use rand::RngExt as _;
 
-use super::Fault;
-use crate::sim::world::World;
+use super::planner::Plan;
+use super::{Fault, Planner};
 
 /// A fault in a client's next request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -16,20 +16,14 @@ pub enum ClientFault {
     Silence,
 }
 
-impl World {
-    pub(super) fn on_client_fault(&mut self, client: usize, fault: ClientFault) {
-        if let Some(client) = self.clients.get_mut(client) {
-            client.next_is_half = Some(fault);
-        }
-    }
-
-    pub(super) fn draw_client_fault(&mut self) -> Vec<(u64, Fault)> {
-        let clients = self.scenario.options.clients;
+impl Planner<'_> {
+    pub(super) fn draw_client_fault(&mut self) -> Plan {
+        let clients = self.options.clients;
         if clients == 0 {
             return Vec::new();
         }
-        let client = self.scenario.clients.len() + self.chance.fault.random_range(0..clients);
-        let silent = self.chance.fault.random();
+        let client = self.named_clients + self.rng.random_range(0..clients);
+        let silent = self.rng.random();
         let fault = if silent { ClientFault::Silence } else { ClientFault::HalfRequest };
         vec![(0, Fault::Client(client, fault))]
     }

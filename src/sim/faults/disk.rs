@@ -6,11 +6,13 @@ use rand::RngExt as _;
 use rand::rngs::Xoshiro256PlusPlus;
 use rand::seq::SliceRandom as _;
 
-use super::Fault;
+use super::planner::Plan;
+use super::{Fault, Planner};
+use crate::sim::world::Happening;
 use crate::sim::world::disk::SECTOR_BYTES;
+use crate::sim::world::disk_events::Disks;
 use crate::sim::world::network::Place;
 use crate::sim::world::rng::Family;
-use crate::sim::world::{Happening, World};
 use crate::store::FileName;
 use crate::store::inspect::{Inspected, InspectedSegment};
 
@@ -138,21 +140,21 @@ impl Trouble {
     }
 }
 
-impl World {
-    pub(super) fn on_disk_fault(&mut self, place: Place, fault: DiskFault) {
-        let now_us = self.now_us;
-        let machine = &mut self.machines[place];
+impl Disks<'_> {
+    pub(super) fn inject(&mut self, place: Place, fault: DiskFault) {
+        let now_us = self.env.now_us;
+        let machine = &mut self.hosts[place];
         match fault {
             DiskFault::Rot(rotting) => self.rot(place, rotting),
             DiskFault::Error(nth) => {
-                self.tally.disk_errors += 1;
+                self.env.tally.disk_errors += 1;
                 machine.disk.fail_call(nth);
             }
             DiskFault::Death(death) => machine.trouble.deaths.push_back(death),
             DiskFault::Astray(astray) => machine.trouble.astray = Some(astray),
             DiskFault::LoseFile => self.lose_file(place),
             DiskFault::Full { room, span_us } => {
-                self.tally.disks_full += 1;
+                self.env.tally.disks_full += 1;
                 // A short disk-full fault must not end a longer one that is still active.
                 let until_us = &mut machine.trouble.full_until_us;
                 let is_full = *until_us > now_us;
@@ -162,13 +164,13 @@ impl World {
                 machine.disk.faults.capacity = capacity.min(earlier);
             }
             DiskFault::Slow { longest_us, span_us } => {
-                self.tally.disks_slow += 1;
+                self.env.tally.disks_slow += 1;
                 machine.trouble.was_slow_until_us = machine.trouble.settled_us(now_us);
                 machine.trouble.slow_us = longest_us;
                 machine.trouble.slow_until_us = now_us + span_us;
             }
             DiskFault::Stuck(span_us) => {
-                self.tally.disks_slow += 1;
+                self.env.tally.disks_slow += 1;
                 machine.trouble.stuck_until_us = now_us + span_us;
             }
         }
@@ -176,7 +178,7 @@ impl World {
 
     /// Counts a directory operation on `file`, which may trigger a pending crash.
     pub(in crate::sim) fn on_name(&mut self, place: Place, file: FileName) {
-        let deaths = &mut self.machines[place].trouble.deaths;
+        let deaths = &mut self.hosts[place].trouble.deaths;
         let counts = |death: &&mut Death| match death.of {
             Names::Any => true,
             Names::Manifest => file == FileName::Manifest,
@@ -192,16 +194,16 @@ impl World {
             Dying::Crash | Dying::Rot => Fault::Crash(place),
             Dying::PowerLoss => Fault::power_loss(place),
         };
-        self.schedule(0, Happening::Fault(dies));
+        self.env.schedule(0, Happening::Fault(dies));
         if how == Dying::Rot {
             let rots = Fault::Disk(place, DiskFault::Rot(Rotting::Last));
-            self.schedule(back_us / 2, Happening::Fault(rots));
+            self.env.schedule(back_us / 2, Happening::Fault(rots));
         }
-        self.schedule(back_us, Happening::Fault(Fault::Start(place)));
+        self.env.schedule(back_us, Happening::Fault(Fault::Start(place)));
     }
 
     fn rot(&mut self, place: Place, rotting: Rotting) {
-        let mut chance = self.chance.at(Family::Damage, place, self.now_us, 0);
+        let mut chance = self.env.rng_now(Family::Damage, place, 0);
         for _ in 0..DRAWS_MAX {
             let Some((file, offset)) = self.draw_byte(place, rotting, &mut chance) else { return };
             let bytes = match rotting {
@@ -217,21 +219,27 @@ impl World {
                 | Rotting::Last => offset..offset + 1,
             };
             let last = bytes.end - 1;
-            let Some(torn) = self.ledger.torn_by(place, file, &bytes) else { continue };
-            if self.ledger.is_settled(place, file, last) && self.may_damage(place, file, &bytes) {
+            let Some(torn) = self.truth.ledger.torn_by(place, file, &bytes) else { continue };
+            if self.truth.ledger.is_settled(place, file, last)
+                && self.may_damage(place, file, &bytes)
+            {
                 if rotting == Rotting::Sector {
-                    self.machines[place].disk.blank(file, &bytes);
+                    self.hosts[place].disk.blank(file, &bytes);
                 } else {
-                    self.machines[place].disk.rot(file, offset, chance.random());
+                    self.hosts[place].disk.rot(file, offset, chance.random());
                 }
                 // Recovery discards what looks like a torn tail, and no node can detect that loss.
-                self.ledger.was_told_a_lie(place, &torn);
-                self.history.were_not_stored(place, torn);
-                self.ledger.spoil(place, file, &bytes);
-                self.tally.rotten_bits += 1;
-                self.trace.note(self.now_us, Some(place), "rot", &offset.to_le_bytes(), || {
-                    format!("{rotting:?}, {file} at {bytes:?}")
-                });
+                self.truth.ledger.was_told_a_lie(place, &torn);
+                self.truth.history.were_not_stored(place, torn);
+                self.truth.ledger.spoil(place, file, &bytes);
+                self.env.tally.rotten_bits += 1;
+                self.env.trace.note(
+                    self.env.now_us,
+                    Some(place),
+                    "rot",
+                    &offset.to_le_bytes(),
+                    || format!("{rotting:?}, {file} at {bytes:?}"),
+                );
                 return;
             }
         }
@@ -244,19 +252,21 @@ impl World {
         rng: &mut Xoshiro256PlusPlus,
     ) -> Option<(FileName, u64)> {
         if rotting == Rotting::Anywhere {
-            let drawn = self.machines[place].disk.draw_byte(rng, |_| true)?;
+            let drawn = self.hosts[place].disk.draw_byte(rng, |_| true)?;
             return Some((drawn.file, drawn.offset));
         }
         let records = match rotting {
-            Rotting::Anywhere | Rotting::Record => self.ledger.all(place),
-            Rotting::Newest | Rotting::Header | Rotting::Sector => self.ledger.all_newest(place),
+            Rotting::Anywhere | Rotting::Record => self.truth.ledger.all(place),
+            Rotting::Newest | Rotting::Header | Rotting::Sector => {
+                self.truth.ledger.all_newest(place)
+            }
             Rotting::Sealed => {
-                let mut records = self.ledger.all(place);
+                let mut records = self.truth.ledger.all(place);
                 let newest = records.iter().map(|record| record.0).max();
                 records.retain(|record| Some(record.0) != newest);
                 records
             }
-            Rotting::Last => self.ledger.all_last(place),
+            Rotting::Last => self.truth.ledger.all_last(place),
         };
         if records.is_empty() {
             return None;
@@ -276,17 +286,17 @@ impl World {
 
     /// Deletes a segment other than the newest; losing the newest would amount to a rollback.
     fn lose_file(&mut self, place: Place) {
-        let files = self.machines[place].disk.list().into_iter().map(|(file, _)| file);
+        let files = self.hosts[place].disk.list().into_iter().map(|(file, _)| file);
         let mut files: Vec<FileName> =
             files.filter(|file| matches!(file, FileName::Segment(_))).collect();
         files.sort_unstable();
         files.pop();
-        files.shuffle(&mut self.chance.at(Family::Damage, place, self.now_us, 1));
+        files.shuffle(&mut self.env.rng_now(Family::Damage, place, 1));
         let records = InspectedSegment::header_bytes()..u64::MAX;
         if let Some(file) = files.into_iter().find(|file| self.may_damage(place, *file, &records)) {
-            let machine = &mut self.machines[place];
+            let machine = &mut self.hosts[place];
             machine.disk.lose_files(|other| other == file);
-            self.ledger.after_loss(place, machine.node, &machine.disk);
+            self.truth.ledger.after_loss(place, machine.node, &machine.disk);
         }
     }
 
@@ -297,25 +307,27 @@ impl World {
         file: FileName,
         bytes: &std::ops::Range<u64>,
     ) -> bool {
-        let replicas = self.fewest_copies(None);
-        let places = self.machines.len();
-        self.budget.takes(&self.ledger, place, places, replicas, (file, bytes))
+        let replicas = self.truth.ring.fewest_copies(self.hosts, None);
+        let places = self.hosts.len();
+        self.truth.budget.takes(&self.truth.ledger, place, places, replicas, (file, bytes))
     }
+}
 
+impl Planner<'_> {
     /// Picks one of the run's few faulty disks; the budget would spare all others anyway.
     pub(super) fn draw_bad_disk(&mut self) -> Place {
-        let nodes = self.machines.len();
-        let minority = usize::from(self.scenario.options.replicas).saturating_sub(1) / 2;
-        let first = self.chance.at(Family::Damage, 0, 0, 0).random_range(0..nodes);
-        (first + self.chance.fault.random_range(0..minority.max(1))) % nodes
+        let nodes = self.options.nodes;
+        let minority = usize::from(self.options.replicas).saturating_sub(1) / 2;
+        let first = self.streams.at(Family::Damage, 0, 0, 0).random_range(0..nodes);
+        (first + self.rng.random_range(0..minority.max(1))) % nodes
     }
 
     /// Picks the location of bit rot. Most runs stick to one kind, so that a loss whose extent the
     /// node cannot determine does not mask the handling of smaller losses.
     fn draw_rotting(&mut self) -> Rotting {
-        let sort = self.chance.at(Family::Damage, 1, 0, 0).random_range(0..4_u8);
+        let sort = self.streams.at(Family::Damage, 1, 0, 0).random_range(0..4_u8);
         let drawn = match sort {
-            0 => self.chance.fault.random_range(0..6_u8),
+            0 => self.rng.random_range(0..6_u8),
             sort => sort,
         };
         match drawn {
@@ -330,14 +342,14 @@ impl World {
 
     /// Corruption is detected only on reading, so some nodes restart soon after it. Rot while the
     /// node is down may hit the log's tail, which then looks torn.
-    pub(super) fn draw_rot(&mut self) -> Vec<(u64, Fault)> {
+    pub(super) fn draw_rot(&mut self) -> Plan {
         let place = self.draw_bad_disk();
         let rotting = self.draw_rotting();
         let rot = Fault::Disk(place, DiskFault::Rot(rotting));
-        let dies_us = self.chance.fault.random_range(1_000..500_000);
-        let back_us = dies_us + self.chance.fault.random_range(1_000..1_000_000);
+        let dies_us = self.rng.random_range(1_000..500_000);
+        let back_us = dies_us + self.rng.random_range(1_000..1_000_000);
         let (dies, starts) = ((dies_us, Fault::Crash(place)), (back_us, Fault::Start(place)));
-        match self.chance.fault.random_range(0..6_u8) {
+        match self.rng.random_range(0..6_u8) {
             0 | 1 => vec![(0, rot)],
             2 => vec![(0, rot), dies, starts],
             3 => vec![dies, (dies_us, rot), starts],
@@ -347,22 +359,22 @@ impl World {
 
     /// Corrupts the log's tail just after a manifest change. Superseded records are then gone from
     /// the files, and the records that superseded them may be the last ones written.
-    fn draw_torn_ends(&mut self, place: Place) -> Vec<(u64, Fault)> {
-        let times = self.chance.fault.random_range(1..=3);
+    fn draw_torn_ends(&mut self, place: Place) -> Plan {
+        let times = self.rng.random_range(1..=3);
         (0..times).map(|_| self.draw_death(place, Names::Manifest, 2, Dying::Rot)).collect()
     }
 
     /// Generates pairs of crashes: the first leaves unsynced directory entries, which the second
     /// may lose while recovery cleans up the directory. The entry of MANIFEST matters most.
-    pub(super) fn draw_deaths(&mut self) -> Vec<(u64, Fault)> {
+    pub(super) fn draw_deaths(&mut self) -> Plan {
         let place = self.draw_place();
         let mut deaths = Vec::new();
-        for _ in 0..self.chance.fault.random_range(1..=3) {
+        for _ in 0..self.rng.random_range(1..=3) {
             let (of, most) = [(Names::Any, 8), (Names::Manifest, 2), (Names::Manifest, 2)]
-                [self.chance.fault.random_range(0..3)];
+                [self.rng.random_range(0..3)];
             let first = self.draw_death(place, of, most, Dying::Crash);
             let next = [Dying::Crash, Dying::PowerLoss, Dying::PowerLoss, Dying::PowerLoss]
-                [self.chance.fault.random_range(0..4)];
+                [self.rng.random_range(0..4)];
             deaths.extend([first, self.draw_death(place, Names::Any, 2, next)]);
         }
         deaths
@@ -370,50 +382,50 @@ impl World {
 
     /// A crash at one of the next `most` directory operations.
     fn draw_death(&mut self, place: Place, of: Names, most: u64, how: Dying) -> (u64, Fault) {
-        let after = self.chance.fault.random_range(1..=most);
-        let back_us = self.chance.fault.random_range(1_000..500_000);
+        let after = self.rng.random_range(1..=most);
+        let back_us = self.rng.random_range(1_000..500_000);
         (0, Fault::Disk(place, DiskFault::Death(Death { after, of, how, back_us })))
     }
 
-    pub(super) fn draw_disk_error(&mut self) -> Vec<(u64, Fault)> {
+    pub(super) fn draw_disk_error(&mut self) -> Plan {
         let place = self.draw_place();
-        let nth = self.chance.fault.random_range(1..100);
+        let nth = self.rng.random_range(1..100);
         vec![(0, Fault::Disk(place, DiskFault::Error(nth)))]
     }
 
-    pub(super) fn draw_astray(&mut self) -> Vec<(u64, Fault)> {
+    pub(super) fn draw_astray(&mut self) -> Plan {
         let place = self.draw_bad_disk();
-        let lost = self.chance.fault.random();
+        let lost = self.rng.random();
         let astray = if lost { Astray::Lost } else { Astray::Misdirected };
         vec![(0, Fault::Disk(place, DiskFault::Astray(astray)))]
     }
 
     /// Identical nodes fill up together, so sometimes most disks are full until space is freed.
-    pub(super) fn draw_disk_full(&mut self) -> Vec<(u64, Fault)> {
-        let nodes = self.machines.len();
+    pub(super) fn draw_disk_full(&mut self) -> Plan {
+        let nodes = self.options.nodes;
         let first = self.draw_place();
-        let (counts, spans_us) = match self.chance.fault.random_range(0..8_u8) {
+        let (counts, spans_us) = match self.rng.random_range(0..8_u8) {
             0 | 1 => (nodes / 2 + 1..=nodes, 10_000_000..60_000_000),
             _ => (1..=1, 500_000..8_000_000),
         };
-        let count = self.chance.fault.random_range(counts);
-        let span_us = self.chance.fault.random_range(spans_us);
+        let count = self.rng.random_range(counts);
+        let span_us = self.rng.random_range(spans_us);
         let full = |ahead| {
-            let room = self.chance.fault.random_range(0..4 * self.scenario.options.segment_bytes);
+            let room = self.rng.random_range(0..4 * self.options.segment_bytes);
             let place = (first + ahead) % nodes;
             (0, Fault::Disk(place, DiskFault::Full { room, span_us }))
         };
         (0..count).map(full).collect()
     }
 
-    pub(super) fn draw_slow_disk(&mut self) -> Vec<(u64, Fault)> {
+    pub(super) fn draw_slow_disk(&mut self) -> Plan {
         let place = self.draw_place();
-        let span_us = self.chance.fault.random_range(500_000..8_000_000);
-        let fault = match self.chance.fault.random_range(0..4_u8) {
+        let span_us = self.rng.random_range(500_000..8_000_000);
+        let fault = match self.rng.random_range(0..4_u8) {
             0 => DiskFault::Stuck(span_us),
             drawn => {
                 let longest = [1_000_000, 10_000_000, 100_000][usize::from(drawn) - 1];
-                let longest_us = self.chance.fault.random_range(1_000..=longest);
+                let longest_us = self.rng.random_range(1_000..=longest);
                 DiskFault::Slow { longest_us, span_us }
             }
         };

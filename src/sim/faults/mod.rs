@@ -1,13 +1,13 @@
-//! Fault injection. The fault schedule is generated before the run begins.
-//!
-//! The schedule is plain data: a run can replay it, and the shrinker can shorten it to a smaller
-//! reproduction of the same bug.
+//! Fault injection. [`Planner`] draws the faults of a run, and [`World::on_fault`] routes each to
+//! the part that it affects.
 
 pub(super) mod budget;
 mod catalogue;
 mod client;
 mod disk;
 mod network;
+mod operator;
+mod planner;
 mod process;
 mod ring;
 mod sickness;
@@ -15,25 +15,23 @@ mod sickness;
 mod tests;
 
 pub use self::ring::RingStep;
-pub(super) use self::ring::RingWatch;
+pub(super) use self::ring::finish_ring_changes;
 pub use catalogue::{Area, CATALOGUE, Kind, Part, Shape};
 pub use client::ClientFault;
 pub(super) use disk::Trouble;
 pub use disk::{Astray, Death, DiskFault, Dying, Names, Rotting};
 pub use network::LinkFault;
+pub(super) use operator::Operator;
+pub(super) use planner::Planner;
 pub use process::NodeFault;
 pub(super) use sickness::Stopping;
 
-use rand::RngExt as _;
-use rand::seq::SliceRandom as _;
-
-use super::scenario::{Action, Step};
 use super::trace::payload;
+use super::world::World;
 use super::world::clock::WallClock;
 use super::world::disk::Unsynced;
 use super::world::network::Place;
 use super::world::rng::Family;
-use super::world::{Happening, World};
 use crate::store::FileName;
 
 /// A fault, or the recovery from one.
@@ -90,109 +88,34 @@ impl Fault {
     }
 }
 
-/// Generates the events of one fault, each with its delay in microseconds.
-type Draw = fn(&mut World) -> Vec<(u64, Fault)>;
-
 impl World {
-    /// Generates the faults of the next `span_us` microseconds, sorted by time.
-    pub(super) fn draw_faults(&mut self, span_us: u64) -> Vec<Step> {
-        let options = self.scenario.options.clone();
-        let mut steps = Vec::new();
-        let families: [(&str, u64, Draw); 19] = [
-            ("crash", options.crash_every_us, Self::draw_crash),
-            ("power", options.power_every_us, Self::draw_power_loss),
-            ("partition", options.partition_every_us, Self::draw_partition),
-            ("pause", options.pause_every_us, Self::draw_pause),
-            ("clock", options.clock_every_us, Self::draw_clock),
-            ("link", options.link_every_us, Self::draw_link_fault),
-            ("slow node", options.slow_node_every_us, Self::draw_slow_node),
-            ("settings", options.settings_every_us, Self::draw_settings),
-            ("operator", options.operator_every_us, Self::draw_operator),
-            ("layout", options.layout_every_us, Self::draw_bucket),
-            ("rot", options.rot_every_us, Self::draw_rot),
-            ("disk error", options.disk_error_every_us, Self::draw_disk_error),
-            ("astray", options.astray_every_us, Self::draw_astray),
-            ("disk full", options.disk_full_every_us, Self::draw_disk_full),
-            ("slow disk", options.slow_disk_every_us, Self::draw_slow_disk),
-            ("ring", options.ring_every_us, Self::draw_ring_change),
-            ("stop", options.log.extras.stop_every_us, Self::draw_stop),
-            ("sickness", options.log.extras.sickness_every_us, Self::draw_sickness),
-            ("client", options.client_every_us, Self::draw_client_fault),
-        ];
-        for (name, every_us, draw) in families.into_iter().filter(|family| family.1 > 0) {
-            // Each fault family has its own random stream, so disabling one does not change the
-            // others.
-            self.chance.draw_faults_of(name);
-            let mut at_us = self.chance.fault.random_range(0..2 * every_us);
-            while at_us < span_us {
-                for (later_us, fault) in draw(self) {
-                    steps.push(Step { at_us: at_us + later_us, action: Action::Fault(fault) });
-                }
-                at_us += self.chance.fault.random_range(1..2 * every_us);
-            }
-        }
-        // Drop recoveries scheduled after the end; the end of the run heals everything.
-        steps.retain(|step| step.at_us <= span_us);
-        steps.sort_by_key(|step| step.at_us);
-        steps
-    }
-
-    /// Injects faults during cluster bootstrap and then heals them, after which bootstrap must
-    /// complete.
-    pub(super) fn disturb_birth(&mut self) {
-        let span_us = self.scenario.options.birth_trouble_us;
-        if span_us == 0 {
-            return;
-        }
-        self.chance.draw_faults_of("birth");
-        for _ in 0..self.chance.fault.random_range(1..6_u8) {
-            let at_us = self.chance.fault.random_range(0..span_us);
-            let faults = match self.chance.fault.random_range(0..4_u8) {
-                0 | 1 => self.draw_crash(),
-                2 => self.draw_power_loss(),
-                _ => self.draw_partition(),
-            };
-            for (later_us, fault) in faults {
-                if at_us + later_us < span_us {
-                    self.schedule(at_us + later_us, Happening::Fault(fault));
-                }
-            }
-        }
-        self.run_until(self.now_us + span_us);
-        self.network.heal();
-        self.keep_cuts();
-        for place in 0..self.founders() {
-            self.start(place);
-        }
-    }
-
     /// Heals all recoverable faults and waits for paused nodes. A node with a corrupt disk is
     /// restarted, so that it loses its in-memory state and must detect the corruption.
     pub(super) fn mend(&mut self) {
-        for place in self.budget.damaged.clone() {
+        for place in self.truth.budget.damaged.clone() {
             self.stop(place);
         }
         self.end_copy();
-        self.network.heal();
-        self.keep_cuts();
-        self.network.faults.loss = 0;
-        self.network.faults.corrupt = 0;
-        self.network.faults.straggler = 0;
-        self.network.faults.stale = 0;
-        self.network.faults.queue = 0;
-        let mut settled_us = self.now_us;
-        for place in 0..self.machines.len() {
-            let machine = &self.machines[place];
-            let disk_us = machine.trouble.settled_us(self.now_us);
+        self.env.network.heal();
+        self.env.keep_cuts();
+        self.env.network.faults.loss = 0;
+        self.env.network.faults.corrupt = 0;
+        self.env.network.faults.straggler = 0;
+        self.env.network.faults.stale = 0;
+        self.env.network.faults.queue = 0;
+        let mut settled_us = self.env.now_us;
+        for place in 0..self.hosts.len() {
+            let machine = &self.hosts[place];
+            let disk_us = machine.trouble.settled_us(self.env.now_us);
             settled_us = settled_us.max(machine.paused_until_us).max(disk_us);
-            self.machines[place].clock = WallClock::default();
-            self.machines[place].slow = (0, 1);
-            self.machines[place].disk.mend();
+            self.hosts[place].clock = WallClock::default();
+            self.hosts[place].slow = (0, 1);
+            self.hosts[place].disk.mend();
             self.end_impairment(place);
-            self.machines[place].trouble = Trouble::default();
-            if self.budget.damaged.contains(&place) {
+            self.hosts[place].trouble = Trouble::default();
+            if self.truth.budget.damaged.contains(&place) {
                 // Remove the index files, which would let recovery skip the corrupt records.
-                self.machines[place].disk.lose_files(|file| matches!(file, FileName::Sidecar(_)));
+                self.hosts[place].disk.lose_files(|file| matches!(file, FileName::Sidecar(_)));
             }
             self.start(place);
         }
@@ -202,81 +125,63 @@ impl World {
     }
 
     pub(super) fn on_fault(&mut self, fault: Fault) {
-        self.trace.note(self.now_us, None, "fault", format!("{fault:?}").as_bytes(), || {
-            format!("{fault:?}")
-        });
-        self.trace.explain(|| payload::fault(&fault));
+        self.env.trace.note(
+            self.env.now_us,
+            None,
+            "fault",
+            format!("{fault:?}").as_bytes(),
+            || format!("{fault:?}"),
+        );
+        self.env.trace.explain(|| payload::fault(&fault));
         if !matches!(fault, Fault::Client(..) | Fault::Node(_, NodeFault::Bucket(_))) {
             self.end_copy();
         }
         match fault {
             Fault::Start(place) => self.start(place),
             Fault::Crash(place) => {
-                self.tally.crashes += 1;
+                self.env.tally.crashes += 1;
                 self.stop(place);
             }
             Fault::PowerLoss(places, unsynced) => {
                 for place in places {
-                    self.tally.power_losses += 1;
+                    self.env.tally.power_losses += 1;
                     self.stop(place);
-                    let mut chance = self.chance.at(Family::Disk, place, self.now_us, 0);
-                    self.machines[place].disk.lose_power(unsynced, &mut chance);
-                    let machine = &self.machines[place];
-                    self.ledger.read_anew(place, machine.node, &machine.disk);
+                    let mut chance = self.env.rng_now(Family::Disk, place, 0);
+                    self.hosts[place].disk.lose_power(unsynced, &mut chance);
+                    let machine = &self.hosts[place];
+                    self.truth.ledger.read_anew(place, machine.node, &machine.disk);
                 }
             }
             Fault::Partition(groups) => {
-                self.tally.partitions += 1;
-                self.network.partition(&groups, self.machines.len());
+                self.env.tally.partitions += 1;
+                self.env.network.partition(&groups, self.hosts.len());
             }
             Fault::OneWay(from, to) => {
-                self.tally.partitions += 1;
-                self.network.cut_one_way(from, to);
+                self.env.tally.partitions += 1;
+                self.env.network.cut_one_way(from, to);
             }
-            Fault::Heal => self.network.heal(),
+            Fault::Heal => self.env.network.heal(),
             Fault::Pause(place, span_us) => {
-                self.tally.pauses += 1;
-                self.machines[place].paused_until_us = self.now_us + span_us;
+                self.env.tally.pauses += 1;
+                self.hosts[place].paused_until_us = self.env.now_us + span_us;
             }
             Fault::Clock(place, jump_ms) => {
-                self.tally.clock_jumps += 1;
-                self.note_time();
-                self.machines[place].clock.skew_ms = jump_ms;
-                self.health.add_clock_error(jump_ms.unsigned_abs().saturating_mul(1_000));
+                self.env.tally.clock_jumps += 1;
+                self.truth.note_time(&self.hosts, self.env.now_us);
+                self.hosts[place].clock.skew_ms = jump_ms;
+                self.truth.health.add_clock_error(jump_ms.unsigned_abs().saturating_mul(1_000));
             }
-            Fault::Link(from, to, fault) => self.on_link_fault(from, to, fault),
+            Fault::Link(from, to, fault) => fault.inject(&mut self.env, from, to),
             Fault::Node(place, fault) => self.on_node_fault(place, fault),
-            Fault::Disk(place, fault) => self.on_disk_fault(place, fault),
-            Fault::Client(client, fault) => self.on_client_fault(client, fault),
+            Fault::Disk(place, fault) => self.disks().inject(place, fault),
+            Fault::Client(client, fault) => {
+                if let Some(client) = self.clients.json.get_mut(client) {
+                    client.next_is_half = Some(fault);
+                }
+            }
         }
-        self.keep_cuts();
-        self.sample_health();
-        self.look_at_layouts();
-    }
-
-    fn draw_place(&mut self) -> Place {
-        self.chance.fault.random_range(0..self.machines.len())
-    }
-
-    fn draw_power_loss(&mut self) -> Vec<(u64, Fault)> {
-        let mut places: Vec<Place> = (0..self.machines.len()).collect();
-        places.shuffle(&mut self.chance.fault);
-        let count = match self.chance.fault.random_range(0..3_u8) {
-            0 => 1,
-            1 => self.chance.fault.random_range(1..=places.len()),
-            _ => places.len(),
-        };
-        places.truncate(count);
-        let mut faults = vec![(0, Fault::PowerLoss(places.clone(), Unsynced::Random))];
-        for place in places {
-            faults.push((self.chance.fault.random_range(10_000..4_000_000), Fault::Start(place)));
-        }
-        faults
-    }
-
-    fn draw_pause(&mut self) -> Vec<(u64, Fault)> {
-        let place = self.draw_place();
-        let span_us = self.chance.fault.random_range(10_000..5_000_000);
-        vec![(0, Fault::Pause(place, span_us))]
+        self.env.keep_cuts();
+        self.truth.sample_health(&self.env, &self.hosts);
+        self.layouts.sample(&self.hosts, &mut self.truth);
     }
 }

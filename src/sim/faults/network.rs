@@ -3,8 +3,9 @@
 use rand::RngExt as _;
 use rand::seq::SliceRandom as _;
 
-use super::Fault;
-use crate::sim::world::World;
+use super::planner::Plan;
+use super::{Fault, Planner};
+use crate::sim::world::env::Env;
 use crate::sim::world::network::Place;
 
 /// A fault on the link from one node to another.
@@ -16,29 +17,31 @@ pub enum LinkFault {
     CutShort,
 }
 
-impl World {
-    pub(super) fn on_link_fault(&mut self, from: Place, to: Place, fault: LinkFault) {
-        match fault {
-            LinkFault::Clog(span_us) => {
-                self.tally.clogs += 1;
-                self.network.clog(from, to, self.now_us + span_us);
+impl LinkFault {
+    pub(super) fn inject(self, env: &mut Env, from: Place, to: Place) {
+        match self {
+            Self::Clog(span_us) => {
+                env.tally.clogs += 1;
+                env.network.clog(from, to, env.now_us + span_us);
             }
-            LinkFault::CutShort => {
-                self.tally.cut_short += 1;
-                self.network.cut_short(from, to);
+            Self::CutShort => {
+                env.tally.cut_short += 1;
+                env.network.cut_short(from, to);
             }
         }
     }
+}
 
-    pub(super) fn draw_partition(&mut self) -> Vec<(u64, Fault)> {
-        let nodes = self.machines.len();
+impl Planner<'_> {
+    pub(super) fn draw_partition(&mut self) -> Plan {
+        let nodes = self.options.nodes;
         let mut places: Vec<Place> = (0..nodes).collect();
-        places.shuffle(&mut self.chance.fault);
-        let heals_us = self.chance.fault.random_range(300_000..6_000_000);
-        let border = self.chance.fault.random_range(1..nodes.max(2));
+        places.shuffle(&mut self.rng);
+        let heals_us = self.rng.random_range(300_000..6_000_000);
+        let border = self.rng.random_range(1..nodes.max(2));
         let (one, other) = places.split_at(border.min(nodes));
         let halves = || Fault::Partition(vec![one.to_vec(), other.to_vec()]);
-        let fault = match self.chance.fault.random_range(0..8_u8) {
+        let fault = match self.rng.random_range(0..8_u8) {
             0 if nodes > 1 => Fault::OneWay(places[0], places[1]),
             1 if !other.is_empty() => {
                 let bridge = other[0];
@@ -60,42 +63,42 @@ impl World {
     }
 
     /// The same partition repeatedly appears and heals.
-    fn flapping(&mut self, fault: &Fault) -> Vec<(u64, Fault)> {
+    fn flapping(&mut self, fault: &Fault) -> Plan {
         let mut at_us = 0;
         let mut faults = Vec::new();
-        for _ in 0..self.chance.fault.random_range(2..8_u8) {
+        for _ in 0..self.rng.random_range(2..8_u8) {
             faults.push((at_us, fault.clone()));
-            at_us += self.chance.fault.random_range(20_000..800_000);
+            at_us += self.rng.random_range(20_000..800_000);
             faults.push((at_us, Fault::Heal));
-            at_us += self.chance.fault.random_range(20_000..800_000);
+            at_us += self.rng.random_range(20_000..800_000);
         }
         faults
     }
 
     /// A node is isolated, crashes, rejoins, and is isolated again before it has replicated
     /// everything that it wrote alone.
-    fn alone_twice(&mut self, place: Place, others: &[Place]) -> Vec<(u64, Fault)> {
+    fn alone_twice(&mut self, place: Place, others: &[Place]) -> Plan {
         let alone = Fault::Partition(vec![vec![place], others.to_vec()]);
         let ends = [Fault::Crash(place), Fault::Heal, Fault::Start(place), alone.clone()];
         let mut faults = vec![(0, alone)];
         let mut at_us = 0;
         for fault in ends {
-            at_us += self.chance.fault.random_range(1_000..2_500_000);
+            at_us += self.rng.random_range(1_000..2_500_000);
             faults.push((at_us, fault));
         }
-        faults.push((at_us + self.chance.fault.random_range(300_000..3_000_000), Fault::Heal));
+        faults.push((at_us + self.rng.random_range(300_000..3_000_000), Fault::Heal));
         faults
     }
 
-    pub(super) fn draw_link_fault(&mut self) -> Vec<(u64, Fault)> {
-        let nodes = self.machines.len();
+    pub(super) fn draw_link_fault(&mut self) -> Plan {
+        let nodes = self.options.nodes;
         let from = self.draw_place();
-        let to = (from + self.chance.fault.random_range(1..nodes.max(2))) % nodes;
+        let to = (from + self.rng.random_range(1..nodes.max(2))) % nodes;
         if from == to {
             return Vec::new();
         }
-        let fault = if self.chance.fault.random() {
-            LinkFault::Clog(self.chance.fault.random_range(10_000..5_000_000))
+        let fault = if self.rng.random() {
+            LinkFault::Clog(self.rng.random_range(10_000..5_000_000))
         } else {
             LinkFault::CutShort
         };

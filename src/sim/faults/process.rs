@@ -2,14 +2,17 @@
 
 use rand::RngExt as _;
 
-use super::{DiskFault, Fault, RingStep};
+use super::planner::Plan;
+use super::{DiskFault, Fault, Planner, RingStep};
 use crate::api::BucketChange;
 use crate::cluster;
 use crate::cluster::message::Extent;
 use crate::limits::CHANGE_TIMEOUT_MS;
+use crate::sim::oracle::GroundTruth;
 use crate::sim::world::World;
 use crate::sim::world::disk::SimDisk;
-use crate::sim::world::host::Machine;
+use crate::sim::world::env::Env;
+use crate::sim::world::host::{Hosts, Machine};
 use crate::sim::world::network::Place;
 use crate::sim::world::process::Process;
 
@@ -46,46 +49,46 @@ pub enum NodeFault {
 
 impl World {
     pub(super) fn on_node_fault(&mut self, place: Place, fault: NodeFault) {
-        let now_us = self.now_us;
+        let now_us = self.env.now_us;
         match fault {
             NodeFault::Slow { factor, span_us } => {
-                self.tally.slow_nodes += 1;
-                let machine = &mut self.machines[place];
+                self.env.tally.slow_nodes += 1;
+                let machine = &mut self.hosts[place];
                 machine.slow = (now_us + span_us, factor.max(1));
             }
             NodeFault::Drift(ppm) => {
-                self.tally.clock_jumps += 1;
-                self.machines[place].clock.drift(now_us, ppm);
+                self.env.tally.clock_jumps += 1;
+                self.hosts[place].clock.drift(now_us, ppm);
                 // Clocks are set right soon after the workload ends.
-                let span_s = self.scenario.options.duration_us / 1_000_000 + 1;
-                self.health.add_clock_error(ppm.unsigned_abs().saturating_mul(span_s));
+                let span_s = self.env.options.duration_us / 1_000_000 + 1;
+                self.truth.health.add_clock_error(ppm.unsigned_abs().saturating_mul(span_s));
             }
             NodeFault::Freeze(span_us) => {
-                self.tally.clock_jumps += 1;
-                self.note_time();
-                self.machines[place].clock.freeze(now_us, span_us);
-                self.health.add_clock_error(span_us);
+                self.env.tally.clock_jumps += 1;
+                self.truth.note_time(&self.hosts, self.env.now_us);
+                self.hosts[place].clock.freeze(now_us, span_us);
+                self.truth.health.add_clock_error(span_us);
             }
             NodeFault::Reshard(shards) => {
                 self.stop(place);
                 let shards = u16::try_from(shards.clamp(1, 3)).expect("it is 1 to 3");
-                self.machines[place].shards = shards;
+                self.hosts[place].shards = shards;
                 self.start(place);
             }
-            NodeFault::Bucket(number) => self.ask_for_bucket(place, format!("b{number}")),
+            NodeFault::Bucket(number) => self.create_bucket(place, format!("b{number}"), None),
             NodeFault::Wipe => {
-                if self.may_replace_disk(place, Extent::default()) {
+                if may_replace_disk(&mut self.truth, &self.hosts, place, Extent::default()) {
                     self.replace_disk(place, SimDisk::default());
                 }
             }
             NodeFault::Backup => {
-                let process = self.machines[place].process.as_ref();
+                let process = self.hosts[place].process.as_ref();
                 let extent = process.map_or_else(Extent::default, Process::extent);
-                self.machines[place].backup = Some((self.machines[place].disk.clone(), extent));
+                self.hosts[place].backup = Some((self.hosts[place].disk.clone(), extent));
             }
             NodeFault::Restore => {
-                if let Some((copy, extent)) = self.machines[place].backup.clone()
-                    && self.may_replace_disk(place, extent)
+                if let Some((copy, extent)) = self.hosts[place].backup.clone()
+                    && may_replace_disk(&mut self.truth, &self.hosts, place, extent)
                 {
                     self.replace_disk(place, copy);
                 }
@@ -96,24 +99,28 @@ impl World {
     }
 
     /// Asks a node to create a bucket, with a timeout of ten seconds.
-    pub(in crate::sim) fn ask_for_bucket(&mut self, place: Place, name: String) {
-        let change = BucketChange { name, creates: true, ..BucketChange::default() };
-        let input = cluster::Input::Change { change, left_ms: CHANGE_TIMEOUT_MS };
-        self.with(place, |process, now, out| process.on_control(now, input, out));
+    pub(in crate::sim) fn create_bucket(
+        &mut self,
+        place: Place,
+        name: String,
+        linearizable: Option<bool>,
+    ) {
+        let change = BucketChange { name, creates: true, linearizable, ..BucketChange::default() };
+        self.control(place, cluster::Input::Change { change, left_ms: CHANGE_TIMEOUT_MS });
     }
 
     /// Starts a node from a copy of another node's directory, and so with that node's identity. The
     /// oracles ignore the clone's puts, because no guarantee may depend on a clone.
     fn clone_directory(&mut self, place: Place, of: Place) {
-        if !self.may_copy(place, of) {
-            self.budget.spared += 1;
+        if !may_copy(&self.env, &self.hosts, place, of) {
+            self.truth.budget.spared += 1;
             return;
         }
         self.stop(place);
         self.cut_loose(place);
-        let copy = self.machines[of].disk.clone();
-        let key = self.machines[of].settings.public_key;
-        let machine = &mut self.machines[place];
+        let copy = self.hosts[of].disk.clone();
+        let key = self.hosts[of].settings.public_key;
+        let machine = &mut self.hosts[place];
         let own_key = std::mem::replace(&mut machine.settings.public_key, key);
         let own_disk = std::mem::replace(&mut machine.disk, copy);
         machine.own = Some((own_key, own_disk));
@@ -121,42 +128,22 @@ impl World {
         self.start(place);
     }
 
-    /// Whether a node may run as a clone of another. All other nodes must be running and reach the
-    /// original, so that they can tell the two apart. Otherwise two disks count as one, and it is
-    /// impossible to know which of them holds an acknowledged write.
-    fn may_copy(&self, place: Place, of: Place) -> bool {
-        let node = self.machines[of].node;
-        let knows = |machine: &Machine| {
-            let view = machine.process.as_ref().and_then(Process::view);
-            let member = view.and_then(|view| view.members.get(&node));
-            member.is_some_and(|member| member.reachable)
-        };
-        let mut others =
-            (0..).zip(&self.machines).filter(|(other, _)| ![place, of].contains(other));
-        place != of
-            && self.network.cuts().next().is_none()
-            && self.machines[of].process.is_some()
-            && others.all(|(_, machine)| knows(machine))
-    }
-
     /// Closes all links to a host that is about to change identity. A peer that noticed the close
     /// later would attribute it to the link to the new identity.
     pub(super) fn cut_loose(&mut self, place: Place) {
-        for other in 0..self.machines.len() {
-            if self.machines[other].links.contains_key(&place) {
-                self.unlink(other, place);
-            }
+        for other in 0..self.hosts.len() {
+            self.unlink(other, place);
         }
     }
 
     /// Gives a node that runs as a clone its own directory and identity back.
     pub(super) fn end_copy(&mut self) {
-        let Some(place) = self.machines.iter().position(|machine| machine.own.is_some()) else {
+        let Some(place) = self.hosts.iter().position(|machine| machine.own.is_some()) else {
             return;
         };
         self.stop(place);
         self.cut_loose(place);
-        let machine = &mut self.machines[place];
+        let machine = &mut self.hosts[place];
         if let Some((key, disk)) = machine.own.take() {
             machine.settings.public_key = key;
             machine.disk = disk;
@@ -165,107 +152,119 @@ impl World {
         self.start(place);
     }
 
-    /// Whether a node's disk may be replaced by one with the extent `holds`. Every other member
-    /// must durably know that the node held more, or the rollback would be undetectable.
-    fn may_replace_disk(&mut self, place: Place, holds: Extent) -> bool {
-        let replicas = self.fewest_copies(None);
-        let node = self.machines[place].node;
-        let others = (0..).zip(&self.machines).filter(|(other, _)| *other != place);
-        let knows = |machine: &Machine| {
-            machine.process.as_ref().is_some_and(|process| process.remembers(node) > holds)
-        };
-        let may = self.budget.may_damage(place, replicas)
-            && !self.machines[place].settings.seeds.is_empty()
-            && others.into_iter().all(|(_, machine)| knows(machine));
-        self.budget.spared += u64::from(!may);
-        may
-    }
-
     fn replace_disk(&mut self, place: Place, mut disk: SimDisk) {
         self.stop(place);
-        self.tally.disks_replaced += 1;
-        self.budget.damaged.insert(place);
+        self.env.tally.disks_replaced += 1;
+        self.truth.budget.damaged.insert(place);
         // A write of level `one` may have had its only copy here.
-        let alone = self.ledger.held_alone(place, self.machines.len());
-        self.history.were_not_stored(place, alone);
-        self.history.forgot(place);
+        let alone = self.truth.ledger.held_alone(place, self.hosts.len());
+        self.truth.history.were_not_stored(place, alone);
+        self.truth.history.forgot(place);
         self.promises.forget(place);
-        self.ring.oldest_epochs.insert(place, 0);
-        self.hinted.retain(|(other, _), _| *other != place);
-        disk.faults = self.machines[place].disk.faults.clone();
-        let machine = &mut self.machines[place];
+        self.truth.ring.oldest_epochs.insert(place, 0);
+        self.puts.hints.forget(place);
+        disk.faults = self.hosts[place].disk.faults.clone();
+        let machine = &mut self.hosts[place];
         machine.disk = disk;
-        self.ledger.replace(place, machine.node, &machine.disk);
+        self.truth.ledger.replace(place, machine.node, &machine.disk);
         self.start(place);
     }
+}
 
-    pub(super) fn draw_crash(&mut self) -> Vec<(u64, Fault)> {
+/// Whether a node may run as a clone of another. All other nodes must be running and reach the
+/// original, so that they can tell the two apart. Otherwise two disks count as one, and it is
+/// impossible to know which of them holds an acknowledged write.
+fn may_copy(env: &Env, hosts: &Hosts, place: Place, of: Place) -> bool {
+    let node = hosts[of].node;
+    let knows = |machine: &Machine| {
+        let member = machine.view().and_then(|view| view.members.get(&node));
+        member.is_some_and(|member| member.reachable)
+    };
+    let mut others = (0..).zip(hosts.iter()).filter(|(other, _)| ![place, of].contains(other));
+    place != of
+        && env.network.cuts().next().is_none()
+        && hosts[of].process.is_some()
+        && others.all(|(_, machine)| knows(machine))
+}
+
+/// Whether a node's disk may be replaced by one with the extent `holds`. Every other member
+/// must durably know that the node held more, or the rollback would be undetectable.
+fn may_replace_disk(truth: &mut GroundTruth, hosts: &Hosts, place: Place, holds: Extent) -> bool {
+    let replicas = truth.ring.fewest_copies(hosts, None);
+    let node = hosts[place].node;
+    let others = (0..).zip(hosts.iter()).filter(|(other, _)| *other != place);
+    let knows = |machine: &Machine| {
+        machine.process.as_ref().is_some_and(|process| process.remembers(node) > holds)
+    };
+    let may = truth.budget.may_damage(place, replicas)
+        && !hosts[place].settings.seeds.is_empty()
+        && others.into_iter().all(|(_, machine)| knows(machine));
+    truth.budget.spared += u64::from(!may);
+    may
+}
+
+impl Planner<'_> {
+    pub(super) fn draw_crash(&mut self) -> Plan {
         let place = self.draw_place();
-        let back_us = self.chance.fault.random_range(10_000..4_000_000);
-        if self.chance.fault.random_range(0..3_u8) == 0 {
+        let back_us = self.rng.random_range(10_000..4_000_000);
+        if self.rng.random_range(0..3_u8) == 0 {
             return self.draw_deaths();
         }
         let mut faults = vec![(0, Fault::Crash(place))];
         let mut at_us = back_us;
         // Sometimes the node crashes again during or soon after log replay, up to three times. Or
         // it loses power, which also drops data that the previous process had not synced.
-        let again = self.chance.fault.random_range(0..12_u64).saturating_sub(8);
+        let again = self.rng.random_range(0..12_u64).saturating_sub(8);
         for _ in 0..again {
             faults.push((at_us, Fault::Start(place)));
-            let lives_us = [2_000, 50_000, 1_000_000][self.chance.fault.random_range(0..3)];
-            at_us += self.chance.fault.random_range(500..lives_us);
-            let has_power: bool = self.chance.fault.random();
+            let lives_us = [2_000, 50_000, 1_000_000][self.rng.random_range(0..3)];
+            at_us += self.rng.random_range(500..lives_us);
+            let has_power: bool = self.rng.random();
             let dies = if has_power { Fault::Crash(place) } else { Fault::power_loss(place) };
             faults.push((at_us, dies));
-            at_us += self.chance.fault.random_range(10_000..700_000);
+            at_us += self.rng.random_range(10_000..700_000);
         }
         faults.push((at_us, Fault::Start(place)));
         faults
     }
 
-    pub(super) fn draw_slow_node(&mut self) -> Vec<(u64, Fault)> {
+    pub(super) fn draw_slow_node(&mut self) -> Plan {
         let place = self.draw_place();
-        let factor = [10, 100, 1_000][self.chance.fault.random_range(0..3)];
-        let span_us = self.chance.fault.random_range(500_000..8_000_000);
+        let factor = [10, 100, 1_000][self.rng.random_range(0..3)];
+        let span_us = self.rng.random_range(500_000..8_000_000);
         vec![(0, Fault::Node(place, NodeFault::Slow { factor, span_us }))]
     }
 
-    pub(super) fn draw_clock(&mut self) -> Vec<(u64, Fault)> {
+    pub(super) fn draw_clock(&mut self) -> Plan {
         let place = self.draw_place();
-        let most = self.scenario.options.clock_jump_ms;
-        let fault = match self.chance.fault.random_range(0..4_u8) {
-            0 => Fault::Node(
-                place,
-                NodeFault::Drift(self.chance.fault.random_range(-50_000..=50_000)),
-            ),
-            1 => Fault::Node(
-                place,
-                NodeFault::Freeze(self.chance.fault.random_range(10_000..10_000_000)),
-            ),
-            _ => Fault::Clock(place, self.chance.fault.random_range(-most..=most)),
+        let most = self.options.clock_jump_ms;
+        let fault = match self.rng.random_range(0..4_u8) {
+            0 => Fault::Node(place, NodeFault::Drift(self.rng.random_range(-50_000..=50_000))),
+            1 => Fault::Node(place, NodeFault::Freeze(self.rng.random_range(10_000..10_000_000))),
+            _ => Fault::Clock(place, self.rng.random_range(-most..=most)),
         };
         vec![(0, fault)]
     }
 
     /// An operator mistake: a wiped disk, a clone, a restore from an older backup, or a deleted
     /// file.
-    pub(super) fn draw_operator(&mut self) -> Vec<(u64, Fault)> {
+    pub(super) fn draw_operator(&mut self) -> Plan {
         let place = self.draw_bad_disk();
-        let later_us = self.chance.fault.random_range(6_000_000..20_000_000);
-        match self.chance.fault.random_range(0..5_u8) {
+        let later_us = self.rng.random_range(6_000_000..20_000_000);
+        match self.rng.random_range(0..5_u8) {
             0 => vec![(0, Fault::Node(place, NodeFault::Wipe))],
             1 => self.draw_lost_vote(place),
             2 => vec![(0, Fault::Node(self.draw_place(), NodeFault::Clone(place)))],
             3 => {
                 let backup = (0, Fault::Node(place, NodeFault::Backup));
                 let restore = (later_us, Fault::Node(place, NodeFault::Restore));
-                if self.chance.fault.random() {
+                if self.rng.random() {
                     return vec![backup, restore];
                 }
                 // Restart it isolated, so that it learns about the rollback only later.
-                let others = (0..self.machines.len()).filter(|&other| other != place).collect();
+                let others = (0..self.options.nodes).filter(|&other| other != place).collect();
                 let alone = Fault::Partition(vec![vec![place], others]);
-                let heals_us = later_us + self.chance.fault.random_range(1_000_000..6_000_000);
+                let heals_us = later_us + self.rng.random_range(1_000_000..6_000_000);
                 vec![backup, (later_us, alone), restore, (heals_us, Fault::Heal)]
             }
             _ => vec![
@@ -278,18 +277,18 @@ impl World {
 
     /// A majority decides on a bucket. One of its nodes is then wiped while it reaches only nodes
     /// that missed the decision; with its vote they could decide a conflicting layout.
-    fn draw_lost_vote(&mut self, place: Place) -> Vec<(u64, Fault)> {
-        let (mut knows, mut others): (Vec<_>, Vec<_>) = (0..self.machines.len())
+    fn draw_lost_vote(&mut self, place: Place) -> Plan {
+        let (mut knows, mut others): (Vec<_>, Vec<_>) = (0..self.options.nodes)
             .filter(|&other| other != place)
-            .partition(|_| self.chance.fault.random::<bool>());
+            .partition(|_| self.rng.random::<bool>());
         let with = |group: &[Place]| group.iter().copied().chain([place]).collect();
         let first = Fault::Partition(vec![with(&knows), others.clone()]);
         let then = Fault::Partition(vec![knows.clone(), with(&others)]);
         let (Some(first_asked), Some(then_asked)) = (knows.pop(), others.pop()) else {
             return vec![(0, Fault::Node(place, NodeFault::Wipe))];
         };
-        let number = self.chance.fault.random_range(0..20);
-        let chosen_us = self.chance.fault.random_range(50_000..1_000_000);
+        let number = self.rng.random_range(0..20);
+        let chosen_us = self.rng.random_range(50_000..1_000_000);
         vec![
             (0, first),
             (1, Fault::Node(first_asked, NodeFault::Bucket(number))),
@@ -302,20 +301,20 @@ impl World {
 
     /// Creates a bucket, sometimes with a concurrent request at a second node, possibly for the
     /// same name.
-    pub(super) fn draw_bucket(&mut self) -> Vec<(u64, Fault)> {
-        let number = self.chance.fault.random_range(0..20);
+    pub(super) fn draw_bucket(&mut self) -> Plan {
+        let number = self.rng.random_range(0..20);
         let mut asked = vec![(0, Fault::Node(self.draw_place(), NodeFault::Bucket(number)))];
-        if self.chance.fault.random() {
-            let later_us = self.chance.fault.random_range(0..5_000);
+        if self.rng.random() {
+            let later_us = self.rng.random_range(0..5_000);
             let place = self.draw_place();
             asked.push((later_us, Fault::Node(place, NodeFault::Bucket(number / 2))));
         }
         asked
     }
 
-    pub(super) fn draw_settings(&mut self) -> Vec<(u64, Fault)> {
+    pub(super) fn draw_settings(&mut self) -> Plan {
         let place = self.draw_place();
-        let shards = self.chance.fault.random_range(1..=3);
+        let shards = self.rng.random_range(1..=3);
         vec![(0, Fault::Node(place, NodeFault::Reshard(shards)))]
     }
 }

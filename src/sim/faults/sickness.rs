@@ -3,7 +3,9 @@
 
 use rand::RngExt as _;
 
-use super::{DiskFault, Fault, NodeFault, RingStep};
+use super::planner::Plan;
+use super::{DiskFault, Fault, NodeFault, Planner, RingStep};
+use crate::api::Mode;
 use crate::sim::world::network::Place;
 use crate::sim::world::process::Process;
 use crate::sim::world::{Happening, World};
@@ -25,41 +27,41 @@ impl World {
     pub(super) fn begin_stop(&mut self, place: Place) {
         self.with(place, |process, _, out| process.begin_stop(out));
         let (life, stage) =
-            (self.machines[place].life, Stopping::HandingOver(self.now_us + HANDOVER_US));
-        self.schedule(POLL_US, Happening::Stopping { place, life, stage });
+            (self.hosts[place].life, Stopping::HandingOver(self.env.now_us + HANDOVER_US));
+        self.env.schedule(POLL_US, Happening::Stopping { place, life, stage });
     }
 
     pub(in crate::sim) fn on_stopping(&mut self, place: Place, life: u64, stage: Stopping) {
-        let process = self.machines[place].process.as_ref().filter(|_| self.is_alive(place, life));
+        let process =
+            self.hosts[place].process.as_ref().filter(|_| self.hosts.is_alive(place, life));
         let Some(process) = process else { return };
         let stage = match stage {
             Stopping::HandingOver(until_us)
-                if self.now_us < until_us && !process.is_ready_to_stop() =>
+                if self.env.now_us < until_us && !process.is_ready_to_stop() =>
             {
                 stage
             }
             Stopping::HandingOver(_) => {
-                let input = crate::cluster::Input::Stop;
-                self.with(place, |process, now, out| process.on_control(now, input, out));
+                self.control(place, crate::cluster::Input::Stop);
                 Stopping::Leaving
             }
             Stopping::Leaving => return self.stop(place),
         };
-        self.schedule(POLL_US, Happening::Stopping { place, life, stage });
+        self.env.schedule(POLL_US, Happening::Stopping { place, life, stage });
     }
 
     /// Fills the memory of a process for a while, or frees it if the time is 0.
     pub(super) fn fill_memory(&mut self, place: Place, span_us: u64) {
         self.with(place, |process, _, out| process.set_memory_full(span_us > 0, out));
         if span_us > 0 {
-            self.schedule(span_us, Happening::Fault(step(place, RingStep::FullMemory(0))));
+            self.env.schedule(span_us, Happening::Fault(step(place, RingStep::FullMemory(0))));
         }
     }
 
     /// Ends a graceful stop at once, or else frees the memory of a process.
     pub(super) fn end_impairment(&mut self, place: Place) {
         let is_impaired =
-            |world: &Self| world.machines[place].process.as_ref().is_some_and(Process::is_impaired);
+            |world: &Self| world.hosts[place].process.as_ref().is_some_and(Process::is_impaired);
         if is_impaired(self) {
             self.fill_memory(place, 0);
         }
@@ -67,20 +69,22 @@ impl World {
             self.stop(place);
         }
     }
+}
 
-    pub(super) fn draw_stop(&mut self) -> Vec<(u64, Fault)> {
+impl Planner<'_> {
+    pub(super) fn draw_stop(&mut self) -> Plan {
         let place = self.draw_place();
-        let back_us = HANDOVER_US + self.chance.fault.random_range(100_000..2_000_000);
+        let back_us = HANDOVER_US + self.rng.random_range(100_000..2_000_000);
         vec![(0, step(place, RingStep::Stop)), (back_us, Fault::Start(place))]
     }
 
     /// One node is sick for longer than the availability oracle waits.
-    pub(super) fn draw_sickness(&mut self) -> Vec<(u64, Fault)> {
-        let is_first_primary = self.has_primary() && self.chance.fault.random();
+    pub(super) fn draw_sickness(&mut self) -> Plan {
+        let is_first_primary = self.options.log.mode == Mode::PrimarySecondary && self.rng.random();
         let place = if is_first_primary { 0 } else { self.draw_place() };
-        let span_us = self.chance.fault.random_range(10_000_000..14_000_000);
+        let span_us = self.rng.random_range(10_000_000..14_000_000);
         let back = (span_us, Fault::Start(place));
-        match self.chance.fault.random_range(0..9_u8) {
+        match self.rng.random_range(0..9_u8) {
             0 | 1 => vec![(0, Fault::Disk(place, DiskFault::Full { room: 0, span_us }))],
             2 | 3 => vec![(0, Fault::Disk(place, DiskFault::Stuck(span_us)))],
             4 | 5 => vec![(0, step(place, RingStep::FullMemory(span_us)))],

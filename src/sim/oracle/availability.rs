@@ -4,13 +4,15 @@
 //! A prober picks a key and a healthy node, and increments the key through that node until it
 //! succeeds. The bound counts from the last change in any node's condition.
 
+use std::ops::Range;
+
 use rand::RngExt as _;
 use rand::seq::IndexedRandom as _;
 
 use crate::hash::Key;
+use crate::sim::clients::io::Io;
 use crate::sim::resp::replies::Reply;
 use crate::sim::resp::{Poll, words};
-use crate::sim::world::World;
 use crate::sim::world::health::Condition;
 use crate::sim::world::network::Place;
 use crate::sim::world::rng::Family;
@@ -23,6 +25,7 @@ const KEYS: u32 = 16;
 
 #[derive(Debug, Default)]
 pub(in crate::sim) struct Probers {
+    pub(in crate::sim) connections: Range<usize>,
     probes: Vec<Option<Probe>>,
     /// Probes that succeeded while some node was sick.
     served_beside_sickness: u64,
@@ -38,26 +41,26 @@ struct Probe {
     last_error: String,
 }
 
-impl World {
-    pub(in crate::sim) fn start_probers(&mut self) {
-        self.probers.probes.resize_with(self.connections.probers.len(), || None);
+impl Probers {
+    pub(in crate::sim) fn new(connections: Range<usize>) -> Self {
+        Self { probes: connections.clone().map(|_| None).collect(), connections, ..Self::default() }
     }
 
-    pub(in crate::sim) fn end_probes(&mut self) {
-        self.probers.probes.fill_with(|| None);
+    pub(in crate::sim) fn end(&mut self) {
+        self.probes.fill_with(|| None);
     }
 
     /// Takes the reply of a prober, if it has one.
-    pub(in crate::sim) fn check_prober(&mut self, index: usize) {
-        let Some(mut probe) = self.probers.probes[index].take() else { return };
+    pub(in crate::sim) fn check(&mut self, io: &mut Io<'_>, index: usize) {
+        let Some(mut probe) = self.probes[index].take() else { return };
         if probe.is_waiting {
-            let error = match self.poll_resp(self.connections.probers.start + index) {
+            let error = match io.poll_resp(self.connections.start + index) {
                 Poll::Waiting => None,
                 Poll::Lost => Some(String::from("no reply")),
                 Poll::Answered(mut replies) => {
                     let Some(Reply::Error(error)) = replies.pop() else {
-                        let is_calm = self.health.is_calm_since(self.now_us);
-                        self.probers.served_beside_sickness += u64::from(!is_calm);
+                        let is_calm = io.truth.health.is_calm_since(io.env.now_us);
+                        self.served_beside_sickness += u64::from(!is_calm);
                         return;
                     };
                     Some(error)
@@ -67,55 +70,61 @@ impl World {
                 (probe.is_waiting, probe.last_error) = (false, error);
             }
         }
-        self.probers.probes[index] = Some(probe);
+        self.probes[index] = Some(probe);
     }
 
-    pub(in crate::sim) fn tick_probers(&mut self) {
-        for (index, client) in self.connections.probers.clone().enumerate() {
-            self.check_prober(index);
-            let probe = self.probers.probes[index].take().filter(|probe| self.is_promised(probe));
-            let Some(mut probe) = probe.or_else(|| self.draw_probe(client)) else { continue };
-            if self.now_us > probe.began_us.max(self.health.steady_since_us) + BOUND_US {
-                self.report_unavailable(&probe);
+    pub(in crate::sim) fn tick(&mut self, io: &mut Io<'_>) {
+        for (index, client) in self.connections.clone().enumerate() {
+            self.check(io, index);
+            let probe = self.probes[index].take().filter(|probe| probe.is_promised(io));
+            let Some(mut probe) = probe.or_else(|| Probe::draw(io, client)) else { continue };
+            if io.env.now_us > probe.began_us.max(io.truth.health.steady_since_us) + BOUND_US {
+                probe.report(io);
                 continue;
             }
             if !probe.is_waiting {
                 let increment = format!("INCR {}", probe.key.bytes.escape_ascii());
                 let commands = ["SELECT 1", &increment].map(words);
-                probe.is_waiting = self.send_resp(client, probe.via, &commands);
+                probe.is_waiting = io.send_resp(client, probe.via, &commands);
             }
-            self.probers.probes[index] = Some(probe);
+            self.probes[index] = Some(probe);
         }
     }
+}
 
-    fn draw_probe(&mut self, client: usize) -> Option<Probe> {
+impl Probe {
+    fn draw(io: &mut Io<'_>, client: usize) -> Option<Self> {
         // The reply to an abandoned probe may still come.
-        self.hang_up_resp(client);
-        let mut random = self.chance.at(Family::Wire, client, self.now_us, 3);
-        let places = 0..self.machines.len();
+        io.hang_up(client);
+        let mut random = io.env.rng_now(Family::Wire, client, 3);
+        let places = 0..io.hosts.len();
         let healthy: Vec<_> =
-            places.filter(|&it| self.health.of(it) == Condition::Healthy).collect();
-        let probe = Probe {
+            places.filter(|&it| io.truth.health.of(it) == Condition::Healthy).collect();
+        let probe = Self {
             key: Key::plain(format!("log:probe{}", random.random_range(0..KEYS))),
             via: *healthy.choose(&mut random)?,
-            began_us: self.now_us,
+            began_us: io.env.now_us,
             is_waiting: false,
             last_error: String::from("no reply"),
         };
-        self.is_promised(&probe).then_some(probe)
+        probe.is_promised(io).then_some(probe)
     }
 
     /// Whether the node of a probe and a majority of its key's replicas are healthy.
-    fn is_promised(&self, probe: &Probe) -> bool {
-        let Some(layout) = &self.ring.newest else { return false };
-        let is_healthy = |place: &Place| self.health.of(*place) == Condition::Healthy;
-        let replicas = layout.row(self.partition(&probe.key));
-        let healthy = replicas.iter().filter(|node| self.places.get(node).is_some_and(is_healthy));
-        !self.health.is_degraded() && is_healthy(&probe.via) && healthy.count() > replicas.len() / 2
+    fn is_promised(&self, io: &Io<'_>) -> bool {
+        let Some(layout) = &io.truth.ring.newest else { return false };
+        let is_healthy = |place: &Place| io.truth.health.of(*place) == Condition::Healthy;
+        let replicas = layout.row(io.truth.partition(&self.key));
+        let healthy =
+            replicas.iter().filter(|node| io.hosts.places.get(node).is_some_and(is_healthy));
+        !io.truth.health.is_degraded()
+            && is_healthy(&self.via)
+            && healthy.count() > replicas.len() / 2
     }
 
-    fn report_unavailable(&mut self, Probe { key, via, last_error, .. }: &Probe) {
-        let sick = (0..self.machines.len()).filter(|&it| self.health.of(it) == Condition::Sick);
+    fn report(&self, io: &mut Io<'_>) {
+        let Self { key, via, last_error, .. } = self;
+        let sick = (0..io.hosts.len()).filter(|&it| io.truth.health.of(it) == Condition::Sick);
         let sick: Vec<String> = sick.map(|place| format!("n{}", place + 1)).collect();
         let text = format!(
             "INCR through n{} has failed for {} s, with only [{}] sick; last: {last_error}",
@@ -123,7 +132,7 @@ impl World {
             BOUND_US / 1_000_000,
             sick.join(", ")
         );
-        self.history.violate(AVAILABLE, key, text);
+        io.truth.history.violate(AVAILABLE, key, text);
     }
 }
 
@@ -141,8 +150,8 @@ mod tests {
             );
             let mut world = World::new(Scenario::from_toml(&text).unwrap(), false);
             live(&mut world);
-            assert_eq!(world.history.violations(), []);
-            assert_eq!(world.probers.served_beside_sickness > 0, is_served);
+            assert_eq!(world.truth.history.violations(), []);
+            assert_eq!(world.clients.probers.served_beside_sickness > 0, is_served);
         }
     }
 }

@@ -7,129 +7,123 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 
+use super::GroundTruth;
 use crate::causality::Dot;
 use crate::hash::Key;
 use crate::sim::clients::SCENARIO;
 use crate::sim::scenario::Expectation;
 use crate::sim::world::World;
+use crate::sim::world::host::Hosts;
 use crate::sim::world::network::Place;
-use crate::sim::world::process::Process;
 
 /// Time limit for convergence after the last fault.
 const HEALING_US: u64 = 30_000_000;
 /// Polling interval for comparing the disks.
 const GLANCE_US: u64 = 1_000_000;
 
-impl World {
-    /// Excuses events held only by replicas that are being rebuilt, since no read can return them
-    /// until the rebuild ends. A write of level `one` may be among them.
-    pub(in crate::sim) fn excuse_what_is_being_rebuilt(&mut self) {
-        let places = 0..self.machines.len();
-        let (rebuilding, ready): (Vec<Place>, Vec<Place>) =
-            places.partition(|&place| self.machines[place].is_rebuilding);
-        for place in rebuilding {
-            let held = self.ledger.held(place).copied();
-            let alone = held
-                .filter(|&event| ready.iter().all(|&other| !self.ledger.has_held(other, event)));
-            let alone = alone.collect();
-            self.history.were_not_stored(place, alone);
-        }
+/// Excuses events held only by replicas that are being rebuilt, since no read can return them
+/// until the rebuild ends. A write of level `one` may be among them.
+pub(in crate::sim) fn excuse_what_is_being_rebuilt(truth: &mut GroundTruth, hosts: &Hosts) {
+    let places = 0..hosts.len();
+    let (rebuilding, ready): (Vec<Place>, Vec<Place>) =
+        places.partition(|&place| hosts[place].is_rebuilding);
+    for place in rebuilding {
+        let held = truth.ledger.held(place).copied();
+        let alone =
+            held.filter(|&event| ready.iter().all(|&other| !truth.ledger.has_held(other, event)));
+        let alone = alone.collect();
+        truth.history.were_not_stored(place, alone);
     }
+}
 
-    /// Waits for convergence within the scenario's time limit, if it sets one.
-    pub(in crate::sim) fn await_expected_equality(&mut self, mended_us: u64) {
-        for expectation in self.scenario.expects.clone() {
-            let Expectation::Converged(within_us) = expectation else { continue };
-            let differences = self.differences_until(mended_us + within_us);
-            self.complain_of(SCENARIO, differences);
-        }
+/// Waits for convergence within the scenario's time limit, if it sets one.
+pub(in crate::sim) fn await_expected_equality(world: &mut World, mended_us: u64) {
+    for expectation in world.scenario.expects.clone() {
+        let Expectation::Converged(within_us) = expectation else { continue };
+        let differences = differences_until(world, mended_us + within_us);
+        complain_of(world, SCENARIO, differences);
     }
+}
 
-    /// Waits for the replicas to converge without any reads.
-    pub(in crate::sim) fn await_equality(&mut self) {
-        // A replica that lost its clock does not know what its siblings superseded. With a
-        // replication factor of up to three it hears from all others before it counts again. With
-        // more, those that it did not hear from find out only when the key is read.
-        let most = self.ring.factors.iter().fold(self.scenario.options.replicas, |a, b| a.max(*b));
-        if most > 3 && !self.budget.damaged.is_empty() {
-            return;
-        }
-        let differences = self.differences_until(self.now_us + HEALING_US);
-        self.complain_of("C1 replicas become equal by themselves", differences);
+/// Waits for the replicas to converge without any reads.
+pub(in crate::sim) fn await_equality(world: &mut World) {
+    // A replica that lost its clock does not know what its siblings superseded. With a
+    // replication factor of up to three it hears from all others before it counts again. With
+    // more, those that it did not hear from find out only when the key is read.
+    let most = world.truth.ring.factors.iter().fold(world.env.options.replicas, |a, b| a.max(*b));
+    if most > 3 && !world.truth.budget.damaged.is_empty() {
+        return;
     }
+    let differences = differences_until(world, world.env.now_us + HEALING_US);
+    complain_of(world, "C1 replicas become equal by themselves", differences);
+}
 
-    /// Runs until the replicas converge, or until `end_us`. Returns the remaining differences.
-    fn differences_until(&mut self, end_us: u64) -> Vec<(Key, String)> {
-        loop {
-            let differences = self.differences(false);
-            if differences.is_empty() || self.now_us >= end_us {
-                return differences;
+/// Runs until the replicas converge, or until `end_us`. Returns the remaining differences.
+fn differences_until(world: &mut World, end_us: u64) -> Vec<(Key, String)> {
+    loop {
+        let differences = differences(world, false);
+        if differences.is_empty() || world.env.now_us >= end_us {
+            return differences;
+        }
+        world.run_until(end_us.min(world.env.now_us + GLANCE_US));
+    }
+}
+
+/// Compares the disks of each key's replica set.
+pub(in crate::sim) fn check_converged(world: &mut World) {
+    let differences = differences(world, true);
+    complain_of(world, "C1 replicas that were read are equal", differences);
+}
+
+fn complain_of(world: &mut World, invariant: &'static str, differences: Vec<(Key, String)>) {
+    for (key, text) in differences {
+        world.truth.history.violate(invariant, &key, text);
+    }
+}
+
+/// The keys for which two replicas hold different siblings, each with a description.
+fn differences(world: &mut World, were_read: bool) -> Vec<(Key, String)> {
+    let World { env, hosts, truth, .. } = world;
+    let Some(layout) = hosts[0].layout() else { return Vec::new() };
+    let disks: Vec<BTreeMap<Key, BTreeMap<Dot, Bytes>>> =
+        (0..hosts.len()).map(|place| truth.ledger.siblings(place)).collect();
+    truth.note_time(hosts, env.now_us);
+    let mut found = Vec::new();
+    for key in truth.history.keys().chain(&truth.ordered.stored_keys) {
+        // The last read of an ordered key asks no more than a majority, or only the primary.
+        let were_read = were_read && !truth.ordered.is_ordered(key);
+        let row = layout.row(truth.partition(key)).iter();
+        // Skip replicas that are being rebuilt: they accept writes but serve no reads.
+        let places: Vec<Place> = row
+            .filter_map(|node| hosts.places.get(node).copied())
+            .filter(|place| !hosts[*place].is_rebuilding)
+            .collect();
+        // Each replica removes expired values at its own time.
+        let held = |place: &Place| {
+            let mut held = disks[*place].get(key).cloned().unwrap_or_default();
+            held.retain(|dot, _| {
+                !truth.history.is_over(key, *dot) && !truth.ordered.expires(key, *dot)
+            });
+            if !were_read {
+                let partition = truth.partition(key);
+                held.retain(|dot, _| !truth.history.is_forged_away(partition, key, *dot));
             }
-            self.run_until(end_us.min(self.now_us + GLANCE_US));
+            held
+        };
+        // If a record is too corrupt to name its key and no other replica holds that key, it
+        // stays reported as damaged until a client asks for the key.
+        let is_lost = |place: &Place| truth.budget.damaged.contains(place);
+        let is_absent = |place: &Place| is_lost(place) || held(place).is_empty();
+        if !were_read && places.iter().any(is_lost) && places.iter().all(is_absent) {
+            continue;
+        }
+        let Some(first) = places.first().map(held) else { continue };
+        if let Some(other) = places.iter().find(|place| held(place) != first) {
+            let (one, other) = (places[0], *other);
+            let text =
+                format!("n{} holds {first:?} and n{} holds {:?}", one + 1, other + 1, held(&other));
+            found.push((key.clone(), text));
         }
     }
-
-    /// Compares the disks of each key's replica set.
-    pub(in crate::sim) fn check_converged(&mut self) {
-        let differences = self.differences(true);
-        self.complain_of("C1 replicas that were read are equal", differences);
-    }
-
-    fn complain_of(&mut self, invariant: &'static str, differences: Vec<(Key, String)>) {
-        for (key, text) in differences {
-            self.history.violate(invariant, &key, text);
-        }
-    }
-
-    /// The keys for which two replicas hold different siblings, each with a description.
-    fn differences(&mut self, were_read: bool) -> Vec<(Key, String)> {
-        let process = self.machines[0].process.as_ref();
-        let layout = process.and_then(Process::view).and_then(|view| view.layout.clone());
-        let Some(layout) = layout else { return Vec::new() };
-        let disks: Vec<BTreeMap<Key, BTreeMap<Dot, Bytes>>> =
-            (0..self.machines.len()).map(|place| self.ledger.siblings(place)).collect();
-        self.note_time();
-        let mut found = Vec::new();
-        for key in self.history.keys().chain(&self.ordered.stored_keys) {
-            // The last read of an ordered key asks no more than a majority, or only the primary.
-            let were_read = were_read && !self.is_ordered(key);
-            let row = layout.row(self.partition(key)).iter();
-            // Skip replicas that are being rebuilt: they accept writes but serve no reads.
-            let places: Vec<Place> = row
-                .filter_map(|node| self.places.get(node).copied())
-                .filter(|place| !self.machines[*place].is_rebuilding)
-                .collect();
-            // Each replica removes expired values at its own time.
-            let held = |place: &Place| {
-                let mut held = disks[*place].get(key).cloned().unwrap_or_default();
-                held.retain(|dot, _| {
-                    !self.history.is_over(key, *dot) && !self.ordered.expires(key, *dot)
-                });
-                if !were_read {
-                    let partition = self.partition(key);
-                    held.retain(|dot, _| !self.history.is_forged_away(partition, key, *dot));
-                }
-                held
-            };
-            // If a record is too corrupt to name its key and no other replica holds that key, it
-            // stays reported as damaged until a client asks for the key.
-            let is_lost = |place: &Place| self.budget.damaged.contains(place);
-            let is_absent = |place: &Place| is_lost(place) || held(place).is_empty();
-            if !were_read && places.iter().any(is_lost) && places.iter().all(is_absent) {
-                continue;
-            }
-            let Some(first) = places.first().map(held) else { continue };
-            if let Some(other) = places.iter().find(|place| held(place) != first) {
-                let (one, other) = (places[0], *other);
-                let text = format!(
-                    "n{} holds {first:?} and n{} holds {:?}",
-                    one + 1,
-                    other + 1,
-                    held(&other)
-                );
-                found.push((key.clone(), text));
-            }
-        }
-        found
-    }
+    found
 }

@@ -6,10 +6,10 @@
 
 use serde::Deserialize;
 
-use super::WriteId;
+use super::{GroundTruth, WriteId};
 use crate::causality::{Dot, Object, PartitionClock};
 use crate::hash::{Key, PartitionId};
-use crate::sim::world::World;
+use crate::sim::world::host::Hosts;
 use crate::sim::world::network::Place;
 
 /// A claim that an outgoing message makes about its sender's state.
@@ -45,142 +45,145 @@ pub(in crate::sim) struct Acks {
 
 const O1: &str = "O1 nothing leaves before it is durable";
 
-impl World {
+impl Statement {
     /// Checks a claim of a message that is about to leave a node.
-    pub(in crate::sim) fn check_leaving(&mut self, place: Place, statement: &Statement) {
-        match statement {
-            Statement::Knows { partition, key, dots, object, holds } => {
-                let actor = if *holds { None } else { self.actor(place) };
+    pub(in crate::sim) fn check(&self, truth: &mut GroundTruth, hosts: &Hosts, place: Place) {
+        match self {
+            Self::Knows { partition, key, dots, object, holds } => {
+                let actor = if *holds { None } else { hosts[place].actor() };
                 let is_judged = |dot: Dot| *holds || Some(dot.actor) == actor;
                 let dots = dots.iter().copied().chain(object.dots());
                 let told: Vec<Dot> = dots.filter(|&dot| is_judged(dot)).collect();
-                self.check_known((place, *partition, key), &told);
-                self.check_values(place, *partition, key, object);
+                check_known(truth, (place, *partition, key), &told);
+                check_values(truth, place, *partition, key, object);
             }
-            Statement::Durable(events) => {
-                let missing = events.iter().find(|&&event| !self.is_on_disk(place, event)).copied();
+            Self::Durable(events) => {
+                let missing =
+                    events.iter().find(|&&event| !truth.is_on_disk(place, event)).copied();
                 if let Some((_, dot)) = missing {
                     let text = format!(
                         "n{} reports {dot} as durable, but it was never on its disk",
                         place + 1
                     );
-                    self.complain(O1, text);
+                    truth.complain(O1, text);
                 }
             }
-            Statement::Kept(partition, key, dots) => {
-                let is_kept = |dot: &&Dot| self.is_kept(place, key, (*partition, **dot));
-                if let Some(dot) = dots.iter().find(|dot| !is_kept(dot)) {
+            Self::Kept(partition, key, dots) => {
+                let is_missing = |dot: &&Dot| !is_kept(truth, place, key, (*partition, **dot));
+                if let Some(dot) = dots.iter().find(is_missing) {
                     let text = format!(
                         "n{} reports that it stores {dot}, but it was never on its disk",
                         place + 1
                     );
-                    self.history.violate(O1, key, text);
+                    truth.history.violate(O1, key, text);
                 }
             }
-            Statement::Clock(partition, clock) => {
+            Self::Clock(partition, clock) => {
                 let known =
                     |event: &&(PartitionId, Dot)| event.0 == *partition && clock.contains(event.1);
-                let early = self.ledger.all_in_memory(place).find(known).copied();
+                let early = truth.ledger.all_in_memory(place).find(known).copied();
                 if let Some((_, dot)) = early {
                     let text = format!(
                         "the clock sent by n{} includes {dot}, which is not yet durable",
                         place + 1
                     );
-                    self.complain(O1, text);
+                    truth.complain(O1, text);
                 }
             }
         }
     }
+}
 
-    /// Contexts are not checked: a durable one may cover an event whose late arrival is not durable
-    /// yet.
-    fn check_known(&mut self, (place, partition, key): (Place, PartitionId, &Key), told: &[Dot]) {
-        let early =
-            told.iter().find(|dot| self.ledger.in_memory(place, (partition, **dot)).is_some());
-        if let Some(dot) = early.copied() {
-            let text = format!("n{} sent {dot}, which is not yet durable", place + 1);
-            self.history.violate(O1, key, text);
-        }
+/// Contexts are not checked: a durable one may cover an event whose late arrival is not durable
+/// yet.
+fn check_known(
+    truth: &mut GroundTruth,
+    (place, partition, key): (Place, PartitionId, &Key),
+    told: &[Dot],
+) {
+    let early = told.iter().find(|dot| truth.ledger.in_memory(place, (partition, **dot)).is_some());
+    if let Some(dot) = early.copied() {
+        let text = format!("n{} sent {dot}, which is not yet durable", place + 1);
+        truth.history.violate(O1, key, text);
     }
+}
 
-    fn check_values(&mut self, place: Place, partition: PartitionId, key: &Key, object: &Object) {
-        let wrong = object
-            .entries
-            .iter()
-            .find(|entry| self.history.is_other_value(partition, entry.dot, &entry.payload));
-        if let Some(entry) = wrong {
-            let value = entry.payload.escape_ascii();
-            let text = format!("n{} sent {value} as {}", place + 1, entry.dot);
-            self.history.violate("W3 no wrong value is shipped", key, text);
-        }
+fn check_values(
+    truth: &mut GroundTruth,
+    place: Place,
+    partition: PartitionId,
+    key: &Key,
+    object: &Object,
+) {
+    let wrong = object
+        .entries
+        .iter()
+        .find(|entry| truth.history.is_other_value(partition, entry.dot, &entry.payload));
+    if let Some(entry) = wrong {
+        let value = entry.payload.escape_ascii();
+        let text = format!("n{} sent {value} as {}", place + 1, entry.dot);
+        truth.history.violate("W3 no wrong value is shipped", key, text);
     }
+}
 
-    /// Checks that an acknowledged write is on as many home replicas and fallback nodes as
-    /// reported.
-    pub(in crate::sim) fn check_acknowledged(
-        &mut self,
-        key: &Key,
-        id: WriteId,
-        (majority, first_epoch): (bool, u32),
-        acks: Option<Acks>,
-    ) {
-        // The write may have been counted in any ring epoch that a member had during the request.
-        let partition = self.partition(key);
-        let layouts = self.ring.by_epoch.range(first_epoch..).map(|(_, layout)| layout);
-        let sets = layouts.flat_map(|it| [Some(it.row(partition)), it.joint_row(partition)]);
-        let row = sets.flatten().map(<[_]>::len).min().unwrap_or(1);
-        let needed = if majority { row / 2 + 1 } else { 1 };
-        let acks = acks.unwrap_or(Acks { home: needed, fallback: 0 });
-        // During a ring change `home` is of the set with fewer, which need not include the leader.
-        let lacks_leader = acks.home == 0 && !self.ring.has_changed();
-        if lacks_leader || acks.home + acks.fallback < needed {
-            let text =
-                format!("write {} reports {acks:?}, but the required count is {needed}", id.0);
-            self.history.violate("O1 acknowledged is durable", key, text);
-        }
-        let places = 0..self.machines.len();
-        let count = |dots: &[Dot]| {
-            let any = |has: &dyn Fn(Place, Dot) -> bool| {
-                places.clone().filter(|&place| dots.iter().any(|&dot| has(place, dot))).count()
-            };
-            let home = any(&|place, dot| self.is_on_disk(place, (partition, dot)));
-            let kept = any(&|place, dot| self.is_kept(place, key, (partition, dot)));
-            (home, kept)
+/// Checks that an acknowledged write is on as many home replicas and fallback nodes as
+/// reported.
+pub(in crate::sim) fn check_acknowledged(
+    truth: &mut GroundTruth,
+    hosts: &Hosts,
+    key: &Key,
+    id: WriteId,
+    (majority, first_epoch): (bool, u32),
+    acks: Option<Acks>,
+) {
+    // The write may have been counted in any ring epoch that a member had during the request.
+    let partition = truth.partition(key);
+    let layouts = truth.ring.by_epoch.range(first_epoch..).map(|(_, layout)| layout);
+    let sets = layouts.flat_map(|it| [Some(it.row(partition)), it.joint_row(partition)]);
+    let row = sets.flatten().map(<[_]>::len).min().unwrap_or(1);
+    let needed = if majority { row / 2 + 1 } else { 1 };
+    let acks = acks.unwrap_or(Acks { home: needed, fallback: 0 });
+    // During a ring change `home` is of the set with fewer, which need not include the leader.
+    let lacks_leader = acks.home == 0 && !truth.ring.has_changed();
+    if lacks_leader || acks.home + acks.fallback < needed {
+        let text = format!("write {} reports {acks:?}, but the required count is {needed}", id.0);
+        truth.history.violate("O1 acknowledged is durable", key, text);
+    }
+    let places = 0..hosts.len();
+    let count = |dots: &[Dot]| {
+        let any = |has: &dyn Fn(Place, Dot) -> bool| {
+            places.clone().filter(|&place| dots.iter().any(|&dot| has(place, dot))).count()
         };
-        let Acks { home, fallback } = acks;
-        let is_enough = |&(on, kept): &(usize, usize)| on >= home && kept >= fallback;
-        let copies = self.history.dots_of(id).map(|dot| {
-            let own = count(&[dot]);
-            // A node that holds a successor of the event need not hold the event itself.
-            if is_enough(&own) { own } else { count(&self.history.heirs(partition, key, dot)) }
-        });
-        let copies: Vec<(usize, usize)> = copies.collect();
-        let is_empty_retry = || {
-            let mut retries = self
-                .history
-                .dots_of(id)
-                .flat_map(|dot| self.history.empty_retries(partition, key, dot));
-            retries.any(|retry| is_enough(&count(&[retry])))
-        };
-        if !copies.is_empty() && !copies.iter().any(is_enough) && !is_empty_retry() {
-            let text = format!(
-                "write {} was acknowledged (replicas: {home}, fallbacks: {fallback}), but the \
-                 copies on disk are {copies:?}",
-                id.0
-            );
-            self.history.violate("O1 acknowledged is durable", key, text);
-        }
+        let home = any(&|place, dot| truth.is_on_disk(place, (partition, dot)));
+        let kept = any(&|place, dot| is_kept(truth, place, key, (partition, dot)));
+        (home, kept)
+    };
+    let Acks { home, fallback } = acks;
+    let is_enough = |&(on, kept): &(usize, usize)| on >= home && kept >= fallback;
+    let copies = truth.history.dots_of(id).map(|dot| {
+        let own = count(&[dot]);
+        // A node that holds a successor of the event need not hold the event itself.
+        if is_enough(&own) { own } else { count(&truth.history.heirs(partition, key, dot)) }
+    });
+    let copies: Vec<(usize, usize)> = copies.collect();
+    let is_empty_retry = || {
+        let mut retries = truth
+            .history
+            .dots_of(id)
+            .flat_map(|dot| truth.history.empty_retries(partition, key, dot));
+        retries.any(|retry| is_enough(&count(&[retry])))
+    };
+    if !copies.is_empty() && !copies.iter().any(is_enough) && !is_empty_retry() {
+        let text = format!(
+            "write {} was acknowledged (replicas: {home}, fallbacks: {fallback}), but the \
+             copies on disk are {copies:?}",
+            id.0
+        );
+        truth.history.violate("O1 acknowledged is durable", key, text);
     }
+}
 
-    /// Whether a node's disk has held an event as a hint, or a disk falsely acknowledged it.
-    fn is_kept(&self, place: Place, key: &Key, event: (PartitionId, Dot)) -> bool {
-        self.ledger.has_kept(place, key, event.1) || self.history.was_not_stored(event)
-    }
-
-    /// Whether a node's disk has held an event, or a disk falsely acknowledged it.
-    pub(in crate::sim) fn is_on_disk(&self, place: Place, event: (PartitionId, Dot)) -> bool {
-        self.ledger.has_held(place, event)
-            || self.ledger.had_stored(place, event)
-            || self.history.was_not_stored(event)
-    }
+/// Whether a node's disk has held an event as a hint, or a disk falsely acknowledged it.
+fn is_kept(truth: &GroundTruth, place: Place, key: &Key, event: (PartitionId, Dot)) -> bool {
+    truth.ledger.has_kept(place, key, event.1) || truth.history.was_not_stored(event)
 }

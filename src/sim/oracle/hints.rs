@@ -2,40 +2,51 @@
 
 use std::collections::BTreeMap;
 
+use super::GroundTruth;
 use crate::causality::Dot;
 use crate::hash::Key;
 use crate::shard::message::ReplicaItem;
 use crate::shard::{HINT_BUCKET, Record, hinted};
-use crate::sim::world::World;
+use crate::sim::world::host::Hosts;
 use crate::sim::world::network::Place;
-use crate::sim::world::process::Process;
 
 /// The latest contents of each hint, by node and hint key.
-pub(in crate::sim) type Hinted = BTreeMap<(Place, Key), ReplicaItem>;
+#[derive(Debug, Default)]
+pub(in crate::sim) struct Hints(BTreeMap<(Place, Key), ReplicaItem>);
 
-impl World {
+impl Hints {
+    /// Drops the hints of a node whose disk is gone.
+    pub(in crate::sim) fn forget(&mut self, place: Place) {
+        self.0.retain(|(other, _), _| *other != place);
+    }
+
     /// Tracks a put of a hint, and checks its deletion.
-    pub(in crate::sim) fn check_hint(&mut self, place: Place, record: &Record) {
+    pub(super) fn on_put(
+        &mut self,
+        truth: &mut GroundTruth,
+        hosts: &Hosts,
+        place: Place,
+        record: &Record,
+    ) {
         if record.key.bucket != HINT_BUCKET {
             return;
         }
         let name = (place, record.key.clone());
         if let Some(item) = hinted(record) {
-            self.hinted.insert(name, item);
+            self.0.insert(name, item);
             return;
         }
-        let process = self.machines[place].process.as_ref();
-        let layout = process.and_then(Process::view).and_then(|view| view.layout.clone());
-        let (Some(item), Some(layout)) = (self.hinted.remove(&name), layout) else { return };
+        let layout = hosts[place].layout();
+        let (Some(item), Some(layout)) = (self.0.remove(&name), layout) else { return };
         let row = layout.row(record.partition).iter().filter(|&&node| !layout.is_given_up(node));
-        let members: Vec<Place> = row.filter_map(|node| self.places.get(node).copied()).collect();
+        let members: Vec<Place> = row.filter_map(|node| hosts.places.get(node).copied()).collect();
         // Events that never reached the disk were lost in a crash, and nothing depends on them.
         let events = item.object.dots().chain(item.dots.iter().copied());
-        let was_kept = |&dot: &Dot| self.ledger.has_kept_as(place, &item.key, &record.key, dot);
+        let was_kept = |&dot: &Dot| truth.ledger.has_kept_as(place, &item.key, &record.key, dot);
         let kept: Vec<Dot> = events.filter(was_kept).collect();
         let lacks = |&(member, dot): &(Place, Dot)| {
-            let heirs = self.history.heirs(record.partition, &item.key, dot);
-            !heirs.iter().any(|&dot| self.is_on_disk(member, (record.partition, dot)))
+            let heirs = truth.history.heirs(record.partition, &item.key, dot);
+            !heirs.iter().any(|&dot| truth.is_on_disk(member, (record.partition, dot)))
         };
         let all = members.iter().flat_map(|&member| kept.iter().map(move |&dot| (member, dot)));
         if let Some((member, dot)) = all.into_iter().find(lacks) {
@@ -44,7 +55,7 @@ impl World {
                 place + 1,
                 member + 1
             );
-            self.history.violate("H1 hints are kept until they have arrived", &item.key, text);
+            truth.history.violate("H1 hints are kept until they have arrived", &item.key, text);
         }
     }
 }
@@ -58,6 +69,7 @@ mod tests {
     use crate::causality::{Actor, Dots, Object};
     use crate::sim::scenario::Scenario;
     use crate::sim::scenario::options::Options;
+    use crate::sim::world::World;
 
     /// A hint whose context covers two events of `k` and which lists `named` as its dots.
     fn item(named: &[Dot]) -> ReplicaItem {
@@ -76,19 +88,19 @@ mod tests {
         let mut world = World::new(Scenario::of("hints", Options::calm(3)), false);
         world.run_until(4_000_000);
         let hint = |name| Key::new(HINT_BUCKET, Bytes::from_static(name));
-        world.ledger.keep(0, &hint(name), &item(named));
-        world.hinted.insert((0, hint(b"one")), item(&dots()));
+        world.truth.ledger.keep(0, &hint(name), &item(named));
+        world.puts.hints.0.insert((0, hint(b"one")), item(&dots()));
         let gone = Record {
             key: hint(b"one"),
-            partition: world.partition(&Key::plain("k")),
+            partition: world.truth.partition(&Key::plain("k")),
             object: Object::default(),
             dots: Dots::new(),
             removed: Dots::new(),
             stamp: None,
             cause: Cause::Unsaid,
         };
-        world.check_hint(0, &gone);
-        !world.history.violations().is_empty()
+        world.puts.hints.on_put(&mut world.truth, &world.hosts, 0, &gone);
+        !world.truth.history.violations().is_empty()
     }
 
     /// Power loss drops a hint's latest events. Nothing depends on them, even if another hint of

@@ -6,10 +6,10 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use crate::cluster::{Layout, View};
-use crate::sim::world::World;
+use super::GroundTruth;
+use crate::cluster::Layout;
+use crate::sim::world::host::Hosts;
 use crate::sim::world::network::Place;
-use crate::sim::world::process::Process;
 
 /// The layouts observed so far.
 #[derive(Debug, Default)]
@@ -20,6 +20,15 @@ pub(in crate::sim) struct Layouts {
 }
 
 impl Layouts {
+    /// Compares the nodes' current layouts with each other and with earlier ones.
+    pub(in crate::sim) fn sample(&mut self, hosts: &Hosts, truth: &mut GroundTruth) {
+        for (place, machine) in hosts.iter().enumerate() {
+            if let Some(text) = machine.layout().and_then(|layout| self.broken(place, layout)) {
+                truth.complain("P2 members agree on one layout after the other", text);
+            }
+        }
+    }
+
     /// Checks a node's layout and describes any violation.
     fn broken(&mut self, place: Place, layout: &Arc<Layout>) -> Option<String> {
         // A node's layout is usually unchanged, so skip comparing it again.
@@ -43,32 +52,6 @@ impl Layouts {
         let lost = layout.buckets.by_name().into_keys().find(|name| !names.contains_key(name));
         lost.map(|name| format!("layout {} has lost the bucket {name}", newest.epoch))
     }
-}
-
-impl World {
-    /// Compares the nodes' current layouts with each other and with earlier ones.
-    pub(in crate::sim) fn look_at_layouts(&mut self) {
-        let views = (0..).zip(&self.machines).filter_map(|(place, machine)| {
-            Some((place, Arc::clone(layout_of(machine.process.as_ref()?)?)))
-        });
-        for (place, layout) in views.collect::<Vec<_>>() {
-            if let Some(text) = self.layouts.broken(place, &layout) {
-                self.complain("P2 members agree on one layout after the other", text);
-            }
-        }
-    }
-
-    /// Whether every node has a bucket of this name.
-    pub(in crate::sim) fn all_have_bucket(&self, name: &str) -> bool {
-        self.machines.iter().all(|machine| {
-            let layout = machine.process.as_ref().and_then(layout_of);
-            layout.is_some_and(|layout| layout.buckets.by_name().contains_key(name))
-        })
-    }
-}
-
-fn layout_of(process: &Process) -> Option<&Arc<Layout>> {
-    process.view().map(AsRef::<View>::as_ref)?.layout.as_ref()
 }
 
 #[cfg(test)]

@@ -5,20 +5,22 @@
 use rand::RngExt as _;
 use rand::seq::SliceRandom as _;
 
+use super::GroundTruth;
 use crate::api::Level;
 use crate::hash::Key;
 use crate::sim::clients::{Answer, Client, Kind, PATIENCE_US};
 use crate::sim::scenario::{Answered, Context, Operation, Request};
-use crate::sim::world::World;
+use crate::sim::world::env::Env;
+use crate::sim::world::host::Hosts;
 use crate::sim::world::network::Place;
+use crate::sim::world::{LOOK_US, World};
 use crate::sim::{Conditional, Verb};
 
 /// Time allowed for failure detection and reconnection.
 const DETECTION_US: u64 = 3_000_000;
 /// Time limit for the healed core to answer all requests.
 const CORE_ANSWERS_US: u64 = 20_000_000;
-/// Polling interval for pending requests.
-const LOOK_US: u64 = 100_000;
+
 /// Number of fresh keys written to check that the core accepts writes.
 const PROBES: usize = 8;
 /// At this disk latency or more, a request may time out in a healthy cluster.
@@ -36,147 +38,146 @@ pub(in crate::sim) struct Retries {
     requests: Vec<Request>,
 }
 
-impl World {
-    /// Heals a majority of the nodes, stops the rest, and requires replies for every key for which
-    /// the core has a quorum. In some runs the core is the whole cluster.
-    pub(in crate::sim) fn demand_liveness(&mut self) {
-        let nodes = self.machines.len();
-        // A node that has not joined yet may know only nodes that would stay down.
-        let has_a_core = self.scenario.options.core_first && self.scenario.options.newcomers == 0;
-        let smallest = if has_a_core { nodes / 2 + 1 } else { nodes };
-        let mut core: Vec<Place> = (0..nodes).collect();
-        core.shuffle(&mut self.chance.judge);
-        let absent = core.split_off(self.chance.judge.random_range(smallest..=nodes));
-        for place in absent {
-            self.stop(place);
-            self.machines[place].is_kept_down = true;
-        }
-        self.mend();
-        self.run_until(self.now_us + DETECTION_US);
-        if self.wait(|world| world.is_one_cluster(&core)) {
-            self.question_core(&core);
-        } else {
-            let text = format!("{:?} cannot find each other: {}", named(&core), self.states());
-            self.complain(PROMISE, text);
-        }
-        for machine in &mut self.machines {
-            machine.is_kept_down = false;
-        }
-    }
-
-    fn question_core(&mut self, core: &[Place]) {
-        let mut questions = self.questions(core);
-        let end_us = self.now_us + CORE_ANSWERS_US;
-        // Stop retrying early enough for the last reply to arrive before the deadline.
-        self.retries.until_us = end_us - PATIENCE_US;
-        let judges = self.judges();
-        while self.now_us < end_us {
-            questions.append(&mut self.retries.requests);
-            for client in judges.clone() {
-                if self.clients[client].is_idle()
-                    && let Some(request) = questions.pop()
-                {
-                    let via = Some(core[self.chance.judge.random_range(0..core.len())]);
-                    let (level, expect) = (Level::Quorum, Some(Answered::Ok));
-                    self.begin(Operation { client, via, request, level, expect }, PROMISE);
-                }
-            }
-            if questions.is_empty()
-                && self.retries.requests.is_empty()
-                && self.clients[judges.clone()].iter().all(Client::is_idle)
-            {
-                return;
-            }
-            self.run_until(self.now_us + LOOK_US);
-        }
-        let text = format!("requests without a reply within 20 s: {}", questions.len());
-        self.complain(PROMISE, text);
-    }
-
-    /// A read of every key and writes of some new keys, restricted to those for which the core has
-    /// a quorum of intact replicas.
-    fn questions(&self, core: &[Place]) -> Vec<Request> {
-        let reads = self.history.keys().cloned();
-        let reads = reads.map(|key| Request::Get { key, siblings: true });
-        let writes = (0..PROBES).map(|number| self.probe(Key::plain(format!("probe{number}"))));
-        let writes = writes.chain(self.ordered_probes());
-        let is_held = |request: &Request| {
-            request.keys().into_iter().all(|key| self.holds_majority(core, key))
-        };
-        reads.chain(writes).filter(is_held).collect()
-    }
-
-    /// A write through the log of each ordered key's partition.
-    fn ordered_probes(&self) -> impl Iterator<Item = Request> {
-        let probe = |key: &Key| {
-            let tag = [&b"log:{"[..], &key.bytes, b"}"].concat();
-            Request::Conditional(Conditional::new(Verb::GetDelete, Key::plain(tag)))
-        };
-        self.ordered.keys.iter().filter(|key| !key.bytes.contains(&b'{')).map(probe)
-    }
-
+impl Retries {
     /// Whether a checker client asks again after a log did not answer in time. An election or a
     /// catch-up may be under way, but it must end before the deadline.
-    pub(in crate::sim) fn is_retried_by_judge(
+    pub(in crate::sim) fn takes(
         &mut self,
+        now_us: u64,
         promise: &str,
         request: &Request,
         code: &str,
     ) -> bool {
-        let is_retried =
-            promise == PROMISE && LATE.contains(&code) && self.now_us < self.retries.until_us;
-        self.retries.requests.extend(is_retried.then(|| request.clone()));
+        let is_retried = promise == PROMISE && LATE.contains(&code) && now_us < self.until_us;
+        self.requests.extend(is_retried.then(|| request.clone()));
         is_retried
     }
+}
 
-    fn probe(&self, key: Key) -> Request {
-        let value = format!("{} w{}", key.bytes.escape_ascii(), self.writes).into();
-        Request::Set { key, value, context: Context::Absent, ttl_us: 0 }
+/// Heals a majority of the nodes, stops the rest, and requires replies for every key for which
+/// the core has a quorum. In some runs the core is the whole cluster.
+pub(in crate::sim) fn demand_liveness(world: &mut World) {
+    let nodes = world.hosts.len();
+    // A node that has not joined yet may know only nodes that would stay down.
+    let has_a_core = world.env.options.core_first && world.env.options.newcomers == 0;
+    let smallest = if has_a_core { nodes / 2 + 1 } else { nodes };
+    let mut core: Vec<Place> = (0..nodes).collect();
+    core.shuffle(&mut world.env.rng.judge);
+    let absent = core.split_off(world.env.rng.judge.random_range(smallest..=nodes));
+    for place in absent {
+        world.stop(place);
+        world.hosts[place].is_kept_down = true;
     }
+    world.mend();
+    world.run_until(world.env.now_us + DETECTION_US);
+    if world.wait(|world| world.hosts.is_one_cluster(&core)) {
+        question_core(world, &core);
+    } else {
+        let text = format!("{:?} cannot find each other: {}", named(&core), world.hosts.states());
+        world.truth.complain(PROMISE, text);
+    }
+    for machine in world.hosts.iter_mut() {
+        machine.is_kept_down = false;
+    }
+}
 
-    /// Queues a retry of a checker request that timed out on slow disks, if time remains. Returns
-    /// whether it did.
-    pub(in crate::sim) fn is_asked_again(
-        &mut self,
-        promise: &str,
-        kind: &Kind,
-        answer: &Answer,
-    ) -> bool {
-        let is_late = answer.code.as_deref().is_some_and(|code| LATE.contains(&code));
-        let is_slow = self.scenario.options.disk_us >= SLOW_DISK_US;
-        if promise != PROMISE || !is_slow || !is_late || self.now_us >= self.retries.until_us {
-            return false;
-        }
-        let request = match kind {
-            Kind::Read { key, siblings, .. } => {
-                Request::Get { key: key.clone(), siblings: *siblings }
+fn question_core(world: &mut World, core: &[Place]) {
+    let mut questions = questions(&world.truth, &world.hosts, core);
+    let end_us = world.env.now_us + CORE_ANSWERS_US;
+    // Stop retrying early enough for the last reply to arrive before the deadline.
+    world.truth.retries.until_us = end_us - PATIENCE_US;
+    let judges = world.clients.judges();
+    while world.env.now_us < end_us {
+        questions.append(&mut world.truth.retries.requests);
+        for client in judges.clone() {
+            if world.clients.json[client].is_idle()
+                && let Some(request) = questions.pop()
+            {
+                let via = Some(core[world.env.rng.judge.random_range(0..core.len())]);
+                let (level, expect) = (Level::Quorum, Some(Answered::Ok));
+                let operation = Operation { client, via, request, level, expect };
+                world
+                    .with_clients(|clients, io| clients.json[client].begin(io, operation, PROMISE));
             }
-            Kind::Write { key, .. } => self.probe(key.clone()),
-            Kind::Bulk { .. }
-            | Kind::Look(_)
-            | Kind::Outcome { .. }
-            | Kind::Late(_)
-            | Kind::Ordered(_)
-            | Kind::Verdict { .. } => return false,
-        };
-        self.retries.requests.push(request);
-        true
+        }
+        if questions.is_empty()
+            && world.truth.retries.requests.is_empty()
+            && world.clients.json[judges.clone()].iter().all(Client::is_idle)
+        {
+            return;
+        }
+        world.run_until(world.env.now_us + LOOK_US);
     }
+    let text = format!("requests without a reply within 20 s: {}", questions.len());
+    world.truth.complain(PROMISE, text);
+}
 
-    /// Whether the core contains a majority of a key's replica set, not counting replicas that have
-    /// lost data.
-    fn holds_majority(&self, core: &[Place], key: &Key) -> bool {
-        let process = self.machines[core[0]].process.as_ref();
-        let layout = process.and_then(|process| process.view()?.layout.clone());
-        let Some(layout) = layout else { return false };
-        let row = layout.row(self.partition(key));
-        let counts = |place: &&Place| {
-            let machine = &self.machines[**place];
-            let is_whole = !machine.is_rebuilding && !self.budget.damaged.contains(*place);
-            row.contains(&machine.node) && is_whole
-        };
-        core.iter().filter(counts).count() > row.len() / 2
+/// A read of every key and writes of some new keys, restricted to those for which the core has
+/// a quorum of intact replicas.
+fn questions(truth: &GroundTruth, hosts: &Hosts, core: &[Place]) -> Vec<Request> {
+    let reads = truth.history.keys().cloned();
+    let reads = reads.map(|key| Request::Get { key, siblings: true });
+    let writes = (0..PROBES).map(|number| probe(truth, Key::plain(format!("probe{number}"))));
+    let writes = writes.chain(ordered_probes(truth));
+    let is_held = |request: &Request| {
+        request.keys().into_iter().all(|key| holds_majority(truth, hosts, core, key))
+    };
+    reads.chain(writes).filter(is_held).collect()
+}
+
+/// A write through the log of each ordered key's partition.
+fn ordered_probes(truth: &GroundTruth) -> impl Iterator<Item = Request> {
+    let probe = |key: &Key| {
+        let tag = [&b"log:{"[..], &key.bytes, b"}"].concat();
+        Request::Conditional(Conditional::new(Verb::GetDelete, Key::plain(tag)))
+    };
+    truth.ordered.keys.iter().filter(|key| !key.bytes.contains(&b'{')).map(probe)
+}
+
+fn probe(truth: &GroundTruth, key: Key) -> Request {
+    let value = format!("{} w{}", key.bytes.escape_ascii(), truth.writes).into();
+    Request::Set { key, value, context: Context::Absent, ttl_us: 0 }
+}
+
+/// Queues a retry of a checker request that timed out on slow disks, if time remains. Returns
+/// whether it did.
+pub(in crate::sim) fn is_asked_again(
+    env: &Env,
+    truth: &mut GroundTruth,
+    promise: &str,
+    kind: &Kind,
+    answer: &Answer,
+) -> bool {
+    let is_late = answer.code.as_deref().is_some_and(|code| LATE.contains(&code));
+    let is_slow = env.options.disk_us >= SLOW_DISK_US;
+    if promise != PROMISE || !is_slow || !is_late || env.now_us >= truth.retries.until_us {
+        return false;
     }
+    let request = match kind {
+        Kind::Read { key, siblings, .. } => Request::Get { key: key.clone(), siblings: *siblings },
+        Kind::Write { key, .. } => probe(truth, key.clone()),
+        Kind::Bulk { .. }
+        | Kind::Look(_)
+        | Kind::Outcome { .. }
+        | Kind::Late(_)
+        | Kind::Ordered(_)
+        | Kind::Verdict { .. } => return false,
+    };
+    truth.retries.requests.push(request);
+    true
+}
+
+/// Whether the core contains a majority of a key's replica set, not counting replicas that have
+/// lost data.
+fn holds_majority(truth: &GroundTruth, hosts: &Hosts, core: &[Place], key: &Key) -> bool {
+    let Some(layout) = hosts[core[0]].layout() else { return false };
+    let row = layout.row(truth.partition(key));
+    let counts = |place: &&Place| {
+        let machine = &hosts[**place];
+        let is_whole = !machine.is_rebuilding && !truth.budget.damaged.contains(*place);
+        row.contains(&machine.node) && is_whole
+    };
+    core.iter().filter(counts).count() > row.len() / 2
 }
 
 /// The names of nodes.
@@ -197,12 +198,12 @@ mod tests {
         world.run_until(4_000_000);
         for place in [0, 1] {
             world.stop(place);
-            world.machines[place].is_kept_down = true;
+            world.hosts[place].is_kept_down = true;
         }
-        world.demand_liveness();
+        demand_liveness(&mut world);
         let broken: Vec<&str> =
-            world.history.violations().iter().map(|violation| violation.invariant).collect();
+            world.truth.history.violations().iter().map(|violation| violation.invariant).collect();
         assert_eq!(broken, [PROMISE]);
-        assert!(world.machines.iter().all(|machine| !machine.is_kept_down));
+        assert!(world.hosts.iter().all(|machine| !machine.is_kept_down));
     }
 }

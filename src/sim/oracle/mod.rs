@@ -1,11 +1,11 @@
 //! Oracles: invariant checkers that use the simulator's global view, which no node has.
 //!
-//! Each oracle has its own file. It runs on an event or at the end of the run, and calls
-//! `history.violate` or `complain` with the id and name of the violated invariant.
+//! Each oracle has its own file. It runs on an event or at the end of the run, reads the hosts and
+//! the `GroundTruth`, and reports the id and name of a violated invariant to the history.
 
 pub(super) mod availability;
-mod converged;
-mod durable_output;
+pub(super) mod converged;
+pub(super) mod durable_output;
 mod hints;
 mod history;
 mod layouts;
@@ -14,12 +14,15 @@ pub(super) mod linearizability;
 pub(super) mod liveness;
 mod paxos;
 pub(super) mod pending_calls;
-mod quorums;
-mod recovery;
+pub(super) mod quorums;
+pub(super) mod recovery;
+pub(super) mod ring;
+mod truth;
 pub(super) mod write_observer;
 
 pub(super) use durable_output::{Acks, Statement};
-pub(super) use hints::Hinted;
+
 pub use history::{Claim, Fate, History, Mint, Reader, Seen, Violation, Walk, Witnessed, WriteId};
 pub(super) use layouts::Layouts;
 pub(super) use paxos::Promises;
+pub(super) use truth::GroundTruth;

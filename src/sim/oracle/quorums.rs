@@ -8,11 +8,12 @@
 //!
 //! Invariant R1 is here too: in the end no node stores keys that it does not own.
 
-use super::WriteId;
+use super::{GroundTruth, WriteId};
 use crate::causality::Dot;
 use crate::cluster::Layout;
 use crate::hash::{Key, PartitionId};
 use crate::sim::world::World;
+use crate::sim::world::host::Hosts;
 use crate::sim::world::network::Place;
 
 const MEET: &str = "Q2 every quorum read meets every quorum write";
@@ -21,105 +22,103 @@ const EPOCHS: usize = 7;
 /// Time limit for old owners to delete their copies, once the replicas are equal.
 const PURGE_US: u64 = 20_000_000;
 
-impl World {
-    /// Checks every acknowledged quorum write.
-    pub(in crate::sim) fn audit_all_reads(&mut self) {
-        let mut writes = self.history.firm_writes();
-        let stale = writes.find_map(|id| self.stale_read(id));
-        drop(writes);
-        self.report_stale(stale);
-    }
+/// Checks every acknowledged quorum write.
+pub(in crate::sim) fn audit_all_reads(truth: &mut GroundTruth, hosts: &Hosts) {
+    let mut writes = truth.history.firm_writes();
+    let stale = writes.find_map(|id| stale_read(truth, hosts, id));
+    drop(writes);
+    report_stale(truth, stale);
+}
 
-    /// Checks a write that was just acknowledged.
-    pub(in crate::sim) fn audit_reads_of(&mut self, id: WriteId) {
-        if self.ring.has_changed() {
-            self.report_stale(self.stale_read(id));
-        }
+/// Checks a write that was just acknowledged.
+pub(in crate::sim) fn audit_reads_of(truth: &mut GroundTruth, hosts: &Hosts, id: WriteId) {
+    if truth.ring.has_changed() {
+        let stale = stale_read(truth, hosts, id);
+        report_stale(truth, stale);
     }
+}
 
-    fn report_stale(&mut self, stale: Option<(Key, String)>) {
-        let is_first = self.history.violations().iter().all(|found| found.invariant != MEET);
-        if let Some((key, text)) = stale.filter(|_| is_first) {
-            self.history.violate(MEET, &key, text);
-        }
+fn report_stale(truth: &mut GroundTruth, stale: Option<(Key, String)>) {
+    let is_first = truth.history.violations().iter().all(|found| found.invariant != MEET);
+    if let Some((key, text)) = stale.filter(|_| is_first) {
+        truth.history.violate(MEET, &key, text);
     }
+}
 
-    /// Describes a quorum read that would miss this write.
-    fn stale_read(&self, id: WriteId) -> Option<(Key, String)> {
-        let key = self.history.key_if_firm(id)?;
-        let partition = self.partition(key);
-        let dots: Vec<Dot> = self.history.dots_of(id).collect();
-        if dots.is_empty() || dots.iter().any(|&dot| self.history.was_not_stored((partition, dot)))
-        {
+/// Describes a quorum read that would miss this write.
+fn stale_read(truth: &GroundTruth, hosts: &Hosts, id: WriteId) -> Option<(Key, String)> {
+    let key = truth.history.key_if_firm(id)?;
+    let partition = truth.partition(key);
+    let dots: Vec<Dot> = truth.history.dots_of(id).collect();
+    if dots.is_empty() || dots.iter().any(|&dot| truth.history.was_not_stored((partition, dot))) {
+        return None;
+    }
+    truth.ring.by_epoch.values().rev().take(EPOCHS).find_map(|layout| {
+        let majority = layout.row(partition).len() / 2 + 1;
+        if readable_without(truth, hosts, layout, partition, &dots).count() < majority {
             return None;
         }
-        self.ring.by_epoch.values().rev().take(EPOCHS).find_map(|layout| {
-            let majority = layout.row(partition).len() / 2 + 1;
-            if self.readable_without(layout, partition, &dots).count() < majority {
-                return None;
-            }
-            // A replica that knows a successor of the write need not know the write itself.
-            let expired =
-                dots.iter().flat_map(|&dot| self.history.expired_attempts(partition, dot));
-            let attempts = dots.iter().copied().chain(expired);
-            let heirs = attempts.flat_map(|dot| self.history.heirs(partition, key, dot));
-            let heirs: Vec<Dot> = heirs.collect();
-            let stale = self.readable_without(layout, partition, &heirs);
-            let names: Vec<String> = stale.map(|place| format!("n{}", place + 1)).collect();
-            (names.len() >= majority).then(|| {
-                let (epoch, names) = (layout.ring_epoch(), names.join(", "));
-                let text = format!(
-                    "a read of {names} in ring epoch {epoch} would miss write {} ({dots:?})",
-                    id.0
-                );
-                (key.clone(), text)
-            })
+        // A replica that knows a successor of the write need not know the write itself.
+        let expired = dots.iter().flat_map(|&dot| truth.history.expired_attempts(partition, dot));
+        let attempts = dots.iter().copied().chain(expired);
+        let heirs = attempts.flat_map(|dot| truth.history.heirs(partition, key, dot));
+        let heirs: Vec<Dot> = heirs.collect();
+        let stale = readable_without(truth, hosts, layout, partition, &heirs);
+        let names: Vec<String> = stale.map(|place| format!("n{}", place + 1)).collect();
+        (names.len() >= majority).then(|| {
+            let (epoch, names) = (layout.ring_epoch(), names.join(", "));
+            let text = format!(
+                "a read of {names} in ring epoch {epoch} would miss write {} ({dots:?})",
+                id.0
+            );
+            (key.clone(), text)
         })
-    }
+    })
+}
 
-    /// The replicas that would count towards a read by this layout, and know none of these events.
-    /// A disk that was damaged or rolled back is left out: its node may not have noticed yet.
-    fn readable_without<'a>(
-        &'a self,
-        layout: &'a Layout,
-        partition: PartitionId,
-        dots: &'a [Dot],
-    ) -> impl Iterator<Item = Place> + 'a {
-        let places = layout.row(partition).iter().filter_map(|node| self.places.get(node).copied());
-        places.filter(move |place| {
-            let machine = &self.machines[*place];
-            let is_intact = machine.own.is_none() && !self.budget.damaged.contains(place);
-            let process = machine.process.as_ref().filter(|_| is_intact);
-            process.and_then(|it| it.ready_replica(partition)).is_some_and(|(epoch, clock)| {
-                epoch <= layout.ring_epoch() && !dots.iter().any(|&dot| clock.contains(dot))
-            })
+/// The replicas that would count towards a read by this layout, and know none of these events.
+/// A disk that was damaged or rolled back is left out: its node may not have noticed yet.
+fn readable_without<'a>(
+    truth: &'a GroundTruth,
+    hosts: &'a Hosts,
+    layout: &'a Layout,
+    partition: PartitionId,
+    dots: &'a [Dot],
+) -> impl Iterator<Item = Place> + 'a {
+    let places = layout.row(partition).iter().filter_map(|node| hosts.places.get(node).copied());
+    places.filter(move |place| {
+        let machine = &hosts[*place];
+        let is_intact = machine.own.is_none() && !truth.budget.damaged.contains(place);
+        let process = machine.process.as_ref().filter(|_| is_intact);
+        process.and_then(|it| it.ready_replica(partition)).is_some_and(|(epoch, clock)| {
+            epoch <= layout.ring_epoch() && !dots.iter().any(|&dot| clock.contains(dot))
         })
-    }
+    })
+}
 
-    /// Waits for old owners to delete their copies. A copy rightly stays if it holds an event that
-    /// the owners have lost, so runs with such losses are not checked.
-    pub(in crate::sim) fn await_purges(&mut self) {
-        let may_stay = self.ring.has_losses || !self.budget.damaged.is_empty();
-        if self.ring.has_changed()
-            && !may_stay
-            && !self.wait_long(PURGE_US, |it| it.stray().is_none())
-        {
-            let Some((place, key)) = self.stray() else { return };
-            let text = format!("n{} still stores it", place + 1);
-            self.history.violate("R1 old owners delete their copies", &key, text);
-        }
+/// Waits for old owners to delete their copies. A copy rightly stays if it holds an event that
+/// the owners have lost, so runs with such losses are not checked.
+pub(in crate::sim) fn await_purges(world: &mut World) {
+    let may_stay = world.truth.ring.has_losses || !world.truth.budget.damaged.is_empty();
+    if world.truth.ring.has_changed()
+        && !may_stay
+        && !world.wait_long(PURGE_US, |it| stray(&it.truth, &it.hosts).is_none())
+    {
+        let Some((place, key)) = stray(&world.truth, &world.hosts) else { return };
+        let text = format!("n{} still stores it", place + 1);
+        world.truth.history.violate("R1 old owners delete their copies", &key, text);
     }
+}
 
-    /// A node and a key that it stores without owning it.
-    fn stray(&self) -> Option<(Place, Key)> {
-        let layout = self.ring.newest.as_ref()?;
-        (0..).zip(&self.machines).find_map(|(place, machine)| {
-            let stored = self.ledger.siblings(place);
-            let is_stray = |key: &&Key| {
-                !layout.holds(machine.node, self.partition(key))
-                    && stored.get(key).is_some_and(|siblings| !siblings.is_empty())
-            };
-            self.history.keys().find(is_stray).map(|key| (place, key.clone()))
-        })
-    }
+/// A node and a key that it stores without owning it.
+fn stray(truth: &GroundTruth, hosts: &Hosts) -> Option<(Place, Key)> {
+    let layout = truth.ring.newest.as_ref()?;
+    (0..).zip(hosts.iter()).find_map(|(place, machine)| {
+        let stored = truth.ledger.siblings(place);
+        let is_stray = |key: &&Key| {
+            !layout.holds(machine.node, truth.partition(key))
+                && stored.get(key).is_some_and(|siblings| !siblings.is_empty())
+        };
+        truth.history.keys().find(is_stray).map(|key| (place, key.clone()))
+    })
 }

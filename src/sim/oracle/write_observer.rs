@@ -2,19 +2,19 @@
 
 use std::collections::BTreeMap;
 
-use bytes::Bytes;
-
-use super::{Mint, WriteId};
+use super::hints::Hints;
+use super::{GroundTruth, Mint};
 use crate::api::Cause;
-use crate::causality::{Actor, Dot, PartitionClock};
+use crate::causality::{Dot, PartitionClock};
 use crate::hash::{Key, PartitionId};
 use crate::limits::{LOSER_AGE_MS_MAX, LOSER_BYTES_MAX, LOSERS_MAX};
 use crate::shard::{Batch, Record, Seq};
 use crate::sim::clients::workload::VALUE_BYTES_MAX;
-use crate::sim::trace::payload;
+use crate::sim::ordered;
 use crate::sim::trace::payload::{Facts, Said};
-use crate::sim::trace::{EventId, Lane};
-use crate::sim::world::World;
+use crate::sim::trace::{EventId, Lane, payload};
+use crate::sim::world::env::Env;
+use crate::sim::world::host::{Hosts, Machine};
 use crate::sim::world::network::Place;
 use crate::sim::world::process::{Effect, Process};
 use crate::store::Damage;
@@ -22,9 +22,17 @@ use crate::store::Damage;
 /// Identifies a put: node, process incarnation, shard and sequence number.
 pub(in crate::sim) type PutId = (Place, u64, u16, Seq);
 
+#[derive(Debug, Default)]
+pub(in crate::sim) struct WriteObserver {
+    undurable: BTreeMap<PutId, Undurable>,
+    pub(in crate::sim) hints: Hints,
+    /// When a record with retry markers was last put.
+    pub(in crate::sim) noted_us: Option<u64>,
+}
+
 /// A put that is not yet known to be durable.
 #[derive(Debug)]
-pub(in crate::sim) struct Undurable {
+struct Undurable {
     /// The events that are not on the node's disk yet.
     dots: Vec<(PartitionId, Dot)>,
     /// The expired events that the put removes.
@@ -43,50 +51,49 @@ impl Effect {
     }
 }
 
-impl World {
+impl WriteObserver {
     /// Records a put in the history: the event that it minted, and those it stores once durable.
     pub(in crate::sim) fn on_put(
         &mut self,
-        place: Place,
-        life: u64,
-        shard: u16,
-        seq: Seq,
+        env: &mut Env,
+        hosts: &Hosts,
+        truth: &mut GroundTruth,
+        put: PutId,
         batch: &Batch,
     ) {
+        let (place, life, ..) = put;
         // Only the current actor mints. A dot of an older one was relearned from peers after
         // corruption here.
-        let actor = self.actor(place);
-        self.note_time();
-        let mut stored = Vec::new();
-        let mut dropped = Vec::new();
-        let mut kept = Vec::new();
+        let actor = hosts[place].actor();
+        truth.note_time(hosts, env.now_us);
+        let (mut stored, mut dropped, mut kept) = (Vec::new(), Vec::new(), Vec::new());
         for record in &batch.records {
-            self.note(place, "put", &record.key.bytes);
-            let is_ordered = self.observe_ordered((place, life, shard, seq), record);
-            self.races.observe(record);
-            self.check_no_gap((place, life), record);
+            env.note(place, "put", &record.key.bytes);
+            let is_ordered = truth.ordered.observe(&mut truth.history, &truth.values, put, record);
+
+            check_no_gap(truth, hosts, (place, life), record);
             let minted = record.dots.iter().find(|dot| Some(dot.actor) == actor);
             // A node that gets a partition back is also sent the events that it minted there.
             let is_back = |dot: &Dot| {
                 record.cause != Cause::Led
-                    && self.ring.has_changed()
-                    && self.ledger.has_held(place, (record.partition, *dot))
+                    && truth.ring.has_changed()
+                    && truth.ledger.has_held(place, (record.partition, *dot))
             };
             let is_own = |dot: &Dot| record.dots.len() == 1 && !is_back(dot) && !is_ordered;
             let minted = minted.copied().filter(is_own);
-            self.trace.explain(|| payload::put(record, minted));
-            kept.extend(self.trace.cause());
+            env.trace.explain(|| payload::put(record, minted));
+            kept.extend(env.trace.cause());
             if let Some(dot) = minted {
-                if !self.machines[place].process.as_ref().is_some_and(Process::is_epoch_durable) {
+                if !hosts[place].process.as_ref().is_some_and(Process::is_epoch_durable) {
                     let text = format!("n{} issued {dot} before its epoch was durable", place + 1);
-                    self.history.violate(
+                    truth.history.violate(
                         "D3 an actor mints once its epoch is durable",
                         &record.key,
                         text,
                     );
                 }
                 let entry = record.object.entries.iter().find(|entry| entry.dot == dot);
-                self.history.minted(Mint {
+                truth.history.minted(Mint {
                     place,
                     partition: record.partition,
                     dot,
@@ -94,124 +101,54 @@ impl World {
                     value: entry.map(|entry| &entry.payload),
                     expiry_ms: entry.map_or(0, |entry| entry.expiry_ms),
                     replaced: &record.removed,
-                    at_the_cap: is_at_the_cap(record) || self.has_leapt(place),
+                    at_the_cap: is_at_the_cap(record) || has_leapt(&hosts[place]),
                     request: record.stamp.filter(|stamp| stamp.dot == dot).map(|stamp| stamp.id),
-                    write: entry.and_then(|entry| self.write_of(&record.key, &entry.payload)),
+                    write: entry.and_then(|it| {
+                        truth.values.get(&(record.key.clone(), it.payload.clone())).copied()
+                    }),
                 });
             }
             // A node that is being rebuilt also receives events that are already on its disk.
             let events = record.dots.iter().map(|&dot| (record.partition, dot));
-            stored.extend(events.filter(|event| self.ledger.is_new(place, *event)));
-            self.history.were_removed(record.partition, &record.removed);
-            self.check_dropped(place, record);
-            self.check_hint(place, record);
+            stored.extend(events.filter(|event| truth.ledger.is_new(place, *event)));
+            truth.history.were_removed(record.partition, &record.removed);
+            check_dropped(truth, hosts, place, record);
+            self.hints.on_put(truth, hosts, place, record);
             if record.object.ctx.has_notes() {
-                self.noted_us = Some(self.now_us);
+                self.noted_us = Some(env.now_us);
             }
             if !is_ordered {
-                self.history.put(&record.key, &record.object);
+                truth.history.put(&record.key, &record.object);
             }
-            let is_over = |dot: &&Dot| self.history.is_over(&record.key, **dot);
+            let is_over = |dot: &&Dot| truth.history.is_over(&record.key, **dot);
             let over = record.removed.iter().filter(is_over);
             dropped.extend(over.map(|&dot| (record.partition, dot)));
-            self.ledger.put(place, record);
+            truth.ledger.put(place, record);
         }
         let group = batch.group.map(|group| group.id);
-        self.undurable
-            .insert((place, life, shard, seq), Undurable { dots: stored, dropped, group, kept });
+        self.undurable.insert(put, Undurable { dots: stored, dropped, group, kept });
     }
 
-    /// Passes the most advanced wall clock to the history. Clocks only advance, except through
-    /// faults, which call this before they change a clock.
-    pub(in crate::sim) fn note_time(&mut self) {
-        let clocks = self.machines.iter().map(|machine| machine.clock.unix_ms(self.now_us));
-        let latest = clocks.max().unwrap_or_default();
-        self.history.note_time(latest);
-    }
-
-    /// Whether a node's clock has jumped so far ahead that all losing siblings have aged out.
-    fn has_leapt(&self, place: Place) -> bool {
-        u64::try_from(self.machines[place].clock.skew_ms)
-            .is_ok_and(|ahead| ahead > LOSER_AGE_MS_MAX)
-    }
-
-    /// Checks that a node has stored every dot that it minted before those of this record.
-    fn check_no_gap(&mut self, (place, life): (Place, u64), record: &Record) {
-        let actor = self.actor(place);
-        for &dot in record.dots.iter().filter(|dot| Some(dot.actor) == actor) {
-            if self.ledger.skips_a_dot(life, (record.partition, dot)) {
-                let text = format!("n{} stored {dot}, but not the dot before it", place + 1);
-                self.history.violate("D3 every dot is stored", &record.key, text);
-            }
-        }
-    }
-
-    /// Checks that a replica does not take back a value that it removed as expired. A replica whose
-    /// disk lost or misread data is exempt.
-    fn check_dropped(&mut self, place: Place, record: &Record) {
-        if self.budget.damaged.contains(&place) || self.machines[place].disk.misreads > 0 {
-            return;
-        }
-        // A partition that comes back is copied afresh, from replicas with clocks of their own.
-        let process = self.machines[place].process.as_ref();
-        let is_ready = process.is_some_and(|it| it.ready_replica(record.partition).is_some());
-        if self.ring.has_changed() && !is_ready {
-            return self.ledger.forget_dropped(place);
-        }
-        let is_back = |dot: &Dot| self.ledger.has_dropped(place, (record.partition, *dot));
-        let back = record.object.dots().find(is_back);
-        if let Some(dot) = back {
-            let text = format!("n{} purged the expired {dot}, but has it again", place + 1);
-            self.history.violate("E2 nothing that was over comes back", &record.key, text);
-        }
-    }
-
-    /// The actor under which a node currently mints dots.
-    pub(in crate::sim) fn actor(&self, place: Place) -> Option<Actor> {
-        let process = self.machines[place].process.as_ref();
-        process.and_then(Process::view).and_then(|view| view.actor)
-    }
-
-    /// The write that has this value.
-    pub(in crate::sim) fn write_of(&self, key: &Key, value: &Bytes) -> Option<WriteId> {
-        self.values.get(&(key.clone(), value.clone())).copied()
-    }
-
-    pub(in crate::sim) fn on_durable(&mut self, place: Place, life: u64, shard: u16, upto: Seq) {
+    /// Handles the report that all puts of a shard up to `last` are durable.
+    pub(in crate::sim) fn on_durable(
+        &mut self,
+        env: &mut Env,
+        truth: &mut GroundTruth,
+        last: PutId,
+    ) {
+        let (place, life, shard, _) = last;
         let first = (place, life, shard, Seq(0));
-        let done: Vec<_> =
-            self.undurable.range(first..=(place, life, shard, upto)).map(|(put, _)| *put).collect();
+        let done: Vec<_> = self.undurable.range(first..=last).map(|(put, _)| *put).collect();
         let mut kept = Vec::new();
         for put in done {
-            self.check_vote(put);
+            ordered::check_vote(truth, put);
             let Some(mut put) = self.undurable.remove(&put) else { continue };
             kept.append(&mut put.kept);
-            self.ledger.dropped(place, put.dropped);
+            truth.ledger.dropped(place, put.dropped);
         }
         if !kept.is_empty() {
             let facts = Facts::Durable(kept);
-            self.keep(Lane::Node(place), "durable", || Said { facts, ..Said::default() });
-        }
-    }
-
-    /// Traces the directed links that are currently cut.
-    pub(in crate::sim) fn keep_cuts(&mut self) {
-        let network = &self.network;
-        self.trace.keep(self.now_us, Lane::World, "cuts", || Said {
-            facts: Facts::Cuts(network.cuts().collect()),
-            ..Said::default()
-        });
-    }
-
-    /// Traces the violations found since the last call.
-    pub(in crate::sim) fn note_violations(&mut self) {
-        while let Some(violation) = self.history.violations().get(self.violations_noted) {
-            let (facts, text) = (Facts::Violation(self.violations_noted), violation.to_string());
-            let keys = vec![violation.key.clone()];
-            self.violations_noted += 1;
-            let cause = self.trace.cause();
-            self.keep(Lane::World, "violation", || Said { text, keys, facts });
-            self.trace.resume(cause);
+            env.keep(Lane::Node(place), "durable", || Said { facts, ..Said::default() });
         }
     }
 
@@ -219,12 +156,12 @@ impl World {
     /// not at all.
     pub(in crate::sim) fn on_recovered(
         &mut self,
-        place: Place,
-        life: u64,
+        truth: &mut GroundTruth,
+        (place, life): (Place, u64),
         damage: &Damage,
         clocks: &BTreeMap<PartitionId, PartitionClock>,
     ) {
-        self.budget.read(place);
+        truth.budget.read(place);
         let found = |(partition, dot): &(PartitionId, Dot)| {
             clocks.get(partition).is_some_and(|clock| clock.contains(*dot))
         };
@@ -244,22 +181,62 @@ impl World {
             let there = dots.iter().filter(|dot| found(dot)).count();
             if damage.is_none() && there > 0 && there < dots.len() {
                 let text = format!("n{} recovered only {there} of the events {dots:?}", place + 1);
-                self.history.violate("B1 batches are all or nothing", &Key::plain(""), text);
+                truth.history.violate("B1 batches are all or nothing", &Key::plain(""), text);
             }
             for (partition, dot) in dots.into_iter().filter(found) {
-                self.history.stored(place, partition, dot);
+                truth.history.stored(place, partition, dot);
             }
         }
         if !damage.is_none() {
-            self.forget(place);
+            truth.forget(place);
         }
     }
 
-    /// Records that a node lost data. Its clocks now have gaps that were not there when object
-    /// contexts were stripped against them, so it may accept superseded values again.
+    /// Drops the puts and hints of a host that becomes a new node.
     pub(in crate::sim) fn forget(&mut self, place: Place) {
-        self.history.forgot(place);
-        self.ledger.forget_dropped(place);
+        self.hints.forget(place);
+        self.undurable.retain(|(other, ..), _| *other != place);
+    }
+}
+
+/// Whether a node's clock has jumped so far ahead that all losing siblings have aged out.
+fn has_leapt(machine: &Machine) -> bool {
+    u64::try_from(machine.clock.skew_ms).is_ok_and(|ahead| ahead > LOSER_AGE_MS_MAX)
+}
+
+/// Checks that a node has stored every dot that it minted before those of this record.
+fn check_no_gap(
+    truth: &mut GroundTruth,
+    hosts: &Hosts,
+    (place, life): (Place, u64),
+    record: &Record,
+) {
+    let actor = hosts[place].actor();
+    for &dot in record.dots.iter().filter(|dot| Some(dot.actor) == actor) {
+        if truth.ledger.skips_a_dot(life, (record.partition, dot)) {
+            let text = format!("n{} stored {dot}, but not the dot before it", place + 1);
+            truth.history.violate("D3 every dot is stored", &record.key, text);
+        }
+    }
+}
+
+/// Checks that a replica does not take back a value that it removed as expired. A replica whose
+/// disk lost or misread data is exempt.
+fn check_dropped(truth: &mut GroundTruth, hosts: &Hosts, place: Place, record: &Record) {
+    if truth.budget.damaged.contains(&place) || hosts[place].disk.misreads > 0 {
+        return;
+    }
+    // A partition that comes back is copied afresh, from replicas with clocks of their own.
+    let process = hosts[place].process.as_ref();
+    let is_ready = process.is_some_and(|it| it.ready_replica(record.partition).is_some());
+    if truth.ring.has_changed() && !is_ready {
+        return truth.ledger.forget_dropped(place);
+    }
+    let is_back = |dot: &Dot| truth.ledger.has_dropped(place, (record.partition, *dot));
+    let back = record.object.dots().find(is_back);
+    if let Some(dot) = back {
+        let text = format!("n{} purged the expired {dot}, but has it again", place + 1);
+        truth.history.violate("E2 nothing that was over comes back", &record.key, text);
     }
 }
 
@@ -273,9 +250,11 @@ fn is_at_the_cap(record: &Record) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::causality::Actor;
     use crate::causality::{Dots, Object};
     use crate::sim::scenario::Scenario;
     use crate::sim::scenario::options::Options;
+    use crate::sim::world::World;
 
     /// A node that was rebuilt after data loss received one of its own events, which was still on
     /// disk, together with a new one. It crashed before the put was durable and recovered only the
@@ -287,17 +266,23 @@ mod tests {
             let [old, new] = [1, 2].map(|seq| Dot { actor: Actor(7), seq });
             let (key, partition) = (Key::plain("k"), PartitionId(0));
             if is_on_disk {
-                world.ledger.hold(0, (partition, old));
+                world.truth.ledger.hold(0, (partition, old));
             }
             let (object, dots, removed) = (Object::default(), vec![old, new].into(), Dots::new());
             let (stamp, cause) = (None, Cause::Write);
             let record = Record { key, partition, object, dots, removed, stamp, cause };
             let batch = Batch { records: [Box::new(record)].into(), group: None };
-            world.on_put(0, 1, 0, Seq(1), &batch);
+            let World { env, hosts, truth, puts, .. } = &mut world;
+            puts.on_put(env, hosts, truth, (0, 1, 0, Seq(1)), &batch);
             let mut clock = PartitionClock::new();
             clock.add(old);
-            world.on_recovered(0, 2, &Damage::default(), &BTreeMap::from([(partition, clock)]));
-            assert_eq!(world.history.violations().len(), expected, "{is_on_disk}");
+            puts.on_recovered(
+                truth,
+                (0, 2),
+                &Damage::default(),
+                &BTreeMap::from([(partition, clock)]),
+            );
+            assert_eq!(world.truth.history.violations().len(), expected, "{is_on_disk}");
         }
     }
 }

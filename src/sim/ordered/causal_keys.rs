@@ -5,29 +5,29 @@
 
 use std::rc::Rc;
 
+use super::{Ordered, Values};
 use crate::causality::Dot;
 use crate::hash::{Key, PartitionId};
 use crate::shard::{AcceptedEntry, Record};
-use crate::sim::oracle::Mint;
+use crate::sim::oracle::{History, Mint};
 use crate::sim::pipelines::is_pipeline_key;
-use crate::sim::world::World;
 use crate::sim::world::network::Place;
 
-impl World {
-    /// Whether the causal oracle follows a key. A pipeline's first write may use the log.
-    fn is_causal(&self, key: &Key) -> bool {
-        self.history.has_key(key) || is_pipeline_key(key)
-    }
-
+impl Ordered {
     /// Remembers a slot that a replica has accepted.
-    pub(super) fn on_proposal(&mut self, partition: PartitionId, slot: AcceptedEntry) {
+    pub(super) fn on_proposal(
+        &mut self,
+        history: &History,
+        partition: PartitionId,
+        slot: AcceptedEntry,
+    ) {
         let slot = Rc::new(slot);
         for item in &slot.items {
-            if !self.is_causal(&item.key) {
+            if !is_causal(history, &item.key) {
                 continue;
             }
             for &dot in &item.dots {
-                let known = self.ordered.proposals.entry((partition, dot));
+                let known = self.proposals.entry((partition, dot));
                 let known = known.or_insert_with(|| Rc::clone(&slot));
                 if slot.outbids(known) {
                     *known = Rc::clone(&slot);
@@ -37,25 +37,31 @@ impl World {
     }
 
     /// Records the events of the log that a record is the first to store.
-    pub(super) fn observe_decided(&mut self, place: Place, record: &Record) {
+    pub(super) fn observe_decided(
+        &mut self,
+        history: &mut History,
+        values: &Values,
+        place: Place,
+        record: &Record,
+    ) {
         let (partition, key) = (record.partition, &record.key);
         // For any other key, a proposal with the same dot is one that was never decided.
-        if !self.is_causal(key) {
+        if !is_causal(history, key) {
             return;
         }
         for &stored in record.dots.iter().filter(|dot| dot.actor.is_log()) {
-            let Some(slot) = self.ordered.proposals.remove(&(partition, stored)) else { continue };
+            let Some(slot) = self.proposals.remove(&(partition, stored)) else { continue };
             let Some(item) = slot.items.iter().find(|item| item.key == *key) else { continue };
             // Only the last value of the slot is known. Earlier ones differ in their expiry.
             let entry = item.object.entries.iter().find(|entry| item.dots.contains(&entry.dot));
             for &dot in &item.dots {
-                let events = self.history.events_of(key);
+                let events = history.events_of(key);
                 if events.contains(&dot) {
                     continue;
                 }
                 let is_replaced = |other: &Dot| item.object.supersedes(*other);
                 let replaced: Vec<Dot> = events.into_iter().filter(is_replaced).collect();
-                self.history.minted(Mint {
+                history.minted(Mint {
                     place,
                     partition,
                     dot,
@@ -65,11 +71,17 @@ impl World {
                     replaced: &replaced,
                     at_the_cap: false,
                     request: slot.requests.iter().find(|it| it.0 == dot).map(|it| it.1),
-                    write: entry.and_then(|entry| self.write_of(key, &entry.payload)),
+                    write: entry
+                        .and_then(|it| values.get(&(key.clone(), it.payload.clone())).copied()),
                 });
             }
             // No replica may ever store the value, if a retry marker deletes it on arrival.
-            self.history.put(key, &item.object);
+            history.put(key, &item.object);
         }
     }
+}
+
+/// Whether the causal oracle follows a key. A pipeline's first write may use the log.
+fn is_causal(history: &History, key: &Key) -> bool {
+    history.has_key(key) || is_pipeline_key(key)
 }

@@ -3,25 +3,35 @@
 //! With `tries` above 1 a write through the log has an id and is sent through one node after the
 //! other, whatever was answered. Afterwards the client may ask for its outcome.
 
+use std::collections::BTreeMap;
+
 use bytes::Bytes;
 use serde_json::{Value, json};
 
-use super::{Conditional, L1, LINEARIZABLE, Verb, bucket_of};
+use super::{Conditional, L1, LINEARIZABLE, Ordered, Verb, bucket_of};
 use crate::api::{Level, RequestId};
 use crate::hash::Key;
 use crate::sim::application;
-use crate::sim::clients::Kind;
-use crate::sim::oracle::Fate;
+use crate::sim::clients::io::Io;
+use crate::sim::clients::{Expected, Kind, Prepared};
 use crate::sim::oracle::linearizability::{Action, Call, Guard, Observed};
+use crate::sim::oracle::{Fate, History};
 use crate::sim::scenario::{Answered, Request};
-use crate::sim::world::World;
 
 /// Error codes that are results: the request was evaluated, and it wrote nothing.
 const RESULTS: [&str; 3] = ["not_found", "condition_failed", "not_a_number"];
 
+/// What one client knows about ordered keys.
+#[derive(Debug, Default)]
+pub(in crate::sim) struct OrderedClient {
+    running: Option<Running>,
+    /// The context token of the last read of each key, with the value read.
+    tokens: BTreeMap<Key, (String, Option<Bytes>)>,
+}
+
 /// An operation that is under way.
 #[derive(Debug)]
-pub(super) struct Running {
+struct Running {
     request: Request,
     line: Value,
     call: Call,
@@ -57,8 +67,24 @@ enum Purpose {
 }
 
 impl Running {
+    fn prepared(&self) -> Prepared {
+        let key = self.call.steps.first().map_or_else(|| Key::plain(""), |step| step.0.clone());
+        (Kind::Ordered(key), format!("{}\n", self.line))
+    }
+
+    fn on_outcome(&mut self, history: &mut History, key: &Key, outcome: &Value) {
+        let wrote = self.call.ended.as_ref().map(|(_, results)| results[0].wrote == Some(true));
+        let is_wrong = *outcome == "not_applied" && wrote == Some(true)
+            || *outcome == "applied" && !wrote.unwrap_or(self.is_open);
+        if is_wrong {
+            let text = format!("the outcome is {outcome}, but the attempts ended as {wrote:?}");
+            history.violate("O2 an outcome is true", key, text);
+        }
+        self.is_open &= *outcome != "not_applied";
+    }
+
     /// Its contribution to the history.
-    pub(super) fn into_calls(self) -> Vec<Call> {
+    fn into_calls(self) -> Vec<Call> {
         let Self { call, order, is_open, .. } = self;
         let writes = call.steps.iter().any(|(_, action)| *action != Action::Read);
         match (&call.ended, order) {
@@ -118,65 +144,72 @@ impl Running {
     }
 }
 
-impl World {
+impl OrderedClient {
     /// A connected client begins an operation on ordered keys.
-    pub(in crate::sim) fn begin_ordered(
+    pub(in crate::sim) fn begin(
         &mut self,
+        io: &mut Io<'_>,
         client: usize,
-        (request, level): (Request, Level),
-        expect: Option<(Answered, &'static str)>,
-    ) {
-        self.writes += request.writes().max(1);
-        self.ordered.keys.extend(request.keys().into_iter().cloned());
-        let (mut line, steps) = self.translate(client, &request);
+        request: Request,
+        level: Level,
+    ) -> Prepared {
+        io.truth.writes += request.writes().max(1);
+        io.truth.ordered.keys.extend(request.keys().into_iter().cloned());
+        let (mut line, steps) = self.translate(io, &request);
         line["level"] = level.name().into();
         let bucket = request.keys().first().and_then(|key| bucket_of(key));
-        if let Some(bucket) = bucket.filter(|_| !self.has_primary()) {
+        if let Some(bucket) = bucket.filter(|_| !io.env.has_primary()) {
             line["bucket"] = bucket.into();
         }
-        let orders_all = self.has_primary() || bucket == Some(LINEARIZABLE);
-        let order = self.order(&request, level, orders_all);
+        let orders_all = io.env.has_primary() || bucket == Some(LINEARIZABLE);
+        let order = order(io.env.has_primary(), &request, level, orders_all);
         let writes = steps.iter().any(|(_, action)| *action != Action::Read);
         let uses_log = orders_all || matches!(request, Request::Conditional(_));
-        let id = self.id_of_write(client).filter(|_| writes && uses_log);
+        let id = io.id_of_write(client).filter(|_| writes && uses_log);
         if let Some(id) = id {
             line["request_id"] = id.to_string().into();
         }
         let running = Running {
             request,
             line,
-            call: Call { began_us: self.now_us, ended: None, steps },
+            call: Call { began_us: io.env.now_us, ended: None, steps },
             order,
             id,
-            attempts_left: id.map_or(0, |_| self.scenario.options.tries - 1),
-            place: self.clients[client].connected.map_or(0, |(place, _)| place),
+            attempts_left: id.map_or(0, |_| io.env.options.tries - 1),
+            place: io.node(client).unwrap_or(0),
             is_open: false,
             purpose: Purpose::Work,
         };
-        self.send_ordered(client, running, expect);
+        self.running.insert(running).prepared()
     }
 
     /// A connected client reads an ordered key for the last time.
-    pub(in crate::sim) fn ask_ordered_verdict(&mut self, client: usize, key: Key) {
-        self.begin_ordered(client, (Request::Get { key, siblings: true }, Level::Strict), None);
-        self.ordered.running.get_mut(&client).expect("it has just begun").purpose =
-            Purpose::Verdict;
+    pub(in crate::sim) fn begin_verdict(
+        &mut self,
+        io: &mut Io<'_>,
+        client: usize,
+        key: Key,
+    ) -> Prepared {
+        let prepared = self.begin(io, client, Request::Get { key, siblings: true }, Level::Strict);
+        self.running.as_mut().expect("it has just begun").purpose = Purpose::Verdict;
+        prepared
     }
 
     /// Takes in the answer to an attempt.
-    pub(in crate::sim) fn on_ordered_answer(
+    pub(in crate::sim) fn on_answer(
         &mut self,
+        io: &mut Io<'_>,
         client: usize,
         bytes: &[u8],
-        expect: Option<(Answered, &'static str)>,
-    ) {
-        let mut running = self.ordered.running.remove(&client).expect("an operation is under way");
+        expect: Option<Expected>,
+    ) -> Fate {
+        let mut running = self.running.take().expect("an operation is under way");
         let answer: Value = serde_json::from_slice(bytes).unwrap_or_default();
         let code = answer["code"].as_str().unwrap_or_default();
         let key = running.request.keys().first().map_or_else(|| Key::plain(""), |&key| key.clone());
         if answer.is_null() || ["bad_request", "not_supported"].contains(&code) {
             let text = format!("{} was answered with {}", running.line, bytes.escape_ascii());
-            self.history.violate("V1 answers can be read", &key, text);
+            io.truth.history.violate("V1 answers can be read", &key, text);
         }
         let has_result = answer["ok"] == true || RESULTS.contains(&code);
         let fate = match (has_result, answer["outcome"] == "unknown") {
@@ -184,146 +217,88 @@ impl World {
             (false, true) => Fate::Open,
             (false, false) => Fate::Refused,
         };
-        self.count(fate);
+        io.env.tally.count(fate);
         if running.purpose == Purpose::Outcome {
-            self.on_ordered_outcome(&mut running, &key, &answer["outcome"]);
+            running.on_outcome(&mut io.truth.history, &key, &answer["outcome"]);
         } else if has_result {
-            self.on_ordered_result(client, &mut running, &key, &answer);
+            self.on_result(io, &mut running, &key, &answer);
         }
         let told = told(&running, &answer, fate);
         if let Some((expected, promise)) = expect
             && !is_expected(&expected, &told, &answer)
-            && !self.is_retried_by_judge(promise, &running.request, code)
+            && !io.truth.retries.takes(io.env.now_us, promise, &running.request, code)
         {
             let text = format!("the answer should be {expected}, not {}", bytes.escape_ascii());
-            self.history.violate(promise, &key, text);
+            io.truth.history.violate(promise, &key, text);
         }
         if running.purpose == Purpose::Work {
-            self.tell_driver(client, || told);
+            io.tell_driver(client, || told);
         }
-        self.ordered.running.insert(client, running);
-        if !self.continue_ordered(client, fate) {
-            self.rest(client);
-        }
+        self.running = Some(running);
+        fate
     }
 
-    pub(in crate::sim) fn is_running_ordered(&self, client: usize) -> bool {
-        self.ordered.running.contains_key(&client)
-    }
-
-    /// An attempt has ended. Returns whether the client has sent something more.
-    pub(in crate::sim) fn continue_ordered(&mut self, client: usize, fate: Fate) -> bool {
-        let mut running = self.ordered.running.remove(&client).expect("an operation is under way");
-        running.is_open |= fate == Fate::Open && running.purpose == Purpose::Work;
-        while running.attempts_left > 0 {
-            running.attempts_left -= 1;
-            running.place = (running.place + 1) % self.machines.len();
-            if self.connect(client, Some(running.place)) {
-                self.send_ordered(client, running, None);
-                return true;
-            }
+    /// Handles the end of an attempt, if there is one. Returns what the client sends next.
+    pub(in crate::sim) fn retry(
+        &mut self,
+        io: &mut Io<'_>,
+        client: usize,
+        fate: Fate,
+    ) -> Option<Prepared> {
+        let running = self.running.as_mut()?;
+        let is_work = running.purpose == Purpose::Work;
+        running.is_open |= fate == Fate::Open && is_work;
+        if io.connect_for_retry(client, &mut running.attempts_left, &mut running.place) {
+            return Some(running.prepared());
         }
-        let is_curious =
-            running.purpose == Purpose::Work && running.request.mark().is_multiple_of(3);
-        if let Some(id) = running.id.filter(|_| is_curious)
-            && self.connect(client, Some((running.place + 1) % self.machines.len()))
+        if let Some(id) = running.id.filter(|_| is_work && running.request.mark().is_multiple_of(3))
+            && io.connect_after(client, running.place)
         {
             let (key, bucket) = (text(&running.call.steps[0].0.bytes), &running.line["bucket"]);
             let mut line = json!({"cmd": "OUTCOME", "key": key, "request_id": id.to_string()});
             if !bucket.is_null() {
                 line["bucket"] = bucket.clone();
             }
-            self.send_ordered(client, Running { line, purpose: Purpose::Outcome, ..running }, None);
-            return true;
+            (running.line, running.purpose) = (line, Purpose::Outcome);
+            return Some(running.prepared());
         }
-        self.ordered.calls.extend(running.into_calls());
-        false
+        self.finish(&mut io.truth.ordered);
+        None
     }
 
-    fn send_ordered(
-        &mut self,
-        client: usize,
-        running: Running,
-        expect: Option<(Answered, &'static str)>,
-    ) {
-        let key = running.call.steps.first().map_or_else(|| Key::plain(""), |step| step.0.clone());
-        let line = format!("{}\n", running.line);
-        self.ordered.running.insert(client, running);
-        self.ask(client, Kind::Ordered(key), expect, line);
+    /// Adds the operation that is under way, if any, to the history.
+    pub(in crate::sim) fn finish(&mut self, ordered: &mut Ordered) {
+        ordered.calls.extend(self.running.take().into_iter().flat_map(Running::into_calls));
     }
 
-    fn on_ordered_result(
-        &mut self,
-        client: usize,
-        running: &mut Running,
-        key: &Key,
-        answer: &Value,
-    ) {
+    fn on_result(&mut self, io: &mut Io<'_>, running: &mut Running, key: &Key, answer: &Value) {
         let results = running.observe(answer);
         let value = results.first().and_then(|result| result.value.clone());
         if let (Request::Get { .. }, Some(token)) = (&running.request, answer["context"].as_str()) {
-            self.ordered.tokens.insert((client, key.clone()), (token.to_owned(), value.clone()));
+            self.tokens.insert(key.clone(), (token.to_owned(), value.clone()));
         }
         if running.purpose == Purpose::Verdict {
             let values = answer["values"].as_array().into_iter().flatten().filter_map(bytes);
-            self.verdicts.insert(key.clone(), values.collect());
+            io.truth.verdicts.insert(key.clone(), values.collect());
         }
         if running.order == Order::Nothing {
             let seen = running.call.steps.iter().zip(&results);
             let seen = seen.filter_map(|((key, _), it)| Some((key.clone(), it.value.clone()?)));
-            self.ordered.glimpses.extend(seen.map(|(key, value)| (key, value, self.now_us)));
+            io.truth.ordered.glimpses.extend(seen.map(|(key, value)| (key, value, io.env.now_us)));
         }
         let wrote = results.iter().any(|result| result.wrote == Some(true));
-        self.ordered.acknowledged += usize::from(wrote && running.call.ended.is_none());
-        let (_, first) = running.call.ended.get_or_insert_with(|| (self.now_us, results.clone()));
+        io.truth.ordered.acknowledged += usize::from(wrote && running.call.ended.is_none());
+        let (_, first) = running.call.ended.get_or_insert_with(|| (io.env.now_us, results.clone()));
         if *first != results {
             let text = format!("a retry of {} returned {results:?}, not {first:?}", running.line);
-            self.history.violate(L1, key, text);
-        }
-    }
-
-    fn on_ordered_outcome(&mut self, running: &mut Running, key: &Key, outcome: &Value) {
-        let wrote = running.call.ended.as_ref().map(|(_, results)| results[0].wrote == Some(true));
-        let is_wrong = *outcome == "not_applied" && wrote == Some(true)
-            || *outcome == "applied" && !wrote.unwrap_or(running.is_open);
-        if is_wrong {
-            let text = format!("the outcome is {outcome}, but the attempts ended as {wrote:?}");
-            self.history.violate("O2 an outcome is true", key, text);
-        }
-        running.is_open &= *outcome != "not_applied";
-    }
-
-    fn order(&self, request: &Request, level: Level, orders_all: bool) -> Order {
-        let is_local = self.has_primary() && level == Level::One;
-        let is_ordered_read = if orders_all { !is_local } else { level == Level::Strict };
-        match request {
-            Request::Get { .. } if is_ordered_read => Order::Atomic,
-            Request::Conditional(Conditional { verb: Verb::GetMany, .. }) if is_ordered_read => {
-                if self.has_primary() {
-                    Order::Atomic
-                } else {
-                    Order::PerKey
-                }
-            }
-            Request::Scan { .. } if is_ordered_read => Order::PerKey,
-            Request::Get { .. }
-            | Request::Conditional(Conditional { verb: Verb::GetMany, .. })
-            | Request::Scan { .. }
-            | Request::Count
-            | Request::Explain { .. } => Order::Nothing,
-            Request::Delete { .. } if !orders_all => Order::EffectOnly,
-            Request::Set { .. }
-            | Request::Delete { .. }
-            | Request::Expire { .. }
-            | Request::Bulk { .. }
-            | Request::Conditional(_) => Order::Atomic,
+            io.truth.history.violate(L1, key, text);
         }
     }
 
     /// The line that asks for a request, and what the request does by the specification.
-    fn translate(&self, client: usize, request: &Request) -> (Value, Vec<(Key, Action)>) {
+    fn translate(&self, io: &Io<'_>, request: &Request) -> (Value, Vec<(Key, Action)>) {
         let expiry =
-            |ttl_us: u64| (ttl_us > 0).then(|| (self.now_us + ttl_us).saturating_sub(1_000));
+            |ttl_us: u64| (ttl_us > 0).then(|| (io.env.now_us + ttl_us).saturating_sub(1_000));
         let write = |value: Option<&Bytes>, ttl_us| Action::Write {
             value: value.cloned(),
             expiry: expiry(ttl_us),
@@ -361,14 +336,14 @@ impl World {
                 )
             }
             Request::Scan { limit } => {
-                let steps = self.ordered.keys.iter().map(|key| (key.clone(), Action::Read));
+                let steps = io.truth.ordered.keys.iter().map(|key| (key.clone(), Action::Read));
                 return (json!({"cmd": "SCAN", "cursor": "0", "limit": limit}), steps.collect());
             }
             Request::Count => (json!({"cmd": "COUNT"}), Vec::new(), 0),
             Request::Explain { .. } => (json!({"cmd": "EXPLAIN"}), Vec::new(), 0),
             Request::Conditional(it) => {
                 let value = Some(&it.value).filter(|_| it.verb.has_value());
-                let (line, action) = self.conditional(client, it, write(value, it.ttl_us));
+                let (line, action) = self.conditional(it, write(value, it.ttl_us));
                 (line, vec![action; it.keys.len()], it.ttl_us)
             }
         };
@@ -386,18 +361,13 @@ impl World {
     }
 
     /// The same for a conditional request. `write` is its action without the condition.
-    fn conditional(
-        &self,
-        client: usize,
-        request: &Conditional,
-        mut write: Action,
-    ) -> (Value, Action) {
+    fn conditional(&self, request: &Conditional, mut write: Action) -> (Value, Action) {
         let mut line = if request.verb.has_value() {
             json!({"cmd": "SET", "value": text(&request.value)})
         } else {
             json!({"cmd": "DELETE"})
         };
-        let read = self.ordered.tokens.get(&(client, request.keys[0].clone()));
+        let read = self.tokens.get(&request.keys[0]);
         let wanted = match (request.verb, read) {
             (Verb::Increment, _) => return (json!({"cmd": "INCR"}), Action::Increment),
             (Verb::GetMany, _) => return (json!({"cmd": "MGET"}), Action::Read),
@@ -418,6 +388,33 @@ impl World {
             *guard = Guard::Holds(wanted);
         }
         (line, write)
+    }
+}
+
+fn order(has_primary: bool, request: &Request, level: Level, orders_all: bool) -> Order {
+    let is_local = has_primary && level == Level::One;
+    let is_ordered_read = if orders_all { !is_local } else { level == Level::Strict };
+    match request {
+        Request::Get { .. } if is_ordered_read => Order::Atomic,
+        Request::Conditional(Conditional { verb: Verb::GetMany, .. }) if is_ordered_read => {
+            if has_primary {
+                Order::Atomic
+            } else {
+                Order::PerKey
+            }
+        }
+        Request::Scan { .. } if is_ordered_read => Order::PerKey,
+        Request::Get { .. }
+        | Request::Conditional(Conditional { verb: Verb::GetMany, .. })
+        | Request::Scan { .. }
+        | Request::Count
+        | Request::Explain { .. } => Order::Nothing,
+        Request::Delete { .. } if !orders_all => Order::EffectOnly,
+        Request::Set { .. }
+        | Request::Delete { .. }
+        | Request::Expire { .. }
+        | Request::Bulk { .. }
+        | Request::Conditional(_) => Order::Atomic,
     }
 }
 

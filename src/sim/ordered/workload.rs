@@ -10,8 +10,8 @@ use crate::api::{Level, Mode};
 use crate::hash::Key;
 use crate::limits::REPLICAS_MAX;
 use crate::sim::Options;
+use crate::sim::clients::workload::Workload;
 use crate::sim::scenario::{Context, Request};
-use crate::sim::world::World;
 
 impl Options {
     /// The random run of a seed in this mode. With a primary it has two to five nodes. In
@@ -36,14 +36,15 @@ impl Options {
     }
 }
 
-impl World {
+impl Workload<'_> {
     /// The next operation of a random client, if it is to be on an ordered key.
     pub(in crate::sim) fn draw_ordered(&mut self) -> Option<(Request, Level)> {
-        let share = self.scenario.options.log.conditional;
-        if !self.has_primary() && (share == 0 || self.draw_below(100) >= share) {
+        let has_primary = self.options.log.mode == Mode::PrimarySecondary;
+        let share = self.options.log.conditional;
+        if !has_primary && (share == 0 || self.draw_below(100) >= share) {
             return None;
         }
-        let orders_all = self.has_primary() || self.draw_below(3) == 0;
+        let orders_all = has_primary || self.draw_below(3) == 0;
         let prefix = if orders_all { LINEARIZABLE } else { ORDINARY };
         let number = self.draw_below(2);
         let key = |kind: &str| Key::plain(format!("{prefix}:{kind}{number}"));
@@ -51,7 +52,7 @@ impl World {
             0..4 => self.draw_on_lock(key("lock")),
             4..8 => self.draw_on_counter(key("counter")),
             8..12 => self.draw_on_register(key("register")),
-            12 if self.has_primary() && self.draw_below(3) == 0 => Request::Scan { limit: 1_000 },
+            12 if has_primary && self.draw_below(3) == 0 => Request::Scan { limit: 1_000 },
             _ => self.draw_on_pair(["a", "b"].map(|it| key(&format!("{{pair{number}}}{it}")))),
         };
         let is_read = matches!(request, Request::Get { .. });
@@ -65,7 +66,7 @@ impl World {
     }
 
     fn draw_below(&mut self, end: u8) -> u8 {
-        self.chance.client.random_range(0..end)
+        self.rng.random_range(0..end)
     }
 
     fn draw_write(&mut self, verb: Verb, key: Key) -> Request {

@@ -13,14 +13,17 @@ mod model;
 mod workload;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::ops::Range;
 
 use bytes::Bytes;
 use rand::RngExt as _;
 use rand::seq::IndexedRandom as _;
 
+use super::clients::Clients;
+use super::clients::io::Io;
 use super::resp::Poll;
 use super::resp::replies::Reply;
-use super::world::rng::Family;
+use super::world::rng::{Family, SimRng};
 use super::world::{Happening, World};
 use crate::causality::Actor;
 use crate::hash::Key;
@@ -42,6 +45,7 @@ const BURSTS_MAX: u32 = 12;
 
 #[derive(Debug, Default)]
 pub(super) struct Races {
+    pub(super) connections: Range<usize>,
     racers: Vec<Racer>,
     workload: Option<Workload>,
     round: u64,
@@ -72,6 +76,12 @@ struct Racer {
 }
 
 impl Races {
+    pub(super) fn new(connections: Range<usize>, rng: &SimRng) -> Self {
+        let racers = connections.clone().map(|_| Racer::default()).collect();
+        let workload = Some(Workload::new(rng.at(Family::Wire, 0, 0, 3)));
+        Self { connections, racers, workload, ..Self::default() }
+    }
+
     /// Notes the leaders of the plain writes in a record.
     pub(super) fn observe(&mut self, record: &Record) {
         if record.key.bytes.starts_with(PREFIX.as_bytes()) && !record.key.bucket.is_own() {
@@ -154,18 +164,11 @@ impl Races {
             .chain(own.iter().filter(is_repeated).map(repeat))
             .collect()
     }
-}
-
-impl World {
-    pub(super) fn start_races(&mut self) {
-        self.races.racers.resize_with(self.connections.racers.len(), Racer::default);
-        self.races.workload = Some(Workload::new(self.chance.at(Family::Wire, 0, 0, 3)));
-    }
 
     /// Starts a burst of the racers that are idle, at every other tick on average.
-    pub(super) fn tick_races(&mut self) {
-        (0..self.races.racers.len()).for_each(|racer| self.advance_racer(racer));
-        let Races { racers, workload, round, bursts_left, doubtful, .. } = &mut self.races;
+    pub(super) fn tick(&mut self, io: &mut Io<'_>) {
+        self.advance_all(io);
+        let Self { racers, workload, round, bursts_left, doubtful, connections, .. } = self;
         let Some(workload) = workload.as_mut() else { return };
         if workload.random.random() {
             return;
@@ -175,9 +178,9 @@ impl World {
         }
         *bursts_left -= 1;
         let key = RaceKey { round: *round, is_second: workload.random.random_ratio(1, 4) };
-        let spread_us = 4 * self.scenario.options.network.delay_max_us;
-        let mut starts = Vec::new();
-        for (racer, client) in racers.iter_mut().zip(self.connections.racers.clone()) {
+        let spread_us = 4 * io.env.options.network.delay_max_us;
+
+        for (racer, client) in racers.iter_mut().zip(connections.clone()) {
             if racer.sent.is_none() && racer.queue.is_empty() {
                 for _ in 0..workload.random.random_range(1..=3) {
                     racer.queue.push_back(workload.draw(key));
@@ -185,77 +188,80 @@ impl World {
                 let looks_back = workload.random.random_ratio(1, 4);
                 let old = doubtful.choose(&mut workload.random).filter(|_| looks_back);
                 racer.queue.extend(old.copied().map(Operation::plain_read));
-                starts.push((workload.random.random_range(0..=spread_us), client));
+                let delay_us = workload.random.random_range(0..=spread_us);
+                io.env.schedule(delay_us, Happening::Client { client });
             }
-        }
-        for (delay_us, client) in starts {
-            self.schedule(delay_us, Happening::Client { client });
         }
     }
 
     /// The outcome of what is under way stays unknown.
-    pub(super) fn end_races(&mut self) {
-        for racer in 0..self.races.racers.len() {
-            self.races.racers[racer].queue.clear();
-            if let Some((operation, call)) = self.races.racers[racer].sent.take() {
-                self.races.record(racer, &operation, call, self.now_us);
+    pub(super) fn end(&mut self, now_us: u64) {
+        for racer in 0..self.racers.len() {
+            self.racers[racer].queue.clear();
+            if let Some((operation, call)) = self.racers[racer].sent.take() {
+                self.record(racer, &operation, call, now_us);
             }
         }
-        self.races.is_over = true;
+        self.is_over = true;
+    }
+
+    fn advance_all(&mut self, io: &mut Io<'_>) {
+        (0..self.racers.len()).for_each(|racer| self.advance(io, racer));
     }
 
     /// Takes the replies of a racer, and sends its next operation.
-    pub(super) fn advance_racer(&mut self, racer: usize) {
-        let client = self.connections.racers.start + racer;
-        if let Some((operation, call)) = self.races.racers[racer].sent.take() {
-            let reply = match self.poll_resp(client) {
-                Poll::Waiting => return self.races.racers[racer].sent = Some((operation, call)),
+    pub(super) fn advance(&mut self, io: &mut Io<'_>, racer: usize) {
+        let client = self.connections.start + racer;
+        if let Some((operation, call)) = self.racers[racer].sent.take() {
+            let reply = match io.poll_resp(client) {
+                Poll::Waiting => return self.racers[racer].sent = Some((operation, call)),
                 Poll::Answered(mut replies) => replies.pop(),
                 Poll::Lost => None,
             };
-            if !self.on_race_reply(racer, &operation, call, reply.as_ref()) {
+            if !self.on_reply(io.env.now_us, racer, &operation, call, reply.as_ref()) {
                 // The connection may still watch a key.
-                self.hang_up_resp(client);
-                if self.races.is_over {
-                    return self.races.last_reads.insert(0, operation);
+                io.hang_up(client);
+                if self.is_over {
+                    return self.last_reads.insert(0, operation);
                 }
             }
         }
-        let Races { racers, last_reads, .. } = &mut self.races;
+        let Self { racers, last_reads, .. } = self;
         if let Some(operation) = racers[racer].queue.pop_front().or_else(|| last_reads.pop()) {
-            self.send_race(racer, operation);
+            self.send(io, racer, operation);
         }
     }
 
-    fn send_race(&mut self, racer: usize, operation: Operation) {
-        let client = self.connections.racers.start + racer;
-        let mut random = self.chance.at(Family::Wire, client, self.now_us, 3);
-        let connected = self.clients[client].connected.filter(|_| self.is_connected(client));
-        let via = match (operation.form, connected) {
+    fn send(&mut self, io: &mut Io<'_>, racer: usize, operation: Operation) {
+        let client = self.connections.start + racer;
+        let mut random = io.env.rng_now(Family::Wire, client, 3);
+
+        let via = match (operation.form, io.node(client)) {
             (Form::Commit(_), None) => return,
-            (Form::Commit(_), Some((place, _))) => place,
-            (_, Some((place, _))) if random.random() => place,
-            (_, _) => random.random_range(0..self.machines.len()),
+            (Form::Commit(_), Some(place)) => place,
+            (_, Some(place)) if random.random() => place,
+            (_, _) => random.random_range(0..io.hosts.len()),
         };
-        if !self.send_resp(client, via, &operation.pipeline()) {
-            return self.races.last_reads.extend(self.races.is_over.then_some(operation));
+        if !io.send_resp(client, via, &operation.pipeline()) {
+            return self.last_reads.extend(self.is_over.then_some(operation));
         }
         let is_plain_read = operation.form == Form::Single && operation.commands[0].is_read();
-        let (role, commands) = match (operation.form, is_plain_read && !self.has_primary()) {
+        let (role, commands) = match (operation.form, is_plain_read && !io.env.has_primary()) {
             (Form::Watch(number), _) => (Role::Watch(number), Vec::new()),
             (Form::Commit(number), _) => (Role::Commit(number), operation.commands.clone()),
             (_, true) => (Role::PlainRead, operation.commands.clone()),
             (_, false) => (Role::Atomic, operation.commands.clone()),
         };
-        let (began_us, label) = (self.now_us, format!("n{} {:?}", via + 1, operation.form));
+        let (began_us, label) = (io.env.now_us, format!("n{} {:?}", via + 1, operation.form));
         let call =
             Call { commands, began_us, ended_us: began_us, outcome: Outcome::Unknown, role, label };
-        self.races.racers[racer].sent = Some((operation, call));
+        self.racers[racer].sent = Some((operation, call));
     }
 
     /// Takes the last reply of a pipeline, or none if it was lost. Returns whether it is a result.
-    fn on_race_reply(
+    fn on_reply(
         &mut self,
+        now_us: u64,
         racer: usize,
         operation: &Operation,
         mut call: Call,
@@ -281,54 +287,58 @@ impl World {
         if let Form::Watch(number) = operation.form
             && is_result
         {
-            let racer = &mut self.races.racers[racer];
-            racer.watch = Some(Call { ended_us: self.now_us, ..call });
+            let racer = &mut self.racers[racer];
+            racer.watch = Some(Call { ended_us: now_us, ..call });
             racer.queue.push_front(Operation { form: Form::Commit(number), ..operation.clone() });
         } else {
-            self.races.record(racer, operation, call, self.now_us);
+            self.record(racer, operation, call, now_us);
         }
         is_result
     }
+}
 
-    /// Reads every key on the healed cluster, first plainly and then through the log, which would
-    /// decide a slot that is still pending. Then judges each key's history.
-    pub(super) fn judge_races(&mut self) {
-        let keys: Vec<RaceKey> = self.races.calls.keys().copied().collect();
-        if !self.races.pending.is_empty() {
-            self.sample_health();
-            self.run_until(self.now_us + PENDING_US);
-            self.sample_health();
-        }
-        for read in [Operation::plain_read, Operation::full_read] {
-            self.races.last_reads = keys.iter().copied().map(read).collect();
-            self.finish_last_reads();
-        }
-        for (key, index, ended_us) in std::mem::take(&mut self.races.pending) {
-            let call = self.races.calls.get_mut(&key).map(|calls| &mut calls[index]);
-            call.expect("it was recorded").ended_us =
-                self.health.after_calm(ended_us, PENDING_US).unwrap_or(u64::MAX);
-        }
-        for key in keys {
-            if let Err(text) = checker::check(self.races.history(key), self.health.clock_error_us) {
-                self.history.violate(ONE_ORDER, &Key::plain(key.name()), text);
-            }
+/// Reads every key on the healed cluster, first plainly and then through the log, which would
+/// decide a slot that is still pending. Then judges each key's history.
+pub(super) fn judge(world: &mut World) {
+    let keys: Vec<RaceKey> = world.clients.races.calls.keys().copied().collect();
+    if !world.clients.races.pending.is_empty() {
+        world.truth.sample_health(&world.env, &world.hosts);
+        world.run_until(world.env.now_us + PENDING_US);
+        world.truth.sample_health(&world.env, &world.hosts);
+    }
+    for read in [Operation::plain_read, Operation::full_read] {
+        world.clients.races.last_reads = keys.iter().copied().map(read).collect();
+        finish_last_reads(world);
+    }
+    for (key, index, ended_us) in std::mem::take(&mut world.clients.races.pending) {
+        let call = world.clients.races.calls.get_mut(&key).map(|calls| &mut calls[index]);
+        call.expect("it was recorded").ended_us =
+            world.truth.health.after_calm(ended_us, PENDING_US).unwrap_or(u64::MAX);
+    }
+    for key in keys {
+        if let Err(text) =
+            checker::check(world.clients.races.history(key), world.truth.health.clock_error_us)
+        {
+            world.truth.history.violate(ONE_ORDER, &Key::plain(key.name()), text);
         }
     }
+}
 
-    fn finish_last_reads(&mut self) {
-        let end_us = self.now_us + VERDICT_US;
-        let is_busy = |races: &Races| races.racers.iter().any(|racer| racer.sent.is_some());
-        while !self.races.last_reads.is_empty() || is_busy(&self.races) {
-            if self.now_us >= end_us {
-                let text = format!("racers cannot read their keys: {}", self.states());
-                self.races.last_reads.clear();
-                self.end_races();
-                self.connections.racers.clone().for_each(|client| self.hang_up_resp(client));
-                return self.complain("V1 a mended cluster answers", text);
-            }
-            (0..self.races.racers.len()).for_each(|racer| self.advance_racer(racer));
-            self.run_until(self.now_us + POLL_US);
+fn finish_last_reads(world: &mut World) {
+    let end_us = world.env.now_us + VERDICT_US;
+    let is_busy = |races: &Races| races.racers.iter().any(|racer| racer.sent.is_some());
+    while !world.clients.races.last_reads.is_empty() || is_busy(&world.clients.races) {
+        if world.env.now_us >= end_us {
+            let text = format!("racers cannot read their keys: {}", world.hosts.states());
+            world.with_clients(|Clients { races, .. }, io| {
+                races.last_reads.clear();
+                races.end(io.env.now_us);
+                races.connections.clone().for_each(|client| io.hang_up(client));
+            });
+            return world.truth.complain("V1 a mended cluster answers", text);
         }
+        world.with_clients(|clients, io| clients.races.advance_all(io));
+        world.run_until(world.env.now_us + POLL_US);
     }
 }
 
@@ -344,7 +354,7 @@ mod tests {
                     [cluster]\nmode = \"primary-secondary\"\n[random]\nracers = 4\n";
         let mut world = World::new(Scenario::from_toml(text).unwrap(), false);
         live(&mut world);
-        assert_eq!(world.history.violations(), []);
-        assert!(world.races.acknowledged > 150, "{}", world.races.acknowledged);
+        assert_eq!(world.truth.history.violations(), []);
+        assert!(world.clients.races.acknowledged > 150, "{}", world.clients.races.acknowledged);
     }
 }

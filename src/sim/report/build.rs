@@ -92,8 +92,12 @@ impl Builder<'_> {
             .collect();
         clients.sort_unstable();
         clients.dedup();
-        let piping = scenario.options.resp_connections();
-        let asking = scenario.clients.len() + scenario.options.clients + piping;
+        let options = &scenario.options;
+        let piping = usize::from(options.pipelines) * crate::sim::pipelines::CONNECTIONS;
+        let asking = scenario.clients.len()
+            + options.clients
+            + piping
+            + usize::from(options.log.transactions);
         for client in clients {
             self.lanes.insert(trace::Lane::Client(client), lanes.len());
             let named = scenario.clients.get(client).cloned();

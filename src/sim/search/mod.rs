@@ -9,4 +9,5 @@ mod searcher;
 pub(super) use host::IndexHost;
 #[cfg(test)]
 pub(crate) use index::NaiveIndex;
-pub(super) use oracle::{Found, Probe};
+pub(super) use oracle::{Found, Probe, search_at_rest};
+pub(super) use searcher::Searcher;

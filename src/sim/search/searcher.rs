@@ -5,48 +5,52 @@ use rand::RngExt as _;
 use super::oracle::{Probe, Shape};
 use crate::api::Level;
 use crate::api::search::IndexKind;
-use crate::hash::BucketId;
+use crate::hash::{BucketId, Key};
+use crate::sim::clients::io::Io;
 use crate::sim::clients::scans::Look;
-use crate::sim::clients::{Kind, quoted};
-use crate::sim::scenario::Scenario;
-use crate::sim::world::World;
+use crate::sim::clients::{Client, Kind, quoted};
+use crate::sim::world::env::Env;
+use crate::sim::world::host::Machine;
 use crate::sim::world::network::Place;
 use crate::sim::world::rng::Family;
 
 /// The longest pause between two searches.
 const PAUSE_US: u64 = 400_000;
 
-impl World {
-    /// The searcher is the last of the random clients.
-    pub(in crate::sim) fn searcher(&self) -> Option<usize> {
-        let Scenario { options, clients, .. } = &self.scenario;
-        options.search.then_some(clients.len() + options.clients)
-    }
+#[derive(Clone, Copy, Debug)]
+pub(in crate::sim) struct Searcher {
+    /// The last of the random clients.
+    pub(in crate::sim) client: usize,
+}
 
-    pub(in crate::sim) fn searcher_pause_us(&self, client: usize) -> u64 {
-        self.chance.at(Family::Wire, client, self.now_us, 1).random_range(1..=PAUSE_US)
+impl Searcher {
+    pub(in crate::sim) fn pause_us(self, env: &Env) -> u64 {
+        env.rng_now(Family::Wire, self.client, 1).random_range(1..=PAUSE_US)
     }
 
     /// Sends the searcher's next request.
-    pub(in crate::sim) fn search(&mut self, client: usize) {
-        let mut rng = self.chance.at(Family::Wire, client, self.now_us, 2);
-        let place = rng.random_range(0..self.machines.len());
+    pub(in crate::sim) fn search(self, io: &mut Io<'_>, clients: &mut [Client], keys: &[Key]) {
+        let client = self.client;
+        let mut rng = io.env.rng_now(Family::Wire, client, 2);
+        let place = rng.random_range(0..io.hosts.len());
         let level = [Level::One, Level::Quorum, Level::Quorum, Level::All][rng.random_range(0..4)];
-        let mut probe = Probe::new(client, self.now_us, level);
-        let word = |back: u64| format!("w{}", self.writes.saturating_sub(back));
+        let mut probe = Probe::new(client, io.env.now_us, level);
+        let word = |back: u64| format!("w{}", io.truth.writes.saturating_sub(back));
         let words = format!("{} OR {} OR w1*", word(0), word(rng.random_range(0..30)));
-        let key = self
-            .keys
-            .get(rng.random_range(0..self.keys.len().max(1)))
-            .map(|key| quoted(&key.bytes));
-        let roll = if self.has_index(place) { rng.random_range(0..100) } else { 0 };
+        let key = keys.get(rng.random_range(0..keys.len().max(1))).map(|key| quoted(&key.bytes));
+        let roll = if has_index(&io.hosts[place]) { rng.random_range(0..100) } else { 0 };
         let fields = match (roll, key) {
             (0, _) => {
                 let language = ["none", "english"][rng.random_range(0..2)];
                 let set = r#""cmd":"BUCKET_SET","bucket":"default","search":"semantic""#;
-                return self.send_probe(place, probe, &format!(r#"{set},"language":"{language}""#));
+                return probe.send(
+                    io,
+                    clients,
+                    place,
+                    &format!(r#"{set},"language":"{language}""#),
+                );
             }
-            (1, _) => return self.send_probe(place, probe, r#""cmd":"INDEX_REBUILD""#),
+            (1, _) => return probe.send(io, clients, place, r#""cmd":"INDEX_REBUILD""#),
             (2..10, Some(key)) => format!(r#""cmd":"FIND_SIMILAR","key":{key},"limit":3"#),
             (10..20, _) => format!(r#""cmd":"SEARCH","mode":"hybrid","query":"{words}""#),
             (20..30, _) => format!(r#""cmd":"SEARCH","query":"{words}","limit":2"#),
@@ -63,29 +67,30 @@ impl World {
             r#"{fields},"fresh":{is_fresh},"allow_partial":{is_partial},"level":"{level}""#
         );
         // It goes on from where one of the writers is.
-        if self.scenario.options.sessions && client > 0 && rng.random() {
-            let (token, seen) = self.clients[rng.random_range(0..client)].carried.snapshot();
+        if io.env.options.sessions && client > 0 && rng.random() {
+            let (token, seen) = clients[rng.random_range(0..client)].carried.snapshot();
             probe.session = Some(seen);
             fields = format!(r#"{fields},"session":"{token}""#);
         }
-        self.send_probe(place, probe, &fields);
+        probe.send(io, clients, place, &fields);
     }
+}
 
-    /// Whether this node knows that the default bucket has an index.
-    pub(super) fn has_index(&self, place: Place) -> bool {
-        let view = self.machines[place].process.as_ref().and_then(|process| process.view());
-        let layout = view.and_then(|view| view.layout.as_ref());
-        layout.is_some_and(|it| it.extension.indexes.of(BucketId::default()).kind != IndexKind::Off)
-    }
-
-    pub(super) fn send_probe(&mut self, place: Place, probe: Probe, fields: &str) {
-        let client = probe.client;
-        if self.connect(client, Some(place)) {
+impl Probe {
+    pub(super) fn send(self, io: &mut Io<'_>, clients: &mut [Client], place: Place, fields: &str) {
+        let client = &mut clients[self.client];
+        if io.connect(self.client, Some(place)) {
             // Other requests would take longer than a simulated client waits.
             let line = format!("{{{fields},\"timeout_ms\":3000}}\n");
-            self.ask(client, Kind::Look(Look::Search(Box::new(probe))), None, line);
+            client.ask(io, (Kind::Look(Look::Search(Box::new(self))), line), None);
         } else {
-            self.rest(client);
+            client.rest(io);
         }
     }
+}
+
+/// Whether this node knows that the default bucket has an index.
+pub(super) fn has_index(machine: &Machine) -> bool {
+    let indexes = machine.layout().map(|layout| &layout.extension.indexes);
+    indexes.is_some_and(|indexes| indexes.of(BucketId::default()).kind != IndexKind::Off)
 }

@@ -6,11 +6,13 @@ use bytes::Bytes;
 use rand::RngExt as _;
 use rand::rngs::Xoshiro256PlusPlus;
 
-use super::World;
 use super::disk::{Instead, SECTOR_BYTES};
+use super::env::Env;
+use super::host::Hosts;
 use super::network::Place;
 use super::rng::Family;
 use crate::sim::faults::Astray;
+use crate::sim::oracle::GroundTruth;
 use crate::store::{DiskDone, DiskError, DiskOp, FileName};
 
 /// The effect of an operation on a disk's files, as the ledger sees it.
@@ -39,7 +41,21 @@ impl Change {
     }
 }
 
-impl World {
+/// The disks of all hosts, borrowed for one operation or fault.
+pub(in crate::sim) struct Disks<'a> {
+    pub(in crate::sim) env: &'a mut Env,
+    pub(in crate::sim) hosts: &'a mut Hosts,
+    pub(in crate::sim) truth: &'a mut GroundTruth,
+}
+
+impl Disks<'_> {
+    /// The latency of an operation; `what` tells apart those of one instant.
+    pub(super) fn delay_us(&self, place: Place, what: u64) -> u64 {
+        let usual = self.env.options.disk_us;
+        let longest = self.hosts[place].trouble.slow_us(self.env.now_us).unwrap_or(usual).max(50);
+        self.env.rng_now(Family::Disk, place, what << 8).random_range(50..=longest)
+    }
+
     /// Performs a disk operation and updates the ledger.
     pub(in crate::sim) fn perform(
         &mut self,
@@ -47,34 +63,36 @@ impl World {
         op: DiskOp,
         chance: &mut Xoshiro256PlusPlus,
     ) -> Result<DiskDone, DiskError> {
-        let machine = &mut self.machines[place];
-        if machine.trouble.full_until_us <= self.now_us {
+        let machine = &mut self.hosts[place];
+        if machine.trouble.full_until_us <= self.env.now_us {
             machine.disk.faults.capacity = u64::MAX;
         }
         let node = machine.node;
         if let DiskOp::Write { file, offset, parts } = &op {
             self.lead_astray(place, *file, *offset, parts);
         }
-        let is_copy = self.machines[place].own.is_some();
+        let is_copy = self.hosts[place].own.is_some();
         let change = if is_copy { Change::Nothing } else { Change::of(&op) };
-        let result = self.machines[place].disk.perform(op, chance);
-        let disk = &self.machines[place].disk;
+        let result = self.hosts[place].disk.perform(op, chance);
+        let disk = &self.hosts[place].disk;
         match change {
             Change::Gone(file) => {
-                self.ledger.on_remove(place, file);
+                self.truth.ledger.on_remove(place, file);
                 self.on_name(place, file);
             }
-            Change::Written(file, bytes) => self.ledger.on_write(place, file, &bytes),
+            Change::Written(file, bytes) => self.truth.ledger.on_write(place, file, &bytes),
             Change::Synced(file) if result.is_ok() => {
-                for ((partition, dot), has_value) in self.ledger.on_sync(place, node, disk, file) {
-                    self.history.stored(place, partition, dot);
+                for ((partition, dot), has_value) in
+                    self.truth.ledger.on_sync(place, node, disk, file)
+                {
+                    self.truth.history.stored(place, partition, dot);
                     if has_value {
-                        self.history.copied(place, partition, dot);
+                        self.truth.history.copied(place, partition, dot);
                     }
                 }
             }
             Change::Renamed(from, to) if result.is_ok() => {
-                self.ledger.on_rename(place, from, to);
+                self.truth.ledger.on_rename(place, from, to);
                 self.on_name(place, to);
             }
             Change::Synced(_) | Change::Renamed(..) | Change::Nothing => {}
@@ -84,16 +102,16 @@ impl World {
 
     /// Loses or misdirects this write, if such a fault is pending and the budget allows it.
     fn lead_astray(&mut self, place: Place, file: FileName, offset: u64, parts: &[Bytes]) {
-        let Some(astray) = self.machines[place].trouble.astray else { return };
+        let Some(astray) = self.hosts[place].trouble.astray else { return };
         let bytes = parts.concat();
-        let events = self.ledger.events_of(place, self.machines.len(), (file, offset), &bytes);
+        let events = self.truth.ledger.events_of(place, self.hosts.len(), (file, offset), &bytes);
         let Some(events) = events.filter(|events| !events.is_empty()) else { return };
         let length = bytes.len() as u64;
-        let mut chance = self.chance.at(Family::Damage, place, self.now_us, offset);
+        let mut chance = self.env.rng_now(Family::Damage, place, offset);
         let (instead, damaged) = match astray {
             Astray::Lost => (Instead::Nowhere, offset..offset + length),
             Astray::Misdirected => {
-                let disk = &self.machines[place].disk;
+                let disk = &self.hosts[place].disk;
                 let room = disk.stable(file).map_or(0, <[u8]>::len).saturating_sub(bytes.len());
                 let sector = chance.random_range(0..=room / SECTOR_BYTES);
                 let start = (sector * SECTOR_BYTES) as u64;
@@ -105,13 +123,13 @@ impl World {
         {
             return;
         }
-        self.machines[place].trouble.astray = None;
-        self.machines[place].disk.lead_astray(instead);
-        self.ledger.spoil(place, file, &damaged);
-        self.ledger.was_told_a_lie(place, &events);
-        self.history.were_not_stored(place, events);
-        self.tally.writes_astray += 1;
-        self.trace.note(self.now_us, Some(place), "astray", &offset.to_le_bytes(), || {
+        self.hosts[place].trouble.astray = None;
+        self.hosts[place].disk.lead_astray(instead);
+        self.truth.ledger.spoil(place, file, &damaged);
+        self.truth.ledger.was_told_a_lie(place, &events);
+        self.truth.history.were_not_stored(place, events);
+        self.env.tally.writes_astray += 1;
+        self.env.trace.note(self.env.now_us, Some(place), "astray", &offset.to_le_bytes(), || {
             format!("a write of {length} bytes to {file} at {offset}: {instead:?}")
         });
     }

@@ -1,9 +1,11 @@
 //! The true health of the cluster, for the oracles whose promises depend on it.
 
-use super::World;
 use super::clock::UNIX_MS_START;
+use super::env::Env;
+use super::host::Hosts;
 use super::network::Place;
 use super::process::Process;
+use crate::sim::oracle::GroundTruth;
 use crate::sim::oracle::liveness::SLOW_DISK_US;
 
 /// A clock that is further off may be found suspect, in milliseconds.
@@ -60,13 +62,13 @@ impl Health {
     }
 }
 
-impl World {
+impl GroundTruth {
     /// Must be called after each fault, and often enough to see faults end.
-    pub(in crate::sim) fn sample_health(&mut self) {
-        let nodes = (0..self.machines.len()).map(|it| (self.machines[it].life, self.condition(it)));
+    pub(in crate::sim) fn sample_health(&mut self, env: &Env, hosts: &Hosts) {
+        let nodes = (0..hosts.len()).map(|it| (hosts[it].life, self.condition(env, hosts, it)));
         let nodes: Vec<_> = nodes.collect();
         let ring_epoch = self.ring.newest.as_ref().map_or(0, |layout| layout.ring_epoch());
-        let (health, now_us) = (&mut self.health, self.now_us);
+        let (health, now_us) = (&mut self.health, env.now_us);
         if (&nodes, ring_epoch) != (&health.nodes, health.ring_epoch) {
             (health.nodes, health.ring_epoch, health.steady_since_us) = (nodes, ring_epoch, now_us);
         }
@@ -76,12 +78,12 @@ impl World {
         }
     }
 
-    fn condition(&self, place: Place) -> Condition {
-        let (machine, now_us) = (&self.machines[place], self.now_us);
+    fn condition(&self, env: &Env, hosts: &Hosts, place: Place) -> Condition {
+        let (machine, now_us) = (&hosts[place], env.now_us);
         let (trouble, process) = (&machine.trouble, machine.process.as_ref());
         let clock_error_ms = machine.clock.unix_ms(now_us).abs_diff(UNIX_MS_START + now_us / 1_000);
-        let is_degraded = !self.network.is_reliable(now_us)
-            || self.scenario.options.disk_us >= SLOW_DISK_US
+        let is_degraded = !env.network.is_reliable(now_us)
+            || env.options.disk_us >= SLOW_DISK_US
             || self.ring.newest.as_ref().is_none_or(|layout| layout.is_changing())
             || self.budget.damaged.contains(&place)
             || machine.disk.misreads > 0

@@ -1,26 +1,45 @@
-//! A simulated host: its disk, its clock and its current process.
+//! The simulated hosts, each with its disk, its clock and its current process.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
+use std::ops::{Deref, DerefMut};
+use std::sync::Arc;
 
 use sha2::{Digest as _, Sha256};
 
+use super::Happening;
 use super::clock::WallClock;
 use super::disk::SimDisk;
-use super::links::Link;
+use super::env::Env;
 use super::network::Place;
 use super::process::{Birth, Process, Shards};
 use crate::api::Mode;
-use crate::causality::NodeId;
+use crate::causality::{Actor, NodeId};
 use crate::cluster::message::Extent;
-use crate::cluster::{self, Settings};
+use crate::cluster::{self, Layout, Settings, View};
 use crate::config::{Config, Durability};
+use crate::hash::BucketId;
 use crate::shard::SyncConfig;
 use crate::sim::faults::Trouble;
 use crate::sim::scenario::options::Options;
 use crate::store::{DiskOp, IoId, LogConfig};
+use crate::time::{Mono, Now};
 
 /// Scrub interval in milliseconds, short enough for several rounds per run.
 const SCRUB_MS: u64 = 5_000;
+/// Delay before a process that stopped itself is restarted.
+const RESTART_US: u64 = 500_000;
+/// The restart delay doubles each time a process runs for less than this.
+const SHORT_LIFE_US: u64 = 5_000_000;
+/// Maximum number of doublings of the restart delay.
+const DOUBLINGS_MAX: u32 = 3;
+
+/// All hosts, indexed by place.
+#[derive(Debug)]
+pub(in crate::sim) struct Hosts {
+    all: Vec<Machine>,
+    /// The host of each node. A clone is not listed.
+    pub(in crate::sim) places: BTreeMap<NodeId, Place>,
+}
 
 /// A host: the state that outlives restarts, and the current process.
 #[derive(Debug)]
@@ -51,9 +70,7 @@ pub(in crate::sim) struct Machine {
     /// Start time of the current process, and the number of consecutive short-lived processes.
     pub(in crate::sim) started: (u64, u32),
     pub(in crate::sim) paused_until_us: u64,
-    /// Open links, by peer.
-    pub(in crate::sim) links: BTreeMap<Place, Link>,
-    pub(in crate::sim) dials: BTreeSet<String>,
+
     pub(in crate::sim) turns: Shards,
     pub(in crate::sim) wakes_at: Option<u64>,
     /// Whether the liveness check keeps the node down.
@@ -64,8 +81,73 @@ pub(in crate::sim) struct Machine {
     pub(in crate::sim) ended: Option<String>,
 }
 
+impl Deref for Hosts {
+    type Target = [Machine];
+
+    fn deref(&self) -> &[Machine] {
+        &self.all
+    }
+}
+
+impl DerefMut for Hosts {
+    fn deref_mut(&mut self) -> &mut [Machine] {
+        &mut self.all
+    }
+}
+
+impl Hosts {
+    pub(super) fn new(options: &Options) -> Self {
+        let all: Vec<_> = (0..options.nodes).map(|place| Machine::new(place, options)).collect();
+        Self { places: all.iter().map(|machine| machine.node).zip(0..).collect(), all }
+    }
+
+    /// Whether incarnation `life` of the process at `place` is running.
+    pub(in crate::sim) fn is_alive(&self, place: Place, life: u64) -> bool {
+        self[place].process.is_some() && self[place].life == life
+    }
+
+    /// The running processes.
+    pub(in crate::sim) fn processes(&self) -> impl Iterator<Item = &Process> {
+        self.iter().filter_map(|machine| machine.process.as_ref())
+    }
+
+    /// Describes the state of every node, for error messages.
+    pub(in crate::sim) fn states(&self) -> String {
+        self.iter().map(Machine::state).collect::<Vec<_>>().join("; ")
+    }
+
+    /// Whether these nodes are members of one cluster that lists all, and reach one another.
+    pub(in crate::sim) fn is_one_cluster(&self, places: &[Place]) -> bool {
+        places.iter().all(|&place| {
+            let Some(view) = self[place].view() else { return false };
+            view.layout.as_ref().is_some_and(|layout| layout.roles.len() >= places.len())
+                && view.actor.is_some()
+                && places.iter().all(|&other| view.reaches(self[other].node))
+        })
+    }
+
+    /// Members of the layout whose hosts have become other nodes.
+    pub(in crate::sim) fn lost_members<'a>(
+        &'a self,
+        layout: &'a Layout,
+    ) -> impl Iterator<Item = NodeId> + 'a {
+        layout.roles.keys().copied().filter(|node| !self.places.contains_key(node))
+    }
+
+    /// Schedules a timer for the next deadline of a process.
+    pub(in crate::sim) fn plan_wake(&mut self, env: &mut Env, place: Place) {
+        let Machine { process, turns, wakes_at, life, .. } = &mut self[place];
+        let Some(deadline) = process.as_ref().and_then(|it| it.deadline(*turns)) else { return };
+        let due_us = deadline.0.max(env.now_us + 1);
+        if wakes_at.is_none_or(|wakes_at| due_us < wakes_at) {
+            *wakes_at = Some(due_us);
+            env.schedule(due_us - env.now_us, Happening::Wake { place, life: *life, due_us });
+        }
+    }
+}
+
 impl Machine {
-    pub(in crate::sim) fn new(place: Place, options: &Options) -> Self {
+    fn new(place: Place, options: &Options) -> Self {
         let digest = Sha256::new()
             .chain_update(options.seed.to_le_bytes())
             .chain_update(b"identity")
@@ -106,8 +188,7 @@ impl Machine {
             own: None,
             started: (0, 0),
             paused_until_us: 0,
-            links: BTreeMap::new(),
-            dials: BTreeSet::new(),
+
             turns: Shards::default(),
             wakes_at: None,
             is_kept_down: false,
@@ -116,9 +197,38 @@ impl Machine {
         }
     }
 
-    /// Describes the node's state, for error messages.
-    pub(in crate::sim) fn state(&self) -> String {
-        let view = self.process.as_ref().and_then(Process::view);
+    pub(in crate::sim) fn view(&self) -> Option<&Arc<View>> {
+        self.process.as_ref()?.view()
+    }
+
+    pub(in crate::sim) fn layout(&self) -> Option<&Arc<Layout>> {
+        self.view()?.layout.as_ref()
+    }
+
+    pub(in crate::sim) fn has_bucket(&self, name: &str) -> bool {
+        self.layout().is_some_and(|layout| layout.buckets.has(BucketId::named(name)))
+    }
+
+    /// The actor under which the node currently mints dots.
+    pub(in crate::sim) fn actor(&self) -> Option<Actor> {
+        self.view()?.actor
+    }
+
+    /// The host's clocks.
+    pub(super) fn now(&self, now_us: u64) -> Now {
+        Now { mono: Mono(now_us), unix_ms: self.clock.unix_ms(now_us) }
+    }
+
+    /// The supervisor's back-off before it restarts a process that stopped itself.
+    pub(super) fn restart_us(&mut self, now_us: u64) -> u64 {
+        let (started_us, short_lives) = &mut self.started;
+        let is_short = now_us - *started_us < SHORT_LIFE_US;
+        *short_lives = if is_short { (*short_lives + 1).min(DOUBLINGS_MAX) } else { 0 };
+        RESTART_US << *short_lives
+    }
+
+    fn state(&self) -> String {
+        let view = self.view();
         let seen = view.map_or_else(String::new, |view| {
             let reached = view.members.values().filter(|member| member.reachable).count();
             format!("{:?}, reaches {reached} of {}", view.phase, view.members.len())

@@ -4,20 +4,22 @@
 //! connection is answered with a reset, as a kernel does, and a frame that does not parse closes
 //! the link on both sides.
 
+use std::collections::{BTreeMap, BTreeSet};
+
 use bytes::{Bytes, BytesMut};
 use rand::RngExt as _;
 
+use super::env::Env;
+use super::host::Hosts;
 use super::network::{Copies, Place};
-use super::peer_auth;
 use super::process::{Process, place_of};
 use super::rng::Family;
-use super::{Happening, World};
+use super::{Happening, World, peer_auth};
 use crate::causality::NodeId;
 use crate::cluster::message::CODE_STARTING;
 use crate::cluster::{self, Hello, Secret};
-use crate::sim::trace::Lane;
-use crate::sim::trace::payload;
 use crate::sim::trace::payload::{Facts, Said};
+use crate::sim::trace::{Lane, payload};
 use crate::wire::peer::{self, Frame};
 
 /// Interval between connection attempts.
@@ -26,6 +28,15 @@ const REDIAL_US: u64 = 100_000;
 /// Random-stream keys for the cluster secret and for handshake nonces.
 const SECRET: u64 = 0x5ec2_e700_0000_0000;
 const NONCE: u64 = 0x0a0c_e000_0000_0000;
+
+/// The peer connections of all hosts, indexed by place.
+#[derive(Debug)]
+pub(in crate::sim) struct Links {
+    /// The open links, by peer.
+    open: Vec<BTreeMap<Place, Link>>,
+    /// The addresses that the process keeps dialling.
+    dials: Vec<BTreeSet<String>>,
+}
 
 /// One end of a link.
 #[derive(Clone, Copy, Debug)]
@@ -59,17 +70,53 @@ pub(in crate::sim) enum Step {
     Done(Bytes),
 }
 
-impl World {
+impl Links {
+    pub(super) fn new(hosts: usize) -> Self {
+        Self { open: vec![BTreeMap::new(); hosts], dials: vec![BTreeSet::new(); hosts] }
+    }
+
+    pub(super) fn get(&self, place: Place, peer: Place) -> Option<&Link> {
+        self.open[place].get(&peer)
+    }
+
+    /// Replaces the addresses that a process dials, and dials the new ones.
+    pub(super) fn set_dials(
+        &mut self,
+        env: &mut Env,
+        (place, life): (Place, u64),
+        addrs: BTreeSet<String>,
+    ) {
+        for addr in addrs.difference(&self.dials[place]).cloned() {
+            env.schedule(1, Happening::Dial { place, life, addr });
+        }
+        self.dials[place] = addrs;
+    }
+
+    /// Resets the links of a process that has ended.
+    pub(super) fn close_all(&mut self, env: &mut Env, (place, life): (Place, u64)) {
+        self.dials[place].clear();
+        for (peer, link) in std::mem::take(&mut self.open[place]) {
+            reset(env, peer, link.life, place, life);
+        }
+    }
+
     /// Sends a frame to a node, if there is a link.
-    pub(in crate::sim) fn send(&mut self, place: Place, to: NodeId, mut bytes: Bytes) {
-        let Some((to, link)) = self.linked(place, to) else { return };
-        self.tally.messages += 1;
-        self.tally.bytes += bytes.len() as u64;
-        let lives = (self.machines[place].life, link.life);
-        let opens_us = link.whole_us.saturating_sub(self.now_us);
-        let copies = self.pass(place, to, bytes.len());
-        let cut = !self.network.passes(place, to);
-        self.keep(Lane::Node(place), "send", || payload::sent(&bytes, to, copies.len(), cut));
+    pub(super) fn send(
+        &self,
+        env: &mut Env,
+        hosts: &Hosts,
+        place: Place,
+        to: NodeId,
+        mut bytes: Bytes,
+    ) {
+        let Some((to, link)) = self.linked(hosts, place, to) else { return };
+        env.tally.messages += 1;
+        env.tally.bytes += bytes.len() as u64;
+        let lives = (hosts[place].life, link.life);
+        let opens_us = link.whole_us.saturating_sub(env.now_us);
+        let copies = pass(env, place, to, bytes.len());
+        let cut = !env.network.passes(place, to);
+        env.keep(Lane::Node(place), "send", || payload::sent(&bytes, to, copies.len(), cut));
         for (left, copy) in (0..copies.len()).rev().zip(copies.iter()) {
             // The last copy takes the original buffer.
             let mut bytes = if left == 0 { std::mem::take(&mut bytes) } else { bytes.clone() };
@@ -84,86 +131,102 @@ impl World {
                 bytes = damaged.freeze();
             }
             let delay_us = copy.delay_us.max(opens_us);
-            self.schedule(delay_us, Happening::Frame { place: to, from: place, lives, bytes });
+            env.schedule(delay_us, Happening::Frame { place: to, from: place, lives, bytes });
         }
     }
 
     /// Finds the link from `place` to a node. With a cloned directory, two hosts have the same node
     /// id.
-    fn linked(&self, place: Place, node: NodeId) -> Option<(Place, Link)> {
-        let links = &self.machines[place].links;
-        let usual = self.places.get(&node).and_then(|to| links.get_key_value(to));
-        let is_node = |to: &Place| self.machines[*to].node == node;
+    fn linked(&self, hosts: &Hosts, place: Place, node: NodeId) -> Option<(Place, Link)> {
+        let links = &self.open[place];
+        let usual = hosts.places.get(&node).and_then(|to| links.get_key_value(to));
+        let is_node = |to: &Place| hosts[*to].node == node;
         let found = usual.filter(|(to, _)| is_node(to));
         found.or_else(|| links.iter().find(|(to, _)| is_node(to))).map(|(to, link)| (*to, *link))
     }
 
-    /// Decides the delay, loss and duplication of a message of this size.
-    fn pass(&mut self, from: Place, to: Place, bytes: usize) -> Copies {
-        let what = ((to as u64) << 32) | bytes as u64;
-        let mut chance = self.chance.at(Family::Network, from, self.now_us, what);
-        self.network.send(from, to, bytes, self.now_us, &mut chance)
+    /// Dials an address and schedules the next attempt.
+    pub(super) fn on_dial(
+        &self,
+        env: &mut Env,
+        hosts: &Hosts,
+        (place, life): (Place, u64),
+        addr: String,
+    ) {
+        if !hosts.is_alive(place, life) || !self.dials[place].contains(&addr) {
+            return;
+        }
+        let mut chance = env.rng_now(Family::Process, place, REDIAL_US);
+        let pause = chance.random_range(REDIAL_US / 2..REDIAL_US * 2);
+        let hello = self.hello_to(hosts, place, &addr);
+        env.schedule(pause, Happening::Dial { place, life, addr });
+        if let Some((to, hello)) = hello {
+            greet(env, (place, life), None, to, hello);
+        }
     }
 
+    /// The first handshake message for an address, if a host is there and there is no link yet.
+    fn hello_to(&self, hosts: &Hosts, place: Place, addr: &str) -> Option<(Place, Step)> {
+        let to = place_of(addr).filter(|&to| to < hosts.len())?;
+        if self.open[place].contains_key(&to) {
+            return None;
+        }
+        let bytes = hosts[place].process.as_ref()?.greeting()?;
+        Some((to, Step::Hello(addr.to_owned(), bytes)))
+    }
+}
+
+/// What a process hears of its links.
+impl World {
     /// Delivers a frame, which is addressed from one process incarnation to another. A frame for an
     /// earlier incarnation is dropped. Otherwise, without a remembered request id, a coordinator
     /// could apply a write that it refused before it crashed.
-    pub(in crate::sim) fn on_frame(
+    pub(super) fn on_frame(
         &mut self,
         place: Place,
         from: Place,
         (from_life, to_life): (u64, u64),
         bytes: Bytes,
     ) {
-        let life = self.machines[place].life;
-        let is_linked = self.machines[place].links.contains_key(&from);
-        if !self.is_alive(place, to_life) || !is_linked {
+        let life = self.hosts[place].life;
+        let is_linked = self.links.open[place].contains_key(&from);
+        if !self.hosts.is_alive(place, to_life) || !is_linked {
             let facts = Facts::Arrived { from, heard: false };
-            self.keep(Lane::Node(place), "unheard", || Said { facts, ..Said::default() });
+            self.env.keep(Lane::Node(place), "unheard", || Said { facts, ..Said::default() });
             // Reset the connection, as a kernel does for data on an unknown connection.
-            return self.reset(from, from_life, place, to_life);
+            return reset(&mut self.env, from, from_life, place, to_life);
         }
-        self.note(place, "frame", &bytes);
+        self.env.note(place, "frame", &bytes);
         let facts = Facts::Arrived { from, heard: true };
-        self.trace.explain(|| Said { facts, ..Said::default() });
-        let node = self.machines[from].node;
+        self.env.trace.explain(|| Said { facts, ..Said::default() });
+        let node = self.hosts[from].node;
         let mut understood = true;
         self.with(place, |process, now, out| understood = process.on_frame(now, node, bytes, out));
         if !understood {
             self.unlink(place, from);
-            self.reset(from, from_life, place, life);
-        }
-    }
-
-    /// Sends `place` a reset for its link to `from`; the network may lose it.
-    pub(in crate::sim) fn reset(&mut self, place: Place, life: u64, from: Place, from_life: u64) {
-        if let Some(copy) = self.pass(from, place, 0).first() {
-            let sent_us = self.now_us;
-            let reset = Happening::Reset { place, life, from, from_life, sent_us };
-            self.schedule(copy.delay_us, reset);
+            reset(&mut self.env, from, from_life, place, life);
         }
     }
 
     /// A node closes its end of a link.
-    pub(in crate::sim) fn close_link(&mut self, place: Place, node: NodeId) {
-        if let Some((peer, link)) = self.linked(place, node) {
-            let life = self.machines[place].life;
+    pub(super) fn close_link(&mut self, place: Place, node: NodeId) {
+        if let Some((peer, link)) = self.links.linked(&self.hosts, place, node) {
+            let life = self.hosts[place].life;
             self.unlink(place, peer);
-            self.reset(peer, link.life, place, life);
+            reset(&mut self.env, peer, link.life, place, life);
         }
     }
 
     pub(in crate::sim) fn unlink(&mut self, place: Place, from: Place) {
-        if self.machines[place].links.remove(&from).is_some() {
-            let node = self.machines[from].node;
-            self.note(place, "link down", &from.to_le_bytes());
-            let input = cluster::Input::LinkDown { node };
-            self.with(place, |process, now, out| process.on_control(now, input, out));
+        if self.links.open[place].remove(&from).is_some() {
+            let node = self.hosts[from].node;
+            self.env.note(place, "link down", &from.to_le_bytes());
+            self.control(place, cluster::Input::LinkDown { node });
         }
     }
 
     fn link(&mut self, place: Place, to: Place, link: Link, hello: Hello, dialed: Option<String>) {
-        let known = self.machines[place].links.get(&to);
+        let known = self.links.open[place].get(&to);
         if known.is_some_and(|known| known.life >= link.life) {
             return;
         }
@@ -171,63 +234,22 @@ impl World {
             self.unlink(place, to);
         }
         // Keep one link per node id, to the host that started last.
-        let is_same = |at: Place| at != to && self.machines[at].node == hello.node;
-        let mut links = self.machines[place].links.iter();
+        let is_same = |at: Place| at != to && self.hosts[at].node == hello.node;
+        let mut links = self.links.open[place].iter();
         if let Some((at, rival)) = links.find(|(at, _)| is_same(**at)).map(|(at, it)| (*at, *it)) {
             if rival.generation > link.generation {
                 return;
             }
-            let life = self.machines[place].life;
+            let life = self.hosts[place].life;
             self.unlink(place, at);
-            self.reset(at, rival.life, place, life);
+            reset(&mut self.env, at, rival.life, place, life);
         }
-        self.machines[place].links.insert(to, link);
-        self.note(place, "link up", &to.to_le_bytes());
-        let input = cluster::Input::LinkUp { hello, dialed };
-        self.with(place, |process, now, out| process.on_control(now, input, out));
+        self.links.open[place].insert(to, link);
+        self.env.note(place, "link up", &to.to_le_bytes());
+        self.control(place, cluster::Input::LinkUp { hello, dialed });
     }
 
-    /// Dials an address and schedules the next attempt.
-    pub(in crate::sim) fn on_dial(&mut self, place: Place, life: u64, addr: String) {
-        if !self.is_alive(place, life) || !self.machines[place].dials.contains(&addr) {
-            return;
-        }
-        let mut chance = self.chance.at(Family::Process, place, self.now_us, REDIAL_US);
-        let pause = chance.random_range(REDIAL_US / 2..REDIAL_US * 2);
-        let hello = self.hello_to(place, &addr);
-        self.schedule(pause, Happening::Dial { place, life, addr });
-        if let Some((to, hello)) = hello {
-            self.greet(place, None, to, hello);
-        }
-    }
-
-    /// The first handshake message for an address, if a host is there and there is no link yet.
-    fn hello_to(&self, place: Place, addr: &str) -> Option<(Place, Step)> {
-        let to = place_of(addr).filter(|&to| to < self.machines.len())?;
-        if self.machines[place].links.contains_key(&to) {
-            return None;
-        }
-        let bytes = self.machines[place].process.as_ref()?.greeting()?;
-        Some((to, Step::Hello(addr.to_owned(), bytes)))
-    }
-
-    /// Sends a handshake message. Returns its arrival time, or the current time if it is lost.
-    fn greet(&mut self, from: Place, life: Option<u64>, place: Place, step: Step) -> u64 {
-        let delay_us = if from == place {
-            Some(1)
-        } else {
-            let copies = self.pass(from, place, 100);
-            copies.first().map(|copy| copy.delay_us)
-        };
-        let from_life = self.machines[from].life;
-        if let Some(delay_us) = delay_us {
-            let step = Box::new(step);
-            self.schedule(delay_us, Happening::Greeting { place, life, from, from_life, step });
-        }
-        self.now_us + delay_us.unwrap_or(0)
-    }
-
-    pub(in crate::sim) fn on_greeting(
+    pub(super) fn on_greeting(
         &mut self,
         place: Place,
         life: Option<u64>,
@@ -235,59 +257,50 @@ impl World {
         from_life: u64,
         step: Step,
     ) {
-        let is_current = life.is_none_or(|life| life == self.machines[place].life);
-        if self.machines[place].process.is_none() {
+        let own = (place, self.hosts[place].life);
+        if self.hosts[place].process.is_none() {
             if let Step::Hello(addr, _) = step {
                 let reason = String::from("connection refused");
-                let input = cluster::Input::DialFailed { addr, reason };
-                self.with(from, |process, now, out| process.on_control(now, input, out));
+                self.control(from, cluster::Input::DialFailed { addr, reason });
             }
             return;
         }
-        if !is_current {
+        if life.is_some_and(|life| life != own.1) {
             return;
         }
         match step {
             Step::Hello(addr, bytes) => {
                 let Some(hello) = hello_of(&bytes) else { return };
-                let mine = self.machines[place].process.as_ref().and_then(Process::greeting);
+                let mine = self.hosts[place].process.as_ref().and_then(Process::greeting);
                 if let Some(mine) = mine.as_ref().and_then(hello_of) {
-                    self.prove(place, from, &hello, &mine);
+                    prove(&self.env, place, from, &hello, &mine);
                 }
                 let answer = self.admit(place, &hello, None);
                 let answer = answer.and_then(|()| mine.ok_or_else(starting));
-                self.greet(place, Some(from_life), from, Step::Back(addr, answer));
+                greet(&mut self.env, own, Some(from_life), from, Step::Back(addr, answer));
             }
             Step::Back(addr, Err(refusal)) => {
-                let input = cluster::Input::Refused { dialed: Some(addr), refusal };
-                self.with(place, |process, now, out| process.on_control(now, input, out));
+                self.control(place, cluster::Input::Refused { dialed: Some(addr), refusal });
             }
             Step::Back(addr, Ok(bytes)) => {
                 let Some(hello) = hello_of(&bytes) else { return };
                 if self.admit(place, &hello, Some(addr.clone())).is_ok() {
-                    let mine = self.machines[place].process.as_ref().and_then(Process::greeting);
+                    let mine = self.hosts[place].process.as_ref().and_then(Process::greeting);
                     let Some(mine) = mine else { return };
-                    let whole_us = self.greet(place, Some(from_life), from, Step::Done(mine));
+                    let whole_us =
+                        greet(&mut self.env, own, Some(from_life), from, Step::Done(mine));
                     let (life, generation) = (from_life, hello.generation);
-                    let link = Link { life, generation, since_us: self.now_us, whole_us };
+                    let link = Link { life, generation, since_us: self.env.now_us, whole_us };
                     self.link(place, from, link, hello, Some(addr));
                 }
             }
             Step::Done(bytes) => {
                 let Some(hello) = hello_of(&bytes) else { return };
-                let (life, generation, now_us) = (from_life, hello.generation, self.now_us);
+                let (life, generation, now_us) = (from_life, hello.generation, self.env.now_us);
                 let link = Link { life, generation, since_us: now_us, whole_us: now_us };
                 self.link(place, from, link, hello, None);
             }
         }
-    }
-
-    /// Both ends prove that they hold the cluster secret.
-    fn prove(&self, place: Place, from: Place, dialler: &Hello, answerer: &Hello) {
-        let secret = Secret::new(self.chance.at(Family::Process, 0, 0, SECRET).random());
-        let what = NONCE ^ from as u64;
-        let mut chance = self.chance.at(Family::Process, place, self.now_us, what);
-        peer_auth::pass(&secret, dialler, answerer, &mut chance);
     }
 
     fn admit(
@@ -302,6 +315,52 @@ impl World {
         });
         admitted
     }
+}
+
+/// Decides the delay, loss and duplication of a message of this size.
+fn pass(env: &mut Env, from: Place, to: Place, bytes: usize) -> Copies {
+    let what = ((to as u64) << 32) | bytes as u64;
+    let mut chance = env.rng_now(Family::Network, from, what);
+    env.network.send(from, to, bytes, env.now_us, &mut chance)
+}
+
+/// Sends `place` a reset for its link to `from`; the network may lose it.
+fn reset(env: &mut Env, place: Place, life: u64, from: Place, from_life: u64) {
+    if let Some(copy) = pass(env, from, place, 0).first() {
+        let sent_us = env.now_us;
+        let reset = Happening::Reset { place, life, from, from_life, sent_us };
+        env.schedule(copy.delay_us, reset);
+    }
+}
+
+/// Sends a handshake message. Returns its arrival time, or the current time if it is lost.
+fn greet(
+    env: &mut Env,
+    (from, from_life): (Place, u64),
+    life: Option<u64>,
+    place: Place,
+    step: Step,
+) -> u64 {
+    let delay_us = if from == place {
+        Some(1)
+    } else {
+        let copies = pass(env, from, place, 100);
+        copies.first().map(|copy| copy.delay_us)
+    };
+
+    if let Some(delay_us) = delay_us {
+        let step = Box::new(step);
+        env.schedule(delay_us, Happening::Greeting { place, life, from, from_life, step });
+    }
+    env.now_us + delay_us.unwrap_or(0)
+}
+
+/// Both ends prove that they hold the cluster secret.
+fn prove(env: &Env, place: Place, from: Place, dialler: &Hello, answerer: &Hello) {
+    let secret = Secret::new(env.rng.at(Family::Process, 0, 0, SECRET).random());
+    let what = NONCE ^ from as u64;
+    let mut chance = env.rng_now(Family::Process, place, what);
+    peer_auth::pass(&secret, dialler, answerer, &mut chance);
 }
 
 fn hello_of(bytes: &Bytes) -> Option<Hello> {
@@ -333,7 +392,7 @@ mod tests {
             (options.network.delay_min_us, options.network.delay_max_us) = (100, 100_000);
             let mut world = World::new(Scenario::of("slow ways", options), true);
             world.run_until(10_000_000);
-            let downs = world.trace.events().iter().filter(|event| event.kind == "link down");
+            let downs = world.env.trace.events().iter().filter(|event| event.kind == "link down");
             assert_eq!(downs.count(), 0, "seed {seed}");
         }
     }

@@ -16,8 +16,7 @@ pub(in crate::sim) struct SimRng {
     keys: [u64; 5],
     /// The stream for the random workload.
     pub(in crate::sim) client: Xoshiro256PlusPlus,
-    /// The stream for the fault schedule.
-    pub(in crate::sim) fault: Xoshiro256PlusPlus,
+
     /// The stream from which the final checks pick nodes.
     pub(in crate::sim) judge: Xoshiro256PlusPlus,
 }
@@ -49,15 +48,14 @@ impl SimRng {
             seed,
             keys: [key("network"), key("disk"), key("process"), key("wire"), key("damage")],
             client: stream("client"),
-            fault: stream("fault"),
+
             judge: stream("judge"),
         }
     }
 
-    /// Switches `fault` to the stream of this fault kind, so that disabling one kind does not
-    /// change the others.
-    pub(in crate::sim) fn draw_faults_of(&mut self, kind: &str) {
-        self.fault = Xoshiro256PlusPlus::from_seed(digest(self.seed, kind));
+    /// The stream of one kind of fault, so that disabling one kind does not change the others.
+    pub(in crate::sim) fn stream(&self, kind: &str) -> Xoshiro256PlusPlus {
+        Xoshiro256PlusPlus::from_seed(digest(self.seed, kind))
     }
 
     /// A generator keyed by domain, node or client index, time, and the discriminator `what`.

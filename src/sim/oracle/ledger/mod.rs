@@ -530,6 +530,7 @@ mod tests {
     use super::*;
     use crate::api::Cause;
     use crate::causality::{Actor, Dots, Entry, Object};
+    use crate::sim::clients::Clients;
     use crate::sim::scenario::Scenario;
     use crate::sim::scenario::options::Options;
     use crate::sim::world::World;
@@ -565,27 +566,28 @@ mod tests {
         let options = Options { segment_bytes: 16 * 1024, ..Options::calm(3) };
         let mut world = World::new(Scenario::of("ends", options), false);
         world.run_until(4_000_000);
-        world.begin_work();
+        world.with_clients(Clients::start);
         let is_in_use = |shelf: &Shelf| !shelf.segment.is_cold() && !shelf.records.is_empty();
-        while world.ledger.shelves_of(0).filter(|(_, shelf)| is_in_use(shelf)).count() < 2 {
-            assert!(world.now_us < 60_000_000, "clients write enough for two segments");
-            world.run_until(world.now_us + 100_000);
+        while world.truth.ledger.shelves_of(0).filter(|(_, shelf)| is_in_use(shelf)).count() < 2 {
+            assert!(world.env.now_us < 60_000_000, "clients write enough for two segments");
+            world.run_until(world.env.now_us + 100_000);
         }
-        let (file, first) = world.ledger.shelves_of(0).find(|(_, shelf)| is_in_use(shelf)).unwrap();
+        let (file, first) =
+            world.truth.ledger.shelves_of(0).find(|(_, shelf)| is_in_use(shelf)).unwrap();
         let end = first.records.iter().next_back().unwrap();
         assert!(matches!(end.contents, InspectedKind::Commit));
         let (offset, held) = (end.offset, first.records.len() - 1);
-        let machine = &mut world.machines[0];
+        let machine = &mut world.hosts[0];
         machine.disk.rot(file, offset, 3);
-        world.ledger.read_anew(0, machine.node, &machine.disk);
-        assert_eq!(world.ledger.shelves[&(0, file)].records.len(), held);
+        world.truth.ledger.read_anew(0, machine.node, &machine.disk);
+        assert_eq!(world.truth.ledger.shelves[&(0, file)].records.len(), held);
     }
 
     /// Three fault-free nodes after five seconds of load.
     fn worked() -> World {
         let mut world = World::new(Scenario::of("work", Options::calm(3)), false);
         world.run_until(4_000_000);
-        world.begin_work();
+        world.with_clients(Clients::start);
         world.run_until(9_000_000);
         world
     }
@@ -594,7 +596,7 @@ mod tests {
     /// it rots, recovery treats all of them as a torn tail (random seed 1397).
     #[test]
     fn a_proof_that_rots_with_its_groups_proves_nothing() {
-        let ledger = worked().ledger;
+        let ledger = worked().truth.ledger;
         let (file, shelf) = ledger.newest_of(0).unwrap();
         let groups: BTreeSet<u64> = shelf.records.iter().map(|record| record.group).collect();
         let first = *groups.iter().rev().nth(8).unwrap();
@@ -610,13 +612,13 @@ mod tests {
     #[test]
     fn rot_spares_the_record_before_the_hole_of_a_torn_group() {
         let mut world = worked();
-        let (file, offset, length) = world.ledger.all_last(0)[0];
+        let (file, offset, length) = world.truth.ledger.all_last(0)[0];
         let before = offset - 1..offset;
-        assert!(world.ledger.torn_by(0, file, &before).is_some());
-        let machine = &mut world.machines[0];
+        assert!(world.truth.ledger.torn_by(0, file, &before).is_some());
+        let machine = &mut world.hosts[0];
         machine.disk.blank(file, &(offset..offset + length));
-        world.ledger.read_anew(0, machine.node, &machine.disk);
-        assert_eq!(world.ledger.torn_by(0, file, &before), None);
+        world.truth.ledger.read_anew(0, machine.node, &machine.disk);
+        assert_eq!(world.truth.ledger.torn_by(0, file, &before), None);
     }
 
     /// Only the newest record of a key counts. If it carries the only copy of an older value,
@@ -629,23 +631,24 @@ mod tests {
         // hold that value too.
         let (file, offset, bytes) = loop {
             let found =
-                world.ledger.all_newest(0).into_iter().find_map(|(file, offset, length)| {
-                    let touched = world.ledger.touched(0, file, offset..offset + length).unwrap();
+                world.truth.ledger.all_newest(0).into_iter().find_map(|(file, offset, length)| {
+                    let touched =
+                        world.truth.ledger.touched(0, file, offset..offset + length).unwrap();
                     let InspectedKind::Key(record) = &touched[0].contents else { return None };
                     record.object.dots().find(|dot| !record.dots.contains(dot))?;
-                    let stable = world.machines[0].disk.stable(file)?;
+                    let stable = world.hosts[0].disk.stable(file)?;
                     let bytes = stable.get(range(offset)..range(offset + length))?;
-                    let events = world.ledger.events_of(0, 3, (file, offset), bytes)?;
+                    let events = world.truth.ledger.events_of(0, 3, (file, offset), bytes)?;
                     (!events.is_empty()).then(|| (file, offset, bytes.to_vec()))
                 });
             match found {
                 Some(found) => break found,
-                None => world.run_until(world.now_us + 10_000),
+                None => world.run_until(world.env.now_us + 10_000),
             }
-            assert!(world.now_us < 60_000_000, "clients write beside one another");
+            assert!(world.env.now_us < 60_000_000, "clients write beside one another");
         };
         let bytes = &bytes[..];
-        let mut ledger = world.ledger;
+        let mut ledger = world.truth.ledger;
         ledger.shelves.retain(|(place, _), _| *place == 0);
         assert_eq!(ledger.events_of(0, 3, (file, offset), bytes), None);
     }
@@ -672,15 +675,15 @@ mod tests {
                 .map(|((newer, _), _)| (file, newer.offset, newer.length))
         };
         let (file, offset, length) = loop {
-            if let Some(found) = replacement(&world.ledger) {
+            if let Some(found) = replacement(&world.truth.ledger) {
                 break found;
             }
-            assert!(world.now_us < 60_000_000, "clients replace values");
-            world.run_until(world.now_us + 100_000);
+            assert!(world.env.now_us < 60_000_000, "clients replace values");
+            world.run_until(world.env.now_us + 100_000);
         };
-        let mut ledger = world.ledger;
+        let mut ledger = world.truth.ledger;
         let range = |at: u64| usize::try_from(at).unwrap();
-        let stable = world.machines[0].disk.stable(file).unwrap();
+        let stable = world.hosts[0].disk.stable(file).unwrap();
         let bytes = &stable[range(offset)..range(offset + length)];
         ledger.on_write(0, file, &(offset..offset + length));
         assert!(ledger.events_of(0, 3, (file, offset), bytes).is_some());

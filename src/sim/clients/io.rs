@@ -1,0 +1,133 @@
+//! The context that clients borrow, and their connections to the nodes.
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+
+use crate::api::RequestId;
+use crate::hash::Key;
+use crate::sim::application::{Answer, Driver};
+use crate::sim::oracle::GroundTruth;
+use crate::sim::resp::Inbox;
+use crate::sim::world::Happening;
+use crate::sim::world::clock::UNIX_MS_START;
+use crate::sim::world::env::Env;
+use crate::sim::world::host::Hosts;
+use crate::sim::world::network::Place;
+
+pub(in crate::sim) struct Io<'a> {
+    pub(in crate::sim) env: &'a mut Env,
+    /// Clients only read the hosts, except that [`Io::hang_up`] closes a connection.
+    pub(in crate::sim) hosts: &'a mut Hosts,
+    /// The connection of each client.
+    pub(in crate::sim) connections: &'a mut [Connection],
+    pub(in crate::sim) truth: &'a mut GroundTruth,
+    pub(in crate::sim) driver: &'a mut Option<Driver>,
+}
+
+#[derive(Debug, Default)]
+pub(in crate::sim) struct Connection {
+    /// The connected node and the incarnation of its process.
+    pub(in crate::sim) peer: Option<(Place, u64)>,
+    /// Connection number; data in flight on an earlier connection is dropped.
+    pub(in crate::sim) session: u64,
+    /// The node's wall clock when it sent the last reply, in milliseconds since the Unix epoch.
+    pub(in crate::sim) told_ms: u64,
+    /// The value of the last plain read of each key on this connection.
+    pub(super) shown: BTreeMap<Key, Bytes>,
+    /// The RESP replies that have arrived, for a client that uses [`Io::send_resp`].
+    pub(in crate::sim) inbox: Option<Inbox>,
+}
+
+impl Io<'_> {
+    /// The node to which a client is connected.
+    pub(in crate::sim) fn node(&self, client: usize) -> Option<Place> {
+        let (place, life) = self.connections[client].peer?;
+        self.hosts.is_alive(place, life).then_some(place)
+    }
+
+    pub(in crate::sim) fn is_connected(&self, client: usize) -> bool {
+        self.node(client).is_some()
+    }
+
+    /// Connects a client to `via` unless it already is. Returns `false` if the node is not serving.
+    pub(in crate::sim) fn connect(&mut self, client: usize, via: Option<Place>) -> bool {
+        let connected = self.node(client);
+        let place = via.or(connected).unwrap_or_default();
+        if connected != Some(place) {
+            self.hang_up(client);
+            self.connections[client].shown.clear();
+            let machine = &self.hosts[place];
+            self.connections[client].peer = machine.view().map(|_| (place, machine.life));
+        }
+        self.is_connected(client)
+    }
+
+    /// Connects a client to the node after `place`.
+    pub(in crate::sim) fn connect_after(&mut self, client: usize, place: Place) -> bool {
+        self.connect(client, Some((place + 1) % self.hosts.len()))
+    }
+
+    /// Moves `place` on until a node accepts the connection, using up one attempt for each node.
+    pub(in crate::sim) fn connect_for_retry(
+        &mut self,
+        client: usize,
+        left: &mut u8,
+        place: &mut Place,
+    ) -> bool {
+        while *left > 0 {
+            (*left, *place) = (*left - 1, (*place + 1) % self.hosts.len());
+            if self.connect(client, Some(*place)) {
+                return true;
+            }
+        }
+        false
+    }
+
+    pub(in crate::sim) fn hang_up(&mut self, client: usize) {
+        self.connections[client].session += 1;
+        if let Some((place, _)) = self.connections[client].peer.take()
+            && let Some(process) = &mut self.hosts[place].process
+        {
+            self.env.tally.events += 1;
+            process.on_hangup(client);
+            self.hosts.plan_wake(self.env, place);
+        }
+    }
+
+    /// Sends bytes on a client's connection, which must be open.
+    pub(in crate::sim) fn send(&mut self, client: usize, bytes: Bytes) {
+        let Connection { peer, session, .. } = self.connections[client];
+        let (place, life) = peer.expect("a client connects first");
+        let arrival = Happening::ToNode { place, life, client, session, bytes };
+        self.env.schedule(self.env.wire_us(client), arrival);
+    }
+
+    pub(in crate::sim) fn note_time(&mut self) {
+        self.truth.note_time(self.hosts, self.env.now_us);
+    }
+
+    /// The request id of a client's next write, if retries are enabled.
+    pub(in crate::sim) fn id_of_write(&self, client: usize) -> Option<RequestId> {
+        let is_once = self.env.options.tries < 2 || self.is_driven(client);
+        (!is_once).then(|| self.new_request_id(client))
+    }
+
+    /// An id for the next write of a client.
+    pub(super) fn new_request_id(&self, client: usize) -> RequestId {
+        let number = u128::from(self.truth.writes) << 8 | client as u128;
+        RequestId::of_time(UNIX_MS_START + self.env.now_us / 1_000, number)
+    }
+
+    /// Whether an application drives this client.
+    pub(super) fn is_driven(&self, client: usize) -> bool {
+        self.driver.is_some() && client < self.env.options.clients
+    }
+
+    /// Passes a client's reply to the application.
+    pub(in crate::sim) fn tell_driver(&mut self, client: usize, answer: impl FnOnce() -> Answer) {
+        if let Some(driver) = self.driver.as_mut().filter(|_| client < self.env.options.clients) {
+            driver.0.answered(client, answer());
+        }
+    }
+}

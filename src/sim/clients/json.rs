@@ -1,0 +1,670 @@
+//! The newline-JSON client. It has one request in flight, and remembers its reads.
+//!
+//! Every request is an [`Operation`], either scripted by the scenario or generated at random. Each
+//! write of a key has a unique value, so the simulator can tell which write a node assigned a dot
+//! to and which write a read returned.
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+
+use bytes::Bytes;
+use rand::RngExt as _;
+use serde::Deserialize;
+
+use super::contexts::Claimed;
+use super::expiry::{expire, ttl};
+use super::io::Io;
+use super::retries::{Late, Tries, asks_for_previous, check_doubles};
+use super::scans::{Look, Replica};
+use super::sessions::Carried;
+use crate::api::Level;
+use crate::hash::{Key, PartitionId};
+use crate::sim::application;
+use crate::sim::faults::ClientFault;
+use crate::sim::oracle::{
+    Acks, Claim, Fate, Reader, Seen, WriteId, durable_output, liveness, quorums,
+};
+use crate::sim::ordered::OrderedClient;
+use crate::sim::scenario::{Answered, Operation, Request};
+use crate::sim::search::{Found, Searcher};
+use crate::sim::trace::{Lane, payload};
+use crate::sim::world::Happening;
+use crate::sim::world::env::Env;
+
+/// Client timeout, after which the outcome counts as unknown.
+pub(in crate::sim) const PATIENCE_US: u64 = 6_000_000;
+
+/// The invariant that is reported when a reply differs from a step's `expect`.
+pub(in crate::sim) const SCENARIO: &str = "the scenario expects";
+
+/// A request that is ready to be sent: its bookkeeping and its JSON line.
+pub(in crate::sim) type Prepared = (Kind, String);
+/// The expected reply, and the invariant to report if it differs.
+pub(in crate::sim) type Expected = (Answered, &'static str);
+
+/// One client.
+#[derive(Debug, Default)]
+pub(in crate::sim) struct Client {
+    /// The number of its connection.
+    pub(in crate::sim) index: usize,
+    pending: Option<Pending>,
+    /// Operations queued behind the pending one.
+    waiting: VecDeque<Operation>,
+    operations: u64,
+    pub(in crate::sim) memory: BTreeMap<Key, Memory>,
+    /// The key whose context token the client just received; cleared by its next operation.
+    pub(in crate::sim) learned: Option<Key>,
+    /// A fault to inject into the next request.
+    pub(in crate::sim) next_is_half: Option<ClientFault>,
+    /// Whether the client is still generating random operations.
+    pub(in crate::sim) draws: bool,
+    /// The write that is being retried.
+    tries: Option<Tries>,
+    pub(in crate::sim) carried: Carried,
+    pub(in crate::sim) ordered: OrderedClient,
+    /// Set if this is the client that searches.
+    pub(in crate::sim) searcher: Option<Searcher>,
+    /// The reply to its last search, if that succeeded.
+    pub(in crate::sim) last_search: Option<Found>,
+}
+
+/// A client's context token for a key, and the events that it stands for.
+#[derive(Clone, Debug)]
+pub(in crate::sim) struct Memory {
+    pub(in crate::sim) token: String,
+    pub(in crate::sim) seen: Seen,
+}
+
+#[derive(Clone, Debug)]
+struct Pending {
+    number: u64,
+    began_us: u64,
+    /// The lowest ring epoch that any member had then.
+    ring_epoch: u32,
+    kind: Kind,
+    /// Whether only half of the request was sent, in which case it must not be executed.
+    is_half: bool,
+    expect: Option<Expected>,
+}
+
+#[derive(Clone, Debug)]
+pub(in crate::sim) enum Kind {
+    Read {
+        key: Key,
+        siblings: bool,
+        majority: bool,
+    },
+    Write {
+        key: Key,
+        id: WriteId,
+        firm: bool,
+        /// Whether the token is invalid for this key, so that the write must be refused.
+        is_foreign: bool,
+    },
+    Bulk {
+        first: Key,
+        ids: Vec<WriteId>,
+        firm: bool,
+    },
+    /// A SCAN, COUNT or EXPLAIN.
+    Look(Look),
+    /// An OUTCOME query for a write; `fate` is the combined outcome of its attempts.
+    Outcome {
+        late: Late,
+        fate: Fate,
+    },
+    /// A resend of a write after OUTCOME reported that it would never be applied.
+    Late(Late),
+    /// The final read of a key, which the history is checked against.
+    Verdict {
+        key: Key,
+    },
+    /// An operation on keys that a log orders, with its first key.
+    Ordered(Key),
+}
+
+/// The union of the fields of all replies.
+#[derive(Debug, Deserialize)]
+pub(in crate::sim) struct Answer {
+    pub(in crate::sim) ok: bool,
+    #[serde(default)]
+    changed: Option<bool>,
+    #[serde(default)]
+    pub(in crate::sim) value: Option<String>,
+    #[serde(default)]
+    pub(in crate::sim) values: Vec<String>,
+    #[serde(default)]
+    previous: Option<String>,
+    #[serde(default)]
+    context: Option<String>,
+    #[serde(default)]
+    pub(in crate::sim) session: Option<String>,
+    #[serde(default)]
+    outcome: Option<String>,
+    #[serde(default)]
+    pub(in crate::sim) code: Option<String>,
+    #[serde(default)]
+    acks: Option<Acks>,
+    #[serde(default)]
+    pub(in crate::sim) keys: Vec<String>,
+    #[serde(default)]
+    pub(in crate::sim) cursor: Option<String>,
+    #[serde(default)]
+    pub(in crate::sim) count: Option<u64>,
+    #[serde(default)]
+    pub(in crate::sim) replicas: Vec<Replica>,
+}
+
+impl Client {
+    pub(in crate::sim) fn new(index: usize, draws: bool, has_session: bool) -> Self {
+        Self { index, draws, carried: Carried::new(has_session), ..Self::default() }
+    }
+
+    /// Whether the client has no pending or queued operation.
+    pub(in crate::sim) fn is_idle(&self) -> bool {
+        self.pending.is_none() && self.waiting.is_empty()
+    }
+
+    /// Begins an operation, or queues it behind the pending one.
+    pub(in crate::sim) fn submit(&mut self, io: &mut Io<'_>, operation: Operation) {
+        if self.pending.is_some() {
+            self.waiting.push_back(operation);
+        } else {
+            self.begin(io, operation, SCENARIO);
+        }
+    }
+
+    /// Schedules the next operation after a random think time.
+    pub(in crate::sim) fn think(&self, env: &mut Env) {
+        let delay = match self.searcher {
+            Some(searcher) => searcher.pause_us(env),
+            None => env.rng.client.random_range(1..=env.options.pause_us()),
+        };
+        env.schedule(delay, Happening::Client { client: self.index });
+    }
+
+    /// Begins an operation on an idle client. An unexpected reply violates the invariant `promise`.
+    pub(in crate::sim) fn begin(
+        &mut self,
+        io: &mut Io<'_>,
+        operation: Operation,
+        promise: &'static str,
+    ) {
+        if !io.connect(self.index, operation.via) {
+            if let Some(expected) = operation.expect.filter(|e| *e != Answered::Unknown) {
+                let via = operation.via.unwrap_or_default() + 1;
+                let text = format!(
+                    "n{via} is not accepting requests, but the expected reply is {expected}"
+                );
+                let keys = operation.request.keys();
+                let key = keys.first().map_or_else(|| Key::plain(""), |key| (*key).clone());
+                io.truth.history.violate(promise, &key, text);
+            }
+            io.tell_driver(self.index, || application::Answer::Refused(String::from("no_node")));
+            // Skip its write numbers, so that no later write reuses its values.
+            io.truth.writes += operation.request.writes();
+            return self.rest(io);
+        }
+        let Operation { request, level, expect, .. } = operation;
+        let expect = expect.map(|expect| (expect, promise));
+        if io.truth.ordered.is_ordered_request(&request) {
+            let prepared = self.ordered.begin(io, self.index, request, level);
+            return self.ask(io, prepared, expect);
+        }
+        let named = io.id_of_write(self.index).map(|id| (id, request.mark()));
+        let (kind, line) = self.question(io, request, level);
+        let prepared = self.carried.attach(kind, line);
+        if let Some(named) = named.filter(|_| !prepared.0.writes().is_empty()) {
+            self.tries = Some(Tries::new(io, self.index, named, prepared.clone()));
+        }
+        self.ask(io, prepared, expect);
+    }
+
+    /// Builds the bookkeeping and the JSON line of a request.
+    fn question(&mut self, io: &mut Io<'_>, request: Request, level: Level) -> Prepared {
+        let word = level.name();
+        let id = io.id_of_write(self.index);
+        let named = id.map_or_else(String::new, |id| format!(",\"request_id\":\"{id}\""));
+        let firm = level != Level::One;
+        // Otherwise it would go through the log, which the linearizability oracle covers.
+        let previous =
+            |id, context: &str| if firm && context.is_empty() { "" } else { asks_for_previous(id) };
+        match request {
+            Request::Get { key, siblings } => {
+                let fields = format!("\"siblings\":{siblings},\"level\":\"{word}\"");
+                let line = format!("{{\"cmd\":\"GET\",\"key\":{},{fields}}}\n", quoted(&key.bytes));
+                (Kind::Read { key, siblings, majority: firm }, line)
+            }
+            Request::Set { key, value, context, ttl_us } => {
+                // A plain write with a TTL supersedes more than its connection was shown.
+                let Claimed { field, claim, is_foreign } =
+                    self.claim(io, &key, context, ttl_us == 0);
+                let id = io.truth.begin_write(&key, Some(&value), claim);
+                let (name, value) = (quoted(&key.bytes), quoted(&value));
+                let (ttl, shows) = (ttl(ttl_us), previous(id, &field));
+                let fields =
+                    format!("\"value\":{value},\"level\":\"{word}\"{field}{ttl}{shows}{named}");
+                let line = format!("{{\"cmd\":\"SET\",\"key\":{name},{fields}}}\n");
+                (Kind::Write { key, id, firm, is_foreign }, line)
+            }
+            Request::Delete { key, context } => {
+                let Claimed { field, claim, is_foreign } = self.claim(io, &key, context, false);
+                let id = io.truth.begin_write(&key, None, claim);
+                let name = quoted(&key.bytes);
+                let shows = previous(id, &field);
+                let fields = format!("\"level\":\"{word}\"{field}{shows}{named}");
+                let line = format!("{{\"cmd\":\"DELETE\",\"key\":{name},{fields}}}\n");
+                (Kind::Write { key, id, firm, is_foreign }, line)
+            }
+            Request::Expire { key, ttl_us, only_if } => {
+                let (write, fields) = expire(io, self.index, &key, ttl_us, only_if);
+                let name = quoted(&key.bytes);
+                let line = format!("{{\"key\":{name},\"level\":\"{word}\"{fields}}}\n");
+                (Kind::Write { key, id: write, firm, is_foreign: false }, line)
+            }
+            Request::Bulk { items, isolated, ttl_us } => {
+                let require = if isolated { ",\"require\":\"isolated\"" } else { "" };
+                let fields = format!("\"level\":\"{word}\"{require}{}{named}", ttl(ttl_us));
+                let (kind, line) = bulk(io, self.index, &items, ttl_us, &fields, firm);
+                // With a TTL, an item becomes a delete if its coordinator's clock is past the
+                // expiry. It then leaves no value, so only batches without a TTL are checked for
+                // atomicity.
+                if let Kind::Bulk { ids, .. } = &kind
+                    && ttl_us == 0
+                {
+                    io.truth.batches.push(ids.clone());
+                }
+                // Unless isolation is required, a batch is isolated only within one partition.
+                let homes: BTreeSet<PartitionId> =
+                    items.iter().map(|(key, _)| io.truth.partition(key)).collect();
+                if let Kind::Bulk { ids, .. } = &kind
+                    && (isolated || homes.len() == 1)
+                {
+                    io.truth.history.batch(ids);
+                }
+                (kind, line)
+            }
+            Request::Scan { limit } => Kind::look(Look::walk(limit, level, io.env.now_us)),
+            Request::Conditional(_) => unreachable!("its keys are ordered"),
+            Request::Count => Kind::look(Look::Count { level, exactly: None }),
+            Request::Explain { key } => Kind::look(Look::Explain { key, at_rest: false }),
+        }
+    }
+
+    /// Sends the final read of a key, at level `all`; its history is checked against the reply.
+    pub(in crate::sim) fn ask_verdict(&mut self, io: &mut Io<'_>, key: Key) {
+        let place = io.env.rng.judge.random_range(0..io.hosts.len());
+        if io.connect(self.index, Some(place)) {
+            if io.truth.ordered.is_ordered(&key) {
+                let prepared = self.ordered.begin_verdict(io, self.index, key);
+                return self.ask(io, prepared, None);
+            }
+            let name = quoted(&key.bytes);
+            let line =
+                format!("{{\"cmd\":\"GET\",\"key\":{name},\"siblings\":true,\"level\":\"all\"}}\n");
+            self.ask(io, (Kind::Verdict { key }, line), None);
+        }
+    }
+
+    pub(in crate::sim) fn ask(
+        &mut self,
+        io: &mut Io<'_>,
+        (kind, question): Prepared,
+        expect: Option<Expected>,
+    ) {
+        let client = self.index;
+        let place = io.node(client).expect("a client connects first");
+        io.env.tally.operations += 1;
+        self.operations += 1;
+        let number = self.operations;
+        let is_verdict = matches!(kind, Kind::Verdict { .. });
+        let half = self.next_is_half.take();
+        let is_half = half.is_some();
+        let ring_epoch = io.truth.ring.oldest_epochs.values().copied().min().unwrap_or(0);
+        let pending =
+            Pending { number, began_us: io.env.now_us, ring_epoch, kind, is_half, expect };
+        self.pending = Some(pending);
+
+        let mut bytes = Bytes::from(question);
+        let mut patience_us = PATIENCE_US;
+        if let Some(fault) = half {
+            io.env.tally.half_requests += 1;
+            bytes.truncate(bytes.len() / 2);
+            if fault == ClientFault::HalfRequest {
+                patience_us = 2 * io.env.wire_us(client);
+            }
+        }
+
+        let cause = io.env.trace.cause();
+        io.env.keep(Lane::Client(self.index), "ask", || payload::asked(&bytes, place, is_verdict));
+        io.send(client, bytes);
+        io.env.schedule(patience_us, Happening::GiveUp { client, operation: number });
+        io.env.trace.resume(cause);
+    }
+
+    /// Starts the next operation of a client that has become idle.
+    pub(in crate::sim) fn rest(&mut self, io: &mut Io<'_>) {
+        if let Some(operation) = self.waiting.pop_front() {
+            self.begin(io, operation, SCENARIO);
+        } else if self.draws {
+            self.think(io.env);
+        }
+    }
+
+    /// Handles a node's reply to a client.
+    pub(in crate::sim) fn on_answer(&mut self, io: &mut Io<'_>, bytes: &[u8]) {
+        let client = self.index;
+        let Some(pending) = self.pending.take() else {
+            let text = format!("client {client} got a reply without a request");
+            return io.truth.complain("V1 one answer to each question", text);
+        };
+        if matches!(pending.kind, Kind::Ordered(_)) {
+            let fate = self.ordered.on_answer(io, client, bytes, pending.expect);
+            return self.end_attempt(io, fate);
+        }
+        let answer: Answer = match serde_json::from_slice(bytes) {
+            Ok(answer) => answer,
+            Err(error) => {
+                let text = format!("{error}: {}", bytes.escape_ascii());
+                return io.truth.complain("V1 answers can be read", text);
+            }
+        };
+        if pending.is_half {
+            let text = format!("client {client} got a reply to an incomplete request");
+            io.truth.complain("V1 half a request is no request", text);
+        }
+        let fate = answer.fate();
+        io.env.tally.count(fate);
+        if let Some((expected, promise)) = &pending.expect
+            && !answer.is(expected)
+            && !liveness::is_asked_again(io.env, io.truth, promise, &pending.kind, &answer)
+        {
+            let text = format!("expected the reply {expected}, got {}", bytes.escape_ascii());
+            io.truth.history.violate(promise, &pending.kind.key(), text);
+        }
+        if pending.kind.is_asked_for() {
+            let is_read = matches!(pending.kind, Kind::Read { .. });
+            io.tell_driver(self.index, || answer.told(is_read));
+        }
+        self.carried.on_answer(io, &pending.kind, &answer);
+        match pending.kind {
+            Kind::Read { key, siblings, majority } => {
+                let reader = Reader { began_us: pending.began_us, majority };
+                self.on_read_answer(io, &key, siblings, reader, answer);
+            }
+            Kind::Write { key, id, firm, is_foreign } => {
+                self.on_written(io, &[id], firm && answer.is_at_home(), fate);
+                if fate == Fate::Acknowledged {
+                    if let Some(value) = answer.previous.map(Bytes::from) {
+                        io.truth.history.replaced(io.truth.partition(&key), &key, id, &value);
+                    }
+                    let (level, acks) = ((firm, pending.ring_epoch), answer.acks);
+                    durable_output::check_acknowledged(io.truth, io.hosts, &key, id, level, acks);
+                }
+                if is_foreign && fate != Fate::Refused {
+                    let text = format!("write {} carried a foreign context token", id.0);
+                    io.truth.history.violate("V1 a foreign token is refused", &key, text);
+                }
+                io.connections[client].shown.remove(&key);
+            }
+            Kind::Bulk { ids, firm, .. } => self.on_written(io, &ids, firm, fate),
+            Kind::Look(Look::Search(probe)) => self.last_search = probe.check(io, bytes),
+            Kind::Look(look) => {
+                // The next page of a scan comes from the next node, if that one is serving.
+                let here = io.node(client).unwrap_or(0);
+                if let Some(next) = look.check(io, &answer)
+                    && (io.connect_after(client, here) || io.connect(client, Some(here)))
+                {
+                    return self.ask(io, Kind::look(next), pending.expect);
+                }
+            }
+            Kind::Outcome { late, fate } => {
+                let known = answer.outcome.as_deref().unwrap_or_default();
+                if let Some(resend) = late.on_outcome(io, client, fate, known) {
+                    return self.ask(io, resend, None);
+                }
+            }
+            Kind::Late(late) => late.on_resent(io.truth, fate),
+            Kind::Verdict { key } => on_verdict(io, &key, &answer),
+            Kind::Ordered(_) => unreachable!("it was handled above"),
+        }
+        self.end_attempt(io, fate);
+    }
+
+    /// Sends whatever follows an attempt: a retry, a question about it, or the next operation.
+    fn end_attempt(&mut self, io: &mut Io<'_>, fate: Fate) {
+        let next = match &mut self.tries {
+            Some(tries) => tries.retry(io, self.index, fate),
+            None => self.ordered.retry(io, self.index, fate),
+        };
+        match next.or_else(|| self.tries.take()?.finish(io, self.index)) {
+            Some(prepared) => self.ask(io, prepared, None),
+            None => self.rest(io),
+        }
+    }
+
+    /// Records a write's outcome in the history, unless further attempts may still change it.
+    fn on_written(&mut self, io: &mut Io<'_>, ids: &[WriteId], firm: bool, fate: Fate) {
+        if fate == Fate::Acknowledged || self.tries.is_none() {
+            for &id in ids {
+                io.truth.history.told(id, fate, io.env.now_us, firm);
+                quorums::audit_reads_of(io.truth, io.hosts, id);
+            }
+        }
+    }
+
+    fn on_read_answer(
+        &mut self,
+        io: &mut Io<'_>,
+        key: &Key,
+        siblings: bool,
+        reader: Reader,
+        answer: Answer,
+    ) {
+        let partition = io.truth.partition(key);
+        let told_ms = io.connections[self.index].told_ms;
+        io.note_time();
+        if siblings && answer.ok {
+            let values: Vec<Bytes> = answer.values.into_iter().map(Bytes::from).collect();
+            check_doubles(io.truth, key, &values);
+            io.truth.history.check_living(partition, key, &values, told_ms, Some(reader));
+            io.truth.history.shown(partition, key, &values, Some(reader));
+            if let Some(token) = answer.context {
+                let seen = io.truth.history.seen_by(partition, key, &values);
+                self.memory.insert(key.clone(), Memory { token, seen });
+                self.learned = Some(key.clone());
+            }
+        } else if let Some(value) = answer.value.map(Bytes::from) {
+            let shown = std::slice::from_ref(&value);
+            io.truth.history.shown(partition, key, shown, None);
+            io.truth.history.check_living(partition, key, shown, told_ms, Some(reader));
+            io.connections[self.index].shown.insert(key.clone(), value);
+        }
+    }
+
+    /// Handles a client timeout, which is a violation unless the node died or was paused meanwhile.
+    pub(in crate::sim) fn on_give_up(&mut self, io: &mut Io<'_>, operation: u64) {
+        let Some(pending) = self.pending.take_if(|it| it.number == operation) else { return };
+        self.on_silence(io, &pending);
+        if let Some(place) = io.node(self.index)
+            && io.hosts[place].paused_until_us <= pending.began_us
+            && !pending.is_half
+        {
+            let (client, node, seconds) = (self.index, place + 1, PATIENCE_US / 1_000_000);
+            let kind = &pending.kind;
+            let text =
+                format!("client {client} got no reply from n{node} within {seconds} s: {kind:?}");
+            io.truth.complain("V1 every question is answered", text);
+        }
+        io.hang_up(self.index);
+        self.end_attempt(io, pending.fate_of_silence());
+    }
+
+    /// Handles the death of the connected process.
+    pub(in crate::sim) fn on_disconnect(&mut self, io: &mut Io<'_>) {
+        let Some(pending) = self.pending.take() else { return };
+        let cause = io.env.trace.cause();
+        self.on_silence(io, &pending);
+        self.end_attempt(io, pending.fate_of_silence());
+        io.env.trace.resume(cause);
+    }
+
+    /// Handles a request that will never get a reply.
+    fn on_silence(&mut self, io: &mut Io<'_>, pending: &Pending) {
+        io.env.tally.unknown += 1;
+        if pending.fate_of_silence() == Fate::Refused && self.tries.is_none() {
+            for &id in pending.kind.writes() {
+                io.truth.history.told(id, Fate::Refused, io.env.now_us, false);
+            }
+        }
+        io.env.keep(Lane::Client(self.index), "silence", || payload::silence(self.index));
+        if pending.kind.is_asked_for() {
+            io.tell_driver(self.index, || application::Answer::Unknown);
+        }
+        if let Some((expected, promise)) = &pending.expect
+            && *expected != Answered::Unknown
+        {
+            let text = format!("expected the reply {expected}, got none");
+            io.truth.history.violate(promise, &pending.kind.key(), text);
+        }
+    }
+}
+
+pub(in crate::sim) fn bulk(
+    io: &mut Io<'_>,
+    client: usize,
+    items: &[(Key, Bytes)],
+    ttl_us: u64,
+    rest: &str,
+    firm: bool,
+) -> Prepared {
+    let mut ids = Vec::new();
+    let mut fields = Vec::new();
+    for (index, (key, value)) in (0..).zip(items) {
+        io.connections[client].shown.remove(key);
+        ids.push(io.truth.begin_write(key, Some(value), Claim::Known));
+        let (name, value) = (quoted(&key.bytes), quoted(value));
+        // Every third item gets a longer TTL than the others.
+        let own = ttl(if index % 3 == 2 { 2 * ttl_us } else { 0 });
+        fields.push(format!("{{\"key\":{name},\"value\":{value}{own}}}"));
+    }
+    let fields = fields.join(",");
+    let line = format!("{{\"cmd\":\"BULK_SET\",\"items\":[{fields}],{rest}}}\n");
+    let first = items.first().map_or_else(|| Key::plain(""), |(key, _)| key.clone());
+    (Kind::Bulk { first, ids, firm }, line)
+}
+
+fn on_verdict(io: &mut Io<'_>, key: &Key, answer: &Answer) {
+    if answer.ok {
+        let values: Vec<Bytes> = answer.values.iter().cloned().map(Bytes::from).collect();
+        io.note_time();
+        check_doubles(io.truth, key, &values);
+        io.truth.history.settled(io.truth.partition(key), key, &values);
+        io.truth.verdicts.insert(key.clone(), values);
+    }
+}
+
+impl Pending {
+    /// The outcome if no reply comes: unknown, except that a partial request or an invalid token
+    /// must never be applied.
+    fn fate_of_silence(&self) -> Fate {
+        let is_foreign = matches!(self.kind, Kind::Write { is_foreign: true, .. });
+        if self.is_half || is_foreign { Fate::Refused } else { Fate::Open }
+    }
+}
+
+impl Answer {
+    /// Whether only home replicas acknowledged the write. A quorum read does not see hints on
+    /// fallback nodes.
+    fn is_at_home(&self) -> bool {
+        self.acks.is_none_or(|acks| acks.fallback == 0)
+    }
+
+    pub(in crate::sim) fn fate(&self) -> Fate {
+        // An EXPIRE that changed nothing did not write.
+        let is_done = self.ok && self.changed != Some(false);
+        match (is_done, self.outcome.as_deref() == Some("unknown")) {
+            (true, _) => Fate::Acknowledged,
+            (false, true) => Fate::Open,
+            (false, false) => Fate::Refused,
+        }
+    }
+
+    /// Converts the reply for the application.
+    fn told(&self, is_read: bool) -> application::Answer {
+        let is_shown = is_read && (self.ok || self.is_absent());
+        match self.fate() {
+            Fate::Acknowledged | Fate::Refused if is_shown => {
+                let values = self.value.iter().chain(&self.values).map(application::unmarked);
+                application::Answer::Values(values.collect())
+            }
+            Fate::Acknowledged => application::Answer::Done,
+            Fate::Refused => application::Answer::Refused(self.code.clone().unwrap_or_default()),
+            Fate::Open => application::Answer::Unknown,
+        }
+    }
+
+    fn is(&self, expected: &Answered) -> bool {
+        match expected {
+            Answered::Ok => self.ok,
+            Answered::Refused => self.fate() == Fate::Refused && !self.is_absent(),
+            Answered::Unknown => self.fate() == Fate::Open,
+            Answered::Values(values) => {
+                let shown: BTreeSet<&[u8]> =
+                    self.values.iter().chain(&self.value).map(String::as_bytes).collect();
+                (self.ok || self.is_absent()) && shown == values.iter().map(Bytes::as_ref).collect()
+            }
+        }
+    }
+
+    /// Whether the reply is "not found".
+    fn is_absent(&self) -> bool {
+        self.code.as_deref() == Some("not_found")
+    }
+}
+
+impl Kind {
+    /// The bookkeeping and JSON line of a SCAN, COUNT or EXPLAIN.
+    pub(in crate::sim) fn look(look: Look) -> Prepared {
+        let line = look.line();
+        (Self::Look(look), line)
+    }
+
+    /// Whether the request is a client's own, whose reply goes to the application.
+    fn is_asked_for(&self) -> bool {
+        !matches!(self, Self::Verdict { .. } | Self::Outcome { .. } | Self::Late(_))
+    }
+
+    /// The request's key; for a batch, the first.
+    pub(in crate::sim) fn key(&self) -> Key {
+        match self {
+            Self::Read { key, .. }
+            | Self::Write { key, .. }
+            | Self::Outcome { late: Late { key, .. }, .. }
+            | Self::Late(Late { key, .. })
+            | Self::Verdict { key }
+            | Self::Ordered(key)
+            | Self::Look(Look::Explain { key, .. })
+            | Self::Bulk { first: key, .. } => key.clone(),
+            Self::Look(Look::Walk { .. } | Look::Count { .. } | Look::Search(_)) => Key::plain(""),
+        }
+    }
+
+    /// The writes that the request contains.
+    pub(in crate::sim) fn writes(&self) -> &[WriteId] {
+        match self {
+            Self::Write { id, .. } => std::slice::from_ref(id),
+            Self::Bulk { ids, .. } => ids,
+            Self::Read { .. }
+            | Self::Look(_)
+            | Self::Outcome { .. }
+            | Self::Late(_)
+            | Self::Ordered(_)
+            | Self::Verdict { .. } => &[],
+        }
+    }
+}
+
+/// Encodes bytes as a JSON string. Scenario keys and values are text.
+pub(in crate::sim) fn quoted(bytes: &Bytes) -> String {
+    serde_json::to_string(&String::from_utf8_lossy(bytes)).expect("text has a form in JSON")
+}

@@ -1,0 +1,190 @@
+//! The simulated operator of ring changes: which commands are safe, and which hosts have left.
+//!
+//! It decides and keeps the books. The world stops and starts the processes.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use rand::seq::IndexedRandom as _;
+use sha2::{Digest as _, Sha256};
+
+use super::RingStep;
+use crate::cluster::Layout;
+use crate::cluster::ring::Command;
+use crate::limits::REPLICAS_MAX;
+use crate::sim::oracle::GroundTruth;
+use crate::sim::world::disk::SimDisk;
+use crate::sim::world::env::Env;
+use crate::sim::world::host::Hosts;
+use crate::sim::world::network::Place;
+use crate::sim::world::process::Process;
+use crate::sim::world::rng::Family;
+
+#[derive(Debug, Default)]
+pub(in crate::sim) struct Operator {
+    /// Hosts whose node is no longer a member.
+    pub(super) removed: BTreeSet<Place>,
+    /// Hosts that are to join again once they are removed.
+    pub(super) returning: BTreeSet<Place>,
+    is_forced: bool,
+    pub(super) has_commands: bool,
+    /// Processes that were started with their original seeds, before every host became a seed.
+    pub(super) first_seeds: BTreeMap<Place, u64>,
+}
+
+impl Operator {
+    pub(in crate::sim) fn is_removed(&self, place: Place) -> bool {
+        self.removed.contains(&place)
+    }
+
+    /// The command of a step and the node to send it to, unless the fault budget forbids it.
+    pub(super) fn decide(
+        &mut self,
+        env: &Env,
+        hosts: &Hosts,
+        truth: &mut GroundTruth,
+        (place, step): (Place, RingStep),
+    ) -> Option<(Place, Command)> {
+        let name = hosts[place].settings.name.clone();
+        // The damage so far must stay in a minority of the copies.
+        let may_shrink = |copies: usize| truth.budget.damaged.len() <= copies.saturating_sub(1) / 2;
+        match step {
+            RingStep::Remove if may_shrink(truth.ring.fewest_copies(hosts, Some(place))) => {
+                truth.ring.departing.insert(place);
+                Some((other_member(env, hosts, place)?, Command::Remove(name)))
+            }
+            RingStep::SetReplicas(wanted) => {
+                let wanted = u8::try_from(wanted).unwrap_or(u8::MAX).clamp(1, REPLICAS_MAX);
+                may_shrink(wanted.into()).then(|| {
+                    truth.ring.factors.insert(wanted);
+                    (place, Command::SetReplicas(wanted))
+                })
+            }
+            RingStep::Cancel => Some((place, Command::Cancel)),
+            RingStep::ForceRemove => {
+                self.is_forced = true;
+                Some((other_member(env, hosts, place)?, Command::ForceRemove(vec![name])))
+            }
+            RingStep::Remove | RingStep::Replace => {
+                truth.budget.spared += 1;
+                None
+            }
+            RingStep::Join | RingStep::Stop | RingStep::FullMemory(_) => None,
+        }
+    }
+
+    /// Gives a host that is down a new identity and an empty disk.
+    pub(super) fn renew(&mut self, truth: &mut GroundTruth, hosts: &mut Hosts, place: Place) {
+        self.seed_with_all(hosts);
+        self.removed.remove(&place);
+        let machine = &mut hosts[place];
+        machine.settings.public_key = Sha256::digest(machine.settings.public_key).into();
+        let (old, new) = (machine.node, machine.settings.node());
+        (machine.node, machine.first_life) = (new, machine.life + 1);
+        (machine.backup, machine.replaces, machine.is_rebuilding) = (None, false, false);
+        let faults = machine.disk.faults.clone();
+        machine.disk = SimDisk::default();
+        machine.disk.faults = faults;
+        truth.ledger.replace(place, new, &machine.disk);
+        hosts.places.remove(&old);
+        hosts.places.insert(new, place);
+    }
+
+    /// Notes that the node of a host was removed. Returns whether the host is to join again.
+    pub(super) fn retire(
+        &mut self,
+        truth: &mut GroundTruth,
+        hosts: &mut Hosts,
+        place: Place,
+    ) -> bool {
+        if self.is_forced || truth.ring.given_up.contains(&hosts[place].node) {
+            self.excuse_loss_of(truth, hosts, place);
+        }
+        self.seed_with_all(hosts);
+        truth.ledger.retire(place);
+        truth.ring.oldest_epochs.remove(&place);
+        truth.ring.departing.remove(&place);
+        self.removed.insert(place);
+        self.returning.remove(&place)
+    }
+
+    /// Any host may go away, so from now on every host has all others as its seeds.
+    fn seed_with_all(&mut self, hosts: &mut Hosts) {
+        let addrs: Vec<String> =
+            hosts.iter().map(|machine| machine.settings.cluster_addr.clone()).collect();
+        for (place, machine) in hosts.iter_mut().enumerate() {
+            let settings = &mut machine.settings;
+            let others = addrs.iter().filter(|addr| **addr != settings.cluster_addr);
+            let before = std::mem::replace(&mut settings.seeds, others.cloned().collect());
+            if before != settings.seeds {
+                self.first_seeds.insert(place, machine.life);
+            }
+        }
+    }
+
+    /// Excuses the writes that are gone with a node that could not hand over: those that no quorum
+    /// acknowledged and that no intact owner has. A forced removal may lose any write.
+    pub(super) fn excuse_loss_of(&self, truth: &mut GroundTruth, hosts: &Hosts, place: Place) {
+        let Some(layout) = truth.ring.newest.clone() else { return };
+        let is_safe = |&(partition, dot): &_| {
+            let owners = layout.row(partition).iter().filter_map(|node| hosts.places.get(node));
+            let mut intact =
+                owners.filter(|it| **it != place && !truth.budget.damaged.contains(it));
+            !self.is_forced && truth.history.is_firm(partition, dot)
+                || intact.any(|&owner| truth.ledger.has_held(owner, (partition, dot)))
+        };
+        let lost: Vec<_> = truth.ledger.held(place).copied().filter(|it| !is_safe(it)).collect();
+        for other in 0..hosts.len() {
+            truth.history.were_not_stored(other, lost.clone());
+        }
+        truth.history.forgot(place);
+        truth.ring.has_losses = true;
+    }
+
+    /// Whether every host that is not removed is a member with the newest layout, in which nothing
+    /// is changing and nobody is lost.
+    pub(super) fn is_settled(&self, truth: &GroundTruth, hosts: &Hosts) -> bool {
+        let Some(newest) = &truth.ring.newest else { return false };
+        let mut present = (0..).zip(hosts.iter()).filter(|(it, _)| !self.is_removed(*it));
+        !newest.is_changing()
+            && hosts.lost_members(newest).next().is_none()
+            && present.all(|(_, machine)| {
+                let process = machine.process.as_ref().filter(|it| !it.has_commands());
+                let layout = process.and_then(Process::view).and_then(|it| it.layout.as_ref());
+                layout.is_some_and(|it| {
+                    it.epoch == newest.epoch && it.roles.contains_key(&machine.node)
+                })
+            })
+    }
+}
+
+/// Whether a member may be lost for good: the other voters must keep a majority.
+pub(super) fn may_lose(truth: &GroundTruth, hosts: &Hosts, place: Place) -> bool {
+    let is_whole = |layout: &Arc<Layout>| {
+        layout.roles.contains_key(&hosts[place].node) && hosts.lost_members(layout).next().is_none()
+    };
+    truth.ring.newest.as_ref().is_some_and(is_whole)
+        && !truth.ring.departing.contains(&place)
+        && truth.budget.may_damage(place, truth.ring.fewest_copies(hosts, None))
+}
+
+/// What `status` and the refusals advise about a member that is lost for good: to cancel the
+/// removal that keeps it from being replaced, or to remove it if its replacement was cancelled.
+pub(super) fn advice(env: &Env, hosts: &Hosts, layout: &Layout) -> Option<(Place, Command)> {
+    let lost = hosts.lost_members(layout).find(|&node| !layout.is_given_up(node))?;
+    let name = layout.roles[&lost].name.clone();
+    let is_awaited = hosts.iter().any(|machine| machine.settings.name == name);
+    let command = if layout.roles.keys().any(|&node| layout.is_given_up(node)) {
+        Command::Cancel
+    } else {
+        (!is_awaited).then_some(Command::Remove(name))?
+    };
+    Some((other_member(env, hosts, hosts.len())?, command))
+}
+
+/// A random running member other than `place`.
+fn other_member(env: &Env, hosts: &Hosts, place: Place) -> Option<Place> {
+    let is_member = |&other: &Place| other != place && hosts[other].layout().is_some();
+    let members: Vec<Place> = (0..hosts.len()).filter(is_member).collect();
+    members.choose(&mut env.rng_now(Family::Process, place, 2)).copied()
+}
