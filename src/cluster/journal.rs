@@ -11,7 +11,7 @@ use bytes::Bytes;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
-use super::membership::addresses::Moved;
+use super::membership::gossip::Moved;
 use super::membership::rollback::Healing;
 use super::message::{Ballot, NodePosition, Refusal};
 use super::{ClusterId, ControlRecord, Layout, Output};

@@ -45,3 +45,10 @@ impl Default for Options {
         }
     }
 }
+
+impl Options {
+    /// Whether this node was told the names of all members of its new cluster.
+    pub(super) fn has_peer_list(&self) -> bool {
+        !self.peer_names.is_empty()
+    }
+}

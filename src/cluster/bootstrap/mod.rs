@@ -1,4 +1,4 @@
-//! Seed discovery: an unjoined ("unborn") node contacts its seeds, then either bootstraps a cluster
+//! Seed discovery: an unjoined node contacts its seeds, then either bootstraps a cluster
 //! with other such nodes or joins an existing one.
 //!
 //! A node that has accepted a bootstrap is bound to it, and one that has asked to join is bound to
@@ -9,18 +9,26 @@ pub(super) mod intent;
 pub(super) mod seeds;
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use rand::RngExt;
 
 use crate::causality::NodeId;
+use crate::cluster::layout::consensus::Consensus;
+use crate::cluster::membership::links::Peer;
 use crate::cluster::message::{
     BootstrapInfo, CODE_OTHER_CLUSTER, CODE_SEED_IS_SELF, Neighbor, Seed,
 };
-use crate::cluster::{Cluster, ClusterId, Message, Output, Refusal};
+use crate::cluster::ring::join_request;
+use crate::cluster::{ClusterId, Context, Layout, Message, Refusal, Settings};
 use crate::limits;
 use crate::time::Mono;
 use founders::{Candidate, Verdict};
+use intent::Intents;
+use seeds::Seeds;
 
 /// The polling interval in milliseconds.
-const LOOK_INTERVAL_MS: u64 = 250;
+const POLL_INTERVAL_MS: u64 = 250;
 /// How long a set must stay closed before it bootstraps, in milliseconds, so that nodes started
 /// together become founders together.
 const SETTLE_MS: u64 = 1_000;
@@ -30,140 +38,183 @@ const APART_MS: u64 = 10_000;
 /// to a different one.
 const OTHER_SEEDS_MS: u64 = 2_000;
 /// Interval between join requests, in milliseconds.
-const ASK_INTERVAL_MS: u64 = 1_000;
+const JOIN_INTERVAL_MS: u64 = 1_000;
 
 /// The discovery state of an unjoined node; irrelevant once it is a member.
-#[derive(Debug, Default)]
-pub(crate) struct Unborn {
-    /// The node that last answered at each seed address.
-    answered: BTreeMap<String, NodeId>,
+#[derive(Debug)]
+pub(crate) struct Bootstrap {
+    pub(crate) seeds: Seeds,
+    pub(crate) intents: Intents,
     /// The latest bootstrap information from each linked unjoined node.
-    heard: BTreeMap<NodeId, BootstrapInfo>,
+    peers: BTreeMap<NodeId, BootstrapInfo>,
     /// The closed set at the last poll, whether it was fully linked, and since when.
     closed: Option<(BTreeSet<NodeId>, bool, Mono)>,
     /// The cluster that this node has asked to join. Remembered across restarts.
-    pub(crate) asked: Option<ClusterId>,
+    join_target: Option<ClusterId>,
     /// When this node first found a cluster.
-    met_cluster: Option<Mono>,
-    next_ask: Mono,
-    next_look: Mono,
+    found_cluster_at: Option<Mono>,
+    next_join_request: Mono,
+    next_poll: Mono,
     /// The status message that says what the node is waiting for.
-    pub(crate) text: String,
+    text: String,
 }
 
-impl Unborn {
-    pub(crate) fn remembering(asked: Option<ClusterId>) -> Self {
-        Self { asked, ..Self::default() }
+impl Bootstrap {
+    pub(crate) fn new(join_target: Option<ClusterId>, now: Mono) -> Self {
+        Self {
+            seeds: Seeds::new(now),
+            intents: Intents::default(),
+            peers: BTreeMap::new(),
+            closed: None,
+            join_target,
+            found_cluster_at: None,
+            next_join_request: Mono(0),
+            next_poll: Mono(0),
+            text: String::new(),
+        }
+    }
+
+    pub(crate) fn join_target(&self) -> Option<ClusterId> {
+        self.join_target
+    }
+
+    /// The first layout of an empty node that bootstraps a single-node cluster as it starts.
+    pub(crate) fn single_node_layout(&self, cx: &mut Context) -> Option<Layout> {
+        let expects_others = cx.options.bootstrap_expect.is_some_and(|count| count > 1);
+        let is_alone = cx.settings.seeds.is_empty() && !expects_others && !cx.options.replace;
+        let is_free = cx.chain.newest().is_none() && self.join_target.is_none();
+        (is_alone && is_free).then(|| {
+            let cluster = ClusterId(cx.rng.random());
+            let roles = BTreeMap::from([(cx.me, cx.settings.role())]);
+            self.intents.first_layout(cx, cluster, roles, cx.options.bootstrap_level)
+        })
+    }
+
+    /// Whether this node consents to a new bootstrap of `members`.
+    pub(crate) fn consents(&mut self, cx: &Context, members: &BTreeSet<NodeId>) -> bool {
+        founders::admits(&self.seeds.required(cx), members)
+            && self.seeds.obstacle(cx, &self.intents, members).is_none()
+    }
+
+    /// What the node is waiting for, for the operator.
+    pub(crate) fn status(&self, cx: &Context) -> String {
+        let Settings { seeds, name, .. } = &cx.settings;
+        let text = if !self.text.is_empty() {
+            self.text.clone()
+        } else if seeds.is_empty() {
+            String::from("bootstrapping a new single-node cluster")
+        } else {
+            format!("no contact yet with {} (a seed of {name})", seeds.join(", "))
+        };
+        text + &self.seeds.problems()
     }
 
     pub(crate) fn on_answer(&mut self, addr: String, node: NodeId) {
-        self.answered.insert(addr, node);
-        self.next_look = Mono(0);
+        self.seeds.on_answer(addr, node);
+        self.next_poll = Mono(0);
     }
 
-    /// Records a node's bootstrap information, and returns whether it has changed.
-    pub(crate) fn on_told(&mut self, from: NodeId, told: BootstrapInfo) -> bool {
-        let is_sound = told.seeds.len().max(told.neighbors.len()) <= limits::NODES_MAX;
-        let is_news = is_sound && self.heard.get(&from) != Some(&told);
-        if is_news {
-            self.heard.insert(from, told);
+    /// Records that a dialled address is this node's own.
+    pub(crate) fn on_own_addr(&mut self, cx: &mut Context, dialed: Option<String>) {
+        if let Some(addr) = dialed {
+            self.on_answer(addr, cx.me);
+            cx.changed = true;
         }
-        is_news
     }
 
-    pub(crate) fn on_down(&mut self, node: NodeId) {
-        self.heard.remove(&node);
-        self.next_look = Mono(0);
+    /// Records another unjoined node's bootstrap information. A member answers it instead.
+    pub(crate) fn on_info(&mut self, cx: &mut Context, from: NodeId, told: BootstrapInfo) {
+        if cx.chain.newest().is_some() {
+            return cx.send_membership(from);
+        }
+        let is_valid = told.seeds.len().max(told.neighbors.len()) <= limits::NODES_MAX;
+        if is_valid && self.peers.get(&from) != Some(&told) {
+            self.peers.insert(from, told);
+            self.hurry(cx);
+        }
+        cx.changed = true;
     }
 
-    pub(crate) fn deadline(&self) -> Mono {
-        self.next_look
+    pub(crate) fn on_link_down(&mut self, node: NodeId) {
+        self.intents.on_link_down(node);
+        self.peers.remove(&node);
+        self.next_poll = Mono(0);
+    }
+
+    pub(crate) fn deadline(&self, cx: &Context) -> Option<Mono> {
+        (cx.chain.newest().is_none() && cx.refused.is_none()).then_some(self.next_poll)
     }
 
     /// Addresses of the unjoined nodes that peers have links to.
     pub(crate) fn neighbor_addrs(&self) -> impl Iterator<Item = (NodeId, &str)> {
-        let neighbors = self.heard.values().flat_map(|told| &told.neighbors);
+        let neighbors = self.peers.values().flat_map(|told| &told.neighbors);
         neighbors.map(|neighbor| (neighbor.node, neighbor.cluster_addr.as_str()))
-    }
-}
-
-impl Cluster {
-    /// The node that answers at a seed address.
-    pub(crate) fn seed_node(&self, addr: &str) -> Option<NodeId> {
-        if addr == self.settings.cluster_addr {
-            return Some(self.me);
-        }
-        let by_name = || self.links.iter().find(|(_, peer)| peer.hello.cluster_addr == addr);
-        let answered = self.unborn.answered.get(addr).copied();
-        // The node that once answered may have been replaced by another at the same address.
-        let linked = answered.filter(|&node| node == self.me || self.links.peer(node).is_some());
-        linked.or_else(|| by_name().map(|(node, _)| node)).or(answered)
     }
 
     /// Makes a node with a peer list act on news at once. Others wait for their next poll, which
     /// bounds the messages of a large bootstrap.
-    pub(crate) fn hurry_bootstrap(&mut self) {
-        if self.has_peer_list() {
-            self.unborn.next_look = Mono(0);
+    pub(crate) fn hurry(&mut self, cx: &Context) {
+        if cx.options.has_peer_list() {
+            self.next_poll = Mono(0);
         }
     }
 
     /// Polls the discovery state and takes the next step towards joining or bootstrapping.
-    pub(crate) fn unborn_on_time(&mut self, out: &mut Output) {
-        if self.chain.newest().is_some() || self.refused.is_some() {
+    pub(crate) fn on_tick(&mut self, cx: &mut Context, consensus: &mut Consensus) {
+        if self.deadline(cx).is_none_or(|due| cx.now.mono < due) {
             return;
         }
-        if self.now.mono < self.unborn.next_look {
-            return;
-        }
-        self.unborn.next_look = self.now.mono.plus_ms(LOOK_INTERVAL_MS);
-        let bound = self.acceptor.accepted.is_some();
-        let seeds = self.seeds();
-        self.note_living_cluster();
-        let is_own_seed = !seeds.is_empty() && seeds.iter().all(|seed| seed.node == Some(self.me));
-        if !bound && is_own_seed && !self.expects_other_nodes() {
+        self.next_poll = cx.now.mono.plus_ms(POLL_INTERVAL_MS);
+        let bound = consensus.acceptor().accepted.is_some();
+        let seeds = self.seeds.required(cx);
+        self.seeds.record_existing_cluster(cx);
+        let is_own_seed = !seeds.is_empty() && seeds.iter().all(|seed| seed.node == Some(cx.me));
+        if !bound && is_own_seed && !self.seeds.expects_other_nodes(cx) {
             let text = format!(
                 "every seed of {} ({}) is this node itself; use another node as a seed, or start \
                  without seeds to bootstrap a single-node cluster",
-                self.settings.name,
-                self.settings.seeds.join(", ")
+                cx.settings.name,
+                cx.settings.seeds.join(", ")
             );
-            self.refuse(Refusal::new(CODE_SEED_IS_SELF, text));
+            cx.refuse(Refusal::new(CODE_SEED_IS_SELF, text));
             return;
         }
         let text = if bound {
-            self.look_for_birth(out)
+            self.try_bootstrap(cx, consensus)
         } else {
-            match self.look_for_cluster(&seeds) {
+            match self.find_cluster(cx, &seeds) {
                 Err(refusal) => {
-                    self.refuse(refusal);
+                    cx.refuse(refusal);
                     return;
                 }
-                Ok(Some((cluster, members))) => self.ask_to_join(cluster, &members, &seeds, out),
-                Ok(None) => match self.unborn.asked {
+                Ok(Some((cluster, members))) => {
+                    self.ask_to_join(cx, consensus, cluster, &members, &seeds)
+                }
+                Ok(None) => match self.join_target {
                     Some(cluster) => format!(
                         "asked to join cluster {cluster}; no member has answered yet at {}",
-                        self.settings.seeds.join(", ")
+                        cx.settings.seeds.join(", ")
                     ),
-                    None => self.look_for_birth(out),
+                    None => self.try_bootstrap(cx, consensus),
                 },
             }
         };
-        if !text.is_empty() && text != self.unborn.text {
-            self.unborn.text = text;
-            self.changed = true;
+        if !text.is_empty() && text != self.text {
+            self.text = text;
+            cx.changed = true;
         }
     }
 
     /// The seeds' cluster and the seeds that belong to it. Fails if they belong to different
     /// clusters.
-    fn look_for_cluster(
+    fn find_cluster(
         &self,
+        cx: &Context,
         seeds: &[Seed],
     ) -> Result<Option<(ClusterId, Vec<NodeId>)>, Refusal> {
         let mut clusters: BTreeMap<ClusterId, Vec<NodeId>> = BTreeMap::new();
         for node in seeds.iter().filter_map(|seed| seed.node) {
-            if let Some(cluster) = self.links.peer(node).and_then(|peer| peer.cluster) {
+            if let Some(cluster) = cx.links.peer(node).and_then(|peer| peer.cluster) {
                 clusters.entry(cluster).or_default().push(node);
             }
         }
@@ -171,15 +222,15 @@ impl Cluster {
             // The seeds of a replacement may have lost their data too, and the seed that a newcomer
             // asked may have left. Members that dial this node can admit it instead.
             let is_wanted =
-                |&cluster: &ClusterId| self.options.replace || self.unborn.asked == Some(cluster);
-            for (node, peer) in self.links.iter() {
+                |&cluster: &ClusterId| cx.options.replace || self.join_target == Some(cluster);
+            for (node, peer) in cx.links.iter() {
                 if let Some(cluster) = peer.cluster.filter(is_wanted) {
                     clusters.entry(cluster).or_default().push(node);
                 }
             }
         }
         let mut known: Vec<String> = clusters.keys().map(ClusterId::to_string).collect();
-        let asked = self.unborn.asked.filter(|asked| !clusters.contains_key(asked));
+        let asked = self.join_target.filter(|asked| !clusters.contains_key(asked));
         if let Some(asked) = asked.filter(|_| !clusters.is_empty()) {
             known.push(format!("{asked} (which this node previously asked to join)"));
         }
@@ -187,7 +238,7 @@ impl Cluster {
             let text = format!(
                 "the seeds of {} belong to different clusters: {}; use seeds from one cluster \
                  only{}",
-                self.settings.name,
+                cx.settings.name,
                 known.join(" and "),
                 if asked.is_some() { ", and start with an empty data directory" } else { "" }
             );
@@ -198,105 +249,105 @@ impl Cluster {
 
     fn ask_to_join(
         &mut self,
+        cx: &mut Context,
+        consensus: &Consensus,
         cluster: ClusterId,
         members: &[NodeId],
         seeds: &[Seed],
-        out: &mut Output,
     ) -> String {
-        let now = self.now.mono;
-        let met = *self.unborn.met_cluster.get_or_insert(now);
+        let now = cx.now.mono;
+        let found_at = *self.found_cluster_at.get_or_insert(now);
         let linked = |seed: &Seed| {
-            seed.node.is_some_and(|node| node == self.me || self.links.peer(node).is_some())
+            seed.node.is_some_and(|node| node == cx.me || cx.links.peer(node).is_some())
         };
-        let patient = now < met.plus_ms(OTHER_SEEDS_MS);
-        if self.unborn.asked.is_none() && patient && !seeds.iter().all(linked) {
+        let may_wait = now < found_at.plus_ms(OTHER_SEEDS_MS);
+        if self.join_target.is_none() && may_wait && !seeds.iter().all(linked) {
             return format!("found cluster {cluster}; briefly waiting for the other seeds");
         }
-        if now < self.unborn.next_ask {
+        if now < self.next_join_request {
             return String::new();
         }
         let reachable: Vec<NodeId> =
-            members.iter().copied().filter(|&node| self.links.reaches(node)).collect();
+            members.iter().copied().filter(|&node| cx.links.reaches(node)).collect();
         let knows_me_not = |node: &NodeId| {
-            self.unborn.asked.is_some()
-                || self.links.peer(*node).is_some_and(|peer| peer.knows_me_not)
+            self.join_target.is_some() || cx.links.peer(*node).is_some_and(|peer| peer.knows_me_not)
         };
         let Some(member) = reachable.iter().copied().find(knows_me_not) else {
             // A node with no state first asks whether it is already a member. Otherwise a node that
             // lost its disk could regain its vote just by joining.
-            let told = self.birth_seeds();
+            let told = self.own_info(cx, consensus);
             for node in reachable {
-                self.tell(node, Message::BirthSeeds(told.clone()), out);
+                cx.send(node, Message::BirthSeeds(told.clone()));
             }
             return format!("found cluster {cluster}");
         };
-        if self.unborn.asked.is_none() {
-            self.unborn.asked = Some(cluster);
-            self.journal.remember_asked(cluster, out);
+        if self.join_target.is_none() {
+            self.join_target = Some(cluster);
+            cx.journal.remember_asked(cluster, &mut cx.out);
         }
-        self.unborn.next_ask = now.plus_ms(ASK_INTERVAL_MS);
-        self.tell_intent(member, out);
-        match self.join_request(member) {
-            Ok(request) => self.tell(member, request, out),
-            Err(refusal) => self.refuse(refusal),
+        self.next_join_request = now.plus_ms(JOIN_INTERVAL_MS);
+        self.intents.send_own(cx, member);
+        match join_request(cx, member) {
+            Ok(request) => cx.send(member, request),
+            Err(refusal) => cx.refuse(refusal),
         }
-        if self.unborn.text.is_empty() || self.unborn.text.starts_with("found cluster") {
+        if self.text.is_empty() || self.text.starts_with("found cluster") {
             return format!("asked to join cluster {cluster}");
         }
         String::new()
     }
 
-    pub(crate) fn on_join_pending(&mut self, text: &str) {
-        if self.chain.newest().is_none() {
-            self.unborn.text = format!("joining a cluster: {text}");
-            self.changed = true;
+    pub(crate) fn on_join_pending(&mut self, cx: &mut Context, text: &str) {
+        if cx.chain.newest().is_none() {
+            self.text = format!("joining a cluster: {text}");
+            cx.changed = true;
         }
     }
 
     /// Sends this node's bootstrap information to the other unjoined nodes, and proposes the
     /// bootstrap if this node is the designated proposer.
-    fn look_for_birth(&mut self, out: &mut Output) -> String {
-        let nodes = self.candidates();
-        let told = nodes[&self.me].told.clone();
-        let others: Vec<NodeId> = self
+    fn try_bootstrap(&mut self, cx: &mut Context, consensus: &mut Consensus) -> String {
+        let nodes = self.candidates(cx, consensus);
+        let told = nodes[&cx.me].told.clone();
+        let others: Vec<NodeId> = cx
             .links
             .iter()
             .filter(|(_, peer)| peer.cluster.is_none())
             .map(|(node, _)| node)
             .collect();
         for node in others {
-            self.tell_intent(node, out);
-            self.tell(node, Message::BirthSeeds(told.clone()), out);
+            self.intents.send_own(cx, node);
+            cx.send(node, Message::BirthSeeds(told.clone()));
         }
-        if self.acceptor.accepted.is_none()
-            && let Some(text) = self.conflict_of_intents(&nodes.keys().copied().collect())
+        if consensus.acceptor().accepted.is_none()
+            && let Some(text) = self.intents.conflict(cx, &nodes.keys().copied().collect())
         {
-            self.unborn.closed = None;
+            self.closed = None;
             return text;
         }
-        match founders::judge(self.me, &nodes) {
+        match founders::judge(cx.me, &nodes) {
             Verdict::Wait(text) => {
-                self.unborn.closed = None;
+                self.closed = None;
                 text
             }
-            Verdict::Begun(members) => self.give_birth(members, false, &nodes, out),
+            Verdict::Begun(members) => self.propose(cx, consensus, members, false, &nodes),
             Verdict::Closed(members) => {
-                let has_settled = self.closed_for(&members, true) >= SETTLE_MS;
-                if let Some(text) = self.bootstrap_obstacle(&members) {
+                let has_settled = self.closed_for(cx, &members, true) >= SETTLE_MS;
+                if let Some(text) = self.seeds.obstacle(cx, &self.intents, &members) {
                     return text;
                 }
-                if has_settled || self.is_peer_list(&members) {
-                    return self.give_birth(members, true, &nodes, out);
+                if has_settled || self.intents.is_peer_list(cx, &members) {
+                    return self.propose(cx, consensus, members, true, &nodes);
                 }
                 format!("about to bootstrap a cluster with {}", names(&members, &nodes))
             }
             Verdict::Apart(members, text) => {
-                if self.closed_for(&members, false) < APART_MS {
+                if self.closed_for(cx, &members, false) < APART_MS {
                     return text;
                 }
-                match founders::closed_from(self.me, &nodes) {
-                    Some(fewer) if self.bootstrap_obstacle(&fewer).is_none() => {
-                        self.give_birth(fewer, true, &nodes, out)
+                match founders::closed_from(cx.me, &nodes) {
+                    Some(fewer) if self.seeds.obstacle(cx, &self.intents, &fewer).is_none() => {
+                        self.propose(cx, consensus, fewer, true, &nodes)
                     }
                     Some(_) | None => text,
                 }
@@ -305,44 +356,63 @@ impl Cluster {
     }
 
     /// For how many milliseconds this has been the set that can bootstrap.
-    fn closed_for(&mut self, members: &BTreeSet<NodeId>, linked: bool) -> u64 {
-        let now = self.now.mono;
-        match &self.unborn.closed {
+    fn closed_for(&mut self, cx: &Context, members: &BTreeSet<NodeId>, linked: bool) -> u64 {
+        let now = cx.now.mono;
+        match &self.closed {
             Some((known, was_linked, since)) if known == members && *was_linked == linked => {
                 now.ms_since(*since)
             }
             Some(_) | None => {
-                self.unborn.closed = Some((members.clone(), linked, now));
+                self.closed = Some((members.clone(), linked, now));
                 0
             }
         }
     }
 
-    fn give_birth(
-        &mut self,
+    /// Proposes a new bootstrap, or unless `fresh` the completion of one, if this node is the first
+    /// of its members.
+    fn propose(
+        &self,
+        cx: &mut Context,
+        consensus: &mut Consensus,
         members: BTreeSet<NodeId>,
         fresh: bool,
         nodes: &BTreeMap<NodeId, Candidate>,
-        out: &mut Output,
     ) -> String {
         let text = format!("bootstrapping a cluster with {}", names(&members, nodes));
-        if members.first() == Some(&self.me) && self.attempts.is_idle(self.now.mono) {
-            self.propose_birth(members, fresh, out);
+        if members.first() == Some(&cx.me) && consensus.is_idle(cx.now.mono) {
+            let own = fresh.then(|| Arc::new(self.new_layout(cx, &members)));
+            consensus.propose_bootstrap(cx, members, own);
         }
         text
     }
 
-    fn candidates(&self) -> BTreeMap<NodeId, Candidate> {
-        let mine = Candidate {
-            name: self.settings.name.clone(),
-            cluster_addr: self.settings.cluster_addr.clone(),
-            partitions: self.settings.partitions,
-            replicas: self.settings.replicas,
-            told: self.birth_seeds(),
+    /// The first layout of a cluster of these linked nodes, at the level that all of them can run.
+    fn new_layout(&self, cx: &mut Context, members: &BTreeSet<NodeId>) -> Layout {
+        let role = |node| {
+            if node == cx.me {
+                return cx.settings.role();
+            }
+            cx.links.peer(node).expect("the founders are linked").hello.role()
         };
-        let mut nodes = BTreeMap::from([(self.me, mine)]);
-        for (node, peer) in self.links.iter() {
-            let Some(told) = self.unborn.heard.get(&node) else { continue };
+        let roles = members.iter().map(|&node| (node, role(node))).collect();
+        let cluster = ClusterId(cx.rng.random());
+        let levels = members.iter().filter_map(|&node| cx.highest_level_of(node));
+        let level = levels.fold(cx.options.bootstrap_level, u32::min);
+        self.intents.first_layout(cx, cluster, roles, level)
+    }
+
+    fn candidates(&self, cx: &Context, consensus: &Consensus) -> BTreeMap<NodeId, Candidate> {
+        let mine = Candidate {
+            name: cx.settings.name.clone(),
+            cluster_addr: cx.settings.cluster_addr.clone(),
+            partitions: cx.settings.partitions,
+            replicas: cx.settings.replicas,
+            told: self.own_info(cx, consensus),
+        };
+        let mut nodes = BTreeMap::from([(cx.me, mine)]);
+        for (node, peer) in cx.links.iter() {
+            let Some(told) = self.peers.get(&node) else { continue };
             if peer.cluster.is_none() && peer.is_reachable() {
                 let candidate = Candidate {
                     name: peer.hello.name.clone(),
@@ -357,15 +427,16 @@ impl Cluster {
         nodes
     }
 
-    fn birth_seeds(&self) -> BootstrapInfo {
-        let neighbor = |(node, peer): (NodeId, &crate::cluster::membership::links::Peer)| {
-            Neighbor { node, cluster_addr: peer.hello.cluster_addr.clone() }
+    fn own_info(&self, cx: &Context, consensus: &Consensus) -> BootstrapInfo {
+        let neighbor = |(node, peer): (NodeId, &Peer)| Neighbor {
+            node,
+            cluster_addr: peer.hello.cluster_addr.clone(),
         };
         let linked =
-            self.links.iter().filter(|(_, peer)| peer.cluster.is_none() && peer.is_reachable());
-        let claim = self.acceptor.accepted.as_ref();
+            cx.links.iter().filter(|(_, peer)| peer.cluster.is_none() && peer.is_reachable());
+        let claim = consensus.acceptor().accepted.as_ref();
         BootstrapInfo {
-            seeds: self.seeds(),
+            seeds: self.seeds.required(cx),
             neighbors: linked.map(neighbor).collect(),
             claim: claim.map(|(ballot, layout)| (*ballot, layout.roles.keys().copied().collect())),
         }

@@ -2,19 +2,35 @@
 //! next layout, and retries whenever another proposal wins, until it is committed or the client
 //! times out.
 
-use std::sync::Arc;
-
 use crate::api::search::{Definition, IndexChange};
-use crate::api::{BucketChange, Fault};
-use crate::cluster::{Cluster, Layout, Output};
+use crate::api::{BucketChange, Fault, Mode};
+use crate::cluster::{Context, Layout};
 use crate::hash::BucketId;
 use crate::time::Mono;
 
 /// Pending bucket changes, each with its client's deadline.
 #[derive(Debug, Default)]
-pub(crate) struct Wishes(Vec<(Definition, Mono)>);
+pub(crate) struct BucketChanges(Vec<(Definition, Mono)>);
 
-impl Wishes {
+impl BucketChanges {
+    pub(crate) fn push(&mut self, definition: Definition, until: Mono) {
+        self.0.push((definition, until));
+    }
+
+    /// The layout to propose for the changes that are not in the current one yet.
+    pub(crate) fn on_tick(&mut self, cx: &Context) -> Option<Layout> {
+        if self.0.is_empty() {
+            return None;
+        }
+        self.0.retain(|(_, until)| cx.now.mono < *until);
+        let next = cx.chain.layout()?.with_bucket_changes(self.0.iter().map(|(change, _)| change));
+        if next.is_none() {
+            // The remaining changes are invalid, and the clients' shards have already refused them.
+            self.0.clear();
+        }
+        next
+    }
+
     /// The next timer. `next_attempt` is when this node may propose, or `None` if it must wait for
     /// another event.
     pub(crate) fn deadline(&self, next_attempt: Option<Mono>) -> Option<Mono> {
@@ -24,6 +40,41 @@ impl Wishes {
 }
 
 impl Layout {
+    /// The mode of the cluster.
+    pub fn mode(&self) -> Mode {
+        self.extension.mode
+    }
+
+    /// Whether every read and write of a bucket goes through the log of its partition.
+    pub fn is_linearizable(&self, bucket: BucketId) -> bool {
+        self.extension.linearizable.contains(&bucket)
+    }
+
+    /// Applies a bucket change, and returns whether anything changed. After an error nothing has.
+    pub(crate) fn change_bucket(&mut self, change: &BucketChange) -> Result<bool, Fault> {
+        let id = BucketId::named(&change.name);
+        let was = self.is_linearizable(id);
+        let wanted = change.linearizable.unwrap_or(was && !change.creates);
+        if wanted && !self.has_level_2() {
+            let text = String::from("a linearizable bucket needs `peerage cluster upgrade` first");
+            return Err(Fault::BadBucket { text });
+        }
+        if change.creates && wanted != was && self.buckets.has(id) {
+            let text = format!(
+                "the bucket {} exists already, with another policy; `bucket set` changes that",
+                change.name
+            );
+            return Err(Fault::BadBucket { text });
+        }
+        let has_changed = self.buckets.change(change, self.replicas)?;
+        if wanted {
+            self.extension.linearizable.insert(id);
+        } else {
+            self.extension.linearizable.remove(&id);
+        }
+        Ok(has_changed || wanted != was)
+    }
+
     /// Applies a bucket change to this layout, and returns whether it changed anything. A refused
     /// one changes nothing.
     pub(crate) fn define(
@@ -49,35 +100,5 @@ impl Layout {
         let has_new_policy = self.change_bucket(bucket)?;
         self.extension.indexes = indexes;
         Ok(has_new_index || has_new_policy)
-    }
-}
-
-impl Cluster {
-    /// Queues a client's bucket change with its timeout.
-    pub(crate) fn on_change(&mut self, change: BucketChange, left_ms: u32) {
-        self.define(change.into(), self.now.mono.plus_ms(u64::from(left_ms)));
-    }
-
-    /// Queues a bucket change that may have search settings. The next step proposes it.
-    pub(crate) fn define(&mut self, definition: Definition, until: Mono) {
-        self.wishes.0.push((definition, until));
-    }
-
-    /// Proposes the changes that are not in the layout yet.
-    pub(crate) fn wishes_on_time(&mut self, out: &mut Output) {
-        if self.wishes.0.is_empty() {
-            return;
-        }
-        let now = self.now.mono;
-        self.wishes.0.retain(|(_, until)| now < *until);
-        let Some(layout) = self.chain.newest().map(|link| Arc::clone(&link.layout)) else { return };
-        let changes = self.wishes.0.iter().map(|(change, _)| change);
-        let Some(next) = layout.with_bucket_changes(changes) else {
-            // The remaining changes are invalid, and the clients' shards have already refused them.
-            return self.wishes.0.clear();
-        };
-        if self.attempts.is_idle(now) && !self.amnesia.is_on_trial() {
-            self.propose_change(next, out);
-        }
     }
 }

@@ -9,6 +9,7 @@
 use std::collections::VecDeque;
 use std::sync::Arc;
 
+use crate::causality::NodeId;
 use crate::cluster::Layout;
 use crate::cluster::journal::{CHAIN_LINKS_MAX, Journal};
 use crate::cluster::layout::LayoutHash;
@@ -40,6 +41,15 @@ impl Chain {
     /// The newest layout, durable or not. The next epoch is decided on top of it.
     pub(crate) fn newest(&self) -> Option<&Link> {
         self.links.back()
+    }
+
+    pub(crate) fn layout(&self) -> Option<&Layout> {
+        self.newest().map(|link| &*link.layout)
+    }
+
+    /// Whether the newest layout has this member.
+    pub(crate) fn lists(&self, node: NodeId) -> bool {
+        self.layout().is_some_and(|layout| layout.roles.contains_key(&node))
     }
 
     /// The newest durable layout, which is the one that may be announced.

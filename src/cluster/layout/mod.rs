@@ -4,6 +4,7 @@
 //! the sorted roles. With 1,024 partitions and three replicas that takes 4 KiB instead of 50.
 //! Decoding validates the input, so every [`Layout`] satisfies the invariants of its fields.
 
+mod adoption;
 pub(super) mod buckets;
 pub(super) mod chain;
 pub(super) mod consensus;

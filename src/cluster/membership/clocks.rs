@@ -12,7 +12,7 @@
 use std::collections::BTreeMap;
 
 use crate::causality::NodeId;
-use crate::cluster::{Cluster, Message, Output, Severity};
+use crate::cluster::{Context, Message, Severity};
 use crate::limits::{CLOCK_SKEW_MS_MAX, CLOCK_WARNING_MS};
 use crate::time::{ClockCheck, ClockRange, Mono, Now};
 
@@ -26,7 +26,7 @@ const QUESTIONS_MAX: usize = 25;
 /// just started waits for a verdict.
 const READING_MS_MAX: u64 = 30_000;
 /// The shards are told of a change of the range once it exceeds this many milliseconds.
-const NEWS_MS: u64 = 1_000;
+const CHANGE_MS_MIN: u64 = 1_000;
 
 /// What a node knows about the clocks of its cluster.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -49,13 +49,13 @@ pub(crate) struct Clocks {
     peers: BTreeMap<NodeId, Peer>,
     /// The check that the shards have, and whether the shell has yet to pass it on.
     check: ClockCheck,
-    has_news: bool,
+    has_new_check: bool,
     report: ClockReport,
     has_report: bool,
     /// The least origin that the fastest clock in this round's answers can have, in microseconds.
     fastest_us: Option<i64>,
     /// The clocks of the last round, until the shell has passed them on.
-    range_news: Option<ClockRange>,
+    new_range: Option<ClockRange>,
 }
 
 #[derive(Debug, Default)]
@@ -75,11 +75,11 @@ impl Clocks {
             next_round: now,
             peers: BTreeMap::new(),
             check: ClockCheck::Pending,
-            has_news: true,
+            has_new_check: true,
             report: ClockReport::default(),
             has_report: false,
             fastest_us: None,
-            range_news: None,
+            new_range: None,
         }
     }
 
@@ -100,115 +100,109 @@ impl Clocks {
         }
         let origin = Now { mono: Mono(asked.0.midpoint(now.0)), unix_ms }.origin_ms();
         let before = peer.reading.replace((origin, now));
-        if before.is_none_or(|(known, _)| known.abs_diff(origin) > NEWS_MS) {
+        if before.is_none_or(|(known, _)| known.abs_diff(origin) > CHANGE_MS_MIN) {
             self.hurry(now);
         }
     }
-}
 
-impl Cluster {
     /// The check for the shards, if it has changed. Pass it on before the view of the same step.
-    pub(crate) fn take_clock_check(&mut self) -> Option<ClockCheck> {
-        std::mem::take(&mut self.clocks.has_news).then_some(self.clocks.check)
+    pub(crate) fn take_check(&mut self) -> Option<ClockCheck> {
+        std::mem::take(&mut self.has_new_check).then_some(self.check)
     }
 
     /// The other members' clocks for the shards, if there are new readings.
-    pub(crate) fn take_clock_range(&mut self) -> Option<ClockRange> {
-        self.clocks.range_news.take()
+    pub(crate) fn take_range(&mut self) -> Option<ClockRange> {
+        self.new_range.take()
     }
 
     /// The report of the last round, if it has not been taken.
-    pub(crate) fn take_clock_report(&mut self) -> Option<ClockReport> {
-        std::mem::take(&mut self.clocks.has_report).then(|| self.clocks.report.clone())
+    pub(crate) fn take_report(&mut self) -> Option<ClockReport> {
+        std::mem::take(&mut self.has_report).then(|| self.report.clone())
     }
 
-    pub(crate) fn clocks_deadline(&self) -> Option<Mono> {
-        (self.member_count() > 1).then_some(self.clocks.next_round)
-    }
-
-    pub(crate) fn on_clock_question(&self, from: NodeId, asked: Mono, out: &mut Output) {
-        Self::tell_at_once(from, Message::ClockAnswer { asked, unix_ms: self.now.unix_ms }, out);
+    pub(crate) fn deadline(&self, cx: &Context) -> Option<Mono> {
+        (cx.member_count() > 1).then_some(self.next_round)
     }
 
     /// Runs a round if one is due: asks members for their time, and judges this node's clock.
-    pub(crate) fn clocks_on_time(&mut self, out: &mut Output) {
-        let now = self.now.mono;
-        let Some(link) = self.chain.newest() else { return };
+    pub(crate) fn on_tick(&mut self, cx: &mut Context) {
+        let now = cx.now.mono;
+        let Some(link) = cx.chain.newest() else { return };
         let roles = &link.layout.roles;
         // A node that is left alone has no deadline for another round.
-        let is_left_alone = roles.len() == 1 && !self.clocks.peers.is_empty();
-        if now < self.clocks.next_round && !is_left_alone {
+        let is_left_alone = roles.len() == 1 && !self.peers.is_empty();
+        if now < self.next_round && !is_left_alone {
             return;
         }
-        self.clocks.next_round = now.plus_ms(ROUND_MS);
-        self.clocks.peers.retain(|node, _| roles.contains_key(node));
+        self.next_round = now.plus_ms(ROUND_MS);
+        self.peers.retain(|node, _| roles.contains_key(node));
         if link.layout.has_level_2() {
             let mut questions = 0;
-            for &node in roles.keys().filter(|&&node| node != self.me && self.links.reaches(node)) {
-                let peer = self.clocks.peers.entry(node).or_default();
+            for &node in roles.keys().filter(|&&node| node != cx.me && cx.links.reaches(node)) {
+                let peer = self.peers.entry(node).or_default();
                 let is_due = peer.asked.is_none_or(|at| now.ms_since(at) >= INTERVAL_MS);
                 if is_due && questions < QUESTIONS_MAX {
                     questions += 1;
                     peer.asked = Some(now);
-                    Self::tell_at_once(node, Message::ClockQuestion { asked: now }, out);
+                    cx.out.send_now(node, Message::ClockQuestion { asked: now });
                 }
             }
         }
-        let origins = self.origins();
+        let origins = self.origins(cx);
         let slowest_ms = origins.values().min().copied();
-        self.clocks.range_news =
-            self.clocks.fastest_us.take().map(|fastest_us| ClockRange { fastest_us, slowest_ms });
-        self.judge_clock(&origins);
-        self.report_clocks(&origins, out);
+        self.new_range =
+            self.fastest_us.take().map(|fastest_us| ClockRange { fastest_us, slowest_ms });
+        self.update_check(cx, &origins);
+        self.update_report(cx, &origins);
     }
 
     /// The origins of the clocks that count. Suspicion outlasts a network partition, so a suspect
     /// node also counts old readings.
-    fn origins(&self) -> BTreeMap<NodeId, i64> {
+    fn origins(&self, cx: &Context) -> BTreeMap<NodeId, i64> {
         let counts = |node: NodeId, at: Mono| {
-            self.clocks.report.is_suspect
-                || self.links.reaches(node) && self.now.mono.ms_since(at) <= READING_MS_MAX
+            self.report.is_suspect
+                || cx.links.reaches(node) && cx.now.mono.ms_since(at) <= READING_MS_MAX
         };
-        let readings = self.clocks.peers.iter().filter_map(|(&node, it)| Some((node, it.reading?)));
+        let readings = self.peers.iter().filter_map(|(&node, it)| Some((node, it.reading?)));
         readings
             .filter(|&(node, (_, at))| counts(node, at))
             .map(|(node, it)| (node, it.0))
             .collect()
     }
 
-    fn judge_clock(&mut self, origins: &BTreeMap<NodeId, i64>) {
-        let (members, own) = (self.member_count(), self.now.origin_ms());
+    fn update_check(&mut self, cx: &Context, origins: &BTreeMap<NodeId, i64>) {
+        let (members, own) = (cx.member_count(), cx.now.origin_ms());
         let majority = members / 2 + 1;
         let mut origins: Vec<i64> = origins.values().copied().collect();
         origins.sort_unstable();
         let agreeing = origins.iter().filter(|it| it.abs_diff(own) <= CLOCK_SKEW_MS_MAX).count();
         let may_be_judged = members > majority
-            && self.is_at_level_2()
+            && cx.is_at_level_2()
             && agreeing + 1 < majority
-            && self.now.mono.ms_since(self.clocks.started) < READING_MS_MAX;
+            && cx.now.mono.ms_since(self.started) < READING_MS_MAX;
         let unjudged = if may_be_judged { ClockCheck::Pending } else { ClockCheck::Unjudged };
         let check = trusted_range(&origins, majority).unwrap_or(unjudged);
-        let is_same = match (self.clocks.check, check) {
+        let is_same = match (self.check, check) {
             (ClockCheck::Between(old_low, old_high), ClockCheck::Between(low, high)) => {
-                old_low.abs_diff(low).max(old_high.abs_diff(high)) <= NEWS_MS
+                old_low.abs_diff(low).max(old_high.abs_diff(high)) <= CHANGE_MS_MIN
             }
             (old, new) => old == new,
         };
         if !is_same {
-            (self.clocks.check, self.clocks.has_news) = (check, true);
+            (self.check, self.has_new_check) = (check, true);
         }
     }
 
     /// Updates the report, and logs what has changed.
-    fn report_clocks(&mut self, origins: &BTreeMap<NodeId, i64>, out: &mut Output) {
-        let Some(link) = self.chain.newest() else { return };
-        let own = self.now.origin_ms();
+    fn update_report(&mut self, cx: &mut Context, origins: &BTreeMap<NodeId, i64>) {
+        let Some(link) = cx.chain.newest() else { return };
+        let own = cx.now.origin_ms();
         let offsets: BTreeMap<NodeId, i64> =
             origins.iter().map(|(&node, origin)| (node, origin.saturating_sub(own))).collect();
         let mut all: Vec<i64> = offsets.values().copied().chain([0]).collect();
         all.sort_unstable();
         let skew_ms = all[all.len() / 2].midpoint(all[(all.len() - 1) / 2]).saturating_neg();
-        let is_suspect = self.clocks.check.is_suspect(self.now);
+        let is_suspect = self.check.is_suspect(cx.now);
         let mut notes = Vec::new();
         if is_suspect {
             notes.push(format!(
@@ -217,27 +211,27 @@ impl Cluster {
                 distance(skew_ms)
             ));
         }
-        match (self.clocks.report.is_suspect, notes.first()) {
-            (false, Some(note)) => out.notices.push((Severity::Warning, note.clone())),
-            (true, None) => out.notices.push((Severity::Info, "the clock is trusted again".into())),
+        match (self.report.is_suspect, notes.first()) {
+            (false, Some(note)) => cx.out.warn(note.clone()),
+            (true, None) => cx.out.info("the clock is trusted again"),
             (false, None) | (true, Some(_)) => {}
         }
         for (node, &offset) in offsets.iter().filter(|_| !is_suspect) {
-            let peer = self.clocks.peers.get_mut(node).expect("an offset comes from a peer");
+            let peer = self.peers.get_mut(node).expect("an offset comes from a peer");
             let name = &link.layout.roles[node].name;
             // A lower threshold for ending a warning keeps it from flapping.
             let limit_ms = if peer.is_off { CLOCK_WARNING_MS / 2 } else { CLOCK_WARNING_MS };
             let was_off = std::mem::replace(&mut peer.is_off, offset.unsigned_abs() > limit_ms);
             if peer.is_off {
                 let note = format!("the clock of {name} is {} this node's", distance(offset));
-                out.notices.extend((!was_off).then(|| (Severity::Warning, note.clone())));
+                cx.out.notices.extend((!was_off).then(|| (Severity::Warning, note.clone())));
                 notes.push(note);
             } else if was_off {
-                out.notices.push((Severity::Info, format!("the clock of {name} agrees again")));
+                cx.out.info(format!("the clock of {name} agrees again"));
             }
         }
-        self.clocks.report = ClockReport { is_suspect, skew_ms, offsets, notes };
-        self.clocks.has_report = true;
+        self.report = ClockReport { is_suspect, skew_ms, offsets, notes };
+        self.has_report = true;
     }
 }
 

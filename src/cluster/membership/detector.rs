@@ -8,12 +8,14 @@ use std::collections::BTreeSet;
 use rand::RngExt;
 use rand::seq::IndexedRandom;
 
+use super::facts::Facts;
+use super::probe::{Finding, Prober, WITNESSES};
+use super::suspicion::{Life, Suspicions};
 use crate::causality::NodeId;
-use crate::cluster::membership::probe::{Finding, WITNESSES};
-use crate::cluster::membership::suspicion::Life;
 use crate::cluster::message::Fact;
-use crate::cluster::{Cluster, Health, Message, Output};
+use crate::cluster::{Context, Health, Message};
 use crate::marks::sometimes;
+use crate::time::Mono;
 
 /// Jitter before the first probe of a lost node, in milliseconds per member. Members that probe
 /// later have already heard the suspicions of the earlier ones.
@@ -21,105 +23,137 @@ const SPREAD_MS_EACH: u64 = 40;
 /// The maximum jitter, in milliseconds.
 const SPREAD_MS_MAX: u64 = 4_000;
 
-impl Cluster {
+/// This node's part in SWIM.
+#[derive(Debug)]
+pub(crate) struct FailureDetector {
+    prober: Prober,
+    suspicions: Suspicions,
+}
+
+impl FailureDetector {
+    pub(crate) fn new(now: Mono) -> Self {
+        Self { prober: Prober::new(now), suspicions: Suspicions::default() }
+    }
+
+    pub(crate) fn deadline(&self, cx: &Context) -> Option<Mono> {
+        self.prober.deadline().into_iter().chain(self.suspicions.deadline(cx.member_count())).min()
+    }
+
     /// Probes unreachable members and acts on the results.
-    pub(crate) fn watch_on_time(&mut self, out: &mut Output) {
-        let now = self.now.mono;
+    pub(crate) fn on_tick(&mut self, cx: &mut Context, facts: &mut Facts) {
+        let now = cx.now.mono;
         match self.prober.on_time(now) {
             None => {}
             Some(Finding::Heard(node)) => {
                 sometimes!("a member was heard by others only");
                 self.suspicions.on_sign_of_life(node, now);
-                self.changed = true;
+                cx.changed = true;
             }
-            Some(Finding::Unheard(node)) => self.accuse(node),
+            Some(Finding::Unheard(node)) => self.suspect(cx, facts, node),
         }
         if let Some(node) = self.prober.due(now) {
-            self.ask_about(node, out);
+            self.probe(cx, node);
         }
-        let members = self.member_count();
-        self.changed |= self.suspicions.judge(members, now);
+        let members = cx.member_count();
+        cx.changed |= self.suspicions.judge(members, now);
     }
 
     /// Updates the set of unreachable members after a change.
-    pub(crate) fn watch_members(&mut self) {
-        let Some(link) = self.chain.newest() else { return };
-        let others = link.layout.roles.keys().copied().filter(|&node| node != self.me);
-        let missing: BTreeSet<NodeId> = others
-            .filter(|&node| !self.links.reaches(node) && !self.facts.has_left(node))
-            .collect();
+    pub(crate) fn update_unreachable(&mut self, cx: &mut Context, facts: &Facts) {
+        let Some(link) = cx.chain.newest() else { return };
+        let others = link.layout.roles.keys().copied().filter(|&node| node != cx.me);
+        let missing: BTreeSet<NodeId> =
+            others.filter(|&node| !cx.links.reaches(node) && !facts.has_left(node)).collect();
         let spread = (link.layout.roles.len() as u64 * SPREAD_MS_EACH).min(SPREAD_MS_MAX);
-        let delay_ms = self.rng.random_range(0..=spread);
-        for lost in self.prober.on_missing(&missing, self.now.mono, delay_ms) {
-            self.suspicions.on_sign_of_life(lost, self.now.mono);
+        let delay_ms = cx.rng.random_range(0..=spread);
+        for lost in self.prober.on_missing(&missing, cx.now.mono, delay_ms) {
+            self.suspicions.on_sign_of_life(lost, cx.now.mono);
         }
     }
 
-    fn ask_about(&mut self, node: NodeId, out: &mut Output) {
-        let members = self.member_count();
-        let reached = self.links.iter().filter(|(_, peer)| peer.is_reachable());
+    fn probe(&mut self, cx: &mut Context, node: NodeId) {
+        let members = cx.member_count();
+        let reached = cx.links.iter().filter(|(_, peer)| peer.is_reachable());
         let reached: Vec<NodeId> = reached.map(|(node, _)| node).collect();
-        let witnesses: Vec<NodeId> = reached.sample(&mut self.rng, WITNESSES).copied().collect();
+        let witnesses: Vec<NodeId> = reached.sample(&mut cx.rng, WITNESSES).copied().collect();
         if witnesses.is_empty() && members > 2 {
             // A node that reaches no peer is more likely isolated than the last one alive.
-            self.prober.put_off(node, self.now.mono);
+            self.prober.put_off(node, cx.now.mono);
             return;
         }
-        let seq = self.links.next_seq();
+        let seq = cx.links.next_seq();
         for &witness in &witnesses {
-            Self::tell_at_once(witness, Message::PingReq { seq, node }, out);
+            cx.out.send_now(witness, Message::PingReq { seq, node });
         }
-        self.prober.begin(node, seq, &witnesses, self.now.mono);
+        self.prober.begin(node, seq, &witnesses, cx.now.mono);
     }
 
-    fn accuse(&mut self, node: NodeId) {
-        let life = self.facts.life(node);
+    fn suspect(&mut self, cx: &mut Context, facts: &mut Facts, node: NodeId) {
+        let life = facts.life(node);
         if !self.suspicions.wants_accuser(node, life) {
             return;
         }
         let Life { generation, incarnation } = life;
         let fact = Fact::Suspects { node, generation, incarnation };
-        self.facts.say(self.me, self.generation, fact);
-        self.suspicions.on_accusation(node, life, self.me, self.now.mono);
-        self.changed = true;
+        facts.say(cx.me, cx.generation, fact);
+        self.suspicions.on_accusation(node, life, cx.me, cx.now.mono);
+        cx.changed = true;
     }
 
     /// Handles a suspicion of another member, or refutes one of this node.
-    pub(crate) fn on_accusation(&mut self, by: NodeId, accused: NodeId, life: Life) {
-        if accused == self.me {
-            let mine = self.facts.life(self.me);
+    pub(crate) fn on_accusation(
+        &mut self,
+        cx: &mut Context,
+        facts: &mut Facts,
+        by: NodeId,
+        accused: NodeId,
+        life: Life,
+    ) {
+        if accused == cx.me {
+            let mine = facts.life(cx.me);
             if life.generation == mine.generation && life >= mine {
                 sometimes!("a node answered an accusation");
                 self.prober.on_strain();
                 let incarnation = life.incarnation + 1;
-                self.facts.say(self.me, self.generation, Fact::Incarnation(incarnation));
+                facts.say(cx.me, cx.generation, Fact::Incarnation(incarnation));
             }
             return;
         }
-        if self.is_member(accused) && life >= self.facts.life(accused) {
-            self.suspicions.on_accusation(accused, life, by, self.now.mono);
-            self.changed = true;
+        if cx.chain.lists(accused) && life >= facts.life(accused) {
+            self.suspicions.on_accusation(accused, life, by, cx.now.mono);
+            cx.changed = true;
         }
     }
 
     /// A member's cluster-wide health, as far as this node knows.
-    pub(crate) fn health(&self, node: NodeId) -> Health {
-        if self.facts.has_left(node) {
+    pub(crate) fn health(&self, cx: &Context, facts: &Facts, node: NodeId) -> Health {
+        if facts.has_left(node) {
             return Health::Left;
         }
         // A member that answers this node is alive, whatever others report.
-        match self.suspicions.of(node).filter(|_| !self.links.reaches(node)) {
+        match self.suspicions.of(node).filter(|_| !cx.links.reaches(node)) {
             None => Health::Alive,
             Some(false) => Health::Suspect,
             Some(true) => Health::Down,
         }
     }
 
-    pub(crate) fn is_member(&self, node: NodeId) -> bool {
-        self.chain.newest().is_some_and(|link| link.layout.roles.contains_key(&node))
+    /// Records a member's current version, which clears suspicions of older ones.
+    pub(crate) fn on_life(&mut self, node: NodeId, life: Life) {
+        self.suspicions.on_life(node, life);
     }
 
-    pub(crate) fn member_count(&self) -> usize {
-        self.chain.newest().map_or(0, |link| link.layout.roles.len())
+    pub(crate) fn on_probe_ack(&mut self, from: NodeId, seq: u64, is_heard: bool) {
+        self.prober.on_word(from, seq, is_heard);
+    }
+
+    /// Blames no member for the time during which this process was paused.
+    pub(crate) fn on_pause(&mut self, ms: u64) {
+        self.prober.on_standstill();
+        self.suspicions.forgive(ms);
+    }
+
+    pub(crate) fn retain(&mut self, keeps: impl Fn(NodeId) -> bool) {
+        self.suspicions.retain(keeps);
     }
 }

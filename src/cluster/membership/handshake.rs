@@ -1,12 +1,12 @@
-//! The peer handshake: this node's hello, the admission checks, and the handling of refusals.
+//! The peer handshake: the admission checks, and the handling of refusals.
 
+use super::rollback::RollbackDetector;
+use crate::cluster::bootstrap::Bootstrap;
 use crate::cluster::message::{
     CODE_BAD_HELLO, CODE_IDENTITY_CLONED, CODE_IDENTITY_IN_USE, CODE_OTHER_CLUSTER,
     CODE_SEED_IS_SELF, CODE_STARTING, CODE_STOPPING,
 };
-use crate::cluster::{
-    Cluster, Hello, LayoutHash, Output, Refusal, Role, Severity, layout, node_id,
-};
+use crate::cluster::{Context, Hello, Refusal, Role, layout, node_id};
 use crate::planted::{Bug, planted};
 use crate::time::Mono;
 
@@ -17,56 +17,37 @@ const TEXT_BYTES_MAX: usize = 255;
 const CLONED_MS: u64 = 3_000;
 /// Time after which such a report is forgotten, in milliseconds.
 const CLONED_FORGET_MS: u64 = 60_000;
-/// Maximum number of distinct refusals to log.
-const WARNINGS_MAX: usize = 100;
 
-impl Cluster {
-    /// The current hello, which this node sends first on every link.
-    pub fn hello(&self) -> Hello {
-        let link = self.chain.durable(&self.journal);
-        Hello {
-            node: self.me,
-            public_key: self.settings.public_key,
-            name: self.name().to_owned(),
-            zone: self.settings.zone.clone(),
-            generation: self.generation,
-            cluster_addr: self.settings.cluster_addr.clone(),
-            client_addr: self.settings.client_addr.clone(),
-            cluster: link.map(|link| link.layout.cluster),
-            layout_epoch: link.map_or(0, |link| link.layout.epoch),
-            layout_hash: link.map_or(LayoutHash::default(), |link| link.hash),
-            partitions: self.settings.partitions,
-            replicas: self.settings.replicas,
-        }
-    }
+/// Decides which peers to admit, and detects another process with this node's identity.
+#[derive(Debug)]
+pub(crate) struct Handshakes {
+    /// The epoch with which this process started.
+    started_as: u32,
+    /// When a peer first reported a clone of this node.
+    cloned_since: Option<Mono>,
+}
 
-    /// Whether this node may send its hello, which requires its epoch to be durable. Peers trust a
-    /// node's latest epoch, so a restart that had forgotten it would look like a rollback.
-    pub fn may_send_hello(&self) -> bool {
-        self.generation_seq.is_some_and(|seq| self.journal.is_durable(seq))
-    }
-
-    #[doc(hidden)]
-    pub fn may_greet(&self) -> bool {
-        self.may_send_hello()
+impl Handshakes {
+    pub(crate) fn new(started_as: u32) -> Self {
+        Self { started_as, cloned_since: None }
     }
 
     /// Checks whether to accept the node that sent `hello`. On refusal, the peer is told why and
     /// the link is closed.
-    pub fn admit(&self, hello: &Hello) -> Result<(), Refusal> {
+    pub(crate) fn admit(&self, cx: &Context, hello: &Hello) -> Result<(), Refusal> {
         check(hello)?;
-        if !self.may_send_hello() {
-            let text = format!("{} is still starting", self.settings.name);
+        if !cx.may_send_hello() {
+            let text = format!("{} is still starting", cx.settings.name);
             return Err(Refusal::new(CODE_STARTING, text));
         }
-        if self.stopping || self.refused.is_some() {
-            let text = format!("{} is shutting down", self.settings.name);
+        if cx.stopping || cx.refused.is_some() {
+            let text = format!("{} is shutting down", cx.settings.name);
             return Err(Refusal::new(CODE_STOPPING, text));
         }
-        if hello.node == self.me {
-            return Err(self.meets_itself(hello));
+        if hello.node == cx.me {
+            return Err(self.refuse_own_identity(cx, hello));
         }
-        if let Some(peer) = self.links.peer(hello.node)
+        if let Some(peer) = cx.links.peer(hello.node)
             && peer.is_reachable()
             && peer.hello.cluster_addr != hello.cluster_addr
             && !planted(Bug::CopyAdmitted)
@@ -74,7 +55,7 @@ impl Cluster {
             let was_first = hello.generation < peer.hello.generation;
             return Err(if was_first { in_use(&peer.hello) } else { cloned(&peer.hello, hello) });
         }
-        let mine = self.chain.newest().map(|link| link.layout.cluster);
+        let mine = cx.chain.newest().map(|link| link.layout.cluster);
         match (mine, hello.cluster) {
             (Some(mine), Some(theirs)) if mine != theirs => Err(Refusal::new(
                 CODE_OTHER_CLUSTER,
@@ -82,108 +63,83 @@ impl Cluster {
                     "{} belongs to cluster {mine}, but {} to cluster {theirs}; all seeds must be \
                      in the same cluster. A member that lost its data and started a cluster of its \
                      own needs an empty data directory and --replace",
-                    self.settings.name, hello.name
+                    cx.settings.name, hello.name
                 ),
             )),
             (Some(_) | None, _) => Ok(()),
         }
     }
 
-    fn meets_itself(&self, hello: &Hello) -> Refusal {
+    fn refuse_own_identity(&self, cx: &Context, hello: &Hello) -> Refusal {
         // This node may have switched epochs since it sent that hello.
-        let is_own = (self.started_as..=self.generation).contains(&hello.generation);
-        if is_own && hello.cluster_addr == self.settings.cluster_addr {
+        let is_own = (self.started_as..=cx.generation).contains(&hello.generation);
+        if is_own && hello.cluster_addr == cx.settings.cluster_addr {
             let text = format!("{} is this node itself", hello.cluster_addr);
             return Refusal::new(CODE_SEED_IS_SELF, text);
         }
-        let mine = self.hello();
+        let mine = cx.hello();
         // If this process is the one that must stop, its refusal must not stop the other too.
         if was_first(hello, &mine) { in_use(&mine) } else { cloned(&mine, hello) }
     }
 
     /// Handles this node's refusal of another.
     pub(crate) fn on_not_admitted(
-        &mut self,
+        &self,
+        cx: &mut Context,
+        bootstrap: &mut Bootstrap,
         hello: &Hello,
         dialed: Option<String>,
-        out: &mut Output,
     ) {
-        let Err(refusal) = self.admit(hello) else { return };
+        let Err(refusal) = self.admit(cx, hello) else { return };
         if refusal.code == CODE_STARTING {
             return;
         }
-        if hello.node != self.me {
+        if hello.node != cx.me {
             if refusal.code == CODE_IDENTITY_IN_USE {
                 // The original process is alive, so the current link belongs to a clone.
-                out.reset.push(hello.node);
+                cx.out.reset.push(hello.node);
             }
-            self.warn_once(&refusal, out);
+            cx.warn_once(&refusal);
             return;
         }
         if refusal.code == CODE_SEED_IS_SELF {
-            self.on_own_addr(dialed);
-        } else if was_first(hello, &self.hello()) && self.refused.is_none() {
+            bootstrap.on_own_addr(cx, dialed);
+        } else if was_first(hello, &cx.hello()) && cx.refused.is_none() {
             // The process that started later stops; the original continues.
-            self.refuse(cloned(&self.hello(), hello));
+            cx.refuse(cloned(&cx.hello(), hello));
         } else {
-            self.warn_once(&refusal, out);
+            cx.warn_once(&refusal);
         }
     }
 
     /// Handles a refusal of this node. A node that dials itself receives its own refusal here.
     pub(crate) fn on_refused(
         &mut self,
+        cx: &mut Context,
+        bootstrap: &mut Bootstrap,
+        rollback: &mut RollbackDetector,
         dialed: Option<String>,
         refusal: Refusal,
-        out: &mut Output,
     ) {
-        let now = self.now.mono;
+        let now = cx.now.mono;
         if refusal.code == CODE_STARTING {
             return;
         }
         if refusal.code == CODE_SEED_IS_SELF {
-            self.on_own_addr(dialed);
+            bootstrap.on_own_addr(cx, dialed);
             return;
         }
         if refusal.code != CODE_IDENTITY_CLONED {
-            self.warn_once(&refusal, out);
+            cx.warn_once(&refusal);
             return;
         }
         // Redials repeat the report for as long as it is true.
-        self.amnesia.dispute(now.plus_ms(CLONED_MS));
+        rollback.dispute(now.plus_ms(CLONED_MS));
         let first = self.cloned_since.filter(|&since| now.ms_since(since) < CLONED_FORGET_MS);
         let first: Mono = *self.cloned_since.insert(first.unwrap_or(now));
-        if now.ms_since(first) >= CLONED_MS && self.refused.is_none() {
-            self.refuse(refusal);
+        if now.ms_since(first) >= CLONED_MS && cx.refused.is_none() {
+            cx.refuse(refusal);
         }
-    }
-
-    /// Records that a dialled address is this node's own.
-    fn on_own_addr(&mut self, dialed: Option<String>) {
-        if let Some(addr) = dialed {
-            self.unborn.on_answer(addr, self.me);
-            self.changed = true;
-        }
-    }
-
-    /// Logs a refusal only once, although every redial repeats it.
-    pub(crate) fn warn_once(&mut self, refusal: &Refusal, out: &mut Output) {
-        let text = refusal.to_string();
-        if self.warned.len() < WARNINGS_MAX && self.warned.insert(text.clone()) {
-            out.notices.push((Severity::Warning, text));
-        }
-    }
-
-    /// This node's name: the one in the layout, which peers display, or else the configured one.
-    pub(crate) fn name(&self) -> &str {
-        let role = self.chain.newest().and_then(|link| link.layout.roles.get(&self.me));
-        role.map_or(&self.settings.name, |role| &role.name)
-    }
-
-    /// Records a fatal refusal, which stops this node.
-    pub(crate) fn refuse(&mut self, refusal: Refusal) {
-        self.refused = Some(refusal);
-        self.changed = true;
     }
 }
 

@@ -7,14 +7,15 @@
 use std::collections::BTreeMap;
 
 use crate::causality::NodeId;
+use crate::cluster::bootstrap::intent::Intents;
 use crate::cluster::message::{CODE_CLUSTER_FULL, CODE_NAME_TAKEN};
-use crate::cluster::ring::JoinOptions;
-use crate::cluster::{Cluster, Layout, Message, Output, Refusal, Role};
+use crate::cluster::ring::{JoinOptions, RingView};
+use crate::cluster::{Context, Layout, Message, Refusal, Role};
 use crate::limits;
 use crate::time::Mono;
 
 /// Quiet period after the last new node before the staged ones are committed, in milliseconds.
-const CALM_MS: u64 = 2_000;
+const QUIET_MS: u64 = 2_000;
 /// Maximum time that a staged node waits for further joiners, in milliseconds.
 const WAIT_MS_MAX: u64 = 10_000;
 /// Time after its last request at which a staged node is dropped, in milliseconds.
@@ -22,7 +23,7 @@ const FORGET_MS: u64 = 5_000;
 
 /// The nodes staged to join.
 #[derive(Debug, Default)]
-pub(crate) struct Newcomers {
+pub(crate) struct Joins {
     staged: BTreeMap<NodeId, Newcomer>,
 }
 
@@ -31,15 +32,15 @@ struct Newcomer {
     role: Role,
     options: JoinOptions,
     since: Mono,
-    heard: Mono,
+    last_request: Mono,
 }
 
-impl Newcomers {
+impl Joins {
     /// When to commit the staged nodes.
     fn due(&self) -> Option<Mono> {
         let first = self.staged.values().map(|newcomer| newcomer.since).min()?;
         let last = self.staged.values().map(|newcomer| newcomer.since).max()?;
-        Some(last.plus_ms(CALM_MS).min(first.plus_ms(WAIT_MS_MAX)))
+        Some(last.plus_ms(QUIET_MS).min(first.plus_ms(WAIT_MS_MAX)))
     }
 
     /// The next timer. `next_attempt` is when this node may propose, or `None` if it must wait for
@@ -48,82 +49,93 @@ impl Newcomers {
         if self.staged.is_empty() {
             return None;
         }
-        let forgotten = self.staged.values().map(|newcomer| newcomer.heard.plus_ms(FORGET_MS));
+        let forgotten =
+            self.staged.values().map(|newcomer| newcomer.last_request.plus_ms(FORGET_MS));
         let due = self.due().zip(next_attempt).map(|(due, next)| due.max(next));
         due.into_iter().chain(forgotten).min()
     }
-}
 
-impl Cluster {
-    pub(crate) fn on_join_request(&mut self, from: NodeId, options: JoinOptions, out: &mut Output) {
-        let Some(link) = self.chain.newest() else { return };
-        let Some(role) = self.links.peer(from).map(|peer| peer.hello.role()) else { return };
-        if link.layout.roles.contains_key(&from) {
-            self.tell_standing(from, out);
-            return;
+    /// Stages a node that is not a member, unless it cannot join. Returns the answer.
+    pub(crate) fn on_request(
+        &mut self,
+        view: &RingView<'_>,
+        intents: &Intents,
+        from: NodeId,
+        options: JoinOptions,
+    ) -> Option<Message> {
+        let (layout, now) = (view.cx.chain.layout()?, view.cx.now.mono);
+        let role = view.cx.links.peer(from)?.hello.role();
+        let since = self.staged.get(&from).map_or(now, |newcomer| newcomer.since);
+        let newcomer = Newcomer { role, options, since, last_request: now };
+        if let Some(answer) = self.rejection(view, intents, layout, from, &newcomer) {
+            self.staged.remove(&from);
+            return Some(answer);
         }
-        if let Some(answer) = self.hindrance(&link.layout, from, &role, options) {
-            self.newcomers.staged.remove(&from);
-            Self::tell_at_once(from, answer, out);
-            return;
-        }
-        let now = self.now.mono;
-        let since = self.newcomers.staged.get(&from).map_or(now, |newcomer| newcomer.since);
-        self.newcomers.staged.insert(from, Newcomer { role, options, since, heard: now });
-        let text = self.join_text();
-        Self::tell_at_once(from, Message::JoinPending { text }, out);
+        self.staged.insert(from, newcomer);
+        Some(Message::JoinPending { text: pending_text(view.cx, layout) })
     }
 
-    /// Proposes the staged nodes once they have waited long enough.
-    pub(crate) fn newcomers_on_time(&mut self, out: &mut Output) {
-        if self.newcomers.staged.is_empty() {
-            return;
+    /// The layout to propose, once the staged nodes have waited long enough.
+    pub(crate) fn on_tick(
+        &mut self,
+        view: &RingView<'_>,
+        intents: &Intents,
+        may_propose: bool,
+    ) -> Option<Layout> {
+        if self.staged.is_empty() {
+            return None;
         }
-        let now = self.now.mono;
-        self.newcomers.staged.retain(|_, newcomer| now < newcomer.heard.plus_ms(FORGET_MS));
-        let due = self.newcomers.due().is_some_and(|due| now >= due);
-        if !due || !self.attempts.is_idle(now) {
-            return;
+        let now = view.cx.now;
+        self.staged.retain(|_, newcomer| now.mono < newcomer.last_request.plus_ms(FORGET_MS));
+        if now.mono < self.due()? || !may_propose {
+            return None;
         }
-        let layout = &self.chain.newest().expect("only members stage newcomers").layout;
+        let layout = view.cx.chain.layout().expect("only members stage newcomers");
         let mut next = layout.successor();
-        for (&id, Newcomer { role, options, .. }) in &self.newcomers.staged {
+        for (&id, newcomer) in &self.staged {
             // Judged against `next`, because two replacements together may be one too many.
-            if self.hindrance(&next, id, role, *options).is_none() {
-                next.admit((id, role.clone()), *options, self.now.unix_ms);
+            if self.rejection(view, intents, &next, id, newcomer).is_none() {
+                next.admit((id, newcomer.role.clone()), newcomer.options, now.unix_ms);
             }
         }
         if next.roles.len() == layout.roles.len() {
-            return self.newcomers.staged.clear();
+            self.staged.clear();
+            return None;
         }
-        self.propose_change(next, out);
+        Some(next)
     }
 
-    /// After a layout change, unstages the nodes that joined and refuses those that now conflict.
-    pub(crate) fn settle_newcomers(&mut self, out: &mut Output) {
-        let Some(link) = self.chain.newest() else { return };
-        let layout = std::sync::Arc::clone(&link.layout);
-        self.newcomers.staged.retain(|id, _| !layout.roles.contains_key(id));
-        let hindered = self.newcomers.staged.iter().filter_map(|(&id, each)| {
-            Some((id, self.hindrance(&layout, id, &each.role, each.options)?))
-        });
-        for (id, answer) in hindered.collect::<Vec<_>>() {
-            self.newcomers.staged.remove(&id);
-            Self::tell_at_once(id, answer, out);
+    /// Unstages the nodes that have joined, and those that now conflict. Returns the answers to the
+    /// latter.
+    pub(crate) fn on_adopted(
+        &mut self,
+        view: &RingView<'_>,
+        intents: &Intents,
+        layout: &Layout,
+    ) -> Vec<(NodeId, Message)> {
+        self.staged.retain(|id, _| !layout.roles.contains_key(id));
+        let answer =
+            |(&id, newcomer)| Some((id, self.rejection(view, intents, layout, id, newcomer)?));
+        let answers: Vec<_> = self.staged.iter().filter_map(answer).collect();
+        for (id, _) in &answers {
+            self.staged.remove(id);
         }
+        answers
     }
 
     /// The answer to a node that cannot be admitted, for now or for good.
-    fn hindrance(
+    fn rejection(
         &self,
+        view: &RingView<'_>,
+        intents: &Intents,
         layout: &Layout,
         id: NodeId,
-        role: &Role,
-        options: JoinOptions,
+        newcomer: &Newcomer,
     ) -> Option<Message> {
-        let verdict = match self.objection(layout, id, role, options) {
+        let objection = intents.mode_objection(layout, id);
+        let verdict = match objection.or_else(|| self.objection(layout, id, newcomer)) {
             Some(refusal) => Err(refusal),
-            None if options.replace => self.judge_replacement(layout, &role.name),
+            None if newcomer.options.replace => view.judge_replacement(layout, &newcomer.role.name),
             None => Ok(None),
         };
         match verdict {
@@ -133,17 +145,9 @@ impl Cluster {
     }
 
     /// The reason why a node cannot join with this id and role, if any.
-    fn objection(
-        &self,
-        layout: &Layout,
-        id: NodeId,
-        role: &Role,
-        options: JoinOptions,
-    ) -> Option<Refusal> {
-        if let Some(refusal) = self.mode_objection(layout, id) {
-            return Some(refusal);
-        }
-        let staged = self.newcomers.staged.iter().map(|(&id, newcomer)| (id, &newcomer.role));
+    fn objection(&self, layout: &Layout, id: NodeId, newcomer: &Newcomer) -> Option<Refusal> {
+        let Newcomer { role, options, .. } = newcomer;
+        let staged = self.staged.iter().map(|(&id, newcomer)| (id, &newcomer.role));
         let mut others = layout
             .roles
             .iter()
@@ -170,37 +174,36 @@ impl Cluster {
             };
             return Some(Refusal::new(CODE_NAME_TAKEN, text));
         }
-        let members = layout.roles.len() + self.newcomers.staged.len();
-        let full = members >= limits::NODES_MAX && !self.newcomers.staged.contains_key(&id);
+        let members = layout.roles.len() + self.staged.len();
+        let full = members >= limits::NODES_MAX && !self.staged.contains_key(&id);
         full.then(|| {
             let text =
                 format!("cluster {} already has the maximum of {members} members", layout.cluster);
             Refusal::new(CODE_CLUSTER_FULL, text)
         })
     }
+}
 
-    /// The status message for a joining node.
-    fn join_text(&self) -> String {
-        let layout = &self.chain.newest().expect("only members stage newcomers").layout;
-        let needed = layout.voters.len() / 2 + 1;
-        let (up, down): (Vec<NodeId>, Vec<NodeId>) =
-            layout.voters.iter().partition(|&&id| id == self.me || self.links.reaches(id));
-        if up.len() >= needed {
-            return format!(
-                "{} will add this node to cluster {} in the next layout change, two seconds after \
-                 the last join request",
-                self.settings.name, layout.cluster
-            );
-        }
-        let names: Vec<&str> = down.iter().map(|id| layout.roles[id].name.as_str()).collect();
-        format!(
-            "needs a quorum of voters ({} of {}) in cluster {}, but can reach only {}; waiting \
-             for {}",
-            needed,
-            layout.voters.len(),
-            layout.cluster,
-            up.len(),
-            names.join(", ")
-        )
+/// The status message for a joining node.
+fn pending_text(cx: &Context, layout: &Layout) -> String {
+    let needed = layout.voters.len() / 2 + 1;
+    let (up, down): (Vec<NodeId>, Vec<NodeId>) =
+        layout.voters.iter().partition(|&&id| cx.is_up(id));
+    if up.len() >= needed {
+        return format!(
+            "{} will add this node to cluster {} in the next layout change, two seconds after \
+             the last join request",
+            cx.settings.name, layout.cluster
+        );
     }
+    let names: Vec<&str> = down.iter().map(|id| layout.roles[id].name.as_str()).collect();
+    format!(
+        "needs a quorum of voters ({} of {}) in cluster {}, but can reach only {}; waiting \
+         for {}",
+        needed,
+        layout.voters.len(),
+        layout.cluster,
+        up.len(),
+        names.join(", ")
+    )
 }

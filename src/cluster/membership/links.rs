@@ -157,6 +157,18 @@ impl Links {
         was_known
     }
 
+    /// Records that a node is about to stop. Returns whether it is linked.
+    pub(crate) fn on_leaving(&mut self, node: NodeId) -> bool {
+        self.peers.get_mut(&node).map(|peer| peer.leaving = true).is_some()
+    }
+
+    /// Records that a member of `cluster` does not list this node. Returns whether it is linked.
+    pub(crate) fn on_not_listed(&mut self, node: NodeId, cluster: ClusterId) -> bool {
+        let Some(peer) = self.peers.get_mut(&node) else { return false };
+        (peer.cluster, peer.knows_me_not) = (Some(cluster), true);
+        true
+    }
+
     /// Handles a ping response. Returns whether the node became reachable.
     pub(crate) fn on_ack(&mut self, node: NodeId, seq: u64, now: Mono) -> bool {
         let Some(peer) = self.peers.get_mut(&node) else { return false };

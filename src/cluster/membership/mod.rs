@@ -1,11 +1,10 @@
 //! What a node knows about itself and the other members: identity, handshakes, gossip, failure
 //! detection, joins, clock comparison and rollback detection.
 
-pub(super) mod addresses;
 pub(super) mod clocks;
 pub(super) mod detector;
-pub(super) mod exchange;
 pub(super) mod facts;
+pub(super) mod gossip;
 pub(super) mod handshake;
 pub(super) mod identity;
 pub(super) mod join;

@@ -5,9 +5,12 @@
 //! their handshakes. So whatever is sent only at that level never reaches a node that cannot read
 //! it.
 
+use std::collections::BTreeMap;
+
+use super::links::Links;
 use crate::causality::NodeId;
 use crate::cluster::message::CODE_UPGRADE_NEEDED;
-use crate::cluster::{Cluster, Hello, LEVEL_1, LEVEL_2, LEVEL_3, LEVEL_MAX, Output, Refusal};
+use crate::cluster::{Context, Hello, LEVEL_1, LEVEL_2, LEVEL_3, LEVEL_MAX, Refusal};
 
 /// The highest feature level of a node whose newest peer protocol has this version.
 fn level_of_protocol(protocol: u8) -> u32 {
@@ -18,54 +21,43 @@ fn level_of_protocol(protocol: u8) -> u32 {
     }
 }
 
-impl Cluster {
-    /// As [`Cluster::admit`], for a link that would use this version of the peer protocol.
-    pub(crate) fn admit_version(&self, hello: &Hello, protocol: u8) -> Result<(), Refusal> {
-        self.admit(hello)?;
-        let level = self.feature_level();
-        if level_of_protocol(protocol) >= level {
-            return Ok(());
-        }
-        let text = format!(
-            "{} runs an older version of Peerage, and the cluster of {} is at feature level \
-             {level}; start {0} with the current version",
-            hello.name,
-            self.name()
-        );
-        Err(Refusal::new(CODE_UPGRADE_NEEDED, text))
-    }
+/// The linked nodes that run an earlier release, with the highest feature level of each.
+#[derive(Debug, Default)]
+pub(crate) struct OldPeers(BTreeMap<NodeId, u32>);
 
-    /// Records the protocol version of a link, just before its `LinkUp`. Without this call a peer
-    /// counts as current.
-    pub(crate) fn note_protocol(&mut self, node: NodeId, protocol: u8) {
+impl OldPeers {
+    pub(crate) fn on_protocol(&mut self, node: NodeId, protocol: u8) {
         let level = level_of_protocol(protocol);
         if level < LEVEL_MAX {
-            self.old_peers.insert(node, level);
+            self.0.insert(node, level);
         } else {
-            self.old_peers.remove(&node);
+            self.0.remove(&node);
         }
     }
 
-    /// The highest feature level that a node can run; `None` if there is no link to it.
-    pub(crate) fn highest_level_of(&self, node: NodeId) -> Option<u32> {
-        let is_known = node == self.me || self.links.peer(node).is_some();
-        is_known.then(|| self.old_peers.get(&node).copied().unwrap_or(LEVEL_MAX))
+    /// The highest feature level of a linked node.
+    pub(crate) fn level_of(&self, node: NodeId) -> u32 {
+        self.0.get(&node).copied().unwrap_or(LEVEL_MAX)
     }
 
-    /// Closes the links that the newest layout no longer allows.
-    pub(crate) fn close_old_links(&mut self, out: &mut Output) {
-        self.old_peers.retain(|&node, _| self.links.peer(node).is_some());
-        let level = self.feature_level();
-        let too_old = self.old_peers.iter().filter(|&(_, &highest)| highest < level);
-        out.reset.extend(too_old.map(|(&node, _)| node));
+    /// The nodes whose links must be closed at this feature level.
+    pub(crate) fn below(&mut self, level: u32, links: &Links) -> impl Iterator<Item = NodeId> {
+        self.0.retain(|&node, _| links.peer(node).is_some());
+        self.0.iter().filter(move |&(_, &highest)| highest < level).map(|(&node, _)| node)
     }
+}
 
-    pub(crate) fn is_at_level_2(&self) -> bool {
-        self.feature_level() >= LEVEL_2
+/// Refuses a peer whose protocol version cannot carry the cluster's feature level.
+pub(crate) fn check_protocol(cx: &Context, hello: &Hello, protocol: u8) -> Result<(), Refusal> {
+    let level = cx.feature_level();
+    if level_of_protocol(protocol) >= level {
+        return Ok(());
     }
-
-    /// The feature level of the newest layout; the lowest for a node that has none.
-    fn feature_level(&self) -> u32 {
-        self.chain.newest().map_or(LEVEL_1, |link| link.layout.feature_level)
-    }
+    let text = format!(
+        "{} runs an older version of Peerage, and the cluster of {} is at feature level {level}; \
+         start {0} with the current version",
+        hello.name,
+        cx.name()
+    );
+    Err(Refusal::new(CODE_UPGRADE_NEEDED, text))
 }

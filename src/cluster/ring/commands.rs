@@ -7,33 +7,29 @@ use super::state::{Departure, Stage};
 use super::{
     CODE_BAD_REPLICAS, CODE_CANNOT_CANCEL, CODE_CHANGE_RUNNING, CODE_LAST_COPY, CODE_MEMBER_ALIVE,
     CODE_MEMBER_DOWN, CODE_NO_CLUSTER, CODE_NO_MAJORITY, CODE_NOT_UPGRADED, CODE_OLD_MEMBER,
-    CODE_UNKNOWN_MEMBER, Command, MemberPlan, Plan,
+    CODE_UNKNOWN_MEMBER, Command, MemberPlan, Plan, RingView,
 };
 use crate::api::Mode;
 use crate::causality::NodeId;
-use crate::cluster::{Cluster, LEVEL_MAX, Layout, Refusal};
+use crate::cluster::{LEVEL_MAX, Layout, Refusal};
 use crate::limits::REPLICAS_MAX;
 
 /// A command that may be proposed.
 #[derive(Debug)]
-pub(super) struct Prepared {
+pub(crate) struct Prepared {
     pub(super) layout: Layout,
-    pub(super) plan: Plan,
+    pub(crate) plan: Plan,
     /// For a forced removal without a majority: the surviving voters, all of whom must agree.
     pub(super) forced_voters: Option<BTreeSet<NodeId>>,
 }
 
-impl Cluster {
-    /// What a command would do now, or why it would be refused. O(partitions * owners).
-    pub fn plan(&self, command: &Command) -> Result<Plan, Refusal> {
-        self.prepare(command).map(|prepared| prepared.plan)
-    }
-
-    pub(super) fn prepare(&self, command: &Command) -> Result<Prepared, Refusal> {
-        let Some(link) = self.chain.newest().filter(|_| !self.is_starting()) else {
+impl RingView<'_> {
+    /// What a command would do now, or why it would be refused.
+    pub(crate) fn prepare(&self, command: &Command) -> Result<Prepared, Refusal> {
+        let Some(link) = self.cx.chain.newest().filter(|_| !self.is_starting) else {
             let text = format!(
                 "{} is starting, or belongs to no cluster yet; wait a moment, or ask another node",
-                self.name()
+                self.cx.name()
             );
             return Err(Refusal::new(CODE_NO_CLUSTER, text));
         };
@@ -70,7 +66,7 @@ impl Cluster {
         }
         for (&node, role) in &next.roles {
             let name = &role.name;
-            let text = match self.highest_level_of(node) {
+            let text = match self.cx.highest_level_of(node) {
                 Some(..LEVEL_MAX) => format!(
                     "{name} runs an earlier release; restart it with this one, then run the \
                      command again"
@@ -103,7 +99,7 @@ impl Cluster {
             return Ok(noop(format!("{name} has its share already")));
         }
         check_idle(next)?;
-        if !self.is_up(node) {
+        if !self.cx.is_up(node) {
             let text = format!("{name} cannot be reached; start it, then run the command again");
             return Err(Refusal::new(CODE_MEMBER_DOWN, text));
         }
@@ -114,7 +110,7 @@ impl Cluster {
     /// A dead member may be removed during another change if that change is held up by it.
     fn remove(&self, next: &mut Layout, name: &str) -> Result<Plan, Refusal> {
         let node = member(next, name)?;
-        let is_dead = !self.is_up(node);
+        let is_dead = !self.cx.is_up(node);
         if next.is_given_up(node) || next.is_leaving(node) && !is_dead {
             return Ok(noop(format!("{name} is being removed already")));
         }
@@ -138,20 +134,20 @@ impl Cluster {
         }
         let mut plan = summary(format!("move the data of {name} to the others, then remove it"));
         if is_dead {
-            check_copies(next, node, |it| self.is_up(it))?;
+            check_copies(next, node, |it| self.cx.is_up(it))?;
             plan.summary = format!("rebuild the data of {name} from the others, then remove it");
             plan.warnings.push(format!(
                 "{name} cannot be reached and counts as dead: writes that only it acknowledged, \
                  at level one, are lost"
             ));
         }
-        next.queue_departure(node, Departure { is_dead, successor: None }, self.now.unix_ms);
+        next.queue_departure(node, Departure { is_dead, successor: None }, self.cx.now.unix_ms);
         Ok(plan)
     }
 
     fn cancel(&self, next: &mut Layout) -> Result<Plan, Refusal> {
         let (intents, joining) = (next.intents(|_| true), next.extension.ring.joining.clone());
-        next.cancel(self.now.unix_ms);
+        next.cancel(self.cx.now.unix_ms);
         let kept = next.intents(|_| true);
         let dropped: Vec<String> = intents.into_iter().filter(|it| !kept.contains(it)).collect();
         if !dropped.is_empty() {
@@ -181,7 +177,7 @@ impl Cluster {
         if lost.is_empty() {
             return Err(Refusal::new(CODE_UNKNOWN_MEMBER, "name the members that are gone"));
         }
-        if let Some(node) = lost.iter().find(|&&node| self.is_up(node)) {
+        if let Some(node) = lost.iter().find(|&&node| self.cx.is_up(node)) {
             let name = &next.roles[node].name;
             let text = format!("{name} is alive; remove it with `peerage cluster remove {name}`");
             return Err(Refusal::new(CODE_MEMBER_ALIVE, text));
@@ -193,13 +189,14 @@ impl Cluster {
             "writes that only {names} acknowledged are lost; never start {names} again with the \
              old data directory"
         ));
-        next.force_out(&lost, self.now.unix_ms);
+        next.force_out(&lost, self.cx.now.unix_ms);
         Ok(plan)
     }
 
     /// Refuses what too few voters could decide.
     pub(super) fn check_majority(&self, layout: &Layout) -> Result<(), Refusal> {
-        let down: Vec<NodeId> = layout.voters.iter().copied().filter(|&n| !self.is_up(n)).collect();
+        let down: Vec<NodeId> =
+            layout.voters.iter().copied().filter(|&n| !self.cx.is_up(n)).collect();
         let (voters, needed) = (layout.voters.len(), layout.voters.len() / 2 + 1);
         if voters - down.len() >= needed {
             return Ok(());
@@ -220,7 +217,7 @@ impl Cluster {
     fn surviving_voters(&self, now: &Layout, next: &Layout) -> Result<BTreeSet<NodeId>, Refusal> {
         let voters = now.voters.iter().copied().filter(|node| next.roles.contains_key(node));
         let voters: BTreeSet<NodeId> = voters.collect();
-        let silent = now.names(voters.iter().filter(|&&node| !self.is_up(node)));
+        let silent = now.names(voters.iter().filter(|&&node| !self.cx.is_up(node)));
         if silent.is_empty() {
             return Ok(voters);
         }

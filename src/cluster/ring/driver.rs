@@ -5,13 +5,11 @@
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::mem;
-use std::sync::Arc;
 
 use super::commands::Prepared;
-use super::{CODE_UNDECIDED, Command, Plan, Report, ShardReport};
+use super::{CODE_UNDECIDED, Command, Plan, Report, RingView, ShardReport};
 use crate::causality::NodeId;
-use crate::cluster::layout::paxos::Proposal;
-use crate::cluster::{Cluster, Layout, Output, Refusal};
+use crate::cluster::{Context, Layout, Refusal};
 use crate::time::Mono;
 
 /// Time between two checks whether the next link is due, in milliseconds.
@@ -23,10 +21,8 @@ const TURNS_MAX: usize = 4;
 
 /// The control plane's state of ring changes. None of it needs to survive a crash.
 #[derive(Debug, Default)]
-pub(in crate::cluster) struct Driver {
+pub(crate) struct Driver {
     shards: BTreeMap<u16, ShardReport>,
-    /// The newest sum of the reports of all shards.
-    pub(in crate::cluster) report: Option<Report>,
     /// Commands that have no outcome yet. Only the first is being proposed.
     commands: VecDeque<Submitted>,
     outcomes: Vec<(u64, Result<Plan, Refusal>)>,
@@ -46,160 +42,116 @@ struct Submitted {
     prepared: Option<Prepared>,
 }
 
-impl Cluster {
-    /// Starts to carry out a command, for at most `left_ms` milliseconds. Its outcome is returned
-    /// under `id` by [`Cluster::take_outcomes`] after a later step.
-    pub fn submit(&mut self, id: u64, command: Command, left_ms: u32) {
+/// A layout to propose.
+pub(crate) struct NextLink {
+    pub(crate) layout: Layout,
+    /// See [`Prepared::forced_voters`].
+    pub(crate) forced_voters: Option<BTreeSet<NodeId>>,
+}
+
+impl Driver {
+    pub(crate) fn submit(&mut self, cx: &Context, id: u64, command: Command, left_ms: u32) {
         let submitted = Submitted { id, command, left_ms, until: None, prepared: None };
-        self.ring.commands.push_back(submitted);
-        self.ring.next_check = self.now.mono;
+        self.commands.push_back(submitted);
+        self.next_check = cx.now.mono;
     }
 
-    /// The outcomes of commands since the last call. `Ok` means that the command was decided; the
-    /// data moves afterwards.
-    pub fn take_outcomes(&mut self) -> Vec<(u64, Result<Plan, Refusal>)> {
-        mem::take(&mut self.ring.outcomes)
+    pub(crate) fn take_outcomes(&mut self) -> Vec<(u64, Result<Plan, Refusal>)> {
+        mem::take(&mut self.outcomes)
     }
 
-    /// Whether a command has no outcome yet.
     pub(crate) fn has_commands(&self) -> bool {
-        !self.ring.commands.is_empty()
+        !self.commands.is_empty()
     }
 
-    /// Takes in a shard's report, which must be durable. A step must follow.
-    pub(crate) fn on_shard_report(&mut self, report: ShardReport) {
-        self.ring.shards.insert(report.shard, report);
-        if self.ring.shards.len() == usize::from(self.settings.shards)
-            && let Some(sum) = Report::sum(self.ring.shards.values())
-        {
-            self.ring.report = Some(sum);
+    /// Records a shard's report. Returns the sum of all, once every one of `shards` has reported.
+    pub(crate) fn on_shard_report(&mut self, report: ShardReport, shards: u16) -> Option<Report> {
+        self.shards.insert(report.shard, report);
+        (self.shards.len() == usize::from(shards)).then(|| Report::sum(self.shards.values()))?
+    }
+
+    pub(crate) fn deadline(&self, cx: &Context) -> Option<Mono> {
+        let is_changing = cx.chain.newest().is_some_and(|link| link.layout.is_changing());
+        let has_work = is_changing && cx.refused.is_none() || !self.commands.is_empty();
+        has_work.then_some(self.next_check)
+    }
+
+    /// Takes the commands one step further, and returns the link to propose now.
+    pub(crate) fn on_tick(&mut self, view: &RingView<'_>, is_idle: bool) -> Option<NextLink> {
+        let (cx, now) = (view.cx, view.cx.now.mono);
+        self.deadline(cx).filter(|&deadline| deadline <= now)?;
+        self.next_check = now.plus_ms(CHECK_MS);
+        for submitted in &mut self.commands {
+            submitted.until.get_or_insert(now.plus_ms(submitted.left_ms.into()));
         }
-    }
-
-    /// The newest report of a member.
-    pub(super) fn report_of(&self, node: NodeId) -> Option<&Report> {
-        if node == self.me { self.ring.report.as_ref() } else { self.facts.report(node) }
-    }
-
-    /// Whether a member answers this node now.
-    pub(super) fn is_up(&self, node: NodeId) -> bool {
-        node == self.me || self.links.reaches(node)
-    }
-
-    pub(in crate::cluster) fn ring_deadline(&self) -> Option<Mono> {
-        let is_changing = self.chain.newest().is_some_and(|link| link.layout.is_changing());
-        let has_work = is_changing && self.refused.is_none() || !self.ring.commands.is_empty();
-        has_work.then_some(self.ring.next_check)
-    }
-
-    pub(in crate::cluster) fn ring_on_time(&mut self, out: &mut Output) {
-        if self.ring_deadline().is_none_or(|deadline| deadline > self.now.mono) {
-            return;
-        }
-        self.ring.next_check = self.now.mono.plus_ms(CHECK_MS);
-        for submitted in &mut self.ring.commands {
-            submitted.until.get_or_insert(self.now.mono.plus_ms(submitted.left_ms.into()));
-        }
-        while let Some(mut submitted) = self.ring.commands.pop_front() {
-            let Some(outcome) = self.carry_out(&mut submitted, out) else {
-                return self.ring.commands.push_front(submitted);
+        let may_propose = is_idle && !cx.stopping && cx.refused.is_none();
+        while let Some(submitted) = self.commands.front_mut() {
+            let Some(outcome) = submitted.advance(view) else {
+                let prepared = submitted.prepared.as_ref().filter(|_| may_propose)?;
+                let forced_voters = prepared.forced_voters.clone();
+                return Some(NextLink { layout: prepared.layout.clone(), forced_voters });
             };
-            self.ring.outcomes.push((submitted.id, outcome));
+            self.outcomes.push((submitted.id, outcome));
+            self.commands.pop_front();
         }
-        self.propose_due_link(out);
+        let layout = self.due_link(view, may_propose)?;
+        Some(NextLink { layout, forced_voters: None })
     }
 
-    fn may_propose(&self) -> bool {
-        let is_running = !self.stopping && self.refused.is_none();
-        is_running && self.attempts.is_idle(self.now.mono) && !self.amnesia.is_on_trial()
+    fn due_link(&mut self, view: &RingView<'_>, may_propose: bool) -> Option<Layout> {
+        let cx = view.cx;
+        let layout = cx.chain.layout()?;
+        let is_running = layout.stage().is_some();
+        let is_due = if is_running {
+            layout.awaited(|node| view.report_of(node)).is_empty()
+        } else {
+            layout.is_changing() && view.absent_owners(layout).is_empty()
+        };
+        let now = cx.now.mono;
+        let since = self.due.filter(|(epoch, _)| *epoch == layout.epoch).map_or(now, |it| it.1);
+        self.due = is_due.then_some((layout.epoch, since));
+        // A node exits when it learns of its removal, perhaps before it has told anybody.
+        let is_proposer = |node: NodeId| cx.is_up(node) && !layout.expels_next(node);
+        let before = layout.roles.keys().take_while(|&&node| node < cx.me);
+        let turns = before.filter(|&&node| is_proposer(node)).take(TURNS_MAX).count() as u64;
+        let is_my_turn = is_proposer(cx.me) && now >= since.plus_ms(turns * TURN_MS);
+        if !is_due || !is_my_turn || !may_propose {
+            return None;
+        }
+        let mut next = layout.clone();
+        if is_running {
+            next.advance(cx.now.unix_ms);
+        } else {
+            next.begin(layout.next_change(|node| cx.is_up(node))?, cx.now.unix_ms);
+        }
+        (next.epoch, next.previous) = (layout.epoch + 1, layout.hash());
+        Some(next)
     }
+}
 
+impl Submitted {
     /// Takes a command one step further. `None` while it has no outcome.
-    fn carry_out(
-        &mut self,
-        submitted: &mut Submitted,
-        out: &mut Output,
-    ) -> Option<Result<Plan, Refusal>> {
-        let epoch = self.chain.epoch();
-        if let Some(decided) = submitted.prepared.take_if(|it| it.layout.epoch <= epoch) {
-            match self.chain.hash_of(decided.layout.epoch) {
+    fn advance(&mut self, view: &RingView<'_>) -> Option<Result<Plan, Refusal>> {
+        let epoch = view.cx.chain.epoch();
+        if let Some(decided) = self.prepared.take_if(|it| it.layout.epoch <= epoch) {
+            match view.cx.chain.hash_of(decided.layout.epoch) {
                 Some(hash) if hash == decided.layout.hash() => return Some(Ok(decided.plan)),
                 // Another link was decided instead, so the command is judged again.
                 Some(_) => {}
                 None => return Some(Err(undecided())),
             }
         }
-        if submitted.until.is_some_and(|until| until <= self.now.mono) {
+        if self.until.is_some_and(|until| until <= view.cx.now.mono) {
             return Some(Err(undecided()));
         }
-        if submitted.prepared.is_none() && !self.is_starting() {
-            match self.prepare(&submitted.command) {
+        if self.prepared.is_none() && !view.is_starting {
+            match view.prepare(&self.command) {
                 Ok(prepared) if prepared.plan.is_noop => return Some(Ok(prepared.plan)),
-                Ok(prepared) => submitted.prepared = Some(prepared),
+                Ok(prepared) => self.prepared = Some(prepared),
                 Err(refusal) => return Some(Err(refusal)),
             }
         }
-        if let Some(prepared) = submitted.prepared.as_ref().filter(|_| self.may_propose()) {
-            match &prepared.forced_voters {
-                None => self.propose_change(prepared.layout.clone(), out),
-                Some(voters) => self.force(prepared.layout.clone(), voters.clone(), out),
-            }
-        }
         None
-    }
-
-    /// A member that has just started has no links yet, and would take all others for dead.
-    pub(super) fn is_starting(&self) -> bool {
-        self.chain.newest().is_some() && self.amnesia.is_on_trial()
-    }
-
-    /// Proposes a layout to all of the surviving voters, who are no majority.
-    fn force(&mut self, layout: Layout, voters: BTreeSet<NodeId>, out: &mut Output) {
-        let layout = Arc::new(layout);
-        if voters.is_empty() {
-            return self.on_chosen(&layout, out);
-        }
-        let proposal = Proposal::unanimous(self.next_ballot(), voters, layout);
-        self.begin(proposal, false, out);
-    }
-
-    fn propose_due_link(&mut self, out: &mut Output) {
-        let Some(layout) = self.chain.newest().map(|link| Arc::clone(&link.layout)) else { return };
-        let is_running = layout.stage().is_some();
-        let is_due = if is_running {
-            layout.awaited(|node| self.report_of(node)).is_empty()
-        } else {
-            layout.is_changing() && self.absent_owners(&layout).is_empty()
-        };
-        let now = self.now.mono;
-        let since =
-            self.ring.due.filter(|(epoch, _)| *epoch == layout.epoch).map_or(now, |it| it.1);
-        self.ring.due = is_due.then_some((layout.epoch, since));
-        // A node exits when it learns of its removal, perhaps before it has told anybody.
-        let is_proposer = |node: NodeId| self.is_up(node) && !layout.expels_next(node);
-        let before = layout.roles.keys().take_while(|&&node| node < self.me);
-        let turns = before.filter(|&&node| is_proposer(node)).take(TURNS_MAX).count() as u64;
-        let is_my_turn = is_proposer(self.me) && now >= since.plus_ms(turns * TURN_MS);
-        if !is_due || !is_my_turn || !self.may_propose() {
-            return;
-        }
-        let mut next = Layout::clone(&layout);
-        if is_running {
-            next.advance(self.now.unix_ms);
-        } else if let Some(change) = layout.next_change(|node| self.is_up(node)) {
-            next.begin(change, self.now.unix_ms);
-        } else {
-            return;
-        }
-        (next.epoch, next.previous) = (layout.epoch + 1, layout.hash());
-        self.propose_change(next, out);
-    }
-
-    /// The owners that do not answer and are not given up. No change begins while there are any:
-    /// it could not finish, and until then every write would need two quorums.
-    pub(super) fn absent_owners(&self, layout: &Layout) -> Vec<NodeId> {
-        let owners = layout.roles.iter().filter(|(_, role)| role.capacity > 0).map(|(&it, _)| it);
-        owners.filter(|&node| !self.is_up(node) && !layout.is_given_up(node)).collect()
     }
 }
 

@@ -5,12 +5,12 @@
 
 use std::collections::BTreeSet;
 
-use super::Plan;
 use super::state::meets_every_majority;
+use super::{Plan, RingView};
 use crate::causality::NodeId;
-use crate::cluster::{Cluster, Layout};
+use crate::cluster::Layout;
 
-impl Cluster {
+impl RingView<'_> {
     /// Fills in the partitions that are lost or at risk without the `named` members.
     pub(super) fn count_losses(&self, layout: &Layout, named: &BTreeSet<NodeId>, plan: &mut Plan) {
         let mut also_missing = BTreeSet::new();
@@ -21,7 +21,7 @@ impl Cluster {
             }
             let is_copy = |node: &NodeId| {
                 let is_rebuilding = self.report_of(*node).is_some_and(|it| it.is_rebuilding(id));
-                self.is_up(*node) && !layout.is_given_up(*node) && !is_rebuilding
+                self.cx.is_up(*node) && !layout.is_given_up(*node) && !is_rebuilding
             };
             let others = || set.iter().copied().filter(|node| !named.contains(node));
             let (copies, missing): (Vec<NodeId>, Vec<NodeId>) = others().partition(is_copy);

@@ -16,6 +16,7 @@ mod status;
 #[cfg(test)]
 mod tests;
 mod transitions;
+mod view;
 
 pub use api::{
     CODE_BAD_REPLICAS, CODE_CANNOT_CANCEL, CODE_CHANGE_RUNNING, CODE_LAST_COPY, CODE_MEMBER_ALIVE,
@@ -23,8 +24,10 @@ pub use api::{
     CODE_UNDECIDED, CODE_UNKNOWN_MEMBER, ChangeStatus, Command, MemberPlan, MemberStatus, Plan,
     Status,
 };
-pub(super) use driver::Driver;
+pub(super) use driver::{Driver, NextLink};
 pub use replace::JoinOptions;
+pub(super) use replace::join_request;
 pub use report::Report;
 pub(crate) use report::{Obstacle, ShardReport};
 pub(crate) use state::{RingState, Stage, meets_every_majority};
+pub(super) use view::RingView;

@@ -4,9 +4,9 @@ use serde::{Deserialize, Serialize};
 
 use super::commands::{check_copies, member, not_upgraded};
 use super::state::Departure;
-use super::{CODE_MEMBER_ALIVE, CODE_UNKNOWN_MEMBER};
+use super::{CODE_MEMBER_ALIVE, CODE_UNKNOWN_MEMBER, RingView};
 use crate::causality::NodeId;
-use crate::cluster::{Cluster, Health, LEVEL_1, LEVEL_2, Layout, Message, Refusal, Role};
+use crate::cluster::{Context, Health, LEVEL_1, LEVEL_2, Layout, Message, Refusal, Role};
 
 /// How a node wants to join. See [`Options`](crate::cluster::Options).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -22,20 +22,20 @@ impl Default for JoinOptions {
     }
 }
 
-impl Cluster {
-    /// The request to join that this node sends to `member`.
-    pub(in crate::cluster) fn join_request(&self, member: NodeId) -> Result<Message, Refusal> {
-        let (auto_join, replace) = (self.options.auto_join, self.options.replace);
-        let options = JoinOptions { auto_join, replace };
-        match self.highest_level_of(member) {
-            Some(LEVEL_1) if replace => Err(not_upgraded()),
-            Some(LEVEL_2..) if options != JoinOptions::default() => Ok(Message::JoinAs(options)),
-            Some(_) | None => Ok(Message::JoinRequest),
-        }
+/// The request to join that this node sends to `member`.
+pub(crate) fn join_request(cx: &Context, member: NodeId) -> Result<Message, Refusal> {
+    let (auto_join, replace) = (cx.options.auto_join, cx.options.replace);
+    let options = JoinOptions { auto_join, replace };
+    match cx.highest_level_of(member) {
+        Some(LEVEL_1) if replace => Err(not_upgraded()),
+        Some(LEVEL_2..) if options != JoinOptions::default() => Ok(Message::JoinAs(options)),
+        Some(_) | None => Ok(Message::JoinRequest),
     }
+}
 
+impl RingView<'_> {
     /// Whether a newcomer may replace the member of its name. `Some` says what it waits for.
-    pub(in crate::cluster) fn judge_replacement(
+    pub(crate) fn judge_replacement(
         &self,
         layout: &Layout,
         name: &str,
@@ -50,17 +50,17 @@ impl Cluster {
             );
             Refusal::new(CODE_UNKNOWN_MEMBER, text)
         })?;
-        if self.is_up(old) {
+        if self.cx.is_up(old) {
             let text = format!(
                 "{name} is alive, so it cannot be replaced; stop it first, or start this node \
                  with an empty data directory, another --node-id and without --replace"
             );
             return Err(Refusal::new(CODE_MEMBER_ALIVE, text));
         }
-        if self.is_starting() || !matches!(self.health(old), Health::Down | Health::Left) {
+        if self.is_starting || !matches!(self.health(old), Health::Down | Health::Left) {
             return Ok(Some(format!("waits until the members agree that the old {name} is down")));
         }
-        check_copies(layout, old, |it| self.is_up(it))?;
+        check_copies(layout, old, |it| self.cx.is_up(it))?;
         Ok(self.check_majority(layout).err().map(|refusal| refusal.text))
     }
 }

@@ -3,28 +3,29 @@
 use std::collections::BTreeSet;
 
 use super::state::Stage;
-use super::{ChangeStatus, MemberStatus, Obstacle, Report, Status};
+use super::{ChangeStatus, MemberStatus, Obstacle, Report, RingView, Status};
 use crate::causality::NodeId;
-use crate::cluster::{Cluster, Layout};
+use crate::cluster::Layout;
 
 /// How long a member may take to report on a new phase before it is named, in milliseconds.
 const CONFIRM_MS: u64 = 10_000;
 
-impl Cluster {
+impl RingView<'_> {
     /// The ring as this node sees it; `None` before it is a member. O(partitions * members).
-    pub fn ring_status(&self) -> Option<Status> {
-        let layout = &*self.chain.newest()?.layout;
+    pub(crate) fn status(&self) -> Option<Status> {
+        let layout = self.cx.chain.layout()?;
         let complete = layout.partition_ids().map(|id| {
             let is_rebuilding = |node| self.report_of(node).is_some_and(|it| it.is_rebuilding(id));
             let replicas = layout.replica_set(id).iter().copied();
-            replicas.filter(|&node| self.is_up(node) && !is_rebuilding(node)).collect()
+            replicas.filter(|&node| self.cx.is_up(node) && !is_rebuilding(node)).collect()
         });
         let (copies, zones) = layout.fewest_copies(complete);
         let mut members: Vec<MemberStatus> =
             layout.roles.keys().map(|&node| self.member_status(layout, node)).collect();
         members.sort_by(|one, other| one.name.cmp(&other.name));
         // At feature level 1 the other members send no reports.
-        let reports = |node: NodeId| node == self.me || layout.has_level_2() && self.is_up(node);
+        let reports =
+            |node: NodeId| node == self.cx.me || layout.has_level_2() && self.cx.is_up(node);
         let is_whole = |it: &Report| it.epoch == layout.ring_epoch() && it.rebuilding() == 0;
         let mut reporting = layout.roles.keys().copied().filter(|&node| reports(node));
         let is_whole = reporting.all(|node| self.report_of(node).is_some_and(is_whole));
@@ -107,11 +108,11 @@ impl Cluster {
             if is_open && layout.stage() == Some(Stage::Moved) {
                 involved.extend(row);
             }
-            if is_open && row.iter().filter(|&&node| self.is_up(node)).count() <= row.len() / 2 {
+            if is_open && row.iter().filter(|&&node| self.cx.is_up(node)).count() <= row.len() / 2 {
                 needed.extend(row);
             }
         }
-        needed.retain(|&node| !self.is_up(node) && !layout.is_given_up(node));
+        needed.retain(|&node| !self.cx.is_up(node) && !layout.is_given_up(node));
         let absent = needed.iter().map(|node| {
             let name = &layout.roles[node].name;
             format!(
@@ -119,7 +120,7 @@ impl Cluster {
                  is gone for good"
             )
         });
-        involved.retain(|&node| self.is_up(node));
+        involved.retain(|&node| self.cx.is_up(node));
         absent.chain(involved.iter().filter_map(|&node| self.obstacle_of(layout, node))).collect()
     }
 
@@ -127,7 +128,7 @@ impl Cluster {
     fn obstacle_of(&self, layout: &Layout, node: NodeId) -> Option<String> {
         let name = &layout.roles[&node].name;
         let Some(report) = self.report_of(node).filter(|it| it.epoch == layout.ring_epoch()) else {
-            let is_late = self.now.unix_ms > layout.ring_changed_unix_ms() + CONFIRM_MS;
+            let is_late = self.cx.now.unix_ms > layout.ring_changed_unix_ms() + CONFIRM_MS;
             return is_late.then(|| {
                 format!(
                     "{name} has not confirmed this phase of the change; unless it is starting, its \

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use super::world::{World, addr, settings};
 use crate::causality::NodeId;
-use crate::cluster::{Message, Output, Phase, RollbackStatus};
+use crate::cluster::{Message, Phase, RollbackStatus};
 
 /// A bootstrapped cluster in which every node has every node as a seed.
 pub(super) fn born(count: usize) -> World {
@@ -272,13 +272,12 @@ fn a_newer_member_that_lacks_the_missing_layouts_is_asked_once() {
     let mine = Arc::clone(world.layout(0).unwrap());
     let (newcomer, chain) = (NodeId([9; 16]), [Arc::new(mine.successor().successor())]);
     world.update(0, |cluster| {
-        let mut out = Output::default();
-        cluster.on_chain(newcomer, None, &chain, &mut out);
-        let [(_, _, Message::LayoutPull { from_epoch })] = out.messages[..] else {
-            panic!("{:?}", out.messages)
+        cluster.on_chain(newcomer, None, &chain);
+        let [(_, _, Message::LayoutPull { from_epoch })] = cluster.cx.out.messages[..] else {
+            panic!("{:?}", cluster.cx.out.messages)
         };
-        cluster.on_chain(newcomer, Some(from_epoch), &chain, &mut out);
-        assert_eq!(out.messages.len(), 1);
+        cluster.on_chain(newcomer, Some(from_epoch), &chain);
+        assert_eq!(std::mem::take(&mut cluster.cx.out).messages.len(), 1);
     });
     assert_eq!(world.layout(0), Some(&mine));
 }

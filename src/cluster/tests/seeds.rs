@@ -68,7 +68,7 @@ fn one_node_that_expects_three_holds_up_the_bootstrap_of_two() {
         world.start(0);
         world.start(1);
         world.run_ms(0);
-        world.update(strict, |cluster| cluster.options.bootstrap_expect = Some(3));
+        world.update(strict, |cluster| cluster.cx.options.bootstrap_expect = Some(3));
         world.run_ms(8_000);
         assert_waits(&world, strict, "needs 3 nodes");
         assert_eq!(world.clusters(), 0);

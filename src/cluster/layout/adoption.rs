@@ -1,0 +1,164 @@
+//! Adopts decided layouts, and tells every part of the control plane about them.
+
+use std::sync::Arc;
+
+use crate::causality::NodeId;
+use crate::cluster::message::CODE_MEMORY_LOST;
+use crate::cluster::ring::RingView;
+use crate::cluster::{Cluster, Layout, Message, Refusal};
+
+impl Cluster {
+    /// Announces and adopts a layout that this node's ballot has just decided. Gossip spreads it to
+    /// any node that misses the announcement.
+    pub(in crate::cluster) fn on_chosen(&mut self, layout: &Arc<Layout>) {
+        let linked: Vec<NodeId> = self
+            .cx
+            .links
+            .iter()
+            .map(|(node, _)| node)
+            .filter(|node| layout.roles.contains_key(node) || self.cx.chain.lists(*node))
+            .collect();
+        for node in linked {
+            let chain = vec![Arc::clone(layout)];
+            self.cx.send(node, Message::LayoutPush { asked_from: None, chain });
+        }
+        // The node that completes a bootstrap need not be one of its members.
+        let concerns_me = layout.roles.contains_key(&self.cx.me) || layout.epoch > 1;
+        if concerns_me && layout.epoch == self.cx.chain.epoch() + 1 {
+            self.adopt(layout);
+        }
+        if layout.epoch == 1 {
+            self.rollback.skip_check();
+        }
+    }
+
+    /// Adopts decided layouts that another node sent.
+    pub(in crate::cluster) fn on_chain(
+        &mut self,
+        from: NodeId,
+        asked_from: Option<u64>,
+        chain: &[Arc<Layout>],
+    ) {
+        let Some(newest) = chain.last() else { return };
+        if !is_chain(chain) {
+            let text = format!("ignored layouts from node {from:?} that do not form a chain");
+            self.cx.out.warn(text);
+            return;
+        }
+        if let Some(peer) = self.cx.links.peer_mut(from) {
+            peer.cluster = Some(newest.cluster);
+        }
+        let Some(mine) = self.cx.chain.newest() else { return self.on_first_chain(chain) };
+        if mine.layout.cluster != newest.cluster {
+            return;
+        }
+        let trusted = mine.layout.roles.contains_key(&from);
+        let next = mine.layout.epoch + 1;
+        let first_epoch = chain.first().map_or(next, |layout| layout.epoch);
+        if first_epoch > next && asked_from != Some(next) {
+            return self.cx.send(from, Message::LayoutPull { from_epoch: next });
+        }
+        if first_epoch > next && !trusted {
+            // It joined after the gap, so asking it again is useless. Gossip finds an older member.
+            return;
+        }
+        if first_epoch > next {
+            let text =
+                format!("layouts {next} to {} are no longer stored on any node", first_epoch - 1);
+            self.cx.out.info(text);
+            self.cx.chain.forget(&self.cx.journal);
+        }
+        for layout in chain {
+            self.adopt_next(layout);
+        }
+    }
+
+    fn adopt_next(&mut self, layout: &Arc<Layout>) {
+        let follows = match self.cx.chain.newest() {
+            None => true,
+            Some(mine) if mine.layout.epoch + 1 == layout.epoch => mine.hash == layout.previous,
+            Some(_) => false,
+        };
+        if follows {
+            return self.adopt(layout);
+        }
+        let kept = self.cx.chain.hash_of(layout.epoch);
+        if layout.epoch > self.cx.chain.epoch() || kept.is_some_and(|hash| hash != layout.hash()) {
+            let text = format!(
+                "another node has a different layout for epoch {}; this should be impossible: \
+                 compare `status` on all nodes",
+                layout.epoch
+            );
+            self.cx.out.warn(text);
+        }
+    }
+
+    /// Handles an unjoined node's first layouts that list it as a member. It must have consented,
+    /// by accepting the bootstrap or by asking to join. If it remembers neither, it has lost its
+    /// disk, including its votes and data, and must rebuild. If it is bound to another cluster, it
+    /// stops.
+    fn on_first_chain(&mut self, chain: &[Arc<Layout>]) {
+        let newest = chain.last().expect("a chain has links");
+        let lists_me = newest.roles.get(&self.cx.me);
+        if lists_me.is_none_or(|role| role.public_key != self.cx.settings.public_key) {
+            return;
+        }
+        let accepted =
+            self.consensus.acceptor().accepted.as_ref().map(|(_, layout)| layout.cluster);
+        let bound = accepted.or(self.bootstrap.join_target());
+        if let Some(other) = bound.filter(|&bound| bound != newest.cluster) {
+            let text = format!(
+                "cluster {} lists this node as a member, but its data directory belongs to \
+                 cluster {other}; restore the directory from a backup, or empty it and start with \
+                 --replace",
+                newest.cluster
+            );
+            self.cx.refuse(Refusal::new(CODE_MEMORY_LOST, text));
+            return;
+        }
+        for layout in chain {
+            self.adopt(layout);
+        }
+        self.with_rollback(|rollback, cx| rollback.on_first_layout(cx, bound.is_some()));
+    }
+
+    pub(in crate::cluster) fn adopt(&mut self, layout: &Arc<Layout>) {
+        let text = format!(
+            "adopted layout {} of cluster {} (members: {})",
+            layout.epoch,
+            layout.cluster,
+            layout.roles.len()
+        );
+        self.cx.out.info(text);
+        let seq = self.cx.journal.remember_layout(layout, &mut self.cx.out);
+        self.consensus.on_adopted(layout.epoch);
+        self.cx.chain.append(Arc::clone(layout), seq, &self.cx.journal);
+        self.gossip.facts.retain(|node| layout.roles.contains_key(&node));
+        self.detector.retain(|node| layout.roles.contains_key(&node));
+        self.rollback.retain(|node| layout.roles.contains_key(&node));
+        let hellos = self.cx.links.iter().map(|(_, peer)| &peer.hello);
+        let members = hellos.filter(|hello| layout.roles.contains_key(&hello.node));
+        for hello in members.cloned().collect::<Vec<_>>() {
+            self.gossip.on_hello(&mut self.cx, &mut self.detector, &hello);
+        }
+        self.cx.stop_if_removed();
+        let view = RingView::new(&self.cx, &self.gossip, &self.detector, &self.rollback);
+        for (node, answer) in self.joins.on_adopted(&view, &self.bootstrap.intents, layout) {
+            self.cx.out.send_now(node, answer);
+        }
+        // A newcomer that has asked to join asks nobody else, so it is told when its seed joins.
+        let unjoined = self.cx.links.iter().filter(|(_, peer)| peer.cluster.is_none());
+        for node in unjoined.map(|(node, _)| node).collect::<Vec<_>>() {
+            self.cx.send_membership(node);
+        }
+        self.cx.changed = true;
+    }
+}
+
+fn is_chain(chain: &[Arc<Layout>]) -> bool {
+    chain.windows(2).all(|pair| {
+        pair[0].epoch + 1 == pair[1].epoch
+            && pair[0].cluster == pair[1].cluster
+            && pair[0].hash() == pair[1].previous
+    })
+}
