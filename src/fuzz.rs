@@ -5,7 +5,7 @@ use rand::seq::IndexedRandom;
 use rand::{RngExt, SeedableRng};
 
 /// Bytes that mean something in at least one format.
-const TELLING: [&[u8]; 20] = [
+const SPECIAL_BYTES: [&[u8]; 20] = [
     b"\xff\xff\xff\xff",
     b"\0",
     b"\xff\xff\xff\xff\xff\xff\xff\xff\xff\x01",
@@ -51,7 +51,7 @@ pub(crate) fn mutate(random: &mut Xoshiro256PlusPlus, samples: &[impl AsRef<[u8]
                 let from = random.random_range(0..=other.len());
                 (start..end, other[from..other.len().min(from + 16)].to_vec())
             }
-            4 | 5 => (start..end, TELLING.choose(random).unwrap().to_vec()),
+            4 | 5 => (start..end, SPECIAL_BYTES.choose(random).unwrap().to_vec()),
             _ => (start..end, (start..end).map(|_| random.random()).collect()),
         };
         bytes.splice(range, new);

@@ -102,11 +102,11 @@ pub fn fold(high: u64, low: u64) -> u64 {
 
 /// The low token bits that a scan cursor omits. The remaining 53 are exact even in clients that
 /// store every number as a float.
-const CURSOR_CUT_BITS: u32 = 11;
+const CURSOR_OMITTED_BITS: u32 = 11;
 /// The bits above those, which hold the cluster tag.
-const CURSOR_MARK_BITS: u32 = 5;
+const CURSOR_TAG_BITS: u32 = 5;
 /// The number of possible cluster tags in a cursor, including 0 for none.
-pub const CURSOR_MARKS: u64 = 1 << CURSOR_MARK_BITS;
+pub const CURSOR_MARKS: u64 = 1 << CURSOR_TAG_BITS;
 
 impl Token {
     /// The largest token.
@@ -137,14 +137,14 @@ impl Token {
     /// leaves a cursor's low bits free for the cluster tag.
     #[must_use]
     pub fn block(self) -> Self {
-        const BITS: u32 = CURSOR_CUT_BITS + CURSOR_MARK_BITS;
+        const BITS: u32 = CURSOR_OMITTED_BITS + CURSOR_TAG_BITS;
         Self(self.0 >> BITS << BITS)
     }
 
     /// The scan position at the start of this token's block, with the cluster tag `mark`.
     #[must_use]
     pub fn with_cluster_tag(self, mark: u64) -> Self {
-        Self(self.block().0 | mark << CURSOR_CUT_BITS)
+        Self(self.block().0 | mark << CURSOR_OMITTED_BITS)
     }
 
     #[must_use]
@@ -165,12 +165,12 @@ impl Token {
 
     /// The cursor that clients see for this scan position.
     pub fn cursor(self) -> u64 {
-        self.0 >> CURSOR_CUT_BITS
+        self.0 >> CURSOR_OMITTED_BITS
     }
 
     /// The scan position for a client's cursor, if the cursor is in range.
     pub fn at_cursor(cursor: u64) -> Option<Self> {
-        let place = Self(cursor << CURSOR_CUT_BITS);
+        let place = Self(cursor << CURSOR_OMITTED_BITS);
         (place.cursor() == cursor).then_some(place)
     }
 
@@ -351,7 +351,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_cursor_is_a_whole_number_to_clients_that_know_only_floats() {
+    fn a_cursor_is_exact_as_a_float() {
         for token in [0, 1 << 16, 5 << 50, u64::MAX] {
             let place = Token(token).with_cluster_tag(CURSOR_MARKS - 1);
             assert!(place.cursor() < 1 << 53);
@@ -365,7 +365,7 @@ mod tests {
     }
 
     #[test]
-    fn no_name_is_that_of_a_bucket_which_nodes_keep_for_themselves() {
+    fn no_bucket_name_maps_to_an_internal_bucket() {
         assert_eq!(BucketId::named(DEFAULT_BUCKET), BucketId::default());
         for index in 0..10_000 {
             let id = BucketId::named(&index.to_string());
@@ -390,7 +390,7 @@ mod tests {
     }
 
     #[test]
-    fn a_checksum_is_that_of_its_polynomial_at_every_length() {
+    fn crc16_matches_the_bitwise_definition_at_every_length() {
         let bytes: Vec<u8> = (0..40).map(|at: u8| at.wrapping_mul(151) ^ 0x5a).collect();
         let bit = |crc: u16, _| if crc & 0x8000 == 0 { crc << 1 } else { (crc << 1) ^ 0x1021 };
         let step = |crc: u16, &byte: &u8| (0..8).fold(crc ^ u16::from(byte) << 8, bit);
@@ -401,7 +401,7 @@ mod tests {
     }
 
     #[test]
-    fn the_digest_of_a_key_is_that_of_the_standard_at_every_length() {
+    fn the_key_digest_matches_sha256_at_every_length() {
         let bytes: Vec<u8> = (0..130).map(|at: u8| at.wrapping_mul(151) ^ 0x5a).collect();
         for length in 0..=bytes.len() {
             let (bucket, key) = (BucketId(0x0403_0201), &bytes[..length]);
@@ -430,7 +430,7 @@ mod tests {
     }
 
     #[test]
-    fn a_mark_tells_keys_of_one_token_apart_and_comes_back_with_its_key() {
+    fn fingerprints_distinguish_keys_with_one_token() {
         let key = Key::plain("a");
         let twins = [
             Key::at(key.token, key.bucket, "b".into()),

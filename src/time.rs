@@ -142,7 +142,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_clock_grows_while_the_wall_clock_stands_or_leaps_back() {
+    fn the_clock_advances_while_the_wall_clock_stops_or_jumps_back() {
         let mut clock = HlcClock::default();
         let mut last = Hlc::default();
         for unix_ms in [1_000, 1_000, 1_001, 500, 500, 2_000] {

@@ -56,14 +56,14 @@ pub(crate) fn host_of(addr: &str) -> &str {
 
 /// Whether a handshake failed because the other side closed or answered in another protocol, and
 /// not because either side refused a certificate.
-pub(crate) fn is_not_spoken(error: &io::Error) -> bool {
+pub(crate) fn is_protocol_mismatch(error: &io::Error) -> bool {
     matches!(cause(error), None | Some(Error::InvalidMessage(_)))
 }
 
 /// Why a handshake failed.
 pub(crate) fn explain_handshake(error: &io::Error) -> String {
     match cause(error) {
-        Some(cause) if !is_not_spoken(error) => explain(cause),
+        Some(cause) if !is_protocol_mismatch(error) => explain(cause),
         Some(_) => String::from("the other side does not speak TLS"),
         None => String::from("the other side closed the connection; it may not speak TLS"),
     }

@@ -1,9 +1,9 @@
 //! The turn: one event-loop iteration of a shard, identical in production and in simulation.
 //!
 //! A [`Worker`] is a shard and its half of the store. One turn steps some inputs, gives background
-//! jobs a slice of work, and produces output: the puts as one batch for the log, disk reads, and
+//! jobs a slice of work, and produces output: the puts as one batch for the WAL, disk reads, and
 //! the replies and messages whose puts are durable. The others are held back, in order, until the
-//! log confirms their puts. Invariant: nothing that depends on a put is sent before that put is
+//! WAL confirms their puts. Invariant: nothing that depends on a put is sent before that put is
 //! durable.
 
 use std::collections::VecDeque;
@@ -37,9 +37,9 @@ pub struct Worker {
     shard: Shard,
     store: Store,
     durable: Seq,
-    replies: HeldBack<Promised>,
+    replies: HeldBack<HeldReply>,
     /// A lower bound on the earliest deadline of the held replies.
-    late_at: Option<Mono>,
+    earliest_deadline: Option<Mono>,
     messages: HeldBack<(NodeId, Message)>,
     digests: HeldBack<(PartitionId, u64)>,
     rebuilt: HeldBack<u32>,
@@ -54,7 +54,7 @@ pub struct Worker {
 
 /// A reply waiting for durability, with its deadline and the error to send if that passes.
 #[derive(Debug)]
-struct Promised {
+struct HeldReply {
     ticket: Ticket,
     reply: Box<Reply>,
     late: Option<(Mono, Late)>,
@@ -63,7 +63,7 @@ struct Promised {
 /// The output of one event-loop iteration (turn). The caller owns and drains it.
 #[derive(Debug, Default)]
 pub struct Turn {
-    /// The puts of the turn, for the log.
+    /// The puts of the turn, for the WAL.
     pub batch: Option<WalBatch>,
     /// Records to be read from the disk.
     pub reads: Vec<ReadRequest>,
@@ -93,7 +93,7 @@ impl Worker {
             store,
             durable: Seq(0),
             replies: HeldBack::default(),
-            late_at: None,
+            earliest_deadline: None,
             messages: HeldBack::default(),
             digests: HeldBack::default(),
             rebuilt: HeldBack::default(),
@@ -178,7 +178,7 @@ impl Worker {
 
     /// The corrupt records that reads and the scrub have found since startup.
     pub(crate) fn corrupt_records(&self) -> u64 {
-        self.store.damaged_reads()
+        self.store.corrupt_reads()
     }
 
     /// The losing values that writes led by this shard have dropped since it started.
@@ -211,9 +211,9 @@ impl Worker {
         self.store.budget.search = bytes;
     }
 
-    /// Counts memory that the log takes against the budget of this store.
+    /// Counts memory that the WAL takes against the budget of this store.
     pub(crate) fn set_log_memory(&mut self, bytes: usize) {
-        self.store.budget.log = bytes;
+        self.store.budget.wal = bytes;
     }
 
     /// The memory that the store cannot give up, in thousandths of its budget, and whether it
@@ -249,12 +249,12 @@ impl Worker {
         self.shard.is_ready_to_stop()
     }
 
-    /// The newest put that the log has confirmed as durable.
+    /// The newest put that the WAL has confirmed as durable.
     pub fn durable(&self) -> Seq {
         self.durable
     }
 
-    /// Handles a notification from the log.
+    /// Handles a notification from the WAL.
     pub fn on_notification(&mut self, note: WalNotification) {
         if let Some(upto) = self.store.on_notification(note) {
             assert!(upto >= self.durable, "what is durable stays durable");
@@ -282,7 +282,7 @@ impl Worker {
     }
 
     /// Steps inputs early, without taking the batch. A full turn must follow to hand the puts to
-    /// the log.
+    /// the WAL.
     pub fn step_ahead(&mut self, now: Now, inputs: &mut VecDeque<Input>, turn: &mut Turn) {
         if inputs.len() >= FORESEEN_MIN {
             let keys: SmallVec<[_; AT_ONCE]> = inputs.iter().filter_map(Input::key).collect();
@@ -292,14 +292,14 @@ impl Worker {
             }
         }
         let due = self.shard.deadline().is_some_and(|deadline| deadline <= now.mono);
-        let tick = (due || self.store.has_found_damage()).then_some(Input::Tick);
+        let tick = (due || self.store.has_found_corruption()).then_some(Input::Tick);
         let inputs = self.completed.drain(..).chain(tick).chain(inputs.drain(..));
         let (shard, output) = (&mut self.shard, &mut self.output);
         match &mut self.observer {
-            None => work_through(shard, now, inputs, &mut self.store, output),
+            None => run_steps(shard, now, inputs, &mut self.store, output),
             Some(puts) => {
                 let mut table = Observed { store: &mut self.store, puts };
-                work_through(shard, now, inputs, &mut table, output);
+                run_steps(shard, now, inputs, &mut table, output);
             }
         }
         self.store.budget.shard = self.shard.memory_use();
@@ -323,39 +323,42 @@ impl Worker {
     /// Releases the replies whose puts are durable, and fails those whose deadline has passed.
     fn reply(&mut self, now: Mono, turn: &mut Turn) {
         let durable = self.durable;
-        turn.replies.extend(self.replies.due(durable).map(Promised::kept));
+        turn.replies.extend(self.replies.due(durable).map(HeldReply::kept));
         let mut lates = self.output.late.drain(..).peekable();
         for (seq, ticket, reply) in self.output.replies.drain(..) {
             let late = lates.next_if(|(other, ..)| *other == ticket);
             let late = late.map(|(_, at, late)| (at, late));
             let seq = if planted(Bug::ReplyBeforeDurable) { Seq(0) } else { seq };
-            let promised = Promised { ticket, reply, late };
-            match self.replies.hold(seq, durable, promised) {
-                Some(promised) => turn.replies.push(promised.kept()),
-                None => self.late_at = late.map(|(at, _)| at).into_iter().chain(self.late_at).min(),
+            let held_reply = HeldReply { ticket, reply, late };
+            match self.replies.hold(seq, durable, held_reply) {
+                Some(held_reply) => turn.replies.push(held_reply.kept()),
+                None => {
+                    self.earliest_deadline =
+                        late.map(|(at, _)| at).into_iter().chain(self.earliest_deadline).min();
+                }
             }
         }
         assert!(lates.next().is_none(), "what is said instead of a reply comes in its order");
         drop(lates);
-        if self.late_at.is_some_and(|at| at <= now) {
-            self.give_up(now, turn);
+        if self.earliest_deadline.is_some_and(|at| at <= now) {
+            self.time_out_replies(now, turn);
         }
         if self.replies.0.is_empty() {
-            self.late_at = None;
+            self.earliest_deadline = None;
         }
     }
 
     /// Replaces each overdue reply with its timeout error.
-    fn give_up(&mut self, now: Mono, turn: &mut Turn) {
-        self.replies.0.retain(|(_, promised)| match promised.late {
+    fn time_out_replies(&mut self, now: Mono, turn: &mut Turn) {
+        self.replies.0.retain(|(_, held_reply)| match held_reply.late {
             Some((at, late)) if at <= now => {
-                turn.replies.push((promised.ticket, Box::new(Reply::Fault(late.fault()))));
+                turn.replies.push((held_reply.ticket, Box::new(Reply::Fault(late.fault()))));
                 false
             }
             Some(_) | None => true,
         });
-        let left = self.replies.0.iter().filter_map(|(_, promised)| promised.late);
-        self.late_at = left.map(|(at, _)| at).min();
+        let left = self.replies.0.iter().filter_map(|(_, held_reply)| held_reply.late);
+        self.earliest_deadline = left.map(|(at, _)| at).min();
     }
 
     /// How far other replicas are behind those of this shard.
@@ -363,24 +366,24 @@ impl Worker {
         self.shard.divergence()
     }
 
-    /// The approximate memory used by the store, the shard and their part of the log, in bytes.
+    /// The approximate memory used by the store, the shard and their part of the WAL, in bytes.
     pub fn memory_bytes(&self) -> usize {
         self.store.memory_bytes() + self.store.budget.beside_table()
     }
 
     /// When the next turn is due even if nothing happens.
     pub fn deadline(&self) -> Option<Mono> {
-        self.shard.deadline().into_iter().chain(self.late_at).min()
+        self.shard.deadline().into_iter().chain(self.earliest_deadline).min()
     }
 
     /// Whether the next turn has something to do at once.
     pub fn has_work(&self) -> bool {
-        !self.completed.is_empty() || self.store.has_found_damage() || self.shard.has_work()
+        !self.completed.is_empty() || self.store.has_found_corruption() || self.shard.has_work()
     }
 }
 
 /// Steps every input, then does a slice of the jobs.
-fn work_through<T: Table>(
+fn run_steps<T: Table>(
     shard: &mut Shard,
     now: Now,
     inputs: impl Iterator<Item = Input>,
@@ -495,7 +498,7 @@ impl<T> HeldBack<T> {
     }
 }
 
-impl Promised {
+impl HeldReply {
     /// The reply, ready to send.
     fn kept(self) -> (Ticket, Box<Reply>) {
         prefetch::fetch(&*self.reply);

@@ -19,7 +19,7 @@ use std::thread;
 
 use history::{Violation, run};
 use peerage::causality::VersionVector;
-use replica::{Mutant, Replica, Standing, Sync, Write};
+use replica::{Mutant, Replica, ReplicaState, Sync, Write};
 
 const HISTORIES: u64 = 20_000;
 const THREADS: u64 = 4;
@@ -47,19 +47,19 @@ const MUTANTS: [(Mutant, u64); 12] = [
     (Mutant::TornFill, 20),             // 1,982
     (Mutant::LateClock, 50),            // 966
     (Mutant::FillAboveBase, 20),        // 1,957
-    (Mutant::AmnesiacKeepsActor, 250),  // 162
-    (Mutant::StintsShareActor, 50),     // 712
+    (Mutant::WipedNodeKeepsActor, 250), // 162
+    (Mutant::FallbacksShareActor, 50),  // 712
     (Mutant::ClockWithoutData, 20),     // 1,999
     (Mutant::RebuildingCounts, 300),    // 141
     (Mutant::OneSourceSuffices, 2_000), // 19
     (Mutant::RebuiltNeverFills, 30),    // 1,373
-    (Mutant::AbsenceUnsaid, 1_500),     // 28
+    (Mutant::AbsenceNotSent, 1_500),    // 28
     (Mutant::FallbackFills, 500),       // 89
     (Mutant::FallbackJoins, 50),        // 1,148
 ];
 
 #[test]
-fn every_broken_rule_is_found_out() {
+fn every_mutant_is_detected() {
     for (mutant, histories) in MUTANTS {
         let is_wrong = |seed| matches!(run(seed, Some(mutant)), Err(Violation::Wrong(_)));
         assert!((0..histories).any(is_wrong), "{mutant:?} went unnoticed in {histories} histories");
@@ -67,16 +67,16 @@ fn every_broken_rule_is_found_out() {
 }
 
 #[test]
-fn replaced_dots_that_ride_along_only_save_an_exchange() {
-    check(0..HISTORIES / 10, Some(Mutant::GoneUnsaid));
-    assert_eq!(exchanges_until_at_rest(None), 0);
-    assert_eq!(exchanges_until_at_rest(Some(Mutant::GoneUnsaid)), 1);
+fn sending_replaced_dots_only_saves_an_exchange() {
+    check(0..HISTORIES / 10, Some(Mutant::ReplacedDotsNotSent));
+    assert_eq!(exchanges_until_converged(None), 0);
+    assert_eq!(exchanges_until_converged(Some(Mutant::ReplacedDotsNotSent)), 1);
 }
 
 /// One replica writes a key twice; the first message is lost and the second arrives. Returns the
 /// anti-entropy rounds needed until the receiver's clock has no gap and its object no context.
-fn exchanges_until_at_rest(mutant: Option<Mutant>) -> u32 {
-    let owner = |tag| Replica::new(tag, 1, Standing::Ready, mutant);
+fn exchanges_until_converged(mutant: Option<Mutant>) -> u32 {
+    let owner = |tag| Replica::new(tag, 1, ReplicaState::Ready, mutant);
     let mut owners = [owner(0), owner(1)];
     let first = Write { name: 0, known: VersionVector::new(), request: Some(1) };
     let (dot, ..) = owners[0].lead(&first, 1);

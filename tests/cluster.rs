@@ -10,31 +10,33 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
-use common::{Json, Node, cli, full, let_pass, now, said, wait_at_most, wait_for};
+use common::{Json, Node, cli, full, let_pass, now, printed, wait_at_most, wait_for};
 use serde_json::{Value, json};
 
 /// Time limit for bootstrap after the last node has started.
-const BIRTH: Duration = Duration::from_secs(10);
+const BOOTSTRAP_TIMEOUT: Duration = Duration::from_secs(10);
 
 #[test]
-fn three_nodes_that_seed_each_other_in_a_ring_are_born_in_every_order_of_starts() {
+fn three_nodes_in_a_seed_ring_bootstrap_in_every_start_order() {
     let orders = [[0, 1, 2], [2, 1, 0], [0, 2, 1], [1, 0, 2], [1, 2, 0], [2, 0, 1]];
     let gap = if full() { Duration::from_secs(3) } else { Duration::from_millis(300) };
     for order in orders.iter().take(if full() { 6 } else { 2 }) {
-        let took = born_in_a_ring(order, gap);
-        println!("PASS three in a ring, order {order:?}: born {took:.1?} after the last start");
+        let took = bootstrap_in_a_ring(order, gap);
+        println!(
+            "PASS three in a ring, order {order:?}: bootstrapped {took:.1?} after the last start"
+        );
     }
 }
 
 #[test]
-fn five_nodes_that_seed_each_other_in_a_ring_are_born_as_one() {
+fn five_nodes_in_a_seed_ring_form_one_cluster() {
     let gap = if full() { Duration::from_secs(3) } else { Duration::from_millis(100) };
-    let took = born_in_a_ring(&[3, 0, 4, 2, 1], gap);
-    println!("PASS five in a ring: born {took:.1?} after the last start");
+    let took = bootstrap_in_a_ring(&[3, 0, 4, 2, 1], gap);
+    println!("PASS five in a ring: bootstrapped {took:.1?} after the last start");
 }
 
 /// Starts nodes that each have the next one as their seed, and returns how long bootstrap took.
-fn born_in_a_ring(order: &[usize], gap: Duration) -> Duration {
+fn bootstrap_in_a_ring(order: &[usize], gap: Duration) -> Duration {
     let mut nodes = Node::several(order.len());
     let ports: Vec<u16> = nodes.iter().map(|node| node.cluster_port).collect();
     for (index, node) in nodes.iter_mut().enumerate() {
@@ -48,13 +50,13 @@ fn born_in_a_ring(order: &[usize], gap: Duration) -> Duration {
     }
     let last_start = now();
     for node in &nodes {
-        let left = BIRTH.saturating_sub(last_start.elapsed());
+        let left = BOOTSTRAP_TIMEOUT.saturating_sub(last_start.elapsed());
         node.wait_ready_at_most(left.max(Duration::from_secs(1)));
     }
     let took = last_start.elapsed();
     let statuses: Vec<Value> = nodes.iter().map(Node::status).collect();
     let clusters: BTreeSet<&str> = statuses.iter().map(cluster_of).collect();
-    assert_eq!(clusters.len(), 1, "born as one: {statuses:#?}");
+    assert_eq!(clusters.len(), 1, "one cluster: {statuses:#?}");
     for status in &statuses {
         assert_eq!(members(status).len(), order.len(), "{status:#}");
         for member in members(status) {
@@ -88,9 +90,9 @@ fn a_third_node_that_does_not_auto_join_is_a_member_without_partitions_and_serve
         members(&status).iter().find(|member| member["me"] == true).expect("it knows itself");
     assert_eq!(partitions(third), 0, "{status:#}");
     let output = cli(&["status", "--addr", &nodes[2].addr(), "--output", "table"]);
-    let said = said(&output);
-    assert!(output.status.success(), "{said}");
-    assert!(said.contains("owns no partitions"), "status says what that means: {said}");
+    let printed = printed(&output);
+    assert!(output.status.success(), "{printed}");
+    assert!(printed.contains("owns no partitions"), "status says what that means: {printed}");
     serves_everywhere(&nodes);
     nodes[2].kill();
     nodes[2].start();
@@ -117,8 +119,8 @@ fn two_pairs_become_two_clusters_and_a_node_that_names_both_refuses_with_both_id
     let mut fifth = Node::new("n5");
     fifth.seed(ports[0]);
     fifth.seed(ports[2]);
-    let said = fifth.start_and_fail();
-    assert!(said.contains(clusters[0]) && said.contains(clusters[2]), "both ids: {said}");
+    let printed = fifth.start_and_fail();
+    assert!(printed.contains(clusters[0]) && printed.contains(clusters[2]), "both ids: {printed}");
     let statuses: Vec<Value> = nodes.iter().map(Node::status).collect();
     assert!(statuses.iter().all(|status| members(status).len() == 2), "nobody took it in");
     serves_everywhere(&nodes[..2]);
@@ -133,8 +135,8 @@ fn a_node_without_seeds_is_a_cluster_of_one_and_one_that_names_only_itself_is_re
     assert_eq!(members(&alone.status()).len(), 1);
     let mut selfish = Node::new("n2");
     selfish.seed(selfish.cluster_port);
-    let said = selfish.start_and_fail();
-    assert!(said.contains("seed_is_self"), "{said}");
+    let printed = selfish.start_and_fail();
+    assert!(printed.contains("seed_is_self"), "{printed}");
     // A node may list itself next to another seed, so that all nodes can share one seed list.
     let mut pair = Node::several(2);
     let ports: Vec<u16> = pair.iter().map(|node| node.cluster_port).collect();
@@ -150,7 +152,7 @@ fn a_node_without_seeds_is_a_cluster_of_one_and_one_that_names_only_itself_is_re
 }
 
 #[test]
-fn a_node_that_waits_for_its_seeds_says_for_whom() {
+fn a_waiting_node_names_its_missing_seeds() {
     let mut nodes = Node::several(2);
     let port = nodes[1].cluster_port;
     nodes[0].seed(port);
@@ -195,18 +197,18 @@ fn a_cluster_that_was_killed_comes_back_as_the_same_one() {
 }
 
 #[test]
-fn a_dead_node_costs_no_request_more_than_a_moment_and_soon_nothing() {
-    death_costs_little(Node::kill);
+fn a_dead_node_delays_requests_briefly_and_then_not_at_all() {
+    check_failover_latency(Node::kill);
 }
 
 /// A stopped process looks like a machine that lost power: its connections stay open, and only a
 /// timeout reveals the failure.
 #[test]
-fn a_node_that_falls_silent_costs_no_request_more_than_a_moment_and_soon_nothing() {
-    death_costs_little(|node| node.signal("-STOP"));
+fn a_silent_node_delays_requests_briefly_and_then_not_at_all() {
+    check_failover_latency(|node| node.signal("-STOP"));
 }
 
-fn death_costs_little(die: impl FnOnce(&mut Node)) {
+fn check_failover_latency(die: impl FnOnce(&mut Node)) {
     let mut nodes = Node::cluster(3, &[]);
     let stop = Arc::new(AtomicBool::new(false));
     let calls = Arc::new(Mutex::new(Vec::new()));
@@ -291,8 +293,8 @@ fn addresses_that_others_could_reach_are_refused_with_the_reason() {
         command.arg("serve").arg("--data-dir").arg(&node.data);
         command.args(["--host", host, "--port", &node.port.to_string()]);
         let output = command.output().expect("the binary under test can be started");
-        assert_eq!(output.status.code(), Some(2), "{}", said(&output));
-        assert!(said(&output).contains("loopback"), "{}", said(&output));
+        assert_eq!(output.status.code(), Some(2), "{}", printed(&output));
+        assert!(printed(&output).contains("loopback"), "{}", printed(&output));
     }
 }
 
@@ -316,7 +318,7 @@ fn serves_everywhere(nodes: &[Node]) {
             }
         }
     }
-    wait_at_most(BIRTH, "every node to reach every other", || {
+    wait_at_most(BOOTSTRAP_TIMEOUT, "every node to reach every other", || {
         let reached =
             |status: &Value| members(status).iter().all(|member| member["reachable"] == true);
         nodes.iter().all(|node| reached(&node.status())).then_some(())

@@ -81,7 +81,7 @@ struct Codec {
 }
 
 #[test]
-fn no_bytes_make_a_codec_panic_hang_or_take_more_memory_than_they_are_worth() {
+fn no_input_makes_a_codec_panic_hang_or_overallocate() {
     let mut generator = common::generator();
     let inputs = common::rounds(20_000, 5_000_000);
     let later = later_frames(&mut generator);
@@ -135,7 +135,7 @@ fn input(codec: &Codec, generator: &mut Xoshiro256PlusPlus) -> Vec<u8> {
 
 fn mutate(bytes: &mut Vec<u8>, codec: &Codec, generator: &mut Xoshiro256PlusPlus) {
     /// Bytes that mean something in at least one codec: lengths, signs, brackets, line ends.
-    const TELLING: [&[u8]; 16] = [
+    const SPECIAL_BYTES: [&[u8]; 16] = [
         b"\xff\xff\xff\xff",
         b"\x00\x00\x00\x00",
         b"\x80\x80\x80\x80\x01",
@@ -158,11 +158,11 @@ fn mutate(bytes: &mut Vec<u8>, codec: &Codec, generator: &mut Xoshiro256PlusPlus
         0 => bytes.truncate(at),
         1 => bytes.insert(at, generator.random()),
         2 => {
-            let telling = TELLING[generator.random_range(0..TELLING.len())];
+            let telling = SPECIAL_BYTES[generator.random_range(0..SPECIAL_BYTES.len())];
             bytes.splice(at..at, telling.iter().copied());
         }
         3 => {
-            let telling = TELLING[generator.random_range(0..TELLING.len())];
+            let telling = SPECIAL_BYTES[generator.random_range(0..SPECIAL_BYTES.len())];
             let end = bytes.len().min(at + telling.len());
             bytes.splice(at..end, telling.iter().copied());
         }
@@ -322,7 +322,7 @@ fn entries() -> Codec {
             black_box(entry);
         }
     };
-    Codec { name: "frames of strangers", corpus, seal: |bytes| seal_frame(bytes), decode }
+    Codec { name: "unauthenticated frames", corpus, seal: |bytes| seal_frame(bytes), decode }
 }
 
 /// Recomputes the length and checksum, so that the decoder reaches the body.

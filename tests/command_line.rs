@@ -6,18 +6,18 @@ mod common;
 use std::fs;
 use std::process::{Command, Output, Stdio};
 
-use common::{Node, binary, cli, cli_with_input, folder, free_port, said};
+use common::{Node, binary, cli, cli_with_input, folder, free_port, printed};
 
 /// Runs a command that must exit with `code`, and returns its output.
-fn ends(code: i32, arguments: &[&str]) -> String {
+fn expect_exit(code: i32, arguments: &[&str]) -> String {
     let output = cli(arguments);
-    assert_eq!(output.status.code(), Some(code), "{arguments:?}: {}", said(&output));
-    said(&output)
+    assert_eq!(output.status.code(), Some(code), "{arguments:?}: {}", printed(&output));
+    printed(&output)
 }
 
 /// The stdout of a command that must have succeeded.
 fn written(output: &Output) -> &[u8] {
-    assert!(output.status.success(), "{}", said(output));
+    assert!(output.status.success(), "{}", printed(output));
     &output.stdout
 }
 
@@ -32,9 +32,9 @@ fn flags_win_over_variables_which_win_over_the_file_which_wins_over_defaults() {
         command.arg("serve").arg("--config").arg(&file).args(flag.map(|h| format!("--host={h}")));
         command.env_remove("PEERAGE_HOST").envs(variable.map(|host| ("PEERAGE_HOST", host)));
         let output = command.stdin(Stdio::null()).output().expect("the binary can be started");
-        assert_eq!(output.status.code(), Some(2), "{}", said(&output));
+        assert_eq!(output.status.code(), Some(2), "{}", printed(&output));
         let named = format!("{expected} can be reached from other machines");
-        assert!(said(&output).contains(&named), "{expected}: {}", said(&output));
+        assert!(printed(&output).contains(&named), "{expected}: {}", printed(&output));
     };
     check(None, None, "10.0.0.1");
     check(None, Some("10.0.0.2"), "10.0.0.2");
@@ -43,32 +43,32 @@ fn flags_win_over_variables_which_win_over_the_file_which_wins_over_defaults() {
 }
 
 #[test]
-fn a_misspelt_setting_is_refused_in_the_file_and_told_as_a_variable() {
+fn a_misspelt_setting_is_refused_in_the_file_and_reported_as_a_variable() {
     let folder = folder();
     let file = folder.path().join("node.toml");
     fs::write(&file, "prot = 6379\n").expect("a file can be written");
     let file = file.to_str().expect("folders of tests are UTF-8");
-    let text = ends(2, &["serve", "--config", file]);
+    let text = expect_exit(2, &["serve", "--config", file]);
     assert!(text.contains("unknown field `prot`"), "{text}");
-    let text = ends(2, &["serve", "--config", "/nowhere/node.toml"]);
+    let text = expect_exit(2, &["serve", "--config", "/nowhere/node.toml"]);
     assert!(text.contains("cannot read /nowhere/node.toml"), "{text}");
     let mut command = Command::new(binary());
     command.args(["serve", "--host", "10.0.0.1"]).env("PEERAGE_PROT", "6379");
-    let text = said(&command.output().expect("the binary can be started"));
+    let text = printed(&command.output().expect("the binary can be started"));
     assert!(text.contains("ignoring unknown environment variable PEERAGE_PROT"), "{text}");
 }
 
 #[test]
-fn what_comes_later_is_refused_by_name_and_help_is_no_failure() {
-    let text = ends(2, &["top"]);
+fn unsupported_commands_are_refused_by_name_and_help_succeeds() {
+    let text = expect_exit(2, &["top"]);
     assert!(text.contains("`peerage top` is not in this version"), "{text}");
-    let text = ends(2, &["serve", "--segment-bytes", "4294967296"]);
+    let text = expect_exit(2, &["serve", "--segment-bytes", "4294967296"]);
     assert!(text.contains("segment-bytes must be 1048576 to 1073741824"), "{text}");
-    let text = ends(0, &["help", "import"]);
+    let text = expect_exit(0, &["help", "import"]);
     assert!(text.contains("zcat dump.jsonl.gz | peerage import -"), "{text}");
-    assert!(ends(0, &["--version"]).starts_with("peerage "));
+    assert!(expect_exit(0, &["--version"]).starts_with("peerage "));
     let nowhere = format!("127.0.0.1:{}", free_port());
-    let text = ends(1, &["set", "k", "v", "--addr", &nowhere]);
+    let text = expect_exit(1, &["set", "k", "v", "--addr", &nowhere]);
     assert!(text.contains("Nothing was applied.\n  Start a node with"), "{text}");
 }
 
@@ -79,8 +79,8 @@ fn keys_and_values_of_any_bytes_pass_through_commands_and_files() {
     let value: Vec<u8> = (0..=255).collect();
     // The key is the bytes FF 00.
     let set = ["set", "/wA=", "-", "--base64", "--addr", &addrs[0]];
-    let said_of_it = cli_with_input(&set, &value);
-    assert!(written(&said_of_it).starts_with(b"\\xff\\u{0} stored, durable on "));
+    let error_text = cli_with_input(&set, &value);
+    assert!(written(&error_text).starts_with(b"\\xff\\u{0} stored, durable on "));
     let get = ["get", "/wA=", "--base64", "--addr", &addrs[2]];
     assert_eq!(written(&cli(&get)), value);
 
@@ -101,17 +101,17 @@ fn keys_and_values_of_any_bytes_pass_through_commands_and_files() {
     // A bad line is reported with its number and does not stop the others.
     let input = [b"{\"key\":\"k\"}\n\n[]\n".as_slice(), &before].concat();
     let output = cli_with_input(&import[..4], &input);
-    assert_eq!(output.status.code(), Some(1), "{}", said(&output));
-    assert!(said(&output).contains("line 1: missing value"), "{}", said(&output));
-    assert!(said(&output).contains("line 3: not a JSON object"), "{}", said(&output));
+    assert_eq!(output.status.code(), Some(1), "{}", printed(&output));
+    assert!(printed(&output).contains("line 1: missing value"), "{}", printed(&output));
+    assert!(printed(&output).contains("line 3: not a JSON object"), "{}", printed(&output));
 }
 
 #[test]
 fn a_node_that_is_cut_off_refuses_while_the_others_go_on() {
     let script = "set k v\npartition 1 | 2,3\n@1 set k lost\n@2 set k kept\nheal\n@1 get k\n";
     let output = cli_with_input(&["dev", "--nodes", "3", "--port", "0"], script.as_bytes());
-    assert!(output.status.success(), "{}", said(&output));
-    let text = said(&output);
+    assert!(output.status.success(), "{}", printed(&output));
+    let text = printed(&output);
     assert!(text.contains("dev> @2 set k kept\nok\n"), "{text}");
     assert!(!text.contains("dev> @1 set k lost\nok\n"), "{text}");
     // The other write may have reached one disk; it then remains as a losing sibling.
@@ -119,17 +119,17 @@ fn a_node_that_is_cut_off_refuses_while_the_others_go_on() {
 }
 
 #[test]
-fn an_export_that_comes_to_nothing_leaves_an_earlier_one_as_it_was() {
+fn a_failed_export_keeps_the_earlier_file() {
     let folder = folder();
     let file = folder.path().join("all.jsonl");
     fs::write(&file, "yesterday\n").expect("a file can be written");
     let path = file.to_str().expect("folders of tests are UTF-8");
     let nowhere = format!("127.0.0.1:{}", free_port());
-    ends(1, &["export", path, "--addr", &nowhere]);
+    expect_exit(1, &["export", path, "--addr", &nowhere]);
     let left: Vec<_> = fs::read_dir(folder.path()).expect("the folder is there").collect();
     assert_eq!((left.len(), fs::read(&file).expect("it is there")), (1, b"yesterday\n".to_vec()));
     let nodes = Node::cluster(1, &[]);
     written(&cli(&["set", "k", "v", "--addr", &nodes[0].addr()]));
-    ends(0, &["export", path, "--addr", &nodes[0].addr()]);
+    expect_exit(0, &["export", path, "--addr", &nodes[0].addr()]);
     assert_eq!(fs::read(&file).expect("it is there"), b"{\"key\":\"k\",\"value\":\"v\"}\n");
 }

@@ -9,14 +9,14 @@ use std::net::TcpListener;
 use std::process::Output;
 use std::thread;
 
-use common::{Node, Value, cli, cli_with_input, free_port, said, wait_for};
+use common::{Node, Value, cli, cli_with_input, free_port, printed, wait_for};
 use peerage::client::{Call, Client, Level};
 use serde_json::{Value as JsonValue, json};
 
 /// Runs a command against `node` that must succeed, and returns its standard output.
 fn done(node: &Node, arguments: &[&str]) -> String {
     let output = run(node, arguments);
-    assert!(output.status.success(), "{arguments:?}: {}", said(&output));
+    assert!(output.status.success(), "{arguments:?}: {}", printed(&output));
     String::from_utf8(output.stdout).expect("these outputs are text")
 }
 
@@ -46,8 +46,8 @@ fn data_commands_do_what_their_names_say_through_any_node() {
     assert_eq!(keys, ["\"user:1\"", "\"user:2\""]);
     done(three, &["del", "user:1"]);
     let absent = run(one, &["get", "user:1"]);
-    assert_eq!(absent.status.code(), Some(1), "{}", said(&absent));
-    assert!(said(&absent).contains("not found"), "{}", said(&absent));
+    assert_eq!(absent.status.code(), Some(1), "{}", printed(&absent));
+    assert!(printed(&absent).contains("not found"), "{}", printed(&absent));
 }
 
 #[test]
@@ -56,7 +56,7 @@ fn a_bucket_is_made_at_one_node_and_used_at_another() {
     let (one, two) = (&nodes[0], &nodes[1]);
     let unknown = run(one, &["set", "k", "v", "--bucket", "carts"]);
     assert_eq!(unknown.status.code(), Some(1));
-    assert!(said(&unknown).contains("peerage bucket create"), "{}", said(&unknown));
+    assert!(printed(&unknown).contains("peerage bucket create"), "{}", printed(&unknown));
     done(one, &["bucket", "create", "carts", "--view", "siblings", "--level", "quorum"]);
     done(one, &["set", "k", "cart", "--bucket", "carts"]);
     done(one, &["set", "k", "plain"]);
@@ -70,12 +70,12 @@ fn a_bucket_is_made_at_one_node_and_used_at_another() {
     let addr = two.addr();
     let import = ["import", "-", "--bucket", "carts", "--addr", &addr];
     let output = cli_with_input(&import, line);
-    assert!(output.status.success(), "{}", said(&output));
+    assert!(output.status.success(), "{}", printed(&output));
     assert_eq!(done(one, &["get", "k", "--bucket", "carts"]), "imported");
     assert_eq!(done(one, &["get", "k"]), "plain");
     done(two, &["bucket", "set", "carts", "--value-bytes-max", "3"]);
     let refused = run(two, &["set", "k", "long", "--bucket", "carts"]);
-    assert!(said(&refused).contains("the limit is 3"), "{}", said(&refused));
+    assert!(printed(&refused).contains("the limit is 3"), "{}", printed(&refused));
     let listed = rows(&done(two, &["bucket", "list"]));
     assert_eq!(
         listed[0],
@@ -89,7 +89,7 @@ fn a_bucket_is_made_at_one_node_and_used_at_another() {
 }
 
 #[test]
-fn two_carts_that_nobody_saw_together_are_read_as_one() {
+fn concurrent_carts_are_merged_on_read() {
     let nodes = Node::cluster(3, &[]);
     let (one, two) = (&nodes[0], &nodes[1]);
     done(one, &["policy", "set", "cart/", "union"]);
@@ -108,7 +108,7 @@ fn two_carts_that_nobody_saw_together_are_read_as_one() {
 }
 
 #[test]
-fn the_rust_client_serves_itself_from_whichever_node_lives() {
+fn the_rust_client_fails_over_to_a_live_node() {
     let mut nodes = Node::cluster(3, &[]);
     let addrs: Vec<String> = nodes.iter().map(Node::addr).collect();
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
@@ -164,7 +164,7 @@ fn the_bench_measures_nodes_of_its_own_and_those_that_run() {
         "--output",
         "json",
     ]);
-    assert!(measured.status.success(), "{}", said(&measured));
+    assert!(measured.status.success(), "{}", printed(&measured));
     let told: JsonValue = serde_json::from_slice(&measured.stdout).expect("it is JSON");
     assert_eq!(told["set_up"]["durability"], "always");
     assert!(told["machine"]["cores"].is_string(), "{told}");
@@ -200,7 +200,7 @@ fn the_bench_of_durability_loses_nothing() {
         "--output",
         "jsonl",
     ]);
-    assert!(output.status.success(), "{}", said(&output));
+    assert!(output.status.success(), "{}", printed(&output));
     let row: JsonValue = serde_json::from_slice(&output.stdout).expect("it is one row");
     assert!(row["acked_writes"].as_u64().expect("a number") > 0, "{row}");
     assert!(row["acked_bulks"].as_u64().expect("a number") > 0, "{row}");
@@ -227,26 +227,26 @@ fn concurrent_values_are_listed_shown_and_resolved() {
 }
 
 #[test]
-fn a_bulk_is_written_whole_or_refused_with_nothing_applied() {
+fn a_batch_is_written_whole_or_refused_with_nothing_applied() {
     let nodes = Node::cluster(5, &[]);
     let addr = nodes[0].addr();
     let line = |key: &str| format!("{{\"key\":\"{key}\",\"value\":1}}\n");
     let tagged = line("{eve}a") + &line("{eve}b");
     let output = cli_with_input(&["bulk", "-", "--addr", &addr], tagged.as_bytes());
-    assert!(output.status.success(), "{}", said(&output));
+    assert!(output.status.success(), "{}", printed(&output));
     let wide: String = (0..50).map(|number| line(&format!("wide{number}"))).collect();
     let bulk = ["bulk", "-", "--addr", &addr];
     let output = cli_with_input(&[&bulk[..], &["--isolated"]].concat(), wide.as_bytes());
-    assert_eq!(output.status.code(), Some(1), "{}", said(&output));
-    assert!(said(&output).contains("tag"), "it says what to do: {}", said(&output));
+    assert_eq!(output.status.code(), Some(1), "{}", printed(&output));
+    assert!(printed(&output).contains("tag"), "it says what to do: {}", printed(&output));
     assert_eq!(nodes[1].json().call(&json!({"cmd": "COUNT"}))["count"], 2);
     let output = cli_with_input(&bulk, wide.as_bytes());
-    assert!(said(&output).contains("old and new values"), "{}", said(&output));
+    assert!(printed(&output).contains("old and new values"), "{}", printed(&output));
     assert_eq!(nodes[1].json().call(&json!({"cmd": "COUNT"}))["count"], 52);
 }
 
 #[test]
-fn what_was_imported_is_exported_byte_for_byte() {
+fn imported_data_is_exported_byte_for_byte() {
     let nodes = Node::cluster(3, &[]);
     let folder = common::folder();
     let lines: Vec<String> = (0..3_000)
@@ -270,7 +270,7 @@ fn what_was_imported_is_exported_byte_for_byte() {
 }
 
 #[test]
-fn status_ring_explain_and_verify_speak_to_people_and_to_programs() {
+fn status_ring_explain_and_verify_print_tables_and_json() {
     let nodes = Node::cluster(3, &[]);
     let node = &nodes[0];
     done(node, &["set", "a", "1", "--level", "all"]);
@@ -313,39 +313,39 @@ fn one_id_stands_for_all_keys_of_a_delete_so_that_a_retry_repeats_none() {
         lines.zip(replies).map(answer).collect::<Vec<String>>()
     });
     let output = cli(&["del", "a", "b", "--addr", &addr]);
-    assert_eq!(output.status.code(), Some(3), "{}", said(&output));
+    assert_eq!(output.status.code(), Some(3), "{}", printed(&output));
     let ids = played.join().expect("the node played its part");
     assert_eq!(ids[0], ids[1]);
-    assert!(said(&output).contains(&format!("--request-id {}", ids[0])), "{}", said(&output));
+    assert!(printed(&output).contains(&format!("--request-id {}", ids[0])), "{}", printed(&output));
 }
 
 #[test]
-fn exit_codes_tell_what_became_of_a_request() {
+fn exit_codes_report_the_outcome_of_a_request() {
     let nowhere = format!("127.0.0.1:{}", free_port());
     let output = cli(&["set", "a", "1", "--addr", &nowhere]);
-    assert_eq!(output.status.code(), Some(1), "{}", said(&output));
+    assert_eq!(output.status.code(), Some(1), "{}", printed(&output));
     let output = cli(&["set", "a"]);
-    assert_eq!(output.status.code(), Some(2), "{}", said(&output));
+    assert_eq!(output.status.code(), Some(2), "{}", printed(&output));
     let output = cli(&["top", "k"]);
-    assert_eq!(output.status.code(), Some(2), "{}", said(&output));
-    assert!(said(&output).contains("not in this version"), "{}", said(&output));
+    assert_eq!(output.status.code(), Some(2), "{}", printed(&output));
+    assert!(printed(&output).contains("not in this version"), "{}", printed(&output));
     let nodes = Node::cluster(1, &[]);
     let output = run(&nodes[0], &["get", "a", "-r", "2"]);
-    assert_eq!(output.status.code(), Some(1), "{}", said(&output));
-    assert!(said(&output).contains("replication factor"), "{}", said(&output));
+    assert_eq!(output.status.code(), Some(1), "{}", printed(&output));
+    assert!(printed(&output).contains("replication factor"), "{}", printed(&output));
     done(&nodes[0], &["set", "a", "1"]);
     let output = run(&nodes[0], &["del", "--base64", "YQ==", "no base64"]);
-    assert_eq!(output.status.code(), Some(2), "{}", said(&output));
+    assert_eq!(output.status.code(), Some(2), "{}", printed(&output));
     assert_eq!(done(&nodes[0], &["get", "a"]), "1", "nothing was done");
 }
 
 #[test]
-fn the_dev_prompt_kills_restarts_cuts_and_heals_what_a_pipe_says() {
+fn the_dev_prompt_kills_restarts_partitions_and_heals_from_a_pipe() {
     let script = "status\nset k v\n@5 get k\nkill 2\n@1 set k w\n@3 get k\n@2 get k\nrestart 2\n\
                   @2 get k\npartition 1,2 | 3,4,5\nwait 3\n@4 set split yes\nheal\n\
                   @1 set k x\n@5 get k\nfrob\nquit\n";
     let output = cli_with_input(&["dev", "--port", "0"], script.as_bytes());
-    let text = said(&output);
+    let text = printed(&output);
     assert!(output.status.success(), "{text}");
     let after = |command: &str| {
         let prompt = format!("dev> {command}\n");

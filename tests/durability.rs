@@ -32,7 +32,7 @@ fn three_nodes_killed_one_by_one_and_all_at_once_lose_nothing_acknowledged() {
 }
 
 #[test]
-fn five_nodes_killed_one_by_one_and_all_at_once_leave_no_half_of_a_bulk() {
+fn five_nodes_killed_one_by_one_and_all_at_once_leave_no_partial_batch() {
     kill_loop(5, 2, rounds(3, 50));
 }
 
@@ -40,7 +40,7 @@ fn five_nodes_killed_one_by_one_and_all_at_once_leave_no_half_of_a_bulk() {
 /// later in each round, and stays down. The other nodes complete the batch, or none of it is
 /// applied.
 #[test]
-fn others_finish_the_bulk_of_a_coordinator_that_stays_away() {
+fn other_nodes_finish_the_batch_of_a_dead_coordinator() {
     let mut nodes = Node::cluster(5, &["--shards", "2"]);
     let rounds = rounds(1, 12);
     let mut whole = 0;
@@ -126,7 +126,7 @@ fn kill_loop(size: usize, shards: usize, kills: usize) {
 }
 
 #[test]
-fn a_loss_of_power_takes_nothing_that_was_acknowledged() {
+fn a_power_loss_keeps_every_acknowledged_write() {
     if !common::full() {
         return common::skip("cutting the power of a real disk needs PEERAGE_FULL=1 and root");
     }
@@ -182,7 +182,7 @@ fn power_loss_loop(size: usize, shards: usize, losses: usize) {
 }
 
 #[test]
-fn no_reader_sees_an_old_value_of_a_bulk_after_a_new_one() {
+fn no_reader_sees_an_old_value_of_a_batch_after_a_new_one() {
     const GROUPS: usize = 4;
     const READERS: usize = 10;
     let bulks = rounds(400, 10_000);
@@ -250,7 +250,7 @@ fn read_in_turn(port: u16, group: &str, done: &AtomicBool, reads: &AtomicUsize) 
 }
 
 #[test]
-fn a_stopped_node_ends_well_and_keeps_everything() {
+fn a_stopped_node_exits_cleanly_and_keeps_everything() {
     let mut nodes = Node::cluster(1, &[]);
     let mut client = nodes[0].json();
     for number in 0..100 {
@@ -360,8 +360,8 @@ fn a_second_process_on_a_directory_is_refused_and_the_first_goes_on() {
     let nodes = Node::cluster(1, &[]);
     let mut second = Node::new(&nodes[0].name);
     second.data.clone_from(&nodes[0].data);
-    let said = second.start_and_fail();
-    assert!(said.contains("another process") || said.contains("in use"), "{said}");
+    let printed = second.start_and_fail();
+    assert!(printed.contains("another process") || printed.contains("in use"), "{printed}");
     let reply = nodes[0].json().call(&json!({"cmd": "SET", "key": "a", "value": "b"}));
     assert_eq!(reply["ok"], true);
 }
@@ -372,8 +372,8 @@ fn the_directory_of_another_node_is_refused_with_both_names() {
     assert!(nodes[0].stop().success());
     let mut other = Node::new("somebody-else");
     other.data.clone_from(&nodes[0].data);
-    let said = other.start_and_fail();
-    assert!(said.contains("n1") && said.contains("somebody-else"), "{said}");
+    let printed = other.start_and_fail();
+    assert!(printed.contains("n1") && printed.contains("somebody-else"), "{printed}");
     nodes[0].start();
     nodes[0].wait_ready();
 }
@@ -389,8 +389,8 @@ fn a_newer_format_is_refused_by_name_and_left_alone() {
     let mut newer = ours.clone();
     newer["peerage-identity ".len()] = b'9';
     std::fs::write(&identity, &newer).expect("the identity can be written");
-    let said = nodes[0].start_and_fail();
-    assert!(said.contains("format 9"), "{said}");
+    let printed = nodes[0].start_and_fail();
+    assert!(printed.contains("format 9"), "{printed}");
     assert_eq!(std::fs::read(&identity).expect("it is there still"), newer, "it was rewritten");
     std::fs::write(&identity, &ours).expect("the identity can be written");
     nodes[0].start();

@@ -214,7 +214,7 @@ fn a_request_that_trickles_in_byte_by_byte_is_answered() {
 }
 
 #[test]
-fn half_a_request_and_silence_is_not_applied() {
+fn an_incomplete_request_is_not_applied() {
     let nodes = Node::cluster(1, &[]);
     let mut json = nodes[0].json();
     json.send(b"{\"cmd\":\"SET\",\"key\":\"half\",\"value\":\"1\"}");
@@ -228,7 +228,7 @@ fn half_a_request_and_silence_is_not_applied() {
 }
 
 #[test]
-fn a_web_browser_is_turned_away_before_it_can_say_a_command() {
+fn a_web_browser_is_refused_before_it_can_send_a_command() {
     let nodes = Node::cluster(1, &[]);
     for head in ["GET / HTTP/1.1", "POST / HTTP/1.1", "Host: localhost"] {
         let mut client = nodes[0].json();
@@ -405,7 +405,7 @@ fn an_id_is_for_one_operation_through_every_node() {
 }
 
 #[test]
-fn an_outcome_is_told_by_every_node_and_ends_what_was_not_applied() {
+fn every_node_reports_an_outcome_and_blocks_an_unapplied_request() {
     let nodes = Node::cluster(3, &[]);
     let (done, never) = (fresh_id(1), fresh_id(2));
     let set = json!({"cmd": "SET", "key": "k", "value": "1", "request_id": done});
@@ -428,7 +428,7 @@ fn an_outcome_is_told_by_every_node_and_ends_what_was_not_applied() {
 }
 
 #[test]
-fn of_two_values_of_one_key_in_a_batch_the_last_counts() {
+fn the_last_value_of_a_duplicate_key_in_a_batch_wins() {
     let nodes = Node::cluster(3, &[]);
     let items = [("a", "1"), ("b", "2"), ("a", "3")];
     let items = items.map(|(key, value)| json!({"key": key, "value": value}));

@@ -4,10 +4,10 @@ mod common;
 
 use std::fs;
 
-use common::{cli, folder, said};
+use common::{cli, folder, printed};
 
-/// A story whose end is as told, where `{value}` is what is expected.
-const STORY: &str = r#"
+/// A scenario that ends with an expectation about a value.
+const SCENARIO: &str = r#"
 name = "a quiet day"
 duration = "2s"
 
@@ -33,8 +33,8 @@ values = []
 /// Runs `sim` with these words, which must end with `code`, and gives what it said.
 fn sim(code: i32, words: &[&str]) -> String {
     let output = cli(&[&["sim"], words].concat());
-    assert_eq!(output.status.code(), Some(code), "{words:?}: {}", said(&output));
-    said(&output)
+    assert_eq!(output.status.code(), Some(code), "{words:?}: {}", printed(&output));
+    printed(&output)
 }
 
 /// The path of a new file with this text; the folder must outlive it.
@@ -45,9 +45,9 @@ fn file(folder: &tempfile::TempDir, name: &str, text: &str) -> String {
 }
 
 #[test]
-fn a_story_is_run_and_its_exit_code_is_its_verdict() {
+fn a_scenario_runs_and_its_exit_code_is_its_verdict() {
     let folder = folder();
-    let held = file(&folder, "held.toml", STORY);
+    let held = file(&folder, "held.toml", SCENARIO);
     let text = sim(0, &["run", &held]);
     assert!(text.contains("held: a quiet day, seed 1"), "{text}");
     let text = sim(0, &["run", &held, "--seeds", "3", "--jobs", "2", "-o", "json"]);
@@ -55,11 +55,11 @@ fn a_story_is_run_and_its_exit_code_is_its_verdict() {
     let summary: serde_json::Value = serde_json::from_str(line).expect("it is JSON");
     assert_eq!((&summary["held"], &summary["seeds"]), (&true.into(), &3.into()), "{text}");
 
-    let wrong = file(&folder, "wrong.toml", &STORY.replace("values = []", "values = [\"w\"]"));
+    let wrong = file(&folder, "wrong.toml", &SCENARIO.replace("values = []", "values = [\"w\"]"));
     let text = sim(2, &["run", &wrong]);
     assert!(text.contains(&format!("{wrong}:18: no step writes")), "{text}");
     let broken =
-        STORY.replace("value = \"v\"\nexpect = \"ok\"", "value = \"v\"\nexpect = \"refused\"");
+        SCENARIO.replace("value = \"v\"\nexpect = \"ok\"", "value = \"v\"\nexpect = \"refused\"");
     let broken = broken.replace("values = [\"v\"]", "values = []");
     let broken = file(&folder, "broken.toml", &broken);
     let text = sim(1, &["run", &broken, "--seed", "5"]);
@@ -71,13 +71,17 @@ fn a_story_is_run_and_its_exit_code_is_its_verdict() {
     let summary: serde_json::Value =
         serde_json::from_slice(&output.stdout).expect("stdout is one JSON object");
     assert_eq!((&summary["held"], &summary["seeds"]), (&false.into(), &2.into()), "{summary}");
-    assert!(said(&output).contains("VIOLATED"), "people are told beside it: {}", said(&output));
+    assert!(
+        printed(&output).contains("VIOLATED"),
+        "people are told beside it: {}",
+        printed(&output)
+    );
 }
 
 #[test]
-fn every_mistake_of_a_file_is_told_with_its_line() {
+fn every_error_in_a_scenario_file_is_reported_with_its_line() {
     let folder = folder();
-    let text = STORY.replace("do = \"set\"", "do = \"sett\"").replace("2s", "-2s");
+    let text = SCENARIO.replace("do = \"set\"", "do = \"sett\"").replace("2s", "-2s");
     let wrong = file(&folder, "wrong.toml", &text);
     let text = sim(2, &["run", &wrong]);
     assert!(text.contains(&format!("{wrong}:3: a duration cannot be negative")), "{text}");
@@ -94,10 +98,10 @@ fn every_mistake_of_a_file_is_told_with_its_line() {
 #[test]
 fn a_run_has_one_hash_for_any_number_of_threads() {
     let folder = folder();
-    let held = file(&folder, "held.toml", STORY);
+    let held = file(&folder, "held.toml", SCENARIO);
     let hashes = |jobs: &str| {
         let output = cli(&["sim", "run", &held, "--seeds", "6", "--jobs", jobs, "--hashes"]);
-        assert!(output.status.success(), "{}", said(&output));
+        assert!(output.status.success(), "{}", printed(&output));
         String::from_utf8(output.stdout).expect("hashes are text")
     };
     let (one, three) = (hashes("1"), hashes("3"));
@@ -111,9 +115,9 @@ fn a_run_has_one_hash_for_any_number_of_threads() {
 }
 
 #[test]
-fn a_failing_run_is_made_small_and_drawn() {
+fn a_failing_run_is_shrunk_and_drawn() {
     let folder = folder();
-    let text = STORY.replace("values = [\"v\"]", "values = []").replace(
+    let text = SCENARIO.replace("values = [\"v\"]", "values = []").replace(
         "[[expect]]",
         "
 [[step]]
@@ -134,12 +138,12 @@ for = \"10ms\"
     assert!(text.contains("VIOLATED"), "{text}");
     let drawn = fs::read_to_string(&page).expect("it was written");
     assert!(drawn.contains("<html"), "{drawn}");
-    let held = file(&folder, "held.toml", STORY);
+    let held = file(&folder, "held.toml", SCENARIO);
     assert!(sim(0, &["shrink", &held]).contains("nothing to shrink"));
 }
 
 #[test]
-fn faults_and_mistakes_are_listed() {
+fn faults_and_planted_bugs_are_listed() {
     let text = sim(0, &["list-faults", "-o", "table"]);
     assert!(text.contains("power_loss") && text.contains("disk_full"), "{text}");
     assert!(sim(0, &["list-faults", "--planted"]).contains("ack-before-sync"));

@@ -146,16 +146,16 @@ impl PartitionClock {
 
     /// A 64-bit digest of the set of known events, for comparing clocks.
     pub fn digest(&self) -> u64 {
-        let mut print = Fingerprint::default();
+        let mut fingerprint = Fingerprint::default();
         for (actor, reach) in self.0.iter().filter(|(_, reach)| *reach != Reach::default()) {
-            print.add(&actor.0.to_le_bytes());
-            print.add(&reach.base.to_le_bytes());
+            fingerprint.add(&actor.0.to_le_bytes());
+            fingerprint.add(&reach.base.to_le_bytes());
             for (word, bits) in &reach.above {
-                print.add(&word.to_le_bytes());
-                print.add(&bits.to_le_bytes());
+                fingerprint.add(&word.to_le_bytes());
+                fingerprint.add(&bits.to_le_bytes());
             }
         }
-        print.finish()
+        fingerprint.finish()
     }
 
     /// Number of events that `other` knows and this clock does not.
@@ -295,7 +295,7 @@ mod tests {
     const A: Actor = Actor(1);
 
     #[test]
-    fn the_base_rises_over_events_that_came_early() {
+    fn the_base_advances_over_events_that_arrived_early() {
         let mut clock = PartitionClock::new();
         for seq in (2..=200).rev() {
             clock.add(Dot { actor: A, seq });
@@ -307,7 +307,7 @@ mod tests {
     }
 
     #[test]
-    fn a_run_of_events_is_as_good_as_each_of_them() {
+    fn adding_a_run_equals_adding_each_event() {
         for known in [&[][..], &[1, 2], &[1, 2, 3, 4, 5, 6, 7], &[2, 9]] {
             for events in [1..=2, 2..=5, 3..=70, 8..=9] {
                 let mut clock = PartitionClock::new();
@@ -323,7 +323,7 @@ mod tests {
     }
 
     #[test]
-    fn what_a_clock_lacks_is_what_another_one_has_beyond_it() {
+    fn lacks_counts_the_events_that_only_the_other_clock_has() {
         let clock = |dots: &[u64]| {
             let mut clock = PartitionClock::new();
             for &seq in dots {
@@ -339,7 +339,7 @@ mod tests {
     }
 
     #[test]
-    fn what_two_clocks_have_in_common_is_what_each_of_them_knows() {
+    fn common_is_the_intersection_of_two_clocks() {
         let clock = |base: u64, above: &[u64]| {
             let mut clock = PartitionClock::new();
             (1..=base)

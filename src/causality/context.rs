@@ -124,7 +124,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_token_has_just_the_room_that_it_needs() {
+    fn a_token_is_allocated_at_its_exact_size() {
         for seq in [0, 1, 127, 128, 16_383, 16_384, u64::MAX] {
             let seen: VersionVector = [(Actor(7), seq), (Actor(8), 1)].into_iter().collect();
             let token = encode_context(PartitionId(5), &seen);
@@ -133,7 +133,7 @@ mod tests {
     }
 
     #[test]
-    fn a_token_comes_back_and_a_forged_one_is_refused() {
+    fn a_token_round_trips_and_a_forged_one_is_refused() {
         let seen: VersionVector =
             [(Actor(7), 1), (Actor(u64::MAX), u64::MAX), (Actor(9), 300)].into_iter().collect();
         let token = encode_context(PartitionId(5), &seen);

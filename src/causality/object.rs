@@ -107,12 +107,12 @@ impl Entry {
 
     /// Whether both are the same value: attempts of one request, or copies that differ in expiry.
     fn is_copy_of(&self, other: &Self) -> bool {
-        self.is_try_of(other.fingerprint(), &other.payload)
-            || other.is_try_of(self.fingerprint(), &self.payload)
+        self.is_attempt_of(other.fingerprint(), &other.payload)
+            || other.is_attempt_of(self.fingerprint(), &self.payload)
     }
 
     /// Whether it was written by the request `rid` with the value `payload`.
-    fn is_try_of(&self, rid: u64, payload: &Bytes) -> bool {
+    fn is_attempt_of(&self, rid: u64, payload: &Bytes) -> bool {
         rid != 0 && self.rid == rid && self.payload == *payload
     }
 }
@@ -303,7 +303,7 @@ pub fn put(filled: Object, dot: Dot, known: &VersionVector, entry: Option<Entry>
     let Object { mut entries, mut ctx } = filled;
     let is_known = |sibling: &Entry| {
         known.covers(sibling.dot)
-            || entry.as_ref().is_some_and(|entry| sibling.is_try_of(entry.rid, &entry.payload))
+            || entry.as_ref().is_some_and(|entry| sibling.is_attempt_of(entry.rid, &entry.payload))
     };
     let gone: Vec<Dot> =
         entries.extract_if(.., |sibling| is_known(sibling)).map(|sibling| sibling.dot).collect();
@@ -343,7 +343,7 @@ mod tests {
                 [0, 1, 2, 3].map(|place| number / 6_u64.pow(place) % 6);
             let mut clock = PartitionClock::new();
             (1..=4).filter(|&seq| seq != gap).for_each(|seq| clock.add(dot(A, seq)));
-            let entries = (sibling > 0).then(|| a_try(dot(A, sibling))).into_iter().collect();
+            let entries = (sibling > 0).then(|| attempt(dot(A, sibling))).into_iter().collect();
             let stored = Object { entries, ctx: upto(ctx) };
             let filled = fill(stored.clone(), &clock);
             clock.add(dot(B, 1));
@@ -356,7 +356,7 @@ mod tests {
     }
 
     /// An attempt of request 5, whose timestamp grows with the actor number.
-    fn a_try(at: Dot) -> Entry {
+    fn attempt(at: Dot) -> Entry {
         Entry { rid: 5, ..Entry::register(at, Hlc(at.actor.0), Bytes::from_static(b"v")) }
     }
 
@@ -369,21 +369,21 @@ mod tests {
     /// one that saw the delete first would keep the older attempt. Their clocks are equal, so they
     /// would never converge.
     #[test]
-    fn the_order_of_arrival_of_two_tries_and_a_delete_does_not_matter() {
+    fn two_attempts_and_a_delete_merge_in_any_order() {
         let nothing = VersionVector::new();
-        let first = lead(&Object::default(), dot(A, 1), &nothing, Some(a_try(dot(A, 1))));
-        let second = lead(&Object::default(), dot(B, 1), &nothing, Some(a_try(dot(B, 1))));
+        let first = lead(&Object::default(), dot(A, 1), &nothing, Some(attempt(dot(A, 1))));
+        let second = lead(&Object::default(), dot(B, 1), &nothing, Some(attempt(dot(B, 1))));
         let deleted = lead(&second, dot(B, 2), &second.cover(), None);
-        let tries_first = merge(&merge(&first, &second), &deleted);
+        let attempts_first = merge(&merge(&first, &second), &deleted);
         let delete_first = merge(&merge(&first, &deleted), &second);
-        assert_eq!(tries_first, delete_first);
+        assert_eq!(attempts_first, delete_first);
     }
 
     #[test]
-    fn of_two_tries_a_reader_is_shown_the_last_and_its_context_covers_both() {
+    fn a_read_returns_the_last_attempt_with_a_context_that_covers_both() {
         let nothing = VersionVector::new();
-        let first = lead(&Object::default(), dot(A, 1), &nothing, Some(a_try(dot(A, 1))));
-        let second = lead(&Object::default(), dot(B, 1), &nothing, Some(a_try(dot(B, 1))));
+        let first = lead(&Object::default(), dot(A, 1), &nothing, Some(attempt(dot(A, 1))));
+        let second = lead(&Object::default(), dot(B, 1), &nothing, Some(attempt(dot(B, 1))));
         let both = merge(&first, &second);
         let shown: Vec<Dot> = both.visible().into_iter().map(|entry| entry.dot).collect();
         assert_eq!(shown, [dot(B, 1)]);
@@ -391,13 +391,13 @@ mod tests {
     }
 
     #[test]
-    fn a_leader_that_holds_the_first_try_replaces_it() {
+    fn a_leader_that_holds_the_first_attempt_replaces_it() {
         let nothing = VersionVector::new();
-        let first = lead(&Object::default(), dot(A, 1), &nothing, Some(a_try(dot(A, 1))));
-        let again = put(first.clone(), dot(A, 2), &nothing, Some(a_try(dot(A, 2))));
+        let first = lead(&Object::default(), dot(A, 1), &nothing, Some(attempt(dot(A, 1))));
+        let again = put(first.clone(), dot(A, 2), &nothing, Some(attempt(dot(A, 2))));
         assert_eq!(again.gone, [dot(A, 1)]);
         assert_eq!(again.object.dots().collect::<Vec<_>>(), [dot(A, 2)]);
-        let other = Entry { rid: 6, ..a_try(dot(A, 2)) };
+        let other = Entry { rid: 6, ..attempt(dot(A, 2)) };
         let other = put(first, dot(A, 2), &nothing, Some(other));
         assert_eq!(
             other.object.visible().len(),
@@ -409,7 +409,7 @@ mod tests {
     /// Seed 3647: a leader changed the expiry of a value written at level `one`, then lost to
     /// corruption the fact that it had replaced the value.
     #[test]
-    fn a_value_without_a_request_is_shown_once_beside_itself_with_another_end() {
+    fn copies_that_differ_only_in_expiry_are_shown_once() {
         for (writer, renewer) in [(A, B), (B, A)] {
             let written = Entry::register(dot(writer, 1), Hlc(1), Bytes::from_static(b"v"));
             for (rid, shown) in [(written.fingerprint(), 1), (0, 2), (5, 2)] {

@@ -1,4 +1,4 @@
-//! Retry markers ("notes"): how a delete removes an attempt that none of its participants has seen.
+//! Retry markers: how a delete removes an attempt that none of its participants has seen.
 //!
 //! Two leaders that execute the same request mint two dots, and a network partition may isolate one
 //! of them. No context from the other side can cover that dot. But both values have the same
@@ -118,13 +118,13 @@ impl Object {
         seen: impl Fn(&Entry) -> bool,
         token: &VersionVector,
     ) -> Dots {
-        token.retry_markers().for_each(|note| self.ctx.add_retry_marker(note.actor));
+        token.retry_markers().for_each(|marker| self.ctx.add_retry_marker(marker.actor));
         if !self.ctx.has_retry_markers() {
             return Dots::new();
         }
         let of_seen = self.entries.iter().filter(|entry| seen(entry)).filter_map(Entry::name);
         let names: Vec<Actor> =
-            of_seen.chain(token.retry_markers().map(|note| note.actor)).collect();
+            of_seen.chain(token.retry_markers().map(|marker| marker.actor)).collect();
         let leaves_nothing = self.entries.iter().all(seen);
         for Dot { actor: name, .. } in self.ctx.clone().retry_markers() {
             if leaves_nothing || names.contains(&name) {
@@ -164,16 +164,16 @@ mod tests {
     }
 
     #[test]
-    fn a_deletion_takes_all_tries_away_in_whatever_order_they_meet() {
+    fn a_delete_removes_all_attempts_in_any_merge_order() {
         let [one, other] = [1, 2].map(|leader| retried(&Object::default(), leader, 5, "v"));
         let gone = deleted(other.clone());
-        let tries_first = merge(&merge(&one, &other), &gone);
-        assert_eq!(tries_first, merge(&merge(&gone, &one), &other));
-        assert_eq!(tries_first.entries, []);
+        let attempts_first = merge(&merge(&one, &other), &gone);
+        assert_eq!(attempts_first, merge(&merge(&gone, &one), &other));
+        assert_eq!(attempts_first.entries, []);
     }
 
     #[test]
-    fn another_request_stays_and_another_value_under_the_same_id_also_where_it_is_left_out() {
+    fn a_delete_keeps_other_requests_and_other_values_with_the_same_id() {
         let gone = deleted(retried(&Object::default(), 1, 5, "v"));
         for (rid, value, left) in [(5, "v", 0), (6, "v", 1), (5, "w", 1), (5, "", 1)] {
             let mut other = retried(&Object::default(), 2, rid, value);
@@ -184,7 +184,7 @@ mod tests {
     }
 
     #[test]
-    fn two_requests_in_both_orders_stay_though_deletions_came_that_had_seen_neither() {
+    fn deletes_that_saw_neither_of_two_requests_keep_both() {
         let mut here = retried(&retried(&Object::default(), 1, 5, "v"), 1, 6, "w");
         let mut there = retried(&retried(&Object::default(), 2, 6, "w"), 2, 5, "v");
         for side in [&mut here, &mut there] {
@@ -194,7 +194,7 @@ mod tests {
     }
 
     #[test]
-    fn a_token_tells_a_leader_of_a_retry_that_it_has_missed() {
+    fn a_context_carries_a_retry_marker_to_a_leader_that_missed_it() {
         let [one, read] = [1, 2].map(|leader| retried(&Object::default(), leader, 5, "v"));
         let mut at_leader = Object::default();
         at_leader.delete_attempts(|_| false, &read.cover());
@@ -202,7 +202,7 @@ mod tests {
     }
 
     #[test]
-    fn a_key_takes_only_so_many_notes_and_shows_none_in_its_clock() {
+    fn retry_markers_are_bounded_and_hidden_from_the_vector_clock() {
         let object = (1..1_000).fold(Object::default(), |held, rid| retried(&held, 1, rid, "v"));
         assert_eq!(object.ctx.retry_markers().count(), RETRY_NOTES_MAX);
         assert_eq!(object.vector_clock().len(), 1);

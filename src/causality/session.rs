@@ -257,7 +257,7 @@ mod tests {
     }
 
     #[test]
-    fn a_session_remembers_what_was_seen_of_each_partition() {
+    fn a_session_records_the_events_seen_per_partition() {
         let session = session();
         let all = seen(&[(7, 1), (7, 5), (8, 1), (9, 2), (9, 300)]);
         assert_eq!(session.part(Some(place(3))).seen, all);
@@ -274,7 +274,7 @@ mod tests {
     }
 
     #[test]
-    fn what_every_replica_knows_is_forgotten_and_what_came_meanwhile_is_not() {
+    fn settling_drops_replicated_events_and_keeps_newer_ones() {
         let (mut session, three) = (session(), PartitionId(3));
         let sent = session.part(Some(place(3))).seen;
         session.settle(RING, three, &sent, &seen(&[(8, 1)]));
@@ -284,7 +284,7 @@ mod tests {
     }
 
     #[test]
-    fn a_token_comes_back_and_a_forged_one_is_refused() {
+    fn a_token_round_trips_and_a_forged_one_is_refused() {
         let token = session().encode();
         assert_eq!(SessionToken::decode(&token), Some(session()));
         assert_eq!(SessionToken::decode(b""), Some(SessionToken::default()));
@@ -298,7 +298,7 @@ mod tests {
     }
 
     #[test]
-    fn a_session_may_see_so_much_and_no_more() {
+    fn a_session_has_a_size_limit() {
         let many: Vec<(u64, u64)> =
             (1..=u64::try_from(SESSION_ENTRIES_MAX).unwrap()).map(|actor| (actor, 1)).collect();
         let mut session = SessionToken::default();
@@ -310,7 +310,7 @@ mod tests {
 
     /// A checksum does not protect against deliberately crafted bytes.
     #[test]
-    fn what_no_node_would_write_is_no_token_or_does_no_harm() {
+    fn malformed_session_tokens_are_refused_or_harmless() {
         let signed = |body: &[u8]| {
             let mut token = [&[FORMAT, 1, 2, 3, 4, 16, 0][..], body].concat();
             let sum = crc16(&token).to_le_bytes();

@@ -136,7 +136,7 @@ impl ClientFlags {
     }
 
     /// Like `client`, but with `timeout_ms` as the default timeout.
-    pub(crate) fn patient_client(&self, timeout_ms: u32) -> Result<Client, Failure> {
+    pub(crate) fn client_with_timeout(&self, timeout_ms: u32) -> Result<Client, Failure> {
         let timeout_ms = self.timeout_ms.or(Some(timeout_ms));
         Self { timeout_ms, ..self.clone() }.client()
     }
@@ -212,7 +212,7 @@ impl Client {
 
     /// Another client with the same settings, starting at the node with index `place` (modulo the
     /// node count). Its session is saved only through [`Client::join`].
-    pub(crate) fn apart(&self, place: usize) -> Result<Self, Failure> {
+    pub(crate) fn fork(&self, place: usize) -> Result<Self, Failure> {
         let library = self.library.clone().starting_at(place);
         Ok(Self { runtime: serve::runtime()?, library, session_file: None })
     }
@@ -246,10 +246,7 @@ impl Client {
 
     /// Sends a read. The inner error says that no node answered, which may change; the outer one
     /// that a node refused it for good.
-    pub(crate) fn call_or_silence(
-        &mut self,
-        call: &Call,
-    ) -> Result<Result<Answer, Failure>, Failure> {
+    pub(crate) fn try_read(&mut self, call: &Call) -> Result<Result<Answer, Failure>, Failure> {
         match self.runtime.block_on(self.library.call(call)) {
             Err(error) if matches!(&error, Error::Refused(refused) if refused.is_final) => {
                 Err(failure(&error, call.kind()))
@@ -290,7 +287,7 @@ fn failure(error: &Error, kind: Kind) -> Failure {
             let text = reasons.last().map(with_next_step).unwrap_or_default();
             Failure::Failed(format!("{text}.{}", applied(kind, &text)))
         }
-        Error::Refused(refused) => Failure::Failed(no_node_did_it(refused, kind)),
+        Error::Refused(refused) => Failure::Failed(all_nodes_refused(refused, kind)),
     }
 }
 
@@ -322,7 +319,7 @@ fn applied(kind: Kind, said: &str) -> &'static str {
     }
 }
 
-fn no_node_did_it(refused: &Refused, kind: Kind) -> String {
+fn all_nodes_refused(refused: &Refused, kind: Kind) -> String {
     let reasons: Vec<String> = refused.reasons.iter().map(with_next_step).collect();
     let text = reasons.join("\n  ");
     let applied = applied(kind, &text);
@@ -370,30 +367,30 @@ mod tests {
     }
 
     /// An address on which nothing can listen.
-    fn nobody() -> String {
+    fn unreachable_addr() -> String {
         String::from("127.0.0.1:0")
     }
 
     #[test]
     fn the_next_node_is_asked_when_one_cannot_be_reached() {
         let (addr, asked) = node(&[Some(r#"{"ok":true,"pong":true}"#)]);
-        let mut client = client(&[nobody(), addr], Some(500));
+        let mut client = client(&[unreachable_addr(), addr], Some(500));
         let answer = client.call(&Call::write("PING")).unwrap();
         assert!(answer.claim("pong"));
         assert_eq!(asked.join().unwrap(), ["{\"cmd\":\"PING\",\"timeout_ms\":500}\n"]);
     }
 
     #[test]
-    fn a_write_whose_reply_was_lost_is_sent_to_nobody_else() {
+    fn a_write_whose_reply_was_lost_is_not_resent() {
         let (addr, asked) = node(&[None]);
-        let mut client = client(&[addr, nobody()], None);
+        let mut client = client(&[addr, unreachable_addr()], None);
         let failure = client.call(&Call::write("SET")).unwrap_err();
         assert_eq!(failure.code(), 3, "{failure}");
         assert_eq!(asked.join().unwrap().len(), 1);
     }
 
     #[test]
-    fn a_read_whose_reply_was_lost_is_asked_again_elsewhere() {
+    fn a_read_whose_reply_was_lost_is_retried_on_another_node() {
         let (first, _) = node(&[None]);
         let (second, _) = node(&[Some(r#"{"ok":true,"value":"v"}"#)]);
         let mut client = client(&[first, second], None);
@@ -402,14 +399,14 @@ mod tests {
     }
 
     #[test]
-    fn a_refused_write_goes_to_the_next_node_and_a_wrong_one_does_not() {
+    fn a_refused_write_is_retried_elsewhere_and_an_invalid_one_is_not() {
         let (first, _) = node(&[Some(
             r#"{"ok":false,"error":"stopping","code":"shutting_down","outcome":"refused"}"#,
         )]);
         let (second, _) = node(&[Some(
             r#"{"ok":false,"error":"the key is long","code":"key_too_large","outcome":"refused"}"#,
         )]);
-        let mut client = client(&[first, second.clone(), nobody()], None);
+        let mut client = client(&[first, second.clone(), unreachable_addr()], None);
         let failure = client.call(&Call::write("SET")).unwrap_err();
         assert_eq!(failure.code(), 1);
         let expected = format!("{second}: the key is long. Nothing was applied.");
@@ -436,7 +433,7 @@ mod tests {
 
     #[test]
     fn without_any_node_the_user_is_told_how_to_start_one() {
-        let mut client = client(&[nobody()], None);
+        let mut client = client(&[unreachable_addr()], None);
         let failure = client.call(&Call::write("SET")).unwrap_err();
         assert_eq!(failure.code(), 1);
         let text = failure.to_string();

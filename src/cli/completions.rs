@@ -39,7 +39,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_shell_hears_of_every_command_and_of_its_flags() {
+    fn every_shell_completes_every_command_and_flag() {
         for shell in Shell::value_variants() {
             let mut script = Vec::new();
             clap_complete::generate(*shell, &mut Cli::command(), "peerage", &mut script);

@@ -69,7 +69,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_reader_that_went_away_is_no_failure() {
+    fn a_closed_output_is_not_a_failure() {
         let closed = Failure::output(io::ErrorKind::BrokenPipe.into());
         assert_eq!(closed.code(), 0);
         let full = Failure::output(io::ErrorKind::StorageFull.into());

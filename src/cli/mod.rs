@@ -282,7 +282,7 @@ mod tests {
     }
 
     #[test]
-    fn wrong_usage_is_told_before_anything_is_done() {
+    fn bad_usage_is_reported_before_anything_is_done() {
         for line in [
             "peerage",
             "peerage set k",

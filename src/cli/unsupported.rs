@@ -28,7 +28,7 @@ mod tests {
     }
 
     #[test]
-    fn only_what_comes_later_is_refused_by_its_name() {
+    fn only_unsupported_commands_are_refused_by_name() {
         let failure = refusal_of("peerage top k").unwrap();
         assert_eq!(failure.code(), 2);
         assert!(failure.to_string().starts_with("`peerage top` is not in this version"));

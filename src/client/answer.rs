@@ -91,7 +91,7 @@ mod tests {
     }
 
     #[test]
-    fn numbers_are_read_beyond_the_reach_of_floats() {
+    fn integers_are_read_without_float_rounding() {
         let answer =
             answer(r#"{"ok":true,"next":18446744073709551615,"cursor":"9007199254740993"}"#);
         assert!(answer.is_ok());

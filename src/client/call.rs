@@ -15,7 +15,7 @@ pub struct Call {
     text: String,
     kind: Kind,
     id: Option<RequestId>,
-    pub(super) is_first_try: bool,
+    pub(super) is_first_attempt: bool,
     in_session: bool,
 }
 
@@ -133,7 +133,7 @@ impl Call {
             text: format!("{{\"cmd\":\"{command}\""),
             kind,
             id: None,
-            is_first_try: false,
+            is_first_attempt: false,
             in_session,
         }
     }
@@ -165,7 +165,7 @@ impl Call {
     /// it.
     #[must_use]
     pub fn first_try(self) -> Self {
-        Self { is_first_try: true, ..self }
+        Self { is_first_attempt: true, ..self }
     }
 
     /// The request id, if set.
@@ -297,7 +297,7 @@ mod tests {
     }
 
     #[test]
-    fn each_item_of_a_batch_may_end_at_its_own_time() {
+    fn each_item_of_a_batch_may_have_its_own_ttl() {
         let items = [("a", "1", Some(Duration::from_micros(1_500_900))), ("b", "2", None)];
         let line = Call::bulk_set(&items).line();
         let ends = r#""items":[{"key":"a","value":"1","ttl":1.500},{"key":"b","value":"2"}]"#;
@@ -308,7 +308,7 @@ mod tests {
     }
 
     #[test]
-    fn replicas_have_the_name_that_fits_the_request() {
+    fn the_replica_count_is_sent_as_r_or_w() {
         let read = Call::get(b"k").level(Level::All).replicas(2).line();
         assert_eq!(read, "{\"cmd\":\"GET\",\"key\":\"k\",\"level\":\"all\",\"r\":2}\n");
         assert!(Call::delete(b"k").replicas(1).line().ends_with(",\"w\":1}\n"));

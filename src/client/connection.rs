@@ -80,22 +80,22 @@ impl Connection {
     }
 
     /// Sends requests and reads `count` replies into `answers` concurrently, because a node applies
-    /// backpressure to clients that do not read. `patience` is the timeout for each reply.
+    /// backpressure to clients that do not read. `reply_timeout` is the timeout for each reply.
     pub(super) async fn exchange(
         &mut self,
         lines: &[u8],
         count: usize,
-        patience: Duration,
+        reply_timeout: Duration,
         answers: &mut Vec<Answer>,
     ) -> io::Result<()> {
         let Self { reader, writer, .. } = self;
-        let sent = within(patience, async {
+        let sent = within(reply_timeout, async {
             writer.write_all(lines).await?;
             writer.flush().await
         });
         let received = async {
             for _ in 0..count {
-                answers.push(within(patience, receive(reader)).await?);
+                answers.push(within(reply_timeout, receive(reader)).await?);
             }
             Ok(())
         };

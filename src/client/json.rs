@@ -93,7 +93,7 @@ mod tests {
     }
 
     #[test]
-    fn base64_comes_back_as_it_went_in() {
+    fn base64_round_trips() {
         let bytes: Vec<u8> = (0..=255).collect();
         assert_eq!(from_base64(&base64(&bytes)).unwrap(), bytes);
         assert!(from_base64("not base64!").is_err());

@@ -70,7 +70,7 @@ use crate::limits;
 use connection::Connection;
 
 /// How long to wait for a reply beyond the request's own timeout.
-const PATIENCE: Duration = Duration::from_secs(2);
+const REPLY_GRACE: Duration = Duration::from_secs(2);
 /// How many redirects one request follows. More would mean that an election is in progress.
 const REDIRECTS_MAX: usize = 3;
 
@@ -236,8 +236,9 @@ impl Client {
         };
         let lines: String = calls.iter().map(|call| self.line(call, false)).collect();
         let mut answers = Vec::with_capacity(calls.len());
-        let patience = self.patience();
-        let done = connection.exchange(lines.as_bytes(), calls.len(), patience, &mut answers).await;
+        let reply_timeout = self.reply_timeout();
+        let done =
+            connection.exchange(lines.as_bytes(), calls.len(), reply_timeout, &mut answers).await;
         let node = connection.node().to_owned();
         let primary = answers.iter().rev().find_map(|answer| self.named_primary(answer));
         let mut outcomes: Vec<_> = answers.into_iter().map(|answer| judge(answer, &node)).collect();
@@ -248,7 +249,7 @@ impl Client {
         }
         if let Some(primary) = primary {
             self.first = primary;
-        } else if done.is_err() || outcomes.iter().all(may_do_elsewhere) {
+        } else if done.is_err() || outcomes.iter().all(may_succeed_elsewhere) {
             // Send the next request to another node, if there is one.
             self.first = (self.first + 1) % self.nodes.len();
         } else {
@@ -272,7 +273,7 @@ impl Client {
     /// The wire form of `call`, with the client's timeout, bucket and session token.
     fn line(&self, call: &Call, is_retry: bool) -> String {
         let mut call = call.clone();
-        if call.is_first_try && !is_retry {
+        if call.is_first_attempt && !is_retry {
             call = call.json("first_try", "true");
         }
         if let Some(timeout) = self.timeout {
@@ -302,9 +303,9 @@ impl Client {
     }
 
     /// The timeout for a reply.
-    fn patience(&self) -> Duration {
+    fn reply_timeout(&self) -> Duration {
         let default = Duration::from_millis(u64::from(limits::WRITE_TIMEOUT_MS));
-        self.timeout.unwrap_or(default) + PATIENCE
+        self.timeout.unwrap_or(default) + REPLY_GRACE
     }
 
     async fn attempt(&mut self, index: usize, line: &str, kind: Kind) -> Attempt {
@@ -319,8 +320,8 @@ impl Client {
             },
         };
         let mut answers = Vec::with_capacity(1);
-        let patience = self.patience();
-        let done = connection.exchange(line.as_bytes(), 1, patience, &mut answers).await;
+        let reply_timeout = self.reply_timeout();
+        let done = connection.exchange(line.as_bytes(), 1, reply_timeout, &mut answers).await;
         match (done, answers.pop()) {
             (Ok(()), Some(answer)) => {
                 self.connection = Some(connection);
@@ -391,7 +392,7 @@ fn judge(answer: Answer, node: &str) -> Result<Answer, Error> {
 }
 
 /// Whether the request was refused for a reason that another node may not have.
-fn may_do_elsewhere(outcome: &Result<Answer, Error>) -> bool {
+fn may_succeed_elsewhere(outcome: &Result<Answer, Error>) -> bool {
     matches!(outcome, Err(Error::Refused(refused)) if !refused.is_final)
 }
 

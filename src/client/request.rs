@@ -101,9 +101,10 @@ impl Client {
     /// keys. All replicas are asked, and after [`Known::NotApplied`] none will accept the write.
     pub fn outcome(&mut self, id: RequestId, key: impl AsRef<[u8]>) -> Request<'_, Known> {
         Request::new(self, Call::outcome(id, key.as_ref()), |answer| {
-            let is_said = |known: &Known| answer.text("outcome").as_deref() == Some(known.name());
+            let is_reported =
+                |known: &Known| answer.text("outcome").as_deref() == Some(known.name());
             let said =
-                [Known::Applied, Known::NotApplied, Known::Unknown].into_iter().find(is_said);
+                [Known::Applied, Known::NotApplied, Known::Unknown].into_iter().find(is_reported);
             said.ok_or_else(|| String::from("missing `outcome`"))
         })
     }

@@ -35,7 +35,7 @@ fn node(connections: &'static [&'static [&'static str]]) -> (String, JoinHandle<
 }
 
 /// An address on which nothing can listen.
-fn nobody() -> String {
+fn unreachable_addr() -> String {
     String::from("127.0.0.1:0")
 }
 
@@ -53,7 +53,8 @@ const TOO_LONG: &str =
 #[test]
 fn the_next_node_is_asked_when_one_cannot_be_reached_and_then_remembered() {
     let (addr, asked) = node(&[&[r#"{"ok":true,"pong":true}"#, r#"{"ok":true,"count":7}"#]]);
-    let mut client = Client::new([nobody(), addr.clone()]).with_timeout(Duration::from_millis(500));
+    let mut client =
+        Client::new([unreachable_addr(), addr.clone()]).with_timeout(Duration::from_millis(500));
     run(async {
         client.ping().await.unwrap();
         assert_eq!(client.count().await, Ok(7));
@@ -65,9 +66,10 @@ fn the_next_node_is_asked_when_one_cannot_be_reached_and_then_remembered() {
 }
 
 #[test]
-fn a_write_whose_reply_was_lost_is_sent_to_nobody_else() {
+fn a_write_whose_reply_was_lost_is_not_resent() {
     let (first, asked) = node(&[&[]]);
-    let error = run(async { Client::new([first, nobody()]).set("k", "v").await }).unwrap_err();
+    let error =
+        run(async { Client::new([first, unreachable_addr()]).set("k", "v").await }).unwrap_err();
     assert!(error.is_unknown(), "{error}");
     assert_eq!(asked.join().unwrap().len(), 1);
 }
@@ -85,7 +87,7 @@ fn a_write_that_has_an_id_goes_to_the_next_node_when_its_reply_is_lost() {
 }
 
 #[test]
-fn only_the_first_try_says_that_it_is_one() {
+fn only_the_first_attempt_is_flagged_as_first() {
     let (first, lost) = node(&[&[]]);
     let (second, asked) = node(&[&[WRITTEN]]);
     let call = Call::set(b"k", b"v").request_id(RequestId(0x1234)).first_try();
@@ -118,7 +120,7 @@ fn a_typed_write_is_retried_under_its_id_and_its_outcome_is_read() {
 }
 
 #[test]
-fn what_a_later_try_is_refused_says_nothing_of_the_first() {
+fn a_refused_retry_leaves_the_outcome_unknown() {
     let (first, _) = node(&[&[]]);
     let (second, _) = node(&[&[TOO_LONG]]);
     let call = Call::set(b"k", b"v").request_id(RequestId(0x1234));
@@ -127,7 +129,7 @@ fn what_a_later_try_is_refused_says_nothing_of_the_first() {
 }
 
 #[test]
-fn a_read_whose_reply_was_lost_is_asked_again_elsewhere() {
+fn a_read_whose_reply_was_lost_is_retried_on_another_node() {
     let (first, _) = node(&[&[]]);
     let (second, _) = node(&[&[r#"{"ok":true,"value":"v"}"#]]);
     let value = run(async { Client::new([first, second]).get("k").await }).unwrap();
@@ -137,11 +139,11 @@ fn a_read_whose_reply_was_lost_is_asked_again_elsewhere() {
 /// A wrong token must not be treated like an unreachable node. Retrying it on every node would soon
 /// lock out all clients at this address.
 #[test]
-fn a_wrong_token_is_shown_to_one_node_and_said_to_be_wrong() {
+fn a_wrong_token_is_reported_after_one_node() {
     const WRONG: &str =
         r#"{"ok":false,"error":"that is no token","code":"wrong_token","outcome":"refused"}"#;
     let (addr, asked) = node(&[&[WRONG], &[WRONG]]);
-    let mut client = Client::new([addr, nobody()]).with_token("old");
+    let mut client = Client::new([addr, unreachable_addr()]).with_token("old");
     let refused = run(async { client.set("k", "v").await }).unwrap_err();
     assert_eq!(refused.code(), Some("wrong_token"), "{refused}");
     let outcomes = run(client.pipeline(&[Call::set(b"k", b"v")]));
@@ -150,20 +152,20 @@ fn a_wrong_token_is_shown_to_one_node_and_said_to_be_wrong() {
 }
 
 #[test]
-fn a_refused_write_goes_to_the_next_node_and_a_wrong_one_does_not() {
+fn a_refused_write_is_retried_elsewhere_and_an_invalid_one_is_not() {
     let (first, _) = node(&[&[STOPPING]]);
     let (second, _) = node(&[&[TOO_LONG]]);
-    let nodes = [first, second.clone(), nobody()];
+    let nodes = [first, second.clone(), unreachable_addr()];
     let error = run(async { Client::new(nodes).set("k", "v").await }).unwrap_err();
     assert_eq!(error.code(), Some("key_too_large"));
     assert_eq!(error.to_string(), format!("{second}: the key is long"));
 }
 
 #[test]
-fn a_refusal_by_all_nodes_tells_what_each_said() {
+fn a_refusal_by_all_nodes_lists_each_reason() {
     let (first, _) = node(&[&[STOPPING]]);
     let Err(Error::Refused(refused)) =
-        run(async { Client::new([first, nobody()]).delete("k").await })
+        run(async { Client::new([first, unreachable_addr()]).delete("k").await })
     else {
         panic!("nobody can have deleted anything");
     };
@@ -203,7 +205,7 @@ fn absent_keys_are_no_failures() {
 }
 
 #[test]
-fn a_pipeline_that_breaks_keeps_what_was_answered_and_knows_no_more() {
+fn a_broken_pipeline_keeps_its_replies_and_marks_the_rest_unknown() {
     let (first, asked) = node(&[&[WRITTEN, TOO_LONG]]);
     let (second, _) = node(&[&[r#"{"ok":true,"count":1}"#]]);
     let mut client = Client::new([first, second]);
@@ -220,12 +222,13 @@ fn a_pipeline_that_breaks_keeps_what_was_answered_and_knows_no_more() {
 
 #[test]
 fn a_pipeline_without_a_node_has_applied_nothing() {
-    let outcomes = run(async { Client::new([nobody()]).pipeline(&[Call::set(b"a", b"1")]).await });
+    let outcomes =
+        run(async { Client::new([unreachable_addr()]).pipeline(&[Call::set(b"a", b"1")]).await });
     assert!(matches!(&outcomes[..], [Err(Error::Refused(refused))] if !refused.is_final));
 }
 
 #[test]
-fn a_walk_reads_page_after_page_to_the_end() {
+fn a_scan_reads_all_pages() {
     let (addr, asked) = node(&[&[
         r#"{"ok":true,"keys":["a","b"],"cursor":"12"}"#,
         r#"{"ok":true,"keys":[],"cursor":"13"}"#,
@@ -250,12 +253,13 @@ fn an_outcome_that_the_node_does_not_know_is_unknown() {
     let (addr, _) = node(&[&[
         r#"{"ok":false,"error":"not known","code":"outcome_unknown","outcome":"unknown"}"#,
     ]]);
-    let error = run(async { Client::new([addr, nobody()]).set("k", "v").await }).unwrap_err();
+    let error =
+        run(async { Client::new([addr, unreachable_addr()]).set("k", "v").await }).unwrap_err();
     assert!(error.is_unknown());
 }
 
 #[test]
-fn what_is_no_reply_of_a_node_is_shown_and_trusted_for_nothing() {
+fn a_malformed_reply_is_reported_and_not_trusted() {
     let (addr, _) = node(&[&["HTTP/1.1 400 Bad Request\u{7}"]]);
     let error = run(async { Client::new([addr]).get("k").await }).unwrap_err();
     assert!(error.to_string().contains(r"HTTP/1.1 400 Bad Request\x07"), "{error}");

@@ -1,4 +1,4 @@
-//! The control plane's persistent state: its slots in the log, and which records are durable.
+//! The control plane's persistent state: its slots in the WAL, and which records are durable.
 //!
 //! Every record is a complete state that replaces the previous record of its slot. Each body starts
 //! with a format number. Invariant: a message that depends on a record carries its [`Seq`] and is
@@ -12,7 +12,7 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 use super::membership::gossip::Moved;
-use super::membership::rollback::Healing;
+use super::membership::rollback::RebuildState;
 use super::message::{Ballot, NodePosition, Refusal};
 use super::{ClusterId, ControlRecord, Layout, Output};
 use crate::causality::NodeId;
@@ -25,14 +25,14 @@ pub(crate) const CHAIN_LINKS_MAX: u64 = if cfg!(test) { 4 } else { 32 };
 pub(crate) const FORMAT: u8 = 2;
 const SLOT_EPOCH: u8 = 0;
 const SLOT_ACCEPTOR: u8 = 1;
-const SLOT_ASKED: u8 = 2;
-const SLOT_HEALING: u8 = 3;
-const SLOT_OTHERS: u8 = 4;
-/// Comes before the first record that holds a level-3 layout. It makes the log move to format 4.
+const SLOT_JOIN_TARGET: u8 = 2;
+const SLOT_REBUILD: u8 = 3;
+const SLOT_PEER_POSITIONS: u8 = 4;
+/// Comes before the first record that holds a level-3 layout. It makes the WAL move to format 4.
 pub(crate) const SLOT_LOG_FORMAT_4: u8 = 13;
 /// Written only from feature level 2 on.
 const SLOT_MOVED: u8 = 14;
-/// Comes before the first record that holds a level-2 layout. It makes the log move to format 3.
+/// Comes before the first record that holds a level-2 layout. It makes the WAL move to format 3.
 pub(crate) const SLOT_LOG_FORMAT: u8 = 15;
 /// The layout of epoch e is stored in slot `SLOT_CHAIN + e % CHAIN_LINKS_MAX`.
 const SLOT_CHAIN: u8 = 16;
@@ -45,15 +45,15 @@ pub(crate) struct AcceptorRecord {
     pub(crate) accepted: Option<(Ballot, Arc<Layout>)>,
 }
 
-/// The control-plane state recovered from the log at startup.
+/// The control-plane state recovered from the WAL at startup.
 #[derive(Debug, Default)]
 pub(crate) struct Recovered {
     pub(crate) epoch: Option<u32>,
     pub(crate) acceptor: Option<AcceptorRecord>,
-    pub(crate) asked: Option<ClusterId>,
-    pub(crate) healing: Healing,
-    /// The last known log positions of the other members.
-    pub(crate) others: BTreeMap<NodeId, NodePosition>,
+    pub(crate) join_target: Option<ClusterId>,
+    pub(crate) rebuild: RebuildState,
+    /// The last known WAL positions of the other members.
+    pub(crate) peer_positions: BTreeMap<NodeId, NodePosition>,
     pub(crate) moved: Moved,
     /// Ascending by epoch, without gaps, the newest last.
     pub(crate) chain: Vec<Arc<Layout>>,
@@ -81,38 +81,38 @@ impl Journal {
         self.durable = self.durable.max(upto.min(self.newest));
     }
 
-    pub(crate) fn remember_epoch(&mut self, epoch: u32, out: &mut Output) -> Seq {
+    pub(crate) fn store_epoch(&mut self, epoch: u32, out: &mut Output) -> Seq {
         self.write(SLOT_EPOCH, &epoch, out)
     }
 
-    pub(crate) fn remember_acceptor(&mut self, state: &AcceptorRecord, out: &mut Output) -> Seq {
+    pub(crate) fn store_acceptor(&mut self, state: &AcceptorRecord, out: &mut Output) -> Seq {
         if let Some((_, layout)) = &state.accepted {
             self.raise_format_for(layout, out);
         }
         self.write(SLOT_ACCEPTOR, state, out)
     }
 
-    pub(crate) fn remember_asked(&mut self, cluster: ClusterId, out: &mut Output) -> Seq {
-        self.write(SLOT_ASKED, &cluster, out)
+    pub(crate) fn store_join_target(&mut self, cluster: ClusterId, out: &mut Output) -> Seq {
+        self.write(SLOT_JOIN_TARGET, &cluster, out)
     }
 
-    pub(crate) fn remember_healing(&mut self, healing: Healing, out: &mut Output) -> Seq {
-        self.write(SLOT_HEALING, &healing, out)
+    pub(crate) fn store_rebuild_state(&mut self, rebuild: RebuildState, out: &mut Output) -> Seq {
+        self.write(SLOT_REBUILD, &rebuild, out)
     }
 
-    pub(crate) fn remember_others(
+    pub(crate) fn store_peer_positions(
         &mut self,
-        others: &BTreeMap<NodeId, NodePosition>,
+        peer_positions: &BTreeMap<NodeId, NodePosition>,
         out: &mut Output,
     ) -> Seq {
-        self.write(SLOT_OTHERS, others, out)
+        self.write(SLOT_PEER_POSITIONS, peer_positions, out)
     }
 
-    pub(crate) fn remember_moved(&mut self, moved: &Moved, out: &mut Output) -> Seq {
+    pub(crate) fn store_moved(&mut self, moved: &Moved, out: &mut Output) -> Seq {
         self.write(SLOT_MOVED, moved, out)
     }
 
-    pub(crate) fn remember_layout(&mut self, layout: &Layout, out: &mut Output) -> Seq {
+    pub(crate) fn store_layout(&mut self, layout: &Layout, out: &mut Output) -> Seq {
         self.raise_format_for(layout, out);
         let place = u8::try_from(layout.epoch % CHAIN_LINKS_MAX).expect("a remainder of 32");
         self.write(SLOT_CHAIN + place, layout, out)
@@ -142,9 +142,9 @@ impl Recovered {
             match slot {
                 SLOT_EPOCH => recovered.epoch = Some(decode(slot, body)?),
                 SLOT_ACCEPTOR => recovered.acceptor = Some(decode(slot, body)?),
-                SLOT_ASKED => recovered.asked = Some(decode(slot, body)?),
-                SLOT_HEALING => recovered.healing = decode(slot, body)?,
-                SLOT_OTHERS => recovered.others = decode(slot, body)?,
+                SLOT_JOIN_TARGET => recovered.join_target = Some(decode(slot, body)?),
+                SLOT_REBUILD => recovered.rebuild = decode(slot, body)?,
+                SLOT_PEER_POSITIONS => recovered.peer_positions = decode(slot, body)?,
                 SLOT_MOVED => recovered.moved = decode(slot, body)?,
                 SLOT_LOG_FORMAT | SLOT_LOG_FORMAT_4 => decode::<()>(slot, body)?,
                 SLOT_CHAIN.. => recovered.chain.push(Arc::new(decode(slot, body)?)),

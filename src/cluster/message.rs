@@ -167,7 +167,7 @@ pub struct GossipDelta {
     pub facts: Vec<(u64, Fact)>,
 }
 
-/// A node's durable log position. It only grows, even across restarts, unless the disk is replaced
+/// A node's durable WAL position. It only grows, even across restarts, unless the disk is replaced
 /// by an older copy.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct WalPosition {
@@ -177,12 +177,12 @@ pub struct WalPosition {
     pub records: u64,
 }
 
-/// A node's generation and log position, as it reports them and as its peers remember them.
+/// A node's generation and WAL position, as it reports them and as its peers remember them.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NodePosition {
     /// The epoch of the node's latest start; 0 if none is known.
     pub generation: u32,
-    /// The node's furthest log position.
+    /// The node's furthest WAL position.
     pub extent: WalPosition,
 }
 
@@ -339,7 +339,7 @@ pub enum Message {
         /// Why, and what to do.
         refusal: Refusal,
     },
-    /// Reports the sender's generation and durable log position, for rollback detection.
+    /// Reports the sender's generation and durable WAL position, for rollback detection.
     Holds(NodePosition),
     /// Reports the position that the sender remembered for the receiver at the handshake.
     Remembers(NodePosition),

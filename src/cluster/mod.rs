@@ -228,11 +228,16 @@ impl Cluster {
             consensus: Consensus::new(recovered.acceptor, chain.epoch())?,
             cx: Context::new(settings, generation, chain, now),
             handshakes: Handshakes::new(generation),
-            bootstrap: Bootstrap::new(recovered.asked, now.mono),
+            bootstrap: Bootstrap::new(recovered.join_target, now.mono),
             joins: Joins::default(),
             buckets: BucketChanges::default(),
             ring: ring::Driver::default(),
-            rollback: RollbackDetector::new(recovered.healing, records, recovered.others, now.mono),
+            rollback: RollbackDetector::new(
+                recovered.rebuild,
+                records,
+                recovered.peer_positions,
+                now.mono,
+            ),
             gossip: Gossip::new(recovered.moved, now.mono),
             detector: FailureDetector::new(now.mono),
             clocks: Clocks::new(now.mono),
@@ -285,7 +290,7 @@ impl Cluster {
         if cx.generation_seq.is_none() {
             return Some(cx.now.mono);
         }
-        let next_proposal = self.consensus.next_attempt().filter(|_| !self.rollback.is_on_trial());
+        let next_proposal = self.consensus.next_attempt().filter(|_| !self.rollback.is_checking());
         [
             cx.links.deadline(),
             self.consensus.deadline(),
@@ -306,7 +311,7 @@ impl Cluster {
 
     fn start(&mut self) {
         let cx = &mut self.cx;
-        cx.generation_seq = Some(cx.journal.remember_epoch(cx.generation, &mut cx.out));
+        cx.generation_seq = Some(cx.journal.store_epoch(cx.generation, &mut cx.out));
         if cx.name() != cx.settings.name {
             let text = format!(
                 "this node is already a member named {}; --node-id {} has no effect",
@@ -327,17 +332,17 @@ impl Cluster {
     /// Sends the heartbeats that are due, and closes dead links.
     fn check_links(&mut self) {
         let cx = &mut self.cx;
-        let look = cx.links.on_time(cx.now.mono, |to, ping| cx.out.send_now(to, ping));
-        cx.changed |= look.has_lost;
-        if look.stood_still_ms > 0 {
-            self.detector.on_pause(look.stood_still_ms);
+        let heartbeats = cx.links.on_tick(cx.now.mono, |to, ping| cx.out.send_now(to, ping));
+        cx.changed |= heartbeats.has_lost;
+        if heartbeats.paused_ms > 0 {
+            self.detector.on_pause(heartbeats.paused_ms);
         }
         cx.out.reset.extend(cx.links.take_dead(cx.now.mono));
     }
 
     /// Runs the three sources of layout changes. The first that has one gets the proposer.
     fn propose_changes(&mut self) {
-        let (now, is_checked) = (self.cx.now.mono, !self.rollback.is_on_trial());
+        let (now, is_checked) = (self.cx.now.mono, !self.rollback.is_checking());
         let view = RingView::new(&self.cx, &self.gossip, &self.detector, &self.rollback);
         let is_idle = self.consensus.is_idle(now);
         let joined = self.joins.on_tick(&view, &self.bootstrap.intents, is_idle);

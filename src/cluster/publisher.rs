@@ -38,7 +38,7 @@ impl Publisher {
         };
         let durable = cx.may_send_hello() || planted(Bug::EpochNotDurable);
         let recall = rollback.status();
-        if durable && !rollback.is_on_trial() {
+        if durable && !rollback.is_checking() {
             let is_kept = planted(Bug::CounterResumed) || planted(Bug::ActorKept);
             self.minting = Some(if is_kept { 1 } else { cx.generation });
         }

@@ -71,7 +71,6 @@ impl Cluster {
         }
     }
 
-    #[expect(clippy::too_many_lines, reason = "one arm for each message")]
     pub(super) fn on_message(&mut self, from: NodeId, message: Message) {
         let (now, cx) = (self.cx.now, &mut self.cx);
         match message {
@@ -82,15 +81,15 @@ impl Cluster {
                 cx.out.send_now(from, Message::PingReqAck { seq, is_heard });
             }
             Message::PingReqAck { seq, is_heard } => {
-                self.detector.on_probe_ack(from, seq, is_heard)
+                self.detector.on_probe_ack(from, seq, is_heard);
             }
             Message::Leaving => cx.changed |= cx.links.on_leaving(from),
             Message::GossipSyn { epoch, hash, sum } => {
-                self.gossip.on_syn(cx, from, (epoch, hash), sum)
+                self.gossip.on_syn(cx, from, (epoch, hash), sum);
             }
             Message::GossipSynAck { known } => self.gossip.on_syn_ack(cx, from, &known),
             Message::GossipAck { news, behind } => {
-                self.gossip.on_ack(cx, &mut self.detector, from, news, behind)
+                self.gossip.on_ack(cx, &mut self.detector, from, news, behind);
             }
             Message::LayoutPull { from_epoch } => cx.send_layouts(from, from_epoch),
             Message::LayoutPush { asked_from, chain } => self.on_chain(from, asked_from, &chain),
@@ -115,7 +114,7 @@ impl Cluster {
                 self.on_outcome(outcome);
             }
             Message::PaxReject { instance, ballot, promised } => {
-                self.consensus.on_reject(cx, instance, ballot, promised)
+                self.consensus.on_reject(cx, instance, ballot, promised);
             }
             Message::BirthSeeds(info) => self.bootstrap.on_info(cx, from, info),
             Message::Belongs { cluster } => cx.changed |= cx.links.on_not_listed(from, cluster),
@@ -127,13 +126,13 @@ impl Cluster {
             Message::JoinRefused { .. } => {}
             Message::Holds(position) => self.rollback.on_peer_position(cx, from, position),
             Message::Remembers(position) => {
-                self.with_rollback(|rollback, cx| rollback.on_own_position(cx, from, position))
+                self.with_rollback(|rollback, cx| rollback.on_own_position(cx, from, position));
             }
             Message::ClockQuestion { asked } => {
-                cx.out.send_now(from, Message::ClockAnswer { asked, unix_ms: now.unix_ms })
+                cx.out.send_now(from, Message::ClockAnswer { asked, unix_ms: now.unix_ms });
             }
             Message::ClockAnswer { asked, unix_ms } => {
-                self.clocks.on_answer(from, asked, unix_ms, now.mono)
+                self.clocks.on_answer(from, asked, unix_ms, now.mono);
             }
         }
     }

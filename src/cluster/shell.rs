@@ -38,7 +38,7 @@ impl Cluster {
 
     /// Records the protocol version of a link, just before its `LinkUp`. Without this call a peer
     /// counts as current.
-    pub(crate) fn note_protocol(&mut self, node: NodeId, protocol: u8) {
+    pub(crate) fn set_peer_protocol(&mut self, node: NodeId, protocol: u8) {
         self.cx.old_peers.on_protocol(node, protocol);
     }
 
@@ -48,7 +48,7 @@ impl Cluster {
     }
 
     /// Says that a seed address is the client port of a node, whose cluster port may be known.
-    pub(crate) fn note_client_port(&mut self, addr: &str, cluster_port: Option<u64>) {
+    pub(crate) fn on_seed_is_client_port(&mut self, addr: &str, cluster_port: Option<u64>) {
         self.bootstrap.seeds.on_client_port(&mut self.cx, addr, cluster_port);
     }
 

@@ -56,7 +56,7 @@ mod tests {
     }
 
     #[test]
-    fn a_process_that_is_not_there_costs_nothing_that_is_known() {
+    fn a_missing_process_has_no_cpu_time() {
         assert_eq!(cpu_time(u32::MAX), None);
     }
 }

@@ -42,7 +42,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn replies_are_told_apart_and_waited_for_to_their_end() {
+    fn replies_are_classified_only_when_complete() {
         let take = |text: &str| Json.take(text.as_bytes()).unwrap();
         assert_eq!(take("{\"ok\":true,\"value\":\"v\"}"), None);
         assert_eq!(take("{\"ok\":true}\n{\"ok\""), Some((12, Outcome::Done)));

@@ -138,7 +138,7 @@ impl Tally {
         }
     }
 
-    fn note(&mut self, outcome: Outcome, took: Duration) {
+    fn record(&mut self, outcome: Outcome, took: Duration) {
         self.latency.saturating_record(u64::try_from(took.as_nanos()).unwrap_or(u64::MAX));
         match outcome {
             Outcome::Done => self.done += 1,

@@ -59,14 +59,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn requests_are_arrays_of_words() {
+    fn requests_are_arrays_of_bulk_strings() {
         let mut out = Vec::new();
         Resp.put(&Operation::Bulk { keys: &["a".into(), "b".into()], value: "v" }, &mut out);
         assert_eq!(out, b"*5\r\n$4\r\nMSET\r\n$1\r\na\r\n$1\r\nv\r\n$1\r\nb\r\n$1\r\nv\r\n");
     }
 
     #[test]
-    fn replies_are_told_apart_and_waited_for_to_their_end() {
+    fn replies_are_classified_only_when_complete() {
         let take = |text: &str| Resp.take(text.as_bytes()).unwrap();
         assert_eq!(take("+O"), None);
         assert_eq!(take("+OK\r\n+OK"), Some((5, Outcome::Done)));

@@ -14,7 +14,7 @@ use tokio::time::{Instant, timeout};
 use super::{Mix, Operation, Plan, Tally, Wire, bulk_keys, key, value};
 
 /// Grace period after the plan's duration before a connection with pending replies is abandoned.
-const PATIENCE: Duration = Duration::from_secs(10);
+const REPLY_GRACE: Duration = Duration::from_secs(10);
 /// Growth step of the reply buffer.
 const READ_BYTES: usize = 16 * 1024;
 
@@ -38,7 +38,7 @@ pub async fn run<W: Wire>(
 ) -> Result<Tally, String> {
     let mut streams = Vec::with_capacity(plan.clients);
     for addr in plan.addrs.iter().cycle().take(plan.clients) {
-        let connected = timeout(PATIENCE, TcpStream::connect(addr)).await;
+        let connected = timeout(REPLY_GRACE, TcpStream::connect(addr)).await;
         let connected = connected.map_err(|_elapsed| format!("{addr}: connection timed out"))?;
         let stream = connected.map_err(|error| format!("{addr}: {error}"))?;
         stream.set_nodelay(true).map_err(|error| format!("{addr}: {error}"))?;
@@ -95,7 +95,7 @@ impl<W: Wire> Loop<W> {
                 break;
             }
             let before = self.tally.latency.len();
-            let left = self.end.saturating_duration_since(Instant::now()) + PATIENCE;
+            let left = self.end.saturating_duration_since(Instant::now()) + REPLY_GRACE;
             let group = timeout(left, self.exchange(&out, sent, &mut replies)).await;
             let failure = match group {
                 Ok(Ok(())) => continue,
@@ -129,7 +129,7 @@ impl<W: Wire> Loop<W> {
             while let Some((length, outcome)) = self.wire.take(&replies[at..])? {
                 at += length;
                 answered += 1;
-                self.tally.note(outcome, took);
+                self.tally.record(outcome, took);
             }
             replies.drain(..at);
             self.count.0.fetch_add((answered - before) as u64, Ordering::Relaxed);
@@ -223,7 +223,7 @@ mod tests {
     }
 
     #[test]
-    fn a_connection_that_ends_fails_what_it_owes_and_no_more() {
+    fn a_closed_connection_fails_only_its_pending_requests() {
         let tally = measure(&plan(server(3, 8, "$-1\r\n"), Mix::Get));
         assert_eq!(tally.absent, tally.done);
         assert!(tally.done >= 3 * 8, "{tally:?}");
@@ -232,7 +232,7 @@ mod tests {
     }
 
     #[test]
-    fn values_have_their_length_and_keys_theirs() {
+    fn keys_and_values_have_the_configured_lengths() {
         assert_eq!(value(100).len(), 100);
         assert_eq!(key(7), "key:000000000007");
         assert_eq!(bulk_keys(7, 2), ["{key:000000000007}0000", "{key:000000000007}0001"]);

@@ -108,7 +108,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_node_that_listens_everywhere_must_say_where_it_is_reached() {
+    fn a_wildcard_listener_needs_an_advertised_host() {
         let advertised = |host: &str, advertise: Option<&str>| {
             let host = host.parse().unwrap();
             let advertise_host = advertise.map(str::to_owned);
@@ -139,7 +139,7 @@ mod tests {
     type Case = (&'static str, bool, bool, bool, Result<usize, &'static str>);
 
     #[test]
-    fn beyond_loopback_a_node_needs_a_secret_and_tokens_or_an_operator_who_insists() {
+    fn a_public_node_needs_a_secret_and_tokens_or_the_insecure_flag() {
         const BOTH: &str = "neither a cluster secret nor client tokens";
         let cases: [Case; 16] = [
             ("127.0.0.1", false, false, false, Ok(0)),

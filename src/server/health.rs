@@ -77,11 +77,12 @@ impl Health {
     /// Every condition but a full disk, which the log reports.
     pub(super) fn conditions(&self, now: Mono) -> Conditions {
         let is_out = self.shards.iter().any(|shard| shard.is_out_of_memory.load(Relaxed));
-        let is_stuck = self.shards.iter().any(|shard| shard.alive.is_over(SHARD_STUCK_MS, now));
+        let is_stuck =
+            self.shards.iter().any(|shard| shard.alive.is_older_than(SHARD_STUCK_MS, now));
         Conditions::default()
             .with(Condition::OutOfMemory, is_out)
             .with(Condition::ShardStuck, is_stuck)
-            .with(Condition::DiskStalled, self.disk_busy.is_over(DISK_STALLED_MS, now))
+            .with(Condition::DiskStalled, self.disk_busy.is_older_than(DISK_STALLED_MS, now))
     }
 }
 
@@ -91,7 +92,7 @@ impl Since {
     }
 
     /// Whether a time is recorded, and more than `ms` milliseconds have passed since.
-    fn is_over(&self, ms: u64, now: Mono) -> bool {
+    fn is_older_than(&self, ms: u64, now: Mono) -> bool {
         self.0.load(Relaxed).checked_sub(1).is_some_and(|time| Mono(time).plus_ms(ms) < now)
     }
 }

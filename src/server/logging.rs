@@ -16,7 +16,7 @@ use tracing_subscriber::EnvFilter;
 use crate::limits::OUTPUT_LINES_MAX;
 
 /// How long a process that is about to exit waits for each stream.
-const FLUSH_PATIENCE: Duration = Duration::from_secs(1);
+const FLUSH_TIMEOUT: Duration = Duration::from_secs(1);
 
 static OUTPUT: OnceLock<Output> = OnceLock::new();
 
@@ -121,8 +121,8 @@ fn plain(text: &str) {
 /// Waits briefly for the queued lines. Call it before the process exits.
 pub(crate) fn flush() {
     if let Some(output) = OUTPUT.get() {
-        output.stdout.drain(FLUSH_PATIENCE);
-        output.stderr.drain(FLUSH_PATIENCE);
+        output.stdout.drain(FLUSH_TIMEOUT);
+        output.stderr.drain(FLUSH_TIMEOUT);
     }
 }
 
@@ -148,9 +148,9 @@ impl Stream {
         }
     }
 
-    fn drain(&self, patience: Duration) {
+    fn drain(&self, max_wait: Duration) {
         let pending = self.counts.pending.lock().unwrap_or_else(PoisonError::into_inner);
-        drop(self.counts.drained.wait_timeout_while(pending, patience, |pending| *pending > 0));
+        drop(self.counts.drained.wait_timeout_while(pending, max_wait, |pending| *pending > 0));
     }
 
     fn dropped(&self) -> u64 {
@@ -198,7 +198,7 @@ mod tests {
 
     use super::*;
 
-    const PATIENCE: Duration = Duration::from_mins(1);
+    const TIMEOUTS: Duration = Duration::from_mins(1);
 
     #[test]
     fn a_blocked_stream_drops_what_does_not_fit_and_delivers_the_rest_later() {
@@ -220,7 +220,7 @@ mod tests {
         drop(reader);
         let stream = Stream::start("test", writer).unwrap();
         (0..5).for_each(|_| stream.push(b"line\n".to_vec()));
-        stream.drain(PATIENCE);
+        stream.drain(TIMEOUTS);
         assert_eq!(stream.dropped(), 5);
     }
 }

@@ -41,14 +41,14 @@ pub(crate) struct Memory {
     pub(crate) budget: Budget,
     taken: Vec<(AtomicUsize, AtomicUsize)>,
     /// The filters and bitmaps of the log. Each store counts a part of them as its own.
-    pub(crate) log: AtomicUsize,
+    pub(crate) wal: AtomicUsize,
     /// Whether a large request is arriving beyond the budget of client buffers. Only one may.
     pub(crate) is_overdrawn: AtomicBool,
 }
 
 /// Returns free memory to the operating system. Recovery needs more memory than it leaves in use,
 /// and the allocator would otherwise keep it.
-pub(crate) fn give_back() {
+pub(crate) fn release_to_os() {
     // SAFETY: any thread may call it at any time; it touches only what is free.
     #[expect(unsafe_code, reason = "the allocator has no other interface for it")]
     unsafe {
@@ -115,7 +115,7 @@ impl Budget {
 impl Memory {
     pub(crate) fn new(budget: Budget, shards: u16) -> Self {
         let taken = (0..shards).map(|_| Default::default()).collect();
-        Self { budget, taken, log: AtomicUsize::new(0), is_overdrawn: AtomicBool::new(false) }
+        Self { budget, taken, wal: AtomicUsize::new(0), is_overdrawn: AtomicBool::new(false) }
     }
 
     /// Publishes the memory use of a shard's store.
@@ -189,7 +189,7 @@ mod tests {
     }
 
     #[test]
-    fn clients_have_what_is_set_for_them_but_no_more_than_a_quarter() {
+    fn client_memory_follows_the_setting_up_to_a_quarter() {
         let budget = Budget::divided(1_000, 100);
         assert_eq!((budget.clients, budget.stores), (100, 900));
         let budget = Budget::divided(1_000, 500);
@@ -206,7 +206,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_taken_is_the_sum_over_all_shards() {
+    fn memory_use_is_the_sum_over_all_shards() {
         let memory = Memory::new(Budget::divided(1_000, 100), 2);
         for (shard, store, clients) in [(0, 5, 1), (1, 7, 2), (0, 6, 3)] {
             memory.set_store(ShardId(shard), store);

@@ -39,11 +39,11 @@ use super::shared::{Security, Shared, Stage, Stats};
 use super::threads;
 use super::threads::control;
 use super::threads::control::Sockets;
-use super::threads::log;
-use super::threads::log::{LogQueue, OpenLog};
 use super::threads::mailbox::Mailbox;
 use super::threads::readers;
 use super::threads::readers::{READERS, Readers};
+use super::threads::wal;
+use super::threads::wal::{OpenWal, WalQueue};
 use super::tls::Tls;
 use crate::api::{Mode, Replication, Tokens};
 use crate::causality::NodeId;
@@ -72,7 +72,7 @@ pub struct Node {
     pub(super) shared: Arc<Shared>,
     threads: Vec<JoinHandle<()>>,
     /// Signals once the peers have been told of the shutdown.
-    told: Option<Receiver<()>>,
+    announced: Option<Receiver<()>>,
     http: Option<http::Server>,
     /// Held until every thread has ended.
     _directory: Directory,
@@ -183,8 +183,8 @@ impl Node {
         )?;
         let name = directory.identity.name.clone();
         let shards = shard_count(&config);
-        let mut log = open_log(&config, &directory, shards, clock)?;
-        let recovered = log.take_recovered();
+        let mut wal = open_wal(&config, &directory, shards, clock)?;
+        let recovered = wal.take_recovered();
         let cluster =
             control_plane(&config, &name, &directory, &addresses, shards, &recovered, clock)?;
         let mut cluster = cluster.with_options(extras.cluster.clone());
@@ -198,18 +198,18 @@ impl Node {
         let mut node = Self {
             shared: Arc::new(shared),
             threads: Vec::new(),
-            told: None,
+            announced: None,
             http: addresses.http,
             _directory: directory,
         };
-        node.start_log(log)?;
+        node.start_wal(wal)?;
         node.start_shards(recovered, extras)?;
         node.start_index(extras)?;
         node.start_control(cluster, addresses.sockets)?;
         if let Some(http) = &node.http {
             http.attach(Arc::clone(&node.shared));
         }
-        super::memory::give_back();
+        super::memory::release_to_os();
         Ok(node)
     }
 
@@ -294,15 +294,15 @@ impl Node {
         self.shared.advance(Stage::Draining);
         if !self.shared.has_ended() {
             if let Some(http) = &self.http {
-                http.drain(DRAIN_PATIENCE);
+                http.drain(DRAIN_TIMEOUT);
             }
-            self.shared.admission.wait_until_none(DRAIN_PATIENCE);
-            if let Some(told) = self.told.take() {
+            self.shared.admission.wait_until_none(DRAIN_TIMEOUT);
+            if let Some(announced) = self.announced.take() {
                 // After a timeout, the peers' failure detectors notice instead.
-                let _ = told.recv_timeout(TELL_PATIENCE);
+                let _ = announced.recv_timeout(ANNOUNCE_TIMEOUT);
             }
             // Fails only if the node failed meanwhile, which has been reported.
-            let _ = self.shared.log.finish().recv_timeout(SYNC_PATIENCE);
+            let _ = self.shared.wal.finish().recv_timeout(SYNC_TIMEOUT);
             self.shared.index.keep_at_stop();
         }
         drop(self);
@@ -314,19 +314,19 @@ impl Node {
         drop(self);
     }
 
-    fn start_log(&mut self, log: OpenLog) -> Result<(), StartError> {
-        self.shared.readers.open(log.files());
+    fn start_wal(&mut self, wal: OpenWal) -> Result<(), StartError> {
+        self.shared.readers.open(wal.files());
         for index in 0..READERS {
-            let files = log.files();
+            let files = wal.files();
             self.spawn(&format!("reader-{index}"), move |shared| readers::run(shared, &files))?;
         }
         let (elsewhere, work) = mpsc::channel();
-        let files = log.files();
+        let files = wal.files();
         let injection = Injection::new(random()?);
         self.spawn("log-files", move |shared| {
-            log::run_elsewhere(shared, &files, &work, injection);
+            wal::run_maintenance(shared, &files, &work, injection);
         })?;
-        self.spawn("log", move |shared| log::run(shared, log, elsewhere))
+        self.spawn("log", move |shared| wal::run(shared, wal, elsewhere))
     }
 
     fn start_shards(&mut self, found: Recovered, extras: &Extras) -> Result<(), StartError> {
@@ -372,14 +372,20 @@ impl Node {
 
     fn start_control(&mut self, cluster: Cluster, sockets: Sockets) -> Result<(), StartError> {
         let (started, starting) = mpsc::channel();
-        let (tell, told) = mpsc::channel();
-        let plane = control::Plane { cluster, sockets, seed: random()?, started, told: tell };
+        let (tell, announced) = mpsc::channel();
+        let plane = control::ControlArguments {
+            cluster,
+            sockets,
+            seed: random()?,
+            started,
+            announced: tell,
+        };
         self.spawn("control", move |shared| {
             if let Err(error) = control::run(shared, plane) {
                 shared.fail(Failure::no_runtime(&error));
             }
         })?;
-        self.told = Some(told);
+        self.announced = Some(announced);
         // The thread always reports, unless it could not create its runtime.
         starting.recv().unwrap_or_else(|mpsc::RecvError| {
             let source = io::Error::other("the control thread exited");
@@ -420,11 +426,11 @@ impl Failure {
 }
 
 /// The timeout for draining client requests at shutdown.
-const DRAIN_PATIENCE: Duration = Duration::from_secs(10);
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(10);
 /// The timeout for handing logs over and notifying peers at shutdown.
-const TELL_PATIENCE: Duration = Duration::from_secs(2);
+const ANNOUNCE_TIMEOUT: Duration = Duration::from_secs(2);
 /// The timeout for the final fsync at shutdown.
-const SYNC_PATIENCE: Duration = Duration::from_secs(30);
+const SYNC_TIMEOUT: Duration = Duration::from_secs(30);
 /// The maximum length of a node name, which appears in tables and in every handshake.
 const NAME_BYTES_MAX: usize = 64;
 /// The default cluster port is the client port plus this offset.
@@ -515,13 +521,13 @@ fn check_clients(config: &Config) -> Result<(), StartError> {
     } else if config.client_bytes_max < limits::CLIENT_BYTES_MIN {
         format!("client-bytes-max must be at least {}", limits::CLIENT_BYTES_MIN)
     } else {
-        let patience = [
+        let max_wait = [
             ("first-request-ms", config.first_request_ms),
             ("auth-ms", config.auth_ms),
             ("request-ms", config.request_ms),
             ("unread-ms", config.unread_ms),
         ];
-        match patience.into_iter().find(|(_, ms)| !times.contains(ms)) {
+        match max_wait.into_iter().find(|(_, ms)| !times.contains(ms)) {
             Some((name, _)) => format!("{name} must be 1 to {}", limits::PATIENCE_MS_CEILING),
             None => return Ok(()),
         }
@@ -611,12 +617,12 @@ fn http_connections(config: &Config) -> usize {
     limits::HTTP_CONNECTIONS_MAX.min(clients / 4)
 }
 
-fn open_log(
+fn open_wal(
     config: &Config,
     directory: &Directory,
     shards: u16,
     clock: Clock,
-) -> Result<OpenLog, StartError> {
+) -> Result<OpenWal, StartError> {
     let budget = Budget::of(config);
     let settings = WalConfig {
         node: directory.identity.node,
@@ -629,9 +635,9 @@ fn open_log(
         calm_ms: limits::CALM_MS,
         seed: random()?,
     };
-    let files = Files::new(directory.log.clone());
-    OpenLog::open(settings, files, clock)
-        .map_err(|source| StartError::Log { path: directory.log.clone(), source })
+    let files = Files::new(directory.wal.clone());
+    OpenWal::open(settings, files, clock)
+        .map_err(|source| StartError::Log { path: directory.wal.clone(), source })
 }
 
 fn control_plane(
@@ -650,7 +656,7 @@ fn control_plane(
         let text = format!(
             "this node's cluster metadata in {} is corrupt; restore the directory from a backup, \
              or empty the data directory and start with --replace",
-            directory.log.display()
+            directory.wal.display()
         );
         return Err(StartError::Refused { text });
     }
@@ -723,7 +729,7 @@ fn share(
         write_seq: Facts::first_write_seq(started_unix_ms),
         shards: (0..shards).map(|_| Mailbox::default()).collect(),
         loads: (0..shards).map(|_| AtomicUsize::new(0)).collect(),
-        log: LogQueue::default(),
+        wal: WalQueue::default(),
         index: IndexQueue::new(memory.budget),
         memory,
         control: Mailbox::default(),

@@ -17,10 +17,10 @@ use super::os::clock::Clock;
 use super::peer::links::Peers;
 use super::search::IndexQueue;
 use super::threads::control::ControlMail;
-use super::threads::log::LogQueue;
 use super::threads::mailbox::Mailbox;
 use super::threads::readers::Readers;
 use super::threads::shard::Mail;
+use super::threads::wal::WalQueue;
 use super::tls::Tls;
 use super::{Failure, LinkControl};
 use crate::api::{Replication, Tokens};
@@ -72,7 +72,7 @@ pub(crate) struct Shared {
     pub(crate) shards: Vec<Mailbox<Mail>>,
     /// The connection count of each shard thread.
     pub(crate) loads: Vec<AtomicUsize>,
-    pub(crate) log: LogQueue,
+    pub(crate) wal: WalQueue,
     pub(crate) memory: Memory,
     pub(crate) control: Mailbox<ControlMail>,
     pub(crate) readers: Readers,
@@ -146,7 +146,7 @@ impl Shared {
     }
 
     /// Publishes how far other replicas are behind a shard.
-    pub(crate) fn diverge(&self, shard: ShardId, now: Divergence) {
+    pub(crate) fn set_divergence(&self, shard: ShardId, now: Divergence) {
         let mut all = self.stats.divergence.lock().unwrap_or_else(PoisonError::into_inner);
         all[usize::from(shard.0)] = now;
         let sum = |of: fn(&Divergence) -> u64| all.iter().map(of).sum();
@@ -214,7 +214,7 @@ impl Shared {
             later
         });
         if stage == Stage::Ended {
-            self.log.wake();
+            self.wal.wake();
             self.readers.wake();
             self.index.wake();
         }

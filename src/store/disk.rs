@@ -11,11 +11,11 @@ use crate::planted::{Bug, planted};
 
 /// Read attempts before data that fails its checksum counts as corrupt. The error may be a
 /// transient read error, and data declared corrupt is replaced from other replicas.
-const READINGS_MAX: u8 = 4;
+const READ_ATTEMPTS_MAX: u8 = 4;
 
 /// Whether to retry a read that has failed `failed` times.
 pub(super) fn may_read_again(failed: u8) -> bool {
-    failed < READINGS_MAX && !planted(Bug::DamageReadOnce)
+    failed < READ_ATTEMPTS_MAX && !planted(Bug::DamageReadOnce)
 }
 
 /// Matches a completion to its operation.
@@ -25,9 +25,9 @@ pub struct IoId(pub u64);
 /// A file of the data directory that belongs to the store.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub enum FileName {
-    /// A log segment by its number: `NNNNNNNN.seg`.
+    /// A WAL segment by its number: `NNNNNNNN.seg`.
     Segment(u32),
-    /// A segment being prepared, not yet part of the log: `NNNNNNNN.new`.
+    /// A segment being prepared, not yet part of the WAL: `NNNNNNNN.new`.
     Prepared(u32),
     /// The index (hint) file of a sealed segment: `NNNNNNNN.idx`.
     Sidecar(u32),

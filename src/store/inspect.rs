@@ -1,4 +1,4 @@
-//! Segment file inspection, independent of the running log.
+//! Segment file inspection, independent of the running WAL.
 //!
 //! The simulator uses it to compare the bytes on disk with what was acknowledged. It is pure, and
 //! production code never calls it.
@@ -12,7 +12,7 @@ use super::format::record::{
     HEADER_BYTES, Header, Kind, Seed, decode_clock, decode_write, encode_write, verify,
 };
 use super::format::segment::{SEGMENT_HEADER_BYTES, Segment};
-use super::log::compaction::request_ids::decode_stamp;
+use super::wal::compaction::request_ids::decode_stamp;
 use crate::causality::{NodeId, PartitionClock};
 use crate::hash::PartitionId;
 use crate::shard::{Record, Stamp};
@@ -141,7 +141,7 @@ fn contents(header: &Header, bytes: &[u8]) -> Option<InspectedKind> {
 }
 
 /// Decodes one record without verifying its checksum, so that codec tests can feed it arbitrary
-/// bytes. The log itself never decodes an unverified record.
+/// bytes. The WAL itself never decodes an unverified record.
 pub fn decode_unverified(bytes: &[u8]) -> Option<InspectedKind> {
     let header = Header::decode(bytes)?;
     contents(&header, bytes.get(..header.bytes())?)
@@ -150,7 +150,7 @@ pub fn decode_unverified(bytes: &[u8]) -> Option<InspectedKind> {
 #[doc(hidden)]
 pub use decode_unverified as decode_unproven;
 
-/// Encodes a record, leaving its log position and checksum unset.
+/// Encodes a record, leaving its WAL position and checksum unset.
 pub fn encode_record(record: &Record) -> Vec<u8> {
     let mut bytes = BytesMut::new();
     encode_write(&mut bytes, record);

@@ -1,4 +1,4 @@
-//! Messages between a shard's table, the log and the shell (server or simulator), sent by value.
+//! Messages between a shard's table, the WAL and the shell (server or simulator), sent by value.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -18,7 +18,7 @@ use crate::hash::{Key, PartitionId, Token};
 use crate::shard::{Group, Seq, ShardId, Stamp};
 use crate::time::Hlc;
 
-/// The configuration of a node's log.
+/// The configuration of a node's WAL.
 #[derive(Clone, Debug)]
 pub struct WalConfig {
     /// Written into every file; files of another node are refused.
@@ -43,13 +43,13 @@ pub struct WalConfig {
     pub seed: u64,
 }
 
-/// The output of a shard's table for the log after one turn. Opaque; the shell delivers it.
+/// The output of a shard's table for the WAL after one turn. Opaque; the shell delivers it.
 #[derive(Debug, Default)]
 pub struct WalBatch {
     /// The encoded records of all puts, concatenated.
     pub(super) bytes: BytesMut,
     /// The puts, in sequence order.
-    pub(super) puts: Vec<LogPut>,
+    pub(super) puts: Vec<WalPut>,
     /// Record locations that the index no longer points to.
     pub(super) freed: Vec<Location>,
     /// Responses to a compaction's queries.
@@ -58,7 +58,7 @@ pub struct WalBatch {
 
 /// One put of a [`WalBatch`], or several consecutive puts merged.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct LogPut {
+pub(super) struct WalPut {
     /// The sequence number of the last put.
     pub(super) seq: Seq,
     /// Set if the put is part of a cross-shard batch.
@@ -96,8 +96,8 @@ pub(super) enum Liveness {
     Unknown,
 }
 
-/// A notification from the log to a shard's table. Opaque; the shell passes it to
-/// [`Store::on_note`].
+/// A notification from the WAL to a shard's table. Opaque; the shell passes it to
+/// [`Store::on_notification`].
 #[derive(Clone, Debug)]
 pub enum WalNotification {
     /// The oldest pending puts are now durable.
@@ -119,12 +119,12 @@ pub enum WalNotification {
         segment: u32,
     },
     /// The scrub found corruption in a segment.
-    Rotten(Rotten),
+    Rotten(CorruptRegions),
 }
 
 /// Corrupt byte ranges of a segment (bit rot).
 #[derive(Clone, Debug)]
-pub struct Rotten {
+pub struct CorruptRegions {
     /// The segment number.
     pub(super) segment: u32,
     /// The byte ranges in the file, in order.
@@ -140,7 +140,7 @@ pub struct NewSegment {
     pub(super) seed: Seed,
 }
 
-/// The log locations of the oldest pending records, which are now durable.
+/// The WAL locations of the oldest pending records, which are now durable.
 #[derive(Clone, Debug)]
 pub struct Placed {
     /// The newest put among them.
@@ -172,7 +172,7 @@ pub struct Move {
     pub(super) to: Location,
 }
 
-/// An event that the log reports to the shell.
+/// An event that the WAL reports to the shell.
 #[derive(Debug)]
 pub enum Event {
     /// Recovery finished. Sent exactly once; only `Notice` and `Fatal` can precede it.
@@ -181,7 +181,7 @@ pub enum Event {
     Note {
         /// The destination shard.
         shard: ShardId,
-        /// The notification to pass to the shard's [`Store::on_note`].
+        /// The notification to pass to the shard's [`Store::on_notification`].
         note: WalNotification,
     },
     /// Every control record at or below this is on stable storage.
@@ -189,7 +189,7 @@ pub enum Event {
         /// The newest such record.
         upto: Seq,
     },
-    /// Every record up to this LSN is fsynced. Sent once a second, and when the log goes idle.
+    /// Every record up to this LSN is fsynced. Sent once a second, and when the WAL goes idle.
     Stored {
         /// The newest such log sequence number.
         lsn: u64,
@@ -197,11 +197,11 @@ pub enum Event {
     /// A log line for the operator.
     Notice(String),
     /// A fatal error: the process must exit without acknowledging any write that is not yet
-    /// durable. The log does nothing after this.
+    /// durable. The WAL does nothing after this.
     Fatal(WalError),
 }
 
-/// The state recovered from the log at startup.
+/// The state recovered from the WAL at startup.
 #[derive(Debug, Default)]
 pub struct Recovered {
     /// The recovered state of each shard.
@@ -210,7 +210,7 @@ pub struct Recovered {
     pub control: BTreeMap<u8, Bytes>,
     /// The highest timestamp of any value.
     pub hlc: Hlc,
-    /// The highest log sequence number; 0 = the log is new.
+    /// The highest log sequence number; 0 = the WAL is new.
     pub lsn: u64,
     /// Number of records read.
     pub records: u64,
@@ -225,7 +225,7 @@ pub struct Recovered {
 pub struct RecoveredShard {
     /// The shard's table, ready for use. Keys listed in `Corruption::keys` return `Unknown`.
     pub store: Store,
-    /// The clock of each partition that has records in the log.
+    /// The clock of each partition that has records in the WAL.
     pub clocks: BTreeMap<PartitionId, PartitionClock>,
     /// The idempotency records of the most recent requests, oldest first.
     pub stamps: Vec<(Token, Stamp)>,
@@ -234,7 +234,7 @@ pub struct RecoveredShard {
     pub expiring: Vec<(Token, u64)>,
     /// Refusal records (requests that this node must not coordinate), as keys of their bucket.
     pub refused: Vec<Key>,
-    /// Whether the log still holds the id of every request that was ever written to it.
+    /// Whether the WAL still holds the id of every request that was ever written to it.
     pub is_complete: bool,
 }
 
@@ -266,7 +266,7 @@ pub struct CorruptRegion {
     pub reason: &'static str,
 }
 
-/// A fatal log error. The log changes nothing on disk in response to it.
+/// A fatal WAL error. The WAL changes nothing on disk in response to it.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum WalError {
     /// The data directory belongs to another node. Start with this node's own directory.
@@ -340,7 +340,7 @@ pub struct ReadRequest {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ReadId(pub u64);
 
-/// Counters and gauges of the log, for metrics.
+/// Counters and gauges of the WAL, for metrics.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct WalStatus {
     /// Segments in use.

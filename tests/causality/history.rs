@@ -10,7 +10,7 @@ use peerage::causality::{Dot, Object, VersionVector, merge};
 use rand::rngs::Xoshiro256PlusPlus;
 use rand::{RngExt, SeedableRng};
 
-use super::replica::{Delivery, Mutant, Name, Replica, Standing, Sync, Write};
+use super::replica::{Delivery, Mutant, Name, Replica, ReplicaState, Sync, Write};
 
 const OWNERS: usize = 3;
 const NAMES: Name = 3;
@@ -40,7 +40,7 @@ pub(crate) struct History {
     mutant: Option<Mutant>,
     owners: Vec<Replica>,
     fallback: Option<Replica>,
-    stints: u32,
+    fallback_periods: u32,
     clients: Vec<BTreeMap<Name, Knowledge>>,
     flight: Vec<Delivery>,
     syncs: Vec<Sync>,
@@ -73,13 +73,13 @@ pub(crate) fn run(seed: u64, mutant: Option<Mutant>) -> Result<(), Violation> {
 
 impl History {
     fn new(seed: u64, mutant: Option<Mutant>) -> Self {
-        let owner = |tag| Replica::new(tag, 1, Standing::Ready, mutant);
+        let owner = |tag| Replica::new(tag, 1, ReplicaState::Ready, mutant);
         Self {
             rng: Xoshiro256PlusPlus::seed_from_u64(seed),
             mutant,
             owners: (0..3).map(owner).collect(),
             fallback: None,
-            stints: 0,
+            fallback_periods: 0,
             clients: vec![BTreeMap::new(); CLIENTS],
             flight: Vec::new(),
             syncs: Vec::new(),
@@ -107,7 +107,7 @@ impl History {
             72..74 => self.drop_one(),
             74..91 => self.sync(),
             91..93 => self.hand_over(),
-            93..95 => self.end_stint(),
+            93..95 => self.end_fallback(),
             95..97 => self.forget(),
             97..98 => self.restart(),
             _ => self.retry(),
@@ -176,7 +176,7 @@ impl History {
         self.requests += 1;
         let request = (!delete).then_some(self.requests);
         if self.chance(15) {
-            self.begin_stint();
+            self.begin_fallback();
         }
         self.lead(name, &knowledge, request);
         if let Some(request) = request
@@ -232,15 +232,19 @@ impl History {
         }
     }
 
-    fn begin_stint(&mut self) {
+    fn begin_fallback(&mut self) {
         if self.fallback.is_some() {
             return;
         }
-        self.stints += 1;
-        let epoch = if self.mutant == Some(Mutant::StintsShareActor) { 1 } else { self.stints };
-        let mut fallback = Replica::new(FALLBACK_TAG, epoch, Standing::Fallback, self.mutant);
+        self.fallback_periods += 1;
+        let epoch = if self.mutant == Some(Mutant::FallbacksShareActor) {
+            1
+        } else {
+            self.fallback_periods
+        };
+        let mut fallback = Replica::new(FALLBACK_TAG, epoch, ReplicaState::Fallback, self.mutant);
         let owner = self.below(OWNERS);
-        fallback.begin_stint(&self.owners[owner]);
+        fallback.begin_fallback(&self.owners[owner]);
         self.fallback = Some(fallback);
     }
 
@@ -248,11 +252,11 @@ impl History {
         if !self.flight.is_empty() {
             let index = self.below(self.flight.len());
             let delivery = self.flight.swap_remove(index);
-            self.take_in(delivery);
+            self.apply_delivery(delivery);
         }
     }
 
-    fn take_in(&mut self, mut delivery: Delivery) {
+    fn apply_delivery(&mut self, mut delivery: Delivery) {
         if let (Some(Mutant::TornFill), Some(leader)) = (self.mutant, delivery.leader) {
             delivery.object.ctx.join(&self.owners[leader].bases());
         }
@@ -317,7 +321,7 @@ impl History {
     }
 
     /// Hands every hint to every owner, and retires the actor of the fallback's stand-in period.
-    fn end_stint(&mut self) {
+    fn end_fallback(&mut self) {
         let Some(fallback) = self.fallback.take() else { return };
         for name in fallback.hints(true) {
             let (object, dots) = fallback.hint(name);
@@ -329,7 +333,7 @@ impl History {
     /// lost for good, so they are first copied to another owner. That is weaker than full
     /// convergence.
     fn forget(&mut self) {
-        if self.owners.iter().any(|owner| owner.standing != Standing::Ready) {
+        if self.owners.iter().any(|owner| owner.state != ReplicaState::Ready) {
             return;
         }
         let victim = self.below(OWNERS);
@@ -354,10 +358,10 @@ impl History {
     /// Delivers all messages in flight, finally including the very late ones.
     fn settle(&mut self) {
         self.syncs.clear();
-        self.end_stint();
+        self.end_fallback();
         self.sync_all();
         while let Some(delivery) = self.flight.pop() {
-            self.take_in(delivery);
+            self.apply_delivery(delivery);
         }
         self.sync_all();
     }

@@ -128,7 +128,7 @@ proptest! {
     }
 
     #[test]
-    fn merge_keeps_what_no_side_knows_to_be_gone(a in object(), b in object()) {
+    fn merge_keeps_siblings_that_neither_side_superseded(a in object(), b in object()) {
         let (left, right): (BTreeSet<_>, BTreeSet<_>) = (a.dots().collect(), b.dots().collect());
         let kept: BTreeSet<_> = left
             .union(&right)
@@ -140,7 +140,7 @@ proptest! {
     }
 
     #[test]
-    fn what_is_stripped_is_filled_again(stored in object(), dots in vec(dot(), 0..50)) {
+    fn fill_restores_a_stripped_context(stored in object(), dots in vec(dot(), 0..50)) {
         let clock = clock(&dots);
         let filled = fill(stored, &clock);
         let stripped = strip(filled.clone(), &clock);
@@ -149,7 +149,7 @@ proptest! {
     }
 
     #[test]
-    fn a_put_replaces_what_was_known(stored in object(), known in vector(), delete: bool) {
+    fn a_put_replaces_the_siblings_that_its_context_covers(stored in object(), known in vector(), delete: bool) {
         let dot = Dot { actor: Actor(ACTORS), seq: 1 };
         let before: BTreeSet<Dot> = stored.dots().collect();
         let written = (!delete).then(|| Entry { rid: 0, ..entry(dot) });
@@ -165,7 +165,7 @@ proptest! {
     }
 
     #[test]
-    fn any_vector_comes_back_from_its_token(seen in vector(), partition: u16) {
+    fn any_vector_round_trips_through_its_token(seen in vector(), partition: u16) {
         let token = encode_context(PartitionId(partition), &seen);
         prop_assert_eq!(decode_context(PartitionId(partition), &token), Ok(seen));
     }

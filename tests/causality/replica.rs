@@ -25,9 +25,9 @@ pub(crate) enum Mutant {
     /// R3: objects are filled with the events above the base too.
     FillAboveBase,
     /// R4: a replica that lost its data keeps its old actor.
-    AmnesiacKeepsActor,
-    /// R4: a fallback uses the same actor in every stand-in period (stint).
-    StintsShareActor,
+    WipedNodeKeepsActor,
+    /// R4: a fallback uses the same actor in every stand-in period.
+    FallbacksShareActor,
     /// R5: anti-entropy adopts the clock without the objects.
     ClockWithoutData,
     /// R5: a replica that is being rebuilt coordinates writes, repairs others and serves reads.
@@ -37,18 +37,18 @@ pub(crate) enum Mutant {
     /// R5b: a replica that was rebuilt from nothing never fills.
     RebuiltNeverFills,
     /// A full sync does not tell the target which keys the source lacks.
-    AbsenceUnsaid,
+    AbsenceNotSent,
     /// R6: a fallback fills with its own clock.
     FallbackFills,
     /// R6: a fallback adopts the clock of an owner.
     FallbackJoins,
     /// R7, an optimisation: the dots that a write superseded are not sent with it.
-    GoneUnsaid,
+    ReplacedDotsNotSent,
 }
 
 /// A replica's role and state.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Standing {
+pub(crate) enum ReplicaState {
     /// An intact owner of the partition.
     Ready,
     /// An owner that lost its data, with the sources that have completed a full sync to it.
@@ -59,7 +59,7 @@ pub(crate) enum Standing {
 
 /// A replica of the one partition.
 pub(crate) struct Replica {
-    pub(crate) standing: Standing,
+    pub(crate) state: ReplicaState,
     tag: NodeTag,
     epoch: u32,
     seq: u64,
@@ -99,9 +99,9 @@ pub(crate) struct Sync {
 }
 
 impl Replica {
-    pub(crate) fn new(tag: u32, epoch: u32, standing: Standing, mutant: Option<Mutant>) -> Self {
+    pub(crate) fn new(tag: u32, epoch: u32, state: ReplicaState, mutant: Option<Mutant>) -> Self {
         Self {
-            standing,
+            state,
             tag: NodeTag(tag),
             epoch,
             seq: 0,
@@ -123,15 +123,17 @@ impl Replica {
 
     /// Whether the replica may coordinate writes, serve reads and be an anti-entropy source.
     pub(crate) fn has_authority(&self) -> bool {
-        self.standing == Standing::Ready
-            || self.is(Mutant::RebuildingCounts) && self.standing != Standing::Fallback
+        self.state == ReplicaState::Ready
+            || self.is(Mutant::RebuildingCounts) && self.state != ReplicaState::Fallback
     }
 
     fn strips(&self) -> bool {
-        match &self.standing {
-            Standing::Ready => true,
-            Standing::Rebuilding(sources) => !sources.is_empty(),
-            Standing::Fallback => self.is(Mutant::FallbackFills) || self.is(Mutant::FallbackJoins),
+        match &self.state {
+            ReplicaState::Ready => true,
+            ReplicaState::Rebuilding(sources) => !sources.is_empty(),
+            ReplicaState::Fallback => {
+                self.is(Mutant::FallbackFills) || self.is(Mutant::FallbackJoins)
+            }
         }
     }
 
@@ -181,7 +183,7 @@ impl Replica {
         let done = put(self.read(write.name), dot, &write.known, entry);
         self.note(write.name, [dot]);
         self.save(write.name, done.object.clone());
-        let gone = if self.is(Mutant::GoneUnsaid) { Vec::new() } else { done.gone };
+        let gone = if self.is(Mutant::ReplacedDotsNotSent) { Vec::new() } else { done.gone };
         (dot, done.object, [dot].into_iter().chain(gone).collect())
     }
 
@@ -203,16 +205,16 @@ impl Replica {
         self.objects.clear();
         self.dots.clear();
         self.clock = PartitionClock::new();
-        self.standing = Standing::Rebuilding(BTreeSet::new());
+        self.state = ReplicaState::Rebuilding(BTreeSet::new());
         self.lost_once = true;
         self.seq = 0;
-        if !self.is(Mutant::AmnesiacKeepsActor) {
+        if !self.is(Mutant::WipedNodeKeepsActor) {
             self.restart();
         }
     }
 
     /// Starts a fallback's stand-in period. By rule R6 it adopts nothing from the owners.
-    pub(crate) fn begin_stint(&mut self, owner: &Self) {
+    pub(crate) fn begin_fallback(&mut self, owner: &Self) {
         if self.is(Mutant::FallbackJoins) {
             self.clock.join(&owner.clock);
         }
@@ -263,7 +265,7 @@ impl Sync {
     /// Starts a round: the source looks up the events that the target's clock lacks.
     pub(crate) fn begin(source: usize, target: usize, replicas: &[Replica]) -> Self {
         let (from, to) = (&replicas[source], &replicas[target]);
-        let full = matches!(to.standing, Standing::Rebuilding(_));
+        let full = matches!(to.state, ReplicaState::Rebuilding(_));
         let lacking = from
             .dots
             .iter()
@@ -313,7 +315,7 @@ impl Sync {
     /// Adopts the source's clock, once all events that it covers have arrived.
     fn adopt(&self, target: &mut Replica, clock: &PartitionClock, dots: Vec<(Dot, Name)>) {
         let names: Vec<Name> = target.objects.keys().copied().collect();
-        if self.full && !target.is(Mutant::AbsenceUnsaid) {
+        if self.full && !target.is(Mutant::AbsenceNotSent) {
             // A key that the source did not send was absent there as of this clock. So check an
             // object that arrived late by another route against that clock.
             let absent = Object { entries: Vec::new(), ctx: clock.bases() };
@@ -325,10 +327,10 @@ impl Sync {
         target.dots.extend(dots);
         target.clock.join(clock);
         let enough = if target.is(Mutant::OneSourceSuffices) { 1 } else { 2 };
-        if let Standing::Rebuilding(sources) = &mut target.standing {
+        if let ReplicaState::Rebuilding(sources) = &mut target.state {
             sources.insert(self.source);
             if sources.len() >= enough {
-                target.standing = Standing::Ready;
+                target.state = ReplicaState::Ready;
             }
         }
         for name in names {

@@ -82,8 +82,8 @@ fn run(program: &str, arguments: &[&str]) -> Result<String, String> {
     if output.status.success() {
         return Ok(String::from_utf8_lossy(&output.stdout).trim().to_owned());
     }
-    let said = String::from_utf8_lossy(&output.stderr);
-    Err(format!("{program} {arguments:?}: {said}"))
+    let printed = String::from_utf8_lossy(&output.stderr);
+    Err(format!("{program} {arguments:?}: {printed}"))
 }
 
 fn text(path: &Path) -> &str {

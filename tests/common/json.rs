@@ -7,7 +7,7 @@ use std::time::Duration;
 use serde_json::Value;
 
 /// Reply timeout, longer than any deadline of the server.
-const REPLY_PATIENCE: Duration = Duration::from_secs(20);
+const REPLY_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// One connection.
 pub(crate) struct Json {
@@ -23,7 +23,7 @@ impl Json {
     /// Connects to a node that may be down.
     pub(crate) fn try_open(port: u16) -> Option<Self> {
         let stream = TcpStream::connect(("127.0.0.1", port)).ok()?;
-        stream.set_read_timeout(Some(REPLY_PATIENCE)).expect("a socket takes a timeout");
+        stream.set_read_timeout(Some(REPLY_TIMEOUT)).expect("a socket takes a timeout");
         stream.set_nodelay(true).expect("a socket takes nodelay");
         Some(Self { reader: BufReader::new(stream) })
     }
@@ -66,7 +66,7 @@ impl Json {
         match self.reader.read_line(&mut line) {
             Ok(0) => None,
             Ok(_) => Some(line),
-            Err(error) if is_timeout(&error) => panic!("no reply within {REPLY_PATIENCE:?}"),
+            Err(error) if is_timeout(&error) => panic!("no reply within {REPLY_TIMEOUT:?}"),
             Err(_) => None,
         }
     }

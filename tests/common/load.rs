@@ -21,7 +21,7 @@ const NAMES_PER_WRITER: usize = 12;
 
 /// Model of one key, or of the keys of one batch.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Fate {
+pub(crate) struct KeyModel {
     /// The last number that was acknowledged or read; 0 = none.
     pub(crate) acked: u64,
     /// The last number that was sent.
@@ -29,16 +29,16 @@ pub(crate) struct Fate {
     /// Numbers refused since `acked`, which must never be read.
     pub(crate) refused: BTreeSet<u64>,
     /// Whether writes are paused because one has an unknown outcome.
-    pub(crate) rests: bool,
+    pub(crate) is_paused: bool,
 }
 
 /// Write outcomes, shared by all writers.
 #[derive(Debug, Default)]
 pub(crate) struct Ledger {
     /// Models of single keys, by key.
-    pub(crate) singles: BTreeMap<String, Fate>,
+    pub(crate) singles: BTreeMap<String, KeyModel>,
     /// Models of batches, by batch name.
-    pub(crate) bulks: BTreeMap<String, Fate>,
+    pub(crate) bulks: BTreeMap<String, KeyModel>,
     /// Single writes acknowledged so far.
     pub(crate) acked_writes: usize,
     /// Batches acknowledged so far.
@@ -56,7 +56,7 @@ pub(crate) struct Load {
     threads: Vec<JoinHandle<()>>,
 }
 
-enum Told {
+enum WriteOutcome {
     Acknowledged,
     Refused(String),
     Nothing,
@@ -152,7 +152,7 @@ pub(crate) fn check(ledger: &Mutex<Ledger>, node: &Node, since: Instant) -> Vec<
     wrong
 }
 
-impl Fate {
+impl KeyModel {
     fn judge(&mut self, name: &str, found: u64, wrong: &mut Vec<String>) {
         if found < self.acked {
             wrong.push(format!("{name}: lost: {found} found, {self:?}"));
@@ -163,7 +163,7 @@ impl Fate {
         }
         self.acked = found.max(self.acked);
         self.refused.clear();
-        self.rests = false;
+        self.is_paused = false;
     }
 }
 
@@ -206,7 +206,7 @@ fn write_until(
         let name = format!("{kind}-{writer}-{}", turn % NAMES_PER_WRITER);
         let Some(number) = begin(ledger, &name, is_bulker) else { continue };
         let told = open.write(&name, number, is_bulker);
-        if matches!(told, Told::Nothing) {
+        if matches!(told, WriteOutcome::Nothing) {
             line = None;
         }
         end(ledger, &name, number, is_bulker, told);
@@ -216,22 +216,22 @@ fn write_until(
 /// The next number to write to a key, or `None` while its writes are paused.
 fn begin(ledger: &Mutex<Ledger>, name: &str, is_bulk: bool) -> Option<u64> {
     let mut ledger = lock(ledger);
-    let fates = if is_bulk { &mut ledger.bulks } else { &mut ledger.singles };
-    let fate = fates.entry(name.to_owned()).or_default();
-    if fate.rests {
+    let models = if is_bulk { &mut ledger.bulks } else { &mut ledger.singles };
+    let fate = models.entry(name.to_owned()).or_default();
+    if fate.is_paused {
         return None;
     }
     fate.tried += 1;
     Some(fate.tried)
 }
 
-fn end(ledger: &Mutex<Ledger>, name: &str, number: u64, is_bulk: bool, told: Told) {
+fn end(ledger: &Mutex<Ledger>, name: &str, number: u64, is_bulk: bool, told: WriteOutcome) {
     let mut guard = lock(ledger);
     let ledger = &mut *guard;
-    let fates = if is_bulk { &mut ledger.bulks } else { &mut ledger.singles };
-    let fate = fates.get_mut(name).expect("a write has begun");
+    let models = if is_bulk { &mut ledger.bulks } else { &mut ledger.singles };
+    let fate = models.get_mut(name).expect("a write has begun");
     match told {
-        Told::Acknowledged => {
+        WriteOutcome::Acknowledged => {
             fate.acked = number;
             fate.refused.clear();
             if is_bulk {
@@ -240,12 +240,12 @@ fn end(ledger: &Mutex<Ledger>, name: &str, number: u64, is_bulk: bool, told: Tol
                 ledger.acked_writes += 1;
             }
         }
-        Told::Refused(why) => {
+        WriteOutcome::Refused(why) => {
             fate.refused.insert(number);
             *ledger.refusals.entry(why).or_default() += 1;
         }
-        Told::Nothing => {
-            fate.rests = true;
+        WriteOutcome::Nothing => {
+            fate.is_paused = true;
             ledger.unknown += 1;
         }
     }
@@ -260,16 +260,18 @@ impl Line {
         }
     }
 
-    fn write(&mut self, name: &str, number: u64, is_bulk: bool) -> Told {
+    fn write(&mut self, name: &str, number: u64, is_bulk: bool) -> WriteOutcome {
         let value = number.to_string();
         match self {
             Self::Json(client) => {
                 let request = if is_bulk { bulk(name, &value) } else { set(name, &value) };
-                client.try_call(&request).map_or(Told::Nothing, |reply| told_in_json(&reply))
+                client
+                    .try_call(&request)
+                    .map_or(WriteOutcome::Nothing, |reply| json_outcome(&reply))
             }
             Self::Resp(client) => {
                 let words: [&[u8]; 3] = [b"SET", name.as_bytes(), value.as_bytes()];
-                client.try_call(&words).map_or(Told::Nothing, |reply| told_in_resp(&reply))
+                client.try_call(&words).map_or(WriteOutcome::Nothing, |reply| resp_outcome(&reply))
             }
         }
     }
@@ -285,21 +287,21 @@ fn bulk(name: &str, value: &str) -> JsonValue {
     json!({"cmd": "BULK_SET", "items": items})
 }
 
-fn told_in_json(reply: &JsonValue) -> Told {
+fn json_outcome(reply: &JsonValue) -> WriteOutcome {
     if reply["ok"] == true {
-        Told::Acknowledged
+        WriteOutcome::Acknowledged
     } else if reply["outcome"] == "unknown" {
-        Told::Nothing
+        WriteOutcome::Nothing
     } else {
-        Told::Refused(format!("{}: {}", reply["code"], reply["error"]))
+        WriteOutcome::Refused(format!("{}: {}", reply["code"], reply["error"]))
     }
 }
 
-fn told_in_resp(reply: &Value) -> Told {
+fn resp_outcome(reply: &Value) -> WriteOutcome {
     match reply {
-        Value::Simple(text) if text == "OK" => Told::Acknowledged,
-        Value::Error(text) if text.starts_with("UNKNOWN") => Told::Nothing,
-        Value::Error(text) => Told::Refused(text.clone()),
+        Value::Simple(text) if text == "OK" => WriteOutcome::Acknowledged,
+        Value::Error(text) if text.starts_with("UNKNOWN") => WriteOutcome::Nothing,
+        Value::Error(text) => WriteOutcome::Refused(text.clone()),
         other => panic!("SET answered {other:?}"),
     }
 }

@@ -26,7 +26,7 @@ use rand::rngs::Xoshiro256PlusPlus;
 pub(crate) use resp::{Resp, Value};
 
 /// Timeout for things that should happen at once; generous, so that a slow machine does not fail.
-pub(crate) const PATIENCE: Duration = Duration::from_secs(30);
+pub(crate) const TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Whether `PEERAGE_FULL=1` requests the long forms of the tests.
 pub(crate) fn full() -> bool {
@@ -59,24 +59,24 @@ pub(crate) fn now() -> Instant {
     Instant::now()
 }
 
-/// Polls until `poll` returns something, and panics with `what` after [`PATIENCE`].
+/// Polls until `poll` returns something, and panics with `what` after [`TIMEOUT`].
 pub(crate) fn wait_for<T>(what: &str, poll: impl FnMut() -> Option<T>) -> T {
-    wait_at_most(PATIENCE, what, poll)
+    wait_at_most(TIMEOUT, what, poll)
 }
 
-/// Polls until `poll` returns something, and panics with `what` after `patience`.
+/// Polls until `poll` returns something, and panics with `what` after `timeout`.
 #[expect(clippy::disallowed_methods, reason = "polling a process has no event to wait for")]
 pub(crate) fn wait_at_most<T>(
-    patience: Duration,
+    timeout: Duration,
     what: &str,
     mut poll: impl FnMut() -> Option<T>,
 ) -> T {
-    let deadline = now() + patience;
+    let deadline = now() + timeout;
     loop {
         if let Some(found) = poll() {
             return found;
         }
-        assert!(now() < deadline, "waited {patience:?} in vain for: {what}");
+        assert!(now() < deadline, "waited {timeout:?} in vain for: {what}");
         std::thread::sleep(Duration::from_millis(20));
     }
 }
@@ -84,7 +84,7 @@ pub(crate) fn wait_at_most<T>(
 /// Sleeps for `span`: for staggered starts and for load of a given duration.
 pub(crate) fn let_pass(span: Duration) {
     let end = now() + span;
-    wait_at_most(span + PATIENCE, "time to pass", || (now() >= end).then_some(()));
+    wait_at_most(span + TIMEOUT, "time to pass", || (now() >= end).then_some(()));
 }
 
 /// A free port below the ephemeral range, so that no outgoing connection can take it before the
@@ -143,7 +143,7 @@ pub(crate) fn cli_with_input(args: &[&str], input: &[u8]) -> Output {
 }
 
 /// A process's stdout followed by its stderr.
-pub(crate) fn said(output: &Output) -> String {
+pub(crate) fn printed(output: &Output) -> String {
     let both = [output.stdout.as_slice(), output.stderr.as_slice()].concat();
     String::from_utf8_lossy(&both).into_owned()
 }

@@ -8,7 +8,7 @@ use std::time::Duration;
 use serde_json::{Value as JsonValue, json};
 use tempfile::TempDir;
 
-use super::{Json, PATIENCE, Resp, binary, folder, free_port, wait_at_most};
+use super::{Json, Resp, TIMEOUT, binary, folder, free_port, wait_at_most};
 
 const SEGMENT_BYTES: &str = "16777216";
 
@@ -112,11 +112,11 @@ impl Node {
         let twin = file.try_clone().expect("a file has two names");
         let child = self.command().stdin(Stdio::null()).stdout(file).stderr(twin).spawn();
         let mut child = child.expect("the binary under test can be started");
-        let said = || std::fs::read_to_string(&log).unwrap_or_default();
-        let status = wait_exit(&mut child, || format!("{} to refuse: {}", self.name, said()));
-        let said = said();
-        assert!(!status.success(), "{} must refuse to start: {said}", self.name);
-        said
+        let printed = || std::fs::read_to_string(&log).unwrap_or_default();
+        let status = wait_exit(&mut child, || format!("{} to refuse: {}", self.name, printed()));
+        let printed = printed();
+        assert!(!status.success(), "{} must refuse to start: {printed}", self.name);
+        printed
     }
 
     /// Kills the process with SIGKILL.
@@ -159,13 +159,13 @@ impl Node {
     /// Waits until the node serves reads, which shows that it is a member and reaches a replica
     /// set.
     pub(crate) fn wait_ready(&self) {
-        self.wait_ready_at_most(PATIENCE);
+        self.wait_ready_at_most(TIMEOUT);
     }
 
     /// As [`Node::wait_ready`], with a custom timeout.
-    pub(crate) fn wait_ready_at_most(&self, patience: Duration) {
-        let what = format!("{} to serve; it said: {}", self.name, self.said());
-        wait_at_most(patience, &what, || {
+    pub(crate) fn wait_ready_at_most(&self, timeout: Duration) {
+        let what = format!("{} to serve; it said: {}", self.name, self.printed());
+        wait_at_most(timeout, &what, || {
             let mut client = Json::try_open(self.port)?;
             let reply = client.try_call(&json!({"cmd": "GET", "key": "is the node ready"}))?;
             let answered = reply["ok"] == true || reply["error"] == "Key not found";
@@ -189,7 +189,7 @@ impl Node {
     }
 
     /// Everything that the node has printed, across all restarts.
-    pub(crate) fn said(&self) -> String {
+    pub(crate) fn printed(&self) -> String {
         std::fs::read_to_string(&self.log).unwrap_or_default()
     }
 
@@ -207,7 +207,7 @@ impl Drop for Node {
             let _ = child.wait();
         }
         if std::thread::panicking() {
-            eprintln!("---- {} said:\n{}", self.name, self.said());
+            eprintln!("---- {} said:\n{}", self.name, self.printed());
             if std::env::var_os("PEERAGE_KEEP").is_some() {
                 let kept = self.folder.take().map(TempDir::keep);
                 eprintln!("---- kept {kept:?}");
@@ -222,7 +222,7 @@ fn signal(child: &Child, name: &str) {
 }
 
 fn wait_exit(child: &mut Child, what: impl FnOnce() -> String) -> ExitStatus {
-    let deadline = super::now() + PATIENCE;
+    let deadline = super::now() + TIMEOUT;
     loop {
         if let Some(status) = child.try_wait().expect("a child has a state") {
             return status;
@@ -230,7 +230,7 @@ fn wait_exit(child: &mut Child, what: impl FnOnce() -> String) -> ExitStatus {
         if super::now() > deadline {
             let _ = child.kill();
             let _ = child.wait();
-            panic!("waited {PATIENCE:?} in vain for {}", what());
+            panic!("waited {TIMEOUT:?} in vain for {}", what());
         }
         super::let_pass(Duration::from_millis(20));
     }

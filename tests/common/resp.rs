@@ -4,7 +4,7 @@ use std::io::{BufRead, BufReader, ErrorKind, Read, Write};
 use std::net::TcpStream;
 use std::time::Duration;
 
-const REPLY_PATIENCE: Duration = Duration::from_secs(20);
+const REPLY_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// One connection.
 pub(crate) struct Resp {
@@ -73,7 +73,7 @@ impl Resp {
     /// Connects to a node that may be down.
     pub(crate) fn try_open(port: u16) -> Option<Self> {
         let stream = TcpStream::connect(("127.0.0.1", port)).ok()?;
-        stream.set_read_timeout(Some(REPLY_PATIENCE)).expect("a socket takes a timeout");
+        stream.set_read_timeout(Some(REPLY_TIMEOUT)).expect("a socket takes a timeout");
         stream.set_nodelay(true).expect("a socket takes nodelay");
         Some(Self { reader: BufReader::new(stream) })
     }
@@ -170,7 +170,7 @@ impl Resp {
         let read = self.reader.read_until(b'\n', &mut line);
         match read {
             Err(error) if matches!(error.kind(), ErrorKind::WouldBlock | ErrorKind::TimedOut) => {
-                panic!("no reply within {REPLY_PATIENCE:?}")
+                panic!("no reply within {REPLY_TIMEOUT:?}")
             }
             Ok(0) | Err(_) => None,
             Ok(_) => {

@@ -2,7 +2,7 @@
 
 use serde_json::{Value, json};
 
-use crate::common::{Node, cli, cli_with_input, said};
+use crate::common::{Node, cli, cli_with_input, printed};
 use crate::compatibility::{assert_recorded_data, log_format, start_fixture};
 use crate::seeds::wait_for_detail;
 use crate::tools::{
@@ -33,8 +33,8 @@ fn a_change_shows_its_plan_and_needs_a_confirmation() {
     let add = ["cluster", "add", "n2", "--addr", &addr, "-o", "table"];
     for (input, code) in [("", 2), ("\n", 1), ("no\n", 1)] {
         let output = cli_with_input(&add, input.as_bytes());
-        assert_eq!(output.status.code(), Some(code), "{}", said(&output));
-        assert!(said(&output).contains("moves: 32 partition replicas"), "{}", said(&output));
+        assert_eq!(output.status.code(), Some(code), "{}", printed(&output));
+        assert!(printed(&output).contains("moves: 32 partition replicas"), "{}", printed(&output));
     }
     assert_eq!(first.status()["epoch"], status["epoch"]);
     assert!(cli_with_input(&add, b"y\n").status.success());
@@ -55,8 +55,8 @@ fn a_stuck_change_says_what_it_waits_for_refuses_others_and_can_be_cancelled() {
     let mut twin = Node::new("n2");
     twin.seed(nodes[0].cluster_port);
     twin.options(&["--replace"]);
-    let said = twin.start_and_fail();
-    assert!(said.contains("n2 is alive"), "{said}");
+    let printed = twin.start_and_fail();
+    assert!(printed.contains("n2 is alive"), "{printed}");
 
     let mut fourth = join("n4", &nodes[0], &[]);
     wait_for_status(&nodes[0], "the join", |status| status["change"]["phase"] == "copying");
@@ -120,8 +120,11 @@ fn a_wiped_node_whose_seeds_are_no_help_waits_and_its_advice_works() {
     let mut misnamed = Node::new("n7");
     misnamed.seed(nodes[0].cluster_port);
     misnamed.options(&["--replace"]);
-    let said = misnamed.start_and_fail();
-    assert!(said.contains("no member is named n7") && said.contains("omit --replace"), "{said}");
+    let printed = misnamed.start_and_fail();
+    assert!(
+        printed.contains("no member is named n7") && printed.contains("omit --replace"),
+        "{printed}"
+    );
     wiped.options(&["--replace"]);
     wiped.start();
     assert_eq!(settle(&wiped, 3)["copies"], 3);
@@ -135,13 +138,13 @@ fn changes_need_an_admin_and_well_formed_arguments() {
     let file = file.to_str().unwrap();
     let [writer, admin] = ["write", "admin"].map(|role| {
         let output = cli(&["token", "create", role, "--role", role, "--tokens-file", file]);
-        assert!(output.status.success(), "{}", said(&output));
+        assert!(output.status.success(), "{}", printed(&output));
         String::from_utf8(output.stdout).unwrap().trim().to_owned()
     });
     node.options(&["--tokens-file", file, "--partitions", "16"]);
     node.start();
     wait_for_status(&node, "the node to listen", |reply| reply["code"] == "not_authenticated");
-    assert!(said(&run(&node, "cluster wait")).contains("PEERAGE_TOKEN"));
+    assert!(printed(&run(&node, "cluster wait")).contains("PEERAGE_TOKEN"));
     let mut client = node.json();
     client.call(&json!({"cmd": "AUTH", "token": writer}));
     let reply = client.call(&json!({"cmd": "CLUSTER_SET_REPLICAS", "replicas": 2}));
@@ -171,8 +174,8 @@ fn changes_need_an_admin_and_well_formed_arguments() {
 fn nodes_join_leave_and_are_replaced_at_the_prompt_of_dev() {
     let script = "set k v\njoin\njoin\nreplace 2\nkill 2\nreplace 2\nremove 1\nstatus\n@2 get k\n";
     let output = cli_with_input(&["dev", "--nodes", "1", "--port", "0"], script.as_bytes());
-    let said = said(&output);
-    assert!(output.status.success(), "{said}");
+    let printed = printed(&output);
+    assert!(output.status.success(), "{printed}");
     let expected = [
         "n3 has joined",
         "only a killed node can be replaced",
@@ -180,5 +183,5 @@ fn nodes_join_leave_and_are_replaced_at_the_prompt_of_dev() {
         "n1 is removed; data on 2 nodes",
         "get k\nv\n",
     ];
-    assert!(expected.iter().all(|text| said.contains(text)), "{said}");
+    assert!(expected.iter().all(|text| printed.contains(text)), "{printed}");
 }

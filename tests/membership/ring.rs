@@ -87,8 +87,8 @@ fn a_node_that_lost_its_disk_is_replaced_and_then_another_may_die() {
     std::fs::remove_dir_all(&nodes[2].data).unwrap();
     wait_until_missed(&nodes[0], "n3");
     assert_eq!(nodes[0].status()["copies"], 2);
-    let said = nodes[2].start_and_fail();
-    assert!(said.contains("name_taken") && said.contains("--replace"), "{said}");
+    let printed = nodes[2].start_and_fail();
+    assert!(printed.contains("name_taken") && printed.contains("--replace"), "{printed}");
     nodes[2].options(&["--replace"]);
     nodes[2].start();
     load.add(&nodes[2]);
@@ -122,8 +122,8 @@ fn after_the_loss_of_a_majority_the_survivor_forces_the_others_out_and_grows_aga
     assert!(plan.contains("32 of 32 partitions lose a majority"), "{plan}");
     assert_eq!(settle(&nodes[0], 1)["copies"], 1);
     assert_filled(&nodes[0], 50);
-    let said = nodes[2].start_and_fail();
-    assert!(said.contains("removed"), "{said}");
+    let printed = nodes[2].start_and_fail();
+    assert!(printed.contains("removed"), "{printed}");
     std::fs::remove_dir_all(&nodes[2].data).unwrap();
     nodes[2].start();
     assert_eq!(settle(&nodes[0], 2)["copies"], 2);

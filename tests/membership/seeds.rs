@@ -46,7 +46,7 @@ fn a_seed_that_is_a_client_port_is_answered_with_the_cluster_port() {
     let advice = format!("--seed 127.0.0.1:{}", first.cluster_port);
     wait_for_detail(&second, "is the client port");
     wait_for_detail(&second, &advice);
-    wait_for("the warning", || second.said().contains(&advice).then_some(()));
+    wait_for("the warning", || second.printed().contains(&advice).then_some(()));
 }
 
 #[test]
@@ -70,7 +70,7 @@ fn flags_that_disagree_with_the_cluster_get_a_warning_and_defaults_do_not() {
     };
     node.options(&["--config", config.to_str().unwrap()]);
     for text in [file(flags.map(|flag| flag.1)), String::new(), file(flags.map(|flag| flag.2))] {
-        assert!(!node.said().contains("has no effect"), "{}", node.said());
+        assert!(!node.printed().contains("has no effect"), "{}", node.printed());
         std::fs::write(&config, text).unwrap();
         node.start();
         node.wait_ready();
@@ -78,6 +78,6 @@ fn flags_that_disagree_with_the_cluster_get_a_warning_and_defaults_do_not() {
     }
     for (name, _, value) in flags {
         let warning = format!("--{name} {value} has no effect");
-        assert!(node.said().contains(&warning), "{}", node.said());
+        assert!(node.printed().contains(&warning), "{}", node.printed());
     }
 }

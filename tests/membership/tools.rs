@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use serde_json::{Value, json};
 
-use crate::common::{Json, Node, cli, said, wait_at_most};
+use crate::common::{Json, Node, cli, printed, wait_at_most};
 
 /// A small ring keeps unoptimised nodes quick.
 pub(crate) const SMALL: [&str; 4] = ["--partitions", "32", "--shards", "2"];
@@ -30,16 +30,16 @@ pub(crate) fn run(node: &Node, line: &str) -> Output {
 /// The same, which must succeed. Returns what it printed.
 pub(crate) fn succeed(node: &Node, line: &str) -> String {
     let output = run(node, line);
-    assert!(output.status.success(), "{line}: {}", said(&output));
-    said(&output)
+    assert!(output.status.success(), "{line}: {}", printed(&output));
+    printed(&output)
 }
 
 /// Runs a command that must be refused with this text, and must leave the layout as it is.
 pub(crate) fn refuse(node: &Node, line: &str, expected: &str) {
     let before = node.status()["epoch"].clone();
     let output = run(node, line);
-    assert_eq!(output.status.code(), Some(1), "{line}: {}", said(&output));
-    assert!(said(&output).contains(expected), "{line}: {}", said(&output));
+    assert_eq!(output.status.code(), Some(1), "{line}: {}", printed(&output));
+    assert!(printed(&output).contains(expected), "{line}: {}", printed(&output));
     assert_eq!(node.status()["epoch"], before, "{line}");
 }
 

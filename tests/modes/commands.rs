@@ -6,7 +6,7 @@ use peerage::client::{Call, Client, new_request_id};
 use serde_json::{Value, json};
 
 use crate::common::json::mismatch;
-use crate::common::{self, Node, cli, cli_with_input, said, wait_for};
+use crate::common::{self, Node, cli, cli_with_input, printed, wait_for};
 use crate::{cluster, primary};
 
 /// Requests, each followed by the pattern of its reply. They go to the nodes in turn.
@@ -71,8 +71,8 @@ fn run(node: &Node, line: &str, code: i32) -> String {
         .split(' ')
         .chain(["--addr", &addr, "--timeout-ms", TIMEOUT_MS])
         .collect::<Vec<_>>());
-    assert_eq!(output.status.code(), Some(code), "{line}: {}", said(&output));
-    said(&output)
+    assert_eq!(output.status.code(), Some(code), "{line}: {}", printed(&output));
+    printed(&output)
 }
 
 fn block_on(future: impl Future<Output = ()>) {
@@ -157,7 +157,7 @@ fn secondaries_with_redirect_name_the_primary_and_clients_follow() {
     });
     let line = b"{\"key\":\"imported\",\"value\":\"v\"}\n";
     let output = cli_with_input(&["import", "-", "--addr", &second.addr()], line);
-    assert!(output.status.success(), "{}", said(&output));
+    assert!(output.status.success(), "{}", printed(&output));
     assert_eq!(run(second, "get imported", 0), "v");
 }
 

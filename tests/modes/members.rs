@@ -2,14 +2,14 @@
 
 use serde_json::json;
 
-use crate::common::{Node, cli, said, wait_for};
+use crate::common::{Node, cli, printed, wait_for};
 use crate::failover::under_load;
 use crate::{Persistent, ask, cluster, peer, ports, primary, primary_among};
 
 fn succeed(node: &Node, line: &str) {
     let addr = node.addr();
     let output = cli(&line.split(' ').chain(["--addr", &addr]).collect::<Vec<_>>());
-    assert!(output.status.success(), "{line}: {}", said(&output));
+    assert!(output.status.success(), "{line}: {}", printed(&output));
 }
 
 fn settle(node: &Node, members: usize) {

@@ -41,9 +41,9 @@ fn racing_plain_and_conditional_writes_match_a_serial_order() {
                 replies[1..3].rotate_left(is_swapped.into());
                 replies
             });
-            for trial in 0..rounds(40, 1_000) {
-                let key = format!("race:{number}:{trial}");
-                let (one, other) = (&mut ours[trial % count], &mut theirs[trial / 3 % count]);
+            for round in 0..rounds(40, 1_000) {
+                let key = format!("race:{number}:{round}");
+                let (one, other) = (&mut ours[round % count], &mut theirs[round / 3 % count]);
                 let before = say(one, before, &key);
                 send(other, second, &key);
                 send(one, first, &key);
@@ -58,8 +58,8 @@ fn racing_plain_and_conditional_writes_match_a_serial_order() {
 fn a_transaction_across_partitions_deletes_the_fields_that_it_races_with() {
     let nodes = Node::cluster(3, &["--partitions", "16"]);
     let (mut one, mut other) = (nodes[0].resp(), nodes[1].resp());
-    for trial in 0..rounds(60, 1_000) {
-        let key = format!("race:{trial}");
+    for round in 0..rounds(60, 1_000) {
+        let key = format!("race:{round}");
         say(&mut one, "HSET k user ada", &key);
         for command in ["MULTI", "DEL k", "DEL a", "DEL b"] {
             say(&mut one, command, &key);

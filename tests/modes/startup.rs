@@ -5,7 +5,7 @@ use std::net::TcpStream;
 
 use serde_json::json;
 
-use crate::common::{Json, Node, Value, cli, cli_with_input, said, wait_for};
+use crate::common::{Json, Node, Value, cli, cli_with_input, printed, wait_for};
 use crate::{ask, cluster, members, peer, primary};
 
 const MODE: [&str; 2] = ["--mode", "primary-secondary"];
@@ -13,7 +13,7 @@ const MODE: [&str; 2] = ["--mode", "primary-secondary"];
 /// Starts the nodes, and waits until one prints `reason`. None has a cluster or is a primary.
 fn start_and_expect(nodes: &mut [Node], reason: &str) {
     nodes.iter_mut().for_each(Node::start);
-    wait_for(reason, || nodes.iter().any(|node| node.said().contains(reason)).then_some(()));
+    wait_for(reason, || nodes.iter().any(|node| node.printed().contains(reason)).then_some(()));
     // Longer than nodes wait before they bootstrap.
     crate::common::let_pass(std::time::Duration::from_secs(3));
     for info in nodes.iter().filter_map(|node| ask(node, &json!({"cmd": "INFO"}))) {
@@ -43,10 +43,10 @@ fn every_node_reports_its_role_the_term_and_the_primary() {
         assert_eq!(slots.array()[0].array()[2].array()[1], Value::Int(nodes[0].port.into()));
     }
     wait_for("status to show that no secondary lags", || {
-        let rows = said(&cli(&["status", "--addr", &nodes[2].addr(), "-o", "csv"]));
+        let rows = printed(&cli(&["status", "--addr", &nodes[2].addr(), "-o", "csv"]));
         (rows.matches(",secondary,0,").count() == 2).then_some(())
     });
-    let table = said(&cli(&["status", "--addr", &nodes[1].addr(), "-o", "table"]));
+    let table = printed(&cli(&["status", "--addr", &nodes[1].addr(), "-o", "table"]));
     assert!(table.contains(&format!("term {term}: n1 is the primary")), "{table}");
 }
 
@@ -55,8 +55,11 @@ fn requests_wait_for_the_bootstrap_in_order_or_until_their_timeout() {
     let mut nodes = members(3, &[]);
     nodes[..2].iter_mut().for_each(Node::start);
     let mut client = wait_for("n1 to listen", || Json::try_open(nodes[0].port));
-    let hasty = client.call(&json!({"cmd": "SET", "key": "k", "value": 0, "timeout_ms": 50}));
-    assert_eq!((&hasty["code"], &hasty["outcome"]), (&json!("no_cluster"), &json!("refused")));
+    let impatient = client.call(&json!({"cmd": "SET", "key": "k", "value": 0, "timeout_ms": 50}));
+    assert_eq!(
+        (&impatient["code"], &impatient["outcome"]),
+        (&json!("no_cluster"), &json!("refused"))
+    );
     let stream = TcpStream::connect(nodes[0].addr()).unwrap();
     for mut request in [json!({"cmd": "INCR"}), json!({"cmd": "INCR"}), json!({"cmd": "GET"})] {
         (request["key"], request["timeout_ms"]) = (json!("k"), json!(30_000));
@@ -132,11 +135,11 @@ fn the_mode_of_a_data_directory_or_a_cluster_cannot_be_changed() {
         node.start();
         node.wait_ready();
         assert_eq!(node.resp().say("INCR n"), Value::Int(1));
-        let mut stranger = Node::new("n2");
-        stranger.seed(node.cluster_port);
-        stranger.options(&["--mode", other]);
+        let mut outsider = Node::new("n2");
+        outsider.seed(node.cluster_port);
+        outsider.options(&["--mode", other]);
         let advice = format!("start the node with --mode {own}");
-        assert!(stranger.start_and_fail().contains(&advice));
+        assert!(outsider.start_and_fail().contains(&advice));
         assert!(node.stop().success());
         set_mode(other);
         assert!(node.start_and_fail().contains(&advice));
@@ -153,7 +156,7 @@ fn dev_runs_the_mode_and_fails_over() {
     let script = b"set k kept\nstatus\nkill 1\nwait\n@2 get k\nrestart 1\n@1 get k\n";
     let args = ["dev", "--nodes", "3", "--port", "0", "--mode", "primary-secondary"];
     let output = cli_with_input(&args, script);
-    let text = said(&output);
+    let text = printed(&output);
     assert!(output.status.success(), "{text}");
     assert_eq!(text.matches("  primary; ").count(), 1, "{text}");
     assert_eq!(text.matches("\nkept\n").count(), 2, "{text}");

@@ -9,7 +9,7 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use serde_json::{Value, json};
 
 use crate::common::{Node, binary, cli, folder, wait_for};
-use crate::{Process, ends, has, run};
+use crate::{Process, expect_exit, has, run};
 
 const PLAIN_KEYS: usize = 400;
 
@@ -120,38 +120,38 @@ fn a_backup_of_three_nodes_under_load_restores_into_one_into_five_and_into_anoth
         is_done.store(true, Ordering::Relaxed);
         created
     });
-    ends(0, &created);
+    expect_exit(0, &created);
     drop(source);
-    let listed = ends(0, &cli(&["backup", "verify", path, "-o", "csv"]));
+    let listed = expect_exit(0, &cli(&["backup", "verify", path, "-o", "csv"]));
     has(&listed, "carts,1,1,1,0,\n");
     has(&listed, "db1,2,0,0,1,\n");
 
     for count in [1, 5] {
         let target = cluster(count, &[]);
         let restore = ["backup", "restore", path];
-        ends(0, &run(&target[0], &restore));
+        expect_exit(0, &run(&target[0], &restore));
         assert_same(&contents(&target[0], &reads, true), &whole);
         call(&target[0], &json!({"cmd": "SET", "key": "twice", "value": "later", "context": ""}));
-        has(&ends(2, &run(&target[0], &restore)), "add --yes");
-        ends(0, &run(&target[count - 1], &[&restore[..], &["--yes"]].concat()));
+        has(&expect_exit(2, &run(&target[0], &restore)), "add --yes");
+        expect_exit(0, &run(&target[count - 1], &[&restore[..], &["--yes"]].concat()));
         assert_same(&contents(&target[0], &reads, true), &whole);
         assert_eq!(target[0].resp().say("HGET hash f").bytes(), b"v");
     }
 
     let target = Node::cluster(3, &["--mode", "primary-secondary"]);
-    let said = ends(0, &run(&target[1], &["backup", "restore", path, "--yes"]));
-    has(&said, "only the value that a read shows is kept for 1 key");
+    let printed = expect_exit(0, &run(&target[1], &["backup", "restore", path, "--yes"]));
+    has(&printed, "only the value that a read shows is kept for 1 key");
     assert_same(&contents(&target[1], &reads, true), &shown);
 }
 
 #[test]
-fn a_backup_that_is_damaged_or_does_not_fit_is_refused_before_anything_is_written() {
+fn a_corrupt_or_unfitting_backup_is_refused_before_anything_is_written() {
     let folder = folder();
     let file = folder.path().join("backup");
     let path = file.to_str().unwrap();
     let (source, target) = (cluster(1, &[]), cluster(1, &["--value-bytes-max", "1kB"]));
     fill(&source[0]);
-    ends(0, &run(&source[0], &["backup", "create", path]));
+    expect_exit(0, &run(&source[0], &["backup", "create", path]));
     let whole = fs::read(&file).unwrap();
     let mut altered = whole.clone();
     altered[whole.len() - 100] ^= 1;
@@ -162,12 +162,12 @@ fn a_backup_that_is_damaged_or_does_not_fit_is_refused_before_anything_is_writte
         (b"{\"key\":\"k\",\"value\":\"v\"}\n", "not a Peerage backup"),
     ] {
         fs::write(&file, bytes).unwrap();
-        has(&ends(1, &cli(&["backup", "verify", path])), cause);
-        has(&ends(1, &run(&target[0], &["backup", "restore", path, "--yes"])), cause);
+        has(&expect_exit(1, &cli(&["backup", "verify", path])), cause);
+        has(&expect_exit(1, &run(&target[0], &["backup", "restore", path, "--yes"])), cause);
     }
     fs::write(&file, &whole).unwrap();
-    let said = ends(1, &run(&target[0], &["backup", "restore", path, "--yes"]));
-    has(&said, "--value-bytes-max 300000 or more. Nothing was written.");
+    let printed = expect_exit(1, &run(&target[0], &["backup", "restore", path, "--yes"]));
+    has(&printed, "--value-bytes-max 300000 or more. Nothing was written.");
     assert_eq!(target[0].resp().say("DBSIZE").int(), 0);
     assert_eq!(
         call(&target[0], &json!({"cmd": "BUCKETS"}))["buckets"].as_array().unwrap().len(),
@@ -188,7 +188,7 @@ fn an_interrupted_backup_leaves_the_last_one_and_an_interrupted_restore_is_repea
             command.args(["backup", action, path, "--addr", &node.addr()]).stderr(Stdio::null()),
         )
     };
-    ends(0, &run(&source, &["backup", "create", path]));
+    expect_exit(0, &run(&source, &["backup", "create", path]));
     let last = fs::read(&file).unwrap();
     source.signal("-STOP");
     let backup = start(&source, "create");
@@ -196,14 +196,14 @@ fn an_interrupted_backup_leaves_the_last_one_and_an_interrupted_restore_is_repea
     drop(backup);
     source.signal("-CONT");
     assert!(fs::read(&file).unwrap() == last);
-    ends(0, &run(&source, &["backup", "create", path]));
+    expect_exit(0, &run(&source, &["backup", "create", path]));
     assert!(!part.exists());
 
     let restore = start(&target, "restore");
     let buckets = || call(&target, &json!({"cmd": "BUCKETS"}))["buckets"].as_array().unwrap().len();
     wait_for("the restore to begin", || (buckets() > 1).then_some(()));
     drop(restore);
-    ends(0, &run(&target, &["backup", "restore", path, "--yes"]));
+    expect_exit(0, &run(&target, &["backup", "restore", path, "--yes"]));
     assert_same(&contents(&target, &reads, true), &contents(&source, &reads, true));
 }
 
@@ -216,8 +216,8 @@ fn a_restore_lists_the_bucket_settings_that_it_undoes_and_asks_first() {
     call(node, &json!({"cmd": "BUCKET_CREATE", "bucket": "accounts"}));
     let buckets = || call(node, &json!({"cmd": "BUCKETS"}))["buckets"].clone();
     let saved = buckets();
-    ends(0, &run(node, &["backup", "create", path]));
-    assert!(!ends(0, &run(node, &["backup", "restore", path])).contains("warning"));
+    expect_exit(0, &run(node, &["backup", "create", path]));
+    assert!(!expect_exit(0, &run(node, &["backup", "restore", path])).contains("warning"));
     for change in [
         json!({"cmd": "BUCKET_SET", "bucket": "accounts", "linearizable": true, "w": 1}),
         json!({"cmd": "BUCKET_SET", "bucket": "default", "search": "text"}),
@@ -226,12 +226,12 @@ fn a_restore_lists_the_bucket_settings_that_it_undoes_and_asks_first() {
         call(node, &change);
     }
     let changed = buckets();
-    let said = ends(2, &run(node, &["backup", "restore", path]));
-    has(&said, "bucket accounts: linearizable changes from true to false");
-    has(&said, "bucket accounts: w changes from 1 to unset");
-    has(&said, "bucket default: search changes from text to off");
-    has(&said, "bucket default: the merge rule for \"cart/\" changes from union to none");
+    let printed = expect_exit(2, &run(node, &["backup", "restore", path]));
+    has(&printed, "bucket accounts: linearizable changes from true to false");
+    has(&printed, "bucket accounts: w changes from 1 to unset");
+    has(&printed, "bucket default: search changes from text to off");
+    has(&printed, "bucket default: the merge rule for \"cart/\" changes from union to none");
     assert_eq!(buckets(), changed);
-    ends(0, &run(node, &["backup", "restore", path, "--yes"]));
+    expect_exit(0, &run(node, &["backup", "restore", path, "--yes"]));
     assert_eq!(buckets(), saved);
 }

@@ -9,7 +9,7 @@ use std::time::Duration;
 use serde_json::{Value, json};
 
 use crate::common::{Node, Value as RespValue, folder, let_pass, wait_for};
-use crate::{Process, ends, has, run};
+use crate::{Process, expect_exit, has, run};
 
 #[test]
 #[cfg_attr(not(target_os = "linux"), ignore = "the clock is shifted with LD_PRELOAD")]
@@ -30,11 +30,14 @@ fn a_clock_that_is_two_hours_ahead_is_reported_expires_nothing_and_recovers() {
 
     set_shift(7_200);
     wait_for("suspicion", || (wrong.status()["clock"]["suspect"] == true).then_some(()));
-    has(&ends(0, &run(wrong, &["status", "-o", "table"])), "s ahead of the majority's");
-    wait_for("a warning", || right.said().contains("the clock of n3 is 7").then_some(()));
+    has(&expect_exit(0, &run(wrong, &["status", "-o", "table"])), "s ahead of the majority's");
+    wait_for("a warning", || right.printed().contains("the clock of n3 is 7").then_some(()));
     has(&right.status()["notes"].to_string(), "the clock of n3");
     let backup = folder.path().join("backup");
-    has(&ends(1, &run(wrong, &["backup", "create", backup.to_str().unwrap()])), "clock of n3");
+    has(
+        &expect_exit(1, &run(wrong, &["backup", "create", backup.to_str().unwrap()])),
+        "clock of n3",
+    );
     until_ok(wrong, json!({"cmd": "SET", "key": "single", "value": 1, "ttl": 3600}));
     until_ok(
         wrong,

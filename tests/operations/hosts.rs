@@ -10,7 +10,7 @@ use std::process::{Command, Stdio};
 use serde_json::{Value, json};
 
 use crate::common::{Json, Node, binary, wait_for};
-use crate::{Process, ends, has};
+use crate::{Process, expect_exit, has};
 
 /// The user `nobody`.
 const NOBODY: u32 = 65_534;
@@ -69,7 +69,7 @@ fn with_the_json_format_every_line_is_an_object() {
     let mut node = Node::cluster(1, &["--log-format", "json"]).remove(0);
     let refused = node.start_and_fail();
     assert!(node.stop().success());
-    let text = node.said() + &refused;
+    let text = node.printed() + &refused;
     let lines: Vec<Value> = text.lines().map(|line| serde_json::from_str(line).unwrap()).collect();
     let has_line = |level: &str, start: &str| {
         let is_it = |it: &Value| it["message"].as_str().unwrap().starts_with(start);
@@ -134,7 +134,7 @@ fn a_node_runs_on_another_users_volume_and_reports_a_file_that_it_may_not_read()
     let segment = node.data.join("log/00000001.seg");
     let set_mode = |mode| fs::set_permissions(&segment, Permissions::from_mode(mode)).unwrap();
     set_mode(0o000);
-    let text = ends(1, &command(&node).output().unwrap());
+    let text = expect_exit(1, &command(&node).output().unwrap());
     has(&text, "00000001.seg: Permission denied");
     assert!(!text.contains("corruption in the log"), "{text}");
     // Reading a sealed segment needs no permission to write it.
@@ -158,7 +158,7 @@ fn with_open_files(node: &Node, limit: u32) -> Command {
 fn with_few_open_files_a_node_serves_fewer_clients_or_does_not_start() {
     let mut node = Node::new("n1");
     node.options(&["--segment-bytes", "1MiB", "--durability", "os", "--shards", "1"]);
-    has(&ends(2, &with_open_files(&node, 64).output().unwrap()), "limit of 64 open files");
+    has(&expect_exit(2, &with_open_files(&node, 64).output().unwrap()), "limit of 64 open files");
     let _process = Process::start(&mut with_open_files(&node, 160));
     node.wait_ready();
     let mut writer = node.json();

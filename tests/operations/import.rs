@@ -10,7 +10,7 @@ use serde_json::{Value as JsonValue, json};
 
 use crate::common::{Node, Value, cli_with_input, folder};
 use crate::reference::Reference;
-use crate::{ends, has, run};
+use crate::{expect_exit, has, run};
 
 fn import(node: &Node, bytes: impl AsRef<[u8]>, flags: &[&str]) -> Output {
     let folder = folder();
@@ -26,10 +26,10 @@ fn get(node: &Node, bucket: &str, key: &str) -> JsonValue {
 #[test]
 fn files_of_every_kind_are_stored_with_their_ttls_in_their_buckets() {
     let node = Node::cluster(1, &[]).remove(0);
-    ends(0, &run(&node, &["bucket", "create", "carts"]));
+    expect_exit(0, &run(&node, &["bucket", "create", "carts"]));
     let wide = "\u{feff}{\"key\":\"wide\",\"value\":\"\u{e9}\"}\r\n".encode_utf16();
-    ends(0, &import(&node, wide.flat_map(u16::to_le_bytes).collect::<Vec<_>>(), &[]));
-    ends(
+    expect_exit(0, &import(&node, wide.flat_map(u16::to_le_bytes).collect::<Vec<_>>(), &[]));
+    expect_exit(
         0,
         &import(
             &node,
@@ -38,14 +38,17 @@ fn files_of_every_kind_are_stored_with_their_ttls_in_their_buckets() {
         ),
     );
     let flags = ["--key-column", "id", "--value-column", "name", "--encoding", "windows-1252"];
-    has(&ends(0, &import(&node, b"Staff\r\nName;ID\r\n\xe9;table\r\n", &flags)), "skipped 1 line");
+    has(
+        &expect_exit(0, &import(&node, b"Staff\r\nName;ID\r\n\xe9;table\r\n", &flags)),
+        "skipped 1 line",
+    );
     for key in ["wide", "1", "2", "table"] {
         assert_eq!(get(&node, "default", key)["value"], "\u{e9}", "{key}");
     }
     let lines = "\u{feff}{\"key\":\"a\",\"value\":1,\"ttl\":\"3600\",\"bucket\":\"carts\"}\n\
                  {\"key\":\"b\",\"value\":2,\"ttl\":-1}\n\
                  {\"key\":\"c\",\"value\":3,\"bucket\":\"none\"}";
-    has(&ends(1, &import(&node, lines, &["--bucket", "db1"])), "line 3: no such bucket");
+    has(&expect_exit(1, &import(&node, lines, &["--bucket", "db1"])), "line 3: no such bucket");
     let (a, b) = (get(&node, "carts", "a"), get(&node, "db1", "b"));
     assert!(a["value"] == "1" && a["expires_ms"].is_u64(), "{a}");
     assert!(b["value"] == "2" && b["expires_ms"].is_null(), "{b}");
@@ -60,7 +63,7 @@ fn nothing_is_stored_of_a_table_that_turns_out_to_be_ambiguous() {
     text.push_str("price,1,5\n");
     let piped = cli_with_input(&["import", "-", "--addr", &node.addr()], text.as_bytes());
     for output in [import(&node, &text, &[]), piped] {
-        has(&ends(1, &output), "line 5002: the row has 3 fields");
+        has(&expect_exit(1, &output), "line 5002: the row has 3 fields");
     }
     assert_eq!(node.resp().say("DBSIZE").int(), 0);
 }
@@ -71,9 +74,9 @@ fn export_warns_of_what_it_leaves_out_and_keeps_the_type_of_a_hash() {
     let mut redis = node.resp();
     redis.say("HSET h f v");
     let complete = run(&node, &["export"]);
-    assert!(!ends(0, &complete).contains("warning"));
+    assert!(!expect_exit(0, &complete).contains("warning"));
     redis.say("DEL h");
-    ends(0, &import(&node, &complete.stdout, &[]));
+    expect_exit(0, &import(&node, &complete.stdout, &[]));
     assert_eq!(redis.say("HGET h f"), Value::text("v"));
     for line in ["DEL h", "SET k old", "SELECT 2", "SET other v"] {
         redis.say(line);
@@ -83,7 +86,7 @@ fn export_warns_of_what_it_leaves_out_and_keeps_the_type_of_a_hash() {
     assert_eq!(partial.stdout, b"{\"key\":\"k\",\"value\":\"v\"}\n");
     let warning =
         "left out the TTLs of 1 key, the siblings of 1 key, the keys of other buckets (db2)";
-    has(&ends(0, &partial), warning);
+    has(&expect_exit(0, &partial), warning);
 }
 
 #[test]
@@ -105,10 +108,10 @@ fn the_strings_of_a_real_redis_are_copied_with_their_ttls() {
         source.say(line);
     }
     let copy = |url: String| run(&node, &["import", "--from", &url]);
-    has(&ends(1, &copy(format!("redis://127.0.0.1:{port}"))), "NOAUTH");
-    let said = ends(0, &copy(format!("redis://:p%40ss@127.0.0.1:{port}")));
-    has(&said, "left out 1 key of other types");
-    has(&said, "left out database 3 with 1 key");
+    has(&expect_exit(1, &copy(format!("redis://127.0.0.1:{port}"))), "NOAUTH");
+    let printed = expect_exit(0, &copy(format!("redis://:p%40ss@127.0.0.1:{port}")));
+    has(&printed, "left out 1 key of other types");
+    has(&printed, "left out database 3 with 1 key");
     let mut target = node.resp();
     assert_eq!(target.say("DBSIZE").int(), 702);
     for key in &keys {
@@ -117,7 +120,7 @@ fn the_strings_of_a_real_redis_are_copied_with_their_ttls() {
             [&mut target, &mut source].map(|it| it.call(&[b"PEXPIRETIME", key]).int());
         assert!(ours.abs_diff(theirs) < 20_000 && (ours < 0) == (theirs < 0), "{ours} {theirs}");
     }
-    ends(0, &copy(format!("redis://:p%40ss@127.0.0.1:{port}/3")));
+    expect_exit(0, &copy(format!("redis://:p%40ss@127.0.0.1:{port}/3")));
     assert_eq!(target.say("GET third"), Value::text("3"));
 }
 
@@ -140,9 +143,9 @@ fn a_kv_database_is_copied_by_keys_and_get() {
             writeln!(&stream, "{reply}").unwrap();
         }
     });
-    has(&ends(0, &run(&node, &["import", "--from", &url, "-o", "jsonl"])), "\"stored\":2,");
+    has(&expect_exit(0, &run(&node, &["import", "--from", &url, "-o", "jsonl"])), "\"stored\":2,");
     server.join().unwrap();
     assert_eq!(get(&node, "default", "caf\u{e9}")["value"], "text");
     assert_eq!(get(&node, "default", "7")["value"], "{\"n\":[1.50,null]}");
-    has(&ends(1, &run(&node, &["import", "--from", &url])), "Nothing was stored");
+    has(&expect_exit(1, &run(&node, &["import", "--from", &url])), "Nothing was stored");
 }

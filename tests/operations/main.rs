@@ -16,7 +16,7 @@ mod settings;
 
 use std::process::{Child, Command, Output};
 
-use common::{Node, cli, said};
+use common::{Node, cli, printed};
 
 /// A process that a test starts in its own way. It is killed when this is dropped.
 struct Process(Child);
@@ -42,9 +42,9 @@ fn run(node: &Node, args: &[&str]) -> Output {
 
 /// What a command printed, if it ended with `code`.
 #[track_caller]
-fn ends(code: i32, output: &Output) -> String {
-    assert_eq!(output.status.code(), Some(code), "{}", said(output));
-    said(output)
+fn expect_exit(code: i32, output: &Output) -> String {
+    assert_eq!(output.status.code(), Some(code), "{}", printed(output));
+    printed(output)
 }
 
 /// Asserts that `text` contains `part`.

@@ -7,7 +7,7 @@ use serde_json::json;
 
 use crate::common::resp::encode;
 use crate::common::{Node, Value, wait_for};
-use crate::{ends, has, run};
+use crate::{expect_exit, has, run};
 
 const SMALL: [&str; 4] = ["--memory-bytes", "64MiB", "--shards", "48"];
 const COMMON: [&str; 4] = ["--durability", "os", "--partitions", "16"];
@@ -94,16 +94,16 @@ fn a_node_that_is_out_of_memory_says_so_through_every_member_and_lets_keys_expir
                 if member["name"] == "n1" { json!(["out_of_memory"]) } else { json!([]) };
             assert_eq!(member["conditions"], expected);
         }
-        has(&ends(0, &run(node, &["status", "-o", "table"])), "raise memory_bytes");
+        has(&expect_exit(0, &run(node, &["status", "-o", "table"])), "raise memory_bytes");
         // Both replicas must take part in these.
         apply(node, 0..PIPELINE, "EXPIRE", &["3600"]);
         apply(node, 0..PIPELINE, "GET", &[]);
     }
-    wait_for("the log", || full.said().contains("is used up on this node").then_some(()));
-    has(&full.said(), "of the memory for keys is in use");
+    wait_for("the log", || full.printed().contains("is used up on this node").then_some(()));
+    has(&full.printed(), "of the memory for keys is in use");
     apply(other, 0..keys / 20, "DEL", &[]);
     wait_for("the recovery", || (other.status()["health"] == "healthy").then_some(()));
-    wait_for("the log", || full.said().contains("has room again").then_some(()));
+    wait_for("the log", || full.printed().contains("has room again").then_some(()));
     let budget = full.resp().say("CONFIG GET maxmemory");
     assert_eq!(budget.array()[1], Value::text("67108864"));
 }

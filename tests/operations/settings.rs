@@ -6,7 +6,7 @@ use std::process::Command;
 use serde_json::json;
 
 use crate::common::{Node, binary, cli, folder, wait_for};
-use crate::{ends, has, run};
+use crate::{expect_exit, has, run};
 
 #[test]
 fn config_shows_units_and_the_home_directory_resolved_as_a_file_that_reads_back() {
@@ -19,7 +19,7 @@ fn config_shows_units_and_the_home_directory_resolved_as_a_file_that_reads_back(
     };
     let text = "\u{feff}data_dir = \"~/data\"\r\nmemory_bytes = \"1GiB\"\r\nunread_ms = \"1min\"";
     fs::write(&file, text).unwrap();
-    let shown = ends(0, &config("show", &["--segment-bytes", "2MiB"]));
+    let shown = expect_exit(0, &config("show", &["--segment-bytes", "2MiB"]));
     has(&shown, &format!("data_dir = \"{}/data\"\n", home.display()));
     for line in [
         "memory_bytes = 1073741824",
@@ -35,13 +35,19 @@ fn config_shows_units_and_the_home_directory_resolved_as_a_file_that_reads_back(
         assert!(shown.lines().any(|line| line.split(' ').take(2).any(|it| it == name)), "{name}");
     }
     fs::write(&file, &shown).unwrap();
-    assert_eq!(ends(0, &config("check", &[])), format!("# the settings are valid\n{shown}"));
+    assert_eq!(expect_exit(0, &config("check", &[])), format!("# the settings are valid\n{shown}"));
     assert!(!home.join("data").exists());
-    has(&ends(2, &config("check", &["--memory-bytes", "1MB"])), "memory-bytes must be at least");
-    has(&ends(2, &config("check", &["--host", "10.0.0.1"])), "cluster secret");
-    has(&ends(2, &config("check", &["--tokens-file=~/none"])), "cannot read");
+    has(
+        &expect_exit(2, &config("check", &["--memory-bytes", "1MB"])),
+        "memory-bytes must be at least",
+    );
+    has(&expect_exit(2, &config("check", &["--host", "10.0.0.1"])), "cluster secret");
+    has(&expect_exit(2, &config("check", &["--tokens-file=~/none"])), "cannot read");
     fs::write(&file, "memory_bytes = \"lots\"").unwrap();
-    has(&ends(2, &config("show", &[])), "memory_bytes = \"lots\": expected a number of bytes");
+    has(
+        &expect_exit(2, &config("show", &[])),
+        "memory_bytes = \"lots\": expected a number of bytes",
+    );
 }
 
 #[test]
@@ -51,14 +57,14 @@ fn files_from_windows_are_read_and_sighup_adds_and_revokes_tokens() {
     let (tokens, secret, token_file) = (path("tokens"), path("secret"), path("token"));
     let create = |name: &str| {
         let output = cli(&["token", "create", name, "--tokens-file", &tokens]);
-        ends(0, &output);
+        expect_exit(0, &output);
         String::from_utf8(output.stdout).unwrap().trim().to_owned()
     };
     let save_on_windows =
         |path: &str, text: &str| fs::write(path, format!("\u{feff}{}", text.trim()));
     let first = create("first");
     save_on_windows(&tokens, &fs::read_to_string(&tokens).unwrap()).unwrap();
-    save_on_windows(&secret, &ends(0, &cli(&["secret"]))).unwrap();
+    save_on_windows(&secret, &expect_exit(0, &cli(&["secret"]))).unwrap();
     save_on_windows(&token_file, &first).unwrap();
     let mut node = Node::new("n1");
     node.options(&["--tokens-file", &tokens, "--cluster-secret-file", &secret]);
@@ -67,7 +73,7 @@ fn files_from_windows_are_read_and_sighup_adds_and_revokes_tokens() {
     wait_for("the node", || set().status.success().then_some(()));
     let reload = |logged: &str| {
         node.signal("-HUP");
-        wait_for(logged, || node.said().contains(logged).then_some(()));
+        wait_for(logged, || node.printed().contains(logged).then_some(()));
     };
     let log_in = |token: &str| {
         let mut client = node.json();
@@ -88,18 +94,18 @@ fn files_from_windows_are_read_and_sighup_adds_and_revokes_tokens() {
     reload("tokens reloaded: 1");
     assert!(old.try_call(&get).is_none_or(|reply| reply["ok"] == false));
     assert_eq!(new.call(&get)["value"], "v");
-    has(&ends(1, &set()), "the token is not valid");
+    has(&expect_exit(1, &set()), "the token is not valid");
 }
 
 #[test]
 fn csv_is_exact_and_warns_of_a_formula_which_excel_gets_as_text() {
     let node = Node::cluster(1, &[]).remove(0);
     let scan = |format| run(&node, &["scan", "--values", "-o", format]);
-    ends(0, &run(&node, &["set", "k", "-5"]));
-    assert_eq!(ends(0, &scan("csv")), "key,value,encoding\nk,-5,\n");
-    ends(0, &run(&node, &["set", "k", "=1+1"]));
+    expect_exit(0, &run(&node, &["set", "k", "-5"]));
+    assert_eq!(expect_exit(0, &scan("csv")), "key,value,encoding\nk,-5,\n");
+    expect_exit(0, &run(&node, &["set", "k", "=1+1"]));
     let csv = scan("csv");
     assert_eq!(csv.stdout, b"key,value,encoding\nk,=1+1,\n");
-    has(&ends(0, &csv), "-o excel");
-    assert_eq!(ends(0, &scan("excel")), "\u{feff}key,value,encoding\r\nk,'=1+1,\r\n");
+    has(&expect_exit(0, &csv), "-o excel");
+    assert_eq!(expect_exit(0, &scan("excel")), "\u{feff}key,value,encoding\r\nk,'=1+1,\r\n");
 }

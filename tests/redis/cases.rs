@@ -3,7 +3,7 @@
 use serde_json::json;
 
 use crate::common::resp::encode;
-use crate::common::{Node, Resp, Value, cli, said, wait_for};
+use crate::common::{Node, Resp, Value, cli, printed, wait_for};
 use crate::{cluster, command, pipeline};
 
 /// Sends commands that are separated by `|` in one write, and returns their replies as text.
@@ -128,7 +128,7 @@ fn the_newest_losing_value_is_kept_whatever_its_size_and_drops_are_reported() {
     assert_eq!((siblings(), &nodes[0].status()["conflicts_dropped"]), (json!(2), &json!(0)));
     write(2, b'c');
     assert_eq!((siblings(), &nodes[0].status()["conflicts_dropped"]), (json!(2), &json!(1)));
-    let shown = |name: &str| said(&cli(&[name, "--addr", &nodes[0].addr(), "-o", "table"]));
+    let shown = |name: &str| printed(&cli(&[name, "--addr", &nodes[0].addr(), "-o", "table"]));
     assert!(shown("status").contains("dropped by this node since startup: 1"));
     assert!(shown("conflicts").contains("has dropped 1 losing value"));
 }

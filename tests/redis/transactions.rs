@@ -6,7 +6,7 @@ use peerage::limits::{BATCH_KEYS_MAX, COMMAND_KEYS_MAX};
 use serde_json::json;
 
 use crate::cases::{replies, text};
-use crate::common::{Node, Resp, Value, cli, said, wait_for};
+use crate::common::{Node, Resp, Value, cli, printed, wait_for};
 use crate::{cluster, command, pipeline};
 
 /// The reply to the EXEC of these commands.
@@ -139,7 +139,7 @@ fn the_other_interfaces_understand_hashes_and_sets() {
     nodes[0].start();
     nodes[0].wait_ready();
     let (mut client, mut json, addr) = (nodes[0].resp(), nodes[0].json(), nodes[0].addr());
-    let run = |args: &[&str]| said(&cli(&[args, &["--addr", &addr]].concat()));
+    let run = |args: &[&str]| printed(&cli(&[args, &["--addr", &addr]].concat()));
     let read = json.call(&json!({"cmd": "GET", "key": "h"}));
     assert_eq!(read, json!({"ok": true, "value": r#"{"title":"fox"}"#, "type": "hash"}));
     assert_eq!(json.call(&json!({"cmd": "INCR", "key": "h"}))["code"], "wrong_type");

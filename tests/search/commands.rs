@@ -7,7 +7,7 @@ use peerage::client::Client;
 use serde_json::{Value, json};
 
 use crate::common::json::mismatch;
-use crate::common::{Node, cli, cli_with_input, said, wait_for};
+use crate::common::{Node, cli, cli_with_input, printed, wait_for};
 use crate::{INDEXING, ask, enable, keys, load, lone_node, ok, run, wait_indexed};
 
 const TOKYO: &str = "\u{6771}\u{4eac}";
@@ -177,7 +177,7 @@ fn redis_clients_and_the_command_line_search() {
     assert!(run(&node, &["index", "rebuild"]).contains(r#""partitions_current":32,"values":4"#));
     assert_eq!(run(&node, &["search", "dog"]).lines().count(), 2);
     let refused = cli(&["search", "dog", "--mode", "semantic", "--addr", &node.addr()]);
-    assert!(said(&refused).contains("--search semantic"), "{}", said(&refused));
+    assert!(printed(&refused).contains("--search semantic"), "{}", printed(&refused));
 }
 
 #[test]
@@ -209,7 +209,7 @@ assert list(client.terms('do')) == [('dog', 1), ('dogs', 1)]
 ";
     let folder = concat!(env!("CARGO_MANIFEST_DIR"), "/clients/python");
     match Command::new("python3").args(["-c", script, &node.addr()]).current_dir(folder).output() {
-        Ok(output) => assert!(output.status.success(), "{}", said(&output)),
+        Ok(output) => assert!(output.status.success(), "{}", printed(&output)),
         Err(error) => eprintln!("the Python client is not tested: python3: {error}"),
     }
 }
@@ -220,5 +220,5 @@ fn dev_turns_text_search_on() {
         &["dev", "--nodes", "1", "--port", "0"],
         b"set k running dogs\nsearch run\n",
     );
-    assert!(said(&output).contains("[running] dogs"), "{}", said(&output));
+    assert!(printed(&output).contains("[running] dogs"), "{}", printed(&output));
 }

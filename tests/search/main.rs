@@ -13,7 +13,7 @@ mod recovery;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use common::{Json, Node, cli, generator, said, wait_at_most};
+use common::{Json, Node, cli, generator, printed, wait_at_most};
 use rand::RngExt as _;
 use serde_json::{Value, json};
 
@@ -30,7 +30,7 @@ fn lone_node(options: &[&str]) -> Node {
 /// Runs a command of the command line against a node, and returns what it printed.
 fn run(node: &Node, args: &[&str]) -> String {
     let output = cli(&[args, &["--addr", &node.addr()]].concat());
-    assert!(output.status.success(), "{args:?}: {}", said(&output));
+    assert!(output.status.success(), "{args:?}: {}", printed(&output));
     String::from_utf8(output.stdout).unwrap()
 }
 

@@ -7,7 +7,7 @@ use std::process::Command;
 
 use serde_json::{Value, json};
 
-use crate::common::{Node, binary, folder, said};
+use crate::common::{Node, binary, folder, printed};
 use crate::{INDEXING, ask, enable, eventually, keys, load, lone_node, ok, run, wait_indexed};
 
 /// No query shares a word with the value that it is to find.
@@ -159,9 +159,9 @@ fn a_download_with_a_wrong_checksum_is_not_installed() {
         .env("HF_ENDPOINT", endpoint);
     let output = fetch.output().unwrap();
     assert!(
-        !output.status.success() && said(&output).contains("its SHA-256 is"),
+        !output.status.success() && printed(&output).contains("its SHA-256 is"),
         "{}",
-        said(&output)
+        printed(&output)
     );
     assert_eq!(std::fs::read_dir(place.path()).unwrap().count(), 0);
     assert!(server.join().unwrap()[1].contains("all-MiniLM-L6-v2/resolve/main/config.json"));

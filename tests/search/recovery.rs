@@ -65,7 +65,7 @@ fn a_kill_during_indexing_loses_nothing() {
 }
 
 #[test]
-fn a_damaged_or_deleted_index_is_rebuilt_at_the_start() {
+fn a_corrupt_or_deleted_index_is_rebuilt_at_startup() {
     let mut node = lone_node(&[]);
     enable(&node, "text");
     load(&node, corpus(1_000));
@@ -97,7 +97,7 @@ fn a_damaged_or_deleted_index_is_rebuilt_at_the_start() {
         check_against_a_scan(&node, what);
         assert!(node.stop().success());
     }
-    assert_eq!(node.said().matches("index is damaged").count(), 3, "{}", node.said());
+    assert_eq!(node.printed().matches("index is damaged").count(), 3, "{}", node.printed());
 }
 
 #[test]
@@ -120,7 +120,7 @@ fn an_index_from_before_some_writes_catches_up() {
 }
 
 #[test]
-fn damage_while_the_node_runs_never_stops_the_store() {
+fn index_corruption_at_runtime_never_stops_the_store() {
     let node = lone_node(&[]);
     enable(&node, "text");
     load(&node, corpus(1_000));

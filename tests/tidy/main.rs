@@ -218,7 +218,7 @@ fn every_setting_and_every_module_is_documented() {
 }
 
 #[test]
-fn every_mark_of_the_table_stands_at_one_line() {
+fn every_coverage_point_is_used_exactly_once() {
     let marks = read("src/marks.rs");
     let table = marks.split("NAMES: &[&str] = &[").nth(1).and_then(|rest| rest.split("];").next());
     let names = table.expect("marks.rs has a table of names").lines();
@@ -253,7 +253,7 @@ fn every_fault_code_is_documented() {
 }
 
 #[test]
-fn every_planted_bug_stands_in_the_core_and_none_in_the_default_build() {
+fn every_planted_bug_is_in_the_core_and_none_in_the_default_build() {
     let text = read("src/planted.rs");
     let never = "#[cfg(not(feature = \"planted-bugs\"))]\n#[inline]\n\
                  pub(crate) const fn planted(_bug: impl Into<AnyBug> + Copy) -> bool {\n    \

@@ -113,7 +113,8 @@ impl BucketCommand {
 
 impl Change {
     fn run(&self, command: &str) -> Result<(), Failure> {
-        let mut client = self.client.outside_buckets().patient_client(limits::CHANGE_TIMEOUT_MS)?;
+        let mut client =
+            self.client.outside_buckets().client_with_timeout(limits::CHANGE_TIMEOUT_MS)?;
         let answer =
             client.call(&self.policy.apply(Call::write(command)).text("bucket", &self.name))?;
         if let Some(format) = self.client.output {

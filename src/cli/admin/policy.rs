@@ -84,7 +84,7 @@ fn set(prefix: &str, rule: Rule, flags: &ClientFlags) -> Result<(), Failure> {
     let bucket = flags.bucket.as_deref().unwrap_or(DEFAULT_BUCKET);
     let call = Call::write("BUCKET_SET").text("bucket", bucket);
     let call = call.text("prefix", prefix).text("merge", rule);
-    flags.outside_buckets().patient_client(limits::CHANGE_TIMEOUT_MS)?.call(&call).map(drop)
+    flags.outside_buckets().client_with_timeout(limits::CHANGE_TIMEOUT_MS)?.call(&call).map(drop)
 }
 
 fn list(flags: &ClientFlags) -> Result<(), Failure> {

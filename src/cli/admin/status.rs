@@ -355,13 +355,13 @@ fn show_explained(
     }
     printer.end().map_err(Failure::output)?;
     if format == Format::Table {
-        tell_fates(answer, out)?;
+        print_version_outcomes(answer, out)?;
     }
     Ok(())
 }
 
 /// Prints one sentence per version: whether it wins, was superseded or is a sibling, and why.
-fn tell_fates(answer: &Answer, out: &mut impl Write) -> Result<(), Failure> {
+fn print_version_outcomes(answer: &Answer, out: &mut impl Write) -> Result<(), Failure> {
     let versions = objects(answer.list("versions"))?;
     if !versions.is_empty() {
         writeln!(out).map_err(Failure::output)?;
@@ -510,7 +510,7 @@ mod tests {
     }
 
     #[test]
-    fn an_unborn_node_says_what_it_waits_for() {
+    fn an_unjoined_node_says_what_it_waits_for() {
         let mut out = Vec::new();
         let json =
             r#"{"ok":true,"node":"n1","phase":"unborn","detail":"it waits for 127.0.0.1:9"}"#;

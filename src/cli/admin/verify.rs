@@ -86,7 +86,7 @@ impl Different {
 
 impl Verify {
     pub(crate) fn run(&self) -> Result<(), Failure> {
-        let mut client = self.client.patient_client(TIMEOUT_MS)?;
+        let mut client = self.client.client_with_timeout(TIMEOUT_MS)?;
         let length = client.call(&Call::read("STATUS"))?.number("partitions");
         let progress = Progress::of("verify", "partitions", length);
         let (mut findings, mut cursor) = (Findings::default(), 0);
@@ -301,7 +301,7 @@ mod tests {
     }
 
     #[test]
-    fn a_summary_comes_first_and_then_who_lacks_what() {
+    fn the_summary_precedes_the_differences_per_replica() {
         let mut out = Vec::new();
         findings().show(Format::Table, "events", &mut out).unwrap();
         assert_eq!(

@@ -50,7 +50,7 @@ impl Create {
             let text = "a backup on stdout needs a pipe or a file there, and no --output";
             return Err(Failure::Usage(String::from(text)));
         }
-        let mut client = self.client.outside_buckets().patient_client(TIMEOUT_MS)?;
+        let mut client = self.client.outside_buckets().client_with_timeout(TIMEOUT_MS)?;
         let contents = if is_stdout {
             self.write(&mut client, io::stdout().lock())?
         } else {

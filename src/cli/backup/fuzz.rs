@@ -20,7 +20,7 @@ const FRAMES: [(Kind, &[u8]); 4] = [
 ];
 
 #[test]
-fn a_backup_with_damaged_frames_is_read_or_refused() {
+fn a_backup_with_corrupt_frames_is_read_or_refused() {
     let (mut random, rounds) = fuzz::start(2_000, 300_000);
     let mut intact = 0;
     for _ in 0..rounds {

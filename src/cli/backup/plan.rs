@@ -87,7 +87,7 @@ impl Plan {
     ) -> Result<Self, Failure> {
         let mut value_bytes_max = u64::MAX;
         for place in 0..nodes {
-            let mut node = client.apart(place)?;
+            let mut node = client.fork(place)?;
             status(&mut node)?;
             let limit = node.call(&Call::read("INFO"))?.number("value_bytes_max");
             value_bytes_max = value_bytes_max.min(limit.unwrap_or(u64::MAX));

@@ -62,7 +62,7 @@ impl Restore {
             let text = "a restore writes every bucket; leave out --bucket and PEERAGE_BUCKET";
             return Err(Failure::Usage(String::from(text)));
         }
-        let mut client = self.client.patient_client(TIMEOUT_MS)?;
+        let mut client = self.client.client_with_timeout(TIMEOUT_MS)?;
         let (file, length) = open(&self.path)?;
         let untouched = |why: String| {
             Failure::Failed(format!("{}. Nothing was written.", why.trim_end_matches('.')))
@@ -119,7 +119,7 @@ impl Restore {
         thread::scope(|scope| {
             let (mut queues, mut lanes) = (Vec::new(), Vec::new());
             for place in 0..usize::from(self.connections) {
-                let ((queue, blocks), client) = (sync_channel(1), client.apart(place)?);
+                let ((queue, blocks), client) = (sync_channel(1), client.fork(place)?);
                 queues.push(queue);
                 lanes.push(scope.spawn(move || work.run(client, &blocks)));
             }

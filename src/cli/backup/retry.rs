@@ -12,7 +12,7 @@ const ATTEMPTS_MAX: u32 = 36;
 const PAUSE_MS: u64 = 50;
 const PAUSE_MS_MAX: u64 = 2_000;
 /// The codes of errors that may pass. A new bucket takes a moment to reach every node.
-const PASSING: [&str; 8] = [
+const TRANSIENT_CODES: [&str; 8] = [
     "overloaded",
     "unavailable",
     "no_cluster",
@@ -35,7 +35,9 @@ pub(super) fn until_done<T>(
             Err(error) => error,
         };
         failures += 1;
-        if failures == ATTEMPTS_MAX || error.code().is_some_and(|code| !PASSING.contains(&code)) {
+        if failures == ATTEMPTS_MAX
+            || error.code().is_some_and(|code| !TRANSIENT_CODES.contains(&code))
+        {
             return Err(Failure::Failed(error.to_string()));
         }
         let pause_ms = (PAUSE_MS << (failures - 1).min(10)).max(error.retry_after_ms());

@@ -14,7 +14,7 @@ use clap::Args;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep_until};
 
-use super::key_model::{Fate, Verdict};
+use super::key_model::{KeyModel, Verdict};
 use super::machine;
 use super::nodes::{NodeFlags, Nodes};
 use crate::cli::failure::Failure;
@@ -29,7 +29,7 @@ const BULK_KEYS: usize = 5;
 /// One writer in this many writes batches.
 const BULK_WRITERS: usize = 4;
 /// One round in this many kills all nodes.
-const ROUND_OF_ALL: u32 = 3;
+const KILL_ALL_EVERY: u32 = 3;
 /// Pipeline depth of the verification reads.
 const READS_AT_ONCE: usize = 100;
 /// Timeout for all verification reads of a round.
@@ -37,7 +37,7 @@ const READ_WITHIN: Duration = Duration::from_mins(1);
 /// Back-off after a refused write, since all nodes may be down.
 const REFUSED_PAUSE: Duration = Duration::from_millis(20);
 /// Maximum number of violations to print.
-const COMPLAINTS_SHOWN: usize = 10;
+const ERRORS_SHOWN: usize = 10;
 
 /// Arguments of `bench durability`.
 #[derive(Args, Debug)]
@@ -80,7 +80,7 @@ pub(crate) struct Durability {
 #[derive(Debug, Default)]
 struct Ledger {
     /// Indexed by writer, then by key or batch.
-    fates: Vec<Vec<Fate>>,
+    models: Vec<Vec<KeyModel>>,
     acked_writes: u64,
     acked_bulks: u64,
     refused: u64,
@@ -120,7 +120,9 @@ impl Durability {
         eprintln!("{}\n{}", machine::line(&machine), machine::line(&set_up));
         let progress = Progress::of("bench", "writes", Some(u64::from(self.rounds)));
         let mut ledger = Ledger::default();
-        ledger.fates.resize(usize::from(self.clients), vec![Fate::default(); NAMES_PER_WRITER]);
+        ledger
+            .models
+            .resize(usize::from(self.clients), vec![KeyModel::default(); NAMES_PER_WRITER]);
         let ledger = Arc::new(Mutex::new(ledger));
         let (mut findings, mut kills) = (Findings::default(), 0);
         for round in 0..self.rounds {
@@ -131,7 +133,7 @@ impl Durability {
             check(&ledger, &nodes.addrs(), &mut findings).await?;
             progress.advance(lock(&ledger).acked_writes - before, 1);
             if let Some(complaint) = findings.complaints.last() {
-                progress.stand(format!("WRONG: {complaint}"));
+                progress.set_status(format!("WRONG: {complaint}"));
             }
         }
         eprintln!("bench: {}", progress.finish());
@@ -192,7 +194,7 @@ impl Durability {
 
 /// The nodes that a round kills.
 fn victims(round: u32, nodes: usize) -> Vec<usize> {
-    if round % ROUND_OF_ALL == ROUND_OF_ALL - 1 {
+    if round % KILL_ALL_EVERY == KILL_ALL_EVERY - 1 {
         return (0..nodes).collect();
     }
     vec![round as usize % nodes]
@@ -214,7 +216,7 @@ async fn write_until(
         }
         // Yield, or a writer whose keys are all paused would spin and starve the others.
         tokio::task::yield_now().await;
-        let Some(number) = lock(&ledger).fates[writer][name].begin() else { continue };
+        let Some(number) = lock(&ledger).models[writer][name].begin() else { continue };
         let outcome = client.call(&write(writer, name, number)).await;
         lock(&ledger).note(writer, name, &outcome);
         if let Err(Error::Refused(_)) = outcome {
@@ -227,7 +229,7 @@ fn is_bulk(writer: usize) -> bool {
     writer.is_multiple_of(BULK_WRITERS)
 }
 
-/// The keys that one `Fate` tracks. A batch's keys share a hash tag, and so a partition.
+/// The keys that one `KeyModel` tracks. A batch's keys share a hash tag, and so a partition.
 fn keys(writer: usize, name: usize) -> Vec<String> {
     if is_bulk(writer) {
         (0..BULK_KEYS).map(|part| format!("{{bulk:{writer}:{name}}}{part}")).collect()
@@ -248,7 +250,7 @@ fn write(writer: usize, name: usize, number: u64) -> Call {
 
 impl Ledger {
     fn note(&mut self, writer: usize, name: usize, outcome: &Result<Answer, Error>) {
-        let fate = &mut self.fates[writer][name];
+        let fate = &mut self.models[writer][name];
         match outcome {
             Ok(_) => {
                 fate.on_acked();
@@ -276,7 +278,7 @@ async fn check(
 ) -> Result<(), Failure> {
     let mut client = Client::new(addrs);
     let deadline = Instant::now() + READ_WITHIN;
-    let writers = lock(ledger).fates.len();
+    let writers = lock(ledger).models.len();
     for writer in 0..writers {
         let names: Vec<Vec<String>> =
             (0..NAMES_PER_WRITER).map(|name| keys(writer, name)).collect();
@@ -288,7 +290,7 @@ async fn check(
         findings.read += numbers.len() as u64;
         let mut ledger = lock(ledger);
         let found = numbers.chunks(names[0].len());
-        for ((fate, keys), found) in ledger.fates[writer].iter_mut().zip(&names).zip(found) {
+        for ((fate, keys), found) in ledger.models[writer].iter_mut().zip(&names).zip(found) {
             let before = fate.clone();
             findings.note(fate.judge(found), || format!("{}: {found:?}, {before:?}", keys[0]));
         }
@@ -339,7 +341,7 @@ impl Findings {
             Verdict::Half => (&mut self.half, "partial batch"),
         };
         *count += 1;
-        if self.complaints.len() < COMPLAINTS_SHOWN {
+        if self.complaints.len() < ERRORS_SHOWN {
             self.complaints.push(format!("{what}: {}", complaint()));
         }
     }

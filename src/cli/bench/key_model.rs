@@ -9,7 +9,7 @@ use std::collections::BTreeSet;
 
 /// Model of one key, or of the keys of one batch, which are written together.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Fate {
+pub(crate) struct KeyModel {
     /// The last number that was acknowledged or read; 0: none.
     acked: u64,
     /// The last number that was sent.
@@ -17,7 +17,7 @@ pub(crate) struct Fate {
     /// Numbers refused since then, which must never be read.
     refused: BTreeSet<u64>,
     /// Whether writes are paused because one has an unknown outcome.
-    rests: bool,
+    is_paused: bool,
 }
 
 /// Result of checking a read against the model.
@@ -33,10 +33,10 @@ pub(crate) enum Verdict {
     Half,
 }
 
-impl Fate {
+impl KeyModel {
     /// The number to write next; `None` while writes are paused.
     pub(crate) fn begin(&mut self) -> Option<u64> {
-        if self.rests {
+        if self.is_paused {
             return None;
         }
         self.tried += 1;
@@ -56,7 +56,7 @@ impl Fate {
 
     /// Records that the outcome of the last write is unknown.
     pub(crate) fn on_unknown(&mut self) {
-        self.rests = true;
+        self.is_paused = true;
     }
 
     /// Checks the number read from each key (0 if absent). That number becomes the new lower bound:
@@ -74,7 +74,7 @@ impl Fate {
         };
         self.acked = first.max(self.acked);
         self.refused.clear();
-        self.rests = false;
+        self.is_paused = false;
         verdict
     }
 }
@@ -84,8 +84,8 @@ mod tests {
     use super::*;
 
     /// The model after writes with these outcomes: `a` acknowledged, `r` refused, `u` unknown.
-    fn after(outcomes: &str) -> Fate {
-        let mut fate = Fate::default();
+    fn after(outcomes: &str) -> KeyModel {
+        let mut fate = KeyModel::default();
         for outcome in outcomes.chars() {
             fate.begin().unwrap();
             match outcome {
@@ -103,7 +103,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_acknowledged_must_be_there() {
+    fn an_acknowledged_write_must_be_present() {
         check("aa", &[2], Verdict::Kept);
         check("aa", &[1], Verdict::Lost);
         check("aa", &[0], Verdict::Lost);
@@ -120,13 +120,13 @@ mod tests {
     }
 
     #[test]
-    fn a_batch_is_there_whole_or_not_at_all_whatever_became_of_it() {
+    fn a_batch_is_atomic_whatever_its_outcome() {
         check("au", &[2, 2], Verdict::Kept);
         check("au", &[1, 2], Verdict::Half);
     }
 
     #[test]
-    fn a_key_rests_until_it_was_read_and_then_keeps_what_was_seen() {
+    fn writes_to_a_key_pause_until_a_read_fixes_its_value() {
         let mut fate = after("u");
         assert_eq!(fate.begin(), None);
         assert_eq!(fate.judge(&[1]), Verdict::Kept);

@@ -21,7 +21,7 @@ const FILL_PIPELINE: usize = 64;
 /// Timeout for preloading.
 const FILL_WITHIN: Duration = Duration::from_mins(10);
 /// Size of the key space when no keys are preloaded.
-const KEYS_OF_NOTHING: u64 = 1_000_000;
+const UNFILLED_KEYS: u64 = 1_000_000;
 /// Seed for key selection, the same in every run.
 const SEED: u64 = 1;
 
@@ -182,7 +182,7 @@ impl Throughput {
         if keys == 0 {
             return Ok(());
         }
-        progress.stand(format!("loading {}", counted(keys, "key")));
+        progress.set_status(format!("loading {}", counted(keys, "key")));
         let plan = Plan {
             addrs: addrs.to_vec(),
             clients: usize::from(self.clients),
@@ -202,7 +202,7 @@ impl Throughput {
     }
 
     fn plan(&self, addrs: &[String], keys: u64, operation: Operation) -> Plan {
-        let keys = if keys == 0 { KEYS_OF_NOTHING } else { keys };
+        let keys = if keys == 0 { UNFILLED_KEYS } else { keys };
         let bulk_keys = usize::from(self.bulk_keys);
         let (mix, keys) = match operation {
             Operation::Get => (Mix::Get, keys),
@@ -262,7 +262,7 @@ async fn measure(
     pids: &[u32],
     progress: &Progress,
 ) -> Result<Measured, Failure> {
-    progress.stand(format!("{:?} {}, {} keys", plan.mix, word(&protocol), plan.keys));
+    progress.set_status(format!("{:?} {}, {} keys", plan.mix, word(&protocol), plan.keys));
     let own = std::process::id();
     let before = (cpu_of(pids), load::cpu_time(own));
     let time_ms = u64::try_from(plan.time.as_millis()).unwrap_or(u64::MAX);
@@ -346,7 +346,7 @@ fn word(value: &impl ValueEnum) -> String {
 
 fn warn(tally: &Tally, progress: &Progress) {
     if let Some(why) = tally.first_failure.as_ref().filter(|_| tally.failed > 0) {
-        progress.beside(|| eprintln!("bench: {} of the requests failed: {why}", tally.failed));
+        progress.suspend(|| eprintln!("bench: {} of the requests failed: {why}", tally.failed));
     }
 }
 
@@ -384,7 +384,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_cost_of_one_is_rounded_down_to_hundredths() {
+    fn the_cost_per_operation_is_rounded_down_to_hundredths() {
         assert_eq!(cpu_of_one(Duration::from_micros(25), 3).as_deref(), Some("8.33"));
         assert_eq!(cpu_of_one(Duration::from_nanos(1_059), 1).as_deref(), Some("1.05"));
         assert_eq!(cpu_of_one(Duration::from_secs(1), 0), None);

@@ -79,7 +79,7 @@ mod tests {
     }
 
     #[test]
-    fn a_life_is_a_number_of_seconds() {
+    fn a_ttl_is_a_number_of_seconds() {
         assert_eq!(seconds("1.5"), Ok(String::from("1.5")));
         assert!(seconds("1.5s").unwrap_err().contains("seconds"));
         assert!(seconds("0").is_err());

@@ -141,7 +141,7 @@ mod tests {
     }
 
     #[test]
-    fn a_key_is_in_the_batch_twice_however_it_is_written() {
+    fn a_duplicate_key_is_detected_in_any_encoding() {
         let same = r#"{"key":"a","value":"b"}
             {"key":"YQ==","value":"/w==","encoding":"base64"}"#;
         assert!(batch(same).is_err(), "YQ== is the key a once more");

@@ -128,7 +128,7 @@ impl Export {
             let scan = pages::with_siblings(Call::scan(cursor, limits::PAGE_KEYS_MAX as u64));
             let scan = self.filter.apply(self.level.apply(scan))?;
             let page = client.call(&scan).and_then(|answer| FullPage::of(&answer));
-            let page = page.map_err(|failure| broken_off(count, failure))?;
+            let page = page.map_err(|failure| interrupted(count, failure))?;
             let before = count;
             for Stored { key, shown, siblings } in page.records {
                 omissions.ttls += u64::from(shown.expires_ms.is_some());
@@ -157,7 +157,7 @@ impl Export {
             omissions.buckets = other_buckets(&mut client);
         }
         if let Some(warning) = omissions.warning() {
-            progress.beside(|| eprintln!("export: warning: {warning}"));
+            progress.suspend(|| eprintln!("export: warning: {warning}"));
         }
         Ok((count, left_out))
     }
@@ -216,7 +216,7 @@ fn create(path: &Path) -> Result<File, Failure> {
     File::create(path).map_err(cannot)
 }
 
-fn broken_off(count: u64, failure: Failure) -> Failure {
+fn interrupted(count: u64, failure: Failure) -> Failure {
     match failure {
         Failure::Failed(why) => Failure::Failed(format!(
             "the export stopped after {} and is incomplete: {why}",

@@ -289,7 +289,7 @@ mod tests {
     }
 
     #[test]
-    fn a_line_of_json_values_comes_back_byte_by_byte() {
+    fn a_line_of_json_values_round_trips_exactly() {
         for line in [
             r#"{"key":"bash","value":{"Package":"bash","Installed-Size":7164,"f":1.50e+07}}"#,
             r#"{"key":"s","value":"a string, with \"quotes\" and \n"}"#,
@@ -304,7 +304,7 @@ mod tests {
     }
 
     #[test]
-    fn bytes_come_back_through_text_whatever_they_are() {
+    fn any_bytes_round_trip_through_text() {
         for (key, value) in [
             (&b"k"[..], &b"text"[..]),
             (b"", b""),
@@ -336,7 +336,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_wrong_with_a_line_is_said() {
+    fn an_invalid_line_is_reported_with_its_cause() {
         let check = |line: &str, expected: &str| {
             let why = parse(line, Values::Text).unwrap_err();
             assert!(why.starts_with(expected), "{line}: {why}");
@@ -354,7 +354,7 @@ mod tests {
     }
 
     #[test]
-    fn a_line_may_say_how_long_its_value_lasts() {
+    fn a_line_may_have_a_ttl() {
         let ttl = |text: &str| {
             let line = format!("{{\"key\":\"k\",\"value\":\"v\",\"ttl\":{text}}}");
             Line::parse(&line, Schema::of(Values::Text)).map(|line| line.ttl)
@@ -368,7 +368,7 @@ mod tests {
     }
 
     #[test]
-    fn lines_are_counted_with_the_blank_ones_and_a_bad_one_stops_nobody() {
+    fn line_numbers_count_blank_lines_and_a_bad_line_does_not_stop_the_rest() {
         let mut source = &b"a\n\n  \r\n\xff\nlast"[..];
         let mut number = 0;
         let mut next = || next_line(&mut source, b'\n', &mut number).unwrap();

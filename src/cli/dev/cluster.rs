@@ -12,7 +12,7 @@ use crate::cli::client::Client;
 use crate::cli::failure::Failure;
 use crate::cli::scratch::{Directory, ports, spare_port};
 use crate::cli::serve::mode_settings::{ModeWord, too_many_members};
-use crate::cli::serve::{standing, start_failure};
+use crate::cli::serve::{start_failure, status_line};
 use crate::client;
 use crate::config::Config;
 use crate::hash::DEFAULT_BUCKET;
@@ -32,7 +32,7 @@ const PROBE_KEY: &str = "peerage:dev:probe";
 
 /// The nodes, and the network between them.
 pub(crate) struct Cluster {
-    slots: Vec<Slot>,
+    nodes: Vec<DevNode>,
     links: LinkControl,
     /// Description of the current network partition, if any.
     cut: Option<String>,
@@ -48,7 +48,7 @@ pub(crate) struct Cluster {
 }
 
 /// A node's settings, and the node itself while it runs.
-struct Slot {
+struct DevNode {
     config: Config,
     /// Chosen at its first start.
     http_port: Option<u16>,
@@ -58,7 +58,7 @@ struct Slot {
     is_removed: bool,
 }
 
-impl Slot {
+impl DevNode {
     fn new(config: Config) -> Self {
         Self { config, http_port: None, node: None, replaces: false, is_removed: false }
     }
@@ -74,7 +74,7 @@ impl Cluster {
         let ports = ports(dev.port, usize::from(dev.nodes))?;
         let directory = Directory::new(dev.data_dir.as_deref(), "dev")?;
         let count = ports.len();
-        let slots = (0..count)
+        let nodes = (0..count)
             .map(|index| {
                 let (port, cluster_port) = ports[index];
                 let (_, seed) = ports[(index + 1) % count];
@@ -91,12 +91,12 @@ impl Cluster {
                     allow_fault_injection: true,
                     ..Config::default()
                 };
-                Slot::new(config)
+                DevNode::new(config)
             })
             .collect();
         Ok(Self {
             is_new: !directory.path().join(name(1)).exists(),
-            slots,
+            nodes,
             links: LinkControl::default(),
             cut: None,
             directory,
@@ -108,7 +108,7 @@ impl Cluster {
 
     /// Starts every node.
     pub(crate) fn start(&mut self) -> Result<(), Failure> {
-        (1..=self.slots.len()).try_for_each(|number| self.restart(number))
+        (1..=self.nodes.len()).try_for_each(|number| self.restart(number))
     }
 
     /// Gives the default bucket of a new cluster a text index, and waits until it can be searched
@@ -126,44 +126,44 @@ impl Cluster {
     /// Starts the stopped node `number` (counted from 1).
     pub(crate) fn restart(&mut self, number: usize) -> Result<(), Failure> {
         let (links, mode, http_port) = (self.links.clone(), self.mode, self.http_port(number)?);
-        let slot = self.slot(number)?;
-        if slot.node.as_ref().is_some_and(|node| node.failed().is_none()) {
+        let dev_node = self.dev_node(number)?;
+        if dev_node.node.as_ref().is_some_and(|node| node.failed().is_none()) {
             return Err(Failure::Failed(format!("n{number} is already running; kill it first")));
         }
         // A failed node holds its directory lock until it is dropped.
-        slot.node = None;
-        slot.http_port = Some(http_port);
-        let mut extras = Extras { http_port: slot.http_port, ..Extras::default() };
-        (extras.cluster.replace, extras.cluster.bootstrap_delay_ms) = (slot.replaces, 0);
+        dev_node.node = None;
+        dev_node.http_port = Some(http_port);
+        let mut extras = Extras { http_port: dev_node.http_port, ..Extras::default() };
+        (extras.cluster.replace, extras.cluster.bootstrap_delay_ms) = (dev_node.replaces, 0);
         extras.cluster.mode = mode;
         extras.cluster.prefers_primary = number == 1 && mode == Some(Mode::PrimarySecondary);
         let options = NodeOptions { links, ..NodeOptions::default() };
-        let node = Node::start_with(slot.config.clone(), options, &extras)
+        let node = Node::start_with(dev_node.config.clone(), options, &extras)
             .map_err(|error| with_number(number, &start_failure(&error)))?;
-        (slot.node, slot.is_removed) = (Some(node), false);
+        (dev_node.node, dev_node.is_removed) = (Some(node), false);
         Ok(())
     }
 
     /// Starts a new node whose seeds are the running ones, and returns its number.
     pub(super) fn add_node(&mut self) -> Result<usize, Failure> {
-        let number = self.slots.len() + 1;
+        let number = self.nodes.len() + 1;
         let (port, cluster_port) = ports(self.first_port, number)?[number - 1];
-        self.slots.push(Slot::new(Config {
+        self.nodes.push(DevNode::new(Config {
             data_dir: self.directory.path().join(name(number)),
             node_id: Some(name(number)),
             port,
             cluster_port: Some(cluster_port),
             seeds: self.seeds(),
-            ..self.slots[0].config.clone()
+            ..self.nodes[0].config.clone()
         }));
         let started = self.client(None).and_then(|_| self.restart(number));
-        started.inspect_err(|_| drop(self.slots.pop())).map(|()| number)
+        started.inspect_err(|_| drop(self.nodes.pop())).map(|()| number)
     }
 
     /// Deletes the directory of a dead node and starts a replacement.
     pub(super) fn replace_node(&mut self, number: usize) -> Result<(), Failure> {
-        let slot = self.slot(number)?;
-        if slot.node.is_some() || slot.is_removed {
+        let dev_node = self.dev_node(number)?;
+        if dev_node.node.is_some() || dev_node.is_removed {
             let text = format!("n{number} is no dead member; only a killed node can be replaced");
             return Err(Failure::Failed(text));
         }
@@ -176,35 +176,35 @@ impl Cluster {
 
     /// Stops a node that has been removed and deletes its directory. A restart joins as a new node.
     pub(super) fn forget_node(&mut self, number: usize) -> Result<(), Failure> {
-        let slot = self.wipe(number)?;
-        (slot.replaces, slot.is_removed) = (false, true);
+        let dev_node = self.wipe(number)?;
+        (dev_node.replaces, dev_node.is_removed) = (false, true);
         Ok(())
     }
 
     /// Whether the node runs and knows that it owns partitions.
     pub(super) fn owns_data(&self, number: usize) -> bool {
-        let view = self.slots[number - 1].node.as_ref().map(Node::view);
+        let view = self.nodes[number - 1].node.as_ref().map(Node::view);
         view.is_some_and(|view| view.layout.as_ref().is_some_and(|it| it.owned_by(view.me) > 0))
     }
 
     pub(super) fn client_addr(&self, number: usize) -> String {
-        let config = &self.slots[number - 1].config;
+        let config = &self.nodes[number - 1].config;
         format!("{}:{}", config.host, config.port)
     }
 
-    fn wipe(&mut self, number: usize) -> Result<&mut Slot, Failure> {
-        self.slot(number)?.node = None;
+    fn wipe(&mut self, number: usize) -> Result<&mut DevNode, Failure> {
+        self.dev_node(number)?.node = None;
         let seeds = self.seeds();
-        let slot = self.slot(number)?;
-        slot.config.seeds = seeds;
-        let path = &slot.config.data_dir;
+        let dev_node = self.dev_node(number)?;
+        dev_node.config.seeds = seeds;
+        let path = &dev_node.config.data_dir;
         std::fs::remove_dir_all(path)
             .map_err(|error| Failure::Failed(format!("{}: {error}", path.display())))?;
-        Ok(slot)
+        Ok(dev_node)
     }
 
     fn http_port(&mut self, number: usize) -> Result<u16, Failure> {
-        let Slot { config: Config { port, .. }, http_port, .. } = *self.slot(number)?;
+        let DevNode { config: Config { port, .. }, http_port, .. } = *self.dev_node(number)?;
         let wanted = match (http_port, self.first_http_port) {
             (Some(chosen), _) => return Ok(chosen),
             (None, Some(first @ 1..)) => {
@@ -215,8 +215,10 @@ impl Cluster {
             (None, None) if self.first_port != 0 => port.checked_add(HTTP_PORT_OFFSET),
             (None, Some(0) | None) => None,
         };
-        let of = |slot: &Slot| [Some(slot.config.port), slot.config.cluster_port, slot.http_port];
-        spare_port(wanted, &self.slots.iter().flat_map(of).flatten().collect::<Vec<_>>())
+        let of = |dev_node: &DevNode| {
+            [Some(dev_node.config.port), dev_node.config.cluster_port, dev_node.http_port]
+        };
+        spare_port(wanted, &self.nodes.iter().flat_map(of).flatten().collect::<Vec<_>>())
     }
 
     fn seeds(&self) -> Vec<String> {
@@ -225,7 +227,7 @@ impl Cluster {
 
     /// Stops node `number` as if its process had crashed.
     pub(crate) fn kill(&mut self, number: usize) -> Result<(), Failure> {
-        match self.slot(number)?.node.take() {
+        match self.dev_node(number)?.node.take() {
             Some(node) => {
                 node.kill();
                 Ok(())
@@ -237,7 +239,7 @@ impl Cluster {
     /// Partitions the network into these groups of nodes.
     pub(crate) fn partition(&mut self, groups: &[Vec<usize>]) -> Result<(), Failure> {
         for number in groups.iter().flatten() {
-            self.slot(*number)?;
+            self.dev_node(*number)?;
         }
         let names: Vec<Vec<String>> =
             groups.iter().map(|group| group.iter().map(|number| name(*number)).collect()).collect();
@@ -256,7 +258,7 @@ impl Cluster {
     /// A client for node `number`, or one that fails over across all running nodes.
     pub(crate) fn client(&mut self, number: Option<usize>) -> Result<Client, Failure> {
         let addrs: Vec<String> = match number {
-            Some(number) => match &self.slot(number)?.node {
+            Some(number) => match &self.dev_node(number)?.node {
                 Some(node) => vec![node.client_addr().to_string()],
                 None => {
                     return Err(Failure::Failed(format!("n{number} is not running; restart it")));
@@ -308,7 +310,7 @@ impl Cluster {
         runtime.block_on(in_time).unwrap_or_else(|_elapsed| {
             let reasons: Vec<String> = waiting
                 .iter()
-                .map(|node| format!("{}: {}", node.name(), standing(&node.view())))
+                .map(|node| format!("{}: {}", node.name(), status_line(&node.view())))
                 .collect();
             let reasons = reasons.join("\n  ");
             Err(Failure::Failed(format!("running, but not answering yet:\n  {reasons}")))
@@ -316,8 +318,8 @@ impl Cluster {
     }
 
     /// The banner printed once the cluster is ready.
-    pub(crate) fn greeting(&self) -> String {
-        let mut text = format!("a cluster of {} is ready:\n", self.slots.len());
+    pub(crate) fn banner(&self) -> String {
+        let mut text = format!("a cluster of {} is ready:\n", self.nodes.len());
         for node in self.running() {
             let (clients, nodes) = (node.client_addr(), node.cluster_addr());
             let console = node.http_url().unwrap_or_default();
@@ -328,7 +330,7 @@ impl Cluster {
             )
             .expect("a string takes any text");
         }
-        let port = self.slots[0].config.port;
+        let port = self.nodes[0].config.port;
         let path = self.directory.path().display();
         let removed = if self.directory.is_scratch() { ", removed on exit" } else { "" };
         writeln!(text, "data in {path}{removed}\ntry: redis-cli -p {port} set k v      or: help")
@@ -339,11 +341,11 @@ impl Cluster {
     /// One line per node with its own view of its state, then any network partition.
     pub(crate) fn status(&self) -> String {
         let mut text = String::new();
-        for slot in &self.slots {
-            let name = slot.config.node_id.as_deref().unwrap_or_default();
-            let stopped = if slot.is_removed { "removed" } else { "killed" };
-            let state = slot.node.as_ref().map_or_else(|| String::from(stopped), node_status);
-            writeln!(text, "{name}  {}:{}  {state}", slot.config.host, slot.config.port)
+        for dev_node in &self.nodes {
+            let name = dev_node.config.node_id.as_deref().unwrap_or_default();
+            let stopped = if dev_node.is_removed { "removed" } else { "killed" };
+            let state = dev_node.node.as_ref().map_or_else(|| String::from(stopped), node_status);
+            writeln!(text, "{name}  {}:{}  {state}", dev_node.config.host, dev_node.config.port)
                 .expect("a string takes any text");
         }
         if let Some(cut) = &self.cut {
@@ -355,7 +357,7 @@ impl Cluster {
     /// Shuts all nodes down gracefully, in parallel because each may wait for the others.
     pub(crate) fn shutdown(&mut self) {
         std::thread::scope(|scope| {
-            for node in self.slots.iter_mut().filter_map(|slot| slot.node.take()) {
+            for node in self.nodes.iter_mut().filter_map(|dev_node| dev_node.node.take()) {
                 scope.spawn(|| node.shutdown());
             }
         });
@@ -363,12 +365,12 @@ impl Cluster {
     }
 
     fn running(&self) -> impl Iterator<Item = &Node> {
-        self.slots.iter().filter_map(|slot| slot.node.as_ref())
+        self.nodes.iter().filter_map(|dev_node| dev_node.node.as_ref())
     }
 
-    fn slot(&mut self, number: usize) -> Result<&mut Slot, Failure> {
-        let count = self.slots.len();
-        number.checked_sub(1).and_then(|index| self.slots.get_mut(index)).ok_or_else(|| {
+    fn dev_node(&mut self, number: usize) -> Result<&mut DevNode, Failure> {
+        let count = self.nodes.len();
+        number.checked_sub(1).and_then(|index| self.nodes.get_mut(index)).ok_or_else(|| {
             Failure::Failed(format!("there is no node {number}; the nodes are 1 to {count}"))
         })
     }
@@ -377,7 +379,7 @@ impl Cluster {
 impl Drop for Cluster {
     fn drop(&mut self) {
         // On every exit path, drop the nodes before removing their temporary directory.
-        self.slots.clear();
+        self.nodes.clear();
         self.directory.remove();
     }
 }
@@ -418,5 +420,5 @@ fn node_status(node: &Node) -> String {
         Some(Mode::PrimarySecondary) => "secondary; ",
         Some(Mode::Masterless) | None => "",
     };
-    format!("{role}{}; {reaches}", standing(&view))
+    format!("{role}{}; {reaches}", status_line(&view))
 }

@@ -67,7 +67,7 @@ impl Dev {
         cluster.start()?;
         cluster.wait_until_ready(&runtime, None)?;
         cluster.enable_search_if_new()?;
-        prompt::print(&cluster.greeting())?;
+        prompt::print(&cluster.banner())?;
         let cluster = Arc::new(Mutex::new(cluster));
         let (ended, mut end) = tokio::sync::oneshot::channel();
         let reader = Arc::clone(&cluster);

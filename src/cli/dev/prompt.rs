@@ -345,7 +345,7 @@ mod tests {
     }
 
     #[test]
-    fn data_goes_through_any_node_or_the_one_that_is_named() {
+    fn data_commands_use_any_node_or_the_named_one() {
         check_data("get a b", None, Verb::Get(vec!["a".into(), "b".into()]));
         let set = Verb::Set("k".into(), "two  words".into());
         check_data("@3 set k  two  words", Some(3), set);
@@ -354,7 +354,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_wrong_with_a_line_is_said() {
+    fn an_invalid_line_is_reported_with_its_cause() {
         let check = |line: &str, expected: &str| {
             assert_eq!(parse(line).unwrap_err(), expected, "{line}");
         };

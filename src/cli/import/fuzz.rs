@@ -22,7 +22,7 @@ const SAMPLES: [&str; 7] = [
 ];
 
 #[test]
-fn a_damaged_file_ends_in_records_or_in_an_error() {
+fn a_corrupt_file_yields_records_or_an_error() {
     let (mut random, rounds) = fuzz::start(1_000, 100_000);
     let mut records = 0;
     for _ in 0..rounds {

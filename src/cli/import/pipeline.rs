@@ -133,7 +133,7 @@ impl<'a> Pipeline<'a> {
             for index in 0..lanes {
                 let (sender, receiver) = sync_channel(CHUNKS_WAITING_MAX);
                 senders.push(sender);
-                let client = self.client.apart(index)?;
+                let client = self.client.fork(index)?;
                 let lane = Lane { index, level: self.level, shared, progress, client };
                 scope.spawn(move || lane.run(&receiver));
             }
@@ -419,7 +419,7 @@ mod tests {
         r#"{"ok":false,"error":"too long","code":"value_too_large","outcome":"refused"}"#;
 
     #[test]
-    fn a_write_that_is_tried_again_takes_the_later_ones_of_its_key_with_it() {
+    fn a_retry_also_resends_the_later_writes_of_its_key() {
         let (listener, addr) = listen();
         let (listener, asked) = (&listener, &Asked::default());
         let records = [("a", "1"), ("b", "1"), ("a", "2")];
@@ -436,7 +436,7 @@ mod tests {
     }
 
     #[test]
-    fn what_can_never_be_stored_is_listed_and_stops_nobody() {
+    fn permanent_failures_are_listed_and_do_not_stop_the_import() {
         let (listener, addr) = listen();
         let (listener, asked) = (&listener, &Asked::default());
         let tally = thread::scope(|scope| {
@@ -467,7 +467,7 @@ mod tests {
     }
 
     #[test]
-    fn a_node_that_turns_everything_away_is_left_for_the_next_one() {
+    fn a_node_that_refuses_everything_is_replaced_by_the_next() {
         let (first, first_addr) = listen();
         let (second, second_addr) = listen();
         let (asked_first, asked_second) = (Asked::default(), Asked::default());
@@ -480,7 +480,7 @@ mod tests {
     }
 
     #[test]
-    fn what_may_have_been_stored_is_not_known_until_somebody_says() {
+    fn an_unknown_outcome_stays_unknown_until_a_retry_succeeds() {
         let (listener, addr) = listen();
         let (shared, asked) = (Shared::default(), Asked::default());
         let progress = Progress::start("import", None);

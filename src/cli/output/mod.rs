@@ -93,7 +93,7 @@ impl<W: Write> Printer<W> {
         let base64 = cells.iter().any(Cell::is_binary);
         match self.format {
             Format::Table => {
-                self.table.add_row(cells.iter().map(Cell::for_people));
+                self.table.add_row(cells.iter().map(Cell::for_display));
             }
             Format::Jsonl => writeln!(self.out, "{}", self.object(cells, base64))?,
             Format::Json => {
@@ -175,7 +175,7 @@ impl Cell {
         matches!(self, Self::Bytes(bytes) if std::str::from_utf8(bytes).is_err())
     }
 
-    fn for_people(&self) -> String {
+    fn for_display(&self) -> String {
         match self {
             Self::Bytes(bytes) => text::printable_cut(bytes, TABLE_VALUE_COLUMNS),
             Self::Text(words) | Self::Json(words) => words.clone(),

@@ -27,7 +27,7 @@ struct Items {
     count: u64,
     next_line: Option<Duration>,
     /// Status text shown next to the count.
-    stands: String,
+    status: String,
 }
 
 impl Progress {
@@ -54,7 +54,7 @@ impl Progress {
             what,
             unit,
             bar,
-            items: Mutex::new(Items { count: 0, next_line, stands: String::new() }),
+            items: Mutex::new(Items { count: 0, next_line, status: String::new() }),
         }
     }
 
@@ -62,7 +62,7 @@ impl Progress {
     pub(crate) fn silent(what: &'static str) -> Self {
         let bar = ProgressBar::with_draw_target(None, ProgressDrawTarget::hidden());
         let never = Some(Duration::MAX);
-        let items = Mutex::new(Items { count: 0, next_line: never, stands: String::new() });
+        let items = Mutex::new(Items { count: 0, next_line: never, status: String::new() });
         Self { what, unit: "keys", bar, items }
     }
 
@@ -79,8 +79,8 @@ impl Progress {
     }
 
     /// Sets the status text, which is shown from the next update on.
-    pub(crate) fn stand(&self, text: String) {
-        self.items.lock().expect("no thread panics while it counts").stands = text;
+    pub(crate) fn set_status(&self, text: String) {
+        self.items.lock().expect("no thread panics while it counts").status = text;
     }
 
     fn note(&self, more: u64) {
@@ -89,7 +89,7 @@ impl Progress {
         let elapsed = self.bar.elapsed();
         let rate = rate(items.count, self.unit, elapsed);
         let message =
-            if items.stands.is_empty() { rate } else { format!("{rate}; {}", items.stands) };
+            if items.status.is_empty() { rate } else { format!("{rate}; {}", items.status) };
         match items.next_line {
             None => self.bar.set_message(message),
             Some(due) if elapsed >= due => {
@@ -111,7 +111,7 @@ impl Progress {
     }
 
     /// Hides the bar while `write` runs.
-    pub(crate) fn beside<T>(&self, write: impl FnOnce() -> T) -> T {
+    pub(crate) fn suspend<T>(&self, write: impl FnOnce() -> T) -> T {
         self.bar.suspend(write)
     }
 

@@ -98,7 +98,7 @@ mod tests {
     }
 
     #[test]
-    fn a_long_value_is_cut_with_its_length_behind_it() {
+    fn a_long_value_is_truncated_and_followed_by_its_length() {
         assert_eq!(printable_cut(b"12345", 5), "12345");
         assert_eq!(printable_cut(b"123456", 5), "12345... (6 bytes)");
         assert_eq!(printable_cut(&[b'x'; 1000], 3), "xxx... (1000 bytes)");

@@ -29,7 +29,7 @@ const FILES: [(&str, u64, &str); 3] = [
     ),
 ];
 /// How long the server may be silent.
-const PATIENCE: Duration = Duration::from_mins(5);
+const TIMEOUT: Duration = Duration::from_mins(5);
 
 /// Downloads the files that `folder` lacks or holds damaged.
 pub(super) fn fetch(folder: &Path) -> Result<(), Failure> {
@@ -77,8 +77,8 @@ fn agent() -> Agent {
         .unversioned_rustls_crypto_provider(Arc::new(rustls::crypto::ring::default_provider()));
     let config = Agent::config_builder()
         .tls_config(tls.build())
-        .timeout_connect(Some(PATIENCE))
-        .timeout_per_read(Some(PATIENCE));
+        .timeout_connect(Some(TIMEOUT))
+        .timeout_per_read(Some(TIMEOUT));
     config.build().into()
 }
 

@@ -44,7 +44,7 @@ enum Action {
 impl IndexCommand {
     pub(crate) fn run(&self) -> Result<(), Failure> {
         let (Action::Status(flags) | Action::Wait(flags) | Action::Rebuild(flags)) = &self.action;
-        let mut client = flags.outside_buckets().patient_client(TIMEOUT_MS)?;
+        let mut client = flags.outside_buckets().client_with_timeout(TIMEOUT_MS)?;
         match self.action {
             Action::Status(_) => {}
             Action::Wait(_) => wait(&mut client, true)?,
@@ -86,7 +86,7 @@ fn wait(client: &mut Client, embeds: bool) -> Result<(), Failure> {
             progress.finish();
             return Ok(());
         }
-        progress.stand(format!("{current} of {all} partitions, {unembedded} values to embed"));
+        progress.set_status(format!("{current} of {all} partitions, {unembedded} values to embed"));
         progress.advance(figure("values").saturating_sub(counted), 0);
         counted = counted.max(figure("values"));
     }

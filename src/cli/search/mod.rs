@@ -79,7 +79,7 @@ enum Mode {
 
 impl Search {
     pub(crate) fn run(&self) -> Result<(), Failure> {
-        let answer = self.client.patient_client(TIMEOUT_MS)?.call(&self.call())?;
+        let answer = self.client.client_with_timeout(TIMEOUT_MS)?.call(&self.call())?;
         if answer.is_not_found() {
             return Err(Failure::Failed(format!("there is no key {}", self.query.join(" "))));
         }

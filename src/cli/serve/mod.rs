@@ -165,7 +165,7 @@ async fn watch_node(
                 tracing::warn!(node = %node.name(), "{warning}");
             }
         }
-        let now = standing(&view);
+        let now = status_line(&view);
         if now != said {
             logging::status(&now);
             said = now;
@@ -229,7 +229,7 @@ fn start_line(node: &Node, config: &Config) -> String {
 }
 
 /// The node's membership state, in one line.
-pub(crate) fn standing(view: &Arc<View>) -> String {
+pub(crate) fn status_line(view: &Arc<View>) -> String {
     match (&view.phase, &view.layout) {
         (Phase::Unborn(waits), _) => format!("waiting: {waits}"),
         (Phase::Refused(why), _) if why.starts_with(CODE_REMOVED) => why.clone(),

@@ -317,7 +317,7 @@ mod tests {
     }
 
     #[test]
-    fn the_bounds_of_clients_are_settings_as_the_others() {
+    fn client_limits_are_ordinary_settings() {
         let base = file("unread_ms = 5\nconnections_max = 7\n").unwrap();
         let config = settings("--connections-max 8 --connections-per-address-max 2").over(base);
         assert_eq!(config.connections_max, 8);
@@ -339,7 +339,7 @@ mod tests {
     }
 
     #[test]
-    fn without_anything_the_defaults_hold() {
+    fn the_defaults_apply_without_flags_or_a_file() {
         assert_eq!(settings("").over(Config::default()), Config::default());
     }
 
@@ -369,7 +369,7 @@ mod tests {
     }
 
     #[test]
-    fn what_the_file_does_not_know_is_refused_with_its_name() {
+    fn an_unknown_setting_in_the_file_is_refused_by_name() {
         let failure = file("prot = 7000\n").unwrap_err();
         assert_eq!(failure.code(), 2);
         assert!(failure.to_string().contains("prot"), "{failure}");

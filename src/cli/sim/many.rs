@@ -61,10 +61,10 @@ pub(super) fn run(
                 let told = ran.told(&verdict::again(source, ran.seed));
                 match out {
                     Out::Told => text = told,
-                    Out::Hashes | Out::Nothing => progress.beside(|| eprint!("{told}")),
+                    Out::Hashes | Out::Nothing => progress.suspend(|| eprint!("{told}")),
                 }
             }
-            let written = progress.beside(|| std::io::stdout().write_all(text.as_bytes()));
+            let written = progress.suspend(|| std::io::stdout().write_all(text.as_bytes()));
             if let Err(error) = written {
                 result = Err(Failure::output(error));
                 stop.store(true, Ordering::Relaxed);

@@ -135,7 +135,7 @@ fn smaller(
     let mut runs = 0;
     let search = || {
         sim::shrink(scenario, &mut |now| {
-            progress.stand(format!(
+            progress.set_status(format!(
                 "{}, {}, {}",
                 counted(now.faults, "fault"),
                 counted(now.operations, "operation"),

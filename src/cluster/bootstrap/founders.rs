@@ -1,10 +1,9 @@
-//! Birth: which unborn nodes may become a cluster together. Pure; who asks and when is `unborn`.
+//! Decides which unjoined nodes may found a cluster together. Pure: no messages or timers.
 //!
-//! A set of unborn nodes may be born when it is *closed* (every seed of every one of them is one of
-//! them) and all of them can reach one another. Of all closed sets the largest is taken, so a node
-//! that nobody names but that is there in time is born with the others and owns its part; one that
-//! comes later joins the cluster. A set is not closed while a seed does not answer: nobody
-//! is left behind who was named. Source: ours.
+//! A set of nodes may bootstrap when it is *closed* (it contains every seed of each of them) and
+//! all of them can reach one another. The largest closed set is taken, so a node that is no other
+//! node's seed is still a founder if it is there in time; otherwise it joins later. A set is not
+//! closed while a seed does not answer, so no seed is left out. Source: ours.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -18,7 +17,7 @@ pub(crate) struct Candidate {
     pub(crate) cluster_addr: String,
     pub(crate) partitions: u16,
     pub(crate) replicas: u8,
-    pub(crate) told: BootstrapInfo,
+    pub(crate) info: BootstrapInfo,
 }
 
 /// The next step of the bootstrap.
@@ -29,14 +28,14 @@ pub(crate) enum Verdict {
     /// These nodes may bootstrap together.
     Closed(BTreeSet<NodeId>),
     /// These nodes could bootstrap together if they all reached one another.
-    Apart(BTreeSet<NodeId>, String),
+    Unlinked(BTreeSet<NodeId>, String),
     /// A bootstrap of these nodes has begun and must finish before any other.
     Begun(BTreeSet<NodeId>),
 }
 
 /// Decides the next step. `nodes` holds `me` and every unjoined node that it has a link to.
 pub(crate) fn judge(me: NodeId, nodes: &BTreeMap<NodeId, Candidate>) -> Verdict {
-    let claims = nodes.values().filter_map(|node| node.told.claim.as_ref());
+    let claims = nodes.values().filter_map(|node| node.info.claim.as_ref());
     if let Some((_, members)) = claims.filter(|(_, members)| members.contains(&me)).max() {
         return begun(members, nodes);
     }
@@ -47,8 +46,8 @@ pub(crate) fn judge(me: NodeId, nodes: &BTreeMap<NodeId, Candidate>) -> Verdict 
     if let Some(text) = difference(&closed, nodes).or_else(|| clash(&closed, nodes)) {
         return Verdict::Wait(text);
     }
-    match strangers(&closed, nodes) {
-        Some(text) => Verdict::Apart(closed, text),
+    match unlinked_pair(&closed, nodes) {
+        Some(text) => Verdict::Unlinked(closed, text),
         None => Verdict::Closed(closed),
     }
 }
@@ -63,13 +62,13 @@ pub(crate) fn closed_from(
     let mut open = vec![me];
     while let Some(node) = open.pop() {
         if closed.insert(node) {
-            for seed in &nodes.get(&node)?.told.seeds {
+            for seed in &nodes.get(&node)?.info.seeds {
                 open.push(seed.node?);
             }
         }
     }
     let agree = difference(&closed, nodes).or_else(|| clash(&closed, nodes)).is_none();
-    (agree && strangers(&closed, nodes).is_none()).then_some(closed)
+    (agree && unlinked_pair(&closed, nodes).is_none()).then_some(closed)
 }
 
 /// Whether a node with these seeds consents to bootstrap with `members`.
@@ -97,10 +96,10 @@ fn begun(members: &BTreeSet<NodeId>, nodes: &BTreeMap<NodeId, Candidate>) -> Ver
 fn largest_closed_set(nodes: &BTreeMap<NodeId, Candidate>) -> BTreeSet<NodeId> {
     // A node that is bound to another bootstrap cannot take part in this one.
     let mut closed: BTreeSet<NodeId> =
-        nodes.iter().filter(|(_, node)| node.told.claim.is_none()).map(|(&id, _)| id).collect();
+        nodes.iter().filter(|(_, node)| node.info.claim.is_none()).map(|(&id, _)| id).collect();
     loop {
         let kept: BTreeSet<NodeId> =
-            closed.iter().copied().filter(|id| admits(&nodes[id].told.seeds, &closed)).collect();
+            closed.iter().copied().filter(|id| admits(&nodes[id].info.seeds, &closed)).collect();
         if kept.len() == closed.len() {
             return closed;
         }
@@ -112,7 +111,7 @@ fn missing_seeds(nodes: &BTreeMap<NodeId, Candidate>) -> String {
     const NAMED_MAX: usize = 5;
     let mut missing: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
     for node in nodes.values() {
-        for seed in &node.told.seeds {
+        for seed in &node.info.seeds {
             if seed.node.is_none_or(|id| !nodes.contains_key(&id)) {
                 missing.entry(&seed.addr).or_default().push(&node.name);
             }
@@ -172,10 +171,13 @@ fn clash(members: &BTreeSet<NodeId>, nodes: &BTreeMap<NodeId, Candidate>) -> Opt
 }
 
 /// A status message if two of the nodes cannot reach each other.
-fn strangers(members: &BTreeSet<NodeId>, nodes: &BTreeMap<NodeId, Candidate>) -> Option<String> {
+fn unlinked_pair(
+    members: &BTreeSet<NodeId>,
+    nodes: &BTreeMap<NodeId, Candidate>,
+) -> Option<String> {
     for one in members {
         let linked: BTreeSet<NodeId> =
-            nodes[one].told.neighbors.iter().map(|neighbor| neighbor.node).collect();
+            nodes[one].info.neighbors.iter().map(|neighbor| neighbor.node).collect();
         if let Some(other) = members.iter().find(|&id| id != one && !linked.contains(id)) {
             return Some(format!(
                 "{} cannot reach {} at {} yet",
@@ -209,7 +211,7 @@ mod tests {
         seeds
             .iter()
             .map(|&(number, named)| {
-                let told = BootstrapInfo {
+                let info = BootstrapInfo {
                     seeds: named.iter().map(seed).collect(),
                     neighbors: neighbors(number),
                     claim: None,
@@ -219,7 +221,7 @@ mod tests {
                     cluster_addr: format!("a{number}"),
                     partitions: 16,
                     replicas: 3,
-                    told,
+                    info,
                 };
                 (id(number), candidate)
             })
@@ -232,13 +234,13 @@ mod tests {
 
     fn text(verdict: Verdict) -> String {
         match verdict {
-            Verdict::Wait(text) | Verdict::Apart(_, text) => text,
+            Verdict::Wait(text) | Verdict::Unlinked(_, text) => text,
             Verdict::Closed(_) | Verdict::Begun(_) => panic!("{verdict:?} waits for nothing"),
         }
     }
 
     #[test]
-    fn a_ring_is_closed_only_with_all_of_it() {
+    fn a_ring_of_seeds_is_closed_only_when_complete() {
         let ring = nodes(&[(1, &[2]), (2, &[3]), (3, &[1])], &[]);
         assert_eq!(judge(id(1), &ring), closed(&[1, 2, 3]));
         let pair = nodes(&[(1, &[2]), (2, &[3])], &[3]);
@@ -247,7 +249,7 @@ mod tests {
     }
 
     #[test]
-    fn who_names_a_pair_in_time_is_born_with_it() {
+    fn a_node_that_seeds_a_pair_in_time_is_a_founder() {
         let pair = nodes(&[(1, &[2]), (2, &[1])], &[]);
         assert_eq!(judge(id(1), &pair), closed(&[1, 2]));
         let three = nodes(&[(1, &[2]), (2, &[1]), (3, &[1])], &[]);
@@ -255,22 +257,22 @@ mod tests {
     }
 
     #[test]
-    fn who_waits_for_somebody_else_does_not_hold_up_a_closed_pair() {
+    fn a_node_with_a_missing_seed_does_not_block_a_closed_pair() {
         let three = nodes(&[(1, &[2]), (2, &[1]), (3, &[1, 4])], &[4]);
         assert_eq!(judge(id(1), &three), closed(&[1, 2]));
         assert_eq!(text(judge(id(3), &three)), "no contact yet with a4 (a seed of n3)");
     }
 
     #[test]
-    fn who_cannot_reach_everybody_is_left_to_join_later() {
+    fn a_node_without_all_links_is_left_to_join_later() {
         let mut three = nodes(&[(1, &[2]), (2, &[1]), (3, &[1])], &[]);
-        three.get_mut(&id(3)).unwrap().told.neighbors.retain(|other| other.node != id(2));
+        three.get_mut(&id(3)).unwrap().info.neighbors.retain(|other| other.node != id(2));
         assert_eq!(text(judge(id(1), &three)), "n3 cannot reach n2 at a2 yet");
         assert_eq!(closed_from(id(1), &three), Some(BTreeSet::from([id(1), id(2)])));
     }
 
     #[test]
-    fn different_rings_and_equal_names_are_refused_in_words() {
+    fn different_ring_settings_and_duplicate_names_are_reported() {
         let mut pair = nodes(&[(1, &[2]), (2, &[1])], &[]);
         pair.get_mut(&id(2)).unwrap().partitions = 32;
         let said = text(judge(id(1), &pair));
@@ -283,11 +285,11 @@ mod tests {
     }
 
     #[test]
-    fn a_birth_that_has_begun_comes_before_every_other() {
+    fn a_bootstrap_in_progress_takes_priority() {
         let mut three = nodes(&[(1, &[2]), (2, &[1]), (3, &[1])], &[]);
         let ballot = Ballot { round: 1, node: id(1), generation: 1 };
         let members = BTreeSet::from([id(1), id(2)]);
-        three.get_mut(&id(2)).unwrap().told.claim = Some((ballot, members.clone()));
+        three.get_mut(&id(2)).unwrap().info.claim = Some((ballot, members.clone()));
         assert_eq!(judge(id(1), &three), Verdict::Begun(members));
         assert_eq!(
             text(judge(id(3), &three)),

@@ -33,7 +33,7 @@ const POLL_INTERVAL_MS: u64 = 250;
 /// together become founders together.
 const SETTLE_MS: u64 = 1_000;
 /// How long to wait for nodes that cannot all reach one another, in milliseconds.
-const APART_MS: u64 = 10_000;
+const UNLINKED_MS: u64 = 10_000;
 /// How long to wait for the other seeds once one has a cluster, in milliseconds. They might belong
 /// to a different one.
 const OTHER_SEEDS_MS: u64 = 2_000;
@@ -123,13 +123,13 @@ impl Bootstrap {
     }
 
     /// Records another unjoined node's bootstrap information. A member answers it instead.
-    pub(crate) fn on_info(&mut self, cx: &mut Context, from: NodeId, told: BootstrapInfo) {
+    pub(crate) fn on_info(&mut self, cx: &mut Context, from: NodeId, info: BootstrapInfo) {
         if cx.chain.newest().is_some() {
             return cx.send_membership(from);
         }
-        let is_valid = told.seeds.len().max(told.neighbors.len()) <= limits::NODES_MAX;
-        if is_valid && self.peers.get(&from) != Some(&told) {
-            self.peers.insert(from, told);
+        let is_valid = info.seeds.len().max(info.neighbors.len()) <= limits::NODES_MAX;
+        if is_valid && self.peers.get(&from) != Some(&info) {
+            self.peers.insert(from, info);
             self.hurry(cx);
         }
         cx.changed = true;
@@ -147,7 +147,7 @@ impl Bootstrap {
 
     /// Addresses of the unjoined nodes that peers have links to.
     pub(crate) fn neighbor_addrs(&self) -> impl Iterator<Item = (NodeId, &str)> {
-        let neighbors = self.peers.values().flat_map(|told| &told.neighbors);
+        let neighbors = self.peers.values().flat_map(|info| &info.neighbors);
         neighbors.map(|neighbor| (neighbor.node, neighbor.cluster_addr.as_str()))
     }
 
@@ -269,21 +269,22 @@ impl Bootstrap {
         }
         let reachable: Vec<NodeId> =
             members.iter().copied().filter(|&node| cx.links.reaches(node)).collect();
-        let knows_me_not = |node: &NodeId| {
-            self.join_target.is_some() || cx.links.peer(*node).is_some_and(|peer| peer.knows_me_not)
+        let omits_this_node = |node: &NodeId| {
+            self.join_target.is_some()
+                || cx.links.peer(*node).is_some_and(|peer| peer.omits_this_node)
         };
-        let Some(member) = reachable.iter().copied().find(knows_me_not) else {
+        let Some(member) = reachable.iter().copied().find(omits_this_node) else {
             // A node with no state first asks whether it is already a member. Otherwise a node that
             // lost its disk could regain its vote just by joining.
-            let told = self.own_info(cx, consensus);
+            let info = self.own_info(cx, consensus);
             for node in reachable {
-                cx.send(node, Message::BirthSeeds(told.clone()));
+                cx.send(node, Message::BirthSeeds(info.clone()));
             }
             return format!("found cluster {cluster}");
         };
         if self.join_target.is_none() {
             self.join_target = Some(cluster);
-            cx.journal.remember_asked(cluster, &mut cx.out);
+            cx.journal.store_join_target(cluster, &mut cx.out);
         }
         self.next_join_request = now.plus_ms(JOIN_INTERVAL_MS);
         self.intents.send_own(cx, member);
@@ -308,7 +309,7 @@ impl Bootstrap {
     /// bootstrap if this node is the designated proposer.
     fn try_bootstrap(&mut self, cx: &mut Context, consensus: &mut Consensus) -> String {
         let nodes = self.candidates(cx, consensus);
-        let told = nodes[&cx.me].told.clone();
+        let info = nodes[&cx.me].info.clone();
         let others: Vec<NodeId> = cx
             .links
             .iter()
@@ -317,7 +318,7 @@ impl Bootstrap {
             .collect();
         for node in others {
             self.intents.send_own(cx, node);
-            cx.send(node, Message::BirthSeeds(told.clone()));
+            cx.send(node, Message::BirthSeeds(info.clone()));
         }
         if consensus.acceptor().accepted.is_none()
             && let Some(text) = self.intents.conflict(cx, &nodes.keys().copied().collect())
@@ -341,8 +342,8 @@ impl Bootstrap {
                 }
                 format!("about to bootstrap a cluster with {}", names(&members, &nodes))
             }
-            Verdict::Apart(members, text) => {
-                if self.closed_for(cx, &members, false) < APART_MS {
+            Verdict::Unlinked(members, text) => {
+                if self.closed_for(cx, &members, false) < UNLINKED_MS {
                     return text;
                 }
                 match founders::closed_from(cx.me, &nodes) {
@@ -408,18 +409,18 @@ impl Bootstrap {
             cluster_addr: cx.settings.cluster_addr.clone(),
             partitions: cx.settings.partitions,
             replicas: cx.settings.replicas,
-            told: self.own_info(cx, consensus),
+            info: self.own_info(cx, consensus),
         };
         let mut nodes = BTreeMap::from([(cx.me, mine)]);
         for (node, peer) in cx.links.iter() {
-            let Some(told) = self.peers.get(&node) else { continue };
+            let Some(info) = self.peers.get(&node) else { continue };
             if peer.cluster.is_none() && peer.is_reachable() {
                 let candidate = Candidate {
                     name: peer.hello.name.clone(),
                     cluster_addr: peer.hello.cluster_addr.clone(),
                     partitions: peer.hello.partitions,
                     replicas: peer.hello.replicas,
-                    told: told.clone(),
+                    info: info.clone(),
                 };
                 nodes.insert(node, candidate);
             }

@@ -130,7 +130,7 @@ impl Cluster {
             layout.roles.len()
         );
         self.cx.out.info(text);
-        let seq = self.cx.journal.remember_layout(layout, &mut self.cx.out);
+        let seq = self.cx.journal.store_layout(layout, &mut self.cx.out);
         self.consensus.on_adopted(layout.epoch);
         self.cx.chain.append(Arc::clone(layout), seq, &self.cx.journal);
         self.gossip.facts.retain(|node| layout.roles.contains_key(&node));

@@ -66,7 +66,7 @@ impl Consensus {
                  backup, or empty it completely and start with --replace",
             ));
         }
-        sometimes!("a promise was found at recovery", acceptor.is_some());
+        sometimes!("recovery found a layout promise", acceptor.is_some());
         let acceptor = acceptor.unwrap_or_else(|| AcceptorRecord::of(instance));
         Ok(Self { acceptor, ..Self::default() })
     }
@@ -108,7 +108,7 @@ impl Consensus {
         own: Option<Arc<Layout>>,
     ) {
         let is_new_bootstrap = own.is_some();
-        let proposal = Proposal::birth(self.next_ballot(cx), members, own);
+        let proposal = Proposal::bootstrap(self.next_ballot(cx), members, own);
         self.begin(cx, proposal, is_new_bootstrap);
     }
 
@@ -135,7 +135,7 @@ impl Consensus {
     /// ballots. So any chosen value is among their answers, and no older ballot can still succeed.
     pub(crate) fn recover_vote(&mut self, cx: &mut Context) {
         let current = cx.chain.layout().expect("only a member has a vote");
-        let proposal = Proposal::recall(self.next_ballot(cx), current, cx.me);
+        let proposal = Proposal::recover(self.next_ballot(cx), current, cx.me);
         self.begin(cx, proposal, false);
     }
 
@@ -174,7 +174,7 @@ impl Consensus {
     pub(crate) fn on_tick(&mut self, cx: &mut Context) {
         let Some((_, until)) = &self.current else { return };
         if cx.now.mono >= *until {
-            sometimes!("a ballot ran out of time");
+            sometimes!("a layout ballot timed out");
             self.fail_attempt(cx);
         } else if cx.now.mono >= self.resend_at {
             self.send_requests(cx);
@@ -211,7 +211,7 @@ impl Consensus {
         match answer {
             Ok(accepted) => {
                 if !planted(Bug::PromiseNotDurable) {
-                    cx.journal.remember_acceptor(&self.acceptor, &mut cx.out);
+                    cx.journal.store_acceptor(&self.acceptor, &mut cx.out);
                 }
                 cx.send(from, Message::PaxPromise { instance, ballot, accepted });
             }
@@ -238,7 +238,7 @@ impl Consensus {
         }
         match self.acceptor.accept(ballot, layout) {
             Ok(()) => {
-                cx.journal.remember_acceptor(&self.acceptor, &mut cx.out);
+                cx.journal.store_acceptor(&self.acceptor, &mut cx.out);
                 cx.send(from, Message::PaxAccepted { instance, ballot });
             }
             Err(promised) => {
@@ -292,10 +292,10 @@ impl Consensus {
             Progress::Nothing => self.fail_attempt(cx),
             Progress::Elsewhere(members) => self.propose_bootstrap(cx, members, None),
             Progress::Propose => self.send_requests(cx),
-            Progress::Recalled(ballot, vote) => {
+            Progress::Recovered(ballot, vote) => {
                 self.current = None;
-                self.acceptor.recall(ballot, vote);
-                cx.journal.remember_acceptor(&self.acceptor, &mut cx.out);
+                self.acceptor.recover(ballot, vote);
+                cx.journal.store_acceptor(&self.acceptor, &mut cx.out);
                 return Some(Outcome::VoteRecovered);
             }
             Progress::Chosen(layout) => {
@@ -312,7 +312,7 @@ impl Consensus {
 fn is_next_epoch(cx: &mut Context, from: NodeId, instance: u64) -> bool {
     let epoch = cx.chain.epoch();
     if instance <= epoch {
-        sometimes!("a proposal of an epoch that is over was refused");
+        sometimes!("a proposal for a decided epoch was refused");
         cx.send_membership(from);
     } else if instance > epoch + 1 && epoch > 0 {
         cx.send(from, Message::LayoutPull { from_epoch: epoch + 1 });

@@ -231,11 +231,13 @@ impl Layout {
     /// zones without a replica, then the others. Nodes with capacity 0 are excluded. O(nodes).
     ///
     /// # Panics
-    /// As [`Layout::row`].
+    /// As [`Layout::replica_set`].
     pub fn fallbacks(&self, partition: PartitionId) -> Vec<NodeId> {
-        let row = self.replica_set(partition);
-        let zones: BTreeSet<&str> =
-            row.iter().filter_map(|node| Some(self.roles.get(node)?.zone.as_str())).collect();
+        let replica_set = self.replica_set(partition);
+        let zones: BTreeSet<&str> = replica_set
+            .iter()
+            .filter_map(|node| Some(self.roles.get(node)?.zone.as_str()))
+            .collect();
         let others = self.roles.iter().filter(|(node, role)| {
             role.capacity > 0 && !self.holds(**node, partition) && !self.is_leaving(**node)
         });
@@ -256,7 +258,7 @@ impl Layout {
 
     /// How many partitions a node owns.
     pub fn owned_by(&self, node: NodeId) -> usize {
-        self.table.iter().filter(|row| row.contains(&node)).count()
+        self.table.iter().filter(|replica_set| replica_set.contains(&node)).count()
     }
 }
 
@@ -314,14 +316,14 @@ impl<'de> Visitor<'de> for LayoutVisitor {
     }
 
     fn visit_seq<A: SeqAccess<'de>>(self, mut parts: A) -> Result<Layout, A::Error> {
-        let cut_short = || A::Error::custom("the layout is truncated");
-        let form: LayoutForm = parts.next_element()?.ok_or_else(cut_short)?;
+        let truncated = || A::Error::custom("the layout is truncated");
+        let form: LayoutForm = parts.next_element()?.ok_or_else(truncated)?;
         if !(LEVEL_1..=LEVEL_MAX).contains(&form.feature_level) {
             return Err(A::Error::custom("the layout has an unknown feature level"));
         }
         let mut layout = Layout::try_from(form).map_err(A::Error::custom)?;
         if layout.has_level_2() {
-            layout.extension = parts.next_element()?.ok_or_else(cut_short)?;
+            layout.extension = parts.next_element()?.ok_or_else(truncated)?;
             layout.extension.ring.check(&layout).map_err(A::Error::custom)?;
         }
         Ok(layout)
@@ -347,7 +349,7 @@ impl From<&Layout> for LayoutForm {
     fn from(layout: &Layout) -> Self {
         let order: Vec<NodeId> = layout.roles.keys().copied().collect();
         let place = |id: &NodeId| {
-            let place = order.binary_search(id).expect("rows and voters name members only");
+            let place = order.binary_search(id).expect("replica sets and voters name members only");
             u16::try_from(place).expect("a layout has at most 1,000 members")
         };
         Self {
@@ -358,7 +360,11 @@ impl From<&Layout> for LayoutForm {
             partitions: layout.partitions,
             replicas: layout.replicas,
             voters: layout.voters.iter().map(place).collect(),
-            table: layout.table.iter().map(|row| row.iter().map(place).collect()).collect(),
+            table: layout
+                .table
+                .iter()
+                .map(|replica_set| replica_set.iter().map(place).collect())
+                .collect(),
             roles: layout.roles.clone(),
             buckets: layout.buckets.clone(),
         }
@@ -386,7 +392,9 @@ impl TryFrom<LayoutForm> for Layout {
         if form.table.len() != usize::from(form.partitions) {
             return Err("the layout does not have one replica set per partition");
         }
-        if form.table.iter().any(|row| row.is_empty() || row.len() > usize::from(form.replicas)) {
+        if form.table.iter().any(|replica_set| {
+            replica_set.is_empty() || replica_set.len() > usize::from(form.replicas)
+        }) {
             return Err(
                 "a replica set of the layout is empty or larger than the replication factor",
             );
@@ -405,7 +413,7 @@ impl TryFrom<LayoutForm> for Layout {
             table: form
                 .table
                 .iter()
-                .map(|row| resolve(row).map(Owners::from_iter))
+                .map(|replica_set| resolve(replica_set).map(Owners::from_iter))
                 .collect::<Result<_, _>>()?,
             roles: form.roles,
             buckets: form.buckets,

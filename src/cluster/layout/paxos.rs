@@ -43,7 +43,7 @@ impl AcceptorRecord {
     }
 
     /// Restores lost acceptor state from the other acceptors' promises and votes.
-    pub(crate) fn recall(&mut self, ballot: Ballot, vote: Vote) {
+    pub(crate) fn recover(&mut self, ballot: Ballot, vote: Vote) {
         self.promised = self.promised.max(ballot);
         let own = self.accepted.take();
         self.accepted = own.into_iter().chain(vote).max_by_key(|(ballot, _)| *ballot);
@@ -72,7 +72,7 @@ pub(crate) struct Proposal {
     /// The value to propose if no acceptor has accepted one; with `None`, the proposer gives up.
     own: Option<Arc<Layout>>,
     /// Whether the ballot only runs phase 1, to recover lost acceptor state.
-    is_recall: bool,
+    is_recovery: bool,
     stage: Stage,
 }
 
@@ -80,7 +80,7 @@ pub(crate) struct Proposal {
 enum Stage {
     Preparing(BTreeMap<NodeId, Vote>),
     Accepting { layout: Arc<Layout>, accepted: BTreeSet<NodeId> },
-    Over,
+    Done,
 }
 
 /// The effect of one vote on a proposal.
@@ -98,12 +98,12 @@ pub(crate) enum Progress {
     Nothing,
     /// Recovery is complete: the acceptors promised this ballot, and this is the highest vote among
     /// them.
-    Recalled(Ballot, Vote),
+    Recovered(Ballot, Vote),
 }
 
 impl Proposal {
     /// A ballot that bootstraps `members`, or completes their bootstrap if `own` is `None`.
-    pub(crate) fn birth(
+    pub(crate) fn bootstrap(
         ballot: Ballot,
         members: BTreeSet<NodeId>,
         own: Option<Arc<Layout>>,
@@ -131,15 +131,15 @@ impl Proposal {
     /// majority that included it also includes an acceptor that answers here. That acceptor either
     /// accepted v before answering, and so reports v, or never will, because it promised this
     /// ballot. In that case b is not chosen by that majority.
-    pub(crate) fn recall(ballot: Ballot, current: &Layout, me: NodeId) -> Self {
+    pub(crate) fn recover(ballot: Ballot, current: &Layout, me: NodeId) -> Self {
         let voters = current.voters.iter().copied().filter(|&node| node != me).collect();
-        let needed = Self::needed_to_recall(current.voters.len());
+        let needed = Self::needed_to_recover(current.voters.len());
         let proposal = Self::new(current.epoch + 1, ballot, voters, needed, None);
-        Self { is_recall: true, ..proposal }
+        Self { is_recovery: true, ..proposal }
     }
 
     /// How many other voters are needed to intersect every majority of `voters`.
-    pub(crate) fn needed_to_recall(voters: usize) -> usize {
+    pub(crate) fn needed_to_recover(voters: usize) -> usize {
         voters - voters / 2
     }
 
@@ -152,7 +152,7 @@ impl Proposal {
     ) -> Self {
         assert!(own.as_ref().is_none_or(|own| own.epoch == instance));
         let stage = Stage::Preparing(BTreeMap::new());
-        Self { instance, ballot, acceptors, needed, own, is_recall: false, stage }
+        Self { instance, ballot, acceptors, needed, own, is_recovery: false, stage }
     }
 
     /// The acceptors that have not answered in the current phase, and the value if that is phase 2.
@@ -165,7 +165,7 @@ impl Proposal {
             Stage::Accepting { layout, accepted } => {
                 (without(&|node| accepted.contains(node)), Some(layout))
             }
-            Stage::Over => (Vec::new(), None),
+            Stage::Done => (Vec::new(), None),
         }
     }
 
@@ -191,17 +191,17 @@ impl Proposal {
             return Progress::Waiting;
         }
         let highest = promises.values().flatten().max_by_key(|(ballot, _)| *ballot);
-        if self.is_recall {
+        if self.is_recovery {
             let vote = highest.cloned();
-            self.stage = Stage::Over;
-            return Progress::Recalled(ballot, vote);
+            self.stage = Stage::Done;
+            return Progress::Recovered(ballot, vote);
         }
         let Some(layout) = highest.map(|(_, layout)| layout).or(self.own.as_ref()).cloned() else {
-            self.stage = Stage::Over;
+            self.stage = Stage::Done;
             return Progress::Nothing;
         };
         if self.instance == 1 && !layout.roles.keys().eq(self.acceptors.iter()) {
-            self.stage = Stage::Over;
+            self.stage = Stage::Done;
             return Progress::Elsewhere(layout.roles.keys().copied().collect());
         }
         self.stage = Stage::Accepting { layout, accepted: BTreeSet::new() };
@@ -220,7 +220,7 @@ impl Proposal {
             return Progress::Waiting;
         }
         let layout = Arc::clone(layout);
-        self.stage = Stage::Over;
+        self.stage = Stage::Done;
         Progress::Chosen(layout)
     }
 }

@@ -48,7 +48,7 @@ pub fn next(
     flow.keep(previous);
     flow.shed();
     flow.fill();
-    rank(previous, &owners, flow.rows)
+    rank(previous, &owners, flow.replica_sets)
 }
 
 struct Owner {
@@ -58,11 +58,13 @@ struct Owner {
 }
 
 /// The smallest per-zone limit on replicas of one partition that still lets the zones, given their
-/// node counts, hold `row` replicas.
-fn zone_ceiling(zone_sizes: &[usize], row: usize) -> usize {
-    (1..=row)
-        .find(|&ceiling| zone_sizes.iter().map(|&size| size.min(ceiling)).sum::<usize>() >= row)
-        .expect("a row is no longer than there are owners")
+/// node counts, hold `replica_set` replicas.
+fn zone_ceiling(zone_sizes: &[usize], replica_set: usize) -> usize {
+    (1..=replica_set)
+        .find(|&ceiling| {
+            zone_sizes.iter().map(|&size| size.min(ceiling)).sum::<usize>() >= replica_set
+        })
+        .expect("there are enough owners for a replica set")
 }
 
 /// Shares `total` among `weights` in proportion, none above its ceiling, by largest remainder.
@@ -109,14 +111,14 @@ fn share(total: u64, weights: &[u64], ceilings: &[u64]) -> Vec<u64> {
 
 /// The flow network of partitions, each partition's zones, and nodes, all by index.
 struct Flow {
-    row: usize,
+    replica_set: usize,
     ceiling: usize,
     zone_of: Vec<usize>,
     members: Vec<Vec<usize>>,
     quota: Vec<usize>,
     load: Vec<usize>,
     owned: Vec<BTreeSet<usize>>,
-    rows: Vec<Vec<usize>>,
+    replica_sets: Vec<Vec<usize>>,
     /// Replicas by partition and zone.
     in_zone: Vec<Vec<usize>>,
     /// The first 8 bytes of SHA-256(partition, node), which break ties between assignments.
@@ -144,9 +146,9 @@ impl Flow {
         for (node, &zone) in zone_of.iter().enumerate() {
             members[zone].push(node);
         }
-        let row = replicas.min(owners.len());
+        let replica_set = replicas.min(owners.len());
         let sizes: Vec<usize> = members.iter().map(Vec::len).collect();
-        let ceiling = zone_ceiling(&sizes, row);
+        let ceiling = zone_ceiling(&sizes, replica_set);
         let by_hash = |partition: usize, name: &[u8]| {
             let digest = Sha256::new()
                 .chain_update(u64::try_from(partition).expect("a partition number").to_le_bytes())
@@ -162,12 +164,12 @@ impl Flow {
             })
             .collect();
         Self {
-            row,
+            replica_set,
             ceiling,
-            quota: quotas(owners, &members, partitions, row, ceiling),
+            quota: quotas(owners, &members, partitions, replica_set, ceiling),
             load: vec![0; owners.len()],
             owned: vec![BTreeSet::new(); owners.len()],
-            rows: vec![Vec::new(); partitions],
+            replica_sets: vec![Vec::new(); partitions],
             in_zone: vec![vec![0; zones.len()]; partitions],
             node_order: (0..partitions)
                 .map(|partition| {
@@ -182,14 +184,14 @@ impl Flow {
     }
 
     fn add(&mut self, partition: usize, node: usize) {
-        self.rows[partition].push(node);
+        self.replica_sets[partition].push(node);
         self.owned[node].insert(partition);
         self.load[node] += 1;
         self.in_zone[partition][self.zone_of[node]] += 1;
     }
 
     fn remove(&mut self, partition: usize, node: usize) {
-        self.rows[partition].retain(|&member| member != node);
+        self.replica_sets[partition].retain(|&member| member != node);
         self.owned[node].remove(&partition);
         self.load[node] -= 1;
         self.in_zone[partition][self.zone_of[node]] -= 1;
@@ -197,11 +199,11 @@ impl Flow {
 
     /// Starts from the previous table's replicas, as far as nodes and zones still allow them.
     fn keep(&mut self, previous: &[Owners]) {
-        for (partition, row) in previous.iter().enumerate() {
-            for id in row {
+        for (partition, replica_set) in previous.iter().enumerate() {
+            for id in replica_set {
                 let Some(&node) = self.ids.get(id) else { continue };
                 let fits = self.in_zone[partition][self.zone_of[node]] < self.ceiling;
-                if fits && self.rows[partition].len() < self.row {
+                if fits && self.replica_sets[partition].len() < self.replica_set {
                     self.add(partition, node);
                 }
             }
@@ -221,8 +223,8 @@ impl Flow {
     }
 
     fn fill(&mut self) {
-        for partition in 0..self.rows.len() {
-            while self.rows[partition].len() < self.row {
+        for partition in 0..self.replica_sets.len() {
+            while self.replica_sets[partition].len() < self.replica_set {
                 assert!(self.augment(partition), "quotas within zone and node ceilings can be met");
             }
         }
@@ -264,11 +266,11 @@ impl Flow {
                 let mut nodes: Vec<usize> = self.members[zone]
                     .iter()
                     .copied()
-                    .filter(|node| !self.rows[partition].contains(node))
+                    .filter(|node| !self.replica_sets[partition].contains(node))
                     .collect();
                 // The emptiest first: load - quota, shifted so that it stays unsigned.
                 nodes.sort_by_key(|&node| {
-                    let room = self.quota[node] + self.rows.len() - self.load[node];
+                    let room = self.quota[node] + self.replica_sets.len() - self.load[node];
                     (usize::MAX - room, self.node_order[partition][node])
                 });
                 let mut next: Vec<Vertex> = nodes.into_iter().map(Vertex::Node).collect();
@@ -308,7 +310,7 @@ fn quotas(
     owners: &[Owner],
     members: &[Vec<usize>],
     partitions: usize,
-    row: usize,
+    replica_set: usize,
     ceiling: usize,
 ) -> Vec<usize> {
     let wide = |count: usize| u64::try_from(count).expect("a count of replicas fits 64 bits");
@@ -316,7 +318,7 @@ fn quotas(
         members.iter().map(|nodes| nodes.iter().map(|&node| owners[node].capacity).sum()).collect();
     let ceilings: Vec<u64> =
         members.iter().map(|nodes| wide(partitions * ceiling.min(nodes.len()))).collect();
-    let zone_shares = share(wide(partitions * row), &weights, &ceilings);
+    let zone_shares = share(wide(partitions * replica_set), &weights, &ceilings);
     let mut quota = vec![0; owners.len()];
     for (nodes, total) in members.iter().zip(zone_shares) {
         let weights: Vec<u64> = nodes.iter().map(|&node| owners[node].capacity).collect();
@@ -330,29 +332,36 @@ fn quotas(
 
 /// Orders each replica set by preference. Remaining nodes keep their positions, new nodes take the
 /// vacated ones, and then the first positions are balanced.
-fn rank(previous: &[Owners], owners: &[Owner], rows: Vec<Vec<usize>>) -> Vec<Owners> {
-    let ids = |row: &[usize]| row.iter().map(|&node| owners[node].id).collect::<Owners>();
+fn rank(previous: &[Owners], owners: &[Owner], replica_sets: Vec<Vec<usize>>) -> Vec<Owners> {
+    let ids =
+        |replica_set: &[usize]| replica_set.iter().map(|&node| owners[node].id).collect::<Owners>();
     let index: BTreeMap<NodeId, usize> =
         owners.iter().enumerate().map(|(index, owner)| (owner.id, index)).collect();
-    let mut ranked: Vec<Vec<usize>> = rows
+    let mut ranked: Vec<Vec<usize>> = replica_sets
         .into_iter()
         .enumerate()
-        .map(|(partition, row)| match previous.get(partition) {
-            None => row,
-            Some(before) => inherit(before, &row, &index),
+        .map(|(partition, replica_set)| match previous.get(partition) {
+            None => replica_set,
+            Some(before) => inherit(before, &replica_set, &index),
         })
         .collect();
     even_leaders(&mut ranked, owners.len());
-    ranked.iter().map(|row| ids(row)).collect()
+    ranked.iter().map(|replica_set| ids(replica_set)).collect()
 }
 
-fn inherit(before: &[NodeId], row: &[usize], index: &BTreeMap<NodeId, usize>) -> Vec<usize> {
+fn inherit(
+    before: &[NodeId],
+    replica_set: &[usize],
+    index: &BTreeMap<NodeId, usize>,
+) -> Vec<usize> {
     let before: Vec<Option<usize>> = before.iter().map(|id| index.get(id).copied()).collect();
     let mut fresh: VecDeque<usize> =
-        row.iter().copied().filter(|&node| !before.contains(&Some(node))).collect();
+        replica_set.iter().copied().filter(|&node| !before.contains(&Some(node))).collect();
     let mut ranked: Vec<usize> = before
         .iter()
-        .filter_map(|&place| place.filter(|node| row.contains(node)).or_else(|| fresh.pop_front()))
+        .filter_map(|&place| {
+            place.filter(|node| replica_set.contains(node)).or_else(|| fresh.pop_front())
+        })
         .collect();
     ranked.extend(fresh);
     ranked
@@ -361,12 +370,16 @@ fn inherit(before: &[NodeId], row: &[usize], index: &BTreeMap<NodeId, usize>) ->
 /// Changes as few first positions as needed so that each node is first in the floor or ceiling of
 /// its share (its replicas divided by the replica set size). Such an integral flow exists because a
 /// fractional one does, in which the replicas share each first position equally.
-fn even_leaders(rows: &mut [Vec<usize>], nodes: usize) {
-    let Some(row) = rows.first().map(Vec::len).filter(|&row| row > 0) else { return };
+fn even_leaders(replica_sets: &mut [Vec<usize>], nodes: usize) {
+    let Some(replica_set) =
+        replica_sets.first().map(Vec::len).filter(|&replica_set| replica_set > 0)
+    else {
+        return;
+    };
     let mut load = vec![0_usize; nodes];
     let mut leads = vec![0_usize; nodes];
     let mut held = vec![Vec::new(); nodes];
-    for (partition, members) in rows.iter().enumerate() {
+    for (partition, members) in replica_sets.iter().enumerate() {
         leads[members[0]] += 1;
         for &member in members {
             load[member] += 1;
@@ -374,19 +387,19 @@ fn even_leaders(rows: &mut [Vec<usize>], nodes: usize) {
         }
     }
     for node in 0..nodes {
-        while leads[node] > load[node].div_ceil(row) {
-            let below_ceiling = |other: usize| leads[other] < load[other].div_ceil(row);
-            let path = leader_path(rows, &held, node, below_ceiling, true)
+        while leads[node] > load[node].div_ceil(replica_set) {
+            let below_ceiling = |other: usize| leads[other] < load[other].div_ceil(replica_set);
+            let path = leader_path(replica_sets, &held, node, below_ceiling, true)
                 .expect("a flow with these bounds exists");
-            apply_leaders(rows, &mut leads, &path);
+            apply_leaders(replica_sets, &mut leads, &path);
         }
     }
     for node in 0..nodes {
-        while leads[node] < load[node] / row {
-            let above_floor = |other: usize| leads[other] > load[other] / row;
-            let path = leader_path(rows, &held, node, above_floor, false)
+        while leads[node] < load[node] / replica_set {
+            let above_floor = |other: usize| leads[other] > load[other] / replica_set;
+            let path = leader_path(replica_sets, &held, node, above_floor, false)
                 .expect("a flow with these bounds exists");
-            apply_leaders(rows, &mut leads, &path);
+            apply_leaders(replica_sets, &mut leads, &path);
         }
     }
 }
@@ -394,7 +407,7 @@ fn even_leaders(rows: &mut [Vec<usize>], nodes: usize) {
 /// A shortest chain of swaps that moves a first position away from `start` (if `giving`) or to it,
 /// and ends at a node for which `ends` holds. Each step is (partition, its new first node).
 fn leader_path(
-    rows: &[Vec<usize>],
+    replica_sets: &[Vec<usize>],
     held: &[Vec<usize>],
     start: usize,
     ends: impl Fn(usize) -> bool,
@@ -405,11 +418,11 @@ fn leader_path(
     let mut queue = VecDeque::from([start]);
     while let Some(node) = queue.pop_front() {
         for &partition in &held[node] {
-            let row = &rows[partition];
+            let replica_set = &replica_sets[partition];
             let steps: Vec<(usize, usize)> = if !giving {
-                vec![(row[0], node)]
-            } else if row[0] == node {
-                row[1..].iter().map(|&other| (other, other)).collect()
+                vec![(replica_set[0], node)]
+            } else if replica_set[0] == node {
+                replica_set[1..].iter().map(|&other| (other, other)).collect()
             } else {
                 Vec::new()
             };
@@ -434,12 +447,15 @@ fn leader_path(
     None
 }
 
-fn apply_leaders(rows: &mut [Vec<usize>], leads: &mut [usize], path: &[(usize, usize)]) {
+fn apply_leaders(replica_sets: &mut [Vec<usize>], leads: &mut [usize], path: &[(usize, usize)]) {
     for &(partition, first) in path {
-        let row = &mut rows[partition];
-        leads[row[0]] -= 1;
+        let replica_set = &mut replica_sets[partition];
+        leads[replica_set[0]] -= 1;
         leads[first] += 1;
-        let place = row.iter().position(|&node| node == first).expect("a leader is in the row");
-        row.swap(0, place);
+        let place = replica_set
+            .iter()
+            .position(|&node| node == first)
+            .expect("a leader is in its replica set");
+        replica_set.swap(0, place);
     }
 }

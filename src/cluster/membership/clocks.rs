@@ -21,7 +21,7 @@ const INTERVAL_MS: u64 = 2_000;
 /// Time between two rounds of questions and verdicts, in milliseconds.
 const ROUND_MS: u64 = 250;
 /// Most members that one round asks.
-const QUESTIONS_MAX: usize = 25;
+const REQUESTS_MAX: usize = 25;
 /// Age at which a reading no longer counts, in milliseconds. It is also how long a node that has
 /// just started waits for a verdict.
 const READING_MS_MAX: u64 = 30_000;
@@ -137,12 +137,12 @@ impl Clocks {
         self.next_round = now.plus_ms(ROUND_MS);
         self.peers.retain(|node, _| roles.contains_key(node));
         if link.layout.has_level_2() {
-            let mut questions = 0;
+            let mut requests = 0;
             for &node in roles.keys().filter(|&&node| node != cx.me && cx.links.reaches(node)) {
                 let peer = self.peers.entry(node).or_default();
                 let is_due = peer.asked.is_none_or(|at| now.ms_since(at) >= INTERVAL_MS);
-                if is_due && questions < QUESTIONS_MAX {
-                    questions += 1;
+                if is_due && requests < REQUESTS_MAX {
+                    requests += 1;
                     peer.asked = Some(now);
                     cx.out.send_now(node, Message::ClockQuestion { asked: now });
                 }

@@ -9,8 +9,8 @@ use rand::RngExt;
 use rand::seq::IndexedRandom;
 
 use super::facts::Facts;
-use super::probe::{Finding, Prober, WITNESSES};
-use super::suspicion::{Life, Suspicions};
+use super::probe::{INDIRECT_PROBES, ProbeResult, Prober};
+use super::suspicion::{MemberVersion, Suspicions};
 use crate::causality::NodeId;
 use crate::cluster::message::Fact;
 use crate::cluster::{Context, Health, Message};
@@ -42,14 +42,14 @@ impl FailureDetector {
     /// Probes unreachable members and acts on the results.
     pub(crate) fn on_tick(&mut self, cx: &mut Context, facts: &mut Facts) {
         let now = cx.now.mono;
-        match self.prober.on_time(now) {
+        match self.prober.on_tick(now) {
             None => {}
-            Some(Finding::Heard(node)) => {
-                sometimes!("a member was heard by others only");
-                self.suspicions.on_sign_of_life(node, now);
+            Some(ProbeResult::Heard(node)) => {
+                sometimes!("an indirect probe reached a member");
+                self.suspicions.on_heard(node, now);
                 cx.changed = true;
             }
-            Some(Finding::Unheard(node)) => self.suspect(cx, facts, node),
+            Some(ProbeResult::Unheard(node)) => self.suspect(cx, facts, node),
         }
         if let Some(node) = self.prober.due(now) {
             self.probe(cx, node);
@@ -67,7 +67,7 @@ impl FailureDetector {
         let spread = (link.layout.roles.len() as u64 * SPREAD_MS_EACH).min(SPREAD_MS_MAX);
         let delay_ms = cx.rng.random_range(0..=spread);
         for lost in self.prober.on_missing(&missing, cx.now.mono, delay_ms) {
-            self.suspicions.on_sign_of_life(lost, cx.now.mono);
+            self.suspicions.on_heard(lost, cx.now.mono);
         }
     }
 
@@ -75,52 +75,52 @@ impl FailureDetector {
         let members = cx.member_count();
         let reached = cx.links.iter().filter(|(_, peer)| peer.is_reachable());
         let reached: Vec<NodeId> = reached.map(|(node, _)| node).collect();
-        let witnesses: Vec<NodeId> = reached.sample(&mut cx.rng, WITNESSES).copied().collect();
-        if witnesses.is_empty() && members > 2 {
+        let helpers: Vec<NodeId> = reached.sample(&mut cx.rng, INDIRECT_PROBES).copied().collect();
+        if helpers.is_empty() && members > 2 {
             // A node that reaches no peer is more likely isolated than the last one alive.
-            self.prober.put_off(node, cx.now.mono);
+            self.prober.postpone(node, cx.now.mono);
             return;
         }
         let seq = cx.links.next_seq();
-        for &witness in &witnesses {
-            cx.out.send_now(witness, Message::PingReq { seq, node });
+        for &helper in &helpers {
+            cx.out.send_now(helper, Message::PingReq { seq, node });
         }
-        self.prober.begin(node, seq, &witnesses, cx.now.mono);
+        self.prober.begin(node, seq, &helpers, cx.now.mono);
     }
 
     fn suspect(&mut self, cx: &mut Context, facts: &mut Facts, node: NodeId) {
-        let life = facts.life(node);
-        if !self.suspicions.wants_accuser(node, life) {
+        let member_version = facts.member_version(node);
+        if !self.suspicions.needs_confirmation(node, member_version) {
             return;
         }
-        let Life { generation, incarnation } = life;
+        let MemberVersion { generation, incarnation } = member_version;
         let fact = Fact::Suspects { node, generation, incarnation };
-        facts.say(cx.me, cx.generation, fact);
-        self.suspicions.on_accusation(node, life, cx.me, cx.now.mono);
+        facts.publish(cx.me, cx.generation, fact);
+        self.suspicions.on_suspicion(node, member_version, cx.me, cx.now.mono);
         cx.changed = true;
     }
 
     /// Handles a suspicion of another member, or refutes one of this node.
-    pub(crate) fn on_accusation(
+    pub(crate) fn on_suspicion(
         &mut self,
         cx: &mut Context,
         facts: &mut Facts,
         by: NodeId,
-        accused: NodeId,
-        life: Life,
+        suspected: NodeId,
+        member_version: MemberVersion,
     ) {
-        if accused == cx.me {
-            let mine = facts.life(cx.me);
-            if life.generation == mine.generation && life >= mine {
-                sometimes!("a node answered an accusation");
-                self.prober.on_strain();
-                let incarnation = life.incarnation + 1;
-                facts.say(cx.me, cx.generation, Fact::Incarnation(incarnation));
+        if suspected == cx.me {
+            let mine = facts.member_version(cx.me);
+            if member_version.generation == mine.generation && member_version >= mine {
+                sometimes!("a node refuted a suspicion");
+                self.prober.worsen_health();
+                let incarnation = member_version.incarnation + 1;
+                facts.publish(cx.me, cx.generation, Fact::Incarnation(incarnation));
             }
             return;
         }
-        if cx.chain.lists(accused) && life >= facts.life(accused) {
-            self.suspicions.on_accusation(accused, life, by, cx.now.mono);
+        if cx.chain.lists(suspected) && member_version >= facts.member_version(suspected) {
+            self.suspicions.on_suspicion(suspected, member_version, by, cx.now.mono);
             cx.changed = true;
         }
     }
@@ -139,18 +139,18 @@ impl FailureDetector {
     }
 
     /// Records a member's current version, which clears suspicions of older ones.
-    pub(crate) fn on_life(&mut self, node: NodeId, life: Life) {
-        self.suspicions.on_life(node, life);
+    pub(crate) fn on_version(&mut self, node: NodeId, member_version: MemberVersion) {
+        self.suspicions.on_version(node, member_version);
     }
 
     pub(crate) fn on_probe_ack(&mut self, from: NodeId, seq: u64, is_heard: bool) {
-        self.prober.on_word(from, seq, is_heard);
+        self.prober.on_ack(from, seq, is_heard);
     }
 
     /// Blames no member for the time during which this process was paused.
     pub(crate) fn on_pause(&mut self, ms: u64) {
-        self.prober.on_standstill();
-        self.suspicions.forgive(ms);
+        self.prober.on_pause();
+        self.suspicions.extend_timeouts(ms);
     }
 
     pub(crate) fn retain(&mut self, keeps: impl Fn(NodeId) -> bool) {

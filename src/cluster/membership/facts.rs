@@ -15,7 +15,7 @@ use std::collections::BTreeMap;
 
 use crate::causality::NodeId;
 use crate::cluster::Hello;
-use crate::cluster::membership::suspicion::Life;
+use crate::cluster::membership::suspicion::MemberVersion;
 use crate::cluster::message::{Fact, GossipDelta, GossipVersion};
 use crate::hash::PartitionId;
 use crate::limits::PARTITIONS_MAX;
@@ -25,9 +25,9 @@ pub const GOSSIP_MS_DEFAULT: u64 = 200;
 /// The fanout of one round. With three, a fact reaches 100 nodes in about eight rounds.
 pub(crate) const GOSSIP_PEERS: usize = 3;
 /// Approximate limit on the facts in one message, in bytes. The rest goes with the next exchange.
-const NEWS_BYTES_MAX: usize = 60 * 1024;
+const DELTA_BYTES_MAX: usize = 60 * 1024;
 /// Approximate size of the per-node header in a message.
-const HEAD_BYTES: usize = 32;
+const HEADER_BYTES: usize = 32;
 /// Longest address that a fact may hold, in bytes.
 const ADDR_BYTES_MAX: usize = 300;
 
@@ -63,7 +63,7 @@ enum Topic {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Learned {
     /// The members that it suspects, each with the suspected incarnation.
-    pub(crate) accused: Vec<(NodeId, Life)>,
+    pub(crate) suspected: Vec<(NodeId, MemberVersion)>,
     /// Digests of the clocks of partitions.
     pub(crate) digests: Vec<(PartitionId, u64)>,
     /// Whether anything other than a digest changed.
@@ -82,10 +82,10 @@ impl Facts {
     }
 
     /// A node's latest known generation and incarnation.
-    pub(crate) fn life(&self, node: NodeId) -> Life {
+    pub(crate) fn member_version(&self, node: NodeId) -> MemberVersion {
         let newest = self.newest(node, Topic::Incarnation);
         let incarnation = if let Some(Fact::Incarnation(number)) = newest { *number } else { 0 };
-        Life { generation: self.age(node).0, incarnation }
+        MemberVersion { generation: self.age(node).0, incarnation }
     }
 
     /// What a node last reported of its replicas, since its latest start.
@@ -99,22 +99,22 @@ impl Facts {
     }
 
     /// Publishes a fact about this node, unless it is unchanged.
-    pub(crate) fn say(&mut self, me: NodeId, generation: u32, fact: Fact) {
+    pub(crate) fn publish(&mut self, me: NodeId, generation: u32, fact: Fact) {
         let topic = Topic::of(&fact);
         if self.newest(me, topic) == Some(&fact) {
             return;
         }
         let before = self.age(me);
-        let said = self.members.entry(me).or_insert_with(|| EndpointState::new(generation));
-        assert_eq!(said.generation, generation, "a node says nothing in the name of another life");
-        said.version += 1;
-        said.facts.insert(topic, (said.version, fact));
-        self.move_sum(me, before);
+        let state = self.members.entry(me).or_insert_with(|| EndpointState::new(generation));
+        assert_eq!(state.generation, generation, "a node publishes in its own generation");
+        state.version += 1;
+        state.facts.insert(topic, (state.version, fact));
+        self.update_checksum(me, before);
     }
 
     /// Records the addresses from a node's hello at version 0, so that any gossiped fact overrides
     /// them.
-    pub(crate) fn meet(&mut self, hello: &Hello) -> Learned {
+    pub(crate) fn on_hello(&mut self, hello: &Hello) -> Learned {
         let fact = Fact::Addresses {
             cluster_addr: hello.cluster_addr.clone(),
             client_addr: hello.client_addr.clone(),
@@ -130,25 +130,25 @@ impl Facts {
     pub(crate) fn learn(&mut self, news: GossipDelta) -> Learned {
         let GossipDelta { node, generation, after, upto, facts } = news;
         let before = self.age(node);
-        let is_of_past_life = before.0 > generation;
+        let is_old_generation = before.0 > generation;
         let has_hole = after > if before.0 == generation { before.1 } else { 0 };
-        let is_sound = facts.iter().all(|(version, fact)| *version <= upto && is_sound(fact));
-        if is_of_past_life || has_hole || !is_sound {
+        let is_valid = facts.iter().all(|(version, fact)| *version <= upto && is_valid(fact));
+        if is_old_generation || has_hole || !is_valid {
             return Learned::default();
         }
-        let said = self.members.entry(node).or_insert_with(|| EndpointState::new(generation));
+        let state = self.members.entry(node).or_insert_with(|| EndpointState::new(generation));
         let mut learned = Learned::default();
-        if said.generation < generation {
-            *said = EndpointState::new(generation);
+        if state.generation < generation {
+            *state = EndpointState::new(generation);
             learned.others = true;
         }
         for (version, fact) in facts {
             let topic = Topic::of(&fact);
-            if said.facts.get(&topic).is_none_or(|(known, _)| *known < version) {
+            if state.facts.get(&topic).is_none_or(|(known, _)| *known < version) {
                 learned.others |= !matches!(topic, Topic::Digest(_) | Topic::Ring);
                 match fact {
                     Fact::Suspects { node, generation, incarnation } => {
-                        learned.accused.push((node, Life { generation, incarnation }));
+                        learned.suspected.push((node, MemberVersion { generation, incarnation }));
                     }
                     Fact::Digest { partition, clock } => learned.digests.push((partition, clock)),
                     Fact::Addresses { .. }
@@ -157,11 +157,11 @@ impl Facts {
                     | Fact::Ring(_)
                     | Fact::Left => {}
                 }
-                said.facts.insert(topic, (version, fact));
+                state.facts.insert(topic, (version, fact));
             }
         }
-        said.version = said.version.max(upto);
-        self.move_sum(node, before);
+        state.version = state.version.max(upto);
+        self.update_checksum(node, before);
         learned
     }
 
@@ -171,8 +171,8 @@ impl Facts {
     }
 
     /// The known generation and version of each node.
-    pub(crate) fn known(&self) -> Vec<GossipVersion> {
-        let known = |(&node, said): (&NodeId, &EndpointState)| said.known(node);
+    pub(crate) fn versions(&self) -> Vec<GossipVersion> {
+        let known = |(&node, state): (&NodeId, &EndpointState)| state.versions(node);
         self.members.iter().map(known).collect()
     }
 
@@ -190,27 +190,31 @@ impl Facts {
             .keys()
             .map(|&node| by_node.get(&node).copied().unwrap_or_else(|| nothing(node)));
         let mine =
-            |node| self.members.get(&node).map_or_else(|| nothing(node), |it| it.known(node));
+            |node| self.members.get(&node).map_or_else(|| nothing(node), |it| it.versions(node));
         let behind = by_node.values().map(|theirs| (theirs, mine(theirs.node)));
         let behind = behind.filter(|(theirs, mine)| mine.age() < theirs.age());
-        (self.news(lacks), behind.map(|(_, mine)| mine).collect())
+        (self.deltas(lacks), behind.map(|(_, mine)| mine).collect())
     }
 
     /// The facts newer than these versions, as far as they fit in one message.
-    pub(crate) fn news(&self, theirs: impl IntoIterator<Item = GossipVersion>) -> Vec<GossipDelta> {
-        let mut room = NEWS_BYTES_MAX;
+    pub(crate) fn deltas(
+        &self,
+        theirs: impl IntoIterator<Item = GossipVersion>,
+    ) -> Vec<GossipDelta> {
+        let mut room = DELTA_BYTES_MAX;
         let mut all = Vec::new();
         for known in theirs {
-            let said = self.members.get(&known.node);
-            let Some(said) = said.filter(|said| known.age() < said.known(known.node).age()) else {
+            let state = self.members.get(&known.node);
+            let Some(state) = state.filter(|state| known.age() < state.versions(known.node).age())
+            else {
                 continue;
             };
-            let news = said.since(known, &mut room);
-            let is_cut = news.upto < said.version;
-            if news.upto > news.after || !is_cut {
+            let news = state.since(known, &mut room);
+            let is_truncated = news.upto < state.version;
+            if news.upto > news.after || !is_truncated {
                 all.push(news);
             }
-            if is_cut {
+            if is_truncated {
                 break;
             }
         }
@@ -220,7 +224,7 @@ impl Facts {
     /// Forgets every node for which `keeps` is false.
     pub(crate) fn retain(&mut self, keeps: impl Fn(NodeId) -> bool) {
         self.members.retain(|&node, _| keeps(node));
-        let sums = self.members.iter().map(|(&node, said)| mix(node, said.known(node).age()));
+        let sums = self.members.iter().map(|(&node, state)| mix(node, state.versions(node).age()));
         self.sum = sums.fold(0, u64::wrapping_add);
     }
 
@@ -230,10 +234,10 @@ impl Facts {
 
     /// The known generation and version of a node; zeros if it is unknown.
     fn age(&self, node: NodeId) -> (u32, u64) {
-        self.members.get(&node).map_or((0, 0), |said| said.known(node).age())
+        self.members.get(&node).map_or((0, 0), |state| state.versions(node).age())
     }
 
-    fn move_sum(&mut self, node: NodeId, before: (u32, u64)) {
+    fn update_checksum(&mut self, node: NodeId, before: (u32, u64)) {
         let now = mix(node, self.age(node));
         self.sum = self.sum.wrapping_sub(mix(node, before)).wrapping_add(now);
     }
@@ -244,7 +248,7 @@ impl EndpointState {
         Self { generation, version: 0, facts: BTreeMap::new() }
     }
 
-    fn known(&self, node: NodeId) -> GossipVersion {
+    fn versions(&self, node: NodeId) -> GossipVersion {
         GossipVersion { node, generation: self.generation, version: self.version }
     }
 
@@ -255,17 +259,17 @@ impl EndpointState {
         let newer = self.facts.values().filter(|(version, _)| *version > after || is_first);
         let mut newer: Vec<&(u64, Fact)> = newer.collect();
         newer.sort_unstable_by_key(|(version, _)| *version);
-        *room = room.saturating_sub(HEAD_BYTES);
+        *room = room.saturating_sub(HEADER_BYTES);
         let mut facts = Vec::new();
         let mut upto = self.version;
-        for said in newer {
-            let Some(rest) = room.checked_sub(bytes_of(&said.1)) else {
+        for state in newer {
+            let Some(rest) = room.checked_sub(bytes_of(&state.1)) else {
                 *room = 0;
                 upto = facts.last().map_or(after, |(version, _)| *version);
                 break;
             };
             *room = rest;
-            facts.push(said.clone());
+            facts.push(state.clone());
         }
         GossipDelta { node: known.node, generation: self.generation, after, upto, facts }
     }
@@ -317,14 +321,14 @@ fn bytes_of(fact: &Fact) -> usize {
 }
 
 /// Validates a fact received from the network.
-fn is_sound(fact: &Fact) -> bool {
+fn is_valid(fact: &Fact) -> bool {
     match fact {
         Fact::Addresses { cluster_addr, client_addr } => {
             cluster_addr.len().max(client_addr.len()) <= ADDR_BYTES_MAX
         }
         Fact::Layout { .. } | Fact::Incarnation(_) | Fact::Left | Fact::Suspects { .. } => true,
         Fact::Digest { partition, .. } => partition.0 < PARTITIONS_MAX,
-        Fact::Ring(report) => report.is_sound(),
+        Fact::Ring(report) => report.is_valid(),
     }
 }
 
@@ -352,22 +356,22 @@ mod tests {
         if one.sum() == other.sum() {
             return 0;
         }
-        let (news, behind) = one.compare(&other.known());
+        let (news, behind) = one.compare(&other.versions());
         let there = news.iter().map(|news| news.facts.len()).sum::<usize>();
         for news in news {
             other.learn(news);
         }
-        let back = other.news(behind);
+        let back = other.deltas(behind);
         for news in &back {
             one.learn(news.clone());
         }
         there + back.iter().map(|news| news.facts.len()).sum::<usize>()
     }
 
-    fn knows_the_same(one: &Facts, other: &Facts) -> bool {
+    fn has_same_state(one: &Facts, other: &Facts) -> bool {
         let all = |facts: &Facts| -> Vec<(NodeId, Vec<(u64, Fact)>)> {
-            let said = facts.members.iter();
-            said.map(|(&node, said)| (node, said.facts.values().cloned().collect())).collect()
+            let state = facts.members.iter();
+            state.map(|(&node, state)| (node, state.facts.values().cloned().collect())).collect()
         };
         all(one) == all(other)
     }
@@ -377,9 +381,9 @@ mod tests {
         let (mut one, mut other) = (Facts::default(), Facts::default());
         for number in 0..200 {
             let holder = if number % 2 == 0 { &mut one } else { &mut other };
-            holder.say(node(number), 7, addresses(number));
+            holder.publish(node(number), 7, addresses(number));
             for partition in 0..64 {
-                holder.say(node(number), 7, digest(partition, u64::from(number)));
+                holder.publish(node(number), 7, digest(partition, u64::from(number)));
             }
         }
         let mut exchanges = 0;
@@ -388,13 +392,13 @@ mod tests {
         }
         // 100 nodes there and back, each with 65 facts of 18 bytes.
         assert_eq!(exchanges, 2, "a message holds about 60 KiB");
-        assert!(knows_the_same(&one, &other));
-        assert_eq!(one.known().len(), 200);
+        assert!(has_same_state(&one, &other));
+        assert_eq!(one.versions().len(), 200);
     }
 
     /// The central invariant: a node that knows a version has every fact up to it.
     #[test]
-    fn whatever_is_lost_repeated_or_late_nobody_misses_a_fact_below_its_version() {
+    fn no_fact_below_a_known_version_is_missed_under_message_faults() {
         let mut chance = 1_u64;
         let mut draw = |below: u64| {
             chance = chance.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1);
@@ -410,10 +414,10 @@ mod tests {
             }
             let partition = u16::try_from(draw(6)).unwrap();
             if draw(3) == 0 {
-                all[0].say(node(0), generation, digest(partition, step));
+                all[0].publish(node(0), generation, digest(partition, step));
             }
             let (from, to) = (usize::try_from(draw(4)).unwrap(), usize::try_from(draw(4)).unwrap());
-            for mut news in all[from].compare(&all[to].known()).0 {
+            for mut news in all[from].compare(&all[to].versions()).0 {
                 // As if the message had been full.
                 if draw(2) == 0 && news.facts.len() > 1 {
                     news.facts.truncate(1);
@@ -434,23 +438,23 @@ mod tests {
             late.truncate(50);
             let truth = &all[0].members.get(&node(0));
             for knower in &all[1..] {
-                let Some((said, truth)) = knower.members.get(&node(0)).zip(*truth) else {
+                let Some((state, truth)) = knower.members.get(&node(0)).zip(*truth) else {
                     continue;
                 };
-                if said.generation != truth.generation {
+                if state.generation != truth.generation {
                     continue;
                 }
                 for (topic, (version, fact)) in &truth.facts {
-                    let known = said.facts.get(topic);
+                    let known = state.facts.get(topic);
                     let is_known = known.is_some_and(|known| *known == (*version, fact.clone()));
-                    assert!(*version > said.version || is_known, "{topic:?} at step {step}");
+                    assert!(*version > state.version || is_known, "{topic:?} at step {step}");
                 }
             }
         }
     }
 
     #[test]
-    fn a_new_life_replaces_what_was_said_and_a_past_one_is_not_heard() {
+    fn a_new_generation_replaces_old_facts_and_an_old_one_is_ignored() {
         let mut known = Facts::default();
         let news = |generation, after, version, fact| GossipDelta {
             node: node(1),
@@ -474,20 +478,20 @@ mod tests {
     /// An idle partition publishes a new digest after every write, and a year of that overflows 32
     /// bits.
     #[test]
-    fn a_node_goes_on_speaking_after_four_billion_words() {
+    fn versions_continue_beyond_32_bits() {
         let (mut one, mut other) = (Facts::default(), Facts::default());
-        one.say(node(1), 7, digest(0, 1));
+        one.publish(node(1), 7, digest(0, 1));
         one.members.get_mut(&node(1)).unwrap().version = u32::MAX.into();
         exchange(&mut one, &mut other);
         for clock in 2..5 {
-            one.say(node(1), 7, digest(0, clock));
+            one.publish(node(1), 7, digest(0, clock));
             assert_eq!(exchange(&mut one, &mut other), 1);
-            assert!(knows_the_same(&one, &other));
+            assert!(has_same_state(&one, &other));
         }
     }
 
     #[test]
-    fn what_cannot_be_is_not_learned() {
+    fn invalid_deltas_are_ignored() {
         let mut known = Facts::default();
         let long = Fact::Addresses { cluster_addr: "a".repeat(301), client_addr: String::new() };
         for fact in [long, digest(PARTITIONS_MAX, 1)] {
@@ -500,6 +504,6 @@ mod tests {
             };
             assert_eq!(known.learn(news), Learned::default());
         }
-        assert_eq!(known.known(), []);
+        assert_eq!(known.versions(), []);
     }
 }

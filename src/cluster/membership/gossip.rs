@@ -69,8 +69,8 @@ impl Gossip {
         if cx.chain.durable(&cx.journal).is_none() {
             return;
         }
-        self.facts.say(cx.me, cx.generation, Fact::Left);
-        let news = self.facts.news([GossipVersion { node: cx.me, generation: 0, version: 0 }]);
+        self.facts.publish(cx.me, cx.generation, Fact::Left);
+        let news = self.facts.deltas([GossipVersion { node: cx.me, generation: 0, version: 0 }]);
         let peers: Vec<NodeId> = cx.links.iter().map(|(node, _)| node).collect();
         for &node in peers.sample(&mut cx.rng, GOSSIP_PEERS) {
             let message = Message::GossipAck { news: news.clone(), behind: Vec::new() };
@@ -85,18 +85,18 @@ impl Gossip {
             client_addr: cx.settings.client_addr.clone(),
         };
         for fact in [addresses, Fact::Layout { epoch, hash }] {
-            self.facts.say(cx.me, cx.generation, fact);
+            self.facts.publish(cx.me, cx.generation, fact);
         }
         let layout = cx.chain.layout().filter(|it| it.has_level_2());
         if let (Some(report), Some(layout)) = (&self.own_report, layout) {
-            self.facts.say(cx.me, cx.generation, Fact::Ring(report.readable_in(layout)));
+            self.facts.publish(cx.me, cx.generation, Fact::Ring(report.readable_in(layout)));
         }
     }
 
     /// Publishes this node's partition clock digests.
     pub(crate) fn publish_digests(&mut self, cx: &Context, digests: Vec<(PartitionId, u64)>) {
         for (partition, clock) in digests {
-            self.facts.say(cx.me, cx.generation, Fact::Digest { partition, clock });
+            self.facts.publish(cx.me, cx.generation, Fact::Digest { partition, clock });
         }
     }
 
@@ -120,7 +120,7 @@ impl Gossip {
             cx.out.warn(text);
         }
         if sum != self.facts.sum() {
-            cx.out.send_now(from, Message::GossipSynAck { known: self.facts.known() });
+            cx.out.send_now(from, Message::GossipSynAck { known: self.facts.versions() });
         }
     }
 
@@ -147,7 +147,7 @@ impl Gossip {
                 self.on_learned(cx, detector, node, learned);
             }
         }
-        let news = self.facts.news(behind);
+        let news = self.facts.deltas(behind);
         if !news.is_empty() {
             cx.out.send_now(from, Message::GossipAck { news, behind: Vec::new() });
         }
@@ -160,7 +160,7 @@ impl Gossip {
         detector: &mut FailureDetector,
         hello: &Hello,
     ) {
-        let learned = self.facts.meet(hello);
+        let learned = self.facts.on_hello(hello);
         self.on_learned(cx, detector, hello.node, learned);
     }
 
@@ -182,10 +182,10 @@ impl Gossip {
         }
         if learned.others {
             cx.changed = true;
-            detector.on_life(node, self.facts.life(node));
+            detector.on_version(node, self.facts.member_version(node));
         }
-        for (accused, life) in learned.accused {
-            detector.on_accusation(cx, &mut self.facts, node, accused, life);
+        for (suspected, member_version) in learned.suspected {
+            detector.on_suspicion(cx, &mut self.facts, node, suspected, member_version);
         }
     }
 
@@ -207,7 +207,7 @@ impl Gossip {
             }
         }
         if moved != self.moved {
-            cx.journal.remember_moved(&moved, &mut cx.out);
+            cx.journal.store_moved(&moved, &mut cx.out);
             self.moved = moved;
         }
     }

@@ -43,9 +43,9 @@ pub(crate) struct Peer {
     /// The peer's latest reported cluster; its hello may be outdated.
     pub(crate) cluster: Option<ClusterId>,
     /// The peer is a member and has said that this node is not.
-    pub(crate) knows_me_not: bool,
+    pub(crate) omits_this_node: bool,
     /// Since when a ping has been unanswered.
-    owes_since: Option<Mono>,
+    unanswered_since: Option<Mono>,
     last_ping: u64,
     silent: bool,
     pub(crate) leaving: bool,
@@ -59,11 +59,11 @@ impl Peer {
 
 /// The result of one heartbeat check.
 #[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct Look {
+pub(crate) struct HeartbeatCheck {
     /// A peer has become unreachable.
     pub(crate) has_lost: bool,
     /// How long this process was paused, in milliseconds; 0 if it ran on time.
-    pub(crate) stood_still_ms: u64,
+    pub(crate) paused_ms: u64,
 }
 
 /// The heartbeat state of all links.
@@ -79,7 +79,7 @@ pub(crate) struct Links {
     /// link changes, because most steps do not involve links.
     due: Option<Mono>,
     /// A lower bound on the start of every ongoing silence.
-    owed_since: Option<Mono>,
+    oldest_unanswered: Option<Mono>,
 }
 
 impl Links {
@@ -91,7 +91,7 @@ impl Links {
             seq: first_seq,
             seen: now,
             due: None,
-            owed_since: None,
+            oldest_unanswered: None,
         }
     }
 
@@ -113,9 +113,9 @@ impl Links {
 
     /// Whether a node has answered very recently, which is stricter than being reachable.
     pub(crate) fn hears(&self, node: NodeId, now: Mono) -> bool {
-        let owes = |since| now.ms_since(since) >= HEARD_MS_MAX;
+        let is_overdue = |since| now.ms_since(since) >= HEARD_MS_MAX;
         let peer = self.peers.get(&node).filter(|peer| peer.is_reachable());
-        peer.is_some_and(|peer| !peer.owes_since.is_some_and(owes))
+        peer.is_some_and(|peer| !peer.unanswered_since.is_some_and(is_overdue))
     }
 
     /// Allocates a sequence number for a ping or probe.
@@ -139,21 +139,21 @@ impl Links {
         }
         let peer = Peer {
             cluster: hello.cluster,
-            knows_me_not: false,
-            owes_since: None,
+            omits_this_node: false,
+            unanswered_since: None,
             last_ping: 0,
             silent: false,
             leaving: false,
             hello,
         };
         self.peers.insert(peer.hello.node, peer);
-        self.look_ahead();
+        self.update_deadlines();
     }
 
     /// Removes a node whose last link closed. Returns whether it was known.
     pub(crate) fn on_down(&mut self, node: NodeId) -> bool {
         let was_known = self.peers.remove(&node).is_some();
-        self.look_ahead();
+        self.update_deadlines();
         was_known
     }
 
@@ -165,7 +165,7 @@ impl Links {
     /// Records that a member of `cluster` does not list this node. Returns whether it is linked.
     pub(crate) fn on_not_listed(&mut self, node: NodeId, cluster: ClusterId) -> bool {
         let Some(peer) = self.peers.get_mut(&node) else { return false };
-        (peer.cluster, peer.knows_me_not) = (Some(cluster), true);
+        (peer.cluster, peer.omits_this_node) = (Some(cluster), true);
         true
     }
 
@@ -173,70 +173,75 @@ impl Links {
     pub(crate) fn on_ack(&mut self, node: NodeId, seq: u64, now: Mono) -> bool {
         let Some(peer) = self.peers.get_mut(&node) else { return false };
         // If this answers an earlier ping, the later ones count as unanswered from now on.
-        let owed_since = peer.owes_since;
-        peer.owes_since = (seq != peer.last_ping).then_some(now);
+        let oldest_unanswered = peer.unanswered_since;
+        peer.unanswered_since = (seq != peer.last_ping).then_some(now);
         let was_silent = peer.silent;
         sometimes!("a suspected member answered again", was_silent);
         peer.silent = false;
         // The next deadline is the next ping, unless it was this node's timeout.
         let was_next =
-            owed_since.is_some_and(|since| Some(since.plus_ms(SILENCE_MS_MAX)) <= self.due);
+            oldest_unanswered.is_some_and(|since| Some(since.plus_ms(SILENCE_MS_MAX)) <= self.due);
         if was_next {
-            self.look_ahead();
+            self.update_deadlines();
         }
         was_silent
     }
 
     /// Sends the pings that are due and marks silent peers unreachable.
-    pub(crate) fn on_time(&mut self, now: Mono, mut send: impl FnMut(NodeId, Message)) -> Look {
+    pub(crate) fn on_tick(
+        &mut self,
+        now: Mono,
+        mut send: impl FnMut(NodeId, Message),
+    ) -> HeartbeatCheck {
         if self.due.is_some_and(|due| now < due) {
             self.seen = now;
-            return Look::default();
+            return HeartbeatCheck::default();
         }
         let expected = self.due.unwrap_or(now).max(self.seen);
         let late_ms = Some(now.ms_since(expected)).filter(|&late_ms| late_ms > STALL_MS);
         if let Some(late_ms) = late_ms {
-            sometimes!("a node that had stood still blamed nobody");
+            sometimes!("a paused node extended its peers' timeouts");
             for peer in self.peers.values_mut() {
-                peer.owes_since = peer.owes_since.map(|since| since.plus_ms(late_ms));
+                peer.unanswered_since = peer.unanswered_since.map(|since| since.plus_ms(late_ms));
             }
         }
         self.seen = now;
         if now >= self.next_ping {
             self.next_ping = now.plus_ms(PING_INTERVAL_MS);
             let seq = self.next_seq();
-            for node in self.turn() {
+            for node in self.next_targets() {
                 let peer = self.peers.get_mut(&node).expect("only peers have a turn");
                 peer.last_ping = seq;
-                peer.owes_since = peer.owes_since.or(Some(now));
+                peer.unanswered_since = peer.unanswered_since.or(Some(now));
                 send(node, Message::Ping { seq });
             }
         }
         let mut has_lost = false;
         for peer in self.peers.values_mut() {
-            let owes = peer.owes_since.is_some_and(|since| now.ms_since(since) >= SILENCE_MS_MAX);
-            has_lost |= owes && !peer.silent;
-            peer.silent |= owes;
+            let is_overdue =
+                peer.unanswered_since.is_some_and(|since| now.ms_since(since) >= SILENCE_MS_MAX);
+            has_lost |= is_overdue && !peer.silent;
+            peer.silent |= is_overdue;
         }
-        self.look_ahead();
-        Look { has_lost, stood_still_ms: late_ms.unwrap_or(0) }
+        self.update_deadlines();
+        HeartbeatCheck { has_lost, paused_ms: late_ms.unwrap_or(0) }
     }
 
     /// The nodes whose links have been silent for so long that they must be closed.
     pub(crate) fn take_dead(&mut self, now: Mono) -> Vec<NodeId> {
         let mut dead = Vec::new();
-        if self.owed_since.is_none_or(|since| now.ms_since(since) < RESET_MS) {
+        if self.oldest_unanswered.is_none_or(|since| now.ms_since(since) < RESET_MS) {
             return dead;
         }
         for (&node, peer) in &mut self.peers {
-            if peer.owes_since.is_some_and(|since| now.ms_since(since) >= RESET_MS) {
+            if peer.unanswered_since.is_some_and(|since| now.ms_since(since) >= RESET_MS) {
                 sometimes!("a dead link was closed");
                 // If the link survives, report it again only after another full period.
-                peer.owes_since = Some(now);
+                peer.unanswered_since = Some(now);
                 dead.push(node);
             }
         }
-        self.look_ahead();
+        self.update_deadlines();
         dead
     }
 
@@ -245,19 +250,20 @@ impl Links {
     }
 
     /// Recomputes the cached deadlines. Every change that may affect them ends with this call.
-    fn look_ahead(&mut self) {
+    fn update_deadlines(&mut self) {
         self.due = (!self.peers.is_empty()).then_some(self.next_ping);
-        self.owed_since = None;
+        self.oldest_unanswered = None;
         for peer in self.peers.values() {
-            let Some(since) = peer.owes_since else { continue };
-            self.owed_since = Some(self.owed_since.map_or(since, |oldest| oldest.min(since)));
+            let Some(since) = peer.unanswered_since else { continue };
+            self.oldest_unanswered =
+                Some(self.oldest_unanswered.map_or(since, |oldest| oldest.min(since)));
             if !peer.silent {
                 self.due = self.due.map(|due| due.min(since.plus_ms(SILENCE_MS_MAX)));
             }
         }
     }
 
-    fn turn(&mut self) -> Vec<NodeId> {
+    fn next_targets(&mut self) -> Vec<NodeId> {
         let after = self.cursor.filter(|_| self.peers.len() > PINGS_MAX);
         let later = self.peers.keys().filter(|&&node| after.is_none_or(|after| node > after));
         let earlier = self.peers.keys().filter(|&&node| after.is_some_and(|after| node <= after));
@@ -286,7 +292,7 @@ mod tests {
         for ms in (from_ms..to_ms).step_by(10) {
             let now = Mono(0).plus_ms(ms);
             let mut asked = Vec::new();
-            links.on_time(now, |node, message| asked.push((node, message)));
+            links.on_tick(now, |node, message| asked.push((node, message)));
             for (node, message) in asked {
                 let Message::Ping { seq } = message else { panic!("only pings are sent") };
                 if answering.contains(&node) {
@@ -316,12 +322,12 @@ mod tests {
     }
 
     #[test]
-    fn a_node_that_answers_in_time_is_not_judged_then() {
+    fn a_node_that_answers_in_time_stays_reachable() {
         let mut links = links(1);
         // Each ping is late, so the next one would come after the timeout.
         let mut asked = 0;
         for ms in (0..=900).step_by(30) {
-            links.on_time(Mono(0).plus_ms(ms), |_, message| {
+            links.on_tick(Mono(0).plus_ms(ms), |_, message| {
                 let Message::Ping { seq } = message else { panic!("only pings are sent") };
                 asked = seq;
             });
@@ -332,7 +338,7 @@ mod tests {
     }
 
     #[test]
-    fn a_process_that_was_stopped_itself_blames_nobody() {
+    fn a_local_pause_marks_no_peer_unreachable() {
         let mut links = links(2);
         let nodes: Vec<NodeId> = links.iter().map(|(node, _)| node).collect();
         run(&mut links, 0, 1_000, &nodes);
@@ -345,7 +351,7 @@ mod tests {
     }
 
     #[test]
-    fn many_links_are_asked_in_turn() {
+    fn many_links_are_pinged_round_robin() {
         let mut links = links(120);
         let nodes: Vec<NodeId> = links.iter().map(|(node, _)| node).collect();
         run(&mut links, 0, 10_000, &nodes);
@@ -355,7 +361,7 @@ mod tests {
     }
 
     #[test]
-    fn a_dead_link_is_closed_once_per_span() {
+    fn a_dead_link_is_closed_once_per_period() {
         let mut links = links(1);
         run(&mut links, 0, 4_900, &[]);
         assert_eq!(links.take_dead(Mono(0).plus_ms(4_900)), []);
@@ -364,7 +370,7 @@ mod tests {
     }
 
     #[test]
-    fn a_hello_of_a_past_life_changes_nothing() {
+    fn a_hello_of_an_older_generation_is_ignored() {
         let mut links = links(1);
         let hello = hello_of(0);
         links.on_up(Hello { generation: hello.generation - 1, name: String::from("old"), ..hello });

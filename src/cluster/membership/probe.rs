@@ -18,11 +18,11 @@ use crate::time::Mono;
 /// The probe interval, which is also the base timeout of one probe, in milliseconds.
 pub(crate) const PERIOD_MS: u64 = 1_000;
 /// Number of members asked in each probe.
-pub(crate) const WITNESSES: usize = 3;
+pub(crate) const INDIRECT_PROBES: usize = 3;
 /// Interval between probes of the same member, in milliseconds.
-const AGAIN_MS: u64 = 10_000;
+const REPROBE_MS: u64 = 10_000;
 /// The worst local health score, at which timeouts are nine times as long.
-const STRAIN_MAX: u64 = 8;
+const HEALTH_SCORE_MAX: u64 = 8;
 
 /// This node's probe schedule and local health.
 #[derive(Debug)]
@@ -33,7 +33,7 @@ pub(crate) struct Prober {
     /// Unreachable members, each with the time of its next probe.
     missing: BTreeMap<NodeId, Mono>,
     /// The local health score; 0 is healthy.
-    strain: u64,
+    health_score: u64,
 }
 
 /// A probe in progress.
@@ -41,7 +41,7 @@ pub(crate) struct Prober {
 struct Probe {
     about: NodeId,
     seq: u64,
-    /// Witnesses that have not answered yet.
+    /// Helpers that have not answered yet.
     silent: BTreeSet<NodeId>,
     is_heard: bool,
     ends: Mono,
@@ -49,16 +49,16 @@ struct Probe {
 
 /// The result of a probe.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Finding {
-    /// A witness hears the member.
+pub(crate) enum ProbeResult {
+    /// A helper hears the member.
     Heard(NodeId),
-    /// No witness hears the member.
+    /// No helper hears the member.
     Unheard(NodeId),
 }
 
 impl Prober {
     pub(crate) fn new(now: Mono) -> Self {
-        Self { next: now, probe: None, missing: BTreeMap::new(), strain: 0 }
+        Self { next: now, probe: None, missing: BTreeMap::new(), health_score: 0 }
     }
 
     /// Sets the unreachable members. Returns the new ones, which are probed after `delay_ms`.
@@ -85,52 +85,52 @@ impl Prober {
         first.filter(|(_, at)| **at <= now).map(|(&node, _)| node)
     }
 
-    /// Postpones a probe because no witness is available.
-    pub(crate) fn put_off(&mut self, node: NodeId, now: Mono) {
+    /// Postpones a probe because no helper is available.
+    pub(crate) fn postpone(&mut self, node: NodeId, now: Mono) {
         self.missing.insert(node, now.plus_ms(PERIOD_MS));
     }
 
-    /// Starts a probe of a member through these witnesses.
-    pub(crate) fn begin(&mut self, about: NodeId, seq: u64, witnesses: &[NodeId], now: Mono) {
-        let ends = now.plus_ms(PERIOD_MS * (1 + self.strain));
-        let silent = witnesses.iter().copied().collect();
+    /// Starts a probe of a member through these helpers.
+    pub(crate) fn begin(&mut self, about: NodeId, seq: u64, helpers: &[NodeId], now: Mono) {
+        let ends = now.plus_ms(PERIOD_MS * (1 + self.health_score));
+        let silent = helpers.iter().copied().collect();
         self.probe = Some(Probe { about, seq, silent, is_heard: false, ends });
         self.next = ends;
-        self.missing.insert(about, now.plus_ms(AGAIN_MS));
+        self.missing.insert(about, now.plus_ms(REPROBE_MS));
     }
 
-    /// Records whether a witness hears the member.
-    pub(crate) fn on_word(&mut self, from: NodeId, seq: u64, is_heard: bool) {
+    /// Records whether a helper hears the member.
+    pub(crate) fn on_ack(&mut self, from: NodeId, seq: u64, is_heard: bool) {
         if let Some(probe) = self.probe.as_mut().filter(|probe| probe.seq == seq) {
             probe.is_heard |= probe.silent.remove(&from) && is_heard;
         }
     }
 
     /// The result of the current probe, once its period is over.
-    pub(crate) fn on_time(&mut self, now: Mono) -> Option<Finding> {
+    pub(crate) fn on_tick(&mut self, now: Mono) -> Option<ProbeResult> {
         let probe = self.probe.take_if(|probe| probe.ends <= now)?;
         if probe.silent.is_empty() {
-            self.strain = self.strain.saturating_sub(1);
+            self.health_score = self.health_score.saturating_sub(1);
         } else {
-            self.on_strain();
+            self.worsen_health();
         }
         if !self.missing.contains_key(&probe.about) {
             // The member is reachable again.
             return None;
         }
-        let finding = if probe.is_heard { Finding::Heard } else { Finding::Unheard };
+        let finding = if probe.is_heard { ProbeResult::Heard } else { ProbeResult::Unheard };
         Some(finding(probe.about))
     }
 
     /// Worsens the local health score after a sign that this node is slow.
-    pub(crate) fn on_strain(&mut self) {
-        self.strain = (self.strain + 1).min(STRAIN_MAX);
+    pub(crate) fn worsen_health(&mut self) {
+        self.health_score = (self.health_score + 1).min(HEALTH_SCORE_MAX);
     }
 
     /// Discards the current probe after this process was paused, since missing answers prove
     /// nothing.
-    pub(crate) fn on_standstill(&mut self) {
-        self.on_strain();
+    pub(crate) fn on_pause(&mut self) {
+        self.worsen_health();
         if let Some(probe) = self.probe.take() {
             self.missing.entry(probe.about).and_modify(|at| *at = probe.ends);
         }
@@ -165,43 +165,43 @@ mod tests {
     }
 
     #[test]
-    fn one_witness_that_hears_a_member_clears_it() {
+    fn one_positive_indirect_probe_clears_a_member() {
         let mut prober = prober();
         prober.begin(node(9), 5, &[node(1), node(2)], at(50));
-        prober.on_word(node(1), 5, false);
-        prober.on_word(node(2), 4, true);
-        prober.on_word(node(3), 5, true);
-        assert_eq!(prober.on_time(at(1_049)), None);
-        prober.on_word(node(2), 5, true);
-        assert_eq!(prober.on_time(at(1_050)), Some(Finding::Heard(node(9))));
+        prober.on_ack(node(1), 5, false);
+        prober.on_ack(node(2), 4, true);
+        prober.on_ack(node(3), 5, true);
+        assert_eq!(prober.on_tick(at(1_049)), None);
+        prober.on_ack(node(2), 5, true);
+        assert_eq!(prober.on_tick(at(1_050)), Some(ProbeResult::Heard(node(9))));
         assert_eq!(prober.deadline(), Some(at(10_050)), "it is asked about again");
     }
 
     #[test]
-    fn silence_of_witnesses_makes_this_node_patient_and_their_answers_end_that() {
+    fn unanswered_probes_lengthen_timeouts_until_answers_return() {
         let mut prober = prober();
         let mut now = 50;
         for round in 1..=12 {
             prober.begin(node(9), round, &[node(1)], at(now));
-            let ends = now + PERIOD_MS * round.min(STRAIN_MAX + 1);
-            assert_eq!(prober.on_time(at(ends - 1)), None);
-            assert_eq!(prober.on_time(at(ends)), Some(Finding::Unheard(node(9))));
+            let ends = now + PERIOD_MS * round.min(HEALTH_SCORE_MAX + 1);
+            assert_eq!(prober.on_tick(at(ends - 1)), None);
+            assert_eq!(prober.on_tick(at(ends)), Some(ProbeResult::Unheard(node(9))));
             now = ends;
         }
         prober.begin(node(9), 13, &[node(1)], at(now));
-        prober.on_word(node(1), 13, false);
-        now += PERIOD_MS * (STRAIN_MAX + 1);
-        assert_eq!(prober.on_time(at(now)), Some(Finding::Unheard(node(9))));
+        prober.on_ack(node(1), 13, false);
+        now += PERIOD_MS * (HEALTH_SCORE_MAX + 1);
+        assert_eq!(prober.on_tick(at(now)), Some(ProbeResult::Unheard(node(9))));
         prober.begin(node(9), 14, &[node(1)], at(now));
-        assert_eq!(prober.deadline(), Some(at(now + PERIOD_MS * STRAIN_MAX)));
+        assert_eq!(prober.deadline(), Some(at(now + PERIOD_MS * HEALTH_SCORE_MAX)));
     }
 
     #[test]
-    fn who_can_be_reached_again_is_not_accused() {
+    fn a_member_that_is_reachable_again_is_not_suspected() {
         let mut prober = prober();
         prober.begin(node(9), 5, &[node(1)], at(50));
         prober.on_missing(&BTreeSet::new(), at(60), 0);
-        assert_eq!(prober.on_time(at(1_050)), None);
+        assert_eq!(prober.on_tick(at(1_050)), None);
         assert_eq!(prober.deadline(), None);
     }
 }

@@ -1,6 +1,6 @@
 //! Rollback detection: finds out whether this node's disk was wiped or restored from an
 //! older backup. The disk itself cannot show that, but the other members can. Each node reports how
-//! far its log has grown, and at every handshake a peer replies with the last position that it
+//! far its WAL has grown, and at every handshake a peer replies with the last position that it
 //! knew.
 //!
 //! After a start, the node runs this check until enough members have answered.
@@ -35,17 +35,17 @@ const CHECK_MS: u64 = 2_000;
 /// have missed this node's latest starts, and a clone of the disk may be skipping epochs in the
 /// same second.
 const EPOCHS_AHEAD: RangeInclusive<u32> = 1 << 10..=1 << 16;
-/// Minimum interval between reports of this node's log position, in milliseconds.
+/// Minimum interval between reports of this node's WAL position, in milliseconds.
 const REPORT_INTERVAL_MS: u64 = 1_000;
-/// Minimum interval between writes of the peers' log positions to disk, in milliseconds.
+/// Minimum interval between writes of the peers' WAL positions to disk, in milliseconds.
 const STORE_INTERVAL_MS: u64 = 5_000;
-/// Minimum growth of a peer's log before its position is persisted again. Persisting writes a
+/// Minimum growth of a peer's WAL before its position is persisted again. Persisting writes a
 /// record too, so idle nodes would otherwise keep each other writing forever.
 const STORE_RECORDS_MIN: u64 = 16;
 
 /// The persistent state of recovery from a rollback.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Healing {
+pub(crate) struct RebuildState {
     /// The epoch in which the node last restarted after data loss; 0 if it never did.
     pub(crate) since: u32,
     /// The node's partitions are still being rebuilt.
@@ -58,8 +58,8 @@ pub(crate) struct Healing {
 /// `&mut Context` may switch the node to a new epoch.
 #[derive(Debug)]
 pub(crate) struct RollbackDetector {
-    healing: Healing,
-    /// The log position at startup; `current` is the current one.
+    rebuild: RebuildState,
+    /// The WAL position at startup, and now.
     at_start: WalPosition,
     current: WalPosition,
     /// The deadline of the startup check; `None` once the check is over.
@@ -91,16 +91,16 @@ impl NodePosition {
 }
 
 impl RollbackDetector {
-    /// The state at startup, for a log whose newest record has the number `records`.
+    /// The state at startup, for a WAL whose newest record has the number `records`.
     pub(crate) fn new(
-        healing: Healing,
+        rebuild: RebuildState,
         records: u64,
         peers: BTreeMap<NodeId, NodePosition>,
         now: Mono,
     ) -> Self {
-        let at_start = WalPosition { since: healing.since, records };
+        let at_start = WalPosition { since: rebuild.since, records };
         Self {
-            healing,
+            rebuild,
             at_start,
             current: at_start,
             until: Some(now.plus_ms(CHECK_MS)),
@@ -120,16 +120,16 @@ impl RollbackDetector {
 
     /// The status published to the shards.
     pub(crate) fn status(&self) -> RollbackStatus {
-        match self.healing {
-            Healing { is_rebuilding: true, since, .. } => RollbackStatus::Lost { since },
-            Healing { .. } if self.until.is_some() => RollbackStatus::Asking,
-            Healing { .. } => RollbackStatus::Whole,
+        match self.rebuild {
+            RebuildState { is_rebuilding: true, since, .. } => RollbackStatus::Lost { since },
+            RebuildState { .. } if self.until.is_some() => RollbackStatus::Asking,
+            RebuildState { .. } => RollbackStatus::Whole,
         }
     }
 
     /// Whether this node may vote in Paxos.
     pub(crate) fn may_vote(&self) -> bool {
-        self.until.is_none() && !self.healing.has_no_vote
+        self.until.is_none() && !self.rebuild.has_no_vote
     }
 
     /// Extends a running check to `until`, because a member reports that this node runs elsewhere.
@@ -141,7 +141,7 @@ impl RollbackDetector {
     }
 
     /// Whether the startup check is still running.
-    pub(crate) fn is_on_trial(&self) -> bool {
+    pub(crate) fn is_checking(&self) -> bool {
         self.until.is_some()
     }
 
@@ -149,7 +149,7 @@ impl RollbackDetector {
         self.peers.retain(|&node, _| keeps(node));
     }
 
-    /// Whether a peer remembers a later log position than this disk has.
+    /// Whether a peer remembers a later WAL position than this disk has.
     fn is_rolled_back(&self, generation: u32) -> bool {
         // A position reported by this process may exceed the one found at startup.
         let mine =
@@ -181,20 +181,20 @@ impl RollbackDetector {
         }
     }
 
-    /// Records a member's report of its log position.
+    /// Records a member's report of its WAL position.
     pub(crate) fn on_peer_position(&mut self, cx: &Context, from: NodeId, reported: NodePosition) {
         if cx.chain.lists(from) {
             self.record_peer(from, reported);
         }
     }
 
-    /// The furthest log position of another node that this node has persisted.
+    /// The furthest WAL position of another node that this node has persisted.
     pub(crate) fn peer_wal_position(&self, node: NodeId) -> WalPosition {
         let stored = self.stored.get(&node);
         stored.map_or_else(WalPosition::default, |stored| stored.extent)
     }
 
-    /// This node's durable log position.
+    /// This node's durable WAL position.
     pub(crate) fn wal_position(&self) -> WalPosition {
         self.current
     }
@@ -216,15 +216,15 @@ impl RollbackDetector {
         self.check(cx);
     }
 
-    /// Records that the log is durable up to this record number.
+    /// Records that the WAL is durable up to this record number.
     pub(crate) fn on_stored(&mut self, records: u64) {
         self.current.records = self.current.records.max(records);
     }
 
     /// Records that a shard has rebuilt all its partitions after the loss in epoch `since`.
     pub(crate) fn on_rebuilt(&mut self, cx: &mut Context, shard: u16, since: u32) {
-        let healing = self.healing;
-        if since != healing.since || !healing.is_rebuilding {
+        let rebuild = self.rebuild;
+        if since != rebuild.since || !rebuild.is_rebuilding {
             return;
         }
         self.rebuilt_shards.insert(shard);
@@ -232,8 +232,8 @@ impl RollbackDetector {
             let text =
                 "rebuild complete: this node has recovered its lost data from the other members";
             cx.out.info(text);
-            self.healing.is_rebuilding = false;
-            cx.journal.remember_healing(self.healing, &mut cx.out);
+            self.rebuild.is_rebuilding = false;
+            cx.journal.store_rebuild_state(self.rebuild, &mut cx.out);
             cx.changed = true;
         }
     }
@@ -247,7 +247,7 @@ impl RollbackDetector {
             .links
             .iter()
             .any(|(node, peer)| cx.chain.lists(node) && peer.hello.layout_epoch > own);
-        self.is_catching_up = is_behind && self.is_on_trial();
+        self.is_catching_up = is_behind && self.is_checking();
         if !self.is_catching_up {
             self.conclude(cx);
         }
@@ -264,11 +264,11 @@ impl RollbackDetector {
         let Some(link) = cx.chain.newest().filter(|_| !self.is_disputed) else { return };
         let is_rolled_back = self.is_rolled_back(cx.generation);
         let is_behind = self.remembered.generation > cx.generation;
-        let is_on_trial = self.until.is_some();
+        let is_checking = self.until.is_some();
         if (is_rolled_back || is_behind) && planted(Bug::ZombieIncarnation) {
             return self.end_check(cx);
         }
-        if is_on_trial && (is_rolled_back || is_behind) {
+        if is_checking && (is_rolled_back || is_behind) {
             return self.begin_rebuild(cx);
         }
         if is_behind {
@@ -279,7 +279,7 @@ impl RollbackDetector {
             return cx.warn_once(&Refusal::new(CODE_IDENTITY_IN_USE, text));
         }
         if is_rolled_back {
-            sometimes!("a node heard too late that it had forgotten something");
+            sometimes!("a rollback was detected after the startup check");
             let text = "this node's data directory is older than what the other members know of \
                         it, and they were unreachable at startup; restart the node to rebuild it \
                         from them";
@@ -306,16 +306,16 @@ impl RollbackDetector {
     /// Restarts after partial or total data loss, under a new epoch, so that nothing this node does
     /// can be mistaken for its earlier actions.
     fn begin_rebuild(&mut self, cx: &mut Context) {
-        sometimes!("a node heard that it had forgotten something");
+        sometimes!("a rollback was detected at startup");
         self.begin_epoch(cx);
         let has_no_vote = !planted(Bug::VoteForgotten);
-        let healing = Healing { since: cx.generation, is_rebuilding: true, has_no_vote };
-        self.healing = healing;
+        let rebuild = RebuildState { since: cx.generation, is_rebuilding: true, has_no_vote };
+        self.rebuild = rebuild;
         self.rebuilt_shards.clear();
         let records = self.current.records;
-        self.at_start = WalPosition { since: healing.since, records };
+        self.at_start = WalPosition { since: rebuild.since, records };
         self.current = self.at_start;
-        cx.journal.remember_healing(healing, &mut cx.out);
+        cx.journal.store_rebuild_state(rebuild, &mut cx.out);
         let text = "this node's data directory is older than what the other members know of it: \
                     it was wiped or restored from a backup. Rebuilding from the other members; \
                     until that finishes, this node serves none of its data and does not vote";
@@ -326,13 +326,12 @@ impl RollbackDetector {
     /// Switches to an unused epoch. Links are reset, because peers learn the epoch from the
     /// handshake and trust the latest one.
     fn begin_epoch(&mut self, cx: &mut Context) {
-        sometimes!("a node took another epoch than that of its start");
+        sometimes!("a node switched to a new epoch");
         let ahead = cx.rng.random_range(EPOCHS_AHEAD);
         let last = cx.generation.max(self.remembered.generation);
         cx.generation = identity::next_epoch(Some(last + ahead - 1), cx.now.unix_ms);
-        cx.generation_seq = Some(cx.journal.remember_epoch(cx.generation, &mut cx.out));
+        cx.generation_seq = Some(cx.journal.store_epoch(cx.generation, &mut cx.out));
         self.reported = WalPosition::default();
-
         cx.out.reset.extend(cx.links.iter().map(|(node, _)| node));
         cx.changed = true;
     }
@@ -352,8 +351,8 @@ impl RollbackDetector {
         if is_timed_out && std::mem::take(&mut self.is_catching_up) {
             self.conclude(cx);
         }
-        if is_timed_out && self.is_on_trial() {
-            sometimes!("a start waited in vain for members that might know more of it");
+        if is_timed_out && self.is_checking() {
+            sometimes!("the rollback check timed out");
             if self.answered.is_empty() {
                 // A clone of this disk may have started in the same second without anyone noticing.
                 self.begin_epoch(cx);
@@ -370,7 +369,7 @@ impl RollbackDetector {
         if now >= self.next_store && std::mem::take(&mut self.must_store) {
             self.next_store = now.plus_ms(STORE_INTERVAL_MS);
             self.stored.clone_from(&self.peers);
-            cx.journal.remember_others(&self.stored, &mut cx.out);
+            cx.journal.store_peer_positions(&self.stored, &mut cx.out);
         }
     }
 
@@ -404,19 +403,19 @@ impl RollbackDetector {
     /// Whether this node has lost its vote and can reach enough voters to recover it.
     pub(crate) fn can_recover_vote(&self, cx: &Context) -> bool {
         // Called at every step, so test the common case first.
-        if !self.healing.has_no_vote || self.until.is_some() {
+        if !self.rebuild.has_no_vote || self.until.is_some() {
             return false;
         }
         let Some(link) = cx.chain.newest() else { return false };
         let voters = &link.layout.voters;
         let reached = voters.iter().filter(|&&node| cx.links.reaches(node)).count();
-        reached >= Proposal::needed_to_recall(voters.len())
+        reached >= Proposal::needed_to_recover(voters.len())
     }
 
     /// Records that the acceptor state has been restored.
     pub(crate) fn on_vote_recovered(&mut self, cx: &mut Context) {
-        sometimes!("a node that had forgotten its promises may vote again");
-        self.healing.has_no_vote = false;
-        cx.journal.remember_healing(self.healing, &mut cx.out);
+        sometimes!("a rolled-back node recovered its vote");
+        self.rebuild.has_no_vote = false;
+        cx.journal.store_rebuild_state(self.rebuild, &mut cx.out);
     }
 }

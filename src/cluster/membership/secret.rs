@@ -114,12 +114,12 @@ enum Stage {
     Asked(Nonce),
     /// The answerer has proven itself.
     Answered(Nonce, Claim),
-    Over,
+    Done,
 }
 
 /// The three proofs.
 #[derive(Clone, Copy)]
-enum Turn {
+enum Step {
     Opening,
     Answer,
     Confirmation,
@@ -127,7 +127,7 @@ enum Turn {
 
 /// The fields that a proof covers.
 struct Covered {
-    turn: Turn,
+    step: Step,
     dialler: (Nonce, Claim),
     answerer: (Nonce, Option<Claim>),
 }
@@ -164,10 +164,10 @@ impl Secret {
     /// The bytes that a proof signs.
     fn transcript(covered: &Covered) -> Vec<u8> {
         let mut bytes = DOMAIN.to_vec();
-        bytes.extend_from_slice(&[match covered.turn {
-            Turn::Opening => 1,
-            Turn::Answer => 2,
-            Turn::Confirmation => 3,
+        bytes.extend_from_slice(&[match covered.step {
+            Step::Opening => 1,
+            Step::Answer => 2,
+            Step::Confirmation => 3,
         }]);
         bytes.extend_from_slice(&covered.dialler.0.0);
         bytes.extend_from_slice(&covered.answerer.0.0);
@@ -187,7 +187,7 @@ impl Secret {
     }
 
     /// Verifies a proof in constant time.
-    fn holds(&self, proof: &Proof, covered: &Covered) -> Result<(), AuthError> {
+    fn verify(&self, proof: &Proof, covered: &Covered) -> Result<(), AuthError> {
         hmac::verify(&self.key(), &Self::transcript(covered), &proof.tag)
             .map_err(|_unspecified| AuthError::WrongProof)
     }
@@ -215,9 +215,9 @@ impl Exchange {
     ///
     /// # Errors
     /// [`AuthError`]: the connection must be closed.
-    pub fn receive(&mut self, said: AuthMessage) -> Result<Next, AuthError> {
-        let stage = std::mem::replace(&mut self.stage, Stage::Over);
-        match (stage, said) {
+    pub fn receive(&mut self, message: AuthMessage) -> Result<Next, AuthError> {
+        let stage = std::mem::replace(&mut self.stage, Stage::Done);
+        match (stage, message) {
             (Stage::Dialled, AuthMessage::Challenge(theirs)) => self.open(theirs),
             (Stage::Opened(theirs), AuthMessage::Proof(proof)) => self.confirm(theirs, &proof),
             (Stage::Waiting, AuthMessage::Challenge(theirs)) => {
@@ -231,11 +231,11 @@ impl Exchange {
                     return Err(AuthError::OtherNode);
                 }
                 let covered = Covered {
-                    turn: Turn::Confirmation,
+                    step: Step::Confirmation,
                     dialler: (theirs, peer),
                     answerer: (self.nonce, Some(self.me)),
                 };
-                self.secret.holds(&proof, &covered)?;
+                self.secret.verify(&proof, &covered)?;
                 Ok(Next { say: None, proven: Some(peer) })
             }
             (
@@ -244,15 +244,15 @@ impl Exchange {
                 | Stage::Waiting
                 | Stage::Asked(_)
                 | Stage::Answered(..)
-                | Stage::Over,
+                | Stage::Done,
                 AuthMessage::Challenge(_) | AuthMessage::Proof(_),
             ) => Err(AuthError::OutOfTurn),
         }
     }
 
     #[doc(hidden)]
-    pub fn hear(&mut self, said: AuthMessage) -> Result<Next, AuthError> {
-        self.receive(said)
+    pub fn hear(&mut self, message: AuthMessage) -> Result<Next, AuthError> {
+        self.receive(message)
     }
 
     /// The dialler proves itself.
@@ -260,7 +260,7 @@ impl Exchange {
         self.check_fresh(theirs)?;
         self.stage = Stage::Opened(theirs);
         let covered = Covered {
-            turn: Turn::Opening,
+            step: Step::Opening,
             dialler: (self.nonce, self.me),
             answerer: (theirs, None),
         };
@@ -270,12 +270,12 @@ impl Exchange {
     /// The answerer verifies the opening and sends its own proof.
     fn prove_back(&mut self, theirs: Nonce, proof: &Proof) -> Result<Next, AuthError> {
         let mut covered = Covered {
-            turn: Turn::Opening,
+            step: Step::Opening,
             dialler: (theirs, proof.claim),
             answerer: (self.nonce, None),
         };
-        self.secret.holds(proof, &covered)?;
-        covered.turn = Turn::Answer;
+        self.secret.verify(proof, &covered)?;
+        covered.step = Step::Answer;
         covered.answerer.1 = Some(self.me);
         self.stage = Stage::Answered(theirs, proof.claim);
         Ok(Next { say: Some(self.secret.prove(self.me, &covered)), proven: None })
@@ -284,12 +284,12 @@ impl Exchange {
     /// The dialler verifies the answer and confirms the peer's identity.
     fn confirm(&self, theirs: Nonce, proof: &Proof) -> Result<Next, AuthError> {
         let mut covered = Covered {
-            turn: Turn::Answer,
+            step: Step::Answer,
             dialler: (self.nonce, self.me),
             answerer: (theirs, Some(proof.claim)),
         };
-        self.secret.holds(proof, &covered)?;
-        covered.turn = Turn::Confirmation;
+        self.secret.verify(proof, &covered)?;
+        covered.step = Step::Confirmation;
         let say = Some(self.secret.prove(self.me, &covered));
         Ok(Next { say, proven: Some(proof.claim) })
     }

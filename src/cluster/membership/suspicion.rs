@@ -1,6 +1,6 @@
 //! SWIM suspicion: the cluster-wide opinion on which members are alive.
 //!
-//! A node that cannot reach a member directly or indirectly suspects ("accuses") it, and gossip
+//! A node that cannot reach a member directly or indirectly suspects it, and gossip
 //! carries that to all members, including the suspect. A live suspect refutes all older suspicions
 //! by starting a new *incarnation*; no other node may do that for it. A suspect that does not
 //! refute is declared down after a timeout, which shrinks with each independent confirmation. The
@@ -21,7 +21,7 @@ use crate::time::Mono;
 /// whatever reason, is not dead.
 const SUSPICION_MS_MIN: u64 = 10_000;
 /// The suspicion timeout without confirmations, in milliseconds. The fault may then lie with the
-/// only accuser.
+/// only reporter.
 const SUSPICION_MS_MAX: u64 = 60_000;
 /// Number of independent confirmations beyond which the timeout shrinks no further.
 const CONFIRMATIONS_MAX: usize = 3;
@@ -36,7 +36,7 @@ const SHORTENED: [[u64; CONFIRMATIONS_MAX + 1]; CONFIRMATIONS_MAX + 1] = [
 
 /// The version of a node that a suspicion refers to: its start, and its refutations since then.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct Life {
+pub(crate) struct MemberVersion {
     pub(crate) generation: u32,
     pub(crate) incarnation: u32,
 }
@@ -44,13 +44,13 @@ pub(crate) struct Life {
 /// The open suspicions of all members.
 #[derive(Debug, Default)]
 pub(crate) struct Suspicions {
-    cases: BTreeMap<NodeId, Case>,
+    open: BTreeMap<NodeId, Suspicion>,
 }
 
 #[derive(Debug)]
-struct Case {
-    life: Life,
-    accusers: BTreeSet<NodeId>,
+struct Suspicion {
+    member_version: MemberVersion,
+    reporters: BTreeSet<NodeId>,
     /// When the suspicion started, or when the node was last heard since then.
     since: Mono,
     is_down: bool,
@@ -58,41 +58,48 @@ struct Case {
 
 impl Suspicions {
     /// Records that one member suspects another.
-    pub(crate) fn on_accusation(&mut self, accused: NodeId, life: Life, by: NodeId, now: Mono) {
-        let new = || Case { life, accusers: BTreeSet::new(), since: now, is_down: false };
-        let case = self.cases.entry(accused).or_insert_with(new);
-        if case.life < life {
-            *case = new();
+    pub(crate) fn on_suspicion(
+        &mut self,
+        suspected: NodeId,
+        member_version: MemberVersion,
+        by: NodeId,
+        now: Mono,
+    ) {
+        let new =
+            || Suspicion { member_version, reporters: BTreeSet::new(), since: now, is_down: false };
+        let suspicion = self.open.entry(suspected).or_insert_with(new);
+        if suspicion.member_version < member_version {
+            *suspicion = new();
         }
-        if case.life == life {
-            case.accusers.insert(by);
+        if suspicion.member_version == member_version {
+            suspicion.reporters.insert(by);
         }
     }
 
     /// Records a member's current incarnation, which clears suspicions of older ones.
-    pub(crate) fn on_life(&mut self, node: NodeId, life: Life) {
-        if self.cases.get(&node).is_some_and(|case| case.life < life) {
+    pub(crate) fn on_version(&mut self, node: NodeId, member_version: MemberVersion) {
+        if self.open.get(&node).is_some_and(|suspicion| suspicion.member_version < member_version) {
             sometimes!("a suspected node began a new incarnation");
-            self.cases.remove(&node);
+            self.open.remove(&node);
         }
     }
 
     /// Restarts the timeout because the node was heard after it was suspected. The suspicion stands
     /// until the node itself refutes it.
-    pub(crate) fn on_sign_of_life(&mut self, node: NodeId, now: Mono) {
-        if let Some(case) = self.cases.get_mut(&node) {
-            case.since = now;
-            case.is_down = false;
+    pub(crate) fn on_heard(&mut self, node: NodeId, now: Mono) {
+        if let Some(suspicion) = self.open.get_mut(&node) {
+            suspicion.since = now;
+            suspicion.is_down = false;
         }
     }
 
     /// Declares down every suspect whose timeout has passed. Returns whether there was one.
     pub(crate) fn judge(&mut self, members: usize, now: Mono) -> bool {
         let mut judged = false;
-        for case in self.cases.values_mut() {
-            let is_due = !case.is_down && now >= case.due(members);
+        for suspicion in self.open.values_mut() {
+            let is_due = !suspicion.is_down && now >= suspicion.due(members);
             sometimes!("a node was declared down", is_due);
-            case.is_down |= is_due;
+            suspicion.is_down |= is_due;
             judged |= is_due;
         }
         judged
@@ -100,39 +107,40 @@ impl Suspicions {
 
     /// When the next verdict is due.
     pub(crate) fn deadline(&self, members: usize) -> Option<Mono> {
-        let open = self.cases.values().filter(|case| !case.is_down);
-        open.map(|case| case.due(members)).min()
+        let open = self.open.values().filter(|suspicion| !suspicion.is_down);
+        open.map(|suspicion| suspicion.due(members)).min()
     }
 
     /// `None` if the node is not suspected; otherwise whether it is down.
     pub(crate) fn of(&self, node: NodeId) -> Option<bool> {
-        self.cases.get(&node).map(|case| case.is_down)
+        self.open.get(&node).map(|suspicion| suspicion.is_down)
     }
 
     /// Whether one more confirmation for this incarnation would shorten the timeout.
-    pub(crate) fn wants_accuser(&self, node: NodeId, life: Life) -> bool {
-        let case = self.cases.get(&node).filter(|case| case.life == life);
-        case.is_none_or(|case| case.accusers.len() <= CONFIRMATIONS_MAX)
+    pub(crate) fn needs_confirmation(&self, node: NodeId, member_version: MemberVersion) -> bool {
+        let suspicion =
+            self.open.get(&node).filter(|suspicion| suspicion.member_version == member_version);
+        suspicion.is_none_or(|suspicion| suspicion.reporters.len() <= CONFIRMATIONS_MAX)
     }
 
     /// Extends all timeouts by the time for which this process was paused.
-    pub(crate) fn forgive(&mut self, ms: u64) {
-        for case in self.cases.values_mut() {
-            case.since = case.since.plus_ms(ms);
+    pub(crate) fn extend_timeouts(&mut self, ms: u64) {
+        for suspicion in self.open.values_mut() {
+            suspicion.since = suspicion.since.plus_ms(ms);
         }
     }
 
     /// Forgets every node for which `keeps` is false.
     pub(crate) fn retain(&mut self, keeps: impl Fn(NodeId) -> bool) {
-        self.cases.retain(|&node, _| keeps(node));
+        self.open.retain(|&node, _| keeps(node));
     }
 }
 
-impl Case {
+impl Suspicion {
     fn due(&self, members: usize) -> Mono {
-        // Neither the first accuser nor the accused can confirm.
+        // Neither the first reporter nor the suspect can confirm.
         let possible = members.saturating_sub(2).min(CONFIRMATIONS_MAX);
-        let confirmations = self.accusers.len().saturating_sub(1).min(CONFIRMATIONS_MAX);
+        let confirmations = self.reporters.len().saturating_sub(1).min(CONFIRMATIONS_MAX);
         let span = SUSPICION_MS_MAX - SUSPICION_MS_MIN;
         let shortened = span * SHORTENED[possible][confirmations] / 1_000;
         self.since.plus_ms(SUSPICION_MS_MAX - shortened)
@@ -147,13 +155,13 @@ mod tests {
         NodeId([number; 16])
     }
 
-    const LIFE: Life = Life { generation: 3, incarnation: 0 };
+    const VERSION: MemberVersion = MemberVersion { generation: 3, incarnation: 0 };
 
-    /// When node 0 is declared down if `accusers` members suspect it at 0 ms.
-    fn verdict_ms(accusers: u8, members: usize) -> u64 {
+    /// When node 0 is declared down if `reporters` members suspect it at 0 ms.
+    fn verdict_ms(reporters: u8, members: usize) -> u64 {
         let mut suspicions = Suspicions::default();
-        for by in 1..=accusers {
-            suspicions.on_accusation(node(0), LIFE, node(by), Mono(0));
+        for by in 1..=reporters {
+            suspicions.on_suspicion(node(0), VERSION, node(by), Mono(0));
         }
         let due = suspicions.deadline(members).unwrap();
         assert!(!suspicions.judge(members, Mono(due.0 - 1)));
@@ -163,38 +171,38 @@ mod tests {
     }
 
     #[test]
-    fn confirmations_shorten_the_time_down_to_the_least() {
+    fn confirmations_shorten_the_timeout_to_its_minimum() {
         assert_eq!(
-            [1, 2, 3, 4, 5].map(|accusers| verdict_ms(accusers, 100)),
+            [1, 2, 3, 4, 5].map(|reporters| verdict_ms(reporters, 100)),
             [60_000, 35_000, 20_400, 10_000, 10_000]
         );
         // Where fewer can confirm, fewer are needed.
-        assert_eq!([1, 2, 3].map(|accusers| verdict_ms(accusers, 4)), [60_000, 28_450, 10_000]);
-        assert_eq!([1, 2].map(|accusers| verdict_ms(accusers, 3)), [60_000, 10_000]);
+        assert_eq!([1, 2, 3].map(|reporters| verdict_ms(reporters, 4)), [60_000, 28_450, 10_000]);
+        assert_eq!([1, 2].map(|reporters| verdict_ms(reporters, 3)), [60_000, 10_000]);
         assert_eq!(verdict_ms(1, 2), 10_000);
     }
 
     #[test]
-    fn only_a_newer_life_ends_a_suspicion_and_old_accusations_begin_none() {
+    fn only_a_newer_incarnation_refutes_and_stale_suspicions_are_ignored() {
         let mut suspicions = Suspicions::default();
-        suspicions.on_accusation(node(0), LIFE, node(1), Mono(0));
-        suspicions.on_life(node(0), LIFE);
+        suspicions.on_suspicion(node(0), VERSION, node(1), Mono(0));
+        suspicions.on_version(node(0), VERSION);
         assert_eq!(suspicions.of(node(0)), Some(false));
-        let next = Life { incarnation: 1, ..LIFE };
-        suspicions.on_accusation(node(0), next, node(2), Mono(5));
-        suspicions.on_accusation(node(0), LIFE, node(3), Mono(6));
-        assert!(suspicions.wants_accuser(node(0), next));
+        let next = MemberVersion { incarnation: 1, ..VERSION };
+        suspicions.on_suspicion(node(0), next, node(2), Mono(5));
+        suspicions.on_suspicion(node(0), VERSION, node(3), Mono(6));
+        assert!(suspicions.needs_confirmation(node(0), next));
         assert_eq!(suspicions.deadline(100), Some(Mono(5).plus_ms(SUSPICION_MS_MAX)));
-        suspicions.on_life(node(0), Life { incarnation: 2, ..LIFE });
+        suspicions.on_version(node(0), MemberVersion { incarnation: 2, ..VERSION });
         assert_eq!(suspicions.of(node(0)), None);
     }
 
     #[test]
-    fn a_sign_of_life_begins_the_time_anew() {
+    fn hearing_from_a_suspect_restarts_its_timeout() {
         let mut suspicions = Suspicions::default();
-        suspicions.on_accusation(node(0), LIFE, node(1), Mono(0));
+        suspicions.on_suspicion(node(0), VERSION, node(1), Mono(0));
         assert!(suspicions.judge(2, Mono(0).plus_ms(SUSPICION_MS_MIN)));
-        suspicions.on_sign_of_life(node(0), Mono(0).plus_ms(20_000));
+        suspicions.on_heard(node(0), Mono(0).plus_ms(20_000));
         assert_eq!(suspicions.of(node(0)), Some(false));
         assert!(!suspicions.judge(2, Mono(0).plus_ms(29_999)));
         assert!(suspicions.judge(2, Mono(0).plus_ms(30_000)));

@@ -97,7 +97,7 @@ impl Report {
     }
 
     /// Whether a report from another node can be true.
-    pub(in crate::cluster) fn is_sound(&self) -> bool {
+    pub(in crate::cluster) fn is_valid(&self) -> bool {
         self.rebuilding.len() <= usize::from(PARTITIONS_MAX / 8)
     }
 }
@@ -119,7 +119,7 @@ mod tests {
             cluster_addr: text(),
             client_addr: text(),
         };
-        let layout = Layout::born(ClusterId([1; 16]), 1, 1, [(NodeId([1; 16]), role)].into());
+        let layout = Layout::bootstrap(ClusterId([1; 16]), 1, 1, [(NodeId([1; 16]), role)].into());
         let layout = layout.at_level(2);
         for obstacle in [Obstacle::None, Obstacle::HoldsHints, Obstacle::DiskFull] {
             let report =

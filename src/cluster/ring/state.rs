@@ -85,12 +85,13 @@ impl Layout {
     }
 
     /// The second replica set of a partition whose owners are changing. A write needs a quorum of
-    /// this set as well as of [`Layout::row`]; reads do not use it.
+    /// this set as well as of [`Layout::replica_set`]; reads do not use it.
     #[inline]
     pub fn joint_replica_set(&self, partition: PartitionId) -> Option<&[NodeId]> {
         let other = self.extension.ring.change.as_ref()?.other.0.get(usize::from(partition.0))?;
-        let row = self.replica_set(partition);
-        let is_same = other.len() == row.len() && other.iter().all(|node| row.contains(node));
+        let replica_set = self.replica_set(partition);
+        let is_same =
+            other.len() == replica_set.len() && other.iter().all(|node| replica_set.contains(node));
         (!is_same).then_some(other)
     }
 
@@ -99,17 +100,23 @@ impl Layout {
         self.joint_replica_set(partition)
     }
 
-    /// Every node that stores a partition: [`Layout::row`], then the rest of the joint set.
+    /// Every node that stores a partition: [`Layout::replica_set`], then the rest of the joint set.
     pub(crate) fn holders(&self, partition: PartitionId) -> SmallVec<[NodeId; 4]> {
-        let Some(row) = self.table.get(usize::from(partition.0)) else { return SmallVec::new() };
+        let Some(replica_set) = self.table.get(usize::from(partition.0)) else {
+            return SmallVec::new();
+        };
         let joint = self.joint_replica_set(partition).unwrap_or_default();
-        row.iter().chain(joint.iter().filter(|node| !row.contains(node))).copied().collect()
+        replica_set
+            .iter()
+            .chain(joint.iter().filter(|node| !replica_set.contains(node)))
+            .copied()
+            .collect()
     }
 
     /// Whether a node is among the [holders](Layout::holders) of a partition.
     pub(crate) fn holds(&self, node: NodeId, partition: PartitionId) -> bool {
-        self.table.get(usize::from(partition.0)).is_some_and(|row| {
-            row.contains(&node)
+        self.table.get(usize::from(partition.0)).is_some_and(|replica_set| {
+            replica_set.contains(&node)
                 || self.joint_replica_set(partition).is_some_and(|it| it.contains(&node))
         })
     }
@@ -204,10 +211,10 @@ impl RingState {
             (1..=usize::from(REPLICAS_MAX)).contains(&set.len())
                 && set.iter().enumerate().all(|(at, it)| is_member(it) && !set[..at].contains(it))
         };
-        let is_sound = change.other.0.len() == layout.table.len()
+        let is_valid = change.other.0.len() == layout.table.len()
             && change.other.0.iter().all(is_set)
             && change.joins.iter().chain(&change.leaves).all(is_member);
-        if is_sound { Ok(()) } else { Err("the second table of a ring change is unsound") }
+        if is_valid { Ok(()) } else { Err("the second table of a ring change is unsound") }
     }
 }
 

@@ -103,13 +103,16 @@ impl RingView<'_> {
         let mut involved = awaited.clone();
         // An awaited node may itself wait for replicas to copy from or to hand over to.
         for id in layout.partition_ids().filter(|&id| layout.joint_replica_set(id).is_some()) {
-            let row = layout.replica_set(id);
+            let replica_set = layout.replica_set(id);
             let is_open = layout.holders(id).iter().any(|node| awaited.contains(node));
             if is_open && layout.stage() == Some(Stage::Moved) {
-                involved.extend(row);
+                involved.extend(replica_set);
             }
-            if is_open && row.iter().filter(|&&node| self.cx.is_up(node)).count() <= row.len() / 2 {
-                needed.extend(row);
+            if is_open
+                && replica_set.iter().filter(|&&node| self.cx.is_up(node)).count()
+                    <= replica_set.len() / 2
+            {
+                needed.extend(replica_set);
             }
         }
         needed.retain(|&node| !self.cx.is_up(node) && !layout.is_given_up(node));

@@ -26,7 +26,7 @@ fn node(random: &mut Xoshiro256PlusPlus, number: usize, zones: usize) -> (NodeId
 
 fn cluster(random: &mut Xoshiro256PlusPlus, nodes: usize, partitions: u16) -> Layout {
     let roles: BTreeMap<_, _> = (0..nodes).map(|number| node(random, number, 1)).collect();
-    Layout::born(ClusterId(random.random()), partitions, 3, roles).at_level(2)
+    Layout::bootstrap(ClusterId(random.random()), partitions, 3, roles).at_level(2)
 }
 
 /// Runs the queued change to its end, and returns how many replicas it copied.
@@ -83,7 +83,7 @@ fn a_replacement_moves_only_the_partitions_of_the_dead_member() {
 
 /// Decoding checks every invariant of a layout, so a round trip proves that they hold.
 #[test]
-fn every_sequence_of_steps_leaves_a_sound_layout() {
+fn every_sequence_of_steps_leaves_a_valid_layout() {
     for seed in 0..60 {
         let mut random = Xoshiro256PlusPlus::seed_from_u64(seed);
         let mut layout = cluster(&mut random, 3, 8);

@@ -23,7 +23,7 @@ impl<'a> RingView<'a> {
         detector: &'a FailureDetector,
         rollback: &RollbackDetector,
     ) -> Self {
-        let is_starting = cx.chain.newest().is_some() && rollback.is_on_trial();
+        let is_starting = cx.chain.newest().is_some() && rollback.is_checking();
         Self { cx, gossip, detector, is_starting }
     }
 

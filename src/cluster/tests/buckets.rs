@@ -6,8 +6,8 @@ use crate::api::{BucketChange, Level};
 use crate::cluster::journal::CHAIN_LINKS_MAX;
 use crate::hash::BucketId;
 
-fn standing(seed: u64, count: usize) -> World {
-    let mut world = World::standing(seed, count);
+fn running_cluster(seed: u64, count: usize) -> World {
+    let mut world = World::running(seed, count);
     (0..count).for_each(|node| world.start(node));
     world.run_ms(5_000);
     world
@@ -25,7 +25,7 @@ fn level_of(world: &World, node: usize, name: &str) -> Option<Level> {
 #[test]
 fn members_that_change_buckets_at_once_lose_none_of_their_changes() {
     for seed in 0..20 {
-        let mut world = standing(seed, 5);
+        let mut world = running_cluster(seed, 5);
         for node in 0..5 {
             world.change(node, create(&format!("b{node}")), 20_000);
             world.change(node, create("common"), 20_000);
@@ -48,8 +48,8 @@ fn members_that_change_buckets_at_once_lose_none_of_their_changes() {
 }
 
 #[test]
-fn a_change_that_nobody_waits_for_any_more_is_dropped() {
-    let mut world = standing(1, 3);
+fn a_change_whose_client_timed_out_is_dropped() {
+    let mut world = running_cluster(1, 3);
     world.cut(0, 1);
     world.cut(0, 2);
     world.run_ms(5_000);
@@ -65,9 +65,9 @@ fn a_change_that_nobody_waits_for_any_more_is_dropped() {
 /// was durable. It refused clients, and a batch that it coordinated crashed the process (random
 /// seed 312).
 #[test]
-fn a_member_that_missed_as_many_layouts_as_are_kept_or_more_has_one_all_the_time() {
+fn a_member_that_skips_a_gap_in_the_chain_always_has_a_layout() {
     for missed in [CHAIN_LINKS_MAX, CHAIN_LINKS_MAX + 8] {
-        let mut world = standing(1, 3);
+        let mut world = running_cluster(1, 3);
         world.cut(0, 1);
         world.cut(0, 2);
         world.run_ms(5_000);

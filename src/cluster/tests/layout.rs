@@ -13,7 +13,7 @@ fn layout(nodes: usize, partitions: u16) -> Layout {
     let roles: BTreeMap<NodeId, Role> = (0..nodes)
         .map(|index| (settings(index, &[]).node(), settings(index, &[]).role()))
         .collect();
-    Layout::born(ClusterId([7; 16]), partitions, 3, roles)
+    Layout::bootstrap(ClusterId([7; 16]), partitions, 3, roles)
 }
 
 fn decoded(layout: &Layout) -> Result<Layout, postcard::Error> {
@@ -21,14 +21,14 @@ fn decoded(layout: &Layout) -> Result<Layout, postcard::Error> {
 }
 
 /// A named mutation that makes a layout invalid.
-type Damage = (&'static str, fn(&mut Layout));
+type Corruption = (&'static str, fn(&mut Layout));
 
 #[test]
-fn a_layout_travels_in_a_compact_form() {
+fn a_layout_has_a_compact_encoding() {
     let sound = layout(5, 1_024);
     let arrived = decoded(&sound).unwrap();
     assert_eq!(arrived, sound);
-    assert!(arrived.table.iter().all(|row| !row.spilled()), "its rows lie in the table");
+    assert!(arrived.table.iter().all(|row| !row.spilled()), "its replica sets are inline");
     let bytes = postcard::to_stdvec(&sound).unwrap();
     assert!(bytes.len() < 5_000, "{} bytes", bytes.len());
 }
@@ -44,8 +44,8 @@ fn level_2_appends_to_the_bytes_of_level_1() {
 }
 
 #[test]
-fn an_unsound_layout_is_not_decoded() {
-    let damages: [Damage; 11] = [
+fn an_invalid_layout_is_not_decoded() {
+    let corruptions: [Corruption; 11] = [
         ("level 0", |layout| layout.feature_level = 0),
         ("a level of the future", |layout| layout.feature_level = 4),
         ("epoch 0", |layout| layout.epoch = 0),
@@ -54,9 +54,9 @@ fn an_unsound_layout_is_not_decoded() {
             layout.table.truncate(3);
         }),
         ("no replicas", |layout| layout.replicas = 0),
-        ("rows are missing", |layout| layout.table.truncate(1)),
-        ("a row is empty", |layout| layout.table[0].clear()),
-        ("a row names a node twice", |layout| {
+        ("replica sets are missing", |layout| layout.table.truncate(1)),
+        ("a replica set is empty", |layout| layout.table[0].clear()),
+        ("a replica set names a node twice", |layout| {
             let first = layout.table[0][0];
             layout.table[0][1] = first;
         }),
@@ -72,7 +72,7 @@ fn an_unsound_layout_is_not_decoded() {
             }
         }),
     ];
-    for (name, damage) in damages {
+    for (name, damage) in corruptions {
         let mut layout = layout(3, 16);
         damage(&mut layout);
         assert!(decoded(&layout).is_err(), "{name}");
@@ -80,7 +80,7 @@ fn an_unsound_layout_is_not_decoded() {
 }
 
 #[test]
-fn cut_and_flipped_layouts_never_panic() {
+fn truncated_and_corrupt_layouts_never_panic() {
     let bytes = postcard::to_stdvec(&layout(3, 16)).unwrap();
     for length in 0..bytes.len() {
         let _ = postcard::from_bytes::<Layout>(&bytes[..length]);
@@ -109,7 +109,7 @@ fn refusal(slot: u8, body: Vec<u8>) -> String {
 }
 
 #[test]
-fn records_that_cannot_be_read_are_refused_in_words() {
+fn unreadable_records_are_refused_with_a_reason() {
     let [other, ours] = [journal::FORMAT + 1, journal::FORMAT];
     assert!(refusal(0, vec![other, 1]).starts_with("newer_format"));
     assert!(refusal(9, vec![ours, 1]).starts_with("newer_format"));

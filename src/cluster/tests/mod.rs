@@ -1,16 +1,16 @@
 //! Whole-cluster tests of the control plane in virtual time.
 
-mod amnesia;
-mod birth;
+mod bootstrap;
 mod buckets;
+mod failure_detection;
 mod gossip;
 mod layout;
-mod life;
+mod membership;
 mod paxos;
 mod placement;
 mod ring;
+mod rollback;
 mod seeds;
-mod watch;
 mod world;
 
 use std::collections::BTreeMap;

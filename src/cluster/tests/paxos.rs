@@ -16,19 +16,19 @@ use crate::cluster::{ClusterId, Layout, LayoutHash, Role};
 
 /// A rule, broken on purpose.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Broken {
+enum Mutant {
     Nothing,
     /// An acceptor answers before its promise or vote is durable.
     AnswersBeforeSync,
     /// A proposer keeps its own value regardless of the values already accepted.
     ForgetsVotes,
     /// An acceptor whose disk was wiped votes at once.
-    VotesWithoutRecall,
+    VotesWithoutRecovery,
     /// A bootstrap adopts a value without asking the members that it lists.
     TakesOverAnySet,
 }
 
-enum Letter {
+enum Envelope {
     Prepare(NodeId, Ballot),
     Promise(NodeId, Ballot, Vote),
     Accept(NodeId, Ballot, Arc<Layout>),
@@ -46,7 +46,7 @@ struct Acceptor {
     memory: Memory,
     disk: Memory,
     /// Messages waiting for an fsync.
-    held: Vec<(NodeId, Letter)>,
+    held: Vec<(NodeId, Envelope)>,
 }
 
 struct Proposer {
@@ -55,9 +55,9 @@ struct Proposer {
     round: u64,
 }
 
-struct Trial {
+struct Simulation {
     rng: Xoshiro256PlusPlus,
-    broken: Broken,
+    broken: Mutant,
     current: Option<Layout>,
     roles: BTreeMap<NodeId, Role>,
     /// A node whose disk is wiped now and then; the others form a majority.
@@ -65,21 +65,21 @@ struct Trial {
     acceptors: BTreeMap<NodeId, Acceptor>,
     proposers: BTreeMap<NodeId, Proposer>,
     /// Messages in flight with their recipients, delivered in any order.
-    post: Vec<(NodeId, Letter)>,
+    post: Vec<(NodeId, Envelope)>,
     /// The acceptors that durably accepted each ballot and value.
     accepted: BTreeMap<(Ballot, ClusterId), BTreeSet<NodeId>>,
     chosen: Vec<Arc<Layout>>,
 }
 
-impl Trial {
-    /// Creates a trial of a bootstrap (`is_birth`) or of a layout change.
-    fn new(seed: u64, nodes: usize, is_birth: bool, broken: Broken) -> Self {
+impl Simulation {
+    /// Creates a simulation of a bootstrap (`is_bootstrap`) or of a layout change.
+    fn new(seed: u64, nodes: usize, is_bootstrap: bool, broken: Mutant) -> Self {
         let rng = Xoshiro256PlusPlus::seed_from_u64(seed);
         let role = |index| (settings(index, &[]).node(), settings(index, &[]).role());
         let roles: BTreeMap<NodeId, Role> = (0..nodes).map(role).collect();
         let ids: BTreeSet<NodeId> = roles.keys().copied().collect();
-        let current = (!is_birth).then(|| layout(0, &ids, &roles));
-        let instance = if is_birth { 1 } else { 2 };
+        let current = (!is_bootstrap).then(|| layout(0, &ids, &roles));
+        let instance = if is_bootstrap { 1 } else { 2 };
         let acceptor = |&id: &NodeId| {
             let memory = Memory { record: AcceptorRecord::of(instance), has_no_vote: false };
             (id, Acceptor { disk: memory.clone(), memory, held: Vec::new() })
@@ -90,7 +90,7 @@ impl Trial {
             broken,
             current,
             roles,
-            forgetful: ids.first().copied().filter(|_| !is_birth),
+            forgetful: ids.first().copied().filter(|_| !is_bootstrap),
             acceptors: ids.iter().map(acceptor).collect(),
             proposers: ids.iter().map(proposer).collect(),
             post: Vec::new(),
@@ -106,7 +106,7 @@ impl Trial {
                 0..=3 => self.propose(None),
                 4 | 5 => self.crash(),
                 6 => self.forget(),
-                7 => self.recall(),
+                7 => self.recover(),
                 8..=30 => self.sync(),
                 _ => self.deliver(),
             }
@@ -136,7 +136,7 @@ impl Trial {
         let proposal = match &self.current {
             None => {
                 let own = layout(own_value, &members, &self.roles);
-                Proposal::birth(ballot, members.clone(), Some(own.into()))
+                Proposal::bootstrap(ballot, members.clone(), Some(own.into()))
             }
             Some(current) => {
                 let next = Layout { cluster: ClusterId([own_value; 16]), ..following(current) };
@@ -144,7 +144,7 @@ impl Trial {
             }
         };
         for &to in &proposal.acceptors {
-            self.post.push((to, Letter::Prepare(me, ballot)));
+            self.post.push((to, Envelope::Prepare(me, ballot)));
         }
         proposer.proposal = Some(proposal);
     }
@@ -164,7 +164,7 @@ impl Trial {
     /// Wipes a node's disk.
     fn forget(&mut self) {
         let Some(node) = self.forgetful else { return };
-        let has_no_vote = self.broken != Broken::VotesWithoutRecall;
+        let has_no_vote = self.broken != Mutant::VotesWithoutRecovery;
         let memory = Memory { record: AcceptorRecord::of(2), has_no_vote };
         let disk = memory.clone();
         self.acceptors.insert(node, Acceptor { memory, disk, held: Vec::new() });
@@ -173,16 +173,16 @@ impl Trial {
     }
 
     /// Lets the node that lost its vote start recovering it.
-    fn recall(&mut self) {
+    fn recover(&mut self) {
         let Some(me) = self.forgetful.filter(|node| self.acceptors[node].memory.has_no_vote) else {
             return;
         };
-        let current = self.current.as_ref().expect("who forgets is a member");
+        let current = self.current.as_ref().expect("only a member loses its vote");
         let proposer = self.proposers.get_mut(&me).unwrap();
         proposer.round += self.rng.random_range(1..=8);
         let ballot = Ballot { round: proposer.round, node: me, generation: proposer.generation };
-        let proposal = Proposal::recall(ballot, current, me);
-        self.post.extend(proposal.acceptors.iter().map(|&to| (to, Letter::Prepare(me, ballot))));
+        let proposal = Proposal::recover(ballot, current, me);
+        self.post.extend(proposal.acceptors.iter().map(|&to| (to, Envelope::Prepare(me, ballot))));
         proposer.proposal = Some(proposal);
     }
 
@@ -203,11 +203,11 @@ impl Trial {
         }
     }
 
-    fn answer(&mut self, from: NodeId, to: NodeId, letter: Letter) {
-        if self.broken == Broken::AnswersBeforeSync {
-            self.post.push((to, letter));
+    fn answer(&mut self, from: NodeId, to: NodeId, envelope: Envelope) {
+        if self.broken == Mutant::AnswersBeforeSync {
+            self.post.push((to, envelope));
         } else {
-            self.acceptors.get_mut(&from).unwrap().held.push((to, letter));
+            self.acceptors.get_mut(&from).unwrap().held.push((to, envelope));
         }
     }
 
@@ -216,28 +216,28 @@ impl Trial {
             return;
         }
         let index = self.rng.random_range(0..self.post.len());
-        let (to, letter) = self.post.swap_remove(index);
+        let (to, envelope) = self.post.swap_remove(index);
         if self.rng.random_range(0..20) == 0 {
             return;
         }
         let memory = &mut self.acceptors.get_mut(&to).unwrap().memory;
-        match letter {
-            Letter::Prepare(..) | Letter::Accept(..) if memory.has_no_vote => {}
-            Letter::Prepare(from, ballot) => {
+        match envelope {
+            Envelope::Prepare(..) | Envelope::Accept(..) if memory.has_no_vote => {}
+            Envelope::Prepare(from, ballot) => {
                 if let Ok(vote) = memory.record.prepare(ballot) {
-                    self.answer(to, from, Letter::Promise(to, ballot, vote));
+                    self.answer(to, from, Envelope::Promise(to, ballot, vote));
                 }
             }
-            Letter::Accept(from, ballot, layout) => {
+            Envelope::Accept(from, ballot, layout) => {
                 if memory.record.accept(ballot, layout).is_ok() {
-                    self.answer(to, from, Letter::Accepted(to, ballot));
+                    self.answer(to, from, Envelope::Accepted(to, ballot));
                 }
             }
-            Letter::Promise(from, ballot, vote) => {
-                let vote = vote.filter(|_| self.broken != Broken::ForgetsVotes);
+            Envelope::Promise(from, ballot, vote) => {
+                let vote = vote.filter(|_| self.broken != Mutant::ForgetsVotes);
                 self.with_proposal(to, ballot, |it, at| it.on_promise(from, at, ballot, vote));
             }
-            Letter::Accepted(from, ballot) => {
+            Envelope::Accepted(from, ballot) => {
                 self.with_proposal(to, ballot, |it, at| it.on_accepted(from, at, ballot));
             }
         }
@@ -256,18 +256,18 @@ impl Trial {
             Progress::Propose => {
                 let (nodes, layout) = proposal.unanswered();
                 let layout = layout.expect("it proposes a value");
-                let letter = |to| (to, Letter::Accept(node, ballot, Arc::clone(layout)));
-                self.post.extend(nodes.into_iter().map(letter));
+                let envelope = |to| (to, Envelope::Accept(node, ballot, Arc::clone(layout)));
+                self.post.extend(nodes.into_iter().map(envelope));
             }
             Progress::Elsewhere(members) => {
-                if self.broken == Broken::TakesOverAnySet {
+                if self.broken == Mutant::TakesOverAnySet {
                     // Use the fresh member set instead of the value's members.
                     let asked = proposal.acceptors.clone();
                     let own = Arc::new(layout(self.rng.random(), &asked, &self.roles));
                     for &to in &asked {
-                        self.post.push((to, Letter::Accept(node, ballot, Arc::clone(&own))));
+                        self.post.push((to, Envelope::Accept(node, ballot, Arc::clone(&own))));
                     }
-                    let mut forced = Proposal::birth(ballot, asked.clone(), Some(own));
+                    let mut forced = Proposal::bootstrap(ballot, asked.clone(), Some(own));
                     for &each in &asked {
                         forced.on_promise(each, 1, ballot, None);
                     }
@@ -276,9 +276,9 @@ impl Trial {
                     self.propose(Some((node, members)));
                 }
             }
-            Progress::Recalled(ballot, vote) => {
+            Progress::Recovered(ballot, vote) => {
                 let memory = &mut self.acceptors.get_mut(&node).unwrap().memory;
-                memory.record.recall(ballot, vote);
+                memory.record.recover(ballot, vote);
                 memory.has_no_vote = false;
             }
             Progress::Chosen(layout) => self.chosen.push(layout),
@@ -308,36 +308,36 @@ fn following(current: &Layout) -> Layout {
 }
 
 /// Runs trials until one fails, and returns its seed.
-fn first_failure(trials: u64, is_birth: bool, broken: Broken) -> Option<u64> {
+fn first_failure(trials: u64, is_bootstrap: bool, broken: Mutant) -> Option<u64> {
     let nodes = |seed: u64| usize::try_from(3 + seed % 3).unwrap();
-    (0..trials).find(|&seed| Trial::new(seed, nodes(seed), is_birth, broken).run())
+    (0..trials).find(|&seed| Simulation::new(seed, nodes(seed), is_bootstrap, broken).run())
 }
 
 #[test]
 fn no_two_values_are_chosen_for_one_epoch() {
-    assert_eq!(first_failure(700, false, Broken::Nothing), None);
+    assert_eq!(first_failure(700, false, Mutant::Nothing), None);
 }
 
 #[test]
-fn no_node_is_born_twice() {
-    assert_eq!(first_failure(700, true, Broken::Nothing), None);
+fn no_node_bootstraps_twice() {
+    assert_eq!(first_failure(700, true, Mutant::Nothing), None);
 }
 
 #[test]
 fn every_broken_rule_is_caught() {
-    for is_birth in [false, true] {
-        for broken in [Broken::AnswersBeforeSync, Broken::ForgetsVotes] {
-            assert!(first_failure(500, is_birth, broken).is_some(), "{broken:?}");
+    for is_bootstrap in [false, true] {
+        for broken in [Mutant::AnswersBeforeSync, Mutant::ForgetsVotes] {
+            assert!(first_failure(500, is_bootstrap, broken).is_some(), "{broken:?}");
         }
     }
-    let broken = Broken::VotesWithoutRecall;
+    let broken = Mutant::VotesWithoutRecovery;
     assert!(first_failure(2_000, false, broken).is_some(), "{broken:?}");
-    assert!(first_failure(500, true, Broken::TakesOverAnySet).is_some(), "sets");
+    assert!(first_failure(500, true, Mutant::TakesOverAnySet).is_some(), "sets");
 }
 
 /// A proposer proposes one value, restarts as `next_generation`, and proposes another. Returns
 /// whether it then considers the second value chosen while a majority holds the first.
-fn believes_wrongly(next_generation: u32) -> bool {
+fn has_wrong_decision(next_generation: u32) -> bool {
     let role = |index| (settings(index, &[]).node(), settings(index, &[]).role());
     let roles: BTreeMap<NodeId, Role> = (0..3).map(role).collect();
     let ids: Vec<NodeId> = roles.keys().copied().collect();
@@ -370,7 +370,7 @@ fn believes_wrongly(next_generation: u32) -> bool {
 }
 
 #[test]
-fn a_ballot_belongs_to_one_life_of_its_proposer() {
-    assert!(believes_wrongly(1), "without generations it would go wrong");
-    assert!(!believes_wrongly(2));
+fn a_ballot_belongs_to_one_generation_of_its_proposer() {
+    assert!(has_wrong_decision(1), "without generations it would go wrong");
+    assert!(!has_wrong_decision(2));
 }

@@ -29,7 +29,7 @@ fn add(roles: &mut Roles, number: u16, zone: usize, capacity: u32) {
 fn loads(table: &Table, roles: &Roles) -> BTreeMap<NodeId, usize> {
     let mut loads: BTreeMap<NodeId, usize> = roles.keys().map(|&id| (id, 0)).collect();
     for id in table.iter().flatten() {
-        *loads.get_mut(id).expect("a row names members only") += 1;
+        *loads.get_mut(id).expect("a replica set names members only") += 1;
     }
     loads
 }
@@ -44,7 +44,7 @@ fn moved(before: &Table, after: &Table) -> usize {
 
 /// A lower bound on moves for any placement with the loads of `after`: the sum of the nodes' gains.
 fn moved_at_least(before: &Table, after: &Table, roles: &Roles) -> usize {
-    let held = |id: &NodeId| before.iter().filter(|row| row.contains(id)).count();
+    let held = |id: &NodeId| before.iter().filter(|replica_set| replica_set.contains(id)).count();
     loads(after, roles).iter().map(|(id, load)| load.saturating_sub(held(id))).sum()
 }
 
@@ -108,31 +108,35 @@ fn check_invariants(table: &Table, roles: &Roles, partitions: u16, replicas: u8)
         .filter(|(_, role)| role.capacity > 0)
         .map(|(&id, role)| (id, role.clone()))
         .collect();
-    let row_length = usize::from(replicas).min(owners.len());
+    let set_length = usize::from(replicas).min(owners.len());
     let mut zone_sizes: BTreeMap<&str, usize> = BTreeMap::new();
     for role in owners.values() {
         *zone_sizes.entry(&role.zone).or_default() += 1;
     }
-    let ceiling = (1..=row_length)
-        .find(|&most| zone_sizes.values().map(|&size| most.min(size)).sum::<usize>() >= row_length)
+    let ceiling = (1..=set_length)
+        .find(|&most| zone_sizes.values().map(|&size| most.min(size)).sum::<usize>() >= set_length)
         .unwrap();
     assert_eq!(table.len(), usize::from(partitions));
     let mut first_in: BTreeMap<NodeId, usize> = BTreeMap::new();
-    for row in table {
-        assert_eq!(row.iter().collect::<BTreeSet<_>>().len(), row_length, "a row of {row:?}");
+    for replica_set in table {
+        assert_eq!(
+            replica_set.iter().collect::<BTreeSet<_>>().len(),
+            set_length,
+            "a replica set of {replica_set:?}"
+        );
         for zone in zone_sizes.keys() {
-            let copies = row.iter().filter(|id| owners[id].zone == *zone).count();
+            let copies = replica_set.iter().filter(|id| owners[id].zone == *zone).count();
             assert!(copies <= ceiling, "{copies} copies in zone {zone}, at most {ceiling}");
         }
-        if let Some(&first) = row.first() {
+        if let Some(&first) = replica_set.first() {
             *first_in.entry(first).or_default() += 1;
         }
     }
     let loads = loads(table, roles);
     for id in owners.keys() {
         let (load, leads) = (loads[id], first_in.get(id).copied().unwrap_or(0));
-        assert!(leads >= load / row_length, "{id:?} leads {leads} of {load}");
-        assert!(leads <= load.div_ceil(row_length), "{id:?} leads {leads} of {load}");
+        assert!(leads >= load / set_length, "{id:?} leads {leads} of {load}");
+        assert!(leads <= load.div_ceil(set_length), "{id:?} leads {leads} of {load}");
     }
     // Nodes of one zone hold in proportion to their capacity, unless they hold everything.
     for (one, other) in owners.keys().zip(owners.keys().skip(1)) {
@@ -178,13 +182,13 @@ fn every_history_of_roles_keeps_the_invariants() {
 }
 
 #[test]
-fn a_node_of_capacity_zero_owns_nothing_and_rows_are_short_where_owners_are_few() {
+fn capacity_zero_owns_nothing_and_few_owners_shorten_replica_sets() {
     let mut roles = Roles::new();
     add(&mut roles, 0, 0, 0);
     assert!(place(&[], &roles, 4, 3).iter().all(Owners::is_empty));
     add(&mut roles, 1, 0, 100);
     add(&mut roles, 2, 0, 100);
     let table = place(&[], &roles, 4, 3);
-    assert!(table.iter().all(|row| row.len() == 2));
+    assert!(table.iter().all(|replica_set| replica_set.len() == 2));
     check_invariants(&table, &roles, 4, 3);
 }

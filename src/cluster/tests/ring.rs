@@ -1,7 +1,7 @@
 //! Ring changes in the control plane alone: the order of their links, commands and refusals. The
 //! tests stand in for the shards by reporting when they like.
 
-use super::life::born;
+use super::membership::bootstrapped;
 use super::world::{World, settings};
 use crate::cluster::ring::{self, Command, Obstacle, Plan, ShardReport, Stage, Status};
 use crate::cluster::{Phase, Refusal};
@@ -76,7 +76,7 @@ fn refusal_of(world: &World, node: usize) -> &str {
 
 #[test]
 fn a_join_moves_only_when_the_newcomer_has_its_data_and_later_joins_queue() {
-    let mut world = born(3);
+    let mut world = bootstrapped(3);
     let first = join(&mut world, 3, true);
     report(&mut world, 0..3);
     assert_eq!((stage(&world), world.owned(first)), (Some(Stage::Joint), 0));
@@ -93,8 +93,8 @@ fn a_join_moves_only_when_the_newcomer_has_its_data_and_later_joins_queue() {
 }
 
 #[test]
-fn a_change_that_has_moved_goes_on_when_those_behind_it_are_cancelled() {
-    let mut world = born(3);
+fn a_moved_change_continues_when_queued_ones_are_cancelled() {
+    let mut world = bootstrapped(3);
     let first = join(&mut world, 3, true);
     let second = join(&mut world, 4, true);
     report(&mut world, 0..5);
@@ -105,7 +105,7 @@ fn a_change_that_has_moved_goes_on_when_those_behind_it_are_cancelled() {
 
 #[test]
 fn a_change_survives_the_restart_of_every_node_in_either_stage() {
-    let mut world = born(4);
+    let mut world = bootstrapped(4);
     run(&mut world, 0, Command::Remove(name("n3"))).unwrap();
     for expected in [Stage::Joint, Stage::Moved] {
         (0..4).for_each(|node| world.kill(node));
@@ -121,7 +121,7 @@ fn a_change_survives_the_restart_of_every_node_in_either_stage() {
 
 #[test]
 fn a_removed_node_does_not_start_again_even_if_no_member_answers() {
-    let mut world = born(4);
+    let mut world = bootstrapped(4);
     run(&mut world, 0, Command::Remove(name("n3"))).unwrap();
     settle(&mut world);
     let last = world.layout(0).unwrap().clone();
@@ -135,7 +135,7 @@ fn a_removed_node_does_not_start_again_even_if_no_member_answers() {
 #[test]
 fn a_forced_removal_counts_members_that_are_already_gone() {
     for (replicas, removes_first) in [(3, true), (3, false), (2, true)] {
-        let mut world = born(7);
+        let mut world = bootstrapped(7);
         run(&mut world, 0, Command::SetReplicas(replicas)).unwrap();
         settle(&mut world);
         // Two members that share a partition, neither of which is the one that is asked.
@@ -161,7 +161,7 @@ fn a_forced_removal_counts_members_that_are_already_gone() {
 
 #[test]
 fn a_change_names_the_member_that_is_full_or_does_not_report() {
-    let mut world = born(3);
+    let mut world = bootstrapped(3);
     let newcomer = join(&mut world, 3, true);
     report(&mut world, 0..3);
     world.run_ms(10_000);
@@ -184,7 +184,7 @@ fn a_change_names_the_member_that_is_full_or_does_not_report() {
 
 #[test]
 fn a_node_without_auto_join_waits_for_add_and_again_after_cancel() {
-    let mut world = born(3);
+    let mut world = bootstrapped(3);
     let node = join(&mut world, 3, false);
     settle(&mut world);
     assert_eq!(world.owned(node), 0);
@@ -201,7 +201,7 @@ fn a_node_without_auto_join_waits_for_add_and_again_after_cancel() {
 
 #[test]
 fn bad_commands_are_refused_and_change_nothing() {
-    let mut world = born(4);
+    let mut world = bootstrapped(4);
     assert_eq!(refused(&mut world, 0, Command::Remove(name("n9"))), ring::CODE_UNKNOWN_MEMBER);
     assert_eq!(refused(&mut world, 0, Command::SetReplicas(8)), ring::CODE_BAD_REPLICAS);
     assert_eq!(refused(&mut world, 0, Command::Cancel), ring::CODE_CANNOT_CANCEL);
@@ -214,12 +214,12 @@ fn bad_commands_are_refused_and_change_nothing() {
     }
     report(&mut world, 0..4);
     assert_eq!(refused(&mut world, 0, Command::Cancel), ring::CODE_CANNOT_CANCEL);
-    assert_eq!(refused(&mut born(1), 0, Command::Remove(name("n0"))), ring::CODE_LAST_COPY);
+    assert_eq!(refused(&mut bootstrapped(1), 0, Command::Remove(name("n0"))), ring::CODE_LAST_COPY);
 }
 
 #[test]
-fn of_two_commands_at_the_same_instant_one_is_refused() {
-    let mut world = born(5);
+fn one_of_two_simultaneous_commands_is_refused() {
+    let mut world = bootstrapped(5);
     for node in [0, 1] {
         let command = Command::Remove(format!("n{}", node + 3));
         world.update(node, |cluster| cluster.submit(1, command, 10_000));
@@ -235,7 +235,7 @@ fn of_two_commands_at_the_same_instant_one_is_refused() {
 
 #[test]
 fn the_only_copy_is_not_given_up_without_force() {
-    let mut world = born(3);
+    let mut world = bootstrapped(3);
     run(&mut world, 0, Command::SetReplicas(1)).unwrap();
     settle(&mut world);
     let owned = world.owned(2);
@@ -250,7 +250,7 @@ fn the_only_copy_is_not_given_up_without_force() {
 
 #[test]
 fn a_change_that_waits_for_a_dead_node_says_so_and_goes_on_once_it_is_removed() {
-    let mut world = born(4);
+    let mut world = bootstrapped(4);
     let newcomer = join(&mut world, 4, true);
     world.kill(newcomer);
     report(&mut world, 0..4);
@@ -264,7 +264,7 @@ fn a_change_that_waits_for_a_dead_node_says_so_and_goes_on_once_it_is_removed() 
 
 #[test]
 fn a_lost_majority_needs_force_and_all_of_its_names() {
-    let mut world = born(3);
+    let mut world = bootstrapped(3);
     world.kill(1);
     world.kill(2);
     world.run_ms(1_000);
@@ -279,7 +279,7 @@ fn a_lost_majority_needs_force_and_all_of_its_names() {
 
 #[test]
 fn only_a_dead_member_is_replaced() {
-    let mut world = born(4);
+    let mut world = bootstrapped(4);
     let replacement = |world: &mut World, number: usize, name: &str| {
         let node = world.add(settings(number, &[0]));
         world.nodes[node].settings.name = name.to_owned();
@@ -301,7 +301,7 @@ fn only_a_dead_member_is_replaced() {
 
 #[test]
 fn an_old_cluster_changes_only_after_its_upgrade() {
-    let mut world = World::standing(1, 3);
+    let mut world = World::running(1, 3);
     (0..3).for_each(|node| world.start(node));
     world.run_ms(3_000);
     let newcomer = join(&mut world, 3, true);
@@ -339,10 +339,10 @@ fn level_3_waits_for_members_of_the_second_release_and_then_refuses_them() {
     };
     let upgrade = || Command::Upgrade { without: vec![name("n2")] };
     assert_eq!(admitted(&mut world), [2, 3]);
-    world.update(0, |cluster| cluster.note_protocol(old, 2));
+    world.update(0, |cluster| cluster.set_peer_protocol(old, 2));
     assert_eq!(refused(&mut world, 0, upgrade()), ring::CODE_OLD_MEMBER);
 
-    world.update(0, |cluster| cluster.note_protocol(old, 3));
+    world.update(0, |cluster| cluster.set_peer_protocol(old, 3));
     let before = world.layout(0).unwrap().clone();
     assert!(!run(&mut world, 0, upgrade()).unwrap().is_noop);
     assert_eq!(**world.layout(2).unwrap(), before.successor().at_level(3));

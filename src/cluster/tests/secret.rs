@@ -22,8 +22,8 @@ fn answer(byte: u8, me: Claim, number: u8) -> Exchange {
 }
 
 /// The peer's next message, asserting that it authenticates no one yet.
-fn say(exchange: &mut Exchange, said: AuthMessage) -> AuthMessage {
-    let next = exchange.hear(said).unwrap();
+fn say(exchange: &mut Exchange, message: AuthMessage) -> AuthMessage {
+    let next = exchange.receive(message).unwrap();
     assert_eq!(next.proven, None);
     next.say.unwrap()
 }
@@ -35,26 +35,26 @@ fn overheard(number: u8) -> [AuthMessage; 5] {
     let second = say(&mut john, first);
     let opening = say(&mut mary, second);
     let answered = say(&mut john, opening);
-    let last = mary.hear(answered).unwrap();
+    let last = mary.receive(answered).unwrap();
     assert_eq!(last.proven, Some(JOHN));
     let confirmation = last.say.unwrap();
-    let end = john.hear(confirmation).unwrap();
+    let end = john.receive(confirmation).unwrap();
     assert_eq!(end, Next { say: None, proven: Some(MARY) });
     [first, second, opening, answered, confirmation]
 }
 
-fn with(said: AuthMessage, change: impl FnOnce(&mut Proof)) -> AuthMessage {
-    let AuthMessage::Proof(mut proof) = said else { panic!("{said:?} is no proof") };
+fn with(message: AuthMessage, change: impl FnOnce(&mut Proof)) -> AuthMessage {
+    let AuthMessage::Proof(mut proof) = message else { panic!("{message:?} is no proof") };
     change(&mut proof);
     AuthMessage::Proof(proof)
 }
 
 #[test]
 fn two_nodes_with_one_secret_prove_it_to_each_other() {
-    let said = overheard(1);
-    let tags: Vec<_> = said[2..]
+    let message = overheard(1);
+    let tags: Vec<_> = message[2..]
         .iter()
-        .map(|said| match said {
+        .map(|message| match message {
             AuthMessage::Proof(proof) => proof.tag,
             AuthMessage::Challenge(_) => panic!("these are proofs"),
         })
@@ -63,7 +63,7 @@ fn two_nodes_with_one_secret_prove_it_to_each_other() {
 }
 
 #[test]
-fn another_secret_is_refused_by_the_side_that_hears_its_proof() {
+fn a_proof_under_another_secret_is_refused() {
     let (mut stranger, first) = dial(8, MARY, 1);
     let mut john = answer(7, JOHN, 2);
     let opening = {
@@ -71,21 +71,21 @@ fn another_secret_is_refused_by_the_side_that_hears_its_proof() {
         say(&mut stranger, challenge)
     };
     // The dialler has seen only a nonce from this node.
-    assert_eq!(john.hear(opening), Err(AuthError::WrongProof));
+    assert_eq!(john.receive(opening), Err(AuthError::WrongProof));
     let (mut mary, first) = dial(7, MARY, 1);
     let challenge = say(&mut answer(8, JOHN, 2), first);
     let opening = say(&mut mary, challenge);
     let claim = with(opening, |proof| proof.claim = JOHN);
-    assert_eq!(mary.hear(claim), Err(AuthError::WrongProof));
+    assert_eq!(mary.receive(claim), Err(AuthError::WrongProof));
 }
 
 #[test]
-fn what_is_sent_back_to_its_sender_proves_nothing() {
+fn reflected_messages_are_refused() {
     let (mut mary, first) = dial(7, MARY, 1);
-    assert_eq!(mary.hear(first), Err(AuthError::Reflected));
+    assert_eq!(mary.receive(first), Err(AuthError::Reflected));
     let (mut mary, _) = dial(7, MARY, 1);
     let opening = say(&mut mary, AuthMessage::Challenge(nonce(2)));
-    assert_eq!(mary.hear(opening), Err(AuthError::WrongProof));
+    assert_eq!(mary.receive(opening), Err(AuthError::WrongProof));
     // An answer cannot be replayed as a confirmation either.
     let (mut mary, first) = dial(7, MARY, 1);
     let mut john = answer(7, JOHN, 2);
@@ -93,11 +93,11 @@ fn what_is_sent_back_to_its_sender_proves_nothing() {
     let opening = say(&mut mary, challenge);
     let answered = say(&mut john, opening);
     let reflected = with(answered, |proof| proof.claim = MARY);
-    assert_eq!(john.hear(reflected), Err(AuthError::WrongProof));
+    assert_eq!(john.receive(reflected), Err(AuthError::WrongProof));
 }
 
 #[test]
-fn a_second_connection_to_a_node_makes_no_proof_for_the_first() {
+fn a_proof_from_a_parallel_connection_is_refused() {
     // Mary dials an impostor without the secret, who relays the exchange to John.
     let (mut mary, first) = dial(7, MARY, 1);
     let mut john = answer(7, JOHN, 2);
@@ -106,24 +106,24 @@ fn a_second_connection_to_a_node_makes_no_proof_for_the_first() {
     let answered = say(&mut john, opening);
     let claimed = Claim { node: NodeId([3; 16]), cluster: None };
     let posing = with(answered, |proof| proof.claim = claimed);
-    assert_eq!(mary.hear(posing), Err(AuthError::WrongProof));
+    assert_eq!(mary.receive(posing), Err(AuthError::WrongProof));
 }
 
 #[test]
-fn what_was_overheard_opens_no_later_exchange() {
+fn a_replayed_exchange_is_refused() {
     let old = overheard(1);
     let mut john = answer(7, JOHN, 9);
     say(&mut john, old[0]);
-    assert_eq!(john.hear(old[2]), Err(AuthError::WrongProof));
+    assert_eq!(john.receive(old[2]), Err(AuthError::WrongProof));
     let (mut mary, _) = dial(7, MARY, 8);
     say(&mut mary, old[1]);
-    assert_eq!(mary.hear(old[3]), Err(AuthError::WrongProof));
+    assert_eq!(mary.receive(old[3]), Err(AuthError::WrongProof));
     // The same nonces give the same proofs, so replay protection relies entirely on fresh nonces.
     assert_eq!(overheard(1), old);
 }
 
 #[test]
-fn a_proof_is_of_one_node_and_one_cluster() {
+fn a_proof_is_bound_to_one_node_and_one_cluster() {
     let changes: [fn(&mut Proof); 4] = [
         |proof| proof.claim.node = NodeId([4; 16]),
         |proof| proof.claim.cluster = Some(ClusterId([4; 16])),
@@ -135,12 +135,12 @@ fn a_proof_is_of_one_node_and_one_cluster() {
         let mut john = answer(7, JOHN, 2);
         let challenge = say(&mut john, first);
         let opening = say(&mut mary, challenge);
-        assert_eq!(john.hear(with(opening, change)), Err(AuthError::WrongProof));
+        assert_eq!(john.receive(with(opening, change)), Err(AuthError::WrongProof));
         let mut john = answer(7, JOHN, 2);
         say(&mut john, first);
         let answered = say(&mut john, opening);
-        let confirmation = mary.hear(answered).unwrap().say.unwrap();
-        assert!(john.hear(with(confirmation, change)).is_err());
+        let confirmation = mary.receive(answered).unwrap().say.unwrap();
+        assert!(john.receive(with(confirmation, change)).is_err());
     }
     // An all-zero cluster id is distinct from no cluster.
     let zeros = Claim { node: NodeId([0; 16]), cluster: Some(ClusterId([0; 16])) };
@@ -149,19 +149,19 @@ fn a_proof_is_of_one_node_and_one_cluster() {
     let mut john = answer(7, JOHN, 2);
     let challenge = say(&mut john, first);
     let opening = with(say(&mut same, challenge), |proof| proof.claim = zeros);
-    assert_eq!(john.hear(opening), Err(AuthError::WrongProof));
+    assert_eq!(john.receive(opening), Err(AuthError::WrongProof));
 }
 
 #[test]
-fn whoever_speaks_out_of_turn_is_not_heard_again() {
+fn a_message_out_of_order_ends_the_exchange() {
     let [challenge, _, opening, ..] = overheard(1);
     let mut john = answer(7, JOHN, 2);
-    assert_eq!(john.hear(opening), Err(AuthError::OutOfTurn));
-    assert_eq!(john.hear(challenge), Err(AuthError::OutOfTurn));
+    assert_eq!(john.receive(opening), Err(AuthError::OutOfTurn));
+    assert_eq!(john.receive(challenge), Err(AuthError::OutOfTurn));
     let mut john = answer(7, JOHN, 2);
     say(&mut john, challenge);
-    assert_eq!(john.hear(challenge), Err(AuthError::OutOfTurn));
-    assert_eq!(john.hear(opening), Err(AuthError::OutOfTurn));
+    assert_eq!(john.receive(challenge), Err(AuthError::OutOfTurn));
+    assert_eq!(john.receive(opening), Err(AuthError::OutOfTurn));
 }
 
 #[test]

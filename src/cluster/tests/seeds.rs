@@ -23,7 +23,7 @@ fn resolve(world: &mut World, node: usize, to: &[usize]) {
 
 fn assert_waits(world: &World, node: usize, text: &str) {
     assert!(world.is_up(node) && world.layout(node).is_none(), "{}", world.describe());
-    assert!(world.view(node).standing().contains(text), "{}", world.describe());
+    assert!(world.view(node).status_line().contains(text), "{}", world.describe());
 }
 
 fn assert_founders(world: &World, count: usize) {

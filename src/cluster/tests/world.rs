@@ -56,7 +56,7 @@ pub(super) struct Node {
     frozen_us: u64,
     /// Bytes of the frames sent, estimated by sampling one in [`CODED_EVERY`].
     pub(super) sent_bytes: u64,
-    life: u64,
+    run: u64,
     disk: BTreeMap<u8, Bytes>,
     /// Number of records stored, including replaced ones.
     records: u64,
@@ -80,7 +80,7 @@ struct Link {
     /// The address by which the first end reached the second.
     addr: String,
     ends: [usize; 2],
-    lives: [u64; 2],
+    runs: [u64; 2],
     last_us: [u64; 2],
 }
 
@@ -154,12 +154,12 @@ impl World {
     }
 
     /// Members of an established cluster; none of them is started.
-    pub(super) fn standing(seed: u64, count: usize) -> Self {
+    pub(super) fn running(seed: u64, count: usize) -> Self {
         let mut world = Self::new(seed, &vec![&[][..]; count]);
         let roles = world.nodes.iter().map(|node| (node.id, node.settings.role())).collect();
-        let layout = Layout::born(ClusterId([9; 16]), 16, 3, roles);
+        let layout = Layout::bootstrap(ClusterId([9; 16]), 16, 3, roles);
         let mut out = Output::default();
-        Journal::default().remember_layout(&layout, &mut out);
+        Journal::default().store_layout(&layout, &mut out);
         let records = out.records.into_iter().map(|(_, record)| (record.slot, record.body));
         let disk: BTreeMap<u8, Bytes> = records.collect();
         for node in &mut world.nodes {
@@ -194,7 +194,7 @@ impl World {
             }
             let ((at, _), event) = self.queue.pop_first().unwrap();
             self.now_us = at;
-            self.happen(event);
+            self.process(event);
         }
         self.now_us = until;
     }
@@ -251,7 +251,7 @@ impl World {
     /// Puts a layout on the disk of a stopped node, as a clean shutdown after adopting it does.
     pub(super) fn store_layout(&mut self, node: usize, layout: &Layout) {
         let mut out = Output::default();
-        Journal::default().remember_layout(layout, &mut out);
+        Journal::default().store_layout(layout, &mut out);
         self.nodes[node].disk.extend(out.records.into_iter().map(|(_, it)| (it.slot, it.body)));
     }
 
@@ -307,7 +307,7 @@ impl World {
     }
 
     /// Simulates a shard publishing a partition digest.
-    pub(super) fn say_digest(&mut self, node: usize, digest: (PartitionId, u64)) {
+    pub(super) fn publish_digest(&mut self, node: usize, digest: (PartitionId, u64)) {
         self.step(node, Input::Digests(vec![digest]));
     }
 
@@ -364,12 +364,12 @@ impl World {
 
     pub(super) fn describe(&self) -> String {
         let line = |(index, node): (usize, &Node)| {
-            let standing = match &node.view {
+            let status = match &node.view {
                 None => String::from("stopped"),
-                Some(view) => view.standing(),
+                Some(view) => view.status_line(),
             };
             let epoch = self.layout(index).map_or(0, |layout| layout.epoch);
-            format!("n{index} ({:?}) epoch {epoch}: {standing}\n", node.settings.node())
+            format!("n{index} ({:?}) epoch {epoch}: {status}\n", node.settings.node())
         };
         let lines: String = self.nodes.iter().enumerate().map(line).collect();
         format!("at {} ms:\n{lines}", self.now_ms())
@@ -385,35 +385,35 @@ impl World {
         Now { mono: Mono(self.now_us), unix_ms }
     }
 
-    fn happen(&mut self, event: Event) {
-        if let Some(node) = self.whom(&event)
+    fn process(&mut self, event: Event) {
+        if let Some(node) = self.node_at(&event)
             && self.nodes[node].frozen_us > self.now_us
         {
             return self.at(self.nodes[node].frozen_us - self.now_us, event);
         }
         match event {
             Event::Start(node) => self.boot(node),
-            Event::Wake(node, life) => {
+            Event::Wake(node, run) => {
                 let state = &self.nodes[node];
                 let due = state.cluster.as_ref().and_then(Cluster::deadline);
-                if state.life == life && due.is_some_and(|due| due.0 <= self.now_us) {
+                if state.run == run && due.is_some_and(|due| due.0 <= self.now_us) {
                     self.step(node, Input::Tick);
                 }
             }
-            Event::Dial(node, life, addr) => {
-                if self.nodes[node].life == life && self.nodes[node].dial.contains(&addr) {
+            Event::Dial(node, run, addr) => {
+                if self.nodes[node].run == run && self.nodes[node].dial.contains(&addr) {
                     self.dial(node, addr);
                 }
             }
             Event::Deliver(link, to, message) => self.deliver(link, to, message),
-            Event::Synced(node, life, seq) => {
-                if self.nodes[node].life == life && self.is_up(node) {
+            Event::Synced(node, run, seq) => {
+                if self.nodes[node].run == run && self.is_up(node) {
                     self.sync(node, seq);
                 }
             }
             Event::Break(link) => self.break_link(link),
-            Event::Down(node, life, peer) => {
-                if self.nodes[node].life == life {
+            Event::Down(node, run, peer) => {
+                if self.nodes[node].run == run {
                     self.step(node, Input::LinkDown { node: peer });
                 }
             }
@@ -421,7 +421,7 @@ impl World {
     }
 
     /// The node whose process handles this event.
-    fn whom(&self, event: &Event) -> Option<usize> {
+    fn node_at(&self, event: &Event) -> Option<usize> {
         match event {
             Event::Wake(node, _)
             | Event::Dial(node, ..)
@@ -438,7 +438,7 @@ impl World {
         let state = &mut self.nodes[node];
         assert!(state.cluster.is_none(), "a node is started once");
         let settings = Settings { seed: entropy, ..state.settings.clone() };
-        state.life += 1;
+        state.run += 1;
         state.durable = Seq(0);
         let cluster = Cluster::new(settings, &state.disk, state.records, now);
         state.cluster = Some(cluster.expect("a sound disk").with_options(state.options.clone()));
@@ -449,21 +449,25 @@ impl World {
 
     /// Dials once, and retries later if that fails or the link breaks.
     fn dial(&mut self, node: usize, addr: String) {
-        let life = self.nodes[node].life;
+        let run = self.nodes[node].run;
         // An address may have an alias.
         let place = addr.strip_prefix(ALIAS).unwrap_or(&addr);
         let listens =
             |other: &usize| self.is_up(*other) && self.nodes[*other].settings.cluster_addr == place;
         let Some(other) = (0..self.nodes.len()).find(listens) else {
-            self.at(REDIAL_MS * 1_000, Event::Dial(node, life, addr.clone()));
+            self.at(REDIAL_MS * 1_000, Event::Dial(node, run, addr.clone()));
             return self.step(node, Input::DialFailed { addr, reason: String::from("refused") });
         };
         let links = self.nodes[node].links.get(&self.id(other)).into_iter().flatten();
         let is_connected = links.map(|id| &self.links[id]).any(|link| link.ends == [node, other]);
-        let is_cut = self.cut.contains(&(node.min(other), node.max(other)));
-        let may_greet = self.nodes[node].cluster.as_ref().is_some_and(Cluster::may_send_hello);
-        if is_connected || is_cut || !may_greet || self.nodes[other].frozen_us > self.now_us {
-            return self.at(REDIAL_MS * 1_000, Event::Dial(node, life, addr));
+        let is_truncated = self.cut.contains(&(node.min(other), node.max(other)));
+        let may_send_hello = self.nodes[node].cluster.as_ref().is_some_and(Cluster::may_send_hello);
+        if is_connected
+            || is_truncated
+            || !may_send_hello
+            || self.nodes[other].frozen_us > self.now_us
+        {
+            return self.at(REDIAL_MS * 1_000, Event::Dial(node, run, addr));
         }
         let (mine, theirs) = (self.hello(node), self.hello(other));
         let verdict = |world: &Self, at: usize, hello: &Hello| -> Result<(), Refusal> {
@@ -472,10 +476,10 @@ impl World {
         // As in the shell, the listener checks first, and the dialler only if it was admitted.
         if let Err(refusal) = verdict(self, other, &mine) {
             self.step(other, Input::NotAdmitted { hello: mine, dialed: None });
-            self.at(REDIAL_MS * 1_000, Event::Dial(node, life, addr.clone()));
+            self.at(REDIAL_MS * 1_000, Event::Dial(node, run, addr.clone()));
             self.step(node, Input::Refused { dialed: Some(addr), refusal });
         } else if let Err(refusal) = verdict(self, node, &theirs) {
-            self.at(REDIAL_MS * 1_000, Event::Dial(node, life, addr.clone()));
+            self.at(REDIAL_MS * 1_000, Event::Dial(node, run, addr.clone()));
             self.step(node, Input::NotAdmitted { hello: theirs, dialed: Some(addr) });
             self.step(other, Input::Refused { dialed: None, refusal });
         } else {
@@ -486,9 +490,9 @@ impl World {
     fn connect(&mut self, ends: [usize; 2], hellos: [Hello; 2], addr: String) {
         self.next += 1;
         let id = self.next;
-        let lives = ends.map(|end| self.nodes[end].life);
+        let runs = ends.map(|end| self.nodes[end].run);
         let last_us = [self.now_us; 2];
-        self.links.insert(id, Link { addr: addr.clone(), ends, lives, last_us });
+        self.links.insert(id, Link { addr: addr.clone(), ends, runs, last_us });
         let [mine, theirs] = hellos;
         self.nodes[ends[0]].links.entry(theirs.node).or_default().insert(id);
         self.nodes[ends[1]].links.entry(mine.node).or_default().insert(id);
@@ -498,18 +502,18 @@ impl World {
 
     fn break_link(&mut self, id: u64) {
         let Some(link) = self.links.remove(&id) else { return };
-        self.at(REDIAL_MS * 1_000, Event::Dial(link.ends[0], link.lives[0], link.addr));
+        self.at(REDIAL_MS * 1_000, Event::Dial(link.ends[0], link.runs[0], link.addr));
         for (end, other) in [(0, 1), (1, 0)] {
             let (node, peer) = (link.ends[end], self.id(link.ends[other]));
             let state = &mut self.nodes[node];
-            if state.life != link.lives[end] || state.cluster.is_none() {
+            if state.run != link.runs[end] || state.cluster.is_none() {
                 continue;
             }
             let Some(links) = state.links.get_mut(&peer) else { continue };
             links.remove(&id);
             if links.is_empty() {
                 state.links.remove(&peer);
-                self.happen(Event::Down(node, link.lives[end], peer));
+                self.process(Event::Down(node, link.runs[end], peer));
             }
         }
     }
@@ -519,7 +523,7 @@ impl World {
         let (node, from) = (link.ends[to], link.ends[1 - to]);
         let state = &self.nodes[node];
         let cut = self.cut.contains(&(node.min(from), node.max(from)));
-        if state.life == link.lives[to] && state.cluster.is_some() && !cut {
+        if state.run == link.runs[to] && state.cluster.is_some() && !cut {
             self.step(node, Input::Peer { from: self.id(from), message });
         }
     }
@@ -553,7 +557,7 @@ impl World {
         let mut out = Output::default();
         cluster.step(now, input, &mut out);
         let due = cluster.deadline();
-        let life = state.life;
+        let run = state.run;
         let Output { messages, records, view, digests, dial, reset, notices } = out;
         for (node, digests) in digests {
             let said = digests.iter().map(|&(partition, digest)| ((node, partition), digest));
@@ -570,7 +574,7 @@ impl World {
             let seq = *seq;
             self.nodes[node].unsynced.extend(records);
             let delay = self.rng.random_range(0..=self.sync_us_max);
-            self.at(delay, Event::Synced(node, life, seq));
+            self.at(delay, Event::Synced(node, run, seq));
         }
         for (seq, to, message) in messages {
             if seq <= self.nodes[node].durable {
@@ -581,17 +585,17 @@ impl World {
         }
         if let Some(dial) = dial {
             for addr in dial.difference(&self.nodes[node].dial.clone()) {
-                self.at(0, Event::Dial(node, life, addr.clone()));
+                self.at(0, Event::Dial(node, run, addr.clone()));
             }
             self.nodes[node].dial = dial;
         }
         if let Some(view) = view {
             self.check(node, &view);
-            self.note_seen(node, &view);
+            self.record_seen(node, &view);
             self.nodes[node].view = Some(view);
         }
         if let Some(due) = due {
-            self.at(due.0.saturating_sub(self.now_us), Event::Wake(node, life));
+            self.at(due.0.saturating_sub(self.now_us), Event::Wake(node, run));
         }
         if matches!(self.nodes[node].view.as_ref().map(|view| &view.phase), Some(Phase::Refused(_)))
         {
@@ -621,7 +625,7 @@ impl World {
         self.at(at - self.now_us, Event::Deliver(id, end, message.clone()));
     }
 
-    fn note_seen(&mut self, node: usize, view: &View) {
+    fn record_seen(&mut self, node: usize, view: &View) {
         let now_ms = self.now_ms();
         let state = &mut self.nodes[node];
         let before = state.view.as_ref().map(|view| &view.members);
@@ -675,7 +679,7 @@ impl Node {
             behind_ms: 0,
             frozen_us: 0,
             sent_bytes: 0,
-            life: 0,
+            run: 0,
             disk: BTreeMap::new(),
             records: 0,
             copy: None,

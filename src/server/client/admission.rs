@@ -30,7 +30,7 @@ pub(crate) struct Permit {
 
 /// Why a connection is refused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum NoPlace {
+pub(crate) enum Rejection {
     /// The total limit is reached.
     Full,
     /// The per-address limit is reached.
@@ -84,13 +84,13 @@ impl Admission {
     }
 
     /// Admits a connection if the limits allow it.
-    pub(crate) fn enter(&self, origin: Origin) -> Result<Permit, NoPlace> {
+    pub(crate) fn enter(&self, origin: Origin) -> Result<Permit, Rejection> {
         let mut taken = self.taken.lock().unwrap_or_else(PoisonError::into_inner);
         let held = taken.by_origin.get(&origin).copied().unwrap_or(0);
         let refused = if taken.count - taken.reserved >= self.bounds.connections_max {
-            Some(NoPlace::Full)
+            Some(Rejection::Full)
         } else if held >= self.bounds.of_address(origin) {
-            Some(NoPlace::Address)
+            Some(Rejection::Address)
         } else {
             None
         };
@@ -159,7 +159,7 @@ mod tests {
         let there = origin("10.0.0.1");
         let first = admission.enter(there).unwrap();
         let second = admission.enter(there).unwrap();
-        assert_eq!(admission.enter(there).unwrap_err(), NoPlace::Full);
+        assert_eq!(admission.enter(there).unwrap_err(), Rejection::Full);
         admission.leave(first);
         assert_eq!(admission.count(), 1);
         std::thread::scope(|scope| {
@@ -171,12 +171,12 @@ mod tests {
     }
 
     #[test]
-    fn one_address_cannot_take_all_places() {
+    fn one_address_cannot_take_all_connections() {
         let admission = admission(10, Some(3));
         let (greedy, other) = (origin("2001:db8::1"), origin("10.0.0.2"));
         let places: Vec<Permit> = (0..3).map(|_| admission.enter(greedy).unwrap()).collect();
         // An IPv6 /64 counts as one address.
-        assert_eq!(admission.enter(origin("2001:db8::2")).unwrap_err(), NoPlace::Address);
+        assert_eq!(admission.enter(origin("2001:db8::2")).unwrap_err(), Rejection::Address);
         admission.enter(other).unwrap();
         for permit in places {
             admission.leave(permit);
@@ -186,36 +186,36 @@ mod tests {
     }
 
     #[test]
-    fn the_number_of_an_address_leaves_this_machine_alone_unless_it_is_set() {
+    fn loopback_is_exempt_from_the_address_limit_unless_it_is_set() {
         let admission = admission(2 * CONNECTIONS_PER_ADDRESS_MAX, None);
         let (here, there) = (origin("127.0.0.1"), origin("10.0.0.1"));
         for _ in 0..CONNECTIONS_PER_ADDRESS_MAX {
             admission.enter(there).unwrap();
             admission.enter(here).unwrap();
         }
-        assert_eq!(admission.enter(there).unwrap_err(), NoPlace::Full);
+        assert_eq!(admission.enter(there).unwrap_err(), Rejection::Full);
         let admission = self::admission(2 * CONNECTIONS_PER_ADDRESS_MAX, None);
         for _ in 0..CONNECTIONS_PER_ADDRESS_MAX {
             admission.enter(there).unwrap();
         }
-        assert_eq!(admission.enter(there).unwrap_err(), NoPlace::Address);
+        assert_eq!(admission.enter(there).unwrap_err(), Rejection::Address);
         for _ in 0..CONNECTIONS_PER_ADDRESS_MAX {
             assert!(!admission.enter(here).unwrap().is_reserved);
         }
     }
 
     #[test]
-    fn the_last_places_are_for_this_machine() {
+    fn the_reserved_connections_are_for_loopback() {
         let admission = admission(1, None);
         let (here, there) = (origin("127.0.0.1"), origin("10.0.0.1"));
         let first = admission.enter(there).unwrap();
         let places: Vec<Permit> =
             (0..CONNECTIONS_RESERVED).map(|_| admission.enter(here).unwrap()).collect();
-        assert_eq!(admission.enter(here).unwrap_err(), NoPlace::Full);
-        assert_eq!(admission.enter(there).unwrap_err(), NoPlace::Full);
+        assert_eq!(admission.enter(here).unwrap_err(), Rejection::Full);
+        assert_eq!(admission.enter(there).unwrap_err(), Rejection::Full);
         // A freed reserved permit is not available to remote clients.
         admission.leave(places[0]);
-        assert_eq!(admission.enter(there).unwrap_err(), NoPlace::Full);
+        assert_eq!(admission.enter(there).unwrap_err(), Rejection::Full);
         admission.leave(first);
         admission.enter(there).unwrap();
     }

@@ -40,7 +40,7 @@ pub(super) struct InFlight {
 
 /// The connections of one thread that wait to send the rest of a large request.
 #[derive(Debug, Default)]
-pub(in crate::server) struct Line {
+pub(in crate::server) struct WaitQueue {
     /// The slot of the connection that has the right of way.
     first: Cell<Option<u32>>,
     waiting: RefCell<Vec<u32>>,
@@ -56,8 +56,8 @@ pub(in crate::server) struct Line {
 
 /// One connection's place in the line.
 #[derive(Debug, Default)]
-pub(super) struct Place {
-    is_in_line: Cell<bool>,
+pub(super) struct QueueEntry {
+    is_queued_large: Cell<bool>,
     /// When it was last told to wait.
     refused: Cell<Option<Mono>>,
 }
@@ -85,7 +85,7 @@ impl InFlight {
 
 impl Shell {
     /// Whether a connection that holds much may read on under pressure. If not, it joins the line.
-    pub(super) fn may_go_first(&self, slot: u32, socket: &ClientSocket) -> bool {
+    pub(super) fn may_take_priority(&self, slot: u32, socket: &ClientSocket) -> bool {
         let now = self.shared.clock.mono();
         let is_allowed = match self.line.first.get() {
             Some(first) => first == slot && !self.is_full(0),
@@ -98,7 +98,7 @@ impl Shell {
             && (is_allowed || self.may_overdraw(slot, socket));
         if !may_go {
             socket.place.refused.set(Some(now));
-            if !socket.place.is_in_line.replace(true) {
+            if !socket.place.is_queued_large.replace(true) {
                 self.line.waiting.borrow_mut().push(slot);
             }
         }
@@ -113,17 +113,17 @@ impl Shell {
         }
         if !self.line.overdraws.get()
             && own > memory.budget.clients / OVERDRAFT_SHARE
-            && self.tell_kept() - own <= memory.budget.clients
+            && self.publish_client_memory() - own <= memory.budget.clients
             && !memory.is_overdrawn.swap(true, Ordering::Relaxed)
         {
             self.line.overdraws.set(true);
-            self.go_first(slot, 0);
+            self.grant_priority(slot, 0);
         }
         self.line.overdraws.get()
     }
 
     /// Gives the right of way to a connection that has used it to send `bytes` bytes.
-    pub(super) fn go_first(&self, slot: u32, bytes: usize) {
+    pub(super) fn grant_priority(&self, slot: u32, bytes: usize) {
         let now = Some(self.shared.clock.mono());
         if self.line.first.replace(Some(slot)).is_none() {
             self.line.granted.set(now);
@@ -139,38 +139,38 @@ impl Shell {
     }
 
     /// Ends a connection's right of way, if it has it.
-    pub(super) fn give_way(&self, slot: u32) {
+    pub(super) fn end_priority(&self, slot: u32) {
         if self.line.first.get() == Some(slot) {
             self.line.first.set(None);
             if self.line.overdraws.take() {
                 self.shared.memory.is_overdrawn.store(false, Ordering::Relaxed);
             }
-            self.wake_line();
+            self.wake_waiting();
         }
     }
 
     /// Ends the right of way of a connection that no longer needs it.
-    pub(super) fn review_way(&self, slot: u32, socket: &ClientSocket, now: Mono) {
+    pub(super) fn review_priority(&self, slot: u32, socket: &ClientSocket, now: Mono) {
         let client = socket.client.borrow();
         if client.large.is_new.take() {
             self.line.moved.set(Some(now));
         }
         if self.line.first.get() == Some(slot) && !client.only_awaits_input() {
-            self.give_way(slot);
+            self.end_priority(slot);
         }
     }
 
     /// A large write has its reply, so its memory is free.
     pub(super) fn on_large_write_done(&self) {
         self.line.moved.set(Some(self.shared.clock.mono()));
-        self.wake_line();
+        self.wake_waiting();
     }
 
     /// Lets the waiting connections try again, in the order in which they came.
-    pub(super) fn wake_line(&self) {
+    pub(super) fn wake_waiting(&self) {
         for socket in self.line.waiting.take().into_iter().filter_map(|slot| self.socket(slot)) {
-            socket.place.is_in_line.set(false);
-            socket.bell.notify_one();
+            socket.place.is_queued_large.set(false);
+            socket.wakeup.notify_one();
         }
     }
 
@@ -181,9 +181,9 @@ impl Shell {
 
     /// Whether a connection is silent only because the node makes it wait its turn.
     pub(super) fn waits_its_turn(&self, socket: &ClientSocket, now: Mono) -> bool {
-        let Place { is_in_line, refused } = &socket.place;
+        let QueueEntry { is_queued_large, refused } = &socket.place;
         // One whose turn has just come gets the usual time to use it.
-        (is_in_line.get() || is_within(refused.get(), now, PRESSED_MS))
+        (is_queued_large.get() || is_within(refused.get(), now, PRESSED_MS))
             && is_within(self.line.moved.get(), now, MOVING_MS)
     }
 }

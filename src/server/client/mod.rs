@@ -48,7 +48,7 @@ const REQUESTS_FIRST: usize = 32;
 /// until then, so a client that requests many and reads none does not slow down others.
 const ENCODED_BYTES: usize = 64 * 1024;
 /// The retry-after hint for a read refused for lack of reply memory, in milliseconds.
-const PRESSED_RETRY_MS: u32 = 1_000;
+const PRESSURE_RETRY_MS: u32 = 1_000;
 /// The initial output buffer size for pipelined calls, enough for a typical pipeline's replies.
 const PIPELINE_BYTES: usize = 4 * 1024;
 
@@ -77,9 +77,9 @@ pub(crate) struct Client {
     reader: Reader,
     /// The total bytes received while the client was [stuck](Reader::Stuck).
     read_ahead_bytes: u64,
-    /// The total bytes received; `told_bytes` is the total sent.
-    heard_bytes: u64,
-    told_bytes: u64,
+    /// The total bytes received; `sent_bytes` is the total sent.
+    received_bytes: u64,
+    sent_bytes: u64,
     /// The client has shut down its sending side.
     ended: bool,
     /// No more input is decoded, even if some is buffered.
@@ -103,7 +103,7 @@ enum Stall {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Memory {
     /// No pressure: only the per-connection limits apply.
-    Plenty,
+    Ample,
     /// Under pressure: one request at a time, and none while a reply is unread.
     Short,
     /// A reply did not fit, or would not: no requests are submitted until the pressure ends.
@@ -156,18 +156,18 @@ impl Client {
             reply_bytes: CONNECTION_REPLY_BYTES_MAX / REQUESTS_FIRST,
             known_reply_bytes: 0,
             stall: None,
-            memory: Memory::Plenty,
+            memory: Memory::Ample,
             reader: Reader::Reading,
             read_ahead_bytes: 0,
-            heard_bytes: 0,
-            told_bytes: 0,
+            received_bytes: 0,
+            sent_bytes: 0,
             ended: false,
             closing: false,
         }
     }
 
     /// Counts its answers in `counters`.
-    pub(crate) fn count_in(&mut self, counters: Arc<RequestCounters>) {
+    pub(crate) fn set_counters(&mut self, counters: Arc<RequestCounters>) {
         self.codec.count_in(counters);
     }
 
@@ -194,7 +194,7 @@ impl Client {
 
     /// Buffers bytes read from the socket.
     pub(crate) fn on_bytes(&mut self, bytes: &[u8]) {
-        self.heard_bytes += bytes.len() as u64;
+        self.received_bytes += bytes.len() as u64;
         match self.reader {
             Reader::Reading | Reader::Paused => self.incoming.edit().extend_from_slice(bytes),
             Reader::Stuck => {
@@ -210,7 +210,7 @@ impl Client {
         }
     }
 
-    /// Notes a sweep. Returns whether the client has just been found stuck.
+    /// Records a sweep. Returns whether the client has just been found stuck.
     pub(crate) fn on_sweep(&mut self) -> bool {
         let before = self.reader;
         if !self.outgoing.is_empty() && self.codec.is_let_in() {
@@ -234,7 +234,7 @@ impl Client {
             "the pipeline outgrew client_bytes_max while its replies were not read; this command \
              and all later ones were not run, and the connection is closed",
         );
-        let fault = Fault::Overloaded { what, retry_after_ms: PRESSED_RETRY_MS };
+        let fault = Fault::Overloaded { what, retry_after_ms: PRESSURE_RETRY_MS };
         self.pipeline.push(self.codec.refuse_rest(fault), 0, view);
         true
     }
@@ -249,7 +249,7 @@ impl Client {
     /// for it and stays connected. Returns whether there was such a request.
     pub(crate) fn drop_request(&mut self) -> bool {
         let what = String::from("too much memory is held by requests that are still arriving");
-        self.discard(Fault::Overloaded { what, retry_after_ms: PRESSED_RETRY_MS })
+        self.discard(Fault::Overloaded { what, retry_after_ms: PRESSURE_RETRY_MS })
     }
 
     /// The same for a request that is larger than the memory of all clients, `bytes_max`.
@@ -278,15 +278,15 @@ impl Client {
         self.closing = true;
     }
 
-    /// Updates the memory pressure state: `is_pressed` if reply memory is short, `is_full` if it is
+    /// Updates the memory pressure state: `is_under_pressure` if reply memory is short, `is_full` if it is
     /// exhausted.
-    pub(crate) fn press(&mut self, is_pressed: bool, is_full: bool) {
+    pub(crate) fn set_pressure(&mut self, is_under_pressure: bool, is_full: bool) {
         let is_large = self.known_reply_bytes > PRESSED_READ_BYTES;
-        self.memory = match (is_pressed, self.memory) {
-            (false, _) => Memory::Plenty,
+        self.memory = match (is_under_pressure, self.memory) {
+            (false, _) => Memory::Ample,
             (true, Memory::Gone) => Memory::Gone,
-            (true, Memory::Plenty | Memory::Short) if is_full && is_large => Memory::Gone,
-            (true, Memory::Plenty | Memory::Short) => Memory::Short,
+            (true, Memory::Ample | Memory::Short) if is_full && is_large => Memory::Gone,
+            (true, Memory::Ample | Memory::Short) => Memory::Short,
         };
     }
 
@@ -323,15 +323,15 @@ impl Client {
         // A large transaction must not hold its memory forever.
         let has_large_transaction = self.codec.queued_bytes() > PRESSED_READ_BYTES;
         Activity {
-            is_let_in: self.codec.is_let_in(),
+            is_authenticated: self.codec.is_let_in(),
             calls: self.pipeline.next_number(),
             is_partial: self.stall.is_none()
                 && !self.closing
                 && (!self.incoming.is_empty() || self.codec.is_inside() || has_large_transaction),
-            heard_bytes: self.heard_bytes,
+            received_bytes: self.received_bytes,
             is_unread: !self.outgoing.is_empty(),
             // A client that is still writing its pipeline makes progress too.
-            told_bytes: self.told_bytes + self.read_ahead_bytes,
+            sent_bytes: self.sent_bytes + self.read_ahead_bytes,
         }
     }
 
@@ -410,7 +410,7 @@ impl Client {
     ) {
         loop {
             self.encode(facts);
-            self.stall = self.ask(&mut submit).or_else(|| self.bound());
+            self.stall = self.submit_requests(&mut submit).or_else(|| self.bound());
             // A call just refused for lack of memory is answered at once.
             if self.memory == Memory::Gone && self.can_encode() {
                 continue;
@@ -470,7 +470,7 @@ impl Client {
             match write(&self.outgoing) {
                 Ok(0) => return Err(io::ErrorKind::WriteZero.into()),
                 Ok(written) => {
-                    self.told_bytes += written as u64;
+                    self.sent_bytes += written as u64;
                     if self.reader != Reader::Overflowed {
                         self.reader = Reader::Reading;
                     }
@@ -528,7 +528,7 @@ impl Client {
 
     /// Whether the in-flight limit is reached. If all replies are as large as recent ones, they
     /// must still stay near the reply byte limit.
-    fn asks_enough(&self) -> bool {
+    fn is_at_request_limit(&self) -> bool {
         let requests = self.requests.len() + 1;
         let bytes = requests * self.reply_bytes;
         let is_too_much = requests > REQUESTS_MIN && bytes > CONNECTION_REPLY_BYTES_MAX;
@@ -545,24 +545,27 @@ impl Client {
 
     /// Whether waiting for memory could deadlock, because the connection itself holds memory until
     /// its oldest call finishes. That call's remaining requests are refused instead.
-    fn is_in_its_own_way(&self) -> bool {
+    fn would_deadlock(&self) -> bool {
         self.pipeline.oldest_has_request()
             && (self.pipeline.held_bytes() > 0 || self.incoming.kept_bytes() > PRESSED_READ_BYTES)
     }
 
     /// Submits the requests that the pipeline allows. Returns the limit that stopped it, if any.
-    fn ask(&mut self, submit: &mut impl FnMut(u32, Box<Request>) -> bool) -> Option<Stall> {
+    fn submit_requests(
+        &mut self,
+        submit: &mut impl FnMut(u32, Box<Request>) -> bool,
+    ) -> Option<Stall> {
         while self.pipeline.has_request() {
-            if self.asks_enough() {
+            if self.is_at_request_limit() {
                 return Some(Stall::Requests);
             }
             if self.is_unread() {
                 return Some(Stall::Unread);
             }
             let is_busy = !(self.requests.is_empty() && self.outgoing.is_empty());
-            let gives_up = self.memory == Memory::Gone && self.is_in_its_own_way();
+            let gives_up = self.memory == Memory::Gone && self.would_deadlock();
             let is_held_back = match self.memory {
-                Memory::Plenty => false,
+                Memory::Ample => false,
                 Memory::Short => is_busy,
                 Memory::Gone => !gives_up,
             };
@@ -588,5 +591,5 @@ impl Client {
 /// The error sent when a reply does not fit in memory.
 fn out_of_memory() -> Reply {
     let what = String::from("too much memory is held by replies that clients have not read");
-    Reply::Fault(Fault::Overloaded { what, retry_after_ms: PRESSED_RETRY_MS })
+    Reply::Fault(Fault::Overloaded { what, retry_after_ms: PRESSURE_RETRY_MS })
 }

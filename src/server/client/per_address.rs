@@ -112,7 +112,7 @@ mod tests {
     }
 
     #[test]
-    fn five_wrong_tokens_in_a_minute_make_an_address_wait_for_a_minute() {
+    fn five_wrong_tokens_in_a_minute_lock_an_address_out_for_a_minute() {
         let failures = Failures::default();
         let (bad, good) = (origin("10.0.0.1"), origin("10.0.0.2"));
         assert_eq!(failures.denied_ms(bad, at(0)), None);
@@ -129,7 +129,7 @@ mod tests {
     }
 
     #[test]
-    fn wrong_tokens_that_lie_far_apart_make_nobody_wait() {
+    fn infrequent_wrong_tokens_cause_no_lockout() {
         let failures = Failures::default();
         for minute in 0..20 {
             failures.add(origin("10.0.0.1"), 1, at(minute * AUTH_FAILURES_MS));

@@ -22,8 +22,7 @@ const WORK_US: u64 = 50;
 /// The length of that pause.
 const REST: Duration = Duration::from_millis(1);
 /// The last error of a connection whose memory can be freed in no other way.
-const PRESSED_OUT: &str =
-    "the node needs the memory of this incomplete request; nothing was applied";
+const EVICTED: &str = "the node needs the memory of this incomplete request; nothing was applied";
 
 /// Sweeps a shard's connections periodically, forever.
 pub(in crate::server) async fn sweep(shell: Rc<Shell>) {
@@ -32,9 +31,9 @@ pub(in crate::server) async fn sweep(shell: Rc<Shell>) {
     loop {
         sleep(Duration::from_millis(SWEEP_MS)).await;
         // Publish memory use: disconnects may have been the thread's last activity.
-        shell.tell_kept();
+        shell.publish_client_memory();
         shell.shared.health.on_alive(shell.id, clock.mono());
-        let mut idling = Vec::new();
+        let mut stalled_clients = Vec::new();
         let mut rested = clock.mono();
         for slot in 0..shell.slots() {
             let mut now = clock.mono();
@@ -44,21 +43,21 @@ pub(in crate::server) async fn sweep(shell: Rc<Shell>) {
                 rested = now;
             }
             let Some(socket) = shell.socket(slot) else { continue };
-            look(&shell, now, slot, &socket, timeouts);
-            if !shell.is_pressed() {
-                shell.give_way(slot);
+            check_timeouts(&shell, now, slot, &socket, timeouts);
+            if !shell.is_under_pressure() {
+                shell.end_priority(slot);
                 resume(&shell, slot, &socket);
-            } else if is_a_burden(&shell, slot, &socket, now) {
-                idling.push((slot, socket));
+            } else if is_evictable(&shell, slot, &socket, now) {
+                stalled_clients.push((slot, socket));
             }
         }
-        relieve(&shell, idling, timeouts);
+        relieve_pressure(&shell, stalled_clients, timeouts);
         // Other threads may have freed memory.
-        shell.wake_line();
+        shell.wake_waiting();
     }
 }
 
-fn look(shell: &Shell, now: Mono, slot: u32, socket: &ClientSocket, timeouts: Timeouts) {
+fn check_timeouts(shell: &Shell, now: Mono, slot: u32, socket: &ClientSocket, timeouts: Timeouts) {
     if let Some(tokens) = shell.shared.security.tokens() {
         socket.client.borrow_mut().use_tokens(tokens);
     }
@@ -66,10 +65,12 @@ fn look(shell: &Shell, now: Mono, slot: u32, socket: &ClientSocket, timeouts: Ti
         settle(shell, slot, socket);
     }
     let activity = socket.client.borrow().activity();
-    let Some(overdue) = socket.watch.borrow_mut().look(now, activity, timeouts) else {
-        return socket.gather();
+    let Some(overdue) = socket.watch.borrow_mut().check_timeouts(now, activity, timeouts) else {
+        return socket.raise_low_water();
     };
-    if overdue == Overdue::Request && (socket.hear() || shell.waits_its_turn(socket, now)) {
+    if overdue == Overdue::Request
+        && (socket.reset_low_water() || shell.waits_its_turn(socket, now))
+    {
         // Bytes that the node has left unread count as progress, so the next sweep decides.
         return;
     }
@@ -97,47 +98,51 @@ fn resume(shell: &Shell, slot: u32, socket: &ClientSocket) {
 /// Lets a connection go on after its limits have changed.
 fn settle(shell: &Shell, slot: u32, socket: &ClientSocket) {
     shell.settle(shell.shared.clock.now(), slot, socket);
-    socket.bell.notify_one();
+    socket.wakeup.notify_one();
 }
 
 /// Whether a client is stalled while holding significant memory. Closing one that holds almost none
 /// would not help.
-fn is_a_burden(shell: &Shell, slot: u32, socket: &ClientSocket, now: Mono) -> bool {
+fn is_evictable(shell: &Shell, slot: u32, socket: &ClientSocket, now: Mono) -> bool {
     socket.kept.get() > PRESSED_READ_BYTES
-        && socket.watch.borrow().is_idling(now)
+        && socket.watch.borrow().is_stalled(now)
         && !shell.waits_its_turn(socket, now)
         && !shell.uses_its_turn(slot, now)
 }
 
 /// Frees the memory of connections that are still stalled, largest first, until the pressure ends.
 /// Each first loses only a backlog that was read ahead or a partial request, and is told so.
-fn relieve(shell: &Shell, mut idling: Vec<(u32, Rc<ClientSocket>)>, timeouts: Timeouts) {
-    idling.sort_by_key(|(_, socket)| Reverse(socket.kept.get()));
+fn relieve_pressure(
+    shell: &Shell,
+    mut stalled_clients: Vec<(u32, Rc<ClientSocket>)>,
+    timeouts: Timeouts,
+) {
+    stalled_clients.sort_by_key(|(_, socket)| Reverse(socket.kept.get()));
     let now = shell.shared.clock.mono();
-    for (slot, socket) in idling {
-        if !shell.is_pressed() {
+    for (slot, socket) in stalled_clients {
+        if !shell.is_under_pressure() {
             break;
         }
         // A timeout ignored here is detected again by the next sweep.
         let activity = socket.client.borrow().activity();
-        socket.watch.borrow_mut().look(now, activity, timeouts);
+        socket.watch.borrow_mut().check_timeouts(now, activity, timeouts);
         // The sweep may have paused, and another connection may have the slot by now.
         let is_open = shell.socket(slot).is_some_and(|open| Rc::ptr_eq(&open, &socket));
-        if !is_open || !is_a_burden(shell, slot, &socket, now) {
+        if !is_open || !is_evictable(shell, slot, &socket, now) {
             continue;
         }
         if socket.client.borrow_mut().drop_backlog(&shell.view.borrow()) {
             settle(shell, slot, &socket);
         } else if socket.client.borrow_mut().drop_request() {
             shell.shared.stats.requests_dropped.increment();
-            shell.give_way(slot);
+            shell.end_priority(slot);
             settle(shell, slot, &socket);
         } else {
-            if socket.client.borrow_mut().dismiss(PRESSED_OUT) {
+            if socket.client.borrow_mut().dismiss(EVICTED) {
                 shell.settle(shell.shared.clock.now(), slot, &socket);
             }
             shell.shared.stats.metrics.connections_pressed_out.increment();
-            shell.forget_kept(&socket);
+            shell.release_client_memory(&socket);
             end(&socket);
         }
     }
@@ -145,5 +150,5 @@ fn relieve(shell: &Shell, mut idling: Vec<(u32, Rc<ClientSocket>)>, timeouts: Ti
 
 fn end(socket: &ClientSocket) {
     socket.broken.set(true);
-    socket.bell.notify_one();
+    socket.wakeup.notify_one();
 }

@@ -10,7 +10,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::time::{Duration, timeout};
 
-use super::admission::NoPlace;
+use super::admission::Rejection;
 use crate::limits::REFUSAL_MS;
 use crate::server::os::fd_limit;
 use crate::wire;
@@ -22,26 +22,26 @@ const PARTS_MAX: usize = 64;
 
 /// Counts the rejections in progress.
 #[derive(Clone, Debug, Default)]
-pub(in crate::server) struct Desk(Rc<()>);
+pub(in crate::server) struct Rejections(Rc<()>);
 
-impl Desk {
+impl Rejections {
     /// A task that rejects the client; `None` if too many rejections are in progress.
     pub(in crate::server) fn refusal(
         &self,
         stream: TcpStream,
-        reason: NoPlace,
+        reason: Rejection,
     ) -> Option<impl Future<Output = ()> + 'static> {
         // One of the references is the desk's own.
         let has_room = Rc::strong_count(&self.0) <= fd_limit::shares().refusals;
         let permit = has_room.then(|| Rc::clone(&self.0))?;
         Some(async move {
-            tell(stream, reason).await;
+            send_rejection(stream, reason).await;
             drop(permit);
         })
     }
 }
 
-async fn tell(mut stream: TcpStream, reason: NoPlace) {
+async fn send_rejection(mut stream: TcpStream, reason: Rejection) {
     let timeouts = Duration::from_millis(REFUSAL_MS);
     let mut part = [0; PART_BYTES];
     // A client that waits for the server to speak first gets a RESP error.
@@ -51,8 +51,8 @@ async fn tell(mut stream: TcpStream, reason: NoPlace) {
         Err(_) => &[],
     };
     let words = match reason {
-        NoPlace::Full => wire::too_many_clients(first),
-        NoPlace::Address => wire::too_many_of_address(first),
+        Rejection::Full => wire::too_many_clients(first),
+        Rejection::Address => wire::too_many_of_address(first),
     };
     // Errors are ignored: the client may be gone or not reading.
     let told = async {
@@ -78,7 +78,7 @@ mod tests {
     use super::*;
 
     /// The response to a client over the limit that sends these bytes.
-    fn heard(words: &'static [u8]) -> String {
+    fn received(words: &'static [u8]) -> String {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
         runtime.block_on(async {
             let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
@@ -86,40 +86,40 @@ mod tests {
             let client = std::thread::spawn(move || {
                 let mut stream = net::TcpStream::connect(addr).unwrap();
                 stream.write_all(words).unwrap();
-                let mut heard = String::new();
-                stream.read_to_string(&mut heard).unwrap();
-                heard
+                let mut received = String::new();
+                stream.read_to_string(&mut received).unwrap();
+                received
             });
             let (stream, _) = listener.accept().await.unwrap();
-            Desk::default().refusal(stream, NoPlace::Full).unwrap().await;
+            Rejections::default().refusal(stream, Rejection::Full).unwrap().await;
             client.join().unwrap()
         })
     }
 
     #[test]
-    fn each_protocol_is_told_in_its_own_words_that_there_are_too_many() {
+    fn the_connection_limit_is_reported_in_each_protocol() {
         let refused = "-ERR max number of clients reached\r\n";
-        assert_eq!(heard(b"*2\r\n$5\r\nHELLO\r\n$1\r\n3\r\n"), refused);
-        assert_eq!(heard(b"PING\r\n"), refused);
-        assert_eq!(heard(b""), refused);
-        let json = heard(b" {\"cmd\":\"PING\"}\n{\"cmd\":\"PING\"}\n");
+        assert_eq!(received(b"*2\r\n$5\r\nHELLO\r\n$1\r\n3\r\n"), refused);
+        assert_eq!(received(b"PING\r\n"), refused);
+        assert_eq!(received(b""), refused);
+        let json = received(b" {\"cmd\":\"PING\"}\n{\"cmd\":\"PING\"}\n");
         assert!(json.starts_with("{\"ok\":false,\"error\":\""), "{json}");
         assert!(json.contains("\"code\":\"overloaded\",\"outcome\":\"refused\""), "{json}");
         assert_eq!(json.lines().count(), 1, "{json}");
     }
 
     #[test]
-    fn only_so_many_are_told_at_one_time() {
+    fn concurrent_rejections_are_bounded() {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
         runtime.block_on(async {
             let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
             let addr = listener.local_addr().unwrap();
-            let desk = Desk::default();
+            let rejections = Rejections::default();
             let mut told = Vec::new();
             for index in 0..=fd_limit::shares().refusals {
                 let client = TcpStream::connect(addr).await.unwrap();
                 let (stream, _) = listener.accept().await.unwrap();
-                let refusal = desk.refusal(stream, NoPlace::Full);
+                let refusal = rejections.refusal(stream, Rejection::Full);
                 assert_eq!(refusal.is_some(), index < fd_limit::shares().refusals, "{index}");
                 told.push((client, refusal));
             }
@@ -127,7 +127,10 @@ mod tests {
             told.pop();
             let client = TcpStream::connect(addr).await.unwrap();
             let (stream, _) = listener.accept().await.unwrap();
-            assert!(desk.refusal(stream, NoPlace::Full).is_some(), "who has been told makes room");
+            assert!(
+                rejections.refusal(stream, Rejection::Full).is_some(),
+                "who has been told makes room"
+            );
             drop(client);
         });
     }

@@ -18,14 +18,14 @@ use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
 use tokio::sync::{Notify, oneshot};
 
 use super::admission::Permit;
-use super::large_writes::Place;
-use super::timeouts::Watch;
+use super::large_writes::QueueEntry;
+use super::timeouts::TimeoutState;
 use super::transport::Transport;
 use super::{Client, Interest};
 use crate::api::Reply;
 use crate::limits::PRESSED_READ_BYTES;
 use crate::redis::pubsub::Change;
-use crate::server::os::rcv_lowat::Unheard;
+use crate::server::os::rcv_lowat::LowWaterMark;
 use crate::server::panic;
 use crate::server::shared::Stage;
 use crate::server::threads::control::ControlMail;
@@ -44,7 +44,7 @@ const SETTLE_ROUNDS: u32 = 4;
 
 /// With this many queued requests, a turn runs without waiting for every connection to be read. The
 /// requests and their replies then still fit in the CPU cache.
-const SOON_INPUTS: usize = 64;
+const EARLY_TURN_INPUTS: usize = 64;
 
 /// A client's socket and connection state.
 pub(in crate::server) struct ClientSocket {
@@ -56,13 +56,13 @@ pub(in crate::server) struct ClientSocket {
     pub(in crate::server) client: RefCell<Client>,
     interest: Cell<Interest>,
     /// The timeout state.
-    pub(in crate::server) watch: RefCell<Watch>,
+    pub(in crate::server) watch: RefCell<TimeoutState>,
     /// The memory held, as counted in the thread's total.
     pub(in crate::server) kept: Cell<usize>,
     /// Reading is paused because of memory pressure.
     pub(in crate::server) is_held_back: Cell<bool>,
-    pub(super) place: Place,
-    unheard: Unheard,
+    pub(super) place: QueueEntry,
+    low_water: LowWaterMark,
     /// The connection must close: its socket failed or it timed out.
     pub(in crate::server) broken: Cell<bool>,
     /// The connection is already queued in `stalled` or `touched`.
@@ -73,7 +73,7 @@ pub(in crate::server) struct ClientSocket {
     pub(in crate::server) gathers_until: Cell<Option<Mono>>,
     /// The answer that the control plane owes, until the connection's task takes it to wait for it.
     control_answer: Cell<Option<oneshot::Receiver<ControlAnswer>>>,
-    pub(in crate::server) bell: Notify,
+    pub(in crate::server) wakeup: Notify,
 }
 
 impl Shell {
@@ -96,7 +96,7 @@ impl Shell {
         let (slot, first_request) = self.slots.borrow_mut().take();
         let tokens = self.shared.security.tokens();
         let mut client = Client::new(self.shared.config.value_bytes_max, tokens, first_request);
-        client.count_in(Arc::clone(&self.requests));
+        client.set_counters(Arc::clone(&self.requests));
         let socket = Rc::new(ClientSocket {
             connection,
             permit,
@@ -104,17 +104,17 @@ impl Shell {
             transport: self.shared.security.tls.clone().map(Transport::new).map(RefCell::new),
             interest: Cell::new(client.interest()),
             client: RefCell::new(client),
-            watch: RefCell::new(Watch::new(self.shared.clock.mono())),
+            watch: RefCell::new(TimeoutState::new(self.shared.clock.mono())),
             kept: Cell::new(0),
             is_held_back: Cell::new(false),
-            place: Place::default(),
-            unheard: Unheard::default(),
+            place: QueueEntry::default(),
+            low_water: LowWaterMark::default(),
             broken: Cell::new(false),
             listed: Cell::new(false),
             handed_off: Cell::new(0),
             gathers_until: Cell::new(None),
             control_answer: Cell::new(None),
-            bell: Notify::new(),
+            wakeup: Notify::new(),
         });
         self.shared.stats.gauges.add_connection();
         self.slots.borrow_mut().put(slot, Rc::clone(&socket));
@@ -153,41 +153,41 @@ impl Shell {
             self.on_large_write_done();
         }
         drop(client);
-        self.count_kept(&socket);
-        socket.list_in(slot, touched);
+        self.update_client_memory(&socket);
+        socket.mark_touched(slot, touched);
     }
 
     /// Whether client buffers are under memory pressure: above half of their budget. The other half
     /// is for replies in flight.
-    pub(in crate::server) fn is_pressed(&self) -> bool {
-        self.keep_more_than(self.shared.memory.budget.clients / 2, 0)
+    pub(in crate::server) fn is_under_pressure(&self) -> bool {
+        self.would_exceed(self.shared.memory.budget.clients / 2, 0)
     }
 
     /// Whether `more` additional bytes would exceed the client budget.
     pub(super) fn is_full(&self, more: usize) -> bool {
-        self.keep_more_than(self.shared.memory.budget.clients, more)
+        self.would_exceed(self.shared.memory.budget.clients, more)
     }
 
     /// Whether the clients of all threads would hold more than `most` bytes after adding `more`. A
     /// thread within its own share is exempt, and does not even read the other threads' counters.
-    fn keep_more_than(&self, most: usize, more: usize) -> bool {
-        self.kept.get() + more > self.kept_part && self.tell_kept() + more > most
+    fn would_exceed(&self, most: usize, more: usize) -> bool {
+        self.kept.get() + more > self.kept_part && self.publish_client_memory() + more > most
     }
 
     /// Publishes the memory held by this thread's clients, and returns the total of all threads.
-    pub(in crate::server) fn tell_kept(&self) -> usize {
+    pub(in crate::server) fn publish_client_memory(&self) -> usize {
         self.shared.memory.set_clients(self.id, self.kept.get());
         self.shared.memory.clients()
     }
 
     /// Updates the accounting of a client's memory.
-    pub(super) fn count_kept(&self, socket: &ClientSocket) {
+    pub(super) fn update_client_memory(&self, socket: &ClientSocket) {
         let kept = socket.client.borrow().kept_bytes();
         self.kept.set(self.kept.get() - socket.kept.replace(kept) + kept);
     }
 
     /// Removes a closing client's memory from the accounting.
-    pub(in crate::server) fn forget_kept(&self, socket: &ClientSocket) {
+    pub(in crate::server) fn release_client_memory(&self, socket: &ClientSocket) {
         self.kept.set(self.kept.get() - socket.kept.take());
     }
 
@@ -204,11 +204,11 @@ impl Shell {
     /// How many bytes may be read from a client now, and whether that takes the right of way.
     /// 0 = paused by memory pressure.
     fn read_bytes(&self, slot: u32, socket: &ClientSocket) -> (usize, bool) {
-        if !self.is_pressed() {
+        if !self.is_under_pressure() {
             (READ_BYTES, false)
         } else if socket.kept.get() <= PRESSED_READ_BYTES {
             (PRESSED_READ_BYTES, false)
-        } else if self.may_go_first(slot, socket) {
+        } else if self.may_take_priority(slot, socket) {
             (READ_BYTES, true)
         } else {
             socket.is_held_back.set(true);
@@ -223,7 +223,7 @@ impl Shell {
             let before = socket.interest.get();
             self.settle(now, slot, &socket);
             if socket.interest.get() != before || socket.broken.get() {
-                socket.bell.notify_one();
+                socket.wakeup.notify_one();
             }
         }
     }
@@ -239,17 +239,17 @@ impl Shell {
     /// Advances a connection as far as possible, and flushes its output to the socket.
     pub(in crate::server) fn settle(&self, now: Now, slot: u32, socket: &ClientSocket) {
         self.settle_rounds(now, slot, socket);
-        self.note_subscriptions(slot, socket.client.borrow_mut().take_subscription_changes());
+        self.record_subscriptions(slot, socket.client.borrow_mut().take_subscription_changes());
         if let Some(request) =
             socket.client.borrow_mut().control_call().and_then(ControlCall::take_request)
         {
             let (sender, receiver) = oneshot::channel();
             self.shared.control.post(ControlMail::Operator(request, sender), 0);
             socket.control_answer.set(Some(receiver));
-            socket.bell.notify_one();
+            socket.wakeup.notify_one();
         }
-        self.count_kept(socket);
-        self.review_way(slot, socket, now.mono);
+        self.update_client_memory(socket);
+        self.review_priority(slot, socket, now.mono);
     }
 
     fn settle_rounds(&self, now: Now, slot: u32, socket: &ClientSocket) {
@@ -261,7 +261,7 @@ impl Shell {
             client.use_tokens(tokens);
             client.deny_for(shared.security.failures.denied_ms(socket.permit.origin, now.mono));
         }
-        client.press(self.is_pressed(), self.is_full(0));
+        client.set_pressure(self.is_under_pressure(), self.is_full(0));
         if client.waits_for_memory() {
             socket.is_held_back.set(true);
         }
@@ -317,7 +317,7 @@ impl Shell {
                 Poll::Ready(Err(_)) => Poll::Ready(None),
                 Poll::Ready(Ok(())) => {
                     if goes_first {
-                        self.go_first(slot, buffer.filled().len());
+                        self.grant_priority(slot, buffer.filled().len());
                     }
                     let mut client = socket.client.borrow_mut();
                     Poll::Ready(socket.receive(buffer.filled(), &mut client).ok())
@@ -337,12 +337,12 @@ async fn serve(shell: Rc<Shell>, slot: u32, socket: Rc<ClientSocket>, mut reader
         if interest.done || socket.broken.get() {
             break;
         }
-        if interest.read && socket.unheard.end(socket.writer.as_ref()).is_err() {
+        if interest.read && socket.low_water.end(socket.writer.as_ref()).is_err() {
             break;
         }
         tokio::select! {
             biased;
-            () = socket.bell.notified() => continue,
+            () = socket.wakeup.notified() => continue,
             Some(answer) = async { Some(control_answer.as_mut()?.await) } => {
                 control_answer = None;
                 // The control thread drops a request only when the node ends.
@@ -362,7 +362,7 @@ async fn serve(shell: Rc<Shell>, slot: u32, socket: Rc<ClientSocket>, mut reader
             }
         }
         shell.settle(shell.shared.clock.now(), slot, &socket);
-        if shell.inbox.borrow().len() >= SOON_INPUTS {
+        if shell.inbox.borrow().len() >= EARLY_TURN_INPUTS {
             // The first queued request already woke the event loop, so a full turn follows.
             shell.turn(Worker::step_ahead);
         }
@@ -371,9 +371,9 @@ async fn serve(shell: Rc<Shell>, slot: u32, socket: Rc<ClientSocket>, mut reader
         transport.borrow_mut().close(socket.writer.as_ref());
     }
     let next_request = socket.client.borrow().next_request();
-    shell.note_subscriptions(slot, vec![Change::Leave]);
-    shell.forget_kept(&socket);
-    shell.give_way(slot);
+    shell.record_subscriptions(slot, vec![Change::Leave]);
+    shell.release_client_memory(&socket);
+    shell.end_priority(slot);
     shell.slots.borrow_mut().leave(slot, next_request);
     shell.release_permit(socket.permit);
 }
@@ -384,7 +384,7 @@ pub(in crate::server) async fn drain(shell: Rc<Shell>) {
     for socket in (0..shell.slots()).filter_map(|slot| shell.socket(slot)) {
         socket.client.borrow_mut().close();
         socket.interest.set(socket.client.borrow().interest());
-        socket.bell.notify_one();
+        socket.wakeup.notify_one();
     }
 }
 
@@ -410,22 +410,23 @@ impl ClientSocket {
     }
 
     /// Adds the connection to those that are settled after this turn, unless it is listed already.
-    pub(super) fn list_in(&self, slot: u32, touched: &mut Vec<u32>) {
+    pub(super) fn mark_touched(&self, slot: u32, touched: &mut Vec<u32>) {
         if !self.listed.replace(true) {
             touched.push(slot);
         }
     }
 
     /// Raises the socket's low-water mark to the bytes needed for progress.
-    pub(in crate::server) fn gather(&self) {
+    pub(in crate::server) fn raise_low_water(&self) {
         // With TLS, some of those bytes may already wait in an incomplete record.
         if self.transport.as_ref().is_none_or(|transport| transport.borrow().is_plain()) {
-            self.unheard.gather(self.writer.as_ref(), self.client.borrow().awaited_bytes());
+            self.low_water
+                .raise_low_water(self.writer.as_ref(), self.client.borrow().awaited_bytes());
         }
     }
 
     /// Resets the low-water mark so that buffered bytes are read. Returns whether it was raised.
-    pub(in crate::server) fn hear(&self) -> bool {
-        self.unheard.gathers() && self.unheard.end(self.writer.as_ref()).is_ok()
+    pub(in crate::server) fn reset_low_water(&self) -> bool {
+        self.low_water.is_raised() && self.low_water.end(self.writer.as_ref()).is_ok()
     }
 }

@@ -9,8 +9,8 @@ use crate::server::threads::shard::Shell;
 use crate::turn::Worker;
 
 impl Shell {
-    /// Notes the subscriptions that a connection has just confirmed or ended.
-    pub(super) fn note_subscriptions(&self, slot: u32, changes: Vec<Change>) {
+    /// Records the subscriptions that a connection has just confirmed or ended.
+    pub(super) fn record_subscriptions(&self, slot: u32, changes: Vec<Change>) {
         if !changes.is_empty() {
             let changes = changes.into_iter().map(|change| (Subscriber(slot), change));
             self.subscriptions.borrow_mut().extend(changes);
@@ -37,7 +37,7 @@ impl Shell {
                     continue;
                 };
                 self.deliver_message(&socket, delivery);
-                socket.list_in(slot, touched);
+                socket.mark_touched(slot, touched);
             }
         }
     }
@@ -46,7 +46,7 @@ impl Shell {
         let is_queued = !self.is_full(delivery.message.len())
             && socket.client.borrow_mut().on_message(delivery);
         if is_queued {
-            return self.count_kept(socket);
+            return self.update_client_memory(socket);
         }
         tracing::warn!(
             node = %self.shared.name,
@@ -54,6 +54,6 @@ impl Shell {
         );
         self.shared.stats.metrics.connections_pressed_out.increment();
         socket.broken.set(true);
-        socket.bell.notify_one();
+        socket.wakeup.notify_one();
     }
 }

@@ -26,17 +26,17 @@ pub(in crate::server) struct Timeouts {
 #[derive(Clone, Copy, Debug)]
 pub(in crate::server) struct Activity {
     /// The client is authenticated, or does not need to be.
-    pub(in crate::server) is_let_in: bool,
+    pub(in crate::server) is_authenticated: bool,
     /// Complete requests received.
     pub(in crate::server) calls: u64,
     /// Part of a request has arrived, and the rest is awaited.
     pub(in crate::server) is_partial: bool,
     /// Total bytes received.
-    pub(in crate::server) heard_bytes: u64,
+    pub(in crate::server) received_bytes: u64,
     /// Replies are waiting to be sent.
     pub(in crate::server) is_unread: bool,
     /// Total bytes accepted by the kernel for sending.
-    pub(in crate::server) told_bytes: u64,
+    pub(in crate::server) sent_bytes: u64,
 }
 
 /// The timeout that a connection exceeded.
@@ -54,7 +54,7 @@ pub(in crate::server) enum Overdue {
 
 /// A connection's timeout state between sweeps.
 #[derive(Clone, Copy, Debug)]
-pub(in crate::server) struct Watch {
+pub(in crate::server) struct TimeoutState {
     opened: Mono,
     calls: u64,
     /// When the current partial request was first seen.
@@ -93,14 +93,14 @@ impl Overdue {
     }
 }
 
-impl Watch {
+impl TimeoutState {
     /// The state of a connection opened at `now`.
     pub(in crate::server) fn new(now: Mono) -> Self {
         Self { opened: now, calls: 0, partial: None, unread: None }
     }
 
     /// Updates the state from a sample, and returns the timeout that was exceeded, if any.
-    pub(in crate::server) fn look(
+    pub(in crate::server) fn check_timeouts(
         &mut self,
         now: Mono,
         activity: Activity,
@@ -111,25 +111,25 @@ impl Watch {
         let kept = self.partial.filter(|_| is_same);
         self.partial = activity
             .is_partial
-            .then(|| kept.unwrap_or(Since { at: now, bytes: activity.heard_bytes }));
+            .then(|| kept.unwrap_or(Since { at: now, bytes: activity.received_bytes }));
         self.unread = activity
             .is_unread
-            .then(|| self.unread.unwrap_or(Since { at: now, bytes: activity.told_bytes }));
+            .then(|| self.unread.unwrap_or(Since { at: now, bytes: activity.sent_bytes }));
         let age_ms = now.ms_since(self.opened);
-        let is_over = |since: Option<Since>, bytes: u64, allowed_ms: u64| {
+        let is_overdue = |since: Option<Since>, bytes: u64, allowed_ms: u64| {
             since.is_some_and(|since| {
                 let moved = bytes.saturating_sub(since.bytes);
                 let more_ms = moved / SLOW_BYTES_PER_MS;
                 now.ms_since(since.at) > allowed_ms.saturating_add(more_ms)
             })
         };
-        if !activity.is_let_in && age_ms > timeouts.auth {
+        if !activity.is_authenticated && age_ms > timeouts.auth {
             Some(Overdue::Token)
         } else if activity.calls == 0 && !activity.is_partial && age_ms > timeouts.first_request {
             Some(Overdue::FirstRequest)
-        } else if is_over(self.partial, activity.heard_bytes, timeouts.request) {
+        } else if is_overdue(self.partial, activity.received_bytes, timeouts.request) {
             Some(Overdue::Request)
-        } else if is_over(self.unread, activity.told_bytes, timeouts.unread) {
+        } else if is_overdue(self.unread, activity.sent_bytes, timeouts.unread) {
             Some(Overdue::Answers)
         } else {
             None
@@ -137,7 +137,7 @@ impl Watch {
     }
 
     /// Whether the connection has been stalled long enough to be closed under memory pressure.
-    pub(in crate::server) fn is_idling(&self, now: Mono) -> bool {
+    pub(in crate::server) fn is_stalled(&self, now: Mono) -> bool {
         [self.partial, self.unread]
             .into_iter()
             .flatten()
@@ -149,43 +149,50 @@ impl Watch {
 mod tests {
     use super::*;
 
-    const PATIENCE: Timeouts =
+    const TIMEOUTS: Timeouts =
         Timeouts { first_request: 500, auth: 300, request: 1_000, unread: 2_000 };
     const QUIET: Activity = Activity {
-        is_let_in: true,
+        is_authenticated: true,
         calls: 1,
         is_partial: false,
-        heard_bytes: 10,
+        received_bytes: 10,
         is_unread: false,
-        told_bytes: 10,
+        sent_bytes: 10,
     };
 
     /// When a connection times out if it is sampled every 100 ms for a minute.
     fn overdue_at(activity: impl Fn(u64) -> Activity) -> Option<(u64, Overdue)> {
-        let mut watch = Watch::new(Mono(0));
+        let mut watch = TimeoutState::new(Mono(0));
         (0..600).map(|look| look * 100).find_map(|ms| {
-            watch.look(Mono(0).plus_ms(ms), activity(ms), PATIENCE).map(|overdue| (ms, overdue))
+            watch
+                .check_timeouts(Mono(0).plus_ms(ms), activity(ms), TIMEOUTS)
+                .map(|overdue| (ms, overdue))
         })
     }
 
     #[test]
-    fn who_is_silent_between_requests_stays() {
+    fn an_idle_connection_stays_open() {
         assert_eq!(overdue_at(|_| QUIET), None);
     }
 
     #[test]
-    fn a_first_request_and_a_token_are_awaited_for_so_long() {
-        let silent = Activity { calls: 0, heard_bytes: 0, told_bytes: 0, ..QUIET };
+    fn the_first_request_and_authentication_time_out() {
+        let silent = Activity { calls: 0, received_bytes: 0, sent_bytes: 0, ..QUIET };
         assert_eq!(overdue_at(|_| silent), Some((600, Overdue::FirstRequest)));
         // An unauthenticated client times out no matter what it sends.
-        let stranger = |ms| Activity { is_let_in: false, calls: ms, ..QUIET };
-        assert_eq!(overdue_at(stranger), Some((400, Overdue::Token)));
+        let unauthenticated = |ms| Activity { is_authenticated: false, calls: ms, ..QUIET };
+        assert_eq!(overdue_at(unauthenticated), Some((400, Overdue::Token)));
     }
 
     #[test]
-    fn a_request_that_trickles_is_given_up_and_one_that_flows_is_awaited() {
+    fn a_request_below_the_minimum_rate_times_out_and_a_faster_one_does_not() {
         let partial = |rate: u64| {
-            move |ms: u64| Activity { is_partial: true, heard_bytes: ms * rate, calls: 0, ..QUIET }
+            move |ms: u64| Activity {
+                is_partial: true,
+                received_bytes: ms * rate,
+                calls: 0,
+                ..QUIET
+            }
         };
         assert_eq!(overdue_at(partial(0)), Some((1_100, Overdue::Request)));
         let (at, overdue) = overdue_at(partial(SLOW_BYTES_PER_MS / 2)).unwrap();
@@ -200,7 +207,7 @@ mod tests {
     #[test]
     fn answers_that_stay_unread_end_the_connection() {
         let unread = |rate: u64| {
-            move |ms: u64| Activity { is_unread: true, told_bytes: ms * rate, calls: ms, ..QUIET }
+            move |ms: u64| Activity { is_unread: true, sent_bytes: ms * rate, calls: ms, ..QUIET }
         };
         assert_eq!(overdue_at(unread(0)), Some((2_100, Overdue::Answers)));
         assert!(overdue_at(unread(1)).is_some_and(|(at, _)| at < 3_000));
@@ -211,13 +218,17 @@ mod tests {
     }
 
     #[test]
-    fn where_memory_is_short_a_second_is_long() {
-        let mut watch = Watch::new(Mono(0));
+    fn under_memory_pressure_one_second_counts_as_stalled() {
+        let mut watch = TimeoutState::new(Mono(0));
         let partial = Activity { is_partial: true, ..QUIET };
-        watch.look(Mono(0), partial, PATIENCE);
-        assert!(!watch.is_idling(Mono(0).plus_ms(PRESSED_MS - 1)));
-        assert!(watch.is_idling(Mono(0).plus_ms(PRESSED_MS)));
-        watch.look(Mono(0).plus_ms(PRESSED_MS), Activity { calls: 2, ..partial }, PATIENCE);
-        assert!(!watch.is_idling(Mono(0).plus_ms(PRESSED_MS)));
+        watch.check_timeouts(Mono(0), partial, TIMEOUTS);
+        assert!(!watch.is_stalled(Mono(0).plus_ms(PRESSED_MS - 1)));
+        assert!(watch.is_stalled(Mono(0).plus_ms(PRESSED_MS)));
+        watch.check_timeouts(
+            Mono(0).plus_ms(PRESSED_MS),
+            Activity { calls: 2, ..partial },
+            TIMEOUTS,
+        );
+        assert!(!watch.is_stalled(Mono(0).plus_ms(PRESSED_MS)));
     }
 }

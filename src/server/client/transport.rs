@@ -68,7 +68,7 @@ impl Transport {
                 if let Ok(other) = socket.peer_addr()
                     && session.connection.is_handshaking()
                 {
-                    self.tls.note_failure(other, &tls::explain_handshake(error));
+                    self.tls.log_failure(other, &tls::explain_handshake(error));
                 }
             }),
         }

@@ -32,7 +32,7 @@ const ZEROS_BYTES: usize = 256 * 1024;
 /// The chunk size when there is no time to pause; larger, because each chunk costs an fsync.
 const ZEROS_BYTES_MAX: usize = 1024 * 1024;
 /// The pause after each chunk, which leaves the disk to client writes.
-const ZEROS_REST: Duration = Duration::from_millis(8);
+const ZEROS_PAUSE: Duration = Duration::from_millis(8);
 /// Pauses are skipped unless zero-filling is this many times further along than the active segment,
 /// so that the next segment is ready in time and other maintenance also gets to run.
 const ZEROS_TIMES: u64 = 4;
@@ -71,7 +71,7 @@ impl Files {
         let Ok(DiskDone::Files(files)) = self.list() else { return };
         for (file, _) in files {
             if let Err(error) = File::open(self.path(file)) {
-                self.note_read_error(file, &error);
+                self.record_read_error(file, &error);
             }
         }
     }
@@ -83,8 +83,8 @@ impl Files {
         Some(WalError::Io { doing: "reading", file: path.display().to_string(), error })
     }
 
-    fn note_read_error(&self, file: FileName, error: &io::Error) {
-        if !is_about_data(error) {
+    fn record_read_error(&self, file: FileName, error: &io::Error) {
+        if !is_data_loss(error) {
             self.unreadable.get_or_init(|| (self.path(file), error.to_string()));
         }
     }
@@ -108,13 +108,13 @@ impl Files {
             DiskOp::Read { file, offset, length } => {
                 let handle = self.handle(file, Purpose::Read);
                 let read = handle.and_then(|handle| read_up_to(&handle, offset, length));
-                self.let_go(file);
-                read.inspect_err(|error| self.note_read_error(file, error))
+                self.close_unless_segment(file);
+                read.inspect_err(|error| self.record_read_error(file, error))
                     .map_err(|error| self.failure(file, &error))
             }
             DiskOp::Sync { file } => {
                 let synced = self.handle(file, Purpose::Write).and_then(|it| it.sync_data());
-                self.let_go(file);
+                self.close_unless_segment(file);
                 synced.map(|()| DiskDone::Done).map_err(|error| self.failure(file, &error))
             }
             DiskOp::Rename { from, to } => {
@@ -181,8 +181,8 @@ impl Files {
             // fsync.
             file.sync_data()?;
             offset += part as u64;
-            let may_rest = offset < bytes && self.need.rest(offset, bytes);
-            piece = if may_rest { ZEROS_BYTES } else { ZEROS_BYTES_MAX };
+            let may_pause = offset < bytes && self.need.pause(offset, bytes);
+            piece = if may_pause { ZEROS_BYTES } else { ZEROS_BYTES_MAX };
         }
         Ok(())
     }
@@ -216,7 +216,7 @@ impl Files {
     }
 
     /// Closes the file unless it is a segment, so that other files do not evict segment handles.
-    fn let_go(&self, file: FileName) {
+    fn close_unless_segment(&self, file: FileName) {
         if !matches!(file, FileName::Segment(_)) {
             self.open.forget(file);
         }
@@ -234,16 +234,16 @@ impl Files {
 impl Need {
     /// Pauses after `done` of `bytes` bytes, unless the file becomes urgent. Returns whether the
     /// pause ran its full length.
-    fn rest(&self, done: u64, bytes: u64) -> bool {
+    fn pause(&self, done: u64, bytes: u64) -> bool {
         let percent = self.percent.lock().unwrap_or_else(PoisonError::into_inner);
-        let rests = |percent: &mut u8| may_rest(*percent, done, bytes);
-        let rested = self.changed.wait_timeout_while(percent, ZEROS_REST, rests);
+        let rests = |percent: &mut u8| may_pause(*percent, done, bytes);
+        let rested = self.changed.wait_timeout_while(percent, ZEROS_PAUSE, rests);
         rested.unwrap_or_else(PoisonError::into_inner).1.timed_out()
     }
 }
 
 /// Whether a file with `done` of `bytes` bytes written is far enough ahead to pause.
-fn may_rest(need_percent: u8, done: u64, bytes: u64) -> bool {
+fn may_pause(need_percent: u8, done: u64, bytes: u64) -> bool {
     u64::from(need_percent) * ZEROS_TIMES * bytes < done * 100
 }
 
@@ -328,7 +328,7 @@ fn read_without_waiting(_: &File, _: u64, _: &mut [u8]) -> Option<usize> {
 
 /// Whether a read error means that bytes are lost: the device or the file system failed a check,
 /// or the file is gone.
-fn is_about_data(error: &io::Error) -> bool {
+fn is_data_loss(error: &io::Error) -> bool {
     /// Linux file systems report corrupt metadata as EUCLEAN, which other systems do not define.
     const UCLEAN: Errno = Errno::from_raw_os_error(117);
     let lost = [Errno::IO, Errno::BADMSG, Errno::ILSEQ, Errno::NOENT, UCLEAN];
@@ -373,7 +373,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_written_is_read_under_the_new_name_too() {
+    fn a_renamed_file_is_read_under_its_new_name() {
         let (_folder, files) = files();
         let (prepared, segment) = (FileName::Prepared(7), FileName::Segment(7));
         files.perform(DiskOp::Create { file: prepared, bytes: 3_000_000 }).unwrap();
@@ -404,14 +404,14 @@ mod tests {
 
     /// Zero-filling at full speed raised the median log fsync from 0.2 ms to 2 ms.
     #[test]
-    fn the_next_segment_is_made_slowly_but_ahead_of_the_present_one() {
-        let rests_at = |need| (0..=100).find(|done| may_rest(need, done * 10, 1_000));
+    fn the_next_segment_is_prepared_slowly_but_in_time() {
+        let rests_at = |need| (0..=100).find(|done| may_pause(need, done * 10, 1_000));
         assert_eq!([0, 1, 10, 24].map(rests_at), [Some(1), Some(5), Some(41), Some(97)]);
         assert_eq!([25, 100].map(rests_at), [None, None], "it is made as fast as the disk can");
     }
 
     #[test]
-    fn what_is_read_without_waiting_is_what_is_there_and_all_of_it() {
+    fn a_nonblocking_read_returns_complete_data_or_nothing() {
         let (_folder, files) = files();
         let file = FileName::Segment(1);
         files.perform(DiskOp::Create { file, bytes: 100 }).unwrap();
@@ -439,9 +439,9 @@ mod tests {
 
     #[test]
     fn only_an_error_of_the_device_or_a_missing_file_counts_as_corruption() {
-        assert!([Errno::IO, Errno::BADMSG].into_iter().all(|it| is_about_data(&it.into())));
+        assert!([Errno::IO, Errno::BADMSG].into_iter().all(|it| is_data_loss(&it.into())));
         let others = [Errno::ACCESS, Errno::MFILE, Errno::NFILE, Errno::NOMEM, Errno::STALE];
-        assert!(!others.into_iter().any(|it| is_about_data(&it.into())));
+        assert!(!others.into_iter().any(|it| is_data_loss(&it.into())));
         let (folder, files) = files();
         let read =
             || files.perform(DiskOp::Read { file: FileName::Segment(1), offset: 0, length: 1 });

@@ -160,7 +160,7 @@ mod tests {
     /// W6: the file is fsynced before it is renamed, so a crash can leave a partial file only under
     /// the temporary name.
     #[test]
-    fn whatever_a_crash_leaves_of_a_first_start_another_one_makes_a_whole_identity() {
+    fn a_crash_during_the_first_start_still_leads_to_a_valid_identity() {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("identity");
         Identity::create(&path, "n1").unwrap();
@@ -175,7 +175,7 @@ mod tests {
     }
 
     #[test]
-    fn a_damaged_or_newer_file_is_refused_by_name() {
+    fn a_corrupt_or_newer_file_is_refused_by_name() {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("identity");
         Identity::create(&path, "n1").unwrap();

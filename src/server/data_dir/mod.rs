@@ -4,7 +4,7 @@
 //! | --- | --- |
 //! | `LOCK` | locked while a process uses the directory; its text names the process |
 //! | `identity` | the node's key pair and name |
-//! | `log/` | the log engine's files |
+//! | `wal/` | the log engine's files |
 //! | `index/` | the search index, which is derived from the log |
 
 pub(super) mod files;
@@ -49,7 +49,7 @@ pub(crate) struct Directory {
     /// The identity of the node that owns it.
     pub(crate) identity: Identity,
     /// Where the log engine keeps its files.
-    pub(crate) log: PathBuf,
+    pub(crate) wal: PathBuf,
     /// The lock is released when this file is closed.
     _lock: File,
 }
@@ -130,7 +130,7 @@ impl Directory {
             tracing::warn!("cannot restrict {} to this user: {error}", path.display());
             make(&path.join("index"))?;
         }
-        let log = path.join("log");
+        let wal = path.join("log");
         let identity = if let Some(identity) = Identity::read(&identity_path)? {
             if let Some(asked) = name.filter(|asked| *asked != identity.name) {
                 let (path, asked) = (path.to_owned(), asked.to_owned());
@@ -138,15 +138,15 @@ impl Directory {
             }
             identity
         } else {
-            if log.exists() && !is_empty(&log)? {
+            if wal.exists() && !is_empty(&wal)? {
                 return Err(DirectoryError::NoIdentity { path: identity_path });
             }
             Identity::create(&identity_path, name.unwrap_or(otherwise))?
         };
-        make(&log)?;
+        make(&wal)?;
         sync(path)?;
         sync_ancestors(path)?;
-        Ok(Self { identity, log, _lock: lock })
+        Ok(Self { identity, wal, _lock: lock })
     }
 }
 
@@ -266,7 +266,7 @@ mod tests {
     }
 
     #[test]
-    fn a_folder_of_something_else_is_refused_and_left_alone() {
+    fn a_foreign_directory_is_refused_and_unchanged() {
         let folder = tempfile::tempdir().unwrap();
         std::fs::write(folder.path().join("thesis.tex"), "text").unwrap();
         let error = Directory::open(folder.path(), Some("n1"), "").unwrap_err();
@@ -275,7 +275,7 @@ mod tests {
     }
 
     #[test]
-    fn a_log_without_its_identity_is_refused() {
+    fn a_wal_without_its_identity_is_refused() {
         let folder = tempfile::tempdir().unwrap();
         drop(Directory::open(folder.path(), Some("n1"), "").unwrap());
         std::fs::write(folder.path().join("log/00000001.seg"), "bytes").unwrap();

@@ -125,9 +125,9 @@ impl Server {
     }
 
     /// Closes idle connections, and blocks until the requests in flight are answered.
-    pub(super) fn drain(&self, patience: Duration) {
+    pub(super) fn drain(&self, max_wait: Duration) {
         self.app.stage.send_replace(Stage::Draining);
-        self.app.admission.wait_until_none(patience);
+        self.app.admission.wait_until_none(max_wait);
     }
 }
 

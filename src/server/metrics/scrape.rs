@@ -139,34 +139,34 @@ fn memory(out: &mut Exposition, shared: &Shared) {
 }
 
 fn storage(out: &mut Exposition, shared: &Shared) {
-    let log = *shared.stats.log_status.lock().unwrap_or_else(PoisonError::into_inner);
+    let wal = *shared.stats.log_status.lock().unwrap_or_else(PoisonError::into_inner);
     if let Ok(disk) = rustix::fs::statvfs(&shared.config.data_dir) {
         let bytes = |blocks: u64| blocks.saturating_mul(disk.f_frsize);
         out.gauge("peerage_disk_size_bytes", "Size of the file system.", bytes(disk.f_blocks));
         out.gauge("peerage_disk_free_bytes", "Free space on it.", bytes(disk.f_bavail));
     }
-    out.gauge("peerage_disk_full", "1 while new values are refused for lack of space.", log.full);
-    out.gauge("peerage_storage_file_bytes", "Size of all segments.", log.file_bytes);
-    out.gauge("peerage_storage_live_bytes", "Size of the records in use.", log.live_bytes);
-    out.gauge("peerage_storage_segments", "Segment files.", log.segments);
-    out.counter("peerage_storage_appended_bytes_total", "Bytes appended.", log.appended_bytes);
+    out.gauge("peerage_disk_full", "1 while new values are refused for lack of space.", wal.full);
+    out.gauge("peerage_storage_file_bytes", "Size of all segments.", wal.file_bytes);
+    out.gauge("peerage_storage_live_bytes", "Size of the records in use.", wal.live_bytes);
+    out.gauge("peerage_storage_segments", "Segment files.", wal.segments);
+    out.counter("peerage_storage_appended_bytes_total", "Bytes appended.", wal.appended_bytes);
     let is_stalled = shared.stats.gauges.conditions().has(Condition::DiskStalled);
     out.gauge("peerage_disk_stalled", "1 while a log write or fsync does not return.", is_stalled);
     let records = shared.stats.shards.iter().map(|it| it.corrupt_records.load(Ordering::Relaxed));
     let help = "Corrupt records that reads and the scrub have found.";
     out.counter("peerage_storage_corrupt_records_total", help, records.sum::<u64>());
     let help = "Corrupt regions found at startup and by the scrub.";
-    out.counter("peerage_storage_corrupt_regions_total", help, log.damaged_regions);
+    out.counter("peerage_storage_corrupt_regions_total", help, wal.damaged_regions);
     let cold_reads = shared.stats.metrics.cold_reads.count();
     out.counter("peerage_storage_disk_reads_total", "Records read from disk.", cold_reads);
     let mut fsyncs = Distribution::default();
     fsyncs.add(&shared.stats.fsyncs);
     let fsyncs = [(Labels::new(), Sample::Histogram(fsyncs))];
     out.family(Histogram, "peerage_fsync_duration_seconds", "Duration of log fsyncs.", fsyncs);
-    out.gauge("peerage_compaction_running", "1 during a compaction.", log.is_compacting);
-    out.counter("peerage_compaction_segments_total", "Segments compacted.", log.compactions);
+    out.gauge("peerage_compaction_running", "1 during a compaction.", wal.is_compacting);
+    out.counter("peerage_compaction_segments_total", "Segments compacted.", wal.compactions);
     let help = "Bytes that compactions rewrote.";
-    out.counter("peerage_compaction_moved_bytes_total", help, log.moved_bytes);
+    out.counter("peerage_compaction_moved_bytes_total", help, wal.moved_bytes);
 }
 
 fn replication(out: &mut Exposition, shared: &Shared) {

@@ -80,7 +80,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn clients_get_what_everything_else_leaves() {
+    fn clients_get_the_remaining_descriptors() {
         let clients = |limit| Shares::of(limit).clients(1);
         assert_eq!(clients(20_000), Some(20_000 - 900));
         assert_eq!(clients(1_024), Some(508));

@@ -63,7 +63,7 @@ mod tests {
 
     #[test]
     #[cfg_attr(not(target_os = "linux"), ignore = "only Linux has the bound")]
-    fn what_a_client_does_not_read_stays_with_us_and_not_in_the_kernel() {
+    fn unread_replies_stay_out_of_the_kernel_buffer() {
         let bound = usize::try_from(UNSENT_BYTES_MAX).unwrap();
         let taken_bounded = taken(true);
         assert!(taken_bounded < 2 * bound, "{taken_bounded}");

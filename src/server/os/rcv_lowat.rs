@@ -11,25 +11,25 @@ use std::io;
 use tokio::net::TcpStream;
 
 /// The highest low-water mark. More would make the kernel enlarge the default receive buffer.
-const UNHEARD_BYTES_MAX: usize = 32 * 1024;
+const LOW_WATER_BYTES_MAX: usize = 32 * 1024;
 
 /// Whether a socket's low-water mark is raised.
 #[derive(Debug, Default)]
-pub(in crate::server) struct Unheard {
+pub(in crate::server) struct LowWaterMark {
     gathers: Cell<bool>,
 }
 
-impl Unheard {
+impl LowWaterMark {
     /// Raises the low-water mark if no progress is possible until `awaited_bytes` more arrive.
-    pub(in crate::server) fn gather(&self, stream: &TcpStream, awaited_bytes: usize) {
+    pub(in crate::server) fn raise_low_water(&self, stream: &TcpStream, awaited_bytes: usize) {
         if awaited_bytes > 1 && !self.gathers.get() {
             // If the call fails, every byte still wakes the shard.
-            self.gathers.set(wake_at(stream, awaited_bytes.min(UNHEARD_BYTES_MAX)).is_ok());
+            self.gathers.set(wake_at(stream, awaited_bytes.min(LOW_WATER_BYTES_MAX)).is_ok());
         }
     }
 
     /// Whether the mark is raised.
-    pub(in crate::server) fn gathers(&self) -> bool {
+    pub(in crate::server) fn is_raised(&self) -> bool {
         self.gathers.get()
     }
 
@@ -76,14 +76,14 @@ mod tests {
 
     #[test]
     #[cfg_attr(not(target_os = "linux"), ignore = "only Linux is known to do it")]
-    fn bytes_gather_until_there_is_something_to_do() {
+    fn a_socket_wakes_only_at_its_low_water_mark() {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
         runtime.block_on(async {
             let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
             let mut client = std::net::TcpStream::connect(listener.local_addr().unwrap()).unwrap();
             let (stream, _) = listener.accept().await.unwrap();
-            let unheard = Unheard::default();
-            unheard.gather(&stream, 100);
+            let unheard = LowWaterMark::default();
+            unheard.raise_low_water(&stream, 100);
             // Tokio treats the socket as readable until a read would block.
             let read_all = || while stream.try_read(&mut [0; 200]).is_ok() {};
             let wakes = async || {

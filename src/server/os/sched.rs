@@ -67,13 +67,13 @@ fn attributes() -> Option<libc::sched_attr> {
 mod tests {
     #[test]
     #[cfg(target_os = "linux")]
-    fn a_thread_that_asks_has_short_turns() {
+    fn a_thread_can_shorten_its_time_slice() {
         use super::*;
 
         assert!(is_filtered("Seccomp:\t2\n") && is_filtered("") && !is_filtered("Seccomp:\t0\n"));
         if is_filtered(&std::fs::read_to_string("/proc/self/status").unwrap()) {
             // Not through `eprintln!`, whose output a passing test hides.
-            let line = b"SKIPPED a_thread_that_asks_has_short_turns: seccomp may forbid the call\n";
+            let line = b"SKIPPED a_thread_can_shorten_its_time_slice: seccomp may forbid it\n";
             return std::io::Write::write_all(&mut std::io::stderr(), line).unwrap();
         }
         // Linux before 6.12 reports no time slice.

@@ -47,7 +47,7 @@ pub(in crate::server) async fn prove_dialled(
     door: &mut AuthStream<'_>,
 ) -> Result<Option<Claim>, Closed> {
     let Some(secret) = door.control.shared.security.secret.clone() else { return Ok(None) };
-    let nonce = nonce().map_err(Closed::unheard)?;
+    let nonce = nonce().map_err(Closed::disconnected)?;
     let (exchange, first) = Exchange::dial(secret, door.control.claim(), nonce);
     door.say(&first).await?;
     door.prove(exchange).await.map(Some)
@@ -58,7 +58,7 @@ pub(in crate::server) async fn prove_answering(
     door: &mut AuthStream<'_>,
 ) -> Result<Option<Claim>, Closed> {
     let Some(secret) = door.control.shared.security.secret.clone() else { return Ok(None) };
-    let nonce = nonce().map_err(Closed::unheard)?;
+    let nonce = nonce().map_err(Closed::disconnected)?;
     let exchange = Exchange::answer(secret, door.control.claim(), nonce);
     let proven = door.prove(exchange).await;
     if let Err(closed) = &proven
@@ -90,8 +90,8 @@ pub(in crate::server) fn no_secret() -> Refusal {
 impl AuthStream<'_> {
     async fn prove(&mut self, mut exchange: Exchange) -> Result<Claim, Closed> {
         loop {
-            let said = self.hear().await?;
-            let next = exchange.hear(said).map_err(Closed::not_proven)?;
+            let message = self.receive().await?;
+            let next = exchange.receive(message).map_err(Closed::not_proven)?;
             if let Some(say) = &next.say {
                 self.say(say).await?;
             }
@@ -101,16 +101,16 @@ impl AuthStream<'_> {
         }
     }
 
-    async fn say(&mut self, said: &AuthMessage) -> Result<(), Closed> {
+    async fn say(&mut self, message: &AuthMessage) -> Result<(), Closed> {
         let mut out = BytesMut::new();
-        peer::encode_entry(said, &mut out);
-        self.stream.write_all(&out).await.map_err(|error| Closed::unheard(error.to_string()))
+        peer::encode_entry(message, &mut out);
+        self.stream.write_all(&out).await.map_err(|error| Closed::disconnected(error.to_string()))
     }
 
-    async fn hear(&mut self) -> Result<AuthMessage, Closed> {
+    async fn receive(&mut self) -> Result<AuthMessage, Closed> {
         loop {
             match peer::decode_entry(self.received) {
-                Ok(Some(Entry::Said(said))) => return Ok(said),
+                Ok(Some(Entry::Said(message))) => return Ok(message),
                 Ok(Some(Entry::Refused(refusal))) => return Err(Closed::refused(refusal)),
                 Ok(None) => {}
                 Err(error) => {
@@ -119,9 +119,9 @@ impl AuthStream<'_> {
                 }
             }
             let read = self.stream.read_buf(self.received).await;
-            if read.map_err(|error| Closed::unheard(error.to_string()))? == 0 {
+            if read.map_err(|error| Closed::disconnected(error.to_string()))? == 0 {
                 let reason = "closed before the cluster secret was proven";
-                return Err(Closed::unheard(String::from(reason)));
+                return Err(Closed::disconnected(String::from(reason)));
             }
         }
     }
@@ -129,7 +129,7 @@ impl AuthStream<'_> {
 
 impl Closed {
     /// The connection broke.
-    fn unheard(reason: String) -> Self {
+    fn disconnected(reason: String) -> Self {
         Self { reason, refusal: None }
     }
 

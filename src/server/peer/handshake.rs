@@ -23,7 +23,7 @@ use tokio::net::TcpStream;
 use tokio::time::timeout;
 
 use super::auth::AuthStream;
-use super::links::{self, Link, PeerLinks, Seat};
+use super::links::{self, Link, LinkSocket, PeerLinks};
 use super::{auth, transport};
 use crate::causality::NodeId;
 use crate::cluster::{Hello, Input, Refusal};
@@ -34,12 +34,12 @@ use crate::server::tls::Stream;
 use crate::wire::peer::{self, Frame, FrameError, Greeting, Link as Lane};
 
 /// The handshake timeout.
-const GREETING_PATIENCE: Duration = Duration::from_secs(5);
+const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
 /// The maximum number of data links between two nodes.
 const LANES_MAX: u16 = 4;
 
 /// A connection that has completed the handshake.
-struct Acquaintance {
+struct PeerConnection {
     stream: Stream,
     received: BytesMut,
     hello: Hello,
@@ -50,9 +50,9 @@ struct Acquaintance {
 }
 
 /// The outcome of registering a connection as a link.
-enum Seating {
+enum Registration {
     /// The connection is now a link.
-    Seated(Arc<Link>),
+    Registered(Arc<Link>),
     /// A duplicate: another connection for the same peer and lane is kept.
     Spare,
     /// It is from an earlier generation of the peer, or is a data link without a control link.
@@ -61,10 +61,10 @@ enum Seating {
 
 /// Dials a control link to `addr`, and returns the id of the node that answered.
 pub(in crate::server) async fn dial(control: &Rc<Control>, addr: &str) -> Result<NodeId, String> {
-    let met = meet(control, addr, Lane::Control).await?;
+    let met = connect_and_handshake(control, addr, Lane::Control).await?;
     let (node, hello, protocol) = (met.hello.node, met.hello.clone(), met.protocol);
-    match seat(control, met) {
-        Seating::Seated(link) => {
+    match register(control, met) {
+        Registration::Registered(link) => {
             control.on_link_up(hello, protocol, Some(addr.to_owned()));
             let lanes = control.shared.shard_count().min(LANES_MAX);
             for number in 0..u8::try_from(lanes).expect("there are at most four lanes") {
@@ -74,23 +74,23 @@ pub(in crate::server) async fn dial(control: &Rc<Control>, addr: &str) -> Result
             }
         }
         // The node is already linked, but the control plane learns that it has this address.
-        Seating::Spare => {
+        Registration::Spare => {
             control.on_link_up(hello, protocol, Some(addr.to_owned()));
         }
-        Seating::Stale => return Err(String::from("a past life of the node answered")),
+        Registration::Stale => return Err(String::from("an earlier process of the node answered")),
     }
     Ok(node)
 }
 
 /// Runs the handshake on an incoming connection.
 pub(in crate::server) async fn answer(control: Rc<Control>, stream: TcpStream) {
-    let greeting = async {
+    let handshake = async {
         let mut stream = transport::accept(control.shared.security.tls.as_deref(), stream).await?;
-        listen(&control, &mut stream).await.map(|greeted| (greeted, stream))
+        listen(&control, &mut stream).await.map(|has_handshaken| (has_handshaken, stream))
     };
-    let greeted = timeout(GREETING_PATIENCE, greeting).await;
-    let ((hello, protocol, lane, received), stream) = match greeted {
-        Ok(Ok(greeted)) => greeted,
+    let has_handshaken = timeout(HANDSHAKE_TIMEOUT, handshake).await;
+    let ((hello, protocol, lane, received), stream) = match has_handshaken {
+        Ok(Ok(has_handshaken)) => has_handshaken,
         Ok(Err(reason)) => {
             tracing::debug!(node = %control.shared.name, reason, "handshake with a peer failed");
             return;
@@ -99,8 +99,8 @@ pub(in crate::server) async fn answer(control: Rc<Control>, stream: TcpStream) {
     };
     let dialer = hello.node;
     let is_control = lane == Lane::Control;
-    let met = Acquaintance { stream, received, hello: hello.clone(), protocol, lane, dialer };
-    if let Seating::Seated(_) = seat(&control, met)
+    let met = PeerConnection { stream, received, hello: hello.clone(), protocol, lane, dialer };
+    if let Registration::Registered(_) = register(&control, met)
         && is_control
     {
         control.on_link_up(hello, protocol, None);
@@ -114,9 +114,9 @@ async fn keep_lane(control: Rc<Control>, addr: String, parent: Arc<Link>, lane: 
         if current.is_none_or(|link| link.id != parent.id) {
             return;
         }
-        if let Ok(met) = meet(&control, &addr, lane).await
+        if let Ok(met) = connect_and_handshake(&control, &addr, lane).await
             && met.hello.node == parent.node
-            && let Seating::Seated(link) = seat(&control, met)
+            && let Registration::Registered(link) = register(&control, met)
         {
             control.until_closed(&link).await;
         }
@@ -125,12 +125,17 @@ async fn keep_lane(control: Rc<Control>, addr: String, parent: Arc<Link>, lane: 
 }
 
 /// Connects and runs the handshake.
-async fn meet(control: &Rc<Control>, addr: &str, lane: Lane) -> Result<Acquaintance, String> {
+async fn connect_and_handshake(
+    control: &Rc<Control>,
+    addr: &str,
+    lane: Lane,
+) -> Result<PeerConnection, String> {
     let mut stream = transport::dial(control.shared.security.tls.as_deref(), addr).await?;
-    let greeted = timeout(GREETING_PATIENCE, introduce(control, &mut stream, addr, lane)).await;
+    let has_handshaken =
+        timeout(HANDSHAKE_TIMEOUT, handshake_as_dialer(control, &mut stream, addr, lane)).await;
     let (hello, protocol, received) =
-        greeted.unwrap_or_else(|_| Err(String::from("handshake timed out")))?;
-    Ok(Acquaintance {
+        has_handshaken.unwrap_or_else(|_| Err(String::from("handshake timed out")))?;
+    Ok(PeerConnection {
         stream,
         received,
         hello,
@@ -141,7 +146,7 @@ async fn meet(control: &Rc<Control>, addr: &str, lane: Lane) -> Result<Acquainta
 }
 
 /// The dialler's half of the handshake.
-async fn introduce(
+async fn handshake_as_dialer(
     control: &Rc<Control>,
     stream: &mut Stream,
     addr: &str,
@@ -163,8 +168,8 @@ async fn introduce(
         return Err(String::from("this node is still starting"));
     }
     say(stream, Frame::Hello(Greeting::new(lane, control.hello()))).await?;
-    let (protocol, hello) = match hear(stream, &mut received).await? {
-        Frame::HelloAck(greeting) => (agreed(&greeting)?, greeting.hello),
+    let (protocol, hello) = match receive(stream, &mut received).await? {
+        Frame::HelloAck(handshake) => (agreed(&handshake)?, handshake.hello),
         Frame::Refusal(refusal) => {
             let reason = refusal.to_string();
             if dialed.is_some() {
@@ -172,10 +177,10 @@ async fn introduce(
             }
             return Err(reason);
         }
-        Frame::Hello(_) | Frame::Cluster(_) | Frame::Shard(_) => return Err(out_of_turn()),
+        Frame::Hello(_) | Frame::Cluster(_) | Frame::Shard(_) => return Err(out_of_order()),
     };
     if claim.is_some_and(|claim| !claim.is_of(&hello)) {
-        return Err(not_as_proven(&hello));
+        return Err(identity_mismatch(&hello));
     }
     check_certificate(control, stream, &hello)?;
     if let Err(refusal) = control.admit(&hello, protocol) {
@@ -201,12 +206,12 @@ async fn listen(
     let mut received = BytesMut::new();
     let mut door = AuthStream { control, stream: stream.io(), received: &mut received };
     let claim = auth::prove_answering(&mut door).await.map_err(|closed| closed.to_string())?;
-    let Frame::Hello(greeting) = hear(stream, &mut received).await? else {
-        return Err(out_of_turn());
+    let Frame::Hello(handshake) = receive(stream, &mut received).await? else {
+        return Err(out_of_order());
     };
-    let (protocol, lane, hello) = (agreed(&greeting)?, greeting.link, greeting.hello);
+    let (protocol, lane, hello) = (agreed(&handshake)?, handshake.link, handshake.hello);
     if claim.is_some_and(|claim| !claim.is_of(&hello)) {
-        return Err(not_as_proven(&hello));
+        return Err(identity_mismatch(&hello));
     }
     check_certificate(control, stream, &hello)?;
     if let Err(refusal) = control.admit(&hello, protocol) {
@@ -220,7 +225,7 @@ async fn listen(
         return Err(format!("the link to {} is cut", hello.name));
     }
     say(stream, Frame::HelloAck(Greeting::new(lane, control.hello()))).await?;
-    match hear(stream, &mut received).await? {
+    match receive(stream, &mut received).await? {
         Frame::HelloAck(_) => Ok((hello, protocol, lane, received)),
         Frame::Refusal(refusal) => {
             let reason = refusal.to_string();
@@ -229,25 +234,25 @@ async fn listen(
             }
             Err(reason)
         }
-        Frame::Hello(_) | Frame::Cluster(_) | Frame::Shard(_) => Err(out_of_turn()),
+        Frame::Hello(_) | Frame::Cluster(_) | Frame::Shard(_) => Err(out_of_order()),
     }
 }
 
 /// Refuses a peer whose certificate is not valid for the address that it advertises.
 fn check_certificate(control: &Control, stream: &Stream, hello: &Hello) -> Result<(), String> {
     let Some(tls) = &control.shared.security.tls else { return Ok(()) };
-    stream.is_of(&hello.cluster_addr).inspect_err(|reason| tls.note_failure(&hello.name, reason))
+    stream.is_of(&hello.cluster_addr).inspect_err(|reason| tls.log_failure(&hello.name, reason))
 }
 
-fn agreed(greeting: &Greeting) -> Result<u8, String> {
-    peer::agree(greeting.protocol_min, greeting.protocol_max).map_err(|error| error.to_string())
+fn agreed(handshake: &Greeting) -> Result<u8, String> {
+    peer::agree(handshake.protocol_min, handshake.protocol_max).map_err(|error| error.to_string())
 }
 
-fn out_of_turn() -> String {
+fn out_of_order() -> String {
     String::from("the peer did not send a valid handshake")
 }
 
-fn not_as_proven(hello: &Hello) -> String {
+fn identity_mismatch(hello: &Hello) -> String {
     format!("{} is not the node that authenticated", hello.name)
 }
 
@@ -258,7 +263,7 @@ async fn say(stream: &mut Stream, frame: Frame) -> Result<(), String> {
     stream.io().flush().await.map_err(|error| error.to_string())
 }
 
-async fn hear(stream: &mut Stream, received: &mut BytesMut) -> Result<Frame, String> {
+async fn receive(stream: &mut Stream, received: &mut BytesMut) -> Result<Frame, String> {
     loop {
         match peer::decode_greeting(received) {
             Ok(Some(frame)) => return Ok(frame),
@@ -295,26 +300,26 @@ fn refusal_of(error: &FrameError) -> Option<Refusal> {
 }
 
 /// Registers a connection as a link, unless a preferred one exists.
-fn seat(control: &Rc<Control>, met: Acquaintance) -> Seating {
-    let Acquaintance { stream, received, hello, protocol, lane, dialer } = met;
-    let Ok(stream) = stream.detach() else { return Seating::Stale };
+fn register(control: &Rc<Control>, met: PeerConnection) -> Registration {
+    let PeerConnection { stream, received, hello, protocol, lane, dialer } = met;
+    let Ok(stream) = stream.detach() else { return Registration::Stale };
     let link = Arc::new(Link::new(control.next_link(), &hello, lane, dialer, protocol));
     let me = control.shared.identity.node;
-    let seating = control
+    let registration = control
         .shared
         .peers
-        .change(|peers| peers.entry(hello.node).or_default().take_in(&link, me.min(hello.node)));
-    let restarted = match seating {
-        TakenIn::Yes { restarted } => restarted,
-        TakenIn::Spare => return Seating::Spare,
-        TakenIn::Stale => return Seating::Stale,
+        .change(|peers| peers.entry(hello.node).or_default().add_link(&link, me.min(hello.node)));
+    let restarted = match registration {
+        AddOutcome::Yes { restarted } => restarted,
+        AddOutcome::Spare => return Registration::Spare,
+        AddOutcome::Stale => return Registration::Stale,
     };
     if restarted {
         control.step(Input::LinkDown { node: hello.node });
     }
     control.links_changed.notify_waiters();
     control.shared.stats.metrics.links.increment();
-    let seat = Seat { link: Arc::clone(&link), stream, received };
+    let seat = LinkSocket { link: Arc::clone(&link), stream, received };
     match lane {
         Lane::Control => {
             tracing::info!(node = %control.shared.name, peer = %hello.name, "peer link is up");
@@ -326,11 +331,11 @@ fn seat(control: &Rc<Control>, met: Acquaintance) -> Seating {
             shards[usize::from(number) % shards.len()].post(Mail::Link(seat), 0);
         }
     }
-    Seating::Seated(link)
+    Registration::Registered(link)
 }
 
 /// The result of adding a link to a peer's links.
-enum TakenIn {
+enum AddOutcome {
     /// The link was added; `restarted` = the previous links were from an older generation.
     Yes {
         restarted: bool,
@@ -341,11 +346,11 @@ enum TakenIn {
 
 impl PeerLinks {
     /// Adds a link and closes those it replaces. Connections dialled by `preferred` win ties.
-    fn take_in(&mut self, link: &Arc<Link>, preferred: NodeId) -> TakenIn {
+    fn add_link(&mut self, link: &Arc<Link>, preferred: NodeId) -> AddOutcome {
         let generation = self.control.as_ref().map(|control| control.generation);
         let restarted = generation.is_some_and(|old| old < link.generation);
         if generation.is_some_and(|old| old > link.generation) {
-            return TakenIn::Stale;
+            return AddOutcome::Stale;
         }
         let permit = match link.lane {
             Lane::Control => {
@@ -355,17 +360,17 @@ impl PeerLinks {
                 }
                 &mut self.control
             }
-            Lane::Data(_) if generation != Some(link.generation) => return TakenIn::Stale,
+            Lane::Data(_) if generation != Some(link.generation) => return AddOutcome::Stale,
             Lane::Data(number) => self.data.entry(number).or_default(),
         };
         if let Some(old) = permit {
             if old.dialer == preferred && link.dialer != preferred {
-                return TakenIn::Spare;
+                return AddOutcome::Spare;
             }
             old.close();
         }
         *permit = Some(Arc::clone(link));
-        TakenIn::Yes { restarted }
+        AddOutcome::Yes { restarted }
     }
 }
 
@@ -399,14 +404,14 @@ mod tests {
         for [first, second] in [[ME, PEER], [PEER, ME]] {
             let mut links = PeerLinks::default();
             let (old, new) = (link(1, Lane::Control, first), link(1, Lane::Control, second));
-            assert!(matches!(links.take_in(&old, ME), TakenIn::Yes { restarted: false }));
-            match links.take_in(&new, ME) {
-                TakenIn::Yes { restarted } => {
+            assert!(matches!(links.add_link(&old, ME), AddOutcome::Yes { restarted: false }));
+            match links.add_link(&new, ME) {
+                AddOutcome::Yes { restarted } => {
                     assert!(!restarted);
                     assert_eq!(second, ME);
                 }
-                TakenIn::Spare => assert_eq!(first, ME),
-                TakenIn::Stale => panic!("neither is from a past life"),
+                AddOutcome::Spare => assert_eq!(first, ME),
+                AddOutcome::Stale => panic!("neither is from an earlier process"),
             }
             let kept = links.control.unwrap();
             assert_eq!(kept.dialer, ME);
@@ -416,18 +421,18 @@ mod tests {
     }
 
     #[test]
-    fn a_new_life_of_a_node_replaces_all_links_of_the_old_one() {
+    fn a_restart_of_a_node_replaces_all_its_links() {
         let mut links = PeerLinks::default();
         let old = [link(1, Lane::Control, ME), link(1, Lane::Data(0), ME)];
         for link in &old {
-            assert!(matches!(links.take_in(link, ME), TakenIn::Yes { restarted: false }));
+            assert!(matches!(links.add_link(link, ME), AddOutcome::Yes { restarted: false }));
         }
         let new = link(2, Lane::Control, PEER);
-        assert!(matches!(links.take_in(&new, ME), TakenIn::Yes { restarted: true }));
+        assert!(matches!(links.add_link(&new, ME), AddOutcome::Yes { restarted: true }));
         assert!(old.iter().all(|link| link.is_closed()));
         assert_eq!(links.all().count(), 1);
         for stale in [link(1, Lane::Control, ME), link(1, Lane::Data(1), ME)] {
-            assert!(matches!(links.take_in(&stale, ME), TakenIn::Stale));
+            assert!(matches!(links.add_link(&stale, ME), AddOutcome::Stale));
         }
         assert!(!new.is_closed());
     }
@@ -436,6 +441,6 @@ mod tests {
     fn a_data_link_needs_its_control_link() {
         let mut links = PeerLinks::default();
         let data = link(1, Lane::Data(0), ME);
-        assert!(matches!(links.take_in(&data, ME), TakenIn::Stale));
+        assert!(matches!(links.add_link(&data, ME), AddOutcome::Stale));
     }
 }

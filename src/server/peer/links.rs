@@ -58,7 +58,7 @@ pub(crate) struct Link {
     pub(crate) conditions_sent: AtomicU8,
     pub(crate) conditions_received: AtomicU8,
     queue: Mutex<Queue>,
-    bell: Notify,
+    wakeup: Notify,
     closed: AtomicBool,
     closing: Notify,
 }
@@ -71,7 +71,7 @@ struct Queue {
 
 /// A link with its socket, on the way to the thread that serves it.
 #[derive(Debug)]
-pub(crate) struct Seat {
+pub(crate) struct LinkSocket {
     pub(crate) link: Arc<Link>,
     pub(crate) stream: Detached,
     /// Bytes already read past the handshake.
@@ -196,7 +196,7 @@ impl Link {
             conditions_sent: AtomicU8::new(0),
             conditions_received: AtomicU8::new(0),
             queue: Mutex::default(),
-            bell: Notify::new(),
+            wakeup: Notify::new(),
             closed: AtomicBool::new(false),
             closing: Notify::new(),
         }
@@ -221,7 +221,7 @@ impl Link {
             queue.chunks.len() == 1
         };
         if first {
-            self.bell.notify_one();
+            self.wakeup.notify_one();
         }
         true
     }
@@ -244,19 +244,23 @@ impl Link {
 
 /// Serves a link until it breaks, is closed, or is cut by a simulated partition. Runs on the thread
 /// that owns the link.
-pub(crate) async fn serve(shared: Arc<Shared>, seat: Seat) {
-    let Seat { link, stream, received } = seat;
+pub(crate) async fn serve(shared: Arc<Shared>, seat: LinkSocket) {
+    let LinkSocket { link, stream, received } = seat;
     let reason = match stream.attach() {
         Err(error) => error.to_string(),
-        Ok(Stream::Plain(stream)) => carry(&shared, &link, stream.into_split(), received).await,
-        Ok(Stream::Tls(stream)) => carry(&shared, &link, tokio::io::split(stream), received).await,
+        Ok(Stream::Plain(stream)) => {
+            pump_frames(&shared, &link, stream.into_split(), received).await
+        }
+        Ok(Stream::Tls(stream)) => {
+            pump_frames(&shared, &link, tokio::io::split(stream), received).await
+        }
     };
     link.close();
     shared.control.post(ControlMail::LinkClosed { link, reason }, 0);
 }
 
 /// Moves frames both ways, and returns why that ended.
-async fn carry(
+async fn pump_frames(
     shared: &Shared,
     link: &Link,
     (reader, writer): (impl AsyncRead + Unpin, impl AsyncWrite + Unpin),
@@ -280,7 +284,7 @@ async fn cut(shared: &Shared, link: &Link) {
 
 async fn write(link: &Link, mut writer: impl AsyncWrite + Unpin) -> io::Error {
     loop {
-        link.bell.notified().await;
+        link.wakeup.notified().await;
         let mut chunks = {
             let mut queue = link.queue.lock().unwrap_or_else(PoisonError::into_inner);
             std::mem::take(&mut queue.chunks)
@@ -325,7 +329,7 @@ async fn read(
     mut reader: impl AsyncRead + Unpin,
     mut received: BytesMut,
 ) -> String {
-    let mut post = Post::new(shared, link);
+    let mut post = FramesByThread::new(shared, link);
     loop {
         loop {
             let before = received.len();
@@ -373,14 +377,14 @@ fn next_frame(link: &Link, received: &mut BytesMut) -> Result<Option<Frame>, pee
 }
 
 /// The frames of one read, grouped by destination thread.
-struct Post<'a> {
+struct FramesByThread<'a> {
     shared: &'a Shared,
     link: &'a Link,
     control: Vec<crate::cluster::Message>,
     shards: Vec<(Vec<(NodeId, Message)>, usize)>,
 }
 
-impl<'a> Post<'a> {
+impl<'a> FramesByThread<'a> {
     fn new(shared: &'a Shared, link: &'a Link) -> Self {
         let shards = shared.shards.iter().map(|_| (Vec::new(), 0)).collect();
         Self { shared, link, control: Vec::new(), shards }
@@ -390,8 +394,8 @@ impl<'a> Post<'a> {
         match frame {
             Frame::Cluster(message) => self.control.push(message),
             Frame::Shard(message) => {
-                let (letters, weight) = &mut self.shards[self.shared.shard_of(&message)];
-                letters.push((self.link.node, message));
+                let (queued, weight) = &mut self.shards[self.shared.shard_of(&message)];
+                queued.push((self.link.node, message));
                 *weight += bytes.max(MESSAGE_WEIGHT_MIN);
             }
             Frame::Refusal(refusal) => return Err(format!("{}: {}", refusal.code, refusal.text)),
@@ -409,13 +413,13 @@ impl<'a> Post<'a> {
             let messages = std::mem::take(&mut self.control);
             self.shared.control.post(ControlMail::Messages(self.link.node, messages), 0);
         }
-        for (mailbox, (letters, weight)) in self.shared.shards.iter().zip(&mut self.shards) {
-            if !letters.is_empty() {
+        for (mailbox, (queued, weight)) in self.shared.shards.iter().zip(&mut self.shards) {
+            if !queued.is_empty() {
                 mailbox.room(INBOX_BYTES_MAX).await;
                 let weight = std::mem::take(weight);
                 // Preallocate: the next read will bring about as many.
-                let letters = std::mem::replace(letters, Vec::with_capacity(letters.len()));
-                mailbox.post(Mail::Messages(letters), weight);
+                let queued = std::mem::replace(queued, Vec::with_capacity(queued.len()));
+                mailbox.post(Mail::Messages(queued), weight);
             }
         }
     }

@@ -23,44 +23,44 @@ pub(in crate::server) struct PendingPeers {
 #[derive(Debug)]
 struct Permit {
     origin: Origin,
-    pushed_out: Rc<Notify>,
+    evicted: Rc<Notify>,
 }
 
 /// The permit of a pending connection, released on drop.
 #[derive(Debug)]
-pub(in crate::server) struct Stranger {
+pub(in crate::server) struct PendingPermit {
     strangers: Rc<PendingPeers>,
     number: u64,
-    pushed_out: Rc<Notify>,
+    evicted: Rc<Notify>,
 }
 
 impl PendingPeers {
     /// Admits a connection. Also returns whether another one was evicted to make room.
-    pub(in crate::server) fn enter(self: &Rc<Self>, origin: Origin) -> (Stranger, bool) {
+    pub(in crate::server) fn enter(self: &Rc<Self>, origin: Origin) -> (PendingPermit, bool) {
         let mut places = self.places.borrow_mut();
         let is_full = places.len() >= fd_limit::shares().handshakes;
         if is_full {
             let oldest = oldest_of_most(&places).expect("there are as many as there may be");
             if let Some(permit) = places.remove(&oldest) {
-                permit.pushed_out.notify_one();
+                permit.evicted.notify_one();
             }
         }
         let number = self.next.get();
         self.next.set(number + 1);
-        let pushed_out = Rc::new(Notify::new());
-        places.insert(number, Permit { origin, pushed_out: Rc::clone(&pushed_out) });
-        (Stranger { strangers: Rc::clone(self), number, pushed_out }, is_full)
+        let evicted = Rc::new(Notify::new());
+        places.insert(number, Permit { origin, evicted: Rc::clone(&evicted) });
+        (PendingPermit { strangers: Rc::clone(self), number, evicted }, is_full)
     }
 }
 
-impl Stranger {
+impl PendingPermit {
     /// Waits until this connection is evicted.
-    pub(in crate::server) async fn pushed_out(&self) {
-        self.pushed_out.notified().await;
+    pub(in crate::server) async fn evicted(&self) {
+        self.evicted.notified().await;
     }
 }
 
-impl Drop for Stranger {
+impl Drop for PendingPermit {
     fn drop(&mut self) {
         self.strangers.places.borrow_mut().remove(&self.number);
     }
@@ -88,10 +88,10 @@ mod tests {
     }
 
     #[test]
-    fn one_more_pushes_out_the_oldest_of_the_address_that_holds_most() {
+    fn a_new_connection_evicts_the_oldest_of_the_busiest_address() {
         let strangers = Rc::new(PendingPeers::default());
         let (node, _) = strangers.enter(origin("10.0.0.1"));
-        let flood: Vec<Stranger> = (1..fd_limit::shares().handshakes)
+        let flood: Vec<PendingPermit> = (1..fd_limit::shares().handshakes)
             .map(|_| strangers.enter(origin("10.0.0.2")))
             .map(|(stranger, pushed)| {
                 assert!(!pushed);
@@ -108,13 +108,13 @@ mod tests {
     }
 
     #[test]
-    fn a_place_is_given_back_once() {
+    fn a_permit_is_released_once() {
         let strangers = Rc::new(PendingPeers::default());
         for _ in 0..2 * fd_limit::shares().handshakes {
             let (_, pushed) = strangers.enter(origin("10.0.0.1"));
             assert!(!pushed);
         }
-        let mut here: Vec<Stranger> = (0..fd_limit::shares().handshakes)
+        let mut here: Vec<PendingPermit> = (0..fd_limit::shares().handshakes)
             .map(|_| strangers.enter(origin("10.0.0.1")).0)
             .collect();
         here.push(strangers.enter(origin("10.0.0.1")).0);

@@ -59,7 +59,7 @@ pub(in crate::server) async fn find_client_ports(control: Rc<Control>) {
                 && info["ok"].is_boolean()
             {
                 let port = info["cluster_port"].as_u64();
-                control.update(|plane| plane.note_client_port(&addr, port));
+                control.update(|plane| plane.on_seed_is_client_port(&addr, port));
             }
             probed.insert(addr);
         }

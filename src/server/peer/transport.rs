@@ -11,13 +11,13 @@ use tokio::time::timeout;
 
 use crate::cluster::Refusal;
 use crate::server::tls::{Stream, Tls, TlsMode, begins_handshake};
-use crate::tls::{explain_handshake, is_not_spoken};
+use crate::tls::{explain_handshake, is_protocol_mismatch};
 use crate::wire::peer::{self, Frame};
 
 /// The TCP connect timeout.
-const CONNECT_PATIENCE: Duration = Duration::from_secs(2);
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 /// The timeout of a dialled TLS handshake.
-const TLS_PATIENCE: Duration = Duration::from_secs(5);
+const TLS_TIMEOUT: Duration = Duration::from_secs(5);
 /// The most bytes that are read from a refused peer, so that closing does not reset the connection.
 const REFUSED_BYTES_MAX: u64 = 4 * 1024;
 /// TCP keepalive, to detect dead links. Heartbeats cover only the control link, and a firewall may
@@ -34,14 +34,14 @@ const UNACKNOWLEDGED: Duration = Duration::from_secs(10);
 pub(super) async fn dial(tls: Option<&Tls>, addr: &str) -> Result<Stream, String> {
     let stream = connect(addr).await?;
     let Some(tls) = tls else { return Ok(Stream::Plain(stream)) };
-    match timeout(TLS_PATIENCE, tls.dial(stream)).await {
+    match timeout(TLS_TIMEOUT, tls.dial(stream)).await {
         Ok(Ok(stream)) => Ok(stream),
-        Ok(Err(error)) if tls.peer_mode == TlsMode::Optional && is_not_spoken(&error) => {
+        Ok(Err(error)) if tls.peer_mode == TlsMode::Optional && is_protocol_mismatch(&error) => {
             connect(addr).await.map(Stream::Plain)
         }
         Ok(Err(error)) => {
             let reason = explain_handshake(&error);
-            tls.note_failure(addr, &reason);
+            tls.log_failure(addr, &reason);
             Err(reason)
         }
         Err(_) => Err(String::from("TLS handshake timed out")),
@@ -61,7 +61,7 @@ pub(super) async fn accept(tls: Option<&Tls>, stream: TcpStream) -> Result<Strea
     }
     let reason = "the other side does not speak TLS";
     if let Ok(other) = stream.peer_addr() {
-        tls.note_failure(other, reason);
+        tls.log_failure(other, reason);
     }
     // Best effort: this side closes either way.
     let _ = refuse_plaintext(stream).await;
@@ -92,7 +92,7 @@ async fn connect(addr: &str) -> Result<TcpStream, String> {
     let found = lookup_host(addr).await.map_err(|error| error.to_string())?;
     let mut reason = String::from("the name has no address");
     for addr in found {
-        match timeout(CONNECT_PATIENCE, TcpStream::connect(addr)).await {
+        match timeout(CONNECT_TIMEOUT, TcpStream::connect(addr)).await {
             Ok(Ok(stream)) => {
                 let ready = watch(&stream).and_then(|()| stream.set_nodelay(true));
                 return ready.map(|()| stream).map_err(|error| error.to_string());

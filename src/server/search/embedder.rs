@@ -23,7 +23,7 @@ const MODEL_FILES: [&str; 3] = ["config.json", "tokenizer.json", "model.safetens
 const REPORT_MS: u64 = 100;
 
 /// What the index thread wants.
-pub(super) enum Order {
+pub(super) enum EmbedRequest {
     Load,
     Query(Asker, Embedder, String),
     Texts(Vec<(VectorId, String)>),
@@ -57,19 +57,22 @@ pub(crate) fn default_model_dir() -> PathBuf {
 }
 
 /// Serves orders until the index thread hangs up.
-pub(super) fn run(shared: &Shared, folder: &Path, orders: &Receiver<Order>) {
+pub(super) fn run(shared: &Shared, folder: &Path, requests: &Receiver<EmbedRequest>) {
     lower_priority();
     let mut worker = Worker { queue: &shared.index, folder, model: None };
     let (mut texts, mut done) = (VecDeque::new(), Vec::new());
     let mut reported = shared.clock.mono();
     loop {
-        let next =
-            if texts.is_empty() { orders.recv().map_err(Into::into) } else { orders.try_recv() };
+        let next = if texts.is_empty() {
+            requests.recv().map_err(Into::into)
+        } else {
+            requests.try_recv()
+        };
         match next {
             Err(TryRecvError::Disconnected) => return,
-            Ok(Order::Load) => drop(worker.model()),
-            Ok(Order::Texts(more)) => texts.extend(more),
-            Ok(Order::Query(asker, embedder, text)) => {
+            Ok(EmbedRequest::Load) => drop(worker.model()),
+            Ok(EmbedRequest::Texts(more)) => texts.extend(more),
+            Ok(EmbedRequest::Query(asker, embedder, text)) => {
                 let answer = IndexAnswer::Embedded(worker.embed(embedder, &text));
                 post(shared, SearchMessage::answer(asker, answer));
             }

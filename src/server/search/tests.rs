@@ -129,7 +129,7 @@ fn a_score_is_bm25_over_the_live_documents() {
 }
 
 #[test]
-fn vectors_survive_a_restart_but_not_damage_or_another_model() {
+fn vectors_survive_a_restart_but_not_corruption_or_another_model() {
     let folder = tempfile::tempdir().unwrap();
     let ids = [1, 2, 3].map(|hash| VectorId::new(Embedder::Word, hash));
     let kept = |model| ids.map(|id| Vectors::open(folder.path(), model, 2).contains(id));

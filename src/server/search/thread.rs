@@ -14,7 +14,7 @@ use std::time::Duration;
 use tantivy::schema::Value;
 use tantivy::{DocAddress, TantivyDocument};
 
-use super::embedder::{self, Order, Report};
+use super::embedder::{self, EmbedRequest, Report};
 use super::engine::{Engine, text};
 use super::guarded;
 use super::segment::Segment;
@@ -42,7 +42,7 @@ const DRAIN_MS: u64 = 5_000;
 #[derive(Debug)]
 pub(crate) struct IndexQueue {
     waiting: Mutex<(Inbox, Vec<Report>)>,
-    bell: Condvar,
+    wakeup: Condvar,
     is_stopping_in_order: AtomicBool,
     memory_bytes: AtomicUsize,
 }
@@ -52,7 +52,7 @@ struct IndexThread<'a> {
     indexer: Indexer<Engine>,
     model_dir: PathBuf,
     /// The embedder's thread, once something had to be embedded.
-    embedder: Option<(Sender<Order>, JoinHandle<()>)>,
+    embedder: Option<(Sender<EmbedRequest>, JoinHandle<()>)>,
     /// The texts that the embedder has been given and has not returned.
     embedding: BTreeSet<VectorId>,
     model_bytes: usize,
@@ -68,7 +68,7 @@ impl IndexQueue {
         let inbox = Inbox::new(INDEX_QUEUE_BYTES_MAX.min(budget.stores / 8));
         Self {
             waiting: Mutex::new((inbox, Vec::new())),
-            bell: Condvar::new(),
+            wakeup: Condvar::new(),
             is_stopping_in_order: AtomicBool::new(false),
             memory_bytes: AtomicUsize::new(0),
         }
@@ -81,7 +81,7 @@ impl IndexQueue {
         }
         let (inbox, _) = &mut *self.lock();
         if inbox.is_empty() {
-            self.bell.notify_one();
+            self.wakeup.notify_one();
         }
         for job in jobs {
             inbox.push(job);
@@ -106,12 +106,12 @@ impl IndexQueue {
     /// Makes the thread notice that the node has ended.
     pub(crate) fn wake(&self) {
         let _waiting = self.lock();
-        self.bell.notify_one();
+        self.wakeup.notify_one();
     }
 
     pub(super) fn report(&self, report: Report) {
         self.lock().1.push(report);
-        self.bell.notify_one();
+        self.wakeup.notify_one();
     }
 
     /// Waits for work until `deadline`; `None` = the node has ended.
@@ -121,7 +121,7 @@ impl IndexQueue {
             inbox.is_empty() && reports.is_empty() && !shared.has_ended()
         };
         let woken =
-            self.bell.wait_timeout_while(self.lock(), Duration::from_micros(left_us), is_idle);
+            self.wakeup.wait_timeout_while(self.lock(), Duration::from_micros(left_us), is_idle);
         let (inbox, reports) = &mut *woken.unwrap_or_else(PoisonError::into_inner).0;
         (!shared.has_ended()).then(|| (inbox.take(), std::mem::take(reports)))
     }
@@ -159,8 +159,8 @@ pub(crate) fn run(shared: &Arc<Shared>, folder: &Path, model_dir: PathBuf) {
     {
         tracing::warn!("the search index will be rebuilt at the next start: {error}");
     }
-    if let Some((orders, embedder)) = thread.embedder {
-        drop(orders);
+    if let Some((requests, embedder)) = thread.embedder {
+        drop(requests);
         // It catches the panics of the model, and has nothing else to report.
         let _ = embedder.join();
     }
@@ -192,7 +192,8 @@ impl IndexThread<'_> {
                 Outgoing::Answer(asker, answer) => SearchMessage::answer(asker, answer),
                 Outgoing::Page(request) => SearchMessage::page(request),
                 Outgoing::Embed(asker, embedder, text) => {
-                    let Err(error) = self.order(Order::Query(asker, embedder, text)) else {
+                    let Err(error) = self.request(EmbedRequest::Query(asker, embedder, text))
+                    else {
                         continue;
                     };
                     SearchMessage::answer(asker, IndexAnswer::Embedded(Err(error)))
@@ -204,12 +205,12 @@ impl IndexThread<'_> {
             self.load_at = now.plus_ms(MODEL_RETRY_MS);
             if !self.indexer.is_semantic() {
                 self.model_error = None;
-            } else if let Err(error) = self.order(Order::Load) {
+            } else if let Err(error) = self.request(EmbedRequest::Load) {
                 self.model_error = Some(error);
             }
         }
         self.sweep(now);
-        self.order_texts()
+        self.request_embeddings()
     }
 
     fn on_report(&mut self, report: Report) {
@@ -231,7 +232,7 @@ impl IndexThread<'_> {
     }
 
     /// Gives the embedder more texts that lack a vector, once it has done half of what it had.
-    fn order_texts(&mut self) -> Result<(), String> {
+    fn request_embeddings(&mut self) -> Result<(), String> {
         let Some((open, vectors)) = self.indexer.index().with_vectors() else { return Ok(()) };
         if self.embedding.len() > EMBEDDING_MAX / 2 {
             return Ok(());
@@ -258,20 +259,20 @@ impl IndexThread<'_> {
         if texts.is_empty() {
             Ok(())
         } else {
-            self.order(Order::Texts(texts.into_iter().collect()))
+            self.request(EmbedRequest::Texts(texts.into_iter().collect()))
         }
     }
 
-    fn order(&mut self, order: Order) -> Result<(), String> {
+    fn request(&mut self, request: EmbedRequest) -> Result<(), String> {
         if self.embedder.is_none() {
             let (shared, folder) = (Arc::clone(self.shared), self.model_dir.clone());
-            let (sender, orders) = mpsc::channel();
+            let (sender, requests) = mpsc::channel();
             let builder = std::thread::Builder::new().name("embedder".to_owned());
-            let thread = builder.spawn(move || embedder::run(&shared, &folder, &orders));
+            let thread = builder.spawn(move || embedder::run(&shared, &folder, &requests));
             self.embedder = Some((sender, thread.map_err(text)?));
         }
-        let (orders, _) = self.embedder.as_ref().expect("it was just started");
-        orders.send(order).map_err(text)
+        let (requests, _) = self.embedder.as_ref().expect("it was just started");
+        requests.send(request).map_err(text)
     }
 
     /// Drops the vectors of deleted values. While a slot is behind, its vectors only look unused.

@@ -20,7 +20,7 @@ pub(super) fn wait_for(mut is_done: impl FnMut() -> bool) {
                 tokio::time::sleep(Duration::from_millis(10)).await;
             }
         };
-        tokio::time::timeout(PATIENCE, done).await.is_ok()
+        tokio::time::timeout(TIMEOUTS, done).await.is_ok()
     });
     assert!(waited, "waited in vain");
 }
@@ -50,8 +50,8 @@ fn nodes_with_one_secret_become_one_cluster() {
             is_ready(view) && view.layout.as_ref().is_some_and(|layout| layout.roles.len() == 2)
         });
     }
-    assert_eq!(Talk::to(nodes[0].client_addr()).ask("SET k v"), "+OK");
-    assert_eq!(Talk::to(nodes[1].client_addr()).ask("GET k"), "$1");
+    assert_eq!(LineClient::to(nodes[0].client_addr()).ask("SET k v"), "+OK");
+    assert_eq!(LineClient::to(nodes[1].client_addr()).ask("GET k"), "$1");
     assert_eq!(nodes[0].metrics().strangers.count(), 0);
 }
 
@@ -71,7 +71,7 @@ fn nodes_with_different_secrets_never_link() {
 
 /// With far more silent connections than the limit, the oldest are evicted and a real node gets in.
 #[test]
-fn silent_connections_to_the_port_for_nodes_are_bounded_and_keep_no_node_out() {
+fn silent_connections_to_the_cluster_port_are_bounded_and_block_no_peer() {
     const TOO_MANY: usize = 44;
     let folder = tempfile::tempdir().unwrap();
     let ports = free_ports(4);
@@ -90,11 +90,11 @@ fn silent_connections_to_the_port_for_nodes_are_bounded_and_keep_no_node_out() {
     let silent: Vec<TcpStream> = (0..STRANGERS_MAX + TOO_MANY)
         .map(|_| TcpStream::connect(first.cluster_addr()).unwrap())
         .collect();
-    let pushed_out = || first.metrics().strangers_pushed_out.count();
-    wait_for(|| pushed_out() >= u64::try_from(TOO_MANY).unwrap());
+    let evicted = || first.metrics().strangers_pushed_out.count();
+    wait_for(|| evicted() >= u64::try_from(TOO_MANY).unwrap());
     // The oldest is closed before its handshake timeout.
     let mut oldest = &silent[0];
-    oldest.set_read_timeout(Some(PATIENCE)).unwrap();
+    oldest.set_read_timeout(Some(TIMEOUTS)).unwrap();
     // It may have received a challenge first.
     let _ = oldest.read_to_end(&mut Vec::new());
     let second = start(1).unwrap();
@@ -103,13 +103,13 @@ fn silent_connections_to_the_port_for_nodes_are_bounded_and_keep_no_node_out() {
             is_ready(view) && view.layout.as_ref().is_some_and(|layout| layout.roles.len() == 2)
         });
     }
-    assert_eq!(Talk::to(second.client_addr()).ask("SET k v"), "+OK");
+    assert_eq!(LineClient::to(second.client_addr()).ask("SET k v"), "+OK");
 }
 
 /// Sends bytes to a node's cluster port, and returns everything received until the node closes.
 fn told(node: &Node, bytes: &[u8]) -> Vec<u8> {
     let mut stream = TcpStream::connect(node.cluster_addr()).unwrap();
-    stream.set_read_timeout(Some(PATIENCE)).unwrap();
+    stream.set_read_timeout(Some(TIMEOUTS)).unwrap();
     stream.write_all(bytes).unwrap();
     let mut answer = Vec::new();
     // A node that closes with bytes unread resets the connection.
@@ -118,7 +118,7 @@ fn told(node: &Node, bytes: &[u8]) -> Vec<u8> {
 }
 
 #[test]
-fn whoever_cannot_prove_the_secret_learns_nothing_of_the_node() {
+fn an_unauthenticated_peer_learns_nothing_about_the_node() {
     let folder = tempfile::tempdir().unwrap();
     let config = config(&folder.path().join("keeper"), vec![]);
     let node =
@@ -131,10 +131,10 @@ fn whoever_cannot_prove_the_secret_learns_nothing_of_the_node() {
         panic!("{refusal:?}");
     };
     assert_eq!(heard.code, "no_proof");
-    // An early greeting and a wrong proof after a challenge both get the same error.
-    let mut greeting = BytesMut::new();
-    peer::encode(&Frame::Cluster(crate::cluster::Message::Leaving), &mut greeting).unwrap();
-    assert_eq!(told(&node, &greeting), refusal);
+    // An early hello and a wrong proof after a challenge both get the same error.
+    let mut handshake = BytesMut::new();
+    peer::encode(&Frame::Cluster(crate::cluster::Message::Leaving), &mut handshake).unwrap();
+    assert_eq!(told(&node, &handshake), refusal);
     let mut challenge = BytesMut::new();
     peer::encode_entry(&AuthMessage::Challenge(Nonce([9; 32])), &mut challenge);
     let mut twice = challenge.clone();
@@ -145,7 +145,7 @@ fn whoever_cannot_prove_the_secret_learns_nothing_of_the_node() {
     assert!(!String::from_utf8_lossy(&answer).contains("keeper"));
     assert_eq!(node.metrics().strangers.count(), 3);
     assert_eq!(node.metrics().links.count(), 0);
-    assert_eq!(Talk::to(node.client_addr()).ask("SET k v"), "+OK");
+    assert_eq!(LineClient::to(node.client_addr()).ask("SET k v"), "+OK");
 }
 
 #[test]
@@ -156,13 +156,13 @@ fn an_address_that_sends_five_wrong_tokens_must_wait_on_every_connection() {
     let tokens = Some(Arc::new(Tokens::parse(&grant).unwrap()));
     let node = Node::start(config, NodeOptions { tokens, ..NodeOptions::default() }).unwrap();
     wait_until(&node, "birth", is_ready);
-    let mut known = Talk::to(node.client_addr());
+    let mut known = LineClient::to(node.client_addr());
     assert_eq!(known.ask("AUTH right"), "+OK");
     for _ in 0..5 {
-        let answer = Talk::to(node.client_addr()).ask("AUTH wrong");
+        let answer = LineClient::to(node.client_addr()).ask("AUTH wrong");
         assert!(answer.starts_with("-WRONGPASS"), "{answer}");
     }
-    let mut late = Talk::to(node.client_addr());
+    let mut late = LineClient::to(node.client_addr());
     let answer = late.ask("AUTH right");
     assert!(answer.starts_with("-ERR too many failed AUTH attempts from this address"), "{answer}");
     assert!(late.ask("GET k").starts_with("-NOAUTH"));
@@ -171,7 +171,7 @@ fn an_address_that_sends_five_wrong_tokens_must_wait_on_every_connection() {
 }
 
 #[test]
-fn beyond_loopback_a_node_starts_with_both_or_not_at_all() {
+fn a_public_node_starts_only_with_a_secret_and_tokens() {
     let folder = tempfile::tempdir().unwrap();
     let host = "0.0.0.0".parse().unwrap();
     let unknown = Config { host, ..config(&folder.path().join("n1"), vec![]) };
@@ -188,7 +188,7 @@ fn beyond_loopback_a_node_starts_with_both_or_not_at_all() {
 }
 
 #[test]
-fn what_a_node_advertises_is_what_clients_and_nodes_are_told() {
+fn clients_and_peers_get_the_advertised_addresses() {
     let folder = tempfile::tempdir().unwrap();
     let [first, second] = [1, 2].map(|number| {
         let host = "0.0.0.0".parse().unwrap();
@@ -204,11 +204,11 @@ fn what_a_node_advertises_is_what_clients_and_nodes_are_told() {
     wait_until(&second, "the other", |view| view.members.values().any(|other| other.reachable));
     let port = first.client_addr().port();
     let here = SocketAddr::from(([127, 0, 0, 1], port));
-    let mut talk = Talk::to(here);
-    talk.ask("CLUSTER SLOTS");
+    let mut client = LineClient::to(here);
+    client.ask("CLUSTER SLOTS");
     let mut slots = String::new();
     for _ in 0..7 {
-        slots.push_str(&talk.hear());
+        slots.push_str(&client.receive());
         slots.push(' ');
     }
     assert!(slots.contains(&format!("localhost :{port}")), "{slots}");
@@ -218,23 +218,23 @@ fn what_a_node_advertises_is_what_clients_and_nodes_are_told() {
 }
 
 #[test]
-fn debug_asks_for_faults_only_where_a_node_lets_it() {
+fn debug_injects_faults_only_if_the_node_allows_it() {
     let folder = tempfile::tempdir().unwrap();
     for (name, allow_fault_injection) in [("n1", true), ("n2", false)] {
         let base = config(&folder.path().join(name), vec![]);
         let config = Config { allow_fault_injection, ..base };
         let node = Node::start(config, NodeOptions::default()).unwrap();
         wait_until(&node, "birth", is_ready);
-        let mut talk = Talk::to(node.client_addr());
+        let mut client = LineClient::to(node.client_addr());
         for number in 0..200 {
-            let answer =
-                talk.ask(&format!(r#"{{"cmd":"SET","key":"k{number}","value":"v","debug":true}}"#));
+            let answer = client
+                .ask(&format!(r#"{{"cmd":"SET","key":"k{number}","value":"v","debug":true}}"#));
             assert!(answer.starts_with(r#"{"ok":true"#), "{answer}");
             assert_eq!(answer.contains(r#""debug":"ignored""#), !allow_fault_injection, "{answer}");
         }
         // No injected fault loses data.
         for number in 0..200 {
-            let got = talk.ask(&format!(r#"{{"cmd":"GET","key":"k{number}"}}"#));
+            let got = client.ask(&format!(r#"{{"cmd":"GET","key":"k{number}"}}"#));
             assert!(got.contains(r#""value":"v""#), "{got}");
         }
     }

@@ -18,9 +18,9 @@ fn node(folder: &Path, change: impl FnOnce(Config) -> Config) -> Node {
 }
 
 /// Sends bytes as a client, and returns everything received until the node closes.
-fn last_words(node: &Node, bytes: &[u8]) -> String {
+fn read_until_closed(node: &Node, bytes: &[u8]) -> String {
     let mut stream = TcpStream::connect(node.client_addr()).unwrap();
-    stream.set_read_timeout(Some(PATIENCE)).unwrap();
+    stream.set_read_timeout(Some(TIMEOUTS)).unwrap();
     stream.write_all(bytes).unwrap();
     let mut heard = String::new();
     stream.read_to_string(&mut heard).unwrap();
@@ -31,15 +31,17 @@ fn last_words(node: &Node, bytes: &[u8]) -> String {
 fn a_connection_without_a_first_request_ends_and_one_between_requests_stays() {
     let folder = tempfile::tempdir().unwrap();
     let node = node(folder.path(), |base| Config { first_request_ms: SOON_MS, ..base });
-    let mut known = Talk::to(node.client_addr());
+    let mut known = LineClient::to(node.client_addr());
     assert_eq!(known.ask("PING"), "+PONG");
-    assert!(last_words(&node, b"").starts_with("-ERR timed out waiting for the first request"));
+    assert!(
+        read_until_closed(&node, b"").starts_with("-ERR timed out waiting for the first request")
+    );
     assert_eq!(node.metrics().connections_overdue.count(), 1);
     assert_eq!(known.ask("PING"), "+PONG");
 }
 
 #[test]
-fn half_a_request_ends_its_connection_with_a_word_in_its_protocol() {
+fn an_incomplete_request_times_out_with_an_error_in_its_protocol() {
     let folder = tempfile::tempdir().unwrap();
     let node = node(folder.path(), |base| Config { request_ms: SOON_MS, ..base });
     let halves: [&[u8]; 5] = [
@@ -51,24 +53,24 @@ fn half_a_request_ends_its_connection_with_a_word_in_its_protocol() {
         b"PING\r\n*3\r\n$3\r\nSET\r\n$1\r\nk\r\n$500000000\r\nv",
     ];
     for half in halves {
-        let heard = last_words(&node, half);
+        let heard = read_until_closed(&node, half);
         assert!(heard.contains("-ERR timed out waiting for the rest of the request"), "{heard}");
     }
-    let heard = last_words(&node, br#"{"cmd":"SET","#);
+    let heard = read_until_closed(&node, br#"{"cmd":"SET","#);
     assert!(heard.contains(r#""ok":false"#) && heard.contains("nothing was applied"), "{heard}");
 }
 
 #[test]
-fn whoever_shows_no_token_in_time_must_go_whatever_it_says() {
+fn a_client_that_does_not_authenticate_in_time_is_disconnected() {
     let folder = tempfile::tempdir().unwrap();
     let grant = Grant::of("right", Role::Write, "app").line();
     let tokens = Some(Arc::new(Tokens::parse(&grant).unwrap()));
     let config = Config { auth_ms: SOON_MS, ..config(&folder.path().join("n1"), vec![]) };
     let node = Node::start(config, NodeOptions { tokens, ..NodeOptions::default() }).unwrap();
     wait_until(&node, "birth", is_ready);
-    let mut known = Talk::to(node.client_addr());
+    let mut known = LineClient::to(node.client_addr());
     assert_eq!(known.ask("AUTH right"), "+OK");
-    let heard = last_words(&node, b"GET k\r\nGET k\r\n");
+    let heard = read_until_closed(&node, b"GET k\r\nGET k\r\n");
     assert!(heard.starts_with("-NOAUTH"), "{heard}");
     assert!(heard.contains("-ERR timed out waiting for authentication"), "{heard}");
     assert_eq!(known.ask("SET k v"), "+OK");
@@ -77,27 +79,27 @@ fn whoever_shows_no_token_in_time_must_go_whatever_it_says() {
 /// Such a value is buffered below the low-water mark. The kernel must still wake the shard for the
 /// last byte and for later input, and the buffered bytes must extend the request timeout.
 #[test]
-fn a_value_that_trickles_in_is_taken_and_the_connection_goes_on() {
+fn a_slowly_sent_value_is_accepted() {
     let folder = tempfile::tempdir().unwrap();
     let node = node(folder.path(), |base| Config { request_ms: 2 * SWEEP_MS, ..base });
-    let mut talk = Talk::to(node.client_addr());
-    talk.reader.get_mut().write_all(b"*3\r\n$3\r\nSET\r\n$1\r\nk\r\n$50000\r\n").unwrap();
-    let stream = talk.reader.get_mut();
+    let mut client = LineClient::to(node.client_addr());
+    client.reader.get_mut().write_all(b"*3\r\n$3\r\nSET\r\n$1\r\nk\r\n$50000\r\n").unwrap();
+    let stream = client.reader.get_mut();
     stream.set_read_timeout(Some(Duration::from_millis(SWEEP_MS / 2))).unwrap();
     for _ in 0..10 {
         assert!(stream.peek(&mut [0]).is_err(), "it answers before it has heard all");
         stream.write_all(&[b'v'; 5_000]).unwrap();
     }
-    stream.set_read_timeout(Some(PATIENCE)).unwrap();
-    assert_eq!(talk.ask(""), "+OK");
-    assert_eq!(talk.ask("STRLEN k"), ":50000");
+    stream.set_read_timeout(Some(TIMEOUTS)).unwrap();
+    assert_eq!(client.ask(""), "+OK");
+    assert_eq!(client.ask("STRLEN k"), ":50000");
 }
 
 #[test]
-fn answers_that_nobody_reads_end_their_connection() {
+fn unread_replies_close_their_connection() {
     let folder = tempfile::tempdir().unwrap();
     let node = node(folder.path(), |base| Config { unread_ms: SOON_MS, ..base });
-    let mut honest = Talk::to(node.client_addr());
+    let mut honest = LineClient::to(node.client_addr());
     assert_eq!(honest.ask(&format!("SET k {}", "v".repeat(60_000))), "+OK");
     let mut deaf = TcpStream::connect(node.client_addr()).unwrap();
     deaf.write_all("GET k\r\n".repeat(1_000).as_bytes()).unwrap();
@@ -106,29 +108,29 @@ fn answers_that_nobody_reads_end_their_connection() {
 }
 
 #[test]
-fn one_address_holds_so_many_connections_and_the_reserve_lets_this_machine_in() {
+fn connections_per_address_are_limited_and_loopback_has_a_reserve() {
     let folder = tempfile::tempdir().unwrap();
     let node = node(folder.path(), |base| Config { connections_per_address_max: Some(2), ..base });
-    let talks: Vec<Talk> = (0..2 + CONNECTIONS_RESERVED)
+    let clients: Vec<LineClient> = (0..2 + CONNECTIONS_RESERVED)
         .map(|_| {
-            let mut talk = Talk::to(node.client_addr());
-            assert_eq!(talk.ask("PING"), "+PONG");
-            talk
+            let mut client = LineClient::to(node.client_addr());
+            assert_eq!(client.ask("PING"), "+PONG");
+            client
         })
         .collect();
-    let heard = Talk::to(node.client_addr()).ask("PING");
+    let heard = LineClient::to(node.client_addr()).ask("PING");
     assert_eq!(heard, "-ERR max number of clients reached for this address");
-    let heard = Talk::to(node.client_addr()).ask(r#"{"cmd":"PING"}"#);
+    let heard = LineClient::to(node.client_addr()).ask(r#"{"cmd":"PING"}"#);
     assert!(heard.contains(r#""code":"overloaded""#), "{heard}");
-    drop(talks);
-    wait_for(|| Talk::to(node.client_addr()).ask("PING") == "+PONG");
+    drop(clients);
+    wait_for(|| LineClient::to(node.client_addr()).ask("PING") == "+PONG");
 }
 
 #[test]
-fn what_clients_keep_is_bounded_and_the_greediest_go_first() {
+fn client_memory_is_bounded_and_the_largest_holders_are_evicted() {
     let folder = tempfile::tempdir().unwrap();
     let node = node(folder.path(), |base| Config { client_bytes_max: CLIENT_BYTES_MIN, ..base });
-    let mut honest = Talk::to(node.client_addr());
+    let mut honest = LineClient::to(node.client_addr());
     assert_eq!(honest.ask(&format!("SET k {}", "v".repeat(20_000))), "+OK");
     // Each client sends half a value (40 MiB in all), or as much as its socket accepts.
     let mut head = b"*3\r\n$3\r\nSET\r\n$1\r\nx\r\n$1000000\r\n".to_vec();
@@ -174,9 +176,9 @@ fn requests_nearly_as_large_as_the_memory_of_all_clients_get_through() {
         });
         let addr = node.client_addr();
         let write = |tag| {
-            let (mut talk, request) = (Talk::to(addr), large_mset(tag, 15));
+            let (mut client, request) = (LineClient::to(addr), large_mset(tag, 15));
             wait_for(|| {
-                let heard = talk.ask(&request);
+                let heard = client.ask(&request);
                 let known = ["+OK", "-OVERLOADED", "-UNKNOWN"];
                 assert!(known.iter().any(|start| heard.starts_with(start)), "{heard}");
                 heard == "+OK"
@@ -194,27 +196,27 @@ fn a_request_larger_than_the_memory_of_all_clients_is_refused_and_its_connection
         value_bytes_max: crate::limits::VALUE_BYTES_CEILING,
         ..base
     });
-    let mut talk = Talk::to(node.client_addr());
+    let mut client = LineClient::to(node.client_addr());
     let value = "v".repeat(CLIENT_BYTES_MIN + 1_000_000);
-    let heard = talk.ask(&format!(r#"{{"cmd":"SET","key":"k","value":"{value}"}}"#));
+    let heard = client.ask(&format!(r#"{{"cmd":"SET","key":"k","value":"{value}"}}"#));
     assert!(heard.contains("for client buffers; nothing was applied"), "{heard}");
-    assert!(talk.ask(r#"{"cmd":"GET","key":"k"}"#).contains("not found"));
+    assert!(client.ask(r#"{"cmd":"GET","key":"k"}"#).contains("not found"));
 }
 
 #[test]
-fn a_call_whose_answer_finds_no_memory_is_refused_and_gives_back_what_it_kept() {
+fn a_call_without_memory_for_its_reply_is_refused_and_frees_its_memory() {
     let folder = tempfile::tempdir().unwrap();
     let node = node(folder.path(), |base| Config {
         client_bytes_max: CLIENT_BYTES_MIN,
         shards: Some(1),
         ..base
     });
-    let mut greedy = Talk::to(node.client_addr());
+    let mut greedy = LineClient::to(node.client_addr());
     assert_eq!(greedy.ask(&format!("SET k {}", "v".repeat(60_000))), "+OK");
     let times = CLIENT_BYTES_MIN / 60_000 + 100;
     let heard = greedy.ask(&format!("MGET{}", " k".repeat(times)));
     assert!(heard.starts_with("-OVERLOADED"), "{heard}");
-    let mut honest = Talk::to(node.client_addr());
+    let mut honest = LineClient::to(node.client_addr());
     assert_eq!(honest.ask(&format!("SET s {}", "v".repeat(20_000))), "+OK");
     wait_for(|| greedy.ask("STRLEN k") == ":60000");
 }
@@ -227,23 +229,23 @@ fn one_client_may_use_more_than_the_part_of_its_thread() {
         shards: Some(16),
         ..base
     });
-    let mut talk = Talk::to(node.client_addr());
+    let mut client = LineClient::to(node.client_addr());
     let value = "v".repeat(VALUE_BYTES_MAX_DEFAULT);
     let set = format!("*3\r\n$3\r\nSET\r\n$1\r\nk\r\n${}\r\n{value}", value.len());
-    assert_eq!(talk.ask(&set), "+OK");
-    assert_eq!(talk.ask("GET k"), format!("${}", value.len()));
-    assert_eq!(talk.hear(), value);
+    assert_eq!(client.ask(&set), "+OK");
+    assert_eq!(client.ask("GET k"), format!("${}", value.len()));
+    assert_eq!(client.receive(), value);
 }
 
 #[test]
 #[cfg_attr(not(target_os = "linux"), ignore = "only Linux shows the timers of a connection")]
-fn the_kernel_asks_silent_clients_whether_they_are_still_there() {
+fn idle_clients_get_tcp_keepalives() {
     let folder = tempfile::tempdir().unwrap();
     let node = node(folder.path(), |base| base);
-    let mut talk = Talk::to(node.client_addr());
-    assert_eq!(talk.ask("PING"), "+PONG");
+    let mut client = LineClient::to(node.client_addr());
+    assert_eq!(client.ask("PING"), "+PONG");
     let end = |addr: SocketAddr| format!(":{:04X}", addr.port());
-    let ends = [end(node.client_addr()), end(talk.reader.get_ref().local_addr().unwrap())];
+    let ends = [end(node.client_addr()), end(client.reader.get_ref().local_addr().unwrap())];
     // Timer 2 is the keepalive timer.
     wait_for(|| {
         let connections = std::fs::read_to_string("/proc/self/net/tcp").unwrap();

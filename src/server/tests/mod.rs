@@ -16,7 +16,7 @@ use crate::config::Config;
 use crate::wire::peer::{self, Frame, Greeting};
 
 /// The timeout for every wait in these tests; only a failure reaches it.
-const PATIENCE: Duration = Duration::from_secs(20);
+const TIMEOUTS: Duration = Duration::from_secs(20);
 
 fn config(folder: &Path, seeds: Vec<String>) -> Config {
     Config {
@@ -45,7 +45,7 @@ fn wait_until(node: &Node, what: &str, wanted: impl Fn(&View) -> bool) {
     let mut views = node.views();
     let runtime = tokio::runtime::Builder::new_current_thread().enable_time().build().unwrap();
     let waited = runtime.block_on(async {
-        tokio::time::timeout(PATIENCE, views.wait_for(|view| wanted(view))).await.is_ok()
+        tokio::time::timeout(TIMEOUTS, views.wait_for(|view| wanted(view))).await.is_ok()
     });
     assert!(waited, "{} never saw: {what}; it sees {:#?}", node.name(), node.view());
 }
@@ -55,23 +55,23 @@ fn is_ready(view: &View) -> bool {
 }
 
 /// A line-based client connection.
-struct Talk {
+struct LineClient {
     reader: BufReader<TcpStream>,
 }
 
-impl Talk {
+impl LineClient {
     fn to(addr: SocketAddr) -> Self {
         let stream = TcpStream::connect(addr).unwrap();
-        stream.set_read_timeout(Some(PATIENCE)).unwrap();
+        stream.set_read_timeout(Some(TIMEOUTS)).unwrap();
         Self { reader: BufReader::new(stream) }
     }
 
     fn ask(&mut self, line: &str) -> String {
         self.reader.get_mut().write_all(format!("{line}\r\n").as_bytes()).unwrap();
-        self.hear()
+        self.receive()
     }
 
-    fn hear(&mut self) -> String {
+    fn receive(&mut self) -> String {
         let mut answer = String::new();
         self.reader.read_line(&mut answer).unwrap();
         answer.trim_end().to_owned()
@@ -83,12 +83,12 @@ fn a_lone_node_answers_both_protocols() {
     let folder = tempfile::tempdir().unwrap();
     let node = start(&folder.path().join("n1"), vec![], &LinkControl::default());
     wait_until(&node, "birth", is_ready);
-    let mut json = Talk::to(node.client_addr());
+    let mut json = LineClient::to(node.client_addr());
     let set = json.ask(r#"{"cmd":"SET","key":"k","value":"v"}"#);
     assert!(set.contains(r#""ok":true"#), "{set}");
-    let mut resp = Talk::to(node.client_addr());
+    let mut resp = LineClient::to(node.client_addr());
     assert_eq!(resp.ask("GET k"), "$1");
-    assert_eq!(resp.hear(), "v");
+    assert_eq!(resp.receive(), "v");
     assert_eq!(resp.ask("SET k2 v2"), "+OK");
     let got = json.ask(r#"{"cmd":"GET","key":"k2"}"#);
     assert!(got.contains(r#""value":"v2""#), "{got}");
@@ -112,7 +112,7 @@ struct Ring {
 }
 
 impl Ring {
-    fn born(count: usize) -> Self {
+    fn bootstrapped(count: usize) -> Self {
         let folder = tempfile::tempdir().unwrap();
         let ports = free_ports(2 * count);
         let links = LinkControl::default();
@@ -121,7 +121,7 @@ impl Ring {
         for index in 0..count {
             ring.start(index);
         }
-        ring.wait_until_whole();
+        ring.wait_until_checked();
         ring
     }
 
@@ -140,7 +140,7 @@ impl Ring {
         self.nodes[index].as_ref().unwrap()
     }
 
-    fn wait_until_whole(&self) {
+    fn wait_until_checked(&self) {
         for node in self.nodes.iter().flatten() {
             wait_until(node, "everybody reachable", |view| {
                 is_ready(view)
@@ -150,54 +150,54 @@ impl Ring {
         }
     }
 
-    fn talk(&self, index: usize) -> Talk {
-        Talk::to(self.node(index).client_addr())
+    fn client(&self, index: usize) -> LineClient {
+        LineClient::to(self.node(index).client_addr())
     }
 }
 
 #[test]
-fn three_nodes_are_born_as_one_and_any_of_them_serves_any_key() {
-    let ring = Ring::born(3);
+fn three_nodes_form_one_cluster_and_each_serves_any_key() {
+    let ring = Ring::bootstrapped(3);
     let layout = ring.node(0).view().layout.clone().unwrap();
     for index in 0..3 {
         assert_eq!(ring.node(index).view().layout.as_ref(), Some(&layout));
         assert_eq!(layout.owned_by(ring.node(index).id()), 16);
     }
-    let mut talks: Vec<Talk> = (0..3).map(|index| ring.talk(index)).collect();
+    let mut clients: Vec<LineClient> = (0..3).map(|index| ring.client(index)).collect();
     for key in 0..30 {
-        assert_eq!(talks[key % 3].ask(&format!("SET key{key} value{key}")), "+OK");
+        assert_eq!(clients[key % 3].ask(&format!("SET key{key} value{key}")), "+OK");
     }
     for key in 0..30 {
-        for talk in &mut talks {
+        for client in &mut clients {
             assert_eq!(
-                talk.ask(&format!("GET key{key}")),
+                client.ask(&format!("GET key{key}")),
                 format!("${}", 5 + key.to_string().len())
             );
-            assert_eq!(talk.hear(), format!("value{key}"));
+            assert_eq!(client.receive(), format!("value{key}"));
         }
     }
 }
 
 #[test]
-fn what_was_acknowledged_survives_the_death_of_one_node_and_of_all() {
-    let mut ring = Ring::born(3);
-    let mut talk = ring.talk(0);
+fn acknowledged_writes_survive_killing_one_node_and_all_nodes() {
+    let mut ring = Ring::bootstrapped(3);
+    let mut client = ring.client(0);
     for key in 0..50 {
-        assert_eq!(talk.ask(&format!("SET key{key} before")), "+OK");
+        assert_eq!(client.ask(&format!("SET key{key} before")), "+OK");
     }
     ring.nodes[1].take().unwrap().kill();
     wait_until(ring.node(0), "a death", |view| view.members.values().any(|m| !m.reachable));
     for key in 25..50 {
-        assert_eq!(talk.ask(&format!("SET key{key} after")), "+OK");
+        assert_eq!(client.ask(&format!("SET key{key} after")), "+OK");
     }
     ring.start(1);
-    ring.wait_until_whole();
+    ring.wait_until_checked();
     let check = |ring: &Ring| {
-        let mut talk = ring.talk(1);
+        let mut client = ring.client(1);
         for key in 0..50 {
             let expected = if key < 25 { "before" } else { "after" };
-            assert_eq!(talk.ask(&format!("GET key{key}")), format!("${}", expected.len()));
-            assert_eq!(talk.hear(), expected);
+            assert_eq!(client.ask(&format!("GET key{key}")), format!("${}", expected.len()));
+            assert_eq!(client.receive(), expected);
         }
     };
     check(&ring);
@@ -207,13 +207,13 @@ fn what_was_acknowledged_survives_the_death_of_one_node_and_of_all() {
     for index in 0..3 {
         ring.start(index);
     }
-    ring.wait_until_whole();
+    ring.wait_until_checked();
     check(&ring);
 }
 
 #[test]
 fn a_node_that_is_cut_off_refuses_a_quorum_until_it_is_healed() {
-    let ring = Ring::born(3);
+    let ring = Ring::bootstrapped(3);
     let name = |index: usize| ring.node(index).name().to_owned();
     ring.links.partition(&[vec![name(0), name(1)], vec![name(2)]]);
     for (index, lost) in [(0, 1), (1, 1), (2, 2)] {
@@ -221,29 +221,29 @@ fn a_node_that_is_cut_off_refuses_a_quorum_until_it_is_healed() {
             view.members.values().filter(|member| !member.reachable).count() == lost
         });
     }
-    assert_eq!(ring.talk(0).ask("SET k 1"), "+OK");
-    let refused = ring.talk(2).ask("SET k 2");
+    assert_eq!(ring.client(0).ask("SET k 1"), "+OK");
+    let refused = ring.client(2).ask("SET k 2");
     assert!(refused.starts_with("-UNAVAILABLE"), "{refused}");
     ring.links.heal();
-    ring.wait_until_whole();
-    let mut talk = ring.talk(2);
-    assert_eq!(talk.ask("GET k"), "$1");
-    assert_eq!(talk.hear(), "1");
+    ring.wait_until_checked();
+    let mut client = ring.client(2);
+    assert_eq!(client.ask("GET k"), "$1");
+    assert_eq!(client.receive(), "1");
 }
 
 #[test]
-fn a_stopping_node_answers_what_it_was_asked() {
+fn a_stopping_node_answers_its_pending_requests() {
     let folder = tempfile::tempdir().unwrap();
     let node = start(&folder.path().join("n1"), vec![], &LinkControl::default());
     wait_until(&node, "birth", is_ready);
-    let mut talk = Talk::to(node.client_addr());
+    let mut client = LineClient::to(node.client_addr());
     let requests =
         (0..100).fold(String::new(), |requests, key| requests + &format!("SET key{key} v\r\n"));
-    talk.reader.get_mut().write_all(requests.as_bytes()).unwrap();
-    assert_eq!(talk.hear(), "+OK");
+    client.reader.get_mut().write_all(requests.as_bytes()).unwrap();
+    assert_eq!(client.receive(), "+OK");
     node.shutdown();
     let mut rest = String::new();
-    talk.reader.read_to_string(&mut rest).unwrap();
+    client.reader.read_to_string(&mut rest).unwrap();
     assert_eq!(rest, "+OK\r\n".repeat(99));
 }
 
@@ -268,7 +268,7 @@ fn a_directory_or_port_in_use_and_a_public_address_are_refused() {
 }
 
 #[test]
-fn what_is_no_greeting_closes_a_link_and_nothing_else() {
+fn an_invalid_handshake_closes_only_its_link() {
     let folder = tempfile::tempdir().unwrap();
     let node = start(&folder.path().join("n1"), vec![], &LinkControl::default());
     wait_until(&node, "birth", is_ready);
@@ -279,19 +279,19 @@ fn what_is_no_greeting_closes_a_link_and_nothing_else() {
     damaged[last] ^= 1;
     for bytes in [&b"GET / HTTP/1.1\r\n\r\nfill the header"[..], &frame, &damaged] {
         let mut stream = TcpStream::connect(node.cluster_addr()).unwrap();
-        stream.set_read_timeout(Some(PATIENCE)).unwrap();
+        stream.set_read_timeout(Some(TIMEOUTS)).unwrap();
         stream.write_all(bytes).unwrap();
         let mut answer = Vec::new();
         // The read may end in a reset if input was left unread; either way there is no reply.
         let _ = stream.read_to_end(&mut answer);
         assert!(answer.is_empty(), "{answer:?}");
     }
-    assert_eq!(Talk::to(node.client_addr()).ask("SET k v"), "+OK");
+    assert_eq!(LineClient::to(node.client_addr()).ask("SET k v"), "+OK");
     assert_eq!(node.failed(), None);
 }
 
 #[test]
-fn a_node_of_a_future_without_a_common_version_is_told_both_ranges() {
+fn a_peer_without_a_common_version_is_told_both_ranges() {
     let folder = tempfile::tempdir().unwrap();
     let node = start(&folder.path().join("n1"), vec![], &LinkControl::default());
     let hello = Hello {
@@ -308,12 +308,12 @@ fn a_node_of_a_future_without_a_common_version_is_told_both_ranges() {
         partitions: 16,
         replicas: 3,
     };
-    let greeting =
+    let handshake =
         Greeting { protocol_min: 98, protocol_max: 99, link: peer::Link::Control, hello };
     let mut frame = BytesMut::new();
-    peer::encode(&Frame::Hello(greeting), &mut frame).unwrap();
+    peer::encode(&Frame::Hello(handshake), &mut frame).unwrap();
     let mut stream = TcpStream::connect(node.cluster_addr()).unwrap();
-    stream.set_read_timeout(Some(PATIENCE)).unwrap();
+    stream.set_read_timeout(Some(TIMEOUTS)).unwrap();
     stream.write_all(&frame).unwrap();
     let mut answer = Vec::new();
     stream.read_to_end(&mut answer).unwrap();

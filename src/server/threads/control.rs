@@ -31,7 +31,7 @@ use crate::cluster::{Claim, Cluster, Hello, Input, Message, Output, Phase, Sever
 use crate::hash::PartitionId;
 use crate::limits::KEEPALIVE_MS;
 use crate::server::client::per_address::Origin;
-use crate::server::client::reject::Desk;
+use crate::server::client::reject::Rejections;
 use crate::server::os::notsent_lowat;
 use crate::server::peer::links::{Link, Peers};
 use crate::server::peer::pending::PendingPeers;
@@ -63,7 +63,7 @@ const KEEPALIVE: TcpKeepalive = TcpKeepalive::new()
 /// The poll interval while waiting for the last messages to be sent, in milliseconds.
 const FLUSH_PAUSE_MS: u64 = 5;
 /// The longest wait for the shards to hand their logs over at shutdown.
-const HANDOFF_PATIENCE: Duration = Duration::from_secs(1);
+const HANDOFF_TIMEOUT: Duration = Duration::from_secs(1);
 /// Time that a removed node stays, so that its last messages and replies are sent.
 const REMOVED_GRACE: Duration = Duration::from_secs(1);
 
@@ -78,7 +78,7 @@ pub(crate) enum ControlMail {
     Durable(Seq),
     /// A shard reports partition digests.
     Digests(Vec<(PartitionId, u64)>),
-    /// Every record of the log up to this number is on stable storage.
+    /// Every record of the WAL up to this number is on stable storage.
     Stored(u64),
     /// A shard has rebuilt its partitions after data loss.
     Rebuilt(ShardId, u32),
@@ -117,7 +117,7 @@ pub(in crate::server) struct Control {
 }
 
 /// The control thread's startup arguments.
-pub(crate) struct Plane {
+pub(crate) struct ControlArguments {
     pub(crate) cluster: Cluster,
     pub(crate) sockets: Sockets,
     /// Seed of the jitter between dials.
@@ -125,12 +125,12 @@ pub(crate) struct Plane {
     /// Receives once whether the node started listening.
     pub(crate) started: Sender<Result<(), StartError>>,
     /// Receives a signal once the peers have been told of the shutdown.
-    pub(crate) told: Sender<()>,
+    pub(crate) announced: Sender<()>,
 }
 
 /// Runs the control plane until the node ends. Blocks.
-pub(crate) fn run(shared: &Arc<Shared>, plane: Plane) -> io::Result<()> {
-    let Plane { cluster, sockets, seed, started, told } = plane;
+pub(crate) fn run(shared: &Arc<Shared>, plane: ControlArguments) -> io::Result<()> {
+    let ControlArguments { cluster, sockets, seed, started, announced } = plane;
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     let control = Rc::new(Control {
         shared: Arc::clone(shared),
@@ -156,9 +156,9 @@ pub(crate) fn run(shared: &Arc<Shared>, plane: Plane) -> io::Result<()> {
         };
         control.step(Input::Tick);
         let _ = started.send(Ok(()));
-        panic::spawn(shared, "stopping", stop(Rc::clone(&control), told));
+        panic::spawn(shared, "stopping", stop(Rc::clone(&control), announced));
         panic::spawn(shared, "the control plane", read_mail(Rc::clone(&control)));
-        panic::spawn(shared, "the control plane", keep_time(Rc::clone(&control)));
+        panic::spawn(shared, "the control plane", run_timers(Rc::clone(&control)));
         panic::spawn(shared, "the warning task", warn_each_minute(Arc::clone(shared)));
         panic::spawn(shared, "the health watch", health::watch(Arc::clone(shared)));
         panic::spawn(shared, "the client listener", accept_clients(Arc::clone(shared), clients));
@@ -191,11 +191,11 @@ impl Sockets {
 }
 
 async fn read_mail(control: Rc<Control>) {
-    let mut letters = Vec::new();
+    let mut queued = Vec::new();
     loop {
-        control.shared.control.take(&mut letters);
-        for letter in letters.drain(..) {
-            match letter {
+        control.shared.control.take(&mut queued);
+        for item in queued.drain(..) {
+            match item {
                 ControlMail::Messages(from, messages) => {
                     for message in messages {
                         control.step(Input::Peer { from, message });
@@ -222,11 +222,11 @@ async fn read_mail(control: Rc<Control>) {
                 }
             }
         }
-        control.shared.control.rung().await;
+        control.shared.control.woken().await;
     }
 }
 
-async fn keep_time(control: Rc<Control>) {
+async fn run_timers(control: Rc<Control>) {
     let clock = control.shared.clock;
     let mut timer = pin!(sleep(Duration::ZERO));
     loop {
@@ -244,7 +244,7 @@ async fn keep_time(control: Rc<Control>) {
 
 /// When the node starts shutting down, lets the shards hand their logs over and then tells the
 /// peers.
-async fn stop(control: Rc<Control>, told: Sender<()>) {
+async fn stop(control: Rc<Control>, announced: Sender<()>) {
     control.shared.stage_reached(Stage::Draining).await;
     let (waiting, mut shards) = tokio::sync::mpsc::channel(1);
     for mailbox in &control.shared.shards {
@@ -252,19 +252,19 @@ async fn stop(control: Rc<Control>, told: Sender<()>) {
     }
     drop(waiting);
     // After a timeout, coordinators retry with new leaders instead.
-    let _ = tokio::time::timeout(HANDOFF_PATIENCE, shards.recv()).await;
+    let _ = tokio::time::timeout(HANDOFF_TIMEOUT, shards.recv()).await;
     control.step(Input::Stop);
     while !control.shared.peers.are_flushed() {
         sleep(Duration::from_millis(FLUSH_PAUSE_MS)).await;
     }
     // The receiver is gone if its wait timed out.
-    let _ = told.send(());
+    let _ = announced.send(());
 }
 
 /// Logs security warnings and refused peer connections, at startup and every minute.
 async fn warn_each_minute(shared: Arc<Shared>) {
     let mut minutes = interval(Duration::from_mins(1));
-    let (mut told, mut told_pushed_out) = (0, 0);
+    let (mut announced, mut told_pushed_out) = (0, 0);
     loop {
         minutes.tick().await;
         let tls = shared.security.tls.as_deref().inspect(|tls| tls.forget_failures());
@@ -272,30 +272,30 @@ async fn warn_each_minute(shared: Arc<Shared>) {
             tracing::warn!(node = %shared.name, "{warning}");
         }
         let strangers = shared.stats.metrics.strangers.count();
-        if strangers > told {
-            let count = strangers - told;
+        if strangers > announced {
+            let count = strangers - announced;
             tracing::warn!(
                 node = %shared.name,
                 "connections to the cluster port that failed authentication: {count}"
             );
-            told = strangers;
+            announced = strangers;
         }
-        let pushed_out = shared.stats.metrics.strangers_pushed_out.count();
-        if pushed_out > told_pushed_out {
-            let count = pushed_out - told_pushed_out;
+        let evicted = shared.stats.metrics.strangers_pushed_out.count();
+        if evicted > told_pushed_out {
+            let count = evicted - told_pushed_out;
             tracing::warn!(
                 node = %shared.name,
                 "unauthenticated connections to the cluster port closed because too many were \
                  pending: {count}"
             );
-            told_pushed_out = pushed_out;
+            told_pushed_out = evicted;
         }
     }
 }
 
 async fn accept_clients(shared: Arc<Shared>, listener: TcpListener) {
     let mut connection = 0;
-    let desk = Desk::default();
+    let rejections = Rejections::default();
     let stopping = shared.stage_reached(Stage::Draining);
     let accepting = async {
         loop {
@@ -304,7 +304,7 @@ async fn accept_clients(shared: Arc<Shared>, listener: TcpListener) {
                 Ok(permit) => permit,
                 Err(reason) => {
                     shared.stats.metrics.connections_refused.increment();
-                    if let Some(refusal) = desk.refusal(stream, reason) {
+                    if let Some(refusal) = rejections.refusal(stream, reason) {
                         panic::spawn(&shared, "a refusal", refusal);
                     }
                     continue;
@@ -341,12 +341,12 @@ async fn accept_peers(control: Rc<Control>, listener: TcpListener) {
         if has_pushed {
             control.shared.stats.metrics.strangers_pushed_out.increment();
         }
-        let greeting = handshake::answer(Rc::clone(&control), stream);
+        let handshake = handshake::answer(Rc::clone(&control), stream);
         panic::spawn(&control.shared, "a greeting", async move {
             tokio::select! {
                 biased;
-                () = stranger.pushed_out() => {}
-                () = greeting => {}
+                () = stranger.evicted() => {}
+                () = handshake => {}
             }
         });
     }
@@ -361,7 +361,7 @@ pub(in crate::server) async fn accept(listener: &TcpListener) -> (TcpStream, Soc
                     return (stream, addr);
                 }
             }
-            Err(error) if is_of_one_connection(&error) => {}
+            Err(error) if is_connection_error(&error) => {}
             Err(error) => {
                 tracing::warn!(%error, "cannot accept a connection");
                 sleep(Duration::from_millis(ACCEPT_PAUSE_MS)).await;
@@ -371,7 +371,7 @@ pub(in crate::server) async fn accept(listener: &TcpListener) -> (TcpStream, Soc
 }
 
 /// Whether an error of accept(2) belongs to the new connection, so that the next one may be fine.
-fn is_of_one_connection(error: &io::Error) -> bool {
+fn is_connection_error(error: &io::Error) -> bool {
     use io::ErrorKind as Kind;
     let lost = [Kind::ConnectionAborted, Kind::ConnectionReset];
     let unreachable = [Kind::HostUnreachable, Kind::NetworkUnreachable, Kind::NetworkDown];
@@ -385,7 +385,7 @@ impl Control {
         let now = self.shared.clock.now();
         self.cluster.borrow_mut().step(now, input, &mut output);
         if !output.records.is_empty() {
-            self.shared.log.put_control(std::mem::take(&mut output.records));
+            self.shared.wal.put_control(std::mem::take(&mut output.records));
         }
         let mut ready = Vec::new();
         for (seq, node, message) in output.messages.drain(..) {
@@ -482,7 +482,7 @@ impl Control {
         protocol: u8,
         dialed: Option<String>,
     ) {
-        self.cluster.borrow_mut().note_protocol(hello.node, protocol);
+        self.cluster.borrow_mut().set_peer_protocol(hello.node, protocol);
         self.step(Input::LinkUp { hello, dialed });
     }
 

@@ -119,7 +119,7 @@ impl Shell {
         }
     }
 
-    /// Notes that another shard has answered these requests.
+    /// Records that another shard has answered these requests.
     pub(in crate::server) fn on_handed_back(&self, replies: &Replies) {
         prefetch_replies(replies);
         for socket in replies.iter().filter_map(|(it, _)| self.socket(Source::of(*it).slot)) {

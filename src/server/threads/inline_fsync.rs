@@ -1,6 +1,6 @@
-//! Inline fsync: decides when a shard fsyncs its own writes instead of using the log thread.
+//! Inline fsync: decides when a shard fsyncs its own writes instead of using the WAL thread.
 //!
-//! Handing a group to the log thread costs a wake-up each way. On two cores shared with the
+//! Handing a group to the WAL thread costs a wake-up each way. On two cores shared with the
 //! clients, that is a fifth of a durable write. But a shard blocked in fsync serves no requests, so
 //! it blocks only when all its clients would wait for the same disk anyway: it is the only shard of
 //! a single-node cluster, and has received only writes for a while. The cost is that the first read
@@ -12,36 +12,36 @@ use crate::time::Mono;
 
 /// How long a read disables inline fsync, in milliseconds.
 const READS_EXPECTED_MS: u64 = 100;
-/// A larger batch means that the shard has work it could overlap with the log thread's fsync.
+/// A larger batch means that the shard has work it could overlap with the WAL thread's fsync.
 const BATCH_BYTES_MAX: usize = 16 * 1024;
 /// If the last fsync took longer than this many microseconds, the wake-ups are negligible.
 const SYNC_US_MAX: u64 = 1_000;
 
 /// A shard's state for this decision.
 #[derive(Debug, Default)]
-pub(in crate::server) struct SelfSync {
+pub(in crate::server) struct InlineFsync {
     reads_expected_until: Cell<Mono>,
 }
 
 /// The other inputs to the decision.
 #[derive(Clone, Copy, Debug)]
-pub(in crate::server) struct Occasion {
+pub(in crate::server) struct Conditions {
     /// The number of other shards on this node, plus other nodes.
     pub(in crate::server) others: usize,
     /// Bytes of the batch.
     pub(in crate::server) bytes: usize,
-    /// The duration of the last log fsync, in microseconds.
+    /// The duration of the last WAL fsync, in microseconds.
     pub(in crate::server) sync_us: u64,
 }
 
-impl SelfSync {
+impl InlineFsync {
     /// Records a request that is not a write.
     pub(in crate::server) fn on_read(&self, now: Mono) {
         self.reads_expected_until.set(now.plus_ms(READS_EXPECTED_MS));
     }
 
     /// Whether the shard may fsync this batch inline.
-    pub(in crate::server) fn allows(&self, now: Mono, occasion: Occasion) -> bool {
+    pub(in crate::server) fn allows(&self, now: Mono, occasion: Conditions) -> bool {
         occasion.others == 0
             && occasion.bytes <= BATCH_BYTES_MAX
             && occasion.sync_us <= SYNC_US_MAX
@@ -53,23 +53,23 @@ impl SelfSync {
 mod tests {
     use super::*;
 
-    const GOOD: Occasion = Occasion { others: 0, bytes: 9_000, sync_us: 300 };
+    const GOOD: Conditions = Conditions { others: 0, bytes: 9_000, sync_us: 300 };
 
     #[test]
     fn a_shard_does_not_wait_where_others_need_it_or_the_wait_is_long() {
-        let allows = |occasion| SelfSync::default().allows(Mono(5), occasion);
+        let allows = |occasion| InlineFsync::default().allows(Mono(5), occasion);
         assert!(allows(GOOD));
-        assert!(!allows(Occasion { others: 1, ..GOOD }));
-        assert!(!allows(Occasion { bytes: 160_000, ..GOOD }));
-        assert!(!allows(Occasion { sync_us: 8_000, ..GOOD }));
+        assert!(!allows(Conditions { others: 1, ..GOOD }));
+        assert!(!allows(Conditions { bytes: 160_000, ..GOOD }));
+        assert!(!allows(Conditions { sync_us: 8_000, ..GOOD }));
     }
 
     #[test]
-    fn a_read_keeps_the_shard_from_the_disk_for_a_while() {
-        let (self_sync, read) = (SelfSync::default(), Mono(7_000_000));
-        self_sync.on_read(read);
+    fn a_read_suspends_inline_fsync_for_a_while() {
+        let (inline_fsync, read) = (InlineFsync::default(), Mono(7_000_000));
+        inline_fsync.on_read(read);
         assert_eq!(
-            [0, 99, 100].map(|ms| self_sync.allows(read.plus_ms(ms), GOOD)),
+            [0, 99, 100].map(|ms| inline_fsync.allows(read.plus_ms(ms), GOOD)),
             [false, false, true]
         );
     }

@@ -12,54 +12,54 @@ use tokio::sync::Notify;
 #[derive(Debug)]
 pub(crate) struct Mailbox<T> {
     waiting: Mutex<Waiting<T>>,
-    bell: Notify,
+    wakeup: Notify,
     taken: Notify,
 }
 
 #[derive(Debug)]
 struct Waiting<T> {
-    letters: Vec<T>,
+    queued: Vec<T>,
     weight: usize,
 }
 
 impl<T> Default for Mailbox<T> {
     fn default() -> Self {
-        let waiting = Waiting { letters: Vec::new(), weight: 0 };
-        Self { waiting: Mutex::new(waiting), bell: Notify::new(), taken: Notify::new() }
+        let waiting = Waiting { queued: Vec::new(), weight: 0 };
+        Self { waiting: Mutex::new(waiting), wakeup: Notify::new(), taken: Notify::new() }
     }
 }
 
 impl<T> Mailbox<T> {
     /// Queues a message and wakes the reader. `weight` counts against the backpressure limit, in
     /// that limit's unit.
-    pub(crate) fn post(&self, letter: T, weight: usize) {
+    pub(crate) fn post(&self, item: T, weight: usize) {
         let first = {
             let mut waiting = self.waiting.lock().unwrap_or_else(PoisonError::into_inner);
-            waiting.letters.push(letter);
+            waiting.queued.push(item);
             waiting.weight += weight;
-            waiting.letters.len() == 1
+            waiting.queued.len() == 1
         };
         // Only the first message wakes the reader, which then takes them all.
         if first {
-            self.bell.notify_one();
+            self.wakeup.notify_one();
         }
     }
 
     /// Wakes the reader without a message.
     pub(crate) fn ring(&self) {
-        self.bell.notify_one();
+        self.wakeup.notify_one();
     }
 
     /// Waits for a wake-up, or returns at once if one arrived since the last call.
-    pub(crate) async fn rung(&self) {
-        self.bell.notified().await;
+    pub(crate) async fn woken(&self) {
+        self.wakeup.notified().await;
     }
 
-    /// Moves all queued messages to the end of `letters`, in order.
-    pub(crate) fn take(&self, letters: &mut Vec<T>) {
+    /// Moves all queued messages to the end of `queued`, in order.
+    pub(crate) fn take(&self, queued: &mut Vec<T>) {
         {
             let mut waiting = self.waiting.lock().unwrap_or_else(PoisonError::into_inner);
-            letters.append(&mut waiting.letters);
+            queued.append(&mut waiting.queued);
             waiting.weight = 0;
         }
         self.taken.notify_waiters();
@@ -83,27 +83,27 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_reader_gets_all_letters_in_order_and_makes_room() {
+    fn a_reader_gets_all_messages_in_order_and_frees_capacity() {
         let runtime = tokio::runtime::Builder::new_current_thread().build().unwrap();
         runtime.block_on(async {
             let mailbox = Mailbox::default();
             mailbox.post("a", 3);
             mailbox.post("b", 4);
-            mailbox.rung().await;
+            mailbox.woken().await;
             mailbox.room(8).await;
             let writer = async {
                 mailbox.room(7).await;
                 mailbox.post("c", 0);
             };
             let reader = async {
-                let mut letters = Vec::new();
-                mailbox.take(&mut letters);
-                mailbox.rung().await;
-                mailbox.take(&mut letters);
-                letters
+                let mut queued = Vec::new();
+                mailbox.take(&mut queued);
+                mailbox.woken().await;
+                mailbox.take(&mut queued);
+                queued
             };
-            let ((), letters) = tokio::join!(writer, reader);
-            assert_eq!(letters, ["a", "b", "c"]);
+            let ((), queued) = tokio::join!(writer, reader);
+            assert_eq!(queued, ["a", "b", "c"]);
         });
     }
 }

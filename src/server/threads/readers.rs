@@ -32,7 +32,7 @@ const READ_NOW_BYTES_MAX: u32 = 8 * 1024;
 pub(crate) struct Readers {
     files: OnceLock<Files>,
     waiting: Mutex<Waiting>,
-    bell: Condvar,
+    wakeup: Condvar,
 }
 
 #[derive(Debug, Default)]
@@ -60,7 +60,7 @@ impl Readers {
         let mut waiting = self.waiting.lock().unwrap_or_else(PoisonError::into_inner);
         waiting.reads.push_back((shard, request));
         drop(waiting);
-        self.bell.notify_one();
+        self.wakeup.notify_one();
     }
 
     /// Records that the shard took `bytes` fetched bytes from its mailbox.
@@ -72,7 +72,7 @@ impl Readers {
         let has_room = *fetched < FETCHED_BYTES_MAX;
         drop(waiting);
         if was_full && has_room {
-            self.bell.notify_all();
+            self.wakeup.notify_all();
         }
     }
 
@@ -84,7 +84,7 @@ impl Readers {
     /// Wakes every reader so that it notices that the node has stopped.
     pub(crate) fn wake(&self) {
         drop(self.waiting.lock().unwrap_or_else(PoisonError::into_inner));
-        self.bell.notify_all();
+        self.wakeup.notify_all();
     }
 
     fn next(&self, shared: &Shared) -> Option<(ShardId, ReadRequest)> {
@@ -96,7 +96,7 @@ impl Readers {
             if let Some(next) = waiting.next() {
                 return Some(next);
             }
-            waiting = self.bell.wait(waiting).unwrap_or_else(PoisonError::into_inner);
+            waiting = self.wakeup.wait(waiting).unwrap_or_else(PoisonError::into_inner);
         }
     }
 }
@@ -139,7 +139,7 @@ mod tests {
     use crate::store::{FileName, ReadId};
 
     #[test]
-    fn no_more_is_read_for_a_shard_that_has_not_taken_what_was() {
+    fn reads_pause_until_a_shard_takes_its_results() {
         let readers = Readers::default();
         let request =
             |id| ReadRequest { id: ReadId(id), file: FileName::Segment(1), offset: 0, length: 1 };

@@ -2,7 +2,7 @@
 //!
 //! Everything here runs on one thread and one runtime, without locks. Connections put requests into
 //! the inbox. A turn runs when a few dozen are queued or when every connection has been read. Its
-//! output is delivered in order: first the batch to the log thread, because the disk is the
+//! output is delivered in order: first the batch to the WAL thread, because the disk is the
 //! critical path, then messages, then replies. Replies are written immediately, with one system
 //! call per connection.
 
@@ -20,7 +20,7 @@ use tokio::task::{LocalSet, yield_now};
 
 use super::control::ControlMail;
 use super::handoff::{Handoffs, Replies, Source, prefetch_requests};
-use super::inline_fsync::{Occasion, SelfSync};
+use super::inline_fsync::{Conditions, InlineFsync};
 use super::local::{LOCAL_SLOT, LocalRequests, ReplySender};
 use super::readers::bytes_of;
 use crate::api::Request;
@@ -30,14 +30,14 @@ use crate::hash::PartitionId;
 use crate::limits::{INBOX_BYTES_MAX, INBOX_INPUTS_MAX, TURN_INPUTS_MAX};
 use crate::redis::pubsub::{Change, Subscriber};
 use crate::server::client::admission::Permit;
-use crate::server::client::large_writes::Line;
+use crate::server::client::large_writes::WaitQueue;
 use crate::server::client::reaper::sweep;
 use crate::server::client::slab::Slab;
 use crate::server::client::socket::{ClientSocket, READ_BYTES, drain};
 use crate::server::data_dir::files::DiskResult;
 use crate::server::os::sched;
 use crate::server::peer::links;
-use crate::server::peer::links::Seat as LinkSeat;
+use crate::server::peer::links::LinkSocket as LinkSeat;
 use crate::server::shared::{Shared, Stage};
 use crate::server::{health, panic};
 use crate::shard::{Divergence, HintsHeld, Input, Message, ShardId};
@@ -55,7 +55,7 @@ pub(crate) enum Mail {
     Requests(Arc<View>, Vec<Input>),
     /// The replies to requests that this shard has handed off.
     Replies(Replies),
-    /// A notification from the log.
+    /// A notification from the WAL.
     Logged(WalNotification),
     /// A reader fetched a record.
     Fetched(ReadId, DiskResult),
@@ -81,7 +81,7 @@ pub(crate) enum Mail {
 pub(in crate::server) struct Shell {
     pub(in crate::server) shared: Arc<Shared>,
     pub(in crate::server) id: ShardId,
-    desk: RefCell<Desk>,
+    shard_state: RefCell<ShardState>,
     pub(in crate::server) view: RefCell<Arc<View>>,
     pub(in crate::server) inbox: RefCell<VecDeque<Input>>,
     inbox_bytes: Cell<usize>,
@@ -97,8 +97,8 @@ pub(in crate::server) struct Shell {
     /// threshold, which is half of the node's client budget.
     pub(in crate::server) kept: Cell<usize>,
     pub(in crate::server) kept_part: usize,
-    pub(in crate::server) line: Line,
-    self_sync: SelfSync,
+    pub(in crate::server) line: WaitQueue,
+    inline_fsync: InlineFsync,
     /// See [`Mail::Stop`].
     stopping: RefCell<Option<mpsc::Sender<()>>>,
     pub(in crate::server) local: RefCell<LocalRequests>,
@@ -108,7 +108,7 @@ pub(in crate::server) struct Shell {
 }
 
 /// The thread's worker, its reusable buffers, and the gauges last published.
-struct Desk {
+struct ShardState {
     worker: Worker,
     mails: Vec<Mail>,
     taken: VecDeque<Input>,
@@ -131,7 +131,7 @@ pub(crate) fn run(shared: &Arc<Shared>, id: ShardId, worker: Worker) -> io::Resu
     let shell = Rc::new(Shell {
         shared: Arc::clone(shared),
         id,
-        desk: RefCell::new(Desk::new(worker)),
+        shard_state: RefCell::new(ShardState::new(worker)),
         view: RefCell::new(shared.view.borrow().clone()),
         inbox: RefCell::default(),
         inbox_bytes: Cell::new(0),
@@ -142,8 +142,8 @@ pub(crate) fn run(shared: &Arc<Shared>, id: ShardId, worker: Worker) -> io::Resu
         scratch: RefCell::new(vec![0; READ_BYTES].into()),
         kept: Cell::new(0),
         kept_part: shared.memory.budget.clients / 2 / shared.shards.len(),
-        line: Line::default(),
-        self_sync: SelfSync::default(),
+        line: WaitQueue::default(),
+        inline_fsync: InlineFsync::default(),
         stopping: RefCell::default(),
         local: RefCell::default(),
         handoffs: Handoffs::new(shared.shards.len()),
@@ -178,13 +178,13 @@ async fn work(shell: Rc<Shell>) {
         }
         tokio::select! {
             biased;
-            () = mailbox.rung() => {}
+            () = mailbox.woken() => {}
             () = &mut timer, if deadline.is_some() => {}
         }
     }
 }
 
-impl Desk {
+impl ShardState {
     fn new(worker: Worker) -> Self {
         Self {
             worker,
@@ -203,7 +203,8 @@ impl Shell {
         self: &Rc<Self>,
         step: impl FnOnce(&mut Worker, Now, &mut VecDeque<Input>, &mut Turn),
     ) -> Due {
-        let Desk { worker, mails, taken, turn, divergence, hints } = &mut *self.desk.borrow_mut();
+        let ShardState { worker, mails, taken, turn, divergence, hints } =
+            &mut *self.shard_state.borrow_mut();
         let shared = &self.shared;
         // Backpressure: with a full inbox, messages stay in the mailbox, which blocks heavy
         // senders.
@@ -224,20 +225,20 @@ impl Shell {
             shared.stats.gauges.add_conflicts_dropped(worker.conflicts_dropped() - dropped);
         }
         shared.stats.shards[usize::from(self.id.0)].publish(worker);
-        shared.stats.metrics.detours.add(worker.take_detours());
+        shared.stats.metrics.detours.add(worker.take_non_replica_requests());
         self.publish_health(now.mono, worker);
         if worker.divergence() != *divergence {
             *divergence = worker.divergence();
-            shared.diverge(self.id, *divergence);
+            shared.set_divergence(self.id, *divergence);
         }
-        if let Some(now) = worker.take_hint_news() {
+        if let Some(now) = worker.take_hint_update() {
             shared.stats.gauges.change_hints(mem::replace(hints, now), now);
         }
         if let Some(report) = worker.take_report() {
             shared.control.post(ControlMail::Report(report), 0);
         }
         self.feed_index(worker);
-        if let Some(replication) = worker.take_replication_news() {
+        if let Some(replication) = worker.take_replication_update() {
             shared.set_replication(replication);
         }
         self.deliver_messages(&worker.take_deliveries(), &mut self.touched.borrow_mut());
@@ -254,7 +255,7 @@ impl Shell {
     /// Runs before the turn's replies leave, so STATUS explains a refusal as soon as it is sent.
     fn publish_health(&self, now: Mono, worker: &mut Worker) {
         let shared = &self.shared;
-        worker.set_log_memory(shared.memory.log.load(Ordering::Relaxed) / shared.shards.len());
+        worker.set_log_memory(shared.memory.wal.load(Ordering::Relaxed) / shared.shards.len());
         shared.memory.set_store(self.id, worker.memory_bytes());
         shared.memory.set_clients(self.id, self.kept.get());
         shared.health.on_alive(self.id, now);
@@ -297,7 +298,7 @@ impl Shell {
                 self.on_handed_back(&replies);
                 turn.replies.append(&mut replies);
             }
-            Mail::Logged(note) => worker.on_note(note),
+            Mail::Logged(note) => worker.on_notification(note),
             Mail::Fetched(id, result) => {
                 self.shared.readers.taken(self.id, bytes_of(&result));
                 worker.on_read(id, result);
@@ -321,7 +322,7 @@ impl Shell {
             Mail::Local(request, sender) => {
                 let number = self.local.borrow_mut().add(sender);
                 if !request.op.is_write() {
-                    self.self_sync.on_read(self.shared.clock.mono());
+                    self.inline_fsync.on_read(self.shared.clock.mono());
                 }
                 let ticket = Source { shard: self.id, slot: LOCAL_SLOT, number }.ticket();
                 self.enqueue(Input::Client { ticket, request });
@@ -364,7 +365,7 @@ impl Shell {
         request: Box<Request>,
     ) -> bool {
         if !request.op.is_write() {
-            self.self_sync.on_read(now);
+            self.inline_fsync.on_read(now);
         }
         let owner = self.other_owner(&request);
         let input =
@@ -411,9 +412,10 @@ impl Shell {
     fn deliver(&self, now: Now, turn: &mut Turn) {
         if let Some(batch) = turn.batch.take() {
             let others = self.shared.shards.len() - 1 + self.view.borrow().members.len();
-            let (bytes, sync_us) = (batch.bytes(), self.shared.log.sync_us());
-            let may_sync = self.self_sync.allows(now.mono, Occasion { others, bytes, sync_us });
-            self.shared.log.put(&self.shared, self.id, batch, may_sync);
+            let (bytes, sync_us) = (batch.bytes(), self.shared.wal.sync_us());
+            let may_sync =
+                self.inline_fsync.allows(now.mono, Conditions { others, bytes, sync_us });
+            self.shared.wal.put(&self.shared, self.id, batch, may_sync);
         }
         self.send(&mut turn.messages);
         if !turn.digests.is_empty() {

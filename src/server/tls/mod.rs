@@ -150,7 +150,7 @@ impl Tls {
     }
 
     /// Counts a failed handshake with `other`, and logs each reason once a minute.
-    pub(super) fn note_failure(&self, other: impl Display, reason: &str) {
+    pub(super) fn log_failure(&self, other: impl Display, reason: &str) {
         self.failures.increment();
         let mut logged = self.logged.lock().unwrap_or_else(PoisonError::into_inner);
         if logged.len() < REASONS_MAX && logged.insert(reason.to_owned()) {
@@ -158,7 +158,7 @@ impl Tls {
         }
     }
 
-    /// Begins a new minute for [`Tls::note_failure`].
+    /// Begins a new minute for [`Tls::log_failure`].
     pub(super) fn forget_failures(&self) {
         self.logged.lock().unwrap_or_else(PoisonError::into_inner).clear();
     }
@@ -169,7 +169,7 @@ impl Tls {
             Ok(stream) => Ok(Stream::Tls(Box::new(stream.into()))),
             Err(error) => {
                 let reason = tls::explain_handshake(&error);
-                self.note_failure(other, &reason);
+                self.log_failure(other, &reason);
                 Err(reason)
             }
         }

@@ -12,7 +12,7 @@ const CLASS_BITS: u32 = 12;
 const SEGMENT_BITS: u32 = 24;
 /// Mantissa of a size class: a read is less than 1 % longer than its record.
 const MANTISSA_BITS: u32 = 7;
-/// Segment number of records that are not in the log yet.
+/// Segment number of records that are not in the WAL yet.
 const PENDING: u64 = (1 << SEGMENT_BITS) - 1;
 /// Segment number of lost records whose location is unknown.
 const LOST: u64 = PENDING - 1;
@@ -22,11 +22,11 @@ pub(in crate::store) const SEGMENT_MAX: u32 = (1 << SEGMENT_BITS) - 3;
 /// The largest file that a location can point into, in bytes.
 pub(in crate::store) const SEGMENT_BYTES_MAX: u64 = 8 << OFFSET_BITS;
 
-/// The location of a record in the log.
+/// The location of a record in the WAL.
 ///
 /// | bits | meaning |
 /// | --- | --- |
-/// | 24 | segment number; the two largest mean "not in the log yet" and "lost" |
+/// | 24 | segment number; the two largest mean "not in the WAL yet" and "lost" |
 /// | 28 | offset in the file, in units of 8 bytes |
 /// | 12 | size class: how many bytes to read |
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -42,7 +42,7 @@ impl Location {
         Self((head << CLASS_BITS) | size_class(length.div_ceil(8)))
     }
 
-    /// The `number`-th record of a shard that is not in the log yet.
+    /// The `number`-th record of a shard that is not in the WAL yet.
     pub(in crate::store) fn pending(number: u64) -> Self {
         Self((PENDING << (OFFSET_BITS + CLASS_BITS)) | (number & NUMBER_MASK))
     }
@@ -106,7 +106,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_place_comes_back_and_a_read_is_hardly_longer_than_its_record() {
+    fn a_location_round_trips_and_bounds_its_read_length() {
         let mut length = 8;
         while length < SEGMENT_BYTES_MAX {
             for near in [length - 8, length, length + 8] {

@@ -1,4 +1,4 @@
-//! The log record format: encoding, decoding and checksums.
+//! The WAL record format: encoding, decoding and checksums.
 //!
 //! A record is valid only at the location it was written to. Its checksum is seeded with its
 //! segment's salt and number and with its offset, so neither stale bytes nor a misdirected write
@@ -21,7 +21,7 @@ use crate::causality::{Dot, Dots, Entry, Object, PartitionClock, VersionVector};
 use crate::hash::{BucketId, Key, PartitionId, Token};
 use crate::planted::{Bug, planted};
 use crate::shard::Record;
-use crate::store::log::compaction::request_ids::{put_stamp, read_stamp};
+use crate::store::wal::compaction::request_ids::{put_stamp, read_stamp};
 use crate::time::Hlc;
 
 /// Bytes of a record header.
@@ -49,7 +49,7 @@ pub(in crate::store) enum Kind {
     Stamp,
     /// The end of a commit group.
     Commit,
-    /// Filler, so that the last acknowledged group is not the last group in the log.
+    /// Filler, so that the last acknowledged group is not the last group in the WAL.
     Noop,
 }
 
@@ -136,7 +136,7 @@ impl Kind {
 }
 
 impl Header {
-    /// The header of a record that is not in the log yet: checksum, LSN and index are 0.
+    /// The header of a record that is not in the WAL yet: checksum, LSN and index are 0.
     pub(in crate::store) fn new(kind: Kind, partition: PartitionId) -> Self {
         Self {
             crc: 0,
@@ -242,7 +242,7 @@ pub(in crate::store) fn checksum(record: &[u8], seed: Seed, offset: u64) -> u32 
 /// Seals an encoded record for `offset`: fills in its LSN, group position and checksum.
 pub(in crate::store) fn seal(
     record: &mut [u8],
-    placing: Placing,
+    placing: SealFields,
     seed: Seed,
     offset: u64,
 ) -> Header {
@@ -258,9 +258,9 @@ pub(in crate::store) fn seal(
     header
 }
 
-/// The header fields that the log fills in when it seals a record.
+/// The header fields that the WAL fills in when it seals a record.
 #[derive(Clone, Copy, Debug)]
-pub(in crate::store) struct Placing {
+pub(in crate::store) struct SealFields {
     pub(in crate::store) lsn: u64,
     /// The position in the commit group.
     pub(in crate::store) index: u32,
@@ -515,7 +515,7 @@ mod tests {
     use crate::store::format::commit::{
         CommitDraft, Name, Tally, commit_bytes, decode_commit, name_bytes,
     };
-    use crate::store::log::compaction::request_ids::decode_stamped;
+    use crate::store::wal::compaction::request_ids::decode_stamped;
 
     fn dot(actor: u64, seq: u64) -> Dot {
         Dot { actor: Actor(actor), seq }
@@ -548,13 +548,13 @@ mod tests {
     }
 
     fn sealed(bytes: &mut BytesMut, seed: Seed, offset: u64) -> (Header, Bytes) {
-        let placing = Placing { lsn: 11, index: 1, after_sync: true, starts_group: false };
+        let placing = SealFields { lsn: 11, index: 1, after_sync: true, starts_group: false };
         let header = seal(bytes, placing, seed, offset);
         (header, bytes.clone().freeze())
     }
 
     #[test]
-    fn a_record_comes_back_at_its_place_and_nowhere_else() {
+    fn a_record_verifies_only_at_its_own_location() {
         let seed = Seed::new(0xdead_beef, 3);
         let stamped = Record { stamp: Some(stamp()), ..record() };
         for record in [record(), stamped, Record { object: Object::default(), ..record() }] {
@@ -565,8 +565,8 @@ mod tests {
             assert_eq!(Tally::one(length, gained).name_bytes, name_bytes(&header, &bytes));
             assert_eq!(verify(&bytes, seed, 64), Some(header));
             assert_eq!(header.group(), 10);
-            let passed_over = decode_stamped(&header, &bytes);
-            assert_eq!(passed_over, Some((record.key.bytes.clone(), record.stamp)));
+            let skipped = decode_stamped(&header, &bytes);
+            assert_eq!(skipped, Some((record.key.bytes.clone(), record.stamp)));
             assert_eq!(decode_write(&header, &bytes), Some(record));
             assert_eq!(verify(&bytes, seed, 72), None);
             assert_eq!(verify(&bytes, Seed::new(0xdead_beef, 4), 64), None);
@@ -600,7 +600,7 @@ mod tests {
 
     /// The layout of docs/file-format.md, byte by byte. A change of these bytes is a new format.
     #[test]
-    fn the_bytes_of_a_record_are_those_of_the_document() {
+    fn a_record_has_the_documented_bytes() {
         let mut bytes = BytesMut::new();
         let key = Key { token: Token(0x0102_0304_0506_0708), ..record().key };
         encode_write(&mut bytes, &Record { key, ..record() });
@@ -646,7 +646,7 @@ mod tests {
     }
 
     #[test]
-    fn the_stamp_of_a_request_stands_behind_the_entries() {
+    fn the_idempotency_record_follows_the_entries() {
         let mut plain = BytesMut::new();
         encode_write(&mut plain, &record());
         let padding = usize::from(Header::decode(&plain).unwrap().padding);

@@ -29,7 +29,7 @@ const MANIFEST_ENTRY_BYTES: usize = 48;
 /// Flag of segments that a compaction wrote.
 const COLD: u16 = 1;
 /// Flag of a MANIFEST that holds two copies of the list.
-const TWICE: u16 = 1;
+const TWO_COPIES: u16 = 1;
 
 /// A segment as MANIFEST lists it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -121,7 +121,7 @@ impl Segment {
 }
 
 /// Encodes MANIFEST. The list is stored twice, because nothing else records which segments make up
-/// the log.
+/// the WAL.
 pub(in crate::store) fn encode_manifest(
     node: NodeId,
     format: u16,
@@ -130,7 +130,7 @@ pub(in crate::store) fn encode_manifest(
     let mut bytes = Vec::new();
     bytes.put_slice(&MANIFEST_MAGIC);
     bytes.put_u16_le(format);
-    bytes.put_u16_le(TWICE);
+    bytes.put_u16_le(TWO_COPIES);
     let count = u32::try_from(segments.len()).expect("segment numbers are 24 bits long");
     bytes.put_u32_le(count);
     bytes.put_slice(&node.0);
@@ -151,7 +151,7 @@ pub(in crate::store) fn encode_manifest(
 pub(in crate::store) fn has_all_copies(bytes: &[u8]) -> bool {
     let (first, second) = bytes.split_at(bytes.len() / 2);
     let flags = checked(bytes).and_then(|list| array_at(list, 10)).map(u16::from_le_bytes);
-    first == second || flags.is_some_and(|flags| flags & TWICE == 0)
+    first == second || flags.is_some_and(|flags| flags & TWO_COPIES == 0)
 }
 
 /// The format of a MANIFEST that [can be decoded](decode_manifest).

@@ -158,11 +158,11 @@ pub(in crate::store) fn resolve(
     contents.end = records.last().map_or(to_u64(SEGMENT_HEADER_BYTES), Found::end);
     contents.regions = holes(&records);
     // Records missing at the end lie somewhere after the last valid one.
-    let lost_end = last.or(first) < next;
-    if lost_end {
+    let lost_tail = last.or(first) < next;
+    if lost_tail {
         contents.regions.push(contents.end..to_u64(bytes.len()));
     }
-    contents.appendable = expected.newest && !lost_end;
+    contents.appendable = expected.newest && !lost_tail;
     // An incomplete group right after corruption is the evidence that the corruption is not a torn
     // tail. So it is kept, and nothing is appended to this segment.
     contents.torn = if contents.appendable { tail(bytes, contents.end) } else { None };
@@ -323,7 +323,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_commit_that_is_missing_too_needs_no_name() {
+    fn a_missing_commit_is_not_an_unidentified_record() {
         let mut names = BTreeMap::from([(5, 'a'), (6, 'b'), (9, 'c')]);
         let starts = BTreeSet::from([8, 10]);
         assert_eq!(names_in(&(5..8), &mut names, &starts), (vec!['a', 'b'], true));
@@ -333,7 +333,7 @@ mod tests {
     /// Regression: with the planted bug `crc-not-over-length`, a corrupt LSN went undetected and
     /// recovery counted up to it, which would have taken years.
     #[test]
-    fn a_number_that_rotted_is_not_counted_up_to() {
+    fn a_corrupt_lsn_is_not_used_as_a_loop_bound() {
         let end = 1 << 60;
         let mut names = BTreeMap::from([(end - 1, 'z')]);
         assert_eq!(names_in(&(5..end), &mut names, &BTreeSet::new()), (vec!['z'], false));

@@ -4,7 +4,7 @@
 //! it may be missing at any time. It is trusted only if its checksum is valid and it matches the
 //! sealed segment in MANIFEST exactly: node, number, salt, length, first and last record. The
 //! segment is sealed and fsynced before its sidecar is started, so a sidecar is never ahead of the
-//! log. Byte table: docs/file-format.md. Source: ours, in the manner of the hint files of Bitcask
+//! WAL. Byte table: docs/file-format.md. Source: ours, in the manner of the hint files of Bitcask
 //! (Sheehy and Smith, 2010).
 
 use std::collections::BTreeMap;
@@ -22,9 +22,9 @@ use crate::causality::{NodeId, PartitionClock};
 use crate::hash::{BucketId, Key, PartitionId, Token};
 use crate::planted::{Bug, planted};
 use crate::shard::{REFUSED_BUCKET, Stamp};
-use crate::store::log::compaction::request_ids::decode_stamp;
 use crate::store::recovery::replay::Control;
 use crate::store::table::clock_buffer::ClockBuffer;
+use crate::store::wal::compaction::request_ids::decode_stamp;
 use crate::time::Hlc;
 
 const MAGIC: [u8; 8] = *b"PEERIDX1";
@@ -32,9 +32,9 @@ const MAGIC: [u8; 8] = *b"PEERIDX1";
 const HEAD_BYTES: usize = 80;
 /// Bytes of an entry.
 const ENTRY_BYTES: usize = 40;
-/// The typical encoded size of `Rest`, for preallocation.
-const REST_ABOUT: usize = 64 * 1024;
-/// The size of the trailer: the length of `Rest`, and the checksum.
+/// The typical encoded size of `Metadata`, for preallocation.
+const METADATA_BYTES_TYPICAL: usize = 64 * 1024;
+/// The size of the trailer: the length of `Metadata`, and the checksum.
 const TAIL_BYTES: usize = 8;
 
 /// The index entry for one write or tombstone.
@@ -56,9 +56,9 @@ pub(in crate::store) enum State {
     /// The key has siblings.
     Live,
     /// The key has no siblings, but its context must be kept.
-    Bare,
+    ContextOnly,
     /// A tombstone: the key need not be kept.
-    Forgotten,
+    Tombstone,
     /// The record is lost.
     Lost,
 }
@@ -78,14 +78,14 @@ pub(in crate::store) struct Summary {
     pub(in crate::store) clock_records: BTreeMap<PartitionId, (u64, Location)>,
     /// Keys with a TTL and their earliest expiry time; 0 for keys with retry markers.
     pub(in crate::store) expiring: Vec<(PartitionId, Token, u64)>,
-    /// Idempotency records, each with the LSN and token of its log record.
+    /// Idempotency records, each with the LSN and token of its WAL record.
     pub(in crate::store) stamps: Vec<(PartitionId, u64, Token, Stamp)>,
     /// Refusal records (requests that this node must no longer coordinate), each with its LSN and
     /// whether it is still in force.
     pub(in crate::store) refused: Vec<(PartitionId, Key, u64, bool)>,
     /// The lowest LSN.
     pub(in crate::store) first_lsn: Option<u64>,
-    /// Bytes of Commits and Forgets of a cold segment: another compaction would write them again.
+    /// Bytes of Commits and tombstones of a cold segment: another compaction would write them again.
     pub(in crate::store) overhead: u64,
     /// The highest timestamp of any value.
     pub(in crate::store) hlc: Hlc,
@@ -106,7 +106,7 @@ pub(in crate::store) struct SidecarBuilder {
 
 /// The postcard-encoded section after the entries.
 #[derive(Debug, Serialize, Deserialize)]
-struct Rest {
+struct Metadata {
     end: u64,
     entries: u64,
     overhead: u64,
@@ -188,11 +188,11 @@ impl Summary {
         let entries = &record.object.entries;
         self.hlc = entries.iter().map(|entry| entry.hlc).fold(self.hlc, Hlc::max);
         let state = match (header.kind == Kind::Forget, entries.is_empty()) {
-            (true, _) => State::Forgotten,
-            (false, true) => State::Bare,
+            (true, _) => State::Tombstone,
+            (false, true) => State::ContextOnly,
             (false, false) => State::Live,
         };
-        if segment.cold && state == State::Forgotten {
+        if segment.cold && state == State::Tombstone {
             self.overhead += place.read_bytes();
         }
         let ends = entries.iter().map(|entry| entry.expiry_ms).filter(|&ms| ms != 0);
@@ -203,7 +203,7 @@ impl Summary {
             self.stamps.push((record.partition, header.lsn, header.token, stamp));
         }
         if header.bucket == REFUSED_BUCKET {
-            let holds = state == State::Bare;
+            let holds = state == State::ContextOnly;
             self.refused.push((record.partition, record.key.clone(), header.lsn, holds));
         }
         self.gained.fold(&mut self.clocks, record.partition, &record.dots);
@@ -240,7 +240,7 @@ impl Summary {
         let (entries, rest) = body
             .get(HEAD_BYTES..)?
             .split_at_checked(body.len().checked_sub(HEAD_BYTES + length)?)?;
-        let rest: Rest = postcard::from_bytes(rest).ok()?;
+        let rest: Metadata = postcard::from_bytes(rest).ok()?;
         let (entries, []) = entries.as_chunks::<ENTRY_BYTES>() else { return None };
         if to_u64(entries.len()) != rest.entries {
             return None;
@@ -283,7 +283,8 @@ impl SidecarBuilder {
         // memory.
         let records = segment.next.saturating_sub(segment.first);
         let records = to_usize(records.min(segment.bytes / to_u64(HEADER_BYTES)));
-        let mut bytes = BytesMut::with_capacity(HEAD_BYTES + records * ENTRY_BYTES + REST_ABOUT);
+        let mut bytes =
+            BytesMut::with_capacity(HEAD_BYTES + records * ENTRY_BYTES + METADATA_BYTES_TYPICAL);
         bytes.put_slice(&encode_head(node, &segment));
         Self { segment, bytes, crc: 0, summed: 0, summary: Summary::default() }
     }
@@ -313,7 +314,7 @@ impl SidecarBuilder {
         let entries = (self.bytes.len() - HEAD_BYTES) / ENTRY_BYTES;
         self.summary.settle();
         let summary = self.summary;
-        let rest = Rest {
+        let rest = Metadata {
             end,
             entries: to_u64(entries),
             overhead: summary.overhead,
@@ -385,8 +386,8 @@ fn encode_entry(bytes: &mut BytesMut, draft: &Draft) {
     bytes.put_u16_le(draft.partition.0);
     bytes.put_u16_le(match draft.state {
         State::Live => 1,
-        State::Bare => 2,
-        State::Forgotten => 3,
+        State::ContextOnly => 2,
+        State::Tombstone => 3,
         State::Lost => unreachable!("a record that was read is not lost"),
     });
 }
@@ -408,8 +409,8 @@ fn decode_entry(bytes: &[u8; ENTRY_BYTES], segment: &Segment) -> Option<Draft> {
         partition: PartitionId(u16_at(36)?),
         state: match u16_at(38)? {
             1 => State::Live,
-            2 => State::Bare,
-            3 => State::Forgotten,
+            2 => State::ContextOnly,
+            3 => State::Tombstone,
             _ => return None,
         },
     })
@@ -421,7 +422,7 @@ mod tests {
     use crate::api::Cause;
     use crate::causality::{Actor, Dot, Dots, Entry, Object};
     use crate::shard::Record;
-    use crate::store::format::record::{Placing, encode_write, seal, verify};
+    use crate::store::format::record::{SealFields, encode_write, seal, verify};
 
     const NODE: NodeId = NodeId([7; 16]);
 
@@ -441,7 +442,7 @@ mod tests {
         let record = Record { key, partition, object, dots, removed, stamp: None, cause };
         let mut bytes = BytesMut::new();
         encode_write(&mut bytes, &record);
-        let placing = Placing { lsn: 5, index: 0, after_sync: true, starts_group: true };
+        let placing = SealFields { lsn: 5, index: 0, after_sync: true, starts_group: true };
         seal(&mut bytes, placing, segment().seed(), 64);
         let bytes = bytes.freeze();
         (verify(&bytes, segment().seed(), 64).unwrap(), bytes)
@@ -456,7 +457,7 @@ mod tests {
     }
 
     #[test]
-    fn the_bytes_of_a_sidecar_are_those_of_the_document() {
+    fn a_sidecar_has_the_documented_bytes() {
         let (header, _) = written();
         let bytes = sidecar();
         let u64_at = |at| u64::from_le_bytes(array_at(&bytes, at).unwrap());
@@ -476,7 +477,7 @@ mod tests {
     }
 
     #[test]
-    fn a_sidecar_comes_back_for_its_own_segment_only() {
+    fn a_sidecar_decodes_only_for_its_own_segment() {
         let bytes = sidecar();
         let (header, _) = written();
         let (summary, end) = Summary::decode(&bytes, NODE, &segment()).unwrap();

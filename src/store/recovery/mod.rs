@@ -1,4 +1,4 @@
-//! Crash recovery: reads the log from disk and cleans up after an interrupted write.
+//! Crash recovery: reads the WAL from disk and cleans up after an interrupted write.
 //!
 //! It runs one operation at a time: list the files, read MANIFEST, read each segment, zero any torn
 //! tail, and remove stray files. Nothing is written until everything has been read and interpreted,
@@ -51,11 +51,11 @@ pub(super) struct Recovery {
     /// Segments to be read, in the order of their numbers.
     waiting: VecDeque<Segment>,
     /// The newest non-empty hot segment read so far, and the empty ones after it. Only later
-    /// segments show which of them is the log's last.
+    /// segments show which of them is the WAL's last.
     held: Vec<Scanned>,
     /// The LSN after the last record of the hot segments.
     next_lsn: Option<u64>,
-    segments: Vec<Recalled>,
+    segments: Vec<RecoveredSegment>,
     replay: Replay,
     /// Data that may not be on stable storage, to be rewritten. After a failed fsync the kernel
     /// marks the pages clean although the disk never got them. They read back intact, and another
@@ -112,7 +112,7 @@ struct Scanned {
 
 /// A recovered segment.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Recalled {
+pub(super) struct RecoveredSegment {
     pub(super) segment: Segment,
     /// The end offset of the last record.
     pub(super) end: u64,
@@ -130,13 +130,13 @@ pub(super) struct Recalled {
 #[derive(Debug)]
 pub(super) struct Outcome {
     /// Segments, in the order of their numbers.
-    pub(super) segments: Vec<Recalled>,
+    pub(super) segments: Vec<RecoveredSegment>,
     /// The state replayed from their records.
     pub(super) replay: Replay,
     /// The LSN of the next record.
     pub(super) next_lsn: u64,
     /// Whether LSNs are missing before `next_lsn`, so that no existing segment can be appended to.
-    pub(super) has_lost_its_end: bool,
+    pub(super) has_lost_tail: bool,
     /// The highest number that a file had.
     pub(super) last_number: u32,
     /// Bytes of torn tails that were discarded.
@@ -220,20 +220,20 @@ impl Recovery {
                 self.on_manifest(&read, failed)?;
             }
             (Step::Rewrite, Ok(_)) => {
-                sometimes!("the last group was written once more");
+                sometimes!("recovery rewrote the last group");
                 self.tails.pop_front();
-                self.put_right();
+                self.plan_repairs();
             }
             (Step::Zero, Ok(_)) => {
                 self.torn.pop_front();
-                self.put_right();
+                self.plan_repairs();
             }
             (Step::Sync, Ok(_)) => {
                 self.unsynced.pop_first();
-                self.put_right();
+                self.plan_repairs();
             }
             (Step::Remove, Ok(_) | Err(DiskError::NotFound)) => {
-                sometimes!("a stray file was taken away");
+                sometimes!("a stray file was removed");
                 self.strays.pop_front();
                 self.step = if self.strays.is_empty() { Step::SyncDir } else { Step::Remove };
             }
@@ -262,18 +262,18 @@ impl Recovery {
         segments.sort_unstable_by_key(|recalled| recalled.segment.number);
         let follows = self.next_lsn.unwrap_or(1);
         let next_lsn = follows.max(self.replay.last_lsn + 1);
-        let has_lost_its_end = next_lsn > follows;
-        if has_lost_its_end {
-            sometimes!("the end of a log was lost of which a compaction had copied something");
+        let has_lost_tail = next_lsn > follows;
+        if has_lost_tail {
+            sometimes!("a lost WAL tail had been partly compacted");
             for recalled in &mut segments {
-                recalled.end_for_good(follows);
+                recalled.seal_before(follows);
             }
         }
         Outcome {
             segments,
             replay: self.replay,
             next_lsn,
-            has_lost_its_end,
+            has_lost_tail,
             last_number,
             torn_bytes: self.torn_bytes,
         }
@@ -361,7 +361,7 @@ impl Recovery {
             // It may have been used since MANIFEST was written.
             segment.first = segment.least_lsn.max(1);
         }
-        self.segments.push(Recalled {
+        self.segments.push(RecoveredSegment {
             segment,
             end: to_u64(SEGMENT_HEADER_BYTES),
             damaged: true,
@@ -379,19 +379,19 @@ impl Recovery {
         };
         let is_full = segment.next != 0;
         let Some((summary, end)) = summary else {
-            sometimes!("a sidecar was not believed");
+            sometimes!("a sidecar was rejected");
             return self.read_segment(segment);
         };
         self.replay.absorb(&segment, summary);
         if !is_full {
             return self.read_segment(segment);
         }
-        sometimes!("a start went by a sidecar");
+        sometimes!("recovery used a sidecar");
         if !segment.cold {
             self.release_held(segment.in_use());
             self.next_lsn = Some(segment.next);
         }
-        self.segments.push(Recalled {
+        self.segments.push(RecoveredSegment {
             segment,
             end,
             damaged: false,
@@ -492,7 +492,7 @@ impl Recovery {
                 next: self.manifest.then_some(segment.next),
                 newest: false,
             };
-            self.understand(scanned, expected);
+            self.interpret(scanned, expected);
         } else {
             if !scanned.found.is_empty() {
                 self.release_held(scanned.first());
@@ -513,7 +513,7 @@ impl Recovery {
                 next: sealed.or(follows),
                 newest: false,
             };
-            self.understand(scanned, expected);
+            self.interpret(scanned, expected);
         }
     }
 
@@ -535,19 +535,19 @@ impl Recovery {
             let scanned = empty.remove(0);
             self.release_held(scanned.first());
             let first = self.first_of(&scanned);
-            self.understand(scanned, Expected { first, next: None, newest: true });
+            self.interpret(scanned, Expected { first, next: None, newest: true });
         }
         for scanned in empty {
-            self.understand(scanned, Expected { first: None, next: None, newest: true });
+            self.interpret(scanned, Expected { first: None, next: None, newest: true });
         }
         if !self.manifest {
             self.on_manifest_lost();
         }
         self.find_strays();
-        self.put_right();
+        self.plan_repairs();
     }
 
-    /// Handles a missing or corrupt MANIFEST: either the log is new, or this is corruption.
+    /// Handles a missing or corrupt MANIFEST: either the WAL is new, or this is corruption.
     fn on_manifest_lost(&mut self) {
         let blank = self.replay.records == 0 && self.replay.damage.is_none();
         if blank && !self.files.contains_key(&FileName::Manifest) {
@@ -570,7 +570,7 @@ impl Recovery {
     /// left by compaction from a lost or truncated file.
     fn is_gapless(&self) -> bool {
         let mut follows = 1;
-        (1..).zip(&self.segments).all(|(number, Recalled { segment, .. })| {
+        (1..).zip(&self.segments).all(|(number, RecoveredSegment { segment, .. })| {
             let first = std::mem::replace(&mut follows, segment.next);
             !segment.cold && (segment.number, segment.first) == (number, first)
         })
@@ -601,7 +601,7 @@ impl Recovery {
         (repaired, whole)
     }
 
-    fn understand(&mut self, scanned: Scanned, expected: Expected) {
+    fn interpret(&mut self, scanned: Scanned, expected: Expected) {
         let (mut segment, damaged) = (scanned.segment, scanned.damaged);
         let (bytes, contents) = self.resolve(scanned, expected);
         self.replay.take(&segment, &bytes, &contents);
@@ -630,7 +630,7 @@ impl Recovery {
             self.torn_bytes += torn.end - torn.start;
             self.torn.push_back((FileName::Segment(segment.number), torn));
         }
-        self.segments.push(Recalled {
+        self.segments.push(RecoveredSegment {
             segment,
             end: contents.end,
             damaged: damaged || !contents.regions.is_empty(),
@@ -643,7 +643,7 @@ impl Recovery {
     fn find_strays(&mut self) {
         let listed: BTreeSet<u32> =
             self.segments.iter().map(|recalled| recalled.segment.number).collect();
-        let believed: BTreeSet<u32> = self
+        let trusted: BTreeSet<u32> = self
             .segments
             .iter()
             .filter(|recalled| recalled.sidecar.is_some())
@@ -652,13 +652,13 @@ impl Recovery {
         let is_stray = |file: &FileName| match file {
             FileName::Segment(number) => !listed.contains(number),
             FileName::Prepared(_) | FileName::ManifestNew => true,
-            FileName::Sidecar(number) => !believed.contains(number),
+            FileName::Sidecar(number) => !trusted.contains(number),
             FileName::Manifest => false,
         };
         self.strays = self.files.keys().copied().filter(is_stray).collect();
     }
 
-    fn put_right(&mut self) {
+    fn plan_repairs(&mut self) {
         self.step = if !self.tails.is_empty() {
             Step::Rewrite
         } else if !self.torn.is_empty() {
@@ -676,9 +676,9 @@ impl Recovery {
     }
 }
 
-impl Recalled {
-    /// Seals the segment, because the log continues with LSNs above `next`.
-    fn end_for_good(&mut self, next: u64) {
+impl RecoveredSegment {
+    /// Seals the segment, because the WAL continues with LSNs above `next`.
+    fn seal_before(&mut self, next: u64) {
         let is_used = !self.segment.cold && self.segment.first != 0;
         if is_used && self.segment.next == 0 && !self.open_ended {
             self.segment.next = next;

@@ -1,4 +1,4 @@
-//! Log replay: rebuilds the newest record of each key, the clock of each partition and the newest
+//! WAL replay: rebuilds the newest record of each key, the clock of each partition and the newest
 //! control record of each slot.
 //!
 //! Records arrive in any order, because compaction copies old ones to new files; the highest LSN
@@ -19,10 +19,10 @@ use crate::store::format::record::{Clocks, Kind, Seed, fold};
 use crate::store::format::segment::Segment;
 use crate::store::format::segment_reader::Contents;
 use crate::store::format::sidecar::{Draft, State, Summary};
-use crate::store::log::bloom::Filter;
 use crate::store::messages::{CorruptRegion, Corruption, RecoveredShard, WalConfig};
 use crate::store::table::index::{Entry, Index};
 use crate::store::table::{Store, TableParts};
+use crate::store::wal::bloom::Filter;
 use crate::time::Hlc;
 
 /// The state accumulated during replay.
@@ -32,9 +32,9 @@ pub(in crate::store) struct Replay {
     drafts: Vec<Sorter<Draft>>,
     /// The number and the written tokens of the newest hot segment that has any.
     newest_tokens: (u32, Vec<Token>),
-    /// The tokens written in each segment; `forgets` has each segment's tombstone bytes.
+    /// The tokens written in each segment; `tombstones` has each segment's tombstone bytes.
     filters: BTreeMap<u32, Filter>,
-    forgets: BTreeMap<u32, u64>,
+    tombstones: BTreeMap<u32, u64>,
     /// Clocks, per shard.
     clocks: Vec<Clocks>,
     /// Refusal records per shard: for each key, the newest LSN and whether the refusal is in force.
@@ -44,7 +44,7 @@ pub(in crate::store) struct Replay {
     /// The lowest LSN.
     first_lsn: Option<u64>,
     /// The highest LSN of a data record. A compaction's copy keeps its LSN, and may be all that
-    /// survives of the end of the log.
+    /// survives of the end of the WAL.
     pub(in crate::store) last_lsn: u64,
     /// Idempotency records per shard, each with its LSN.
     stamps: Vec<Vec<(u64, Token, Stamp)>>,
@@ -56,7 +56,7 @@ pub(in crate::store) struct Replay {
     pub(in crate::store) control: BTreeMap<u8, Control>,
     /// The LSN and location of each partition's newest clock snapshot.
     clock_records: BTreeMap<PartitionId, (u64, Location)>,
-    /// Bytes of Commits and Forgets of cold segments: another compaction would write them again.
+    /// Bytes of Commits and tombstones of cold segments: another compaction would write them again.
     overhead: BTreeMap<u32, u64>,
     lost_slots: BTreeMap<u8, u64>,
     lost_clocks: BTreeMap<PartitionId, u64>,
@@ -76,21 +76,21 @@ pub(in crate::store) struct Control {
     pub(in crate::store) body: Bytes,
 }
 
-/// The result of log replay.
+/// The result of WAL replay.
 #[derive(Debug)]
 pub(in crate::store) struct Replayed {
     /// One for each shard.
     pub(in crate::store) shards: Vec<RecoveredShard>,
     /// Bytes of each segment that are the newest of their key, slot or partition.
     pub(in crate::store) live: BTreeMap<u32, u64>,
-    /// Those of them that are Commits and Forgets of a cold segment.
+    /// Those of them that are Commits and tombstones of a cold segment.
     pub(in crate::store) overhead: BTreeMap<u32, u64>,
     /// Tokens of the writes in each segment.
     pub(in crate::store) filters: BTreeMap<u32, Filter>,
     /// The number and the written tokens of the newest hot segment that has any.
     pub(in crate::store) newest_tokens: (u32, Vec<Token>),
-    /// Bytes of the Forgets in each segment.
-    pub(in crate::store) forgets: BTreeMap<u32, u64>,
+    /// Bytes of the tombstones in each segment.
+    pub(in crate::store) tombstones: BTreeMap<u32, u64>,
     /// The newest control record of each slot.
     pub(in crate::store) control: BTreeMap<u8, Control>,
     /// The newest clock record of each partition.
@@ -155,10 +155,10 @@ impl Replay {
         self.first_lsn = self.first_lsn.into_iter().chain(summary.first_lsn).min();
         self.last_lsn = self.last_lsn.max(summary.last_lsn());
         let mut tokens = Vec::with_capacity(summary.drafts.len());
-        let forgets = self.forgets.entry(segment.number).or_default();
+        let tombstones = self.tombstones.entry(segment.number).or_default();
         for draft in &summary.drafts {
-            if draft.state == State::Forgotten {
-                *forgets += draft.place.read_bytes();
+            if draft.state == State::Tombstone {
+                *tombstones += draft.place.read_bytes();
             } else {
                 tokens.push(draft.token);
             }
@@ -272,7 +272,8 @@ impl Replay {
             };
             for drafts in drafts.into_chunks() {
                 // The leftover contexts of deleted keys may be collectable by now.
-                let is_left = |it: &&Draft| it.state == State::Bare && it.bucket != REFUSED_BUCKET;
+                let is_left =
+                    |it: &&Draft| it.state == State::ContextOnly && it.bucket != REFUSED_BUCKET;
                 drafts.iter().filter(is_left).for_each(|draft| expiring.push((draft.token, 0)));
                 self.add_up(&drafts, &mut parts, &mut live);
             }
@@ -292,7 +293,14 @@ impl Replay {
         }
         self.report_lost_metadata();
         let Self {
-            overhead, filters, newest_tokens, forgets, control, clock_records, damage, ..
+            overhead,
+            filters,
+            newest_tokens,
+            tombstones,
+            control,
+            clock_records,
+            damage,
+            ..
         } = self;
         Replayed {
             shards,
@@ -300,7 +308,7 @@ impl Replay {
             overhead,
             filters,
             newest_tokens,
-            forgets,
+            tombstones,
             control,
             clock_records,
             damage,
@@ -331,7 +339,9 @@ impl Replay {
                 self.damage.keys.push((lost.partition, lost.token));
                 continue;
             }
-            for draft in run.iter().filter(|it| matches!(it.state, State::Live | State::Bare)) {
+            for draft in
+                run.iter().filter(|it| matches!(it.state, State::Live | State::ContextOnly))
+            {
                 count_live(live, draft.place);
                 let has_siblings = draft.state == State::Live;
                 if has_siblings {

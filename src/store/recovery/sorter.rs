@@ -122,9 +122,12 @@ mod tests {
         let mut sorter = Sorter { chunk_items_max: 500, ..Sorter::new() };
         let mut model = BTreeMap::new();
         for number in 0..30_000 {
-            let (mark, state) =
-                [(0, State::Lost), (4, State::Live), (4, State::Forgotten), (8, State::Bare)]
-                    [rng.random_range(0..4)];
+            let (mark, state) = [
+                (0, State::Lost),
+                (4, State::Live),
+                (4, State::Tombstone),
+                (8, State::ContextOnly),
+            ][rng.random_range(0..4)];
             let draft = Draft {
                 token: Token(rng.random_range(0..1_000)),
                 lsn: rng.random(),

@@ -9,8 +9,8 @@ pub(crate) struct Budget {
     pub(crate) max: usize,
     /// This shard's part of the memory of the search index.
     pub(crate) search: usize,
-    /// This shard's part of the log's filters and bitmaps.
-    pub(crate) log: usize,
+    /// This shard's part of the WAL's filters and bitmaps.
+    pub(crate) wal: usize,
     pub(crate) shard: MemoryUse,
 }
 
@@ -19,11 +19,11 @@ impl Budget {
     /// takes at most two thirds, and the search index at most half, so they cannot stop all writes.
     pub(super) fn charged(&self) -> usize {
         let lasting = self.search.min(self.max / 2) + self.shard.remembered;
-        self.shard.schedule + self.log + lasting.min(self.max / 3 * 2)
+        self.shard.schedule + self.wal + lasting.min(self.max / 3 * 2)
     }
 
-    /// The memory of the shard and the log.
+    /// The memory of the shard and the WAL.
     pub(crate) fn beside_table(&self) -> usize {
-        self.shard.schedule + self.shard.remembered + self.log
+        self.shard.schedule + self.shard.remembered + self.wal
     }
 }

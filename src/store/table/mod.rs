@@ -3,7 +3,7 @@
 //! Invariants:
 //!
 //! - Every index entry points to the newest record of its key.
-//! - A record that is not in the log yet is in `pending`, so it is readable at once and order per
+//! - A record that is not in the WAL yet is in `pending`, so it is readable at once and order per
 //!   key holds.
 //! - Clocks hold only durable dots, because compactions persist them as snapshots.
 
@@ -26,8 +26,8 @@ use super::format::record::{
     Clocks, Header, Kind, Seed, decode_object, encode_clock, encode_write, key_range, verify,
 };
 use super::messages::{
-    Answer, Ask, Liveness, LogPut, Move, NewSegment, Placed, ReadId, ReadRequest, Rotten, WalBatch,
-    WalNotification,
+    Answer, Ask, CorruptRegions, Liveness, Move, NewSegment, Placed, ReadId, ReadRequest, WalBatch,
+    WalNotification, WalPut,
 };
 use crate::api::Cause;
 use crate::causality::{Dot, Object, PartitionClock};
@@ -38,11 +38,11 @@ use crate::prefetch::{self, AT_ONCE, FORESEEN_MIN};
 use crate::shard::{Batch, IndexEntry, Lookup, REFUSED_BUCKET, Record, Seq, Table};
 use budget::Budget;
 use clock_buffer::ClockBuffer;
-use index::{Entry, Index, Spot};
+use index::{Entry, Index, PositionHint};
 use read_cache::Cache;
 use tail_cache::{Tail, tail_bytes};
 
-/// The in-memory storage of one shard. It hands its writes to the log for durability.
+/// The in-memory storage of one shard. It hands its writes to the WAL for durability.
 #[derive(Debug, Default)]
 pub struct Store {
     index: Index,
@@ -54,10 +54,10 @@ pub struct Store {
     pending_first: u64,
     pending_bytes: usize,
     last_seq: Seq,
-    /// This turn's batch for the log.
+    /// This turn's batch for the WAL.
     outgoing: WalBatch,
     /// The buffer sizes of the last batch that had a put.
-    last_room: Room,
+    last_capacity: BatchCapacity,
     tail: Tail,
     cache: Cache,
     /// The maximum size of both caches together, in bytes.
@@ -74,7 +74,7 @@ pub struct Store {
     next_read: u64,
     /// The checksum seed of each segment.
     seeds: BTreeMap<u32, Seed>,
-    /// Segments that the log wants to remove when no read is under way in them.
+    /// Segments that the WAL wants to remove when no read is under way in them.
     releasing: Vec<u32>,
     clocks: Clocks,
     /// Events that became durable since the clocks were last brought up to date.
@@ -89,7 +89,7 @@ pub struct Store {
 /// A batch's buffer sizes, used to preallocate the next batch. Consecutive turns are similar, and a
 /// buffer that grows from empty is reallocated about ten times.
 #[derive(Clone, Copy, Debug, Default)]
-struct Room {
+struct BatchCapacity {
     bytes: usize,
     puts: usize,
     freed: usize,
@@ -100,7 +100,7 @@ struct Room {
 struct Pending {
     what: Written,
     /// A hint at its index entry's position.
-    spot: Spot,
+    hint: PositionHint,
     partition: PartitionId,
     bytes: usize,
     seq: Seq,
@@ -116,7 +116,7 @@ enum Written {
 }
 
 /// A record that is in memory.
-enum Known<'a> {
+enum InMemory<'a> {
     /// It is not durable yet.
     Pending(&'a Key, &'a Object, Seq),
     /// An encoded record, with its offset in the buffer.
@@ -145,15 +145,15 @@ pub(super) struct TableParts {
     pub(super) damaged: Vec<Token>,
 }
 
-/// Consecutive puts of a turn are merged up to this many bytes, to reduce the log's bookkeeping.
+/// Consecutive puts of a turn are merged up to this many bytes, to reduce the WAL's bookkeeping.
 const JOINT_BYTES_MAX: usize = 16 * 1024;
 /// The maximum preallocation for a batch; a larger batch grows by reallocation.
-const ROOM_BYTES_MAX: usize = 256 * 1024;
+const CAPACITY_BYTES_MAX: usize = 256 * 1024;
 
-impl Room {
+impl BatchCapacity {
     fn of(batch: &WalBatch) -> Self {
         // Add slack, because the next batch rarely has the same length.
-        let bytes = (batch.bytes.len() / 8 * 9).min(ROOM_BYTES_MAX);
+        let bytes = (batch.bytes.len() / 8 * 9).min(CAPACITY_BYTES_MAX);
         Self { bytes, puts: batch.puts.len(), freed: batch.freed.len() }
     }
 }
@@ -175,7 +175,7 @@ impl Store {
         }
     }
 
-    /// Takes this turn's batch for the log, if there is one. Call it once after each turn.
+    /// Takes this turn's batch for the WAL, if there is one. Call it once after each turn.
     pub fn take_batch(&mut self) -> Option<WalBatch> {
         let [recent, older] = &mut self.held;
         let is_reading = !self.reading.is_empty() && self.held_bytes < HELD_BYTES_MAX;
@@ -196,7 +196,7 @@ impl Store {
         }
         let mut batch = std::mem::take(&mut self.outgoing);
         if !batch.puts.is_empty() {
-            self.last_room = Room::of(&batch);
+            self.last_capacity = BatchCapacity::of(&batch);
             // The tail cache retains this buffer, so drop its unused capacity.
             if batch.bytes.capacity() > 2 * batch.bytes.len() {
                 batch.bytes = BytesMut::from(batch.bytes.as_ref());
@@ -205,7 +205,7 @@ impl Store {
         Some(batch)
     }
 
-    /// Handles a notification from the log. Returns the newest put that it made durable, to be
+    /// Handles a notification from the WAL. Returns the newest put that it made durable, to be
     /// passed to the shard as `Input::Durable`.
     pub fn on_notification(&mut self, note: WalNotification) -> Option<Seq> {
         match note {
@@ -215,9 +215,9 @@ impl Store {
                 self.seeds.insert(number, seed);
             }
             WalNotification::Ask(ask) => self.on_ask(&ask),
-            WalNotification::Rotten(rotten) => self.on_rotten(&rotten),
+            WalNotification::Rotten(rotten) => self.on_corrupt_regions(&rotten),
             WalNotification::Moved(moves) => {
-                moves.chunks(AT_ONCE).for_each(|moves| self.on_moved(moves))
+                moves.chunks(AT_ONCE).for_each(|moves| self.on_moved(moves));
             }
             WalNotification::Release { segment } => {
                 self.tail.remove(segment);
@@ -248,7 +248,7 @@ impl Store {
                 Bytes::new()
             }
         };
-        let record = self.proved(reading.place, &bytes);
+        let record = self.verified(reading.place, &bytes);
         // If the entry was replaced or moved meanwhile, this location will not be requested again.
         let known = self.index.find(reading.token).iter().any(|entry| entry.place == reading.place);
         match record {
@@ -258,7 +258,7 @@ impl Store {
                 self.request(reading.token, reading.place, reading.failed + 1);
                 return None;
             }
-            None if known => self.on_damaged(reading),
+            None if known => self.on_corrupt(reading),
             Some(_) | None => {}
         }
         self.answer_releases();
@@ -282,12 +282,12 @@ impl Store {
 
     /// The part of the budget in use that neither an fsync nor shrinking the caches would free.
     pub(crate) fn needed_bytes(&self) -> usize {
-        self.index.about_bytes() + self.budget.charged()
+        self.index.estimated_bytes() + self.budget.charged()
     }
 
     /// The approximate memory used by the index, caches and pending puts, in bytes.
     pub fn memory_bytes(&self) -> usize {
-        self.index.about_bytes() + self.tail.bytes() + self.cache.bytes() + self.pending_bytes
+        self.index.estimated_bytes() + self.tail.bytes() + self.cache.bytes() + self.pending_bytes
     }
 
     /// The number of corrupt records found since startup.
@@ -306,7 +306,7 @@ impl Store {
         }
         for places in placed.places.chunks(AT_ONCE) {
             if places.len() >= FORESEEN_MIN {
-                self.foresee_pending(places.len());
+                self.prefetch_pending(places.len());
             }
             self.place(places);
         }
@@ -314,20 +314,20 @@ impl Store {
     }
 
     /// Prefetches the `count` oldest pending records, which are about to get their locations.
-    fn foresee_pending(&self, count: usize) {
+    fn prefetch_pending(&self, count: usize) {
         let records = self.pending.iter().take(count).filter_map(|pending| match &pending.what {
-            Written::Record(record) => Some((&**record, pending.spot)),
+            Written::Record(record) => Some((&**record, pending.hint)),
             Written::Clock(_) => None,
         });
         records.clone().for_each(|(record, _)| prefetch::fetch(record));
         records.clone().for_each(|(record, _)| prefetch::fetch(&*record.object.entries));
-        self.index.foresee_seen(records.map(|(record, spot)| (record.key.token, spot)));
+        self.index.prefetch_hinted(records.map(|(record, hint)| (record.key.token, hint)));
     }
 
     /// Marks the oldest pending records durable at these locations.
     fn place(&mut self, places: &[Location]) {
         for &place in places {
-            let pending = self.pending.pop_front().expect("the log places what it was handed");
+            let pending = self.pending.pop_front().expect("the WAL places only submitted puts");
             let old = Location::pending(self.pending_first);
             self.pending_first += 1;
             self.pending_bytes -= pending.bytes;
@@ -341,10 +341,10 @@ impl Store {
             self.gained.fold(&mut self.clocks, pending.partition, &record.dots);
             let token = record.key.token;
             if record.object.is_void() {
-                sometimes!("the metadata of a delete vanished");
-                // The log keeps the tombstone until a compaction drops it.
+                sometimes!("a deleted key's metadata was dropped");
+                // The WAL keeps the tombstone until a compaction drops it.
                 self.index.remove(token, old);
-            } else if !self.index.change(token, old, pending.spot, |entry| entry.place = place) {
+            } else if !self.index.change(token, old, pending.hint, |entry| entry.place = place) {
                 sometimes!("a put was overtaken by a newer one of its key");
                 // A newer put of the key arrived while this one was pending.
                 self.free(place);
@@ -381,7 +381,10 @@ impl Store {
     fn on_moved(&mut self, moves: &[Move]) {
         self.index.prefetch(moves.iter().map(|moved| moved.token));
         for &Move { token, from, to } in moves {
-            if self.index.change(token, from, self.index.seen(token), |entry| entry.place = to) {
+            if self
+                .index
+                .change(token, from, self.index.position_hint(token), |entry| entry.place = to)
+            {
                 if let Some(record) = self.cache.find(from).cloned() {
                     self.cache.remove(from);
                     self.cache.insert(to, record);
@@ -396,18 +399,18 @@ impl Store {
     /// Quarantines the records that a scrub found corrupt: their keys return `Unknown` unless the
     /// record is in memory. It scans the whole index, which is acceptable because corruption is
     /// rare.
-    fn on_rotten(&mut self, rotten: &Rotten) {
+    fn on_corrupt_regions(&mut self, rotten: &CorruptRegions) {
         let marked = self.index.change_all(|entry| {
             let place = entry.place;
-            let is_rotten = place.segment() == Some(rotten.segment)
+            let is_corrupt = place.segment() == Some(rotten.segment)
                 && rotten.regions.iter().any(|region| region.contains(&place.offset()));
-            if is_rotten {
-                entry.mark_damaged();
+            if is_corrupt {
+                entry.mark_corrupt();
                 self.damaged.push(entry.token);
             }
-            is_rotten
+            is_corrupt
         });
-        sometimes!("a scrub put a record under quarantine", marked > 0);
+        sometimes!("a scrub quarantined a record", marked > 0);
         self.damaged_reads += to_u64(marked);
     }
 
@@ -426,7 +429,7 @@ impl Store {
         });
     }
 
-    /// Reports a dead record to the log. The cache evicts it lazily.
+    /// Reports a dead record to the WAL. The cache evicts it lazily.
     fn free(&mut self, place: Location) {
         if place.segment().is_some() {
             self.outgoing.freed.push(place);
@@ -434,7 +437,7 @@ impl Store {
     }
 
     /// The record read from `place`, if it passes verification.
-    fn proved(&self, place: Location, bytes: &Bytes) -> Option<Bytes> {
+    fn verified(&self, place: Location, bytes: &Bytes) -> Option<Bytes> {
         let seed = *self.seeds.get(&place.segment()?)?;
         let header = verify(bytes, seed, place.offset())?;
         let is_whole = header.kind == Kind::Write && decode_object(&header, bytes, 0).is_some();
@@ -465,25 +468,30 @@ impl Store {
         self.has_found_corruption()
     }
 
-    fn on_damaged(&mut self, reading: Reading) {
+    fn on_corrupt(&mut self, reading: Reading) {
         self.damaged_reads += 1;
         self.damaged.push(reading.token);
-        self.index.change(reading.token, reading.place, Spot::default(), Entry::mark_damaged);
+        self.index.change(
+            reading.token,
+            reading.place,
+            PositionHint::default(),
+            Entry::mark_corrupt,
+        );
     }
 
     /// The record at `place`, if it is in memory. A pending record comes with its put's sequence
     /// number.
-    fn in_memory(&mut self, place: Location) -> Option<Known<'_>> {
+    fn in_memory(&mut self, place: Location) -> Option<InMemory<'_>> {
         if let Some(index) = place.pending_index(self.pending_first) {
             let pending = self.pending.get(to_usize(index));
             if let Some(Pending { what: Written::Record(record), seq, .. }) = pending {
-                return Some(Known::Pending(&record.key, &record.object, *seq));
+                return Some(InMemory::Pending(&record.key, &record.object, *seq));
             }
             unreachable!("an entry points to a pending record");
         }
         let (bytes, at) = self.bytes_at(place)?;
         let header = Header::decode(&bytes[at..]).expect("what is kept in memory was whole");
-        Some(Known::Stored(header, bytes, at))
+        Some(InMemory::Stored(header, bytes, at))
     }
 
     /// How the record at `place` reached this node, if the record is in memory.
@@ -542,8 +550,9 @@ impl Store {
             entry = self.index.with_event(entry, dot);
         }
         // A refusal record shares its key's token but does not repair a lost record of that key.
-        let makes_good = key.bucket != REFUSED_BUCKET;
-        let (replaced, spot) = self.index.put(entry, self.index.seen(key.token), makes_good);
+        let repairs_lost_record = key.bucket != REFUSED_BUCKET;
+        let (replaced, hint) =
+            self.index.put(entry, self.index.position_hint(key.token), repairs_lost_record);
         if let Some(old) = replaced {
             self.free(old.place);
         }
@@ -554,7 +563,7 @@ impl Store {
             *count = if live { *count + 1 } else { count.saturating_sub(1) };
         }
         let (partition, what) = (*partition, Written::Record(record));
-        self.pending.push_back(Pending { what, spot, partition, bytes, seq });
+        self.pending.push_back(Pending { what, hint, partition, bytes, seq });
         self.pending_bytes += bytes;
         Tally { is_stamped, ..Tally::one(bytes, gained) }
     }
@@ -582,7 +591,7 @@ impl Table for Store {
                 if known.is_of(key) {
                     return known.lookup();
                 }
-            } else if entry.is_damaged() {
+            } else if entry.is_corrupt() {
                 return (Lookup::Unknown, Seq(0));
             } else {
                 self.request(key.token, entry.place, 0);
@@ -600,7 +609,7 @@ impl Table for Store {
 
     fn plain_event(&mut self, key: &Key) -> Option<Dot> {
         let entry = self.index.only(key.token)?;
-        let dot = self.index.event(entry).filter(|_| !entry.is_damaged())?;
+        let dot = self.index.event(entry).filter(|_| !entry.is_corrupt())?;
         (entry.mark() == key.mark).then_some(dot)
     }
 
@@ -609,9 +618,9 @@ impl Table for Store {
         self.last_seq = Seq(self.last_seq.0 + 1);
         let seq = self.last_seq;
         if self.outgoing.puts.is_empty() {
-            self.outgoing.bytes = self.tail.take_room(self.last_room.bytes);
-            self.outgoing.puts.reserve(self.last_room.puts);
-            self.outgoing.freed.reserve(self.last_room.freed);
+            self.outgoing.bytes = self.tail.take_room(self.last_capacity.bytes);
+            self.outgoing.puts.reserve(self.last_capacity.puts);
+            self.outgoing.freed.reserve(self.last_capacity.freed);
         }
         let (group, mut tally) = (batch.group, Tally::default());
         for record in batch.records {
@@ -622,7 +631,7 @@ impl Table for Store {
                 last.seq = seq;
                 last.tally += tally;
             }
-            Some(_) | None => self.outgoing.puts.push(LogPut { seq, group, tally }),
+            Some(_) | None => self.outgoing.puts.push(WalPut { seq, group, tally }),
         }
         seq
     }
@@ -631,9 +640,15 @@ impl Table for Store {
         self.last_seq = Seq(self.last_seq.0 + 1);
         let seq = self.last_seq;
         let bytes = encode_clock(&mut self.outgoing.bytes, partition, clock);
-        self.outgoing.puts.push(LogPut { seq, group: None, tally: Tally::one(bytes, 0) });
+        self.outgoing.puts.push(WalPut { seq, group: None, tally: Tally::one(bytes, 0) });
         let what = Written::Clock(clock.clone());
-        self.pending.push_back(Pending { what, spot: Spot::default(), partition, bytes, seq });
+        self.pending.push_back(Pending {
+            what,
+            hint: PositionHint::default(),
+            partition,
+            bytes,
+            seq,
+        });
         self.pending_bytes += bytes;
         seq
     }
@@ -654,7 +669,7 @@ impl Table for Store {
         }
         // The key is stored in the record, so only its token is known until the record is read.
         let key = Key { token, bucket: BucketId(0), bytes: Bytes::new(), mark };
-        if known.is_damaged() {
+        if known.is_corrupt() {
             return (Some((key, Lookup::Unknown)), Seq(0));
         }
         self.request(entry.token, place, 0);
@@ -682,7 +697,7 @@ impl Table for Store {
     }
 }
 
-impl Known<'_> {
+impl InMemory<'_> {
     /// Whether the record is for `key`, rather than another key with the same token.
     fn is_of(&self, key: &Key) -> bool {
         match self {

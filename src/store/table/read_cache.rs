@@ -43,7 +43,7 @@ pub(in crate::store) struct Cache {
 /// An independent S3-FIFO for a subset of the locations.
 #[derive(Debug, Default)]
 struct Part {
-    slots: ByPlace<Slot>,
+    entries: ByPlace<CacheEntry>,
     small: VecDeque<Location>,
     main: VecDeque<Location>,
     /// Locations evicted from the small queue without a hit, each with its count in `ghost_queue`.
@@ -54,7 +54,7 @@ struct Part {
 }
 
 #[derive(Debug)]
-struct Slot {
+struct CacheEntry {
     record: Bytes,
     bytes: usize,
     hits: u8,
@@ -82,8 +82,8 @@ impl Cache {
 
     /// Prefetches the record at a location into the CPU cache, without counting a hit.
     pub(in crate::store) fn prefetch(&self, place: Location) {
-        if let Some(slot) = self.parts[self.part_of(place)].slots.get(&place) {
-            prefetch::fetch(&*slot.record);
+        if let Some(entry) = self.parts[self.part_of(place)].entries.get(&place) {
+            prefetch::fetch(&*entry.record);
         }
     }
 
@@ -137,18 +137,18 @@ impl Cache {
 
 impl Part {
     fn find(&mut self, place: Location) -> Option<&Bytes> {
-        let slot = self.slots.get_mut(&place)?;
-        slot.hits = HITS_MAX.min(slot.hits + 1);
-        Some(&slot.record)
+        let entry = self.entries.get_mut(&place)?;
+        entry.hits = HITS_MAX.min(entry.hits + 1);
+        Some(&entry.record)
     }
 
     fn insert(&mut self, place: Location, record: Bytes, share: usize) {
         let bytes = record.len() + OVERHEAD_BYTES;
-        if bytes > share / SMALL_SHARE || self.slots.contains_key(&place) {
+        if bytes > share / SMALL_SHARE || self.entries.contains_key(&place) {
             return;
         }
         let in_main = self.ghosts.contains_key(&place);
-        self.slots.insert(place, Slot { record, bytes, hits: 0, in_main });
+        self.entries.insert(place, CacheEntry { record, bytes, hits: 0, in_main });
         self.enqueue(place, bytes, in_main);
     }
 
@@ -162,8 +162,8 @@ impl Part {
     }
 
     fn remove(&mut self, place: Location) {
-        if let Some(slot) = self.slots.remove(&place) {
-            *self.bytes_of(slot.in_main) -= slot.bytes;
+        if let Some(entry) = self.entries.remove(&place) {
+            *self.bytes_of(entry.in_main) -= entry.bytes;
         }
     }
 
@@ -184,15 +184,15 @@ impl Part {
     /// Pops the small queue's oldest record: promotes it if it was hit, and otherwise evicts it.
     fn shrink_small(&mut self) {
         let Some(place) = self.small.pop_front() else { return };
-        let Some(slot) = self.slots.get_mut(&place) else { return };
-        let (bytes, wanted) = (slot.bytes, slot.hits > 0);
+        let Some(entry) = self.entries.get_mut(&place) else { return };
+        let (bytes, wanted) = (entry.bytes, entry.hits > 0);
         self.small_bytes -= bytes;
         if wanted {
-            slot.in_main = true;
-            slot.hits = 0;
+            entry.in_main = true;
+            entry.hits = 0;
             self.enqueue(place, bytes, true);
         } else {
-            self.slots.remove(&place);
+            self.entries.remove(&place);
             self.remember(place);
         }
     }
@@ -201,20 +201,20 @@ impl Part {
     /// it.
     fn shrink_main(&mut self) {
         let Some(place) = self.main.pop_front() else { return };
-        let Some(slot) = self.slots.get_mut(&place) else { return };
-        if slot.hits > 0 {
-            slot.hits -= 1;
+        let Some(entry) = self.entries.get_mut(&place) else { return };
+        if entry.hits > 0 {
+            entry.hits -= 1;
             self.main.push_back(place);
         } else {
-            self.main_bytes -= slot.bytes;
-            self.slots.remove(&place);
+            self.main_bytes -= entry.bytes;
+            self.entries.remove(&place);
         }
     }
 
     fn remember(&mut self, place: Location) {
         *self.ghosts.entry(place).or_default() += 1;
         self.ghost_queue.push_back(place);
-        while self.ghost_queue.len() > self.slots.len().max(64) {
+        while self.ghost_queue.len() > self.entries.len().max(64) {
             let oldest = self.ghost_queue.pop_front().expect("the queue is not empty");
             if let Some(times) = self.ghosts.get_mut(&oldest) {
                 *times -= 1;
@@ -227,10 +227,10 @@ impl Part {
 
     /// The queues keep the locations of removed records; sweep them when most are stale.
     fn drop_stale(&mut self) {
-        if self.small.len() + self.main.len() > 2 * self.slots.len() + 1_024 {
-            let slots = &self.slots;
-            self.small.retain(|place| slots.get(place).is_some_and(|slot| !slot.in_main));
-            self.main.retain(|place| slots.get(place).is_some_and(|slot| slot.in_main));
+        if self.small.len() + self.main.len() > 2 * self.entries.len() + 1_024 {
+            let entries = &self.entries;
+            self.small.retain(|place| entries.get(place).is_some_and(|entry| !entry.in_main));
+            self.main.retain(|place| entries.get(place).is_some_and(|entry| entry.in_main));
         }
     }
 
@@ -276,7 +276,7 @@ mod tests {
     }
 
     #[test]
-    fn a_scan_does_not_push_out_what_is_in_use() {
+    fn a_scan_does_not_evict_hot_records() {
         let mut cache = Cache::new(100 * (OVERHEAD_BYTES + 44));
         for number in 0..50 {
             cache.insert(place(number), record(44));
@@ -290,7 +290,7 @@ mod tests {
     }
 
     #[test]
-    fn it_keeps_within_its_bytes_and_forgets_what_is_removed() {
+    fn the_cache_stays_within_its_size_and_drops_removed_records() {
         let bytes_max = 50_000;
         let mut cache = Cache::new(bytes_max);
         for number in 0..100_000_u64 {
@@ -306,33 +306,33 @@ mod tests {
         }
         let [part] = &cache.parts[..] else { panic!("it is small") };
         let queued = part.small.len() + part.main.len();
-        assert!(queued <= 2 * part.slots.len() + 1_025, "queues are swept");
-        let counted: usize = part.slots.values().map(|slot| slot.bytes).sum();
+        assert!(queued <= 2 * part.entries.len() + 1_025, "queues are swept");
+        let counted: usize = part.entries.values().map(|entry| entry.bytes).sum();
         assert_eq!(counted, cache.bytes());
     }
 
     #[test]
-    fn a_large_one_is_filled_evenly_and_gives_room_back() {
+    fn a_large_cache_fills_evenly_and_shrinks() {
         let bytes_max = 5 * PART_BYTES;
         let mut cache = Cache::new(bytes_max);
         for number in 0..200_000 {
             cache.insert(place(number), record(44));
         }
         assert!((bytes_max - 200..=bytes_max).contains(&cache.bytes()));
-        let records = cache.parts.iter().map(|part| part.slots.len());
+        let records = cache.parts.iter().map(|part| part.entries.len());
         assert!(records.clone().max() < records.min().map(|least| least * 11 / 10));
         cache.limit(1_000);
         assert!((800..=1_000).contains(&cache.bytes()));
         cache.insert(place(0), record(44));
         assert!(cache.bytes() <= 1_000);
         cache.limit(0);
-        assert_eq!(cache.parts.iter().map(|part| part.slots.len()).sum::<usize>(), 0);
+        assert_eq!(cache.parts.iter().map(|part| part.entries.len()).sum::<usize>(), 0);
     }
 
     /// Regression: a part compared its small queue with the whole cache's capacity, judged it
     /// short, and evicted records in use.
     #[test]
-    fn when_there_is_less_room_what_is_in_use_goes_last() {
+    fn shrinking_evicts_hot_records_last() {
         let bytes_max = 20 * PART_BYTES;
         let mut cache = Cache::new(bytes_max);
         for number in 0..10_000 {
@@ -356,7 +356,7 @@ mod tests {
         }
         assert!(cache.find(place(0)).is_none());
         cache.insert(place(0), record(44));
-        assert!(cache.parts[0].slots[&place(0)].in_main);
+        assert!(cache.parts[0].entries[&place(0)].in_main);
     }
 
     fn usize_of(number: u64) -> usize {

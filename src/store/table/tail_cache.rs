@@ -1,4 +1,4 @@
-//! The tail cache: the newest part of the log, so that recent writes are read from memory.
+//! The tail cache: the newest part of the WAL, so that recent writes are read from memory.
 //!
 //! The buffers of a commit group are kept as they were written, and records are found by location.
 //! So caching costs a write no copy, no allocation and no map entry, all of which would be wasted
@@ -174,7 +174,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_was_written_last_is_found_by_its_place_and_the_oldest_goes_first() {
+    fn recent_writes_are_found_by_location_and_evicted_oldest_first() {
         let mut tail = Tail::new(3 * (16 + OVERHEAD_BYTES));
         let piece = |segment, offset| Piece {
             segment,
@@ -233,7 +233,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_written_next_takes_the_memory_of_the_oldest_piece() {
+    fn a_new_write_reuses_the_memory_of_the_oldest_piece() {
         let mut tail = Tail::new(16 + OVERHEAD_BYTES);
         let push = |tail: &mut Tail, offset| {
             let bytes = BytesMut::zeroed(16).freeze();
@@ -246,7 +246,7 @@ mod tests {
         let room = tail.take_room(12);
         assert_eq!((room.as_ptr(), room.len()), (oldest, 0));
         push(&mut tail, 96);
-        assert_ne!(tail.take_room(12).as_ptr(), next, "somebody reads it");
+        assert_ne!(tail.take_room(12).as_ptr(), next, "it is being read");
         drop(held);
         push(&mut tail, 112);
         assert!(tail.take_room(17).capacity() >= 17, "it may be too small");

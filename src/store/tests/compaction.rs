@@ -22,49 +22,49 @@ fn key_of_shard(shard: u16) -> Key {
 /// Writes until `compactions` segments have been compacted.
 fn churn(node: &mut Node, compactions: u64) {
     for number in 0..1_000 {
-        if node.log.status().compactions >= compactions {
+        if node.wal.status().compactions >= compactions {
             return;
         }
         node.put(&filler(number), Some(&[7; 150]));
         node.settle();
     }
-    panic!("nothing is compacted: {:?}", node.log.status());
+    panic!("nothing is compacted: {:?}", node.wal.status());
 }
 
 /// Under overwrites, old segments keep losing live records, so a later compaction copies less.
 #[test]
-fn a_compaction_waits_for_calm_or_until_room_gets_short() {
+fn compaction_waits_for_an_idle_wal_or_for_low_space() {
     let mut settings = config(1, SEGMENT_BYTES);
     settings.calm_ms = 10_000;
     let mut node = Node::start(settings, MemoryDisk::default(), 0);
-    while node.log.status().segments < 3 {
+    while node.wal.status().segments < 3 {
         node.put(&filler(0), Some(&[7; 150]));
         node.settle();
     }
     node.pass(9_000);
-    assert_eq!(node.log.status().compactions, 0);
+    assert_eq!(node.wal.status().compactions, 0);
     node.pass(1_000);
-    assert_eq!(node.log.status().compactions, 1);
+    assert_eq!(node.wal.status().compactions, 1);
     churn(&mut node, 2);
-    assert!(node.log.status().file_bytes <= 5 * SEGMENT_BYTES);
+    assert!(node.wal.status().file_bytes <= 5 * SEGMENT_BYTES);
 }
 
 #[test]
-fn while_keys_are_written_no_more_is_compacted_than_room_asks_for() {
+fn under_writes_compaction_does_only_what_space_requires() {
     let mut settings = config(1, SEGMENT_BYTES);
     settings.calm_ms = 10_000;
     let mut node = Node::start(settings, MemoryDisk::default(), 0);
     churn(&mut node, 1);
-    let status = node.log.status();
+    let status = node.wal.status();
     assert_eq!(status.compactions, 1, "the other full segment goes on dying: {status:?}");
     node.pass(10_000);
-    assert_eq!(node.log.status().compactions, 2, "but not when nothing is written");
+    assert_eq!(node.wal.status().compactions, 2, "but not when nothing is written");
 }
 
 /// A record may be dropped only once its replacement is durable. Here the replacement is queued
 /// behind a batch whose other part never arrives, a compaction runs, and then the process crashes.
 #[test]
-fn a_record_stays_until_what_replaced_it_is_durable() {
+fn a_record_stays_until_its_replacement_is_durable() {
     let mut node = Node::start(config(2, SEGMENT_BYTES), MemoryDisk::default(), 0);
     let (kept, other) = (key_of_shard(0), key_of_shard(1));
     node.put(&kept, Some(b"acknowledged"));
@@ -72,7 +72,7 @@ fn a_record_stays_until_what_replaced_it_is_durable() {
     for number in 0..40 {
         node.put(&other, Some(&[number; 150]));
         node.settle();
-        if node.log.status().segments > 2 {
+        if node.wal.status().segments > 2 {
             break;
         }
     }
@@ -93,14 +93,14 @@ fn a_record_stays_until_what_replaced_it_is_durable() {
 /// A value deleted before it is durable is freed only when its shard learns its location. A
 /// compaction that did not wait for that would copy the value and drop the tombstone.
 #[test]
-fn a_deleted_value_is_not_copied_though_its_shard_is_late_to_say_so() {
+fn a_deleted_value_is_not_copied_even_if_its_shard_reports_late() {
     let mut node = Node::start(config(2, SEGMENT_BYTES), MemoryDisk::default(), 0);
     let (deleted, other) = (key_of_shard(0), key_of_shard(1));
     node.put(&deleted, Some(b"must not return"));
     node.put(&deleted, None);
-    node.log.hand(ShardId(0), node.stores[0].take_batch().unwrap());
+    node.wal.submit(ShardId(0), node.stores[0].take_batch().unwrap());
     node.late_shard = Some(0);
-    while !node.log.status().is_compacting {
+    while !node.wal.status().is_compacting {
         node.put(&other, Some(&[7; 150]));
         node.settle();
     }
@@ -115,13 +115,13 @@ fn a_deleted_value_is_not_copied_though_its_shard_is_late_to_say_so() {
 /// that record and its neighbours, recovery must not conclude that the key never existed (random
 /// seed 430).
 #[test]
-fn a_sector_that_dies_takes_no_key_with_it() {
+fn a_bad_sector_loses_no_key() {
     let mut node = Node::start(config(1, 4 * SEGMENT_BYTES), MemoryDisk::default(), 0);
     let key = Key::plain("key");
     for number in 0..250 {
         node.put(&key, Some(&[number; 150]));
         node.settle();
-        if node.log.status().compactions < 3 {
+        if node.wal.status().compactions < 3 {
             continue;
         }
         let holds = |file: FileName| {
@@ -133,7 +133,7 @@ fn a_sector_that_dies_takes_no_key_with_it() {
         assert!(node.restart().damage.unnamed, "the replica must be rebuilt");
         return;
     }
-    panic!("nothing is compacted: {:?}", node.log.status());
+    panic!("nothing is compacted: {:?}", node.wal.status());
 }
 
 #[test]
@@ -150,7 +150,7 @@ fn a_segment_stays_while_a_read_is_under_way_in_it() {
     }
     assert_eq!(node.stores[0].get(&key).0, Lookup::Cold);
     let read = node.stores[0].take_reads()[0];
-    let compacted = |node: &Node| node.log.status().compactions;
+    let compacted = |node: &Node| node.wal.status().compactions;
     for number in 0..100 {
         node.put(&filler(number), Some(&[7; 150]));
         node.settle();
@@ -167,20 +167,20 @@ fn a_segment_stays_while_a_read_is_under_way_in_it() {
 }
 
 #[test]
-fn the_next_segment_is_needed_as_soon_as_the_present_one_fills_or_at_once_where_no_write_waits() {
+fn the_next_segment_is_more_urgent_as_the_active_one_fills_or_if_writes_never_wait() {
     let need = |durability| {
         let settings = WalConfig { durability, ..config(1, SEGMENT_BYTES) };
         let mut node = Node::start(settings, MemoryDisk::default(), 0);
         node.put(&filler(0), Some(&[7; 150]));
         node.settle();
-        node.log.need_percent()
+        node.wal.need_percent()
     };
     assert!((1..20).contains(&need(Durability::Always)));
     assert!((1..20).contains(&need(Durability::Interval)));
     assert_eq!(need(Durability::Os), 100);
 }
 
-/// A log fsync waits for the writes queued before it in the device, so writing a whole segment
+/// A WAL fsync waits for the writes queued before it in the device, so writing a whole segment
 /// before its first fsync would stall every writer.
 #[test]
 fn a_new_segment_is_synced_while_it_is_written() {
@@ -197,7 +197,7 @@ fn a_new_segment_is_synced_while_it_is_written() {
             }
         }
     }
-    let status = node.log.status();
+    let status = node.wal.status();
     assert!(status.moved_bytes > 1024 * 1024, "{status:?}");
     assert!((128 * 1024..320 * 1024).contains(&most), "{most}");
 }
@@ -215,11 +215,11 @@ fn merge_small_segments(calm_ms: u64) {
         let key = Key::plain(format!("rare {number}"));
         node.put(&key, Some(&[1; 20]));
         rare.push(key);
-        let compactions = node.log.status().compactions;
+        let compactions = node.wal.status().compactions;
         churn(&mut node, compactions + 1);
     }
     node.pass(20);
-    let status = node.log.status();
+    let status = node.wal.status();
     assert!(status.segments < 14, "{status:?}");
     let mut node = node.restart();
     for key in rare {
@@ -246,7 +246,7 @@ fn long_records_are_moved_too() {
         node.put(&filler(number), Some(&vec![0; 700_000]));
         node.settle();
     }
-    assert!(node.log.status().compactions > 0, "{:?}", node.log.status());
+    assert!(node.wal.status().compactions > 0, "{:?}", node.wal.status());
     let mut node = node.restart();
     assert!(node.damage.is_none());
     for (key, value) in kept {
@@ -255,7 +255,7 @@ fn long_records_are_moved_too() {
 }
 
 #[test]
-fn whatever_of_a_live_record_is_damaged_its_segment_is_left_alone() {
+fn any_corruption_of_a_live_record_keeps_its_segment() {
     for (offset, is_live) in (0..88).flat_map(|offset| [(offset, true), (offset, false)]) {
         let mut node = Node::start(config(1, SEGMENT_BYTES), MemoryDisk::default(), 0);
         let key = Key::plain("damaged");
@@ -274,7 +274,7 @@ fn whatever_of_a_live_record_is_damaged_its_segment_is_left_alone() {
 }
 
 #[test]
-fn a_damaged_segment_is_left_alone_and_everything_else_goes_on() {
+fn a_corrupt_segment_is_skipped_and_others_are_compacted() {
     let mut settings = config(1, SEGMENT_BYTES);
     settings.cache_bytes = 0;
     let mut node = Node::start(settings, MemoryDisk::default(), 0);
@@ -296,7 +296,7 @@ fn a_damaged_segment_is_left_alone_and_everything_else_goes_on() {
 }
 
 #[test]
-fn a_table_says_when_its_memory_budget_is_used_up_and_when_it_is_not_any_more() {
+fn a_table_reports_exhausting_and_regaining_its_memory_budget() {
     let mut settings = config(1, SEGMENT_BYTES);
     settings.cache_bytes = 0;
     settings.memory_bytes = 37 * 100;
@@ -316,7 +316,7 @@ fn a_table_says_when_its_memory_budget_is_used_up_and_when_it_is_not_any_more() 
 
 /// A node restarted after the segments following a compacted one were deleted manually, and the key
 /// that the compaction copied.
-fn behind_a_lost_end() -> (Node, Key) {
+fn after_a_lost_tail() -> (Node, Key) {
     let mut node = Node::start(config(1, SEGMENT_BYTES), MemoryDisk::default(), 0);
     let kept = Key::plain("kept");
     node.put(&filler(0), Some(&[7; 150]));
@@ -342,8 +342,8 @@ fn behind_a_lost_end() -> (Node, Key) {
 /// Regression: LSNs restarted from one, so new writes were older than the compaction's copy and
 /// were lost at the next start (random worlds with operators, seed 41).
 #[test]
-fn what_is_written_after_a_loss_is_newer_than_what_a_compaction_has_copied() {
-    let (node, kept) = behind_a_lost_end();
+fn writes_after_a_loss_are_newer_than_compacted_copies() {
+    let (node, kept) = after_a_lost_tail();
     let mut survived = 0;
     for steps in 0.. {
         let mut node = Node::start(node.config.clone(), node.disk.clone(), 5);
@@ -365,8 +365,8 @@ fn what_is_written_after_a_loss_is_newer_than_what_a_compaction_has_copied() {
 }
 
 #[test]
-fn the_manifest_says_where_the_log_goes_on_behind_a_lost_end() {
-    let (node, _) = behind_a_lost_end();
+fn the_manifest_records_the_first_lsn_after_a_lost_tail() {
+    let (node, _) = after_a_lost_tail();
     let listed = decode_manifest(node.disk.bytes(FileName::Manifest), node.config.node).unwrap();
     let hot = listed.unwrap().into_iter().filter(|segment| !segment.cold);
     let next = hot.max_by_key(|segment| segment.number).unwrap();
@@ -376,13 +376,13 @@ fn the_manifest_says_where_the_log_goes_on_behind_a_lost_end() {
 /// Only sealed segments are compacted, so on an idle node an active segment full of tombstones
 /// would otherwise stay forever.
 #[test]
-fn an_idle_log_lets_go_of_what_its_last_segment_holds_for_nothing() {
+fn an_idle_wal_reclaims_dead_records_of_its_last_segment() {
     for durability in [Durability::Always, Durability::Interval, Durability::Os] {
-        lets_go(WalConfig { durability, ..config(1, 256 * 1024) });
+        check_idle_reclaim(WalConfig { durability, ..config(1, 256 * 1024) });
     }
 }
 
-fn lets_go(settings: WalConfig) {
+fn check_idle_reclaim(settings: WalConfig) {
     let mut node = Node::start(settings, MemoryDisk::default(), 0);
     let of = |number: usize| Key::plain(format!("key {number}"));
     for value in [Some(&[7; 150][..]), None] {
@@ -394,17 +394,17 @@ fn lets_go(settings: WalConfig) {
     node.put(&of(0), Some(b"stays"));
     node.pass(1_000);
     node.pass(20_000);
-    assert_eq!(node.log.status().compactions, 0);
+    assert_eq!(node.wal.status().compactions, 0);
     for _ in 0..40 {
         node.pass(1_000);
     }
-    let status = node.log.status();
+    let status = node.wal.status();
     assert_eq!(status.compactions, 1, "{status:?}");
     // There is nothing more to reclaim, so compaction stops.
     for _ in 0..200 {
         node.pass(1_000);
     }
-    let later = node.log.status();
+    let later = node.wal.status();
     assert_eq!((later.compactions, later.segments), (1, status.segments), "{later:?}");
     let mut node = node.restart();
     assert_eq!((node.stores[0].keys(), node.value(&of(0))), (1, Ok(Some(b"stays".to_vec()))));
@@ -417,18 +417,18 @@ fn a_disk_without_room_for_a_segment_is_compacted_all_the_same() {
     let mut node = Node::start(config(1, BYTES), MemoryDisk::of_bytes(40 * BYTES), 0);
     let key = |number: usize| Key::plain(format!("key {}", number - usize::from(number % 4 == 3)));
     let mut number = 0;
-    while node.log.status().segments < 8 {
+    while node.wal.status().segments < 8 {
         let items: Vec<_> = (number..number + 40).map(|it| (key(it), Some(vec![7; 200]))).collect();
         node.put_all(1, &items);
         node.settle();
         number += 40;
     }
-    assert_eq!(node.log.status().compactions, 0);
+    assert_eq!(node.wal.status().compactions, 0);
     let Ok(DiskDone::Space { free, .. }) = node.disk.perform(DiskOp::Space) else { panic!() };
     let others = DiskOp::Create { file: FileName::Prepared(999_999), bytes: free - BYTES * 9 / 10 };
     node.disk.perform(others).unwrap();
-    let active = node.log.appends_to();
-    while node.log.appends_to() == active {
+    let active = node.wal.appends_to();
+    while node.wal.appends_to() == active {
         node.put(&key(number), Some(&[7; 200]));
         node.settle();
         number += 1;
@@ -436,16 +436,16 @@ fn a_disk_without_room_for_a_segment_is_compacted_all_the_same() {
     for _ in 0..50 {
         node.pass(1_001);
     }
-    let status = node.log.status();
+    let status = node.wal.status();
     assert!(status.compactions > 1 && !status.full, "{status:?}");
     node.put(&key(0), None);
     node.settle();
-    assert!(node.log.is_idle());
+    assert!(node.wal.is_idle());
 }
 
 /// Other files have used up the next segment's space, and there is nothing to compact.
 #[test]
-fn the_log_goes_on_in_short_segments_where_no_whole_one_has_room() {
+fn the_wal_uses_short_segments_when_a_full_one_does_not_fit() {
     const BYTES: u64 = 256 * 1024;
     let mut node = Node::start(config(1, BYTES), MemoryDisk::of_bytes(40 * BYTES), 0);
     node.put(&Key::plain("first"), Some(b"value"));
@@ -461,8 +461,8 @@ fn the_log_goes_on_in_short_segments_where_no_whole_one_has_room() {
         node.pass(1_001);
         written += 2_000;
     }
-    assert!(node.log.is_idle(), "nothing waits for room");
-    assert!(node.log.status().full);
+    assert!(node.wal.is_idle(), "nothing waits for room");
+    assert!(node.wal.status().full);
     assert_eq!(node.restart().stores[0].keys(), written / 2_000 + 1);
 }
 
@@ -491,7 +491,7 @@ fn a_compaction_takes_no_more_deletes_at_once_than_fit_a_segment() {
         let lengths = files.filter(|file| matches!(file, FileName::Segment(_)));
         longest = lengths.map(|file| node.disk.bytes(file).len()).fold(longest, usize::max);
     }
-    assert!(node.log.status().compactions > 0);
+    assert!(node.wal.status().compactions > 0);
     assert!(longest as u64 <= 2 * BYTES, "{longest}");
     let mut node = node.restart();
     assert_eq!(node.stores[0].keys(), 2_400);
@@ -500,7 +500,7 @@ fn a_compaction_takes_no_more_deletes_at_once_than_fit_a_segment() {
 
 /// Tombstones are dropped once the values they hide are gone, even without further deletes.
 #[test]
-fn deletes_go_when_there_is_nothing_left_that_they_hide() {
+fn tombstones_are_dropped_once_they_hide_nothing() {
     const BYTES: u64 = 4 * SEGMENT_BYTES;
     let mut node = Node::start(config(1, BYTES), MemoryDisk::default(), 0);
     let key = |number: usize| Key::plain(format!("key {number}"));
@@ -518,8 +518,9 @@ fn deletes_go_when_there_is_nothing_left_that_they_hide() {
     // Overwrite the other keys, so that the old segments become dead.
     put(&mut node, (0..3_000).filter(|it| it % 5 > 0).collect(), Some(vec![8; 10]));
     (0..60).for_each(|_| node.pass(1_000));
-    let forgets = node.log.segments.files.values().map(|held| held.forgets + held.kept_forgets);
-    let forgets: u64 = forgets.sum();
-    assert!(forgets < BYTES / 4, "{forgets} bytes of deletes stay");
+    let tombstones =
+        node.wal.segments.files.values().map(|held| held.tombstones + held.kept_tombstones);
+    let tombstones: u64 = tombstones.sum();
+    assert!(tombstones < BYTES / 4, "{tombstones} bytes of deletes stay");
     assert_eq!(node.restart().stores[0].keys(), 2_400);
 }

@@ -36,7 +36,7 @@ pub(super) struct MemoryDisk {
     /// A countdown to the operation that fails, and its error.
     fault: Option<(u32, DiskError)>,
     /// Whether directory fsyncs report success without persisting anything.
-    pub(super) lies_of_names: bool,
+    pub(super) fakes_directory_sync: bool,
     /// A byte of a file that makes every read covering it fail.
     pub(super) unreadable: Option<(FileName, u64)>,
 }
@@ -70,7 +70,7 @@ impl MemoryDisk {
     }
 
     /// Cancels the pending fault.
-    pub(super) fn mend(&mut self) {
+    pub(super) fn clear_fault(&mut self) {
         self.fault = None;
     }
 
@@ -83,7 +83,7 @@ impl MemoryDisk {
             return None;
         }
         let (id, op) = self.submitted.remove(rng.random_range(0..self.submitted.len()))?;
-        let result = match self.strike(&op) {
+        let result = match self.inject_fault(&op) {
             Some(error) => {
                 if let DiskOp::Sync { file } = op {
                     // As in Linux, the pages are now marked clean, so another fsync would succeed
@@ -252,7 +252,7 @@ impl MemoryDisk {
                 self.names.remove(&file).ok_or(DiskError::NotFound)?;
                 self.name_history.push(self.names.clone());
             }
-            DiskOp::SyncDir if self.lies_of_names => {}
+            DiskOp::SyncDir if self.fakes_directory_sync => {}
             DiskOp::SyncDir => self.name_history = vec![self.names.clone()],
             DiskOp::Space => {
                 let total = self.capacity.unwrap_or(1 << 40);
@@ -262,7 +262,7 @@ impl MemoryDisk {
         Ok(DiskDone::Done)
     }
 
-    fn strike(&mut self, op: &DiskOp) -> Option<DiskError> {
+    fn inject_fault(&mut self, op: &DiskOp) -> Option<DiskError> {
         let (left, error) = self.fault.as_mut()?;
         if *error == DiskError::Full
             && !matches!(op, DiskOp::Create { .. } | DiskOp::Reserve { .. })

@@ -13,7 +13,7 @@ use crate::store::inspect::InspectedSegment;
 use crate::store::{DiskError, FileName, WalConfig};
 
 #[test]
-fn what_a_restart_finds_after_a_failed_sync_survives_the_loss_of_power() {
+fn data_recovered_after_a_failed_sync_survives_power_loss() {
     [Durability::Always, Durability::Interval].into_iter().for_each(fail_syncs);
 }
 
@@ -37,7 +37,7 @@ fn fail_syncs(durability: Durability) {
             durable += usize::from(node.durable[0] >= seq);
         }
         failures += usize::from(node.fatal.is_some());
-        node.disk.mend();
+        node.disk.clear_fault();
         let mut node = node.crash(false);
         assert_eq!(node.fatal, None, "operation {nth}");
         node.settle();
@@ -63,7 +63,7 @@ fn fail_syncs(durability: Durability) {
 /// LSNs and offsets can line up as if the newer group continued. Found when seed 1438 misled the
 /// oracles.
 #[test]
-fn what_is_left_of_a_torn_group_is_no_part_of_the_next_one() {
+fn the_remains_of_a_torn_group_do_not_join_the_next_one() {
     const SEGMENT: FileName = FileName::Segment(1);
     let start = || Node::start(config(1, 64 * 1024), MemoryDisk::default(), 0);
     let key = |name: &'static str| Key::plain(name);

@@ -50,9 +50,9 @@ fn after_any_failed_operation_nothing_is_acknowledged_and_nothing_acknowledged_i
                 write(&mut node, 3);
             }
             assert_eq!(node.durable, durable, "operation {nth}");
-            assert!(node.log.is_idle());
+            assert!(node.wal.is_idle());
         }
-        node.disk.mend();
+        node.disk.clear_fault();
         let mut node = node.crash(true);
         assert_eq!(node.fatal, None, "operation {nth}");
         assert!(node.damage.is_none(), "operation {nth}: {:?}", node.damage);
@@ -76,7 +76,7 @@ fn no_room_for_a_new_file_stops_nothing() {
             let seq = node.put(&key, Some(&value));
             node.settle();
             if node.durable[0] < seq {
-                // Without a segment the put waits, and the log retries automatically.
+                // Without a segment the put waits, and the WAL retries automatically.
                 node.pass(1_001);
             }
             assert_eq!(node.durable[0], seq, "create {nth}, round {round}");
@@ -115,12 +115,12 @@ fn a_full_disk_refuses_values_keeps_reads_and_deletes_and_recovers_by_itself() {
                 node.pass(1_001);
             }
         }
-        assert_eq!(node.durable[0], seq, "deletes go on: {:?}", node.log.status());
+        assert_eq!(node.durable[0], seq, "deletes go on: {:?}", node.wal.status());
     }
     for _ in 0..100 {
         node.pass(1_001);
     }
-    assert!(!node.stores[0].is_full(), "compaction made room: {:?}", node.log.status());
+    assert!(!node.stores[0].is_full(), "compaction made room: {:?}", node.wal.status());
     let seq = node.put(&gone[0], Some(&value));
     node.settle();
     assert_eq!(node.durable[0], seq);
@@ -136,7 +136,7 @@ fn a_full_disk_refuses_values_keeps_reads_and_deletes_and_recovers_by_itself() {
 /// Regression (seeds 3297 and 3537): there was always a segment to prepare or list, so the free
 /// space was never checked.
 #[test]
-fn a_slow_disk_that_is_kept_busy_is_soon_known_to_have_room_again() {
+fn free_space_is_noticed_soon_on_a_slow_busy_disk() {
     let mut node =
         Node::start(config(1, SEGMENT_BYTES), MemoryDisk::of_bytes(8 * SEGMENT_BYTES), 0);
     let mut keys = (0..1_000).map(key);
@@ -219,7 +219,7 @@ fn lost_files_are_reported() {
 /// node kept an older value under a clock that covered the newer one, and read repair then removed
 /// the newer one from all replicas.
 #[test]
-fn what_is_lost_together_with_manifest_is_reported_at_every_start() {
+fn files_lost_with_the_manifest_are_reported_at_every_start() {
     let losses: [fn(&mut MemoryDisk, FileName); 3] = [
         MemoryDisk::lose_file,
         |disk, file| disk.damage(file, |bytes| bytes[0] ^= 1),
@@ -233,7 +233,7 @@ fn what_is_lost_together_with_manifest_is_reported_at_every_start() {
     for (writes, is_compacted) in [(20, false), (90, true)] {
         let mut node = Node::start(config(1, SEGMENT_BYTES), MemoryDisk::default(), 0);
         write(&mut node, writes);
-        assert_eq!(node.log.status().compactions > 0, is_compacted);
+        assert_eq!(node.wal.status().compactions > 0, is_compacted);
         let is_segment = |file: &FileName| matches!(file, FileName::Segment(_));
         let oldest = node.disk.file_names().into_iter().find(is_segment).unwrap();
         for (loss, lose) in losses.iter().enumerate() {
@@ -253,7 +253,7 @@ fn what_is_lost_together_with_manifest_is_reported_at_every_start() {
 }
 
 #[test]
-fn one_copy_of_the_list_will_do_and_was_all_that_earlier_versions_wrote() {
+fn a_manifest_with_one_copy_of_the_list_is_read() {
     let mut node = Node::start(config(1, SEGMENT_BYTES), MemoryDisk::default(), 0);
     write(&mut node, 90);
     let half = node.disk.bytes(FileName::Manifest).len() / 2;
@@ -279,7 +279,7 @@ fn one_copy_of_the_list_will_do_and_was_all_that_earlier_versions_wrote() {
 /// Regression (seed 4131): one transiently misread bit made a node rebuild its replicas at every
 /// start.
 #[test]
-fn a_manifest_that_is_misread_once_is_no_damage() {
+fn a_manifest_that_is_misread_once_is_not_corrupt() {
     let mut node = Node::start(config(1, SEGMENT_BYTES), MemoryDisk::default(), 0);
     write(&mut node, 90);
     let mut node = Node::begin(node.config, node.disk, 1);
@@ -295,7 +295,7 @@ fn a_manifest_that_is_misread_once_is_no_damage() {
 /// clock forgot the dot, another replica would resurrect the value (seed 566 of the random
 /// simulations), and the contexts of other keys would be incomplete (seed 50685).
 #[test]
-fn the_event_of_a_damaged_record_stays_in_the_clock() {
+fn the_dot_of_a_corrupt_record_stays_in_the_clock() {
     let mut node = Node::start(config(1, SEGMENT_BYTES), MemoryDisk::default(), 0);
     node.put(&key(1), Some(b"deleted, and then damaged"));
     node.settle();
@@ -331,7 +331,7 @@ fn a_record_that_goes_bad_while_the_node_runs_is_unknown_until_it_is_put_again()
     node.disk.damage(FileName::Segment(1), |bytes| bytes[at] ^= 4);
     assert_eq!(node.value(&key(1)), Err(()));
     assert_eq!(node.value(&key(2)), Ok(Some(b"another".to_vec())));
-    assert_eq!(node.stores[0].damaged_reads(), 1);
+    assert_eq!(node.stores[0].corrupt_reads(), 1);
     node.put(&key(1), Some(b"fresh"));
     assert_eq!(node.value(&key(1)), Ok(Some(b"fresh".to_vec())));
     node.pass(11);
@@ -344,7 +344,7 @@ fn a_record_that_goes_bad_while_the_node_runs_is_unknown_until_it_is_put_again()
 /// Regression (seed 2548): one read failed and the next had a flipped bit, so a record that was
 /// intact on disk was replaced with another node's version.
 #[test]
-fn a_record_that_was_misread_several_times_in_a_row_is_not_damaged() {
+fn a_record_that_is_misread_several_times_is_not_corrupt() {
     let mut settings = config(1, SEGMENT_BYTES);
     settings.cache_bytes = 0;
     let mut node = Node::start(settings, MemoryDisk::default(), 0);
@@ -363,7 +363,7 @@ fn a_record_that_was_misread_several_times_in_a_row_is_not_damaged() {
     }
     node.fetch(0);
     assert_eq!(node.value(&key(1)), Ok(Some(b"whole on the disk".to_vec())));
-    assert_eq!(node.stores[0].damaged_reads(), 0);
+    assert_eq!(node.stores[0].corrupt_reads(), 0);
 }
 
 #[test]
@@ -403,7 +403,7 @@ fn a_batch_that_spans_shards_waits_for_all_its_parts() {
     let second = node.put_part(1, vec![record], Some((5, 2)));
     node.settle();
     assert_eq!((node.durable[0], node.durable[1]), (first, second));
-    let groups = node.log.status().groups;
+    let groups = node.wal.status().groups;
     assert_eq!(groups, 1, "both parts went in one group");
 }
 
@@ -423,7 +423,7 @@ fn keys_that_come_and_go_leave_nothing_behind() {
         node.settle();
     }
     node.pass(100);
-    let status = node.log.status();
+    let status = node.wal.status();
     assert!(status.file_bytes < 16 * SEGMENT_BYTES, "{status:?}");
     assert_eq!(node.stores[0].keys(), 30);
     let node = node.restart();
@@ -445,7 +445,7 @@ fn a_key_that_comes_and_goes_leaves_no_trail_of_deletes() {
             node.settle();
         }
     }
-    let status = node.log.status();
+    let status = node.wal.status();
     assert!(status.file_bytes < 16 * SEGMENT_BYTES, "{status:?}");
     let mut node = node.restart();
     assert_eq!((node.stores[0].keys(), node.value(&lock(0))), (100, Ok(None)));
@@ -466,13 +466,13 @@ fn segments_of_nothing_but_deletes_are_compacted_too() {
         node.put(&key(1_000 + number % 2), Some(&[2; 80]));
         node.settle();
     }
-    let status = node.log.status();
+    let status = node.wal.status();
     assert!(status.file_bytes < 8 * SEGMENT_BYTES, "{status:?}");
     assert_eq!(node.restart().stores[0].keys(), 2);
 }
 
 #[test]
-fn a_failure_while_recovering_ends_the_start_or_costs_nothing() {
+fn a_failure_during_recovery_aborts_the_start_or_loses_nothing() {
     let mut node = Node::start(config(2, SEGMENT_BYTES), MemoryDisk::default(), 0);
     let written = write(&mut node, 60);
     let items: Vec<_> = (30..33).map(|number| (key(number), Some(vec![5; 700]))).collect();
@@ -487,7 +487,7 @@ fn a_failure_while_recovering_ends_the_start_or_costs_nothing() {
         let mut node = Node::start(config(2, SEGMENT_BYTES), disk, 1);
         if node.fatal.is_some() {
             refused += 1;
-            node.disk.mend();
+            node.disk.clear_fault();
             node = Node::start(config(2, SEGMENT_BYTES), node.disk, 2);
         } else {
             recovered += 1;
@@ -506,7 +506,7 @@ fn a_failure_while_recovering_ends_the_start_or_costs_nothing() {
 /// shared its token. Recovery took that record for an overwrite of the key, and so treated the
 /// value from before the loss as the newest.
 #[test]
-fn a_loss_is_not_made_good_by_another_key_of_its_token() {
+fn another_key_with_the_same_token_does_not_repair_a_lost_record() {
     for (bucket, values) in [(REFUSED_BUCKET, 1), (REFUSED_BUCKET, 2), (BucketId(7), 2)] {
         let mut node = Node::start(config(1, 1 << 16), MemoryDisk::default(), 0);
         let key = key(1);

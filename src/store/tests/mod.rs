@@ -1,16 +1,16 @@
-//! Tests of the whole store: tables, log and a disk that loses unsynced data.
+//! Tests of the whole store: tables, WAL and a disk that loses unsynced data.
 
 mod compaction;
+mod corruption;
+mod directory_sync;
 mod disk;
 mod failed_sync;
 mod faults;
 mod formats;
 mod model;
-mod names;
 mod node;
-mod pace;
 mod reads;
 mod requests;
-mod rot;
 mod sidecars;
+mod throttle;
 mod wal_every_offset;

@@ -1,4 +1,4 @@
-//! A model-based test of tables and log against a map: random puts, deletes, batches and reads,
+//! A model-based test of tables and WAL against a map: random puts, deletes, batches and reads,
 //! with compactions, process crashes, power losses and restarts with different shard counts.
 //!
 //! After each start, every shard holds a prefix of its puts that includes all acknowledged ones. A
@@ -19,7 +19,7 @@ use crate::shard::{Lookup, Record, Seq, Table as _};
 enum Held {
     Value(Vec<u8>),
     /// No sibling, but a context.
-    Bare,
+    ContextOnly,
 }
 
 type State = BTreeMap<Key, Held>;
@@ -41,7 +41,7 @@ struct Model {
     issued: Vec<Vec<Change>>,
     control: BTreeMap<u8, Vec<u8>>,
     control_issued: Vec<(Seq, u8, Vec<u8>)>,
-    /// Dots that are in the log for certain, by partition.
+    /// Dots that are in the WAL for certain, by partition.
     dots: Vec<(PartitionId, Dot)>,
     counter: u64,
     compactions: u64,
@@ -98,7 +98,7 @@ impl Model {
             55..58 => self.put_control(),
             58..66 => {
                 let key = self.draw_key();
-                self.cold_reads += u64::from(self.node.glance(&key) == Lookup::Cold);
+                self.cold_reads += u64::from(self.node.get_without_waiting(&key) == Lookup::Cold);
             }
             66..76 => self.check_one(),
             76..90 => {
@@ -126,7 +126,7 @@ impl Model {
         self.counter += 1;
         match self.node.draw(10) {
             0 | 1 => (self.node.record(key, None), None),
-            2 => (self.node.bare_record(key), Some(Held::Bare)),
+            2 => (self.node.bare_record(key), Some(Held::ContextOnly)),
             kind => {
                 let length = if kind == 3 { self.node.draw(9_000) } else { self.node.draw(200) };
                 let mut value = self.counter.to_le_bytes().to_vec();
@@ -203,7 +203,7 @@ impl Model {
         for partition in 0..super::node::PARTITIONS {
             let partition = PartitionId(partition);
             let live = |(key, held): &(&Key, &Held)| {
-                partition_of(key) == partition && **held != Held::Bare
+                partition_of(key) == partition && **held != Held::ContextOnly
             };
             let expected = current.iter().filter(live).count() as u64;
             let shard = usize::from(partition.0) % self.node.stores.len();
@@ -216,7 +216,7 @@ impl Model {
         let always = self.node.config.durability == Durability::Always;
         let shards = u16::try_from(1 + self.node.draw(3)).unwrap();
         let durable = self.node.durable.clone();
-        self.compactions += self.node.log.status().compactions;
+        self.compactions += self.node.wal.status().compactions;
         let empty = Node::start(self.node.config.clone(), MemoryDisk::default(), 0);
         self.node = std::mem::replace(&mut self.node, empty).crash_into(power, shards);
         assert!(self.node.damage.is_none(), "{:?}", self.node.damage);
@@ -282,9 +282,9 @@ impl Model {
 
 fn held(lookup: Lookup) -> Option<Held> {
     match lookup {
-        Lookup::Found(object) => {
-            Some(object.winner().map_or(Held::Bare, |entry| Held::Value(entry.payload.to_vec())))
-        }
+        Lookup::Found(object) => Some(
+            object.winner().map_or(Held::ContextOnly, |entry| Held::Value(entry.payload.to_vec())),
+        ),
         Lookup::Absent => None,
         Lookup::Unknown | Lookup::Cold => panic!("nothing is damaged and everything was fetched"),
     }
@@ -309,7 +309,7 @@ fn run(seeds: std::ops::Range<u64>, durability: Durability) -> (u64, u64) {
 }
 
 #[test]
-fn the_event_of_a_plain_value_is_known_without_its_record_until_a_restart() {
+fn the_dot_of_a_plain_value_needs_no_read_until_a_restart() {
     let mut settings = config(1, 4096);
     settings.cache_bytes = 0;
     let mut node = Node::start(settings, MemoryDisk::default(), 0);
@@ -321,15 +321,15 @@ fn the_event_of_a_plain_value_is_known_without_its_record_until_a_restart() {
     node.settle();
     assert_eq!(node.stores[0].plain_event(&key), Some(dot));
     assert_eq!(node.stores[0].plain_event(&twin), None, "another key of its token");
-    assert_eq!(node.glance(&key), Lookup::Cold);
-    assert_eq!(node.glance(&twin), Lookup::Absent, "no record is read for that");
+    assert_eq!(node.get_without_waiting(&key), Lookup::Cold);
+    assert_eq!(node.get_without_waiting(&twin), Lookup::Absent, "no record is read for that");
     let mut node = node.restart();
     assert_eq!(node.stores[0].plain_event(&key), None);
     assert_eq!(node.value(&key), Ok(Some(b"value".to_vec())));
 }
 
 #[test]
-fn a_short_batch_does_not_keep_the_room_of_the_long_one_before() {
+fn a_short_batch_does_not_keep_the_capacity_of_a_long_one() {
     let mut node = Node::start(config(1, 1 << 20), MemoryDisk::default(), 0);
     let mut room = |bytes: usize| {
         let record = node.record(&Key::plain("key"), Some(&vec![7; bytes]));
@@ -350,7 +350,7 @@ fn a_store_behaves_like_a_map_through_crashes_and_compactions() {
 }
 
 #[test]
-fn without_a_sync_per_group_what_is_lost_is_a_tail_and_never_called_damage() {
+fn without_a_sync_per_group_a_loss_is_a_torn_tail_and_not_corruption() {
     run(100..120, Durability::Interval);
     run(200..220, Durability::Os);
 }

@@ -1,4 +1,4 @@
-//! A node for tests: a log and its tables on a disk, driven as a shell drives them.
+//! A node for tests: a WAL and its tables on a disk, driven as a shell drives them.
 
 use std::collections::BTreeMap;
 
@@ -25,7 +25,7 @@ pub(super) const PARTITIONS: u16 = 4;
 pub(super) struct Node {
     pub(super) config: WalConfig,
     pub(super) disk: MemoryDisk,
-    pub(super) log: Wal,
+    pub(super) wal: Wal,
     pub(super) stores: Vec<Store>,
     pub(super) clocks: Clocks,
     pub(super) control: BTreeMap<u8, Bytes>,
@@ -86,7 +86,7 @@ impl Node {
         let writers = usize::from(config.shards) + 1;
         let seed = config.seed ^ u64::from(epoch);
         Self {
-            log: Wal::new(WalConfig { seed, ..config.clone() }),
+            wal: Wal::new(WalConfig { seed, ..config.clone() }),
             config,
             disk,
             stores: Vec::new(),
@@ -150,10 +150,10 @@ impl Node {
             if self.late_shard != Some(shard)
                 && let Some(batch) = store.take_batch()
             {
-                self.log.hand(ShardId(u16::try_from(shard).unwrap()), batch);
+                self.wal.submit(ShardId(u16::try_from(shard).unwrap()), batch);
             }
         }
-        self.log.pump(self.now, &mut self.disk);
+        self.wal.pump(self.now, &mut self.disk);
         let completion = self.disk.complete(&mut self.rng);
         let mut busy = completion.is_some() || !self.reads.is_empty();
         if !self.reads.is_empty() && self.rng.random_bool(0.2) {
@@ -161,10 +161,10 @@ impl Node {
             self.read_one(index);
         }
         if let Some((id, result)) = completion {
-            self.log.on_io(self.now, id, result);
-            self.log.pump(self.now, &mut self.disk);
+            self.wal.on_io(self.now, id, result);
+            self.wal.pump(self.now, &mut self.disk);
         }
-        for event in self.log.take_events() {
+        for event in self.wal.take_events() {
             busy = true;
             self.on_event(event);
         }
@@ -186,7 +186,7 @@ impl Node {
                 }
             }
             Event::Note { shard, note } => {
-                if let Some(upto) = self.stores[usize::from(shard.0)].on_note(note) {
+                if let Some(upto) = self.stores[usize::from(shard.0)].on_notification(note) {
                     let durable = &mut self.durable[usize::from(shard.0)];
                     assert!(upto > *durable, "durable puts grow");
                     *durable = upto;
@@ -282,7 +282,7 @@ impl Node {
     /// Puts a control record.
     pub(super) fn put_control(&mut self, seq: Seq, slot: u8, body: &[u8]) {
         let record = ControlRecord { slot, body: Bytes::copy_from_slice(body) };
-        self.log.submit_control(seq, record);
+        self.wal.submit_control(seq, record);
     }
 
     /// Looks up a key, reading from disk if necessary.
@@ -339,7 +339,7 @@ impl Node {
     }
 
     /// Asks for a key without waiting for the disk.
-    pub(super) fn glance(&mut self, key: &Key) -> Lookup {
+    pub(super) fn get_without_waiting(&mut self, key: &Key) -> Lookup {
         let shard = self.shard_of(key);
         let (lookup, _) = self.stores[shard].get(key);
         let reads = self.stores[shard].take_reads();

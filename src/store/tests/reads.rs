@@ -10,7 +10,7 @@ use crate::store::{DiskOp, Store};
 /// ones used to be evicted before the last arrived, so it kept reading until it timed out. Replicas
 /// then never applied a message with several large values for keys that they already had.
 #[test]
-fn whoever_reads_several_records_one_after_the_other_has_them_all() {
+fn records_read_in_sequence_are_all_in_memory_together() {
     let mut settings = config(1, 4096);
     settings.cache_bytes = 0;
     let mut node = Node::start(settings, MemoryDisk::default(), 0);
@@ -50,7 +50,7 @@ fn a_store_that_fits_its_cache_stays_in_memory_through_compactions() {
         node.put(&key(if number % 10 == 0 { number } else { 1 }), Some(&[7; 150]));
         node.settle();
     }
-    let status = node.log.status();
+    let status = node.wal.status();
     assert!(status.appended_bytes > 1024 * 1024 && status.moved_bytes > 0, "{status:?}");
     for key in (0..4_000).step_by(10).map(key) {
         let shard = node.shard_of(&key);
@@ -61,7 +61,7 @@ fn a_store_that_fits_its_cache_stays_in_memory_through_compactions() {
 }
 
 #[test]
-fn copies_of_values_make_room_for_keys() {
+fn cached_values_are_evicted_for_keys() {
     let mut settings = config(1, 1024 * 1024);
     settings.cache_bytes = 256 * 1024;
     settings.memory_bytes = 320 * 1024;
@@ -86,7 +86,7 @@ fn copies_of_values_make_room_for_keys() {
 
 /// Regression: listing a thousand keys with 1 MB values held a gigabyte of memory.
 #[test]
-fn whoever_lists_a_key_does_not_keep_its_record() {
+fn listing_a_key_does_not_cache_its_record() {
     let mut node = Node::start(config(1, 1 << 20), MemoryDisk::default(), 0);
     node.put(&Key::plain("key"), Some(&[7; 10_000]));
     node.settle();

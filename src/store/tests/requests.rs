@@ -25,16 +25,16 @@ fn put_named(node: &mut Node, key: &Key, id: u128) -> Stamp {
 
 /// Writes until `compactions` more segments have been compacted.
 fn churn(node: &mut Node, compactions: u64) {
-    let wanted = node.log.status().compactions + compactions;
+    let wanted = node.wal.status().compactions + compactions;
     for number in 0..1_000 {
-        if node.log.status().compactions >= wanted {
+        if node.wal.status().compactions >= wanted {
             return;
         }
         node.put(&Key::plain(format!("filler {}", number % 3)), Some(&[7; 150]));
         // A running scrub pauses after each slice, so let time pass.
         node.pass(20);
     }
-    panic!("nothing is compacted: {:?}", node.log.status());
+    panic!("nothing is compacted: {:?}", node.wal.status());
 }
 
 /// A node on which a write with a request id was overwritten, and its segment compacted away.
@@ -73,7 +73,7 @@ fn a_request_is_known_though_its_record_died_after_it_was_moved() {
         }
         churn(&mut node, 1);
         let cold =
-            node.log.segments.files.values().find(|held| held.segment.cold).unwrap().number();
+            node.wal.segments.files.values().find(|held| held.segment.cold).unwrap().number();
         node.put(&key, Some(b"another value"));
         churn(&mut node, 6);
         assert!(!node.disk.file_names().contains(&FileName::Segment(cold)), "it is compacted");
@@ -82,14 +82,14 @@ fn a_request_is_known_though_its_record_died_after_it_was_moved() {
 }
 
 #[test]
-fn a_request_whose_memory_is_over_is_kept_no_longer() {
+fn a_request_id_is_dropped_after_the_deduplication_window() {
     let (mut node, ..) = compacted();
     for _ in 0..3 {
         node.pass(REQUEST_MEMORY_MS);
         churn(&mut node, 2);
     }
     // No record compacted now is as old as the request, so its stamp was dropped earlier.
-    let cold = node.log.segments.files.values().filter(|held| held.segment.cold).count();
+    let cold = node.wal.segments.files.values().filter(|held| held.segment.cold).count();
     node.pass(20);
     let mut node = node.restart();
     assert_eq!(node.stamps, [], "{cold} cold segments");
@@ -97,7 +97,7 @@ fn a_request_whose_memory_is_over_is_kept_no_longer() {
 }
 
 /// The refusal record of a request for this key.
-fn note(name: &'static str) -> Key {
+fn refusal_record(name: &'static str) -> Key {
     let key = Key::plain(name);
     let bytes = [&9_u128.to_be_bytes()[..], &key.bytes].concat().into();
     Key::at(key.token, REFUSED_BUCKET, bytes)
@@ -107,9 +107,9 @@ fn note(name: &'static str) -> Key {
 /// that was lost and rewritten still counted as lost, so a compaction dropped its newer records. An
 /// old value then resurfaced and removed the newest from all other replicas.
 #[test]
-fn a_value_that_was_put_after_a_loss_counts_beside_a_note() {
+fn a_value_put_after_a_loss_counts_beside_a_refusal_record() {
     let mut node = Node::start(config(1, SEGMENT_BYTES), MemoryDisk::default(), 0);
-    let refused = node.bare_record(&note("key"));
+    let refused = node.bare_record(&refusal_record("key"));
     node.put_records(vec![refused]);
     for value in [&b"this will be damaged"[..], b"put again"] {
         node.put(&Key::plain("key"), Some(value));
@@ -124,11 +124,11 @@ fn a_value_that_was_put_after_a_loss_counts_beside_a_note() {
 }
 
 #[test]
-fn a_note_that_a_request_is_not_led_goes_through_a_sidecar_and_a_restart() {
+fn a_refusal_record_survives_a_sidecar_and_a_restart() {
     let mut settings = config(2, SEGMENT_BYTES);
     settings.cache_bytes = 0;
     let mut node = Node::start(settings, MemoryDisk::default(), 0);
-    let (stays, ended) = (note("refused"), note("refused before"));
+    let (stays, ended) = (refusal_record("refused"), refusal_record("refused before"));
     for key in [&stays, &ended] {
         let record = node.bare_record(key);
         node.put_records(vec![record]);
@@ -141,7 +141,7 @@ fn a_note_that_a_request_is_not_led_goes_through_a_sidecar_and_a_restart() {
     assert!(node.disk.file_names().contains(&FileName::Sidecar(1)));
     marks::take();
     let mut node = node.restart();
-    assert!(marks::take().hit().any(|mark| mark == "a start went by a sidecar"));
+    assert!(marks::take().hit().any(|mark| mark == "recovery used a sidecar"));
     assert_eq!(node.refused, std::slice::from_ref(&stays));
     churn(&mut node, 3);
     let node = node.restart();
@@ -149,7 +149,7 @@ fn a_note_that_a_request_is_not_led_goes_through_a_sidecar_and_a_restart() {
 }
 
 #[test]
-fn a_start_finds_a_live_key_with_the_note_of_a_retry_wherever_its_record_lies() {
+fn recovery_finds_a_key_with_a_retry_marker_in_any_segment() {
     let mut node = Node::start(config(1, SEGMENT_BYTES), MemoryDisk::default(), 0);
     let key = Key::plain("retried");
     let mut record = node.record(&key, Some(b"a value"));

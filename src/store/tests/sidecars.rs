@@ -10,8 +10,8 @@ use crate::store::FileName;
 use crate::time::Now;
 
 const SEGMENT_BYTES: u64 = 4096;
-const BY_SIDECAR: &str = "a start went by a sidecar";
-const NOT_BELIEVED: &str = "a sidecar was not believed";
+const BY_SIDECAR: &str = "recovery used a sidecar";
+const SIDECAR_REJECTED: &str = "a sidecar was rejected";
 
 fn key(number: usize) -> Key {
     Key::plain(format!("key {number}"))
@@ -32,7 +32,7 @@ fn filled() -> Node {
         }
         node.settle();
     }
-    let status = node.log.status();
+    let status = node.wal.status();
     assert!(status.segments > 3 && status.sidecars > 2, "{status:?}");
     assert_eq!(status.sidecars_due, 0);
     node
@@ -50,14 +50,14 @@ fn check_equal(one: &mut Node, other: &mut Node) {
     assert_eq!(one.clocks, other.clocks);
     assert_eq!(one.control, other.control);
     assert_eq!(one.recovered_lsn, other.recovered_lsn);
-    for (one, other) in one.log.segments.files.values().zip(other.log.segments.files.values()) {
-        let figures = |held: &crate::store::log::SegmentInfo| (held.number(), held.end, held.live);
+    for (one, other) in one.wal.segments.files.values().zip(other.wal.segments.files.values()) {
+        let figures = |held: &crate::store::wal::SegmentInfo| (held.number(), held.end, held.live);
         assert_eq!(figures(one), figures(other));
     }
 }
 
 #[test]
-fn a_start_by_sidecars_finds_what_a_start_by_segments_finds() {
+fn recovery_from_sidecars_equals_recovery_from_segments() {
     let node = filled();
     let mut bare = node.disk.clone();
     for name in sidecars(&node) {
@@ -73,7 +73,7 @@ fn a_start_by_sidecars_finds_what_a_start_by_segments_finds() {
 }
 
 #[test]
-fn no_bit_of_a_sidecar_is_believed_when_it_is_wrong() {
+fn a_sidecar_with_any_flipped_bit_is_rejected() {
     let node = filled();
     let name = sidecars(&node)[0];
     let length = node.disk.bytes(name).len();
@@ -83,7 +83,7 @@ fn no_bit_of_a_sidecar_is_believed_when_it_is_wrong() {
         disk.damage(name, |bytes| bytes[offset] ^= 1 << (offset % 8));
         marks::take();
         let mut other = Node::start(node.config.clone(), disk, 1);
-        assert!(marks::take().hit().any(|mark| mark == NOT_BELIEVED), "byte {offset}");
+        assert!(marks::take().hit().any(|mark| mark == SIDECAR_REJECTED), "byte {offset}");
         check_equal(&mut whole, &mut other);
     }
     for length in [0, 1, 4, 79, 80, 90, length - 1] {
@@ -95,7 +95,7 @@ fn no_bit_of_a_sidecar_is_believed_when_it_is_wrong() {
 }
 
 #[test]
-fn a_sidecar_of_another_segment_or_of_a_past_one_is_not_believed() {
+fn a_sidecar_of_another_or_an_earlier_segment_is_rejected() {
     let node = filled();
     let names = sidecars(&node);
     let mut whole = Node::start(node.config.clone(), node.disk.clone(), 1);
@@ -118,7 +118,7 @@ fn a_sidecar_of_another_segment_or_of_a_past_one_is_not_believed() {
 
 /// A segment shorter than its sidecar says is read in full, and the missing part is corruption.
 #[test]
-fn a_sidecar_does_not_stand_for_a_segment_that_was_cut_short() {
+fn the_sidecar_of_a_truncated_segment_is_not_used() {
     let node = filled();
     let FileName::Sidecar(number) = sidecars(&node)[0] else { unreachable!("it is a sidecar") };
     let mut disk = node.disk.clone();
@@ -128,14 +128,14 @@ fn a_sidecar_does_not_stand_for_a_segment_that_was_cut_short() {
 }
 
 #[test]
-fn a_sidecar_goes_with_its_segment() {
+fn a_sidecar_is_removed_with_its_segment() {
     let mut node = Node::start(config(1, SEGMENT_BYTES), MemoryDisk::default(), 0);
     for number in 0..300 {
         node.put(&key(number % 3), Some(&[7; 150]));
         node.settle();
     }
-    assert!(node.log.status().compactions > 3);
-    let held = |number| node.log.segments.files.contains_key(&number);
+    assert!(node.wal.status().compactions > 3);
+    let held = |number| node.wal.segments.files.contains_key(&number);
     for name in sidecars(&node) {
         assert!(matches!(name, FileName::Sidecar(number) if held(number)), "{name}");
     }
@@ -148,7 +148,7 @@ fn a_segment_of_values_that_were_replaced_is_compacted_without_a_sidecar() {
         node.put(&key(number % 3), Some(&[7; 150]));
         node.settle();
     }
-    let status = node.log.status();
+    let status = node.wal.status();
     assert_eq!(status.sidecars_due, 0);
     // Only segments that survive compaction are read to build sidecars.
     assert!(status.surveyed_bytes < status.appended_bytes / 3, "{status:?}");
@@ -156,19 +156,19 @@ fn a_segment_of_values_that_were_replaced_is_compacted_without_a_sidecar() {
 
 fn wait_for_scrubs(node: &mut Node, scrubs: u64) {
     for _ in 0..10_000 {
-        if node.log.status().scrubs >= scrubs {
+        if node.wal.status().scrubs >= scrubs {
             return;
         }
-        node.pass(if node.log.deadline().is_some_and(|at| at < node.now.mono) { 1 } else { 500 });
+        node.pass(if node.wal.deadline().is_some_and(|at| at < node.now.mono) { 1 } else { 500 });
     }
-    panic!("no scrub in {:?}: {:?}", node.now, node.log.status());
+    panic!("no scrub in {:?}: {:?}", node.now, node.wal.status());
 }
 
 #[test]
-fn rot_is_found_without_a_read_and_its_key_answers_unknown() {
+fn the_scrub_finds_corruption_and_its_key_reads_as_unknown() {
     let mut node = filled();
     wait_for_scrubs(&mut node, 1);
-    assert_eq!(node.log.status().damaged_regions, 0);
+    assert_eq!(node.wal.status().damaged_regions, 0);
     let FileName::Sidecar(number) = sidecars(&node)[0] else { unreachable!("it is a sidecar") };
     let file = FileName::Segment(number);
     let place = node.disk.bytes(file).windows(7).position(|bytes| bytes == b"value 0");
@@ -176,10 +176,10 @@ fn rot_is_found_without_a_read_and_its_key_answers_unknown() {
     node.disk.damage(file, |bytes| bytes[place] ^= 0x10);
     let before = node.scan().len();
     wait_for_scrubs(&mut node, 3);
-    let status = node.log.status();
+    let status = node.wal.status();
     assert_eq!(status.damaged_regions, 1, "it is reported once");
     assert!(node.notices.iter().any(|line| line.contains("corruption")), "{:?}", node.notices);
-    assert_eq!(node.glance(&key(0)), Lookup::Unknown, "nothing was read for it");
+    assert_eq!(node.get_without_waiting(&key(0)), Lookup::Unknown, "nothing was read for it");
     assert_eq!(node.value(&key(4)), Ok(Some(b"value 4".to_vec())));
     assert_eq!(node.scan().len(), before);
     node.put(&key(0), Some(b"healed"));
@@ -188,18 +188,18 @@ fn rot_is_found_without_a_read_and_its_key_answers_unknown() {
 }
 
 #[test]
-fn a_bit_that_is_misread_once_is_no_damage() {
+fn a_bit_that_is_misread_once_is_not_corruption() {
     let mut node = filled();
     let FileName::Sidecar(number) = sidecars(&node)[0] else { unreachable!("it is a sidecar") };
     let now = Now { mono: node.now.mono.plus_ms(61_000), ..node.now };
     node.now = now;
     node.disk.damage(FileName::Segment(number), |bytes| bytes[200] ^= 1);
-    node.log.pump(node.now, &mut node.disk);
+    node.wal.pump(node.now, &mut node.disk);
     let (id, result) = node.disk.complete(&mut node.rng).expect("the scrub reads");
     node.disk.damage(FileName::Segment(number), |bytes| bytes[200] ^= 1);
-    node.log.on_io(node.now, id, result);
+    node.wal.on_io(node.now, id, result);
     wait_for_scrubs(&mut node, 1);
-    assert_eq!(node.log.status().damaged_regions, 0);
+    assert_eq!(node.wal.status().damaged_regions, 0);
 }
 
 #[test]
@@ -212,5 +212,5 @@ fn corruption_that_recovery_finds_is_counted() {
     let file = FileName::Segment(1);
     let place = node.disk.bytes(file).windows(6).position(|bytes| bytes == b"rotten").unwrap();
     node.disk.damage(file, |bytes| bytes[place] ^= 1);
-    assert_eq!(node.restart().log.status().damaged_regions, 1);
+    assert_eq!(node.restart().wal.status().damaged_regions, 1);
 }

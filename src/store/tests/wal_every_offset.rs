@@ -1,4 +1,4 @@
-//! Exhaustive corruption tests: a small log is truncated, flipped and swapped at every byte.
+//! Exhaustive corruption tests: a small WAL is truncated, flipped and swapped at every byte.
 //!
 //! Every acknowledged write must be recovered, or be reported as corrupt and return `Unknown`. A
 //! batch is never partly applied, and later writes survive the next restart.
@@ -22,8 +22,8 @@ fn key(name: &'static str) -> Key {
 /// The batch: three keys of at least two partitions.
 const BATCH: [&str; 3] = ["b1", "b2", "b3"];
 
-/// A small log with records of every kind, all acknowledged, and its expected state.
-fn small_log() -> (MemoryDisk, State) {
+/// A small WAL with records of every kind, all acknowledged, and its expected state.
+fn small_wal() -> (MemoryDisk, State) {
     let mut node = Node::start(config(2, SEGMENT_BYTES), MemoryDisk::default(), 0);
     let mut state = State::new();
     let mut put = |node: &mut Node, name: &'static str, value: Option<&'static str>| {
@@ -61,7 +61,7 @@ fn is_torn(node: &mut Node) -> bool {
     is("old") && is("new")
 }
 
-/// Recovers a corrupted log and checks it. Returns whether corruption was reported, and whether any
+/// Recovers a corrupted WAL and checks it. Returns whether corruption was reported, and whether any
 /// of it was unidentified.
 fn check(disk: MemoryDisk, expected: &State, what: &str) -> (bool, bool) {
     let mut node = Node::start(config(2, SEGMENT_BYTES), disk, 1);
@@ -113,7 +113,7 @@ fn offsets(disk: &MemoryDisk) -> Vec<(FileName, usize)> {
 
 #[test]
 fn wal_every_offset_flipped() {
-    let (disk, state) = small_log();
+    let (disk, state) = small_wal();
     assert_eq!(check(disk.clone(), &state, "untouched"), (false, false));
     let mut reported = 0;
     for (name, offset) in offsets(&disk) {
@@ -131,7 +131,7 @@ fn wal_every_offset_flipped() {
 
 #[test]
 fn wal_every_offset_swapped() {
-    let (disk, state) = small_log();
+    let (disk, state) = small_wal();
     for (name, offset) in offsets(&disk) {
         let mut disk = disk.clone();
         disk.damage(name, |bytes| {
@@ -144,7 +144,7 @@ fn wal_every_offset_swapped() {
 
 #[test]
 fn wal_every_offset_cut() {
-    let (disk, state) = small_log();
+    let (disk, state) = small_wal();
     for (name, offset) in offsets(&disk) {
         let mut disk = disk.clone();
         disk.damage(name, |bytes| bytes.truncate(offset));
@@ -154,8 +154,8 @@ fn wal_every_offset_cut() {
     }
 }
 
-/// A log whose first segments were compacted, and its expected state.
-fn compacted_log() -> (MemoryDisk, BTreeMap<Key, Option<Vec<u8>>>) {
+/// A WAL whose first segments were compacted, and its expected state.
+fn compacted_wal() -> (MemoryDisk, BTreeMap<Key, Option<Vec<u8>>>) {
     let mut node = Node::start(config(2, SEGMENT_BYTES), MemoryDisk::default(), 0);
     let mut state = BTreeMap::new();
     node.put_control(Seq(1), 3, b"epoch 1");
@@ -167,13 +167,13 @@ fn compacted_log() -> (MemoryDisk, BTreeMap<Key, Option<Vec<u8>>>) {
         state.insert(key, value);
     }
     node.pass(11);
-    assert!(node.log.status().compactions > 0);
+    assert!(node.wal.status().compactions > 0);
     (node.disk, state)
 }
 
 #[test]
 fn wal_every_offset_flipped_after_compaction() {
-    let (disk, state) = compacted_log();
+    let (disk, state) = compacted_wal();
     let mut unknown = 0;
     for (name, offset) in offsets(&disk) {
         let mut disk = disk.clone();
@@ -198,7 +198,7 @@ fn wal_every_offset_flipped_after_compaction() {
 #[test]
 fn wal_every_offset_flipped_in_the_last_group() {
     let segment = FileName::Segment(1);
-    let mut node = Node::start(config(2, SEGMENT_BYTES), small_log().0, 1);
+    let mut node = Node::start(config(2, SEGMENT_BYTES), small_wal().0, 1);
     node.settle();
     let before = node.disk.bytes(segment).to_vec();
     let items: Vec<_> = BATCH.iter().map(|name| (key(name), Some(b"newest".to_vec()))).collect();
@@ -227,7 +227,7 @@ fn wal_every_offset_flipped_in_the_last_group() {
 /// group must be recovered whole or not at all, with no corruption reported.
 #[test]
 fn wal_every_offset_torn() {
-    let (disk, state) = small_log();
+    let (disk, state) = small_wal();
     let segment = FileName::Segment(1);
     let mut node = Node::start(config(2, SEGMENT_BYTES), disk.clone(), 1);
     let before = node.disk.bytes(segment).to_vec();

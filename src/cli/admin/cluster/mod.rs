@@ -119,13 +119,14 @@ impl ClusterCommand {
 impl ChangeFlags {
     /// Shows the plan of a command and, once that is confirmed, carries it out.
     fn run(&self, command: &str, with_arguments: impl Fn(Call) -> Call) -> Result<(), Failure> {
-        let mut client = self.client.outside_buckets().patient_client(limits::CHANGE_TIMEOUT_MS)?;
+        let mut client =
+            self.client.outside_buckets().client_with_timeout(limits::CHANGE_TIMEOUT_MS)?;
         let dry_run = with_arguments(Call::read(command)).json("dry_run", "true");
         let mut answer = client.call(&dry_run).map_err(nothing_changed)?;
         let plan = plan::Plan::of(&answer)?;
-        let is_for_people = self.client.format() == Format::Table;
+        let is_for_display = self.client.format() == Format::Table;
         let will_apply = !self.dry_run && !plan.changes_nothing;
-        if is_for_people {
+        if is_for_display {
             plan.show(&mut io::stdout().lock()).map_err(Failure::output)?;
         } else if will_apply && !self.yes {
             plan.show(&mut io::stderr().lock()).map_err(Failure::output)?;
@@ -136,7 +137,7 @@ impl ChangeFlags {
             }
             answer = client.call(&with_arguments(Call::write(command)))?;
         }
-        let last_line = if !is_for_people {
+        let last_line = if !is_for_display {
             answer.to_json()
         } else if !answer.claim("applied") {
             String::from("Nothing was changed.")

@@ -42,7 +42,7 @@ impl Wait {
         let started = Instant::now();
         let (mut heard, mut next_report, mut reported) = (started, started, Vec::new());
         loop {
-            let pending = match client.call_or_silence(&Call::read("STATUS"))? {
+            let pending = match client.try_read(&Call::read("STATUS"))? {
                 Ok(answer) => {
                     heard = Instant::now();
                     let ring = ring_of(&answer)?;

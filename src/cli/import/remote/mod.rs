@@ -17,7 +17,7 @@ use crate::cli::output::progress::Progress;
 use crate::cli::output::text::printable_cut;
 
 /// The timeout for connecting, and for each read and write.
-const PATIENCE: Duration = Duration::from_secs(30);
+const TIMEOUT: Duration = Duration::from_secs(30);
 /// The variable from which `redis-cli` takes a password too.
 const PASSWORD_VARIABLE: &str = "REDISCLI_AUTH";
 
@@ -96,10 +96,10 @@ impl Connection {
     fn open(addr: &str) -> io::Result<Self> {
         let mut last = io::Error::other("the name has no address");
         for addr in addr.to_socket_addrs()? {
-            match TcpStream::connect_timeout(&addr, PATIENCE) {
+            match TcpStream::connect_timeout(&addr, TIMEOUT) {
                 Ok(stream) => {
-                    stream.set_read_timeout(Some(PATIENCE))?;
-                    stream.set_write_timeout(Some(PATIENCE))?;
+                    stream.set_read_timeout(Some(TIMEOUT))?;
+                    stream.set_write_timeout(Some(TIMEOUT))?;
                     stream.set_nodelay(true)?;
                     return Ok(Self(BufReader::new(stream)));
                 }

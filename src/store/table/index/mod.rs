@@ -36,18 +36,18 @@ const BUCKET_ENTRIES_MIN: usize = 16;
 const BUCKET_GROWTH: usize = 8;
 
 /// Approximate memory per entry in bytes, including buckets and spare capacity.
-const ABOUT_BYTES: usize = 37;
+const ENTRY_BYTES: usize = 37;
 
 /// The width of the window checked around an interpolated position. Within a bucket, seven of eight
 /// estimates are off by less than half of it.
-const AROUND: usize = 8;
+const SEARCH_WINDOW: usize = 8;
 
 /// The size of the position hint cache; large enough that one turn's tokens rarely collide.
-const SEEN: usize = 512;
+const HINTS: usize = 512;
 
 /// Flags in the two low bits of a fingerprint.
 const LIVE: u64 = 1;
-const DAMAGED: u64 = 2;
+const CORRUPT: u64 = 2;
 const FLAGS: u64 = 3;
 
 /// The index entry of one key.
@@ -76,7 +76,7 @@ const SEQ_BITS: u32 = 48;
 /// A hint at an entry's position. The entry may have moved, so users must check what they find
 /// there; any value, including the default, is safe.
 #[derive(Clone, Copy, Debug, Default)]
-pub(in crate::store) struct Spot {
+pub(in crate::store) struct PositionHint {
     /// The bucket's index in its region.
     bucket: usize,
     entry: usize,
@@ -87,7 +87,7 @@ pub(in crate::store) struct Spot {
 pub(in crate::store) struct Index {
     regions: Box<[Region]>,
     /// Position hints for recently used tokens, indexed by the token's low bits.
-    seen: Box<[Spot; SEEN]>,
+    position_hint: Box<[PositionHint; HINTS]>,
     entries: usize,
     /// The actors of the stored dots: one for each start of a node that wrote here.
     actors: Vec<Actor>,
@@ -122,7 +122,7 @@ impl Entry {
 
     /// The entry for a lost record, of which only the token is known.
     pub(in crate::store) fn lost(token: Token) -> Self {
-        Self { token, place: Location::lost(), mark: DAMAGED, event: Event::default() }
+        Self { token, place: Location::lost(), mark: CORRUPT, event: Event::default() }
     }
 
     /// The key's fingerprint.
@@ -136,12 +136,12 @@ impl Entry {
     }
 
     /// Whether the record is known to be corrupt.
-    pub(in crate::store) fn is_damaged(self) -> bool {
-        self.mark & DAMAGED != 0
+    pub(in crate::store) fn is_corrupt(self) -> bool {
+        self.mark & CORRUPT != 0
     }
 
-    pub(in crate::store) fn mark_damaged(&mut self) {
-        self.mark |= DAMAGED;
+    pub(in crate::store) fn mark_corrupt(&mut self) {
+        self.mark |= CORRUPT;
     }
 
     /// Whether this entry stands for a lost record, of which only the token is known.
@@ -153,7 +153,12 @@ impl Entry {
 impl Default for Index {
     fn default() -> Self {
         let regions = vec![Region::default(); 1 << REGION_BITS].into();
-        Self { regions, seen: Box::new([Spot::default(); SEEN]), entries: 0, actors: Vec::new() }
+        Self {
+            regions,
+            position_hint: Box::new([PositionHint::default(); HINTS]),
+            entries: 0,
+            actors: Vec::new(),
+        }
     }
 }
 
@@ -210,55 +215,65 @@ impl Index {
 
     /// The token's entry, if it has exactly one. Saves its position, since a put usually follows.
     pub(in crate::store) fn only(&mut self, token: Token) -> Option<Entry> {
-        let (&[entry], spot) = self.search(token) else { return None };
-        self.seen[seen_at(token)] = spot;
+        let (&[entry], hint) = self.search(token) else { return None };
+        self.position_hint[hint_index(token)] = hint;
         Some(entry)
     }
 
     /// All entries of a token, and the position of the first.
-    fn search(&self, token: Token) -> (&[Entry], Spot) {
-        let (region, seen) = (&self.regions[region(token)], self.seen[seen_at(token)]);
-        if let Some(Bucket { entries, .. }) = region.buckets.get(seen.bucket) {
+    fn search(&self, token: Token) -> (&[Entry], PositionHint) {
+        let (region, position_hint) =
+            (&self.regions[region(token)], self.position_hint[hint_index(token)]);
+        if let Some(Bucket { entries, .. }) = region.buckets.get(position_hint.bucket) {
             let has = |at: usize| entries.get(at).is_some_and(|entry| entry.token == token);
-            if has(seen.entry) && !has(seen.entry.wrapping_sub(1)) && !has(seen.entry + 1) {
-                return (&entries[seen.entry..=seen.entry], seen);
+            if has(position_hint.entry)
+                && !has(position_hint.entry.wrapping_sub(1))
+                && !has(position_hint.entry + 1)
+            {
+                return (&entries[position_hint.entry..=position_hint.entry], position_hint);
             }
         }
         let position = region.position(token);
-        let Some(bucket) = region.buckets.get(position) else { return (&[], seen) };
+        let Some(bucket) = region.buckets.get(position) else { return (&[], position_hint) };
         let run = bucket.run_of(token);
-        (&bucket.entries[run.clone()], Spot { bucket: position, entry: run.start })
+        (&bucket.entries[run.clone()], PositionHint { bucket: position, entry: run.start })
     }
 
     /// Prefetches up to [`AT_ONCE`] tokens, interleaving their searches to overlap cache misses.
     pub(in crate::store) fn prefetch(&mut self, tokens: impl Iterator<Item = Token> + Clone) {
-        let Self { regions, seen, .. } = self;
+        let Self { regions, position_hint, .. } = self;
         let searches = tokens.map(|token| (token, &regions[region(token)]));
-        let mut spots = [Spot::default(); AT_ONCE];
+        let mut hints = [PositionHint::default(); AT_ONCE];
         searches.clone().for_each(|(_, region)| prefetch::fetch(region));
         for (token, region) in searches.clone() {
             region.starts.get(region.guess(token)).into_iter().for_each(prefetch::fetch);
         }
-        for ((token, region), spot) in searches.clone().zip(&mut spots) {
-            spot.bucket = region.position(token);
-            region.buckets.get(spot.bucket).into_iter().for_each(prefetch::fetch);
+        for ((token, region), hint) in searches.clone().zip(&mut hints) {
+            hint.bucket = region.position(token);
+            region.buckets.get(hint.bucket).into_iter().for_each(prefetch::fetch);
         }
-        for ((token, region), spot) in searches.clone().zip(&mut spots) {
-            let Some(bucket) = region.buckets.get(spot.bucket) else { continue };
-            spot.entry = bucket.guess(token);
-            prefetch::fetch(&bucket.entries[around(spot.entry, bucket.entries.len())]);
+        for ((token, region), hint) in searches.clone().zip(&mut hints) {
+            let Some(bucket) = region.buckets.get(hint.bucket) else { continue };
+            hint.entry = bucket.guess(token);
+            prefetch::fetch(&bucket.entries[around(hint.entry, bucket.entries.len())]);
         }
-        for ((token, region), spot) in searches.zip(spots) {
-            let Some(bucket) = region.buckets.get(spot.bucket) else { continue };
-            let entry = seek(&bucket.entries, spot.entry, |entry| entry.token < token);
-            seen[seen_at(token)] = Spot { entry, ..spot };
+        for ((token, region), hint) in searches.zip(hints) {
+            let Some(bucket) = region.buckets.get(hint.bucket) else { continue };
+            let entry = seek(&bucket.entries, hint.entry, |entry| entry.token < token);
+            position_hint[hint_index(token)] = PositionHint { entry, ..hint };
         }
     }
 
     /// Prefetches the entries at these position hints.
-    pub(in crate::store) fn foresee_seen(&self, seen: impl Iterator<Item = (Token, Spot)> + Clone) {
-        let buckets = seen.filter_map(|(token, seen)| {
-            Some((self.regions[region(token)].buckets.get(seen.bucket)?, seen.entry))
+    pub(in crate::store) fn prefetch_hinted(
+        &self,
+        position_hint: impl Iterator<Item = (Token, PositionHint)> + Clone,
+    ) {
+        let buckets = position_hint.filter_map(|(token, position_hint)| {
+            Some((
+                self.regions[region(token)].buckets.get(position_hint.bucket)?,
+                position_hint.entry,
+            ))
         });
         buckets.clone().for_each(|(bucket, _)| prefetch::fetch(bucket));
         buckets.filter_map(|(bucket, entry)| bucket.entries.get(entry)).for_each(prefetch::fetch);
@@ -271,28 +286,32 @@ impl Index {
     }
 
     /// The position hint for a token.
-    pub(in crate::store) fn seen(&self, token: Token) -> Spot {
-        self.seen[seen_at(token)]
+    pub(in crate::store) fn position_hint(&self, token: Token) -> PositionHint {
+        self.position_hint[hint_index(token)]
     }
 
     /// The entry at a position hint, which may belong to another key.
-    fn at(&mut self, token: Token, seen: Spot) -> Option<&mut Entry> {
-        self.regions[region(token)].buckets.get_mut(seen.bucket)?.entries.get_mut(seen.entry)
+    fn at(&mut self, token: Token, position_hint: PositionHint) -> Option<&mut Entry> {
+        self.regions[region(token)]
+            .buckets
+            .get_mut(position_hint.bucket)?
+            .entries
+            .get_mut(position_hint.entry)
     }
 
-    /// Inserts an entry, replacing that of the same key or, if `makes_good` is set, a lost entry
-    /// with the same token. Returns the replaced entry and the new position. `seen` is a position
-    /// hint. O(log n).
+    /// Inserts an entry, replacing that of the same key or, if `repairs_lost_record` is set, a lost entry
+    /// with the same token. Returns the replaced entry and the new position. `position_hint` is a position
+    /// hint. O(WAL n).
     pub(in crate::store) fn put(
         &mut self,
         entry: Entry,
-        seen: Spot,
-        makes_good: bool,
-    ) -> (Option<Entry>, Spot) {
+        position_hint: PositionHint,
+        repairs_lost_record: bool,
+    ) -> (Option<Entry>, PositionHint) {
         let same =
             |old: &Entry| old.token == entry.token && old.mark() == entry.mark() && !old.is_lost();
-        if let Some(old) = self.at(entry.token, seen).filter(|old| same(old)) {
-            return (Some(std::mem::replace(old, entry)), seen);
+        if let Some(old) = self.at(entry.token, position_hint).filter(|old| same(old)) {
+            return (Some(std::mem::replace(old, entry)), position_hint);
         }
         let region = &mut self.regions[region(entry.token)];
         if region.buckets.is_empty() {
@@ -303,14 +322,13 @@ impl Index {
         let run = bucket.run_of(entry.token);
         bucket.highest = bucket.highest.max(entry.token.0);
         let bucket = &mut bucket.entries;
-        let found = bucket[run.clone()]
-            .iter()
-            .position(same)
-            .or_else(|| bucket[run.clone()].iter().position(|old| makes_good && old.is_lost()));
+        let found = bucket[run.clone()].iter().position(same).or_else(|| {
+            bucket[run.clone()].iter().position(|old| repairs_lost_record && old.is_lost())
+        });
         if let Some(found) = found {
             let place = run.start + found;
             let old = std::mem::replace(&mut bucket[place], entry);
-            return (Some(old), Spot { bucket: position, entry: place });
+            return (Some(old), PositionHint { bucket: position, entry: place });
         }
         if bucket.len() == bucket.capacity() {
             bucket.reserve_exact(BUCKET_GROWTH);
@@ -321,20 +339,20 @@ impl Index {
         if is_large {
             region.split(entry.token);
         }
-        (None, Spot { bucket: position, entry: run.end })
+        (None, PositionHint { bucket: position, entry: run.end })
     }
 
-    /// Changes the entry of `token` that points to `place`, and returns whether it exists. `seen`
+    /// Changes the entry of `token` that points to `place`, and returns whether it exists. `position_hint`
     /// is a position hint.
     pub(in crate::store) fn change(
         &mut self,
         token: Token,
         place: Location,
-        seen: Spot,
+        position_hint: PositionHint,
         change: impl FnOnce(&mut Entry),
     ) -> bool {
         let is_it = |entry: &&mut Entry| entry.token == token && entry.place == place;
-        if let Some(entry) = self.at(token, seen).filter(is_it) {
+        if let Some(entry) = self.at(token, position_hint).filter(is_it) {
             change(entry);
             return true;
         }
@@ -399,8 +417,8 @@ impl Index {
     }
 
     /// Estimated memory use in bytes, from the number of entries.
-    pub(in crate::store) fn about_bytes(&self) -> usize {
-        self.entries * ABOUT_BYTES
+    pub(in crate::store) fn estimated_bytes(&self) -> usize {
+        self.entries * ENTRY_BYTES
     }
 
     /// Bytes of memory that the entries and their buckets take.
@@ -490,8 +508,8 @@ impl Bucket {
 }
 
 /// The slot of a token in the position hint cache.
-fn seen_at(token: Token) -> usize {
-    to_usize(token.0 % to_u64(SEEN))
+fn hint_index(token: Token) -> usize {
+    to_usize(token.0 % to_u64(HINTS))
 }
 
 /// The first position at which `is_below` is false, like `partition_point`, given the estimate
@@ -502,14 +520,14 @@ fn seek<T>(sorted: &[T], near: usize, is_below: impl Fn(&T) -> bool) -> usize {
     let Some(last) = sorted.len().checked_sub(1) else { return 0 };
     let Range { start, end } = around(near, sorted.len());
     // A fixed count lets the loop unroll; a short slice repeats its last element.
-    let below = (0..AROUND).filter(|at| is_below(&sorted[last.min(start + at)])).count();
+    let below = (0..SEARCH_WINDOW).filter(|at| is_below(&sorted[last.min(start + at)])).count();
     let found = end.min(start + below);
     let rest = if found == start && start > 0 {
         // Try nearby first: the answer is usually close, and distant entries are not cached.
-        let close = start.saturating_sub(AROUND / 2);
+        let close = start.saturating_sub(SEARCH_WINDOW / 2);
         if is_below(&sorted[close]) { close..start } else { 0..close }
     } else if found == end && end <= last {
-        let close = last.min(end + AROUND / 2);
+        let close = last.min(end + SEARCH_WINDOW / 2);
         if is_below(&sorted[close]) { close..sorted.len() } else { end..close }
     } else {
         return found;
@@ -519,8 +537,8 @@ fn seek<T>(sorted: &[T], near: usize, is_below: impl Fn(&T) -> bool) -> usize {
 
 /// The window around `near` in a slice of length `places`.
 fn around(near: usize, places: usize) -> Range<usize> {
-    let start = near.saturating_sub(AROUND / 2).min(places.saturating_sub(AROUND));
-    start..places.min(start + AROUND)
+    let start = near.saturating_sub(SEARCH_WINDOW / 2).min(places.saturating_sub(SEARCH_WINDOW));
+    start..places.min(start + SEARCH_WINDOW)
 }
 
 /// The region of a token.

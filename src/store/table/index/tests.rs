@@ -38,7 +38,7 @@ fn an_index_behaves_like_a_sorted_map() {
 fn behaves_like_a_sorted_map(apart: u64) {
     let mut index = Index::default();
     let mut model = BTreeMap::new();
-    let (mut spots, mut last) = (BTreeMap::new(), Spot::default());
+    let (mut hints, mut last) = (BTreeMap::new(), PositionHint::default());
     for step in 0..20_000_u64 {
         let token = spread(step) % 700 * apart;
         let mark = spread(step) / 700 % 3;
@@ -50,14 +50,14 @@ fn behaves_like_a_sorted_map(apart: u64) {
             assert_eq!(index.remove(Token(token), old).map(|entry| entry.place), expected);
         } else {
             // The position hint is sometimes right and sometimes points to another entry.
-            let seen = spots.insert(key, last).unwrap_or(last);
+            let position_hint = hints.insert(key, last).unwrap_or(last);
             let put = Entry::new(Token(token), mark << 2, Location::pending(!step), true);
-            let (old, spot) = index.put(put, seen, true);
+            let (old, hint) = index.put(put, position_hint, true);
             assert_eq!(old.map(|entry| entry.place), model.insert(key, place));
-            assert!(index.change(put.token, put.place, spot, |entry| entry.place = place));
-            assert!(!index.change(put.token, put.place, spot, |_| unreachable!()));
-            spots.insert(key, spot);
-            last = spot;
+            assert!(index.change(put.token, put.place, hint, |entry| entry.place = place));
+            assert!(!index.change(put.token, put.place, hint, |_| unreachable!()));
+            hints.insert(key, hint);
+            last = hint;
         }
         // The hinted entry may have moved, or may now share its token with another.
         let keys = model.range((token, 0)..=(token, u64::MAX)).count();
@@ -100,7 +100,7 @@ fn a_search_finds_where_a_token_begins_however_tokens_are_spread() {
 fn a_key_takes_about_37_bytes() {
     let mut index = Index::default();
     for number in 0..200_000 {
-        index.put(entry(spread(number), number), Spot::default(), true);
+        index.put(entry(spread(number), number), PositionHint::default(), true);
     }
     check(&index);
     let per_key = index.memory_bytes() / index.len();
@@ -121,7 +121,7 @@ fn a_key_takes_about_37_bytes() {
 }
 
 #[test]
-fn an_entry_names_the_event_of_its_value_or_none() {
+fn an_entry_holds_the_dot_of_its_value_or_none() {
     let mut index = Index::default();
     let plain = entry(1, 1);
     assert_eq!(index.event(plain), None);
@@ -145,8 +145,8 @@ fn an_entry_names_the_event_of_its_value_or_none() {
 fn keys_of_one_token_stay_together_even_when_there_are_many() {
     let mut index = Index::default();
     for mark in 0..200 {
-        index.put(entry(7, mark), Spot::default(), true);
-        index.put(entry(mark * 1_000, mark), Spot::default(), true);
+        index.put(entry(7, mark), PositionHint::default(), true);
+        index.put(entry(mark * 1_000, mark), PositionHint::default(), true);
     }
     check(&index);
     assert_eq!(index.find(Token(7)).len(), 200);
@@ -162,9 +162,9 @@ fn keys_of_one_token_stay_together_even_when_there_are_many() {
 #[test]
 fn a_put_replaces_a_lost_entry_of_its_token() {
     let mut index = Index::default();
-    index.put(Entry::lost(Token(5)), Spot::default(), true);
-    assert!(index.find(Token(5))[0].is_damaged());
-    assert_eq!(index.put(entry(5, 2), Spot::default(), false).0, None, "it lies beside it");
-    assert!(index.put(entry(5, 1), Spot::default(), true).0.is_some_and(Entry::is_lost));
+    index.put(Entry::lost(Token(5)), PositionHint::default(), true);
+    assert!(index.find(Token(5))[0].is_corrupt());
+    assert_eq!(index.put(entry(5, 2), PositionHint::default(), false).0, None, "it lies beside it");
+    assert!(index.put(entry(5, 1), PositionHint::default(), true).0.is_some_and(Entry::is_lost));
     assert_eq!(index.len(), 2);
 }

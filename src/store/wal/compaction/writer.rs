@@ -1,6 +1,6 @@
 //! The compaction writer: writes copied records and clock snapshots to a new cold segment.
 //!
-//! The segment is written in slices with fsyncs in between, so that a log fsync never waits behind
+//! The segment is written in slices with fsyncs in between, so that a WAL fsync never waits behind
 //! a whole segment. Nothing points into it until it is complete, fsynced and renamed.
 
 use std::collections::BTreeMap;
@@ -14,14 +14,14 @@ use crate::prefetch;
 use crate::store::format::codec::{to_u64, to_usize};
 use crate::store::format::commit::{CommitDraft, commit_bytes};
 use crate::store::format::location::Location;
-use crate::store::format::record::{Header, Kind, Placing, seal};
+use crate::store::format::record::{Header, Kind, SealFields, seal};
 use crate::store::format::segment::{SEGMENT_HEADER_BYTES, Segment};
-use crate::store::log::SegmentInfo;
-use crate::store::log::bloom::Filter;
-use crate::store::log::live_bitmap::LiveBitmap;
-use crate::store::log::throttle::SLICE_BYTES;
 use crate::store::messages::Move;
 use crate::store::table::tail_cache::Piece;
+use crate::store::wal::SegmentInfo;
+use crate::store::wal::bloom::Filter;
+use crate::store::wal::live_bitmap::LiveBitmap;
+use crate::store::wal::throttle::SLICE_BYTES;
 use crate::time::Mono;
 
 /// The maximum number of records per group of a cold segment, and per notification to a shard.
@@ -109,7 +109,7 @@ impl Output {
         self.written == self.groups.len()
     }
 
-    /// Whether to fsync before writing more. A log fsync waits for the writes queued before it in
+    /// Whether to fsync before writing more. A WAL fsync waits for the writes queued before it in
     /// the device.
     pub(in crate::store) fn is_sync_due(&mut self, segment_bytes: u64) -> bool {
         let unsynced_max = UNSYNCED_BYTES_MAX.min(segment_bytes / UNSYNCED_SHARE);
@@ -145,11 +145,11 @@ impl Output {
         let bytes = |kept: &CopyEntry| u64::from(kept.length);
         let live = self.at - to_u64(SEGMENT_HEADER_BYTES);
         let commits = live - kept.iter().map(bytes).sum::<u64>();
-        let kept_forgets = kept.iter().filter(|kept| kept.kind == Kind::Forget).map(bytes).sum();
+        let kept_tombstones = kept.iter().filter(|kept| kept.kind == Kind::Forget).map(bytes).sum();
         SegmentInfo {
             end: self.at,
             live,
-            kept_forgets,
+            kept_tombstones,
             commits,
             filled,
             ..SegmentInfo::new(self.segment)
@@ -189,7 +189,7 @@ impl Output {
     }
 
     fn seal(&mut self, record: &mut [u8], lsn: u64, starts_group: bool) -> Header {
-        let placing = Placing { lsn, index: self.count, after_sync: false, starts_group };
+        let placing = SealFields { lsn, index: self.count, after_sync: false, starts_group };
         let header = seal(record, placing, self.segment.seed(), self.at);
         self.rest.add(&header, self.at);
         self.count += 1;

@@ -1,4 +1,4 @@
-//! The log's table of segment files, with the space accounting that compaction decides by.
+//! The WAL's table of segment files, with the space accounting that compaction decides by.
 
 use std::collections::BTreeMap;
 
@@ -13,7 +13,7 @@ use crate::time::Mono;
 /// take a sixteenth of it.
 const LIVE_BITMAP_BUDGET_FACTOR: usize = 4;
 
-/// The segment files of a log.
+/// The segment files of a WAL.
 #[derive(Debug)]
 pub(in crate::store) struct Segments {
     /// Every segment file that holds records or is about to, by number.
@@ -53,9 +53,9 @@ pub(in crate::store) struct SegmentInfo {
     /// Bytes of records that are the newest for their key, rounded up to size classes.
     pub(in crate::store) live: u64,
     /// Bytes of tombstones that a compaction has yet to examine.
-    pub(in crate::store) forgets: u64,
+    pub(in crate::store) tombstones: u64,
     /// Bytes of tombstones that a compaction had to retain. They count as live.
-    pub(in crate::store) kept_forgets: u64,
+    pub(in crate::store) kept_tombstones: u64,
     /// Bytes of the Commits of a cold segment. They count as live: a copy would have them too.
     pub(in crate::store) commits: u64,
     /// When the last record was written, or the startup time if that is later.
@@ -77,8 +77,8 @@ impl SegmentInfo {
             segment,
             end: to_u64(SEGMENT_HEADER_BYTES),
             live: 0,
-            forgets: 0,
-            kept_forgets: 0,
+            tombstones: 0,
+            kept_tombstones: 0,
             commits: 0,
             filled: Mono::default(),
             damaged: false,

@@ -1,9 +1,9 @@
-//! The log driver: runs the log's disk operations on the thread that holds the log, which is the
-//! log thread or a shard.
+//! The WAL driver: runs the WAL's disk operations on the thread that holds the WAL, which is the
+//! WAL thread or a shard.
 //!
 //! Operations that clients wait for run immediately. Slow maintenance I/O (segment preallocation,
 //! compaction) goes to a separate thread. If replies do not wait for fsyncs, a shard leaves the
-//! fsyncs to the log thread. Otherwise a shard drives the log only if it [may
+//! fsyncs to the WAL thread. Otherwise a shard drives the WAL only if it [may
 //! block](super::inline_fsync), and then runs all due fsyncs.
 
 use std::collections::VecDeque;
@@ -13,8 +13,8 @@ use std::sync::mpsc::Sender;
 use std::time::Duration;
 
 use super::control::ControlMail;
-use super::log::LogMail;
 use super::shard::Mail;
+use super::wal::WalMessage;
 use crate::config::Durability;
 use crate::server::Failure;
 use crate::server::data_dir::files::{DiskResult, Files};
@@ -24,37 +24,37 @@ use crate::shard::ShardId;
 use crate::store::{Disk, DiskOp, Event, FileName, IoId, Wal, WalBatch};
 use crate::time::Mono;
 
-/// The status refresh interval while the log is busy, in milliseconds. The status is a sum over all
+/// The status refresh interval while the WAL is busy, in milliseconds. The status is a sum over all
 /// segments, so it is not recomputed for every group.
 const STATUS_MS: u64 = 20;
 
-/// The disk of the log.
+/// The disk of the WAL.
 #[derive(Debug)]
-pub(in crate::server) struct LogDisk {
+pub(in crate::server) struct WalDisk {
     files: Files,
     pub(in crate::server) done: VecDeque<(IoId, DiskResult)>,
     /// The queue of the maintenance I/O thread; `None` = run all operations immediately.
     elsewhere: Option<Sender<(IoId, DiskOp)>>,
-    /// Due fsyncs, deferred until a thread that may block drives the log.
+    /// Due fsyncs, deferred until a thread that may block drives the WAL.
     syncs: Vec<(IoId, DiskOp)>,
 }
 
-/// The log and its disk, which one thread at a time drives.
+/// The WAL and its disk, which one thread at a time drives.
 #[derive(Debug)]
-pub(in crate::server) struct LogSeat {
-    log: Wal,
-    disk: LogDisk,
-    /// Waiters to signal once the log is idle and fsynced.
+pub(in crate::server) struct WalDriver {
+    wal: Wal,
+    disk: WalDisk,
+    /// Waiters to signal once the WAL is idle and fsynced.
     finishing: Vec<Sender<()>>,
-    /// The log thread's next timer; `None` = it sleeps until it is woken.
-    next_look: Option<Mono>,
+    /// The WAL thread's next timer; `None` = it sleeps until it is woken.
+    next_timer: Option<Mono>,
     /// When the status is next published.
     status_due: Mono,
     /// The urgency of the next segment, as last passed to the files.
     need_percent: u8,
 }
 
-impl LogDisk {
+impl WalDisk {
     /// A disk that runs every operation immediately.
     pub(in crate::server) fn new(files: Files) -> Self {
         Self { files, done: VecDeque::new(), elsewhere: None, syncs: Vec::new() }
@@ -72,13 +72,13 @@ impl LogDisk {
             self.done.push_back((id, self.files.perform(sync)));
             shared.health.set_disk_busy(None);
             let took_us = shared.clock.mono().0 - began.0;
-            shared.log.note_sync(took_us);
+            shared.wal.record_sync(took_us);
             shared.stats.fsyncs.observe(took_us);
         }
     }
 }
 
-impl Disk for LogDisk {
+impl Disk for WalDisk {
     fn submit(&mut self, id: IoId, op: DiskOp) {
         let urgent = match &op {
             // Only the active segment is written under this name; new files have a temporary one.
@@ -105,45 +105,49 @@ impl Disk for LogDisk {
     }
 }
 
-impl LogSeat {
-    /// Wraps a recovered log; `elsewhere` feeds the maintenance I/O thread.
+impl WalDriver {
+    /// Wraps a recovered WAL; `elsewhere` feeds the maintenance I/O thread.
     pub(in crate::server) fn new(
-        log: Wal,
-        mut disk: LogDisk,
+        wal: Wal,
+        mut disk: WalDisk,
         elsewhere: Sender<(IoId, DiskOp)>,
     ) -> Self {
         disk.elsewhere = Some(elsewhere);
-        let (finishing, next_look, status_due) = (Vec::new(), None, Mono::default());
-        Self { log, disk, finishing, next_look, status_due, need_percent: 100 }
+        let (finishing, next_timer, status_due) = (Vec::new(), None, Mono::default());
+        Self { wal, disk, finishing, next_timer, status_due, need_percent: 100 }
     }
 
-    /// Hands the queued messages to the log in order, and runs all ready operations, including
+    /// Hands the queued messages to the WAL in order, and runs all ready operations, including
     /// fsyncs. Returns false after a fatal error.
-    pub(in crate::server) fn drive(&mut self, shared: &Shared, letters: &mut Vec<LogMail>) -> bool {
+    pub(in crate::server) fn drive(
+        &mut self,
+        shared: &Shared,
+        queued: &mut Vec<WalMessage>,
+    ) -> bool {
         self.disk.sync(shared);
-        for letter in letters.drain(..) {
-            match letter {
-                LogMail::Batch(from, batch) => self.log.hand(from, batch),
-                LogMail::Control(records) => {
+        for item in queued.drain(..) {
+            match item {
+                WalMessage::Batch(from, batch) => self.wal.submit(from, batch),
+                WalMessage::Control(records) => {
                     for (seq, record) in records {
-                        self.log.submit_control(seq, record);
+                        self.wal.submit_control(seq, record);
                     }
                 }
-                LogMail::Done(id, result) => self.disk.done.push_back((id, result)),
-                LogMail::Finish(sender) => self.finishing.push(sender),
+                WalMessage::Done(id, result) => self.disk.done.push_back((id, result)),
+                WalMessage::Finish(sender) => self.finishing.push(sender),
             }
         }
-        let goes_on = self.advance(shared, true);
-        self.show(shared, self.log.is_idle());
-        if self.log.is_synced() {
+        let continues = self.advance(shared, true);
+        self.publish_status(shared, self.wal.is_idle());
+        if self.wal.is_synced() {
             for sender in self.finishing.drain(..) {
                 let _ = sender.send(());
             }
         }
-        goes_on
+        continues
     }
 
-    /// Writes a shard's batch on the shard's thread. Returns whether the log thread must be woken
+    /// Writes a shard's batch on the shard's thread. Returns whether the WAL thread must be woken
     /// for new work.
     pub(in crate::server) fn drive_for(
         &mut self,
@@ -151,35 +155,35 @@ impl LogSeat {
         shard: ShardId,
         batch: WalBatch,
     ) -> bool {
-        self.log.hand(shard, batch);
+        self.wal.submit(shard, batch);
         // The result can be ignored: a fatal error stops all threads.
         self.advance(shared, shared.config.durability == Durability::Always);
-        self.show(shared, false);
-        let due = self.log.deadline();
-        let is_sooner = due.is_some_and(|at| self.next_look.is_none_or(|look| at < look));
+        self.publish_status(shared, false);
+        let due = self.wal.deadline();
+        let is_sooner = due.is_some_and(|at| self.next_timer.is_none_or(|look| at < look));
         if is_sooner {
-            self.next_look = due;
+            self.next_timer = due;
         }
         is_sooner || !self.disk.syncs.is_empty() || !self.finishing.is_empty()
     }
 
-    /// How long the log thread may sleep; `None` = until it is woken.
-    pub(in crate::server) fn patience(&mut self, clock: Clock) -> Option<Duration> {
-        self.next_look = self.log.deadline();
-        self.next_look.map(|at| Duration::from_micros(at.0.saturating_sub(clock.mono().0)))
+    /// How long the WAL thread may sleep; `None` = until it is woken.
+    pub(in crate::server) fn max_wait(&mut self, clock: Clock) -> Option<Duration> {
+        self.next_timer = self.wal.deadline();
+        self.next_timer.map(|at| Duration::from_micros(at.0.saturating_sub(clock.mono().0)))
     }
 
-    /// Called when the log thread exits: lifts the throttle, so a file being created finishes at
+    /// Called when the WAL thread exits: lifts the throttle, so a file being created finishes at
     /// once.
     pub(in crate::server) fn leave(self) {
         self.disk.files.need(100);
     }
 
     /// Publishes the status if it is due or `now` is set.
-    fn show(&mut self, shared: &Shared, now: bool) {
+    fn publish_status(&mut self, shared: &Shared, now: bool) {
         let mono = shared.clock.mono();
         if now || mono >= self.status_due {
-            show(shared, &self.log);
+            publish_status(shared, &self.wal);
             self.status_due = mono.plus_ms(STATUS_MS);
         }
     }
@@ -189,24 +193,24 @@ impl LogSeat {
         loop {
             if !self.finishing.is_empty() {
                 // A graceful shutdown leaves nothing in the page cache only.
-                self.log.flush();
+                self.wal.flush();
             }
             let now = shared.clock.now();
             // Writes to the active segment run inside this call.
             shared.health.set_disk_busy(Some(now.mono));
-            self.log.pump(now, &mut self.disk);
+            self.wal.pump(now, &mut self.disk);
             shared.health.set_disk_busy(None);
-            if !deliver(shared, &mut self.log) {
+            if !deliver(shared, &mut self.wal) {
                 return false;
             }
             if may_sync {
                 self.disk.sync(shared);
             }
             let Some((id, result)) = self.disk.done.pop_front() else { break };
-            self.log.on_io(shared.clock.now(), id, result);
+            self.wal.on_io(shared.clock.now(), id, result);
         }
         // Shutdown waits for the segment being prepared, so it is urgent.
-        let need = if self.finishing.is_empty() { self.log.need_percent() } else { 100 };
+        let need = if self.finishing.is_empty() { self.wal.need_percent() } else { 100 };
         if need != self.need_percent {
             self.need_percent = need;
             self.disk.files.need(need);
@@ -215,9 +219,9 @@ impl LogSeat {
     }
 }
 
-/// Delivers the log's events; returns false after a fatal error.
-fn deliver(shared: &Shared, log: &mut Wal) -> bool {
-    let events = log.take_events();
+/// Delivers the WAL's events; returns false after a fatal error.
+fn deliver(shared: &Shared, wal: &mut Wal) -> bool {
+    let events = wal.take_events();
     if events.is_empty() {
         return true;
     }
@@ -242,10 +246,10 @@ fn deliver(shared: &Shared, log: &mut Wal) -> bool {
     true
 }
 
-/// Publishes the log's status and the memory gauges.
-fn show(shared: &Shared, log: &Wal) {
-    let status = log.status();
-    shared.memory.log.store(log.memory_bytes(), Ordering::Relaxed);
+/// Publishes the WAL's status and the memory gauges.
+fn publish_status(shared: &Shared, wal: &Wal) {
+    let status = wal.status();
+    shared.memory.wal.store(wal.memory_bytes(), Ordering::Relaxed);
     let figure = |bytes: usize| u64::try_from(bytes).unwrap_or(u64::MAX);
     shared.stats.gauges.set([
         status.segments,

@@ -1,4 +1,4 @@
-//! Tests of compaction throttling while clients write as fast as the log allows.
+//! Tests of compaction throttling while clients write as fast as the WAL allows.
 
 use super::disk::MemoryDisk;
 use super::node::{Node, config};
@@ -19,7 +19,7 @@ fn put(node: &mut Node, number: usize) {
     node.put(&Key::plain(format!("key {number}")), Some(&[7; 4_000]));
 }
 
-/// Runs one turn with `bytes` bytes pending for the log. Returns whether anything happened.
+/// Runs one turn with `bytes` bytes pending for the WAL. Returns whether anything happened.
 fn flood(node: &mut Node, keys: usize, bytes: usize) -> bool {
     while node.stores[0].undurable_bytes() < bytes {
         let number = node.draw(keys);
@@ -31,15 +31,15 @@ fn flood(node: &mut Node, keys: usize, bytes: usize) -> bool {
 /// Regression: segment preparation and sidecars always came first and starved compaction. A million
 /// keys took five times their live bytes, and kept growing.
 #[test]
-fn the_log_does_not_outgrow_its_compaction() {
+fn the_wal_does_not_outgrow_its_compaction() {
     const KEYS: usize = 300;
     let mut node = start();
-    while node.log.status().appended_bytes < 200 * SEGMENT_BYTES {
+    while node.wal.status().appended_bytes < 200 * SEGMENT_BYTES {
         assert!(flood(&mut node, KEYS, 60_000), "writes wait for nothing");
         let bytes: usize =
             node.disk.file_names().into_iter().map(|file| node.disk.bytes(file).len()).sum();
         let most = 2 * 4_100 * KEYS as u64 + 12 * SEGMENT_BYTES;
-        assert!(bytes as u64 <= most, "{bytes} of {most}: {:?}", node.log.status());
+        assert!(bytes as u64 <= most, "{bytes} of {most}: {:?}", node.wal.status());
     }
     assert_eq!(node.restart().scan().len(), KEYS);
 }
@@ -49,7 +49,7 @@ fn segments_begin_short_and_get_long_where_few_keys_are_written_again() {
     let settings = WalConfig { calm_ms: CALM_MS, ..config(1, 2 * SEGMENT_BYTES_FIRST) };
     let mut node = Node::start(settings, MemoryDisk::default(), 0);
     let lengths = |node: &Node| -> Vec<u64> {
-        node.log
+        node.wal
             .segments
             .files
             .values()
@@ -57,7 +57,7 @@ fn segments_begin_short_and_get_long_where_few_keys_are_written_again() {
             .collect()
     };
     let (key, value) = (Key::plain("again"), vec![7; 1_000_000]);
-    while node.log.status().appended_bytes < 3 * SEGMENT_BYTES_FIRST {
+    while node.wal.status().appended_bytes < 3 * SEGMENT_BYTES_FIRST {
         node.put(&key, Some(&value));
         node.settle();
     }
@@ -66,21 +66,21 @@ fn segments_begin_short_and_get_long_where_few_keys_are_written_again() {
 }
 
 #[test]
-fn writes_go_on_while_much_that_was_deleted_is_compacted() {
+fn writes_continue_while_many_deletes_are_compacted() {
     let mut node = start();
     for number in 0..3_000 {
         put(&mut node, number);
         node.settle();
     }
-    let segments = node.log.status().segments;
+    let segments = node.wal.status().segments;
     for number in (0..3_000).filter(|number| number % 4 > 0) {
         node.put(&Key::plain(format!("key {number}")), None);
     }
-    let before = node.log.status().appended_bytes;
-    while node.log.status().appended_bytes < before + 6 * SEGMENT_BYTES {
+    let before = node.wal.status().appended_bytes;
+    while node.wal.status().appended_bytes < before + 6 * SEGMENT_BYTES {
         assert!(flood(&mut node, 10, 60_000), "writes wait for nothing");
     }
-    let status = node.log.status();
+    let status = node.wal.status();
     assert!((1..segments / 2).contains(&status.compactions), "{segments}: {status:?}");
 }
 
@@ -89,10 +89,10 @@ fn steps_grow_with_what_is_appended_between_them() {
     let longest = |waiting_bytes| {
         let mut node = Node::start(config(1, 16 * SEGMENT_BYTES), MemoryDisk::default(), 0);
         let mut longest = 0;
-        while node.log.status().sidecars == 0 {
-            let before = node.log.status().surveyed_bytes;
+        while node.wal.status().sidecars == 0 {
+            let before = node.wal.status().surveyed_bytes;
             flood(&mut node, 1_000_000, waiting_bytes);
-            longest = longest.max(node.log.status().surveyed_bytes - before);
+            longest = longest.max(node.wal.status().surveyed_bytes - before);
         }
         longest
     };
@@ -101,7 +101,7 @@ fn steps_grow_with_what_is_appended_between_them() {
 }
 
 #[test]
-fn a_sidecar_waits_for_calm_but_not_for_ever() {
+fn a_sidecar_waits_a_bounded_time_for_an_idle_wal() {
     for (is_calm, seconds) in [(true, 10), (false, 60)] {
         let mut node = start();
         for number in 0..35 {
@@ -109,15 +109,15 @@ fn a_sidecar_waits_for_calm_but_not_for_ever() {
             node.settle();
         }
         for second in 0..seconds {
-            assert_eq!(node.log.status().sidecars_due, 1, "after {second} s");
+            assert_eq!(node.wal.status().sidecars_due, 1, "after {second} s");
             let due = node.now.mono.plus_ms((seconds - second) * 1_000);
-            assert!(node.log.deadline().is_some_and(|at| at <= due));
+            assert!(node.wal.deadline().is_some_and(|at| at <= due));
             if !is_calm {
                 node.put(&Key::plain("busy"), Some(b"short"));
             }
             node.pass(1_000);
         }
-        assert_eq!(node.log.status().sidecars_due, 0);
+        assert_eq!(node.wal.status().sidecars_due, 0);
     }
 }
 
@@ -125,10 +125,10 @@ fn a_sidecar_waits_for_calm_but_not_for_ever() {
 fn a_byte_that_cannot_be_read_does_not_cost_all_records_of_a_long_step() {
     let mut node = Node::start(config(1, 32 * SEGMENT_BYTES), MemoryDisk::default(), 0);
     node.disk.unreadable = Some((FileName::Segment(1), 24 * SEGMENT_BYTES));
-    while node.stores[0].damaged_reads() == 0 {
-        assert_eq!(node.log.status().sidecars, 0);
+    while node.stores[0].corrupt_reads() == 0 {
+        assert_eq!(node.wal.status().sidecars, 0);
         flood(&mut node, 1_000_000, 200_000);
     }
-    let damaged = node.stores[0].damaged_reads();
+    let damaged = node.stores[0].corrupt_reads();
     assert!(damaged <= 17, "{damaged} records are more than 64 KiB");
 }

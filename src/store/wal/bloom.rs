@@ -60,7 +60,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_held_is_never_denied_and_what_is_not_hardly_ever_claimed() {
+    fn the_filter_has_no_false_negatives_and_few_false_positives() {
         let token = |number: u64| Token(number.wrapping_mul(0x2545_f491_4f6c_dd1d) >> 14);
         let held: Vec<Token> = (0..10_000).map(token).collect();
         let filter = Filter::of(&held);

@@ -20,7 +20,7 @@ use crate::store::disk::{DiskDone, DiskError, DiskOp, FileName};
 use crate::store::format::codec::{to_u64, to_usize};
 use crate::store::format::commit::{CommitDraft, Tally, commit_bytes};
 use crate::store::format::location::Location;
-use crate::store::format::record::{Header, Kind, Placing, encode_noop, seal};
+use crate::store::format::record::{Header, Kind, SealFields, encode_noop, seal};
 use crate::store::format::segment::SEGMENT_HEADER_BYTES;
 use crate::store::messages::{Event, NewSegment, Placed, WalError, WalNotification};
 use crate::store::recovery::replay::Control;
@@ -28,7 +28,7 @@ use crate::store::table::tail_cache::Piece;
 use crate::time::{Mono, Now};
 
 /// Idle time after an fsync before a Noop group is appended, in milliseconds. The last fsynced
-/// group is then no longer last in the log, so corruption in it cannot pass for a torn tail.
+/// group is then no longer last in the WAL, so corruption in it cannot pass for a torn tail.
 const NOOP_AFTER_MS: u64 = 10;
 /// Idle time after which a wasteful active segment is sealed, in milliseconds. Only sealed segments
 /// are compacted.
@@ -36,10 +36,10 @@ const SEAL_AFTER_MS: u64 = 30_000;
 /// A segment is wasteful if its dead bytes exceed both half of its used bytes and 1/`SEAL_SHARE` of
 /// its size.
 const SEAL_SHARE: u64 = 64;
-/// The minimum distance in bytes from a record to its `Proof`, which puts them in different disk
+/// The minimum distance in bytes from a record to its `SyncProof`, which puts them in different disk
 /// sectors. Otherwise one bad sector could destroy both, and the loss would pass for a torn tail.
 /// Capped at 1/`PROOF_SHARE` of a segment, so that proofs alone do not fill segments.
-const PROOF_APART: u64 = 4_096;
+const PROOF_DISTANCE: u64 = 4_096;
 const PROOF_SHARE: u64 = 8;
 /// The interval between `Event::Stored` reports under load, in milliseconds.
 const STORED_MS: u64 = 1_000;
@@ -61,7 +61,7 @@ pub(in crate::store) struct Append {
     /// When the oldest unsynced record was written.
     unsynced_since: Option<Mono>,
     /// The proof that takes effect with the next fsync.
-    proving: Option<Proof>,
+    proving: Option<SyncProof>,
     /// Forces an fsync, regardless of the durability level.
     pub(in crate::store) flush: bool,
     /// When the next `Event::Stored` is due.
@@ -83,16 +83,16 @@ enum Step {
 /// An fsynced record which shows that all records below LSN `upto` were fsynced before it.
 /// Corruption in one of those records therefore cannot pass for a torn tail.
 #[derive(Clone, Copy, Debug, Default)]
-pub(in crate::store) struct Proof {
+pub(in crate::store) struct SyncProof {
     upto: u64,
     segment: u32,
     offset: u64,
 }
 
-/// The end of the log's data, ignoring Noops. Every record that a compaction relies on is before
+/// The end of the WAL's data, ignoring Noops. Every record that a compaction relies on is before
 /// it.
 #[derive(Clone, Copy, Debug)]
-pub(in crate::store) struct Said {
+pub(in crate::store) struct WalEnd {
     upto: u64,
     segment: u32,
     end: u64,
@@ -118,14 +118,14 @@ struct Group {
     segment: u32,
     end: u64,
     live: u64,
-    forgets: u64,
+    tombstones: u64,
     next_lsn: u64,
     is_noop: bool,
-    /// Whether it holds a promise or a vote of the log of a partition.
+    /// Whether it holds a promise or a vote of a partition's consensus log.
     has_votes: bool,
 }
 
-/// Log sequence numbers (LSNs): how far the log is written, announced and fsynced.
+/// Log sequence numbers (LSNs): how far the WAL is written, announced and fsynced.
 #[derive(Debug)]
 pub(in crate::store) struct Lsns {
     /// The LSN of the next record.
@@ -135,15 +135,15 @@ pub(in crate::store) struct Lsns {
     /// Every record below this LSN is fsynced.
     pub(in crate::store) synced: u64,
     /// Only no-op records have this LSN or a higher one.
-    pub(in crate::store) said: u64,
+    pub(in crate::store) data_end: u64,
     /// The newest record which shows that earlier records were fsynced. Recovery uses it to tell
     /// corruption from a torn tail.
-    pub(in crate::store) proof: Proof,
+    pub(in crate::store) proof: SyncProof,
 }
 
 impl Default for Lsns {
     fn default() -> Self {
-        Self { next: 1, announced: 1, synced: 1, said: 1, proof: Proof::default() }
+        Self { next: 1, announced: 1, synced: 1, data_end: 1, proof: SyncProof::default() }
     }
 }
 
@@ -205,7 +205,7 @@ impl Wal {
     ) -> Result<(), WalError> {
         let step = std::mem::take(&mut self.append.step);
         if let Err(error) = result {
-            sometimes!("a disk that failed ended the process");
+            sometimes!("a disk error stopped the process");
             let doing = if matches!(step, Step::Syncing(_)) { "syncing" } else { "writing" };
             if planted(Bug::SyncRetried)
                 && let Step::Syncing(Some(group)) = step
@@ -219,7 +219,7 @@ impl Wal {
         match step {
             Step::Writing(group) => {
                 self.append.unsynced_since.get_or_insert(now.mono);
-                self.note_written(now, &group);
+                self.on_written(now, &group);
                 match self.config.durability {
                     // Control records are always fsynced: peers rely on a vote, so it must never be
                     // lost.
@@ -250,7 +250,7 @@ impl Wal {
                 if let Some(group) = group {
                     self.announce(now, group);
                 }
-                if self.append.staged.is_none() && self.lsns.said == self.lsns.next {
+                if self.append.staged.is_none() && self.lsns.data_end == self.lsns.next {
                     self.append.noop_due = Some(now.mono.plus_ms(NOOP_AFTER_MS));
                 }
             }
@@ -270,23 +270,23 @@ impl Wal {
     }
 
     /// Schedules an immediate Noop after recovery, since nothing follows the last group yet.
-    pub(in crate::store) fn note_recovered_tail(&mut self) {
+    pub(in crate::store) fn on_recovered_tail(&mut self) {
         self.append.noop_due = self.segments.active.map(|_| Mono::default());
     }
 
-    /// The current end of the log's data, ignoring Noops.
-    pub(in crate::store) fn said(&self) -> Said {
+    /// The current end of the WAL's data, ignoring Noops.
+    pub(in crate::store) fn data_end(&self) -> WalEnd {
         let active = self.segments.active.and_then(|number| self.segments.files.get(&number));
         let (segment, end) = active.map_or((0, 0), |held| (held.number(), held.end));
-        Said { upto: self.lsns.said, segment, end }
+        WalEnd { upto: self.lsns.data_end, segment, end }
     }
 
-    /// Works towards a `Proof` for every record up to `said`. Returns whether one exists.
-    pub(in crate::store) fn prove(&mut self, said: Said) -> bool {
-        let apart = PROOF_APART.min(self.config.segment_bytes / PROOF_SHARE);
-        let Proof { upto, segment, offset } = self.lsns.proof;
-        let is_apart = segment != said.segment || offset >= said.end + apart;
-        if upto >= said.upto && is_apart || planted(Bug::CompactionNotProved) {
+    /// Works towards a `SyncProof` for every record up to `data_end`. Returns whether one exists.
+    pub(in crate::store) fn prove(&mut self, data_end: WalEnd) -> bool {
+        let apart = PROOF_DISTANCE.min(self.config.segment_bytes / PROOF_SHARE);
+        let SyncProof { upto, segment, offset } = self.lsns.proof;
+        let is_apart = segment != data_end.segment || offset >= data_end.end + apart;
+        if upto >= data_end.upto && is_apart || planted(Bug::CompactionNotProved) {
             return true;
         }
         if self.lsns.synced < self.lsns.next {
@@ -299,7 +299,7 @@ impl Wal {
         false
     }
 
-    /// Stages the queued puts, or a Noop if the log has been idle for a while.
+    /// Stages the queued puts, or a Noop if the WAL has been idle for a while.
     fn stage(&mut self, now: Now) -> Option<Staged> {
         let puts = self.queue.take(SYNC_BYTES_MAX);
         if !puts.is_empty() {
@@ -362,7 +362,7 @@ impl Wal {
             .map(|held| *held.0)
             .collect();
         for number in short {
-            self.doom(number);
+            self.discard(number);
         }
         if let Some(active) =
             self.segments.active.and_then(|number| self.segments.files.get_mut(&number))
@@ -410,7 +410,7 @@ impl Wal {
         let writes = layout.headers.iter().filter(|header| header.kind == Kind::Write);
         self.segments.active_tokens.extend(writes.map(|header| header.token));
         self.segments.live.add(number, offset, &layout.headers, tally.is_stamped);
-        let (live, forgets) = layout.live_bytes();
+        let (live, tombstones) = layout.live_bytes();
         let has_votes = layout.headers.iter().any(|header| header.bucket == ACCEPTOR_BUCKET);
         let proves = layout.after_sync.then_some(layout.first_lsn);
         let Finished { parts, end, next_lsn } = layout.finish(number);
@@ -418,7 +418,7 @@ impl Wal {
         if let Some(upto) = proves {
             let commit = parts.last().map_or(0, Bytes::len);
             self.append.proving =
-                Some(Proof { upto, segment: number, offset: end - to_u64(commit) });
+                Some(SyncProof { upto, segment: number, offset: end - to_u64(commit) });
         }
         let shards = writers.iter().filter(|(writer, ..)| *writer != self.control_writer());
         let holders = shards.count().clamp(1, self.config.shards.into());
@@ -431,7 +431,7 @@ impl Wal {
         let pieces = pieces.take(parts.len() - 1).collect();
         self.append.step = Step::Writing(Group {
             live,
-            forgets,
+            tombstones,
             writers,
             pieces,
             segment: number,
@@ -443,17 +443,17 @@ impl Wal {
         DiskOp::Write { file: FileName::Segment(number), offset, parts }
     }
 
-    fn note_written(&mut self, now: Now, group: &Group) {
+    fn on_written(&mut self, now: Now, group: &Group) {
         let held =
             self.segments.files.get_mut(&group.segment).expect("the active segment is known");
         self.status.appended_bytes += group.end - held.end;
         held.end = group.end;
         held.filled = now.mono;
         held.live += group.live;
-        held.forgets += group.forgets;
+        held.tombstones += group.tombstones;
         self.lsns.next = group.next_lsn;
         if !group.is_noop {
-            self.lsns.said = group.next_lsn;
+            self.lsns.data_end = group.next_lsn;
         }
         self.status.groups += 1;
         let records: usize = group.writers.iter().map(|writer| writer.2.len()).sum();
@@ -492,8 +492,8 @@ impl Wal {
         active.is_some_and(|held| {
             let (used, dead) = held.used_and_dead();
             // A segment that holds only Noops is not worth sealing.
-            let says_something = self.lsns.said > held.segment.first;
-            says_something && dead > used / 2 && dead > held.segment.bytes / SEAL_SHARE
+            let has_data = self.lsns.data_end > held.segment.first;
+            has_data && dead > used / 2 && dead > held.segment.bytes / SEAL_SHARE
         })
     }
 
@@ -541,15 +541,15 @@ struct Layout {
 }
 
 impl Layout {
-    fn new(log: &Wal, at: u64, seed: crate::store::format::record::Seed, staged: &Staged) -> Self {
+    fn new(wal: &Wal, at: u64, seed: crate::store::format::record::Seed, staged: &Staged) -> Self {
         Self {
             parts: Vec::new(),
             tail: BytesMut::new(),
             headers: Vec::with_capacity(staged.tally.records + 1),
             commit: CommitDraft::with_room(&staged.tally),
             at,
-            first_lsn: log.lsns.next,
-            after_sync: log.lsns.synced == log.lsns.next,
+            first_lsn: wal.lsns.next,
+            after_sync: wal.lsns.synced == wal.lsns.next,
             seed,
         }
     }
@@ -581,16 +581,16 @@ impl Layout {
     /// Returns the group's live bytes and its tombstone bytes. Tombstones do not count as live, so
     /// that they attract a compaction, which decides whether they must be kept.
     fn live_bytes(&self) -> (u64, u64) {
-        let (mut live, mut forgets) = (0, 0);
+        let (mut live, mut tombstones) = (0, 0);
         for header in &self.headers {
             let bytes = Location::new(0, 0, u64::from(header.length)).read_bytes();
             if header.kind == Kind::Forget {
-                forgets += bytes;
+                tombstones += bytes;
             } else if header.kind.counts_as_live() {
                 live += bytes;
             }
         }
-        (live, forgets)
+        (live, tombstones)
     }
 
     /// Ends the group with its Commit.
@@ -605,9 +605,9 @@ impl Layout {
         Finished { parts: self.parts, end: self.at, next_lsn }
     }
 
-    fn placing(&self) -> Placing {
+    fn placing(&self) -> SealFields {
         let index = u32::try_from(self.headers.len()).expect("a group fits a segment");
-        Placing {
+        SealFields {
             lsn: self.first_lsn + u64::from(index),
             index,
             after_sync: self.after_sync,

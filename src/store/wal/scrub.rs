@@ -19,7 +19,7 @@ use crate::store::format::codec::to_u64;
 use crate::store::format::record::{HEADER_BYTES, Header, verify};
 use crate::store::format::segment::SEGMENT_HEADER_BYTES;
 use crate::store::format::sidecar::SidecarBuilder;
-use crate::store::messages::{CorruptRegion, Event, Rotten, WalError, WalNotification};
+use crate::store::messages::{CorruptRegion, CorruptRegions, Event, WalError, WalNotification};
 use crate::time::{Mono, Now};
 
 /// A segment being read.
@@ -68,7 +68,12 @@ impl Wal {
         if self.full {
             return false;
         }
-        if self.maintenance.survey.as_ref().is_some_and(|survey| !survey.is_scrub()) {
+        if self
+            .maintenance
+            .segment_scan
+            .as_ref()
+            .is_some_and(|segment_scan| !segment_scan.is_scrub())
+        {
             return true;
         }
         // Skip a segment that is about to be compacted.
@@ -86,23 +91,23 @@ impl Wal {
         self.maintenance.sidecar_due = waits;
         if let Some(held) = number.and_then(|number| self.segments.files.get(&number)) {
             let builder = SidecarBuilder::new(self.config.node, held.segment);
-            self.maintenance.survey = Some(SegmentScan::new(held.number(), Some(builder)));
+            self.maintenance.segment_scan = Some(SegmentScan::new(held.number(), Some(builder)));
         }
         number.is_some()
     }
 
     /// Whether an fsync waits for the active segment's sidecar. True only with a planted bug.
     pub(in crate::store) fn checkpoint_goes_first(&self) -> bool {
-        let survey =
-            self.maintenance.survey.as_ref().filter(|_| planted(Bug::CheckpointNewerThanLog));
-        survey.is_some_and(|survey| {
-            !survey.is_scrub() && Some(survey.segment) == self.segments.active
+        let segment_scan =
+            self.maintenance.segment_scan.as_ref().filter(|_| planted(Bug::CheckpointNewerThanLog));
+        segment_scan.is_some_and(|segment_scan| {
+            !segment_scan.is_scrub() && Some(segment_scan.segment) == self.segments.active
         })
     }
 
     /// Chooses the next segment to scrub if one is due. Returns whether a scan is running.
     pub(in crate::store) fn scrub_is_due(&mut self, now: Now) -> bool {
-        if self.maintenance.survey.is_some() {
+        if self.maintenance.segment_scan.is_some() {
             return true;
         }
         let Some(cycle_ms) = self.config.scrub_ms else { return false };
@@ -114,7 +119,7 @@ impl Wal {
         let next = rest.map(|(_, held)| held).find(|held| self.is_sealed(held) && !held.damaged);
         let next = next.map(SegmentInfo::number);
         if let Some(number) = next {
-            self.maintenance.survey = Some(SegmentScan::new(number, None));
+            self.maintenance.segment_scan = Some(SegmentScan::new(number, None));
         } else {
             self.status.scrubs += 1;
             let due = Some(now.mono.plus_ms(cycle_ms));
@@ -126,25 +131,26 @@ impl Wal {
     /// When the next scrub round starts. A running compaction finishes first, or it would be held
     /// to the scrub's slow rate.
     pub(in crate::store) fn scrub_deadline(&self) -> Option<Mono> {
-        let is_next = self.maintenance.survey.is_none() && self.maintenance.compaction.is_none();
+        let is_next =
+            self.maintenance.segment_scan.is_none() && self.maintenance.compaction.is_none();
         self.maintenance.scrub.due.filter(|_| is_next)
     }
 
     /// The next disk operation of the scan.
-    pub(in crate::store) fn survey_operation(&mut self) -> Option<DiskOp> {
-        let survey = self.maintenance.survey.as_mut()?;
-        let file = FileName::Sidecar(survey.segment);
-        Some(match &mut survey.step {
+    pub(in crate::store) fn scan_operation(&mut self) -> Option<DiskOp> {
+        let segment_scan = self.maintenance.segment_scan.as_mut()?;
+        let file = FileName::Sidecar(segment_scan.segment);
+        Some(match &mut segment_scan.step {
             Step::Read { at, bytes, failed } => {
-                if survey.sidecar.is_some() && *failed == 0 {
-                    *bytes = self.pace.slice_bytes().max(*bytes);
+                if segment_scan.sidecar.is_some() && *failed == 0 {
+                    *bytes = self.throttle.slice_bytes().max(*bytes);
                 }
                 let length = u32::try_from(*bytes).expect("a slice is shorter than 4 GiB");
-                DiskOp::Read { file: FileName::Segment(survey.segment), offset: *at, length }
+                DiskOp::Read { file: FileName::Segment(segment_scan.segment), offset: *at, length }
             }
             Step::Create(_) => DiskOp::Create { file, bytes: 0 },
             Step::Write { contents, at } => {
-                let end = contents.len().min(*at + self.pace.slice_bytes());
+                let end = contents.len().min(*at + self.throttle.slice_bytes());
                 DiskOp::Write { file, offset: to_u64(*at), parts: vec![contents.slice(*at..end)] }
             }
             Step::Sync { .. } => DiskOp::Sync { file },
@@ -152,28 +158,30 @@ impl Wal {
     }
 
     /// Handles the completion of a scan's disk operation.
-    pub(in crate::store) fn on_surveyed(
+    pub(in crate::store) fn on_scan_read(
         &mut self,
         now: Now,
         result: Result<DiskDone, DiskError>,
     ) -> Result<(), WalError> {
-        let Some(mut survey) = self.maintenance.survey.take() else { return Ok(()) };
-        let Some(held) = self.segments.files.get(&survey.segment).copied() else {
+        let Some(mut segment_scan) = self.maintenance.segment_scan.take() else { return Ok(()) };
+        let Some(held) = self.segments.files.get(&segment_scan.segment).copied() else {
             // A compaction removed the segment meanwhile, so remove any partial sidecar.
-            if matches!(survey.step, Step::Read { .. }) {
+            if matches!(segment_scan.step, Step::Read { .. }) {
                 return Ok(());
             }
-            let file = FileName::Sidecar(survey.segment);
+            let file = FileName::Sidecar(segment_scan.segment);
             self.maintenance.remove(file);
             return match result {
                 Ok(_) | Err(DiskError::Full) => Ok(()),
                 // The sidecar is not needed any more, but the disk has failed all the same.
-                Err(error) => {
-                    Err(WalError::Io { doing: survey.step.doing(), file: file.to_string(), error })
-                }
+                Err(error) => Err(WalError::Io {
+                    doing: segment_scan.step.doing(),
+                    file: file.to_string(),
+                    error,
+                }),
             };
         };
-        let step = std::mem::replace(&mut survey.step, Step::Sync { bytes: 0 });
+        let step = std::mem::replace(&mut segment_scan.step, Step::Sync { bytes: 0 });
         match (step, result) {
             (Step::Read { at, bytes: wanted, failed }, result) => {
                 let bytes = match result {
@@ -183,35 +191,36 @@ impl Wal {
                     Ok(DiskDone::Done | DiskDone::Files(_) | DiskDone::Space { .. }) | Err(_) => {
                         // Retry with a short slice, because all of it counts as corrupt if it keeps
                         // failing.
-                        survey.step = Step::Read { at, bytes: SLICE_BYTES, failed: failed + 1 };
-                        self.maintenance.survey = Some(survey);
+                        segment_scan.step =
+                            Step::Read { at, bytes: SLICE_BYTES, failed: failed + 1 };
+                        self.maintenance.segment_scan = Some(segment_scan);
                         return Ok(());
                     }
                 };
                 self.status.surveyed_bytes += to_u64(bytes.len());
-                let next = survey.walk(&held, at, wanted, failed, &bytes);
-                if let Some(builder) = &mut survey.sidecar {
+                let next = segment_scan.walk(&held, at, wanted, failed, &bytes);
+                if let Some(builder) = &mut segment_scan.sidecar {
                     builder.sum();
                 }
                 let Some(step) = next else {
-                    self.finish_survey(survey, &held);
+                    self.finish_scan(segment_scan, &held);
                     return Ok(());
                 };
-                survey.step = step;
+                segment_scan.step = step;
             }
             (_, Err(DiskError::Full)) => {
-                self.maintenance.remove(FileName::Sidecar(survey.segment));
+                self.maintenance.remove(FileName::Sidecar(segment_scan.segment));
                 self.on_no_space(now, None);
                 return Ok(());
             }
             (step, Err(error)) => {
-                let file = FileName::Sidecar(survey.segment).to_string();
+                let file = FileName::Sidecar(segment_scan.segment).to_string();
                 return Err(WalError::Io { doing: step.doing(), file, error });
             }
-            (Step::Create(contents), Ok(_)) => survey.step = Step::Write { contents, at: 0 },
+            (Step::Create(contents), Ok(_)) => segment_scan.step = Step::Write { contents, at: 0 },
             (Step::Write { contents, at }, Ok(_)) => {
-                let at = at + self.pace.slice_bytes();
-                survey.step = if at < contents.len() {
+                let at = at + self.throttle.slice_bytes();
+                segment_scan.step = if at < contents.len() {
                     Step::Write { contents, at }
                 } else {
                     Step::Sync { bytes: to_u64(contents.len()) }
@@ -219,43 +228,43 @@ impl Wal {
             }
             (Step::Sync { bytes }, Ok(_)) => {
                 let held =
-                    self.segments.files.get_mut(&survey.segment).expect("it was found above");
+                    self.segments.files.get_mut(&segment_scan.segment).expect("it was found above");
                 held.sidecar = Some(bytes);
                 self.status.sidecars += 1;
                 return Ok(());
             }
         }
-        self.maintenance.survey = Some(survey);
+        self.maintenance.segment_scan = Some(segment_scan);
         Ok(())
     }
 
     /// Finishes a scan that has reached the end of its segment.
-    fn finish_survey(&mut self, mut survey: SegmentScan, held: &SegmentInfo) {
-        let number = survey.segment;
-        if survey.sidecar.is_none() {
+    fn finish_scan(&mut self, mut segment_scan: SegmentScan, held: &SegmentInfo) {
+        let number = segment_scan.segment;
+        if segment_scan.sidecar.is_none() {
             self.maintenance.scrub.last = number;
         }
-        if survey.damaged.is_empty() {
-            if let Some(builder) = survey.sidecar.take() {
-                survey.step = Step::Create(builder.finish(held.end));
-                self.maintenance.survey = Some(survey);
+        if segment_scan.damaged.is_empty() {
+            if let Some(builder) = segment_scan.sidecar.take() {
+                segment_scan.step = Step::Create(builder.finish(held.end));
+                self.maintenance.segment_scan = Some(segment_scan);
             }
             return;
         }
-        sometimes!("a scrub found damage that nobody had read");
+        sometimes!("a scrub found corruption before any read");
         let reason = "does not verify; the records there are taken from other nodes";
-        for region in &survey.damaged {
+        for region in &segment_scan.damaged {
             let (offset, length) = (region.start, region.end - region.start);
             let region = CorruptRegion { file: FileName::Segment(number), offset, length, reason };
             self.events.push(Event::Notice(format!("corruption: {region}")));
         }
-        self.status.damaged_regions += to_u64(survey.damaged.len());
+        self.status.damaged_regions += to_u64(segment_scan.damaged.len());
         if let Some(held) = self.segments.files.get_mut(&number) {
             held.damaged = true;
         }
-        self.notify_all(&WalNotification::Rotten(Rotten {
+        self.notify_all(&WalNotification::Rotten(CorruptRegions {
             segment: number,
-            regions: survey.damaged,
+            regions: segment_scan.damaged,
         }));
     }
 }
@@ -304,8 +313,8 @@ impl SegmentScan {
                 continue;
             }
             let whole = Header::decode(rest).map_or(HEADER_BYTES, |header| header.bytes());
-            let goes_on = rest.len() < whole && offset + to_u64(whole) <= held.end;
-            if goes_on && !is_short {
+            let continues = rest.len() < whole && offset + to_u64(whole) <= held.end;
+            if continues && !is_short {
                 let bytes = whole.max(SLICE_BYTES);
                 return Some(Step::Read { at: offset, bytes, failed });
             }
@@ -347,7 +356,7 @@ mod tests {
 
     /// Completes the sync of a sidecar whose segment a compaction has removed.
     fn sync_obsolete_sidecar(result: Result<DiskDone, DiskError>) -> Result<(), WalError> {
-        let mut log = Wal::new(WalConfig {
+        let mut wal = Wal::new(WalConfig {
             node: NodeId([7; 16]),
             shards: 1,
             segment_bytes: 16_384,
@@ -359,12 +368,12 @@ mod tests {
             seed: 1,
         });
         let step = Step::Sync { bytes: 0 };
-        log.maintenance.survey = Some(SegmentScan { step, ..SegmentScan::new(3, None) });
-        log.on_surveyed(Now { mono: Mono(1), unix_ms: 1 }, result)
+        wal.maintenance.segment_scan = Some(SegmentScan { step, ..SegmentScan::new(3, None) });
+        wal.on_scan_read(Now { mono: Mono(1), unix_ms: 1 }, result)
     }
 
     #[test]
-    fn a_failed_sync_stops_the_log_even_if_the_sidecar_is_obsolete() {
+    fn a_failed_sync_stops_the_wal_even_if_the_sidecar_is_obsolete() {
         assert!(sync_obsolete_sidecar(Ok(DiskDone::Done)).is_ok());
         assert!(sync_obsolete_sidecar(Err(DiskError::Full)).is_ok());
         let failed = sync_obsolete_sidecar(Err(DiskError::Failed("input/output error".into())));

@@ -7,7 +7,7 @@ use crate::causality::NodeId;
 use crate::cluster::{Message, Phase, RollbackStatus};
 
 /// A bootstrapped cluster in which every node has every node as a seed.
-pub(super) fn born(count: usize) -> World {
+pub(super) fn bootstrapped(count: usize) -> World {
     let all: Vec<usize> = (0..count).collect();
     let named: &[usize] = if count == 1 { &[] } else { &all };
     let seeds: Vec<&[usize]> = vec![named; count];
@@ -30,7 +30,7 @@ fn refusal(world: &World, node: usize) -> String {
 
 #[test]
 fn a_killed_process_is_unreachable_at_once_and_a_dead_machine_within_a_second_and_a_half() {
-    let mut world = born(3);
+    let mut world = bootstrapped(3);
     world.kill(1);
     world.run_ms(5);
     assert!(!world.reaches(0, 1));
@@ -50,8 +50,8 @@ fn a_killed_process_is_unreachable_at_once_and_a_dead_machine_within_a_second_an
 }
 
 #[test]
-fn a_cut_link_is_unreachable_for_the_two_only_and_heals() {
-    let mut world = born(3);
+fn a_partitioned_link_affects_only_its_two_nodes_and_heals() {
+    let mut world = bootstrapped(3);
     world.cut(0, 1);
     world.run_ms(1_400);
     assert!(!world.reaches(0, 1));
@@ -65,16 +65,16 @@ fn a_cut_link_is_unreachable_for_the_two_only_and_heals() {
 }
 
 #[test]
-fn who_says_that_it_leaves_is_asked_no_more() {
-    let mut world = born(2);
+fn a_node_that_announces_its_stop_is_unreachable() {
+    let mut world = bootstrapped(2);
     world.tell_to_stop(1);
     world.run_ms(5);
     assert!(!world.reaches(0, 1));
 }
 
 #[test]
-fn newcomers_are_taken_in_together_while_a_voter_is_down() {
-    let mut world = born(3);
+fn new_nodes_join_together_while_a_voter_is_down() {
+    let mut world = bootstrapped(3);
     world.vanish(2);
     let four = world.add(settings(3, &[0]));
     let five = world.add(settings(4, &[1]));
@@ -98,8 +98,8 @@ fn newcomers_are_taken_in_together_while_a_voter_is_down() {
 }
 
 #[test]
-fn without_a_majority_of_voters_nobody_is_taken_in_and_the_newcomer_says_why() {
-    let mut world = born(3);
+fn a_join_waits_for_a_majority_of_voters_and_says_so() {
+    let mut world = bootstrapped(3);
     world.kill(1);
     world.kill(2);
     let late = world.add(settings(3, &[0]));
@@ -115,7 +115,7 @@ fn without_a_majority_of_voters_nobody_is_taken_in_and_the_newcomer_says_why() {
 
 #[test]
 fn many_changes_later_a_node_that_was_away_catches_up() {
-    let mut world = born(3);
+    let mut world = bootstrapped(3);
     world.kill(2);
     for number in 3..10 {
         let late = world.add(settings(number, &[0]));
@@ -135,8 +135,8 @@ fn many_changes_later_a_node_that_was_away_catches_up() {
 }
 
 #[test]
-fn a_taken_name_is_refused_in_words() {
-    let mut world = born(2);
+fn a_taken_name_is_refused_with_a_reason() {
+    let mut world = bootstrapped(2);
     let mut twin = settings(2, &[0]);
     twin.name = String::from("n1");
     let late = world.add(twin);
@@ -153,7 +153,7 @@ fn a_taken_name_is_refused_in_words() {
 
 #[test]
 fn a_member_that_is_started_under_another_name_keeps_the_one_that_others_know() {
-    let mut world = born(2);
+    let mut world = bootstrapped(2);
     world.kill(1);
     world.nodes[1].settings.name = String::from("renamed");
     world.start(1);
@@ -165,7 +165,7 @@ fn a_member_that_is_started_under_another_name_keeps_the_one_that_others_know() 
 
 #[test]
 fn a_restart_at_another_address_heals_without_seeds() {
-    let mut world = born(3);
+    let mut world = bootstrapped(3);
     world.kill(1);
     world.nodes[1].settings.cluster_addr = addr(77);
     world.nodes[1].settings.seeds.clear();
@@ -185,7 +185,7 @@ fn a_restart_at_another_address_heals_without_seeds() {
 
 #[test]
 fn a_member_whose_directory_was_cleared_is_a_new_node_and_needs_a_new_name() {
-    let mut world = born(3);
+    let mut world = bootstrapped(3);
     world.kill(2);
     world.wipe(2);
     world.start(2);
@@ -200,7 +200,7 @@ fn a_member_whose_directory_was_cleared_is_a_new_node_and_needs_a_new_name() {
 
 #[test]
 fn a_cloned_directory_stops_the_process_that_came_second() {
-    let mut world = born(3);
+    let mut world = bootstrapped(3);
     let mut clone = world.nodes[1].settings.clone();
     clone.cluster_addr = addr(50);
     clone.seeds = vec![addr(0)];
@@ -223,7 +223,7 @@ fn a_cloned_directory_stops_the_process_that_came_second() {
 
 #[test]
 fn an_actor_is_published_when_its_epoch_is_durable_and_grows_with_every_start() {
-    let mut world = born(1);
+    let mut world = bootstrapped(1);
     let mut last = world.view(0).actor.unwrap();
     for _ in 0..5 {
         world.kill(0);
@@ -241,8 +241,8 @@ fn an_actor_is_published_when_its_epoch_is_durable_and_grows_with_every_start() 
 /// A clone started while the original was partitioned from a member, which mistook the clone for
 /// it.
 #[test]
-fn who_was_there_first_goes_on_though_a_member_met_its_copy_before() {
-    let mut world = born(3);
+fn the_original_keeps_running_even_if_a_member_met_its_clone_first() {
+    let mut world = bootstrapped(3);
     world.cut(1, 2);
     world.run_ms(5_000);
     let mut copy = world.nodes[1].settings.clone();
@@ -268,7 +268,7 @@ fn who_was_there_first_goes_on_though_a_member_met_its_copy_before() {
 /// started another such exchange.
 #[test]
 fn a_newer_member_that_lacks_the_missing_layouts_is_asked_once() {
-    let mut world = born(3);
+    let mut world = bootstrapped(3);
     let mine = Arc::clone(world.layout(0).unwrap());
     let (newcomer, chain) = (NodeId([9; 16]), [Arc::new(mine.successor().successor())]);
     world.update(0, |cluster| {

@@ -1,6 +1,6 @@
 //! Rollback detection: nodes whose disks were wiped or restored from a backup.
 
-use super::life::born;
+use super::membership::bootstrapped;
 use super::world::{World, settings};
 use crate::cluster::{Phase, RollbackStatus};
 
@@ -10,7 +10,7 @@ fn is_rebuilding(world: &World, node: usize) -> bool {
 
 #[test]
 fn a_usual_restart_is_trusted_as_soon_as_the_others_have_answered() {
-    let mut world = born(3);
+    let mut world = bootstrapped(3);
     world.write(1, 1_000);
     world.run_ms(2_000);
     world.kill(1);
@@ -23,8 +23,8 @@ fn a_usual_restart_is_trusted_as_soon_as_the_others_have_answered() {
 }
 
 #[test]
-fn who_finds_nobody_to_ask_goes_on_after_two_seconds() {
-    let mut world = born(3);
+fn the_startup_check_times_out_after_two_seconds() {
+    let mut world = bootstrapped(3);
     (0..3).for_each(|node| world.kill(node));
     world.start(1);
     world.run_ms(1_900);
@@ -34,8 +34,8 @@ fn who_finds_nobody_to_ask_goes_on_after_two_seconds() {
 }
 
 #[test]
-fn a_disk_from_an_older_copy_is_noticed_and_healed_and_then_trusted() {
-    let mut world = born(3);
+fn a_rolled_back_disk_is_detected_rebuilt_and_then_trusted() {
+    let mut world = bootstrapped(3);
     world.write(1, 100);
     world.back_up(1);
     world.write(1, 1);
@@ -67,8 +67,8 @@ fn a_disk_from_an_older_copy_is_noticed_and_healed_and_then_trusted() {
 /// A disk is lost while its node is still rebuilding after an earlier loss. Such a start used to
 /// mint dots before the peers had reported how much it had lost (random seed 309).
 #[test]
-fn nothing_is_minted_on_trial_though_an_earlier_loss_is_known() {
-    let mut world = born(3);
+fn no_dot_is_minted_during_the_check_even_after_an_earlier_loss() {
+    let mut world = bootstrapped(3);
     world.write(1, 100);
     world.run_ms(2_000);
     world.kill(1);
@@ -91,8 +91,8 @@ fn nothing_is_minted_on_trial_though_an_earlier_loss_is_known() {
 /// Power fails before a start's epoch is durable. Peers used to learn that epoch anyway, and
 /// mistook the next start for a rollback (random seed 1041).
 #[test]
-fn nobody_hears_of_a_start_that_the_disk_may_forget() {
-    let mut world = born(3);
+fn an_epoch_is_not_announced_before_it_is_durable() {
+    let mut world = bootstrapped(3);
     let usual = world.sync_us_max;
     for _ in 0..10 {
         world.kill(1);
@@ -109,8 +109,8 @@ fn nobody_hears_of_a_start_that_the_disk_may_forget() {
 
 /// The peers restart in the same power failure, and still remember the log position.
 #[test]
-fn what_others_know_of_a_disk_outlives_them() {
-    let mut world = born(3);
+fn peer_positions_survive_a_restart() {
+    let mut world = bootstrapped(3);
     world.back_up(1);
     world.write(1, 1_000);
     world.run_ms(12_000);
@@ -125,8 +125,8 @@ fn what_others_know_of_a_disk_outlives_them() {
 /// The disk is restored twice and the clock is set back with it. Each start could reuse a forgotten
 /// epoch and mint its dots again.
 #[test]
-fn no_epoch_comes_twice_though_disk_and_clock_go_back() {
-    let mut world = born(3);
+fn epochs_stay_unique_when_disk_and_clock_go_back() {
+    let mut world = bootstrapped(3);
     world.back_up(1);
     for _ in 0..4 {
         world.write(1, 10);
@@ -147,8 +147,8 @@ fn no_epoch_comes_twice_though_disk_and_clock_go_back() {
 
 /// The first peer to answer reveals the rollback, but has missed the node's latest starts.
 #[test]
-fn no_epoch_comes_twice_though_who_answers_first_missed_the_last_lives() {
-    let mut world = born(3);
+fn epochs_stay_unique_when_the_first_responder_is_stale() {
+    let mut world = bootstrapped(3);
     world.back_up(1);
     world.write(1, 10);
     world.run_ms(2_000);
@@ -173,8 +173,8 @@ fn no_epoch_comes_twice_though_who_answers_first_missed_the_last_lives() {
 }
 
 #[test]
-fn a_member_whose_log_was_cleared_begins_anew_under_its_name() {
-    let mut world = born(3);
+fn a_member_with_a_wiped_wal_rebuilds_under_its_name() {
+    let mut world = bootstrapped(3);
     world.kill(2);
     world.forget(2);
     world.start(2);
@@ -192,8 +192,8 @@ fn a_member_whose_log_was_cleared_begins_anew_under_its_name() {
 
 /// The third node remembers both, and all three continue with its data.
 #[test]
-fn two_of_three_that_lost_their_disks_at_once_are_taken_back() {
-    let mut world = born(3);
+fn two_of_three_members_recover_from_simultaneous_disk_loss() {
+    let mut world = bootstrapped(3);
     for node in [1, 2] {
         world.kill(node);
         world.forget(node);
@@ -215,8 +215,8 @@ fn two_of_three_that_lost_their_disks_at_once_are_taken_back() {
 /// A node that has already served requests cannot retract its answers. It stops, and its next start
 /// learns of the rollback in time.
 #[test]
-fn who_is_told_too_late_stops_and_begins_anew_at_its_next_start() {
-    let mut world = born(3);
+fn a_late_rollback_report_stops_the_node_and_its_restart_rebuilds() {
+    let mut world = bootstrapped(3);
     world.back_up(1);
     world.write(1, 100);
     world.run_ms(2_000);

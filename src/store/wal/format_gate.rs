@@ -2,7 +2,7 @@
 //!
 //! The control plane announces a step with a record in one of the slots of [`STEPS`]. That record
 //! and all later control records wait until a MANIFEST of the new format is durable. Shards write
-//! nothing new before their layout is durable, so a log never holds anything newer than its
+//! nothing new before their layout is durable, so a WAL never holds anything newer than its
 //! MANIFEST says.
 
 use super::Wal;
@@ -51,7 +51,7 @@ impl Wal {
             && self.format.wanted < format
         {
             self.format.wanted = format;
-            // A new log writes its first MANIFEST when it has a segment.
+            // A new WAL writes its first MANIFEST when it has a segment.
             self.maintenance.dirty |= !self.segments.files.is_empty();
         }
         if self.format.durable < self.format.wanted {

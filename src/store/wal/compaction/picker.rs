@@ -3,13 +3,13 @@
 //! Source: the greedy cleaner of Rosenblum and Ousterhout, "The Design and Implementation of a
 //! Log-Structured File System", 1991.
 
-use crate::store::log::{SegmentInfo, Wal};
+use crate::store::wal::{SegmentInfo, Wal};
 
 /// The percentage of dead bytes at which a segment is worth compacting.
 const DEAD_PERCENT: u64 = 40;
-/// The threshold when space must be freed. With sidecars, 40 would let the log exceed twice its
+/// The threshold when space must be freed. With sidecars, 40 would let the WAL exceed twice its
 /// live bytes.
-const DEAD_PERCENT_CROWDED: u64 = 30;
+const DEAD_PERCENT_OVER_THRESHOLD: u64 = 30;
 /// The threshold while the disk is full.
 const DEAD_PERCENT_FULL: u64 = 10;
 /// A cold segment is small if it is under 1/`SMALL_SHARE` of a full segment.
@@ -24,7 +24,7 @@ impl Wal {
     /// dead share until `wanted` bytes are freed. Their surviving records must fit in one segment
     /// and on the disk.
     pub(in crate::store) fn victims(&self, wanted: u64) -> Vec<u32> {
-        if !self.maintenance.is_tidy() {
+        if !self.maintenance.has_no_removals() {
             return Vec::new();
         }
         let whole = self.space().segment_bytes();
@@ -40,11 +40,12 @@ impl Wal {
         let many = sealed.iter().filter(|held| is_small(held)).count() >= SMALL_SEGMENTS;
         let merge = many && !self.full;
         let is_merged = |held: &SegmentInfo| merge && is_small(held);
-        let makes_room =
-            |held: &SegmentInfo| wanted < u64::MAX && dead_percent(held) >= DEAD_PERCENT_CROWDED;
+        let makes_room = |held: &SegmentInfo| {
+            wanted < u64::MAX && dead_percent(held) >= DEAD_PERCENT_OVER_THRESHOLD
+        };
         sealed.retain(|held| self.is_mostly_dead(held) || makes_room(held) || is_merged(held));
         sealed.sort_by_key(|held| std::cmp::Reverse((is_merged(held), dead_percent(held))));
-        let stays = |held: &SegmentInfo| held.live + held.forgets;
+        let stays = |held: &SegmentInfo| held.live + held.tombstones;
         let (stays_max, mut victims) = (self.compaction_bytes_max(), Vec::new());
         let (mut staying, mut free) = (0, 0);
         for held in &sealed {

@@ -1,4 +1,4 @@
-//! Background maintenance of the log: segment preallocation, MANIFEST updates, file removal, free
+//! Background maintenance of the WAL: segment preallocation, MANIFEST updates, file removal, free
 //! space checks and compaction. It runs one operation at a time, most urgent first.
 
 use std::collections::VecDeque;
@@ -49,7 +49,7 @@ pub(in crate::store) struct Maintenance {
     /// every LSN in the gap.
     pub(in crate::store) is_behind_a_gap: bool,
     /// Segments to drop from MANIFEST and then remove.
-    doomed: Vec<u32>,
+    discarded: Vec<u32>,
     removable: VecDeque<FileName>,
     /// A removal is awaiting its directory fsync.
     names_unsynced: bool,
@@ -71,11 +71,11 @@ pub(in crate::store) struct Maintenance {
     /// Bytes freed by compactions since retained tombstones were last re-examined.
     freed_bytes: u64,
     space_due: Mono,
-    groups_at_look: u64,
+    groups_at_check: u64,
     pub(in crate::store) compaction: Option<Compaction>,
-    /// When a compaction that waits for an idle log may start, if nothing is written before then.
-    pub(in crate::store) calm_due: Option<Mono>,
-    pub(in crate::store) survey: Option<SegmentScan>,
+    /// When a compaction that waits for an idle WAL may start, if nothing is written before then.
+    pub(in crate::store) idle_due: Option<Mono>,
+    pub(in crate::store) segment_scan: Option<SegmentScan>,
     /// When to start a deferred sidecar.
     pub(in crate::store) sidecar_due: Option<Mono>,
     pub(in crate::store) scrub: Scrub,
@@ -167,8 +167,8 @@ impl Maintenance {
     }
 
     /// Whether every discarded file has been durably removed.
-    pub(in crate::store) fn is_tidy(&self) -> bool {
-        self.doomed.is_empty() && self.removable.is_empty() && !self.names_unsynced
+    pub(in crate::store) fn has_no_removals(&self) -> bool {
+        self.discarded.is_empty() && self.removable.is_empty() && !self.names_unsynced
     }
 
     /// Queues an unlisted file for removal.
@@ -203,7 +203,7 @@ impl Wal {
             Task::SyncDir => Some(DiskOp::SyncDir),
             Task::Space => Some(DiskOp::Space),
             Task::Compact => self.compaction_operation(now),
-            Task::SegmentScan => self.survey_operation(),
+            Task::SegmentScan => self.scan_operation(),
         }
     }
 
@@ -219,9 +219,10 @@ impl Wal {
                 self.on_compacted(now, result)?;
             }
             (Task::SegmentScan, result) => {
-                let is_scrub = self.maintenance.survey.as_ref().is_some_and(SegmentScan::is_scrub);
+                let is_scrub =
+                    self.maintenance.segment_scan.as_ref().is_some_and(SegmentScan::is_scrub);
                 self.rest(now, if is_scrub { SLICE_BYTES } else { 0 });
-                self.on_surveyed(now, result)?;
+                self.on_scan_read(now, result)?;
             }
             (Task::Prepare(segment, _), Err(DiskError::Full)) => {
                 if self.segments.files.is_empty() {
@@ -266,9 +267,9 @@ impl Wal {
 
     /// The next maintenance timer.
     pub(in crate::store) fn upkeep_deadline(&self) -> Option<Mono> {
-        let space = self.looks_at_space().then_some(self.maintenance.space_due);
-        let next = [self.maintenance.calm_due, self.maintenance.sidecar_due, self.scrub_deadline()];
-        let job = self.pace.rests_until.or(next.into_iter().flatten().min());
+        let space = self.needs_space_check().then_some(self.maintenance.space_due);
+        let next = [self.maintenance.idle_due, self.maintenance.sidecar_due, self.scrub_deadline()];
+        let job = self.throttle.paused_until.or(next.into_iter().flatten().min());
         // A background job also waits for the disk-full retry time.
         let job = job.map(|at| self.maintenance.retry_at.map_or(at, |retry_at| at.max(retry_at)));
         [space, self.maintenance.retry_at, self.maintenance.prepare_at, job]
@@ -278,34 +279,34 @@ impl Wal {
     }
 
     /// Whether free space needs checking, because it may have changed.
-    fn looks_at_space(&self) -> bool {
-        self.full || self.status.groups != self.maintenance.groups_at_look
+    fn needs_space_check(&self) -> bool {
+        self.full || self.status.groups != self.maintenance.groups_at_check
     }
 
     /// Records that a compaction freed `bytes`. The values hidden by retained tombstones may be
     /// gone now, so re-examine those tombstones once the freed bytes far exceed their size.
     pub(in crate::store) fn note_freed(&mut self, bytes: u64) {
         self.maintenance.freed_bytes += bytes;
-        let kept: u64 = self.segments.files.values().map(|held| held.kept_forgets).sum();
+        let kept: u64 = self.segments.files.values().map(|held| held.kept_tombstones).sum();
         if kept > 0 && self.maintenance.freed_bytes >= FREED_TIMES * kept {
-            sometimes!("deletes that had to stay got another look");
+            sometimes!("kept tombstones were examined again");
             self.maintenance.freed_bytes = 0;
             for held in self.segments.files.values_mut() {
-                let forgets = std::mem::take(&mut held.kept_forgets);
-                held.live = held.live.saturating_sub(forgets);
-                held.forgets += forgets;
+                let tombstones = std::mem::take(&mut held.kept_tombstones);
+                held.live = held.live.saturating_sub(tombstones);
+                held.tombstones += tombstones;
             }
         }
     }
 
     /// Discards a segment. It is removed as soon as MANIFEST no longer lists it.
-    pub(in crate::store) fn doom(&mut self, number: u32) {
+    pub(in crate::store) fn discard(&mut self, number: u32) {
         if self.segments.files.remove(&number).is_some_and(|held| held.sidecar.is_some()) {
             self.maintenance.remove(FileName::Sidecar(number));
         }
         self.segments.filters.remove(&number);
         self.segments.live.forget(number);
-        self.maintenance.doomed.push(number);
+        self.maintenance.discarded.push(number);
         self.maintenance.dirty = true;
     }
 
@@ -341,7 +342,7 @@ impl Wal {
         }
         // Check space first, or writes stay refused while short segments keep a slow disk busy.
         if self.full && self.maintenance.space_due <= now.mono {
-            return self.look_at_space(now);
+            return self.check_space(now);
         }
         // MANIFEST is small, and writing it lets old segments be removed, so it does not wait for
         // space.
@@ -363,27 +364,29 @@ impl Wal {
         {
             return task;
         }
-        let looks = self.looks_at_space() || self.maintenance.retry_at.is_some();
+        let looks = self.needs_space_check() || self.maintenance.retry_at.is_some();
         if looks && self.maintenance.space_due <= now.mono {
-            return self.look_at_space(now);
+            return self.check_space(now);
         }
         self.choose_job(now)
     }
 
-    fn look_at_space(&mut self, now: Now) -> Task {
+    fn check_space(&mut self, now: Now) -> Task {
         self.maintenance.space_due = now.mono.plus_ms(SPACE_MS);
-        self.maintenance.groups_at_look = self.status.groups;
+        self.maintenance.groups_at_check = self.status.groups;
         Task::Space
     }
 
     /// Chooses a background job. Sidecars come first because they speed up startup, unless space is
     /// scarce. The scrub comes last because it never finishes.
     fn choose_job(&mut self, now: Now) -> Task {
-        if self.pace.rests_until.is_some_and(|at| at > now.mono) || !self.maintenance.may_try(now) {
+        if self.throttle.paused_until.is_some_and(|at| at > now.mono)
+            || !self.maintenance.may_try(now)
+        {
             return Task::None;
         }
-        (self.pace.rests_until, self.maintenance.sidecar_due) = (None, None);
-        let task = if self.is_pressed() && self.compaction_has_work(now) {
+        (self.throttle.paused_until, self.maintenance.sidecar_due) = (None, None);
+        let task = if self.is_under_pressure() && self.compaction_has_work(now) {
             Task::Compact
         } else if self.sidecar_is_due(now) {
             Task::SegmentScan
@@ -394,7 +397,7 @@ impl Wal {
         } else {
             return Task::None;
         };
-        self.pace.begin_step(now, self.status.appended_bytes);
+        self.throttle.begin_step(now, self.status.appended_bytes);
         task
     }
 
@@ -404,9 +407,10 @@ impl Wal {
     fn room_is_for_compaction(&self) -> bool {
         let active = self.segments.active.and_then(|number| self.segments.files.get(&number));
         let has_time = active.is_some_and(|held| held.end < held.segment.bytes / 2);
-        let goes_on = || self.maintenance.compaction.is_some() || !self.maintenance.is_tidy();
+        let continues =
+            || self.maintenance.compaction.is_some() || !self.maintenance.has_no_removals();
         let waits = self.full && self.maintenance.wanted == 0 && has_time;
-        waits && (goes_on() || !self.victims(u64::MAX).is_empty())
+        waits && (continues() || !self.victims(u64::MAX).is_empty())
     }
 
     /// Bytes that a compaction may write.
@@ -439,7 +443,7 @@ impl Wal {
             self.maintenance.wanted = 0;
             return None;
         }
-        if self.room_is_for_compaction() || self.is_outrun() {
+        if self.room_is_for_compaction() || self.must_stall_writes() {
             return None;
         }
         let bytes = self.prepared_bytes();
@@ -462,7 +466,7 @@ impl Wal {
         self.segments
             .files
             .insert(segment.number, SegmentInfo { spare: true, ..SegmentInfo::new(segment) });
-        self.pace.owe(segment.bytes);
+        self.throttle.set_debt(segment.bytes);
         self.maintenance.dirty = true;
         self.maintenance.space_due = now.mono;
     }
@@ -491,8 +495,8 @@ impl Wal {
             }
         }
         let (still, gone): (Vec<u32>, Vec<u32>) =
-            self.maintenance.doomed.drain(..).partition(|number| listed.contains(number));
-        self.maintenance.doomed = still;
+            self.maintenance.discarded.drain(..).partition(|number| listed.contains(number));
+        self.maintenance.discarded = still;
         self.maintenance.removable.extend(gone.into_iter().map(FileName::Segment));
     }
 

@@ -1,7 +1,7 @@
-//! Tests of undetectable loss at the end of the log: the recovered clock must not cover the lost
+//! Tests of undetectable loss at the end of the WAL: the recovered clock must not cover the lost
 //! writes, and the values that they replaced must still exist.
 //!
-//! Two faults remove the end of a log without a trace: corruption in the last group, which looks
+//! Two faults remove the end of a WAL without a trace: corruption in the last group, which looks
 //! like a torn tail, and a power loss when acknowledgements precede the fsync. Both are tried after
 //! each operation of a run that fills, compacts and removes segments.
 
@@ -34,8 +34,8 @@ fn live(
     let mut open = Vec::new();
     for number in 0..PUTS {
         let key = key(number * number);
-        // An in-flight read delays a compaction while the log continues.
-        node.glance(&key);
+        // An in-flight read delays a compaction while the WAL continues.
+        node.get_without_waiting(&key);
         let value = format!("value {number} ").repeat(20).into_bytes();
         let record = node.record(&key, Some(&value));
         let (shard, dot) = (node.shard_of(&key), record.dots[0]);
@@ -55,7 +55,7 @@ fn live(
         }
         node.now.mono = node.now.mono.plus_ms(2);
     }
-    assert!(node.log.status().compactions > 5, "{:?}", node.log.status());
+    assert!(node.wal.status().compactions > 5, "{:?}", node.wal.status());
     None
 }
 
@@ -81,9 +81,9 @@ fn key(number: usize) -> Key {
 }
 
 #[test]
-fn what_a_rotten_last_group_took_along_is_not_claimed() {
+fn dots_lost_with_a_corrupt_last_group_are_not_in_the_clock() {
     let found = live(Durability::Always, usize::MAX, |node, history| {
-        let newest = node.log.appends_to()?;
+        let newest = node.wal.appends_to()?;
         let last = node.disk.bytes(newest).iter().rposition(|&byte| byte != 0)?;
         let mut disk = node.disk.clone();
         disk.damage(newest, |bytes| bytes[last] ^= 0x10);
@@ -95,13 +95,13 @@ fn what_a_rotten_last_group_took_along_is_not_claimed() {
 /// Regression: at the level `interval`, a Noop came before the fsync that it was meant to prove,
 /// and so proved nothing.
 #[test]
-fn rot_in_what_was_written_last_is_damage_once_the_log_has_rested() {
+fn corruption_of_the_last_write_is_detected_once_the_wal_was_idle() {
     for durability in [Durability::Always, Durability::Interval] {
         let settings = WalConfig { durability, ..config(1, 4096) };
         let mut node = Node::start(settings, MemoryDisk::default(), 0);
         node.put(&key(0), Some(b"value"));
         (0..10).for_each(|_| node.pass(20));
-        let newest = node.log.appends_to().unwrap();
+        let newest = node.wal.appends_to().unwrap();
         let bytes = node.disk.bytes(newest);
         let place = bytes.windows(5).position(|bytes| bytes == b"value").unwrap();
         let mut disk = node.disk.clone();
@@ -112,7 +112,7 @@ fn rot_in_what_was_written_last_is_damage_once_the_log_has_rested() {
 }
 
 #[test]
-fn what_was_never_synced_is_not_claimed_after_a_loss_of_power() {
+fn unsynced_dots_are_not_in_the_clock_after_power_loss() {
     for durability in [Durability::Interval, Durability::Os] {
         let found = live(durability, 12, |node, history| {
             let mut disk = node.disk.clone();
@@ -125,7 +125,7 @@ fn what_was_never_synced_is_not_claimed_after_a_loss_of_power() {
 
 /// A vote that was sent must never be lost, or two layouts could be decided for one epoch.
 #[test]
-fn what_the_control_plane_put_is_on_stable_storage_when_it_hears_so() {
+fn control_records_are_synced_before_they_are_reported_durable() {
     for durability in [Durability::Always, Durability::Interval, Durability::Os] {
         let settings = WalConfig { durability, ..config(1, 4096) };
         let mut node = Node::start(settings, MemoryDisk::default(), 0);
@@ -141,18 +141,18 @@ fn what_the_control_plane_put_is_on_stable_storage_when_it_hears_so() {
     }
 }
 
-/// A graceful shutdown fsyncs the log, even if no write was waiting for that.
+/// A graceful shutdown fsyncs the WAL, even if no write was waiting for that.
 #[test]
-fn what_was_flushed_outlives_a_loss_of_power_at_every_level() {
+fn flushed_data_survives_power_loss_at_every_level() {
     for durability in [Durability::Always, Durability::Interval, Durability::Os] {
         let settings = WalConfig { durability, ..config(1, 4096) };
         let mut node = Node::start(settings, MemoryDisk::default(), 0);
         node.put(&key(0), Some(b"value"));
         node.settle();
-        assert_eq!(node.log.is_synced(), durability == Durability::Always);
-        node.log.flush();
+        assert_eq!(node.wal.is_synced(), durability == Durability::Always);
+        node.wal.flush();
         node.settle();
-        assert!(node.log.is_synced(), "{durability:?}");
+        assert!(node.wal.is_synced(), "{durability:?}");
         node.disk.lose_everything_unsynced();
         let mut node = Node::start(node.config, node.disk, 1);
         assert_eq!(node.value(&key(0)), Ok(Some(b"value".to_vec())), "{durability:?}");

@@ -9,8 +9,8 @@ use crate::cluster::{Health, Member};
 use crate::is_full;
 
 /// A cluster that has been running for a while.
-fn standing(seed: u64, count: usize) -> World {
-    let mut world = World::standing(seed, count);
+fn running_cluster(seed: u64, count: usize) -> World {
+    let mut world = World::running(seed, count);
     for node in 0..count {
         world.start(node);
     }
@@ -32,7 +32,7 @@ fn all_members_know_a_join_within_three_seconds_though_messages_are_lost() {
     let (count, rounds) = if is_full() { (100, 10) } else { (20, 2) };
     let mut times = Vec::new();
     for seed in 0..rounds {
-        let mut world = standing(seed, count);
+        let mut world = running_cluster(seed, count);
         world.loss_percent = 5;
         let late = world.add(settings(count, &[0]));
         world.start(late);
@@ -56,7 +56,7 @@ fn a_dead_machine_is_routed_around_suspected_and_down_in_time() {
     let (count, rounds) = if is_full() { (100, 20) } else { (12, 2) };
     let [mut unreached, mut suspected, mut down] = [const { Vec::new() }; 3];
     for seed in 0..rounds {
-        let mut world = standing(seed, count);
+        let mut world = running_cluster(seed, count);
         world.run_ms(seed * 37);
         let died = world.now_ms();
         world.vanish(1);
@@ -82,9 +82,9 @@ fn a_dead_machine_is_routed_around_suspected_and_down_in_time() {
 /// One node in ten pauses repeatedly for up to ten seconds. It is not declared down, and the
 /// messages that it misses do not make it declare others down.
 #[test]
-fn a_slow_node_is_never_taken_for_dead_nor_takes_others_for_it() {
+fn a_slow_node_is_never_marked_down_and_marks_no_other_down() {
     let minutes = if is_full() { 24 * 60 } else { 4 };
-    let mut world = standing(7, 10);
+    let mut world = running_cluster(7, 10);
     let mut pauses = 0;
     let end = world.now_ms() + minutes * 60_000;
     while world.now_ms() < end {
@@ -105,11 +105,11 @@ fn a_slow_node_is_never_taken_for_dead_nor_takes_others_for_it() {
 }
 
 #[test]
-fn an_idle_cluster_says_little() {
+fn an_idle_cluster_sends_little() {
     let sizes: &[usize] = if is_full() { &[5, 50, 500] } else { &[5, 20] };
     let mut last = None;
     for &count in sizes {
-        let mut world = standing(1, count);
+        let mut world = running_cluster(1, count);
         world.run_ms(5_000);
         let before: u64 = world.nodes.iter().map(|node| node.sent_bytes).sum();
         world.run_ms(10_000);
@@ -126,8 +126,8 @@ fn an_idle_cluster_says_little() {
 
 /// A node that is partitioned from one peer is neither suspected nor down, because others hear it.
 #[test]
-fn a_broken_way_between_two_is_no_death() {
-    let mut world = standing(3, 5);
+fn one_broken_link_marks_no_node_down() {
+    let mut world = running_cluster(3, 5);
     world.cut(0, 1);
     world.run_ms(90_000);
     assert!(!world.reaches(0, 1));
@@ -136,8 +136,8 @@ fn a_broken_way_between_two_is_no_death() {
 }
 
 #[test]
-fn who_was_taken_for_dead_answers_when_it_can() {
-    let mut world = standing(4, 5);
+fn a_node_that_was_marked_down_refutes_it() {
+    let mut world = running_cluster(4, 5);
     for other in [0, 1, 2] {
         world.cut(other, 3);
         world.cut(other, 4);
@@ -159,8 +159,8 @@ fn who_was_taken_for_dead_answers_when_it_can() {
 }
 
 #[test]
-fn who_stops_on_purpose_has_left_until_it_starts_again() {
-    let mut world = standing(5, 5);
+fn a_stopped_node_is_left_until_it_restarts() {
+    let mut world = running_cluster(5, 5);
     world.tell_to_stop(4);
     world.run_ms(100);
     world.kill(4);

@@ -33,7 +33,7 @@ fn world(seed: u64, seeds: &[Vec<usize>]) -> World {
 }
 
 /// Starts the nodes in this order, `gap_ms` apart, and expects one cluster in which all own a part.
-fn check_born_as_one(seeds: &[Vec<usize>], order: &[usize], gap_ms: u64) {
+fn check_single_cluster(seeds: &[Vec<usize>], order: &[usize], gap_ms: u64) {
     let mut world = world(order.iter().fold(7, |sum, &node| sum * 10 + node as u64), seeds);
     for (turn, &node) in order.iter().enumerate() {
         world.start_after(node, turn as u64 * gap_ms);
@@ -48,26 +48,26 @@ fn check_born_as_one(seeds: &[Vec<usize>], order: &[usize], gap_ms: u64) {
 }
 
 #[test]
-fn three_in_a_ring_are_born_as_one_in_every_order() {
+fn three_nodes_in_a_seed_ring_form_one_cluster_in_every_order() {
     for order in orders(3) {
         for gap_ms in [0, 100, 3_000] {
-            check_born_as_one(&ring(3), &order, gap_ms);
+            check_single_cluster(&ring(3), &order, gap_ms);
         }
     }
 }
 
 #[test]
-fn five_in_a_ring_are_born_as_one_in_every_order() {
+fn five_nodes_in_a_seed_ring_form_one_cluster_in_every_order() {
     for order in orders(5) {
-        check_born_as_one(&ring(5), &order, 3_000);
+        check_single_cluster(&ring(5), &order, 3_000);
     }
 }
 
 #[test]
-fn a_star_whose_centre_names_the_last_is_born_as_one_in_every_order() {
+fn a_star_of_seeds_forms_one_cluster_in_every_order() {
     let star: Vec<Vec<usize>> = vec![vec![1, 2, 3], vec![0], vec![0], vec![0]];
     for order in orders(4) {
-        check_born_as_one(&star, &order, 1_500);
+        check_single_cluster(&star, &order, 1_500);
     }
 }
 
@@ -98,7 +98,7 @@ fn two_disjoint_pairs_become_two_clusters_in_every_order() {
 }
 
 #[test]
-fn who_names_a_born_pair_joins_without_partitions_and_says_what_that_means() {
+fn a_node_that_seeds_a_running_pair_joins_without_partitions_and_says_so() {
     let mut world = world(1, &[vec![1], vec![0], vec![0]]);
     world.nodes[2].options.auto_join = false;
     world.start(0);
@@ -108,12 +108,12 @@ fn who_names_a_born_pair_joins_without_partitions_and_says_what_that_means() {
     world.assert_converged();
     assert_eq!(world.layout(2).unwrap().epoch, 2);
     assert_eq!((world.owned(0), world.owned(1), world.owned(2)), (16, 16, 0));
-    let standing = world.view(2).standing();
-    assert!(standing.starts_with("member without partitions"), "{standing}");
+    let status = world.view(2).status_line();
+    assert!(status.starts_with("member without partitions"), "{status}");
 }
 
 #[test]
-fn who_names_an_unborn_pair_in_time_is_born_with_it() {
+fn a_node_that_seeds_a_bootstrapping_pair_in_time_is_a_founder() {
     let mut world = world(1, &[vec![1], vec![0], vec![0]]);
     world.start(2);
     world.start_after(0, 3_000);
@@ -125,7 +125,7 @@ fn who_names_an_unborn_pair_in_time_is_born_with_it() {
 }
 
 #[test]
-fn nobody_is_born_while_a_named_seed_is_missing_and_status_says_so() {
+fn a_missing_seed_blocks_the_bootstrap_and_status_says_so() {
     let mut world = world(1, &ring(3));
     world.start(0);
     world.start(1);
@@ -168,11 +168,11 @@ fn a_seed_that_is_the_node_itself_is_refused_by_text_and_by_handshake() {
     let Phase::Refused(text) = &alone.view(0).phase else { panic!("{}", alone.describe()) };
     assert!(text.starts_with("seed_is_self"), "{text}");
     // Among other seeds, the node's own address is accepted.
-    check_born_as_one(&[vec![0, 1], vec![1, 0]], &[0, 1], 0);
+    check_single_cluster(&[vec![0, 1], vec![1, 0]], &[0, 1], 0);
 }
 
 #[test]
-fn seeds_may_name_a_node_by_another_name_than_its_own() {
+fn a_seed_may_be_an_alias_of_a_node() {
     let mut world = world(1, &ring(3));
     for node in 0..3 {
         world.nodes[node].settings.seeds = vec![format!("{ALIAS}{}", addr((node + 1) % 3))];
@@ -184,7 +184,7 @@ fn seeds_may_name_a_node_by_another_name_than_its_own() {
 }
 
 #[test]
-fn different_rings_are_not_born_together_until_one_is_restarted() {
+fn different_ring_settings_block_the_bootstrap_until_a_restart() {
     let mut world = world(1, &ring(2));
     world.nodes[1].settings.partitions = 32;
     world.start(0);
@@ -214,7 +214,7 @@ fn a_node_that_cannot_reach_all_joins_the_others_later() {
 
 /// Random starts, crashes, network partitions and wiped directories during bootstrap, then no
 /// faults.
-fn check_turbulent_birth(seed: u64) {
+fn check_bootstrap_under_faults(seed: u64) {
     let shapes: [Vec<Vec<usize>>; 4] = [
         ring(3),
         ring(5),
@@ -272,9 +272,9 @@ fn check_turbulent_birth(seed: u64) {
 }
 
 #[test]
-fn through_crashes_and_cuts_one_cluster_is_born() {
+fn one_cluster_forms_despite_crashes_and_network_partitions() {
     for seed in 0..500 {
-        let result = std::panic::catch_unwind(|| check_turbulent_birth(seed));
+        let result = std::panic::catch_unwind(|| check_bootstrap_under_faults(seed));
         assert!(result.is_ok(), "seed {seed}");
     }
 }

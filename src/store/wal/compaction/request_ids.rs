@@ -3,7 +3,7 @@
 //! A compaction drops a record whose key was overwritten. A retry of its request can still arrive,
 //! even after a restart, and must find the outcome of the first attempt. So a compaction keeps the
 //! stamps of dead records as separate records for as long as shards remember request ids. The age
-//! is measured on the monotonic clock only, from when the log accepted the record or found it at
+//! is measured on the monotonic clock only, from when the WAL accepted the record or found it at
 //! startup.
 
 use std::collections::{BTreeMap, VecDeque};
@@ -18,17 +18,17 @@ use crate::marks::sometimes;
 use crate::shard::Stamp;
 use crate::store::format::codec::{Reader, put_dot};
 use crate::store::format::record::{HEADER_BYTES, Header, Kind, body_end, encode, skip_object};
-use crate::store::log::Wal;
+use crate::store::wal::Wal;
 use crate::time::{Mono, Now};
 
-/// The interval between samples of the log's LSN, in milliseconds.
-const NOTED_MS: u64 = 10_000;
+/// The interval between samples of the WAL's LSN, in milliseconds.
+const SAMPLE_MS: u64 = 10_000;
 
 /// Tracks which records are older than the deduplication window.
 #[derive(Debug, Default)]
 pub(in crate::store) struct Ages {
     /// Samples of time and next LSN, oldest first.
-    noted: VecDeque<(Mono, u64)>,
+    samples: VecDeque<(Mono, u64)>,
     /// The request ids of records below this LSN are forgotten.
     forgotten_lsn: u64,
     /// Per cold segment: the bytes of its stamps, and their highest LSN.
@@ -37,7 +37,7 @@ pub(in crate::store) struct Ages {
 
 /// The idempotency record of a dropped write.
 #[derive(Clone, Copy, Debug)]
-pub(in crate::store) struct Stamped {
+pub(in crate::store) struct DedupRecord {
     /// The LSN of the dropped write.
     pub(in crate::store) lsn: u64,
     pub(in crate::store) partition: PartitionId,
@@ -47,20 +47,21 @@ pub(in crate::store) struct Stamped {
 
 impl Ages {
     /// Whether the record with this LSN is still within the deduplication window.
-    pub(in crate::store) fn remember(&self, lsn: u64) -> bool {
+    pub(in crate::store) fn is_recent(&self, lsn: u64) -> bool {
         lsn >= self.forgotten_lsn
     }
 
-    /// Samples the log's LSN. Returns the segments whose stamps have all expired, each with the
+    /// Samples the WAL's LSN. Returns the segments whose stamps have all expired, each with the
     /// bytes of those stamps.
-    fn note(&mut self, now: Mono, next_lsn: u64) -> Vec<(u32, u64)> {
-        let is_due = self.noted.back().is_none_or(|(noted, _)| noted.plus_ms(NOTED_MS) <= now);
+    fn sample(&mut self, now: Mono, next_lsn: u64) -> Vec<(u32, u64)> {
+        let is_due =
+            self.samples.back().is_none_or(|(samples, _)| samples.plus_ms(SAMPLE_MS) <= now);
         if !is_due {
             return Vec::new();
         }
-        self.noted.push_back((now, next_lsn));
-        let is_over = |noted: Mono| noted.plus_ms(REQUEST_MEMORY_MS) <= now;
-        while let Some((_, lsn)) = self.noted.pop_front_if(|(noted, _)| is_over(*noted)) {
+        self.samples.push_back((now, next_lsn));
+        let is_expired = |samples: Mono| samples.plus_ms(REQUEST_MEMORY_MS) <= now;
+        while let Some((_, lsn)) = self.samples.pop_front_if(|(samples, _)| is_expired(*samples)) {
             self.forgotten_lsn = lsn;
         }
         let forgotten = self.forgotten_lsn;
@@ -70,9 +71,9 @@ impl Ages {
 }
 
 impl Wal {
-    /// Samples the log's LSN, and counts expired stamps as dead bytes.
-    pub(in crate::store) fn note_age(&mut self, now: Now) {
-        for (segment, bytes) in self.ages.note(now.mono, self.lsns.next) {
+    /// Samples the WAL's LSN, and counts expired stamps as dead bytes.
+    pub(in crate::store) fn sample_age(&mut self, now: Now) {
+        for (segment, bytes) in self.ages.sample(now.mono, self.lsns.next) {
             if let Some(held) = self.segments.files.get_mut(&segment) {
                 held.live = held.live.saturating_sub(bytes);
             }
@@ -80,13 +81,13 @@ impl Wal {
     }
 
     /// Pairs a stamp with its record's LSN, partition and token, unless the stamp has expired.
-    pub(in crate::store) fn stamped(&self, header: &Header, stamp: Stamp) -> Option<Stamped> {
+    pub(in crate::store) fn stamped(&self, header: &Header, stamp: Stamp) -> Option<DedupRecord> {
         let Header { lsn, partition, token, .. } = *header;
-        self.ages.remember(lsn).then_some(Stamped { lsn, partition, token, stamp })
+        self.ages.is_recent(lsn).then_some(DedupRecord { lsn, partition, token, stamp })
     }
 
     /// Tracks the stamps in a new cold segment.
-    pub(in crate::store) fn note_stamps(&mut self, segment: u32, kept: &[CopyEntry]) {
+    pub(in crate::store) fn track_stamps(&mut self, segment: u32, kept: &[CopyEntry]) {
         let stamps = kept.iter().filter(|kept| kept.kind == Kind::Stamp);
         for kept in stamps {
             let (bytes, highest) = self.ages.stamps.entry(segment).or_default();
@@ -98,7 +99,7 @@ impl Wal {
 
 /// Keeps a stamp for the new segment. If there are more than the shards can remember, only the
 /// newest are kept.
-pub(in crate::store) fn keep(stamps: &mut Vec<Stamped>, stamped: Stamped) {
+pub(in crate::store) fn keep(stamps: &mut Vec<DedupRecord>, stamped: DedupRecord) {
     sometimes!("a compaction kept the id of a request");
     stamps.push(stamped);
     if stamps.len() >= 2 * REQUESTS_REMEMBERED {
@@ -107,7 +108,7 @@ pub(in crate::store) fn keep(stamps: &mut Vec<Stamped>, stamped: Stamped) {
     }
 }
 
-impl Stamped {
+impl DedupRecord {
     /// Encodes the stamp as an unsealed record.
     pub(in crate::store) fn encode(&self) -> BytesMut {
         let mut bytes = BytesMut::new();
@@ -159,17 +160,17 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_record_is_old_when_all_of_it_is_older_than_the_memory_of_requests() {
+    fn a_record_is_old_once_it_is_outside_the_deduplication_window() {
         let mut ages = Ages::default();
         let at = |ms: u64| Mono(0).plus_ms(ms);
-        ages.note(at(0), 100);
-        ages.note(at(NOTED_MS), 200);
+        ages.sample(at(0), 100);
+        ages.sample(at(SAMPLE_MS), 200);
         ages.stamps.insert(7, (64, 150));
-        assert!(ages.note(at(REQUEST_MEMORY_MS - 1), 300).is_empty());
-        assert!(ages.remember(0), "a start takes everything for new");
-        assert!(ages.note(at(REQUEST_MEMORY_MS + NOTED_MS - 1), 400).is_empty());
-        assert_eq!([99, 100].map(|lsn| ages.remember(lsn)), [false, true]);
-        assert_eq!(ages.note(at(REQUEST_MEMORY_MS + 2 * NOTED_MS), 500), [(7, 64)]);
-        assert_eq!([199, 200].map(|lsn| ages.remember(lsn)), [false, true]);
+        assert!(ages.sample(at(REQUEST_MEMORY_MS - 1), 300).is_empty());
+        assert!(ages.is_recent(0), "a start takes everything for new");
+        assert!(ages.sample(at(REQUEST_MEMORY_MS + SAMPLE_MS - 1), 400).is_empty());
+        assert_eq!([99, 100].map(|lsn| ages.is_recent(lsn)), [false, true]);
+        assert_eq!(ages.sample(at(REQUEST_MEMORY_MS + 2 * SAMPLE_MS), 500), [(7, 64)]);
+        assert_eq!([199, 200].map(|lsn| ages.is_recent(lsn)), [false, true]);
     }
 }

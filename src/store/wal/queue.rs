@@ -156,7 +156,7 @@ mod tests {
     }
 
     #[test]
-    fn a_group_waits_for_its_parts_and_holds_up_what_is_behind_it() {
+    fn a_group_waits_for_its_parts_and_blocks_later_puts() {
         let mut queue = Queue::new(2);
         queue.push(0, put(1, None, 8));
         queue.push(0, put(2, Some((9, 2)), 8));
@@ -182,7 +182,7 @@ mod tests {
     }
 
     #[test]
-    fn a_put_longer_than_the_bound_goes_alone_and_the_others_get_their_turn() {
+    fn an_oversized_put_commits_alone_without_starving_others() {
         let mut queue = Queue::new(2);
         queue.push(0, put(1, None, 1_000));
         queue.push(0, put(2, None, 10));

@@ -11,7 +11,7 @@
 //! 3. Each shard updates the index entries that still point to an old segment, and responds once it
 //!    has no read in flight there.
 //! 4. Wait until the records that replaced the dropped ones are fsynced, and a later fsynced record
-//!    proves it. Corruption in the log's last group passes for a torn tail, and the old records
+//!    proves it. Corruption in the WAL's last group passes for a torn tail, and the old records
 //!    would then be the only copy.
 //! 5. Replace the old segments with the new one in MANIFEST, then remove the old files.
 //!
@@ -27,7 +27,7 @@ use std::collections::BTreeMap;
 
 use bytes::{Bytes, BytesMut};
 
-use super::append::Said;
+use super::append::WalEnd;
 use super::live_bitmap::{LiveBitmap, Newest};
 use super::maintenance::FileStep;
 use super::throttle::SLICE_BYTES;
@@ -45,7 +45,7 @@ use crate::store::messages::{Ask, Event, Liveness, NewSegment, Placed, WalError,
 use crate::store::table::tail_cache::tail_bytes;
 use crate::time::Now;
 use buffer::CopyBuffer;
-use request_ids::{Stamped, decode_stamp, decode_stamped};
+use request_ids::{DedupRecord, decode_stamp, decode_stamped};
 use writer::{GROUP_RECORDS, Output};
 
 /// The minimum read size where live records are sparse.
@@ -67,7 +67,7 @@ pub(in crate::store) struct Compaction {
     dropped: Newest,
     clocks: Clocks,
     /// The idempotency records of dropped writes.
-    stamps: Vec<Stamped>,
+    stamps: Vec<DedupRecord>,
     /// The clocks cover every record below this LSN.
     clocks_lsn: Option<u64>,
     /// The new segment, once it is complete and renamed.
@@ -93,12 +93,12 @@ enum Step {
     Releasing {
         left: usize,
     },
-    /// Wait until all puts handed over so far are in the log.
+    /// Wait until all puts handed over so far are in the WAL.
     Settling {
         handed: Vec<Seq>,
     },
-    /// Wait for a `Proof` that the log is fsynced up to this point.
-    Proving(Said),
+    /// Wait for a `SyncProof` that the WAL is fsynced up to this point.
+    Proving(WalEnd),
 }
 
 /// A record whose shard is being asked whether it is live.
@@ -110,7 +110,7 @@ struct Candidate {
     /// The key's fingerprint, for a tombstone.
     mark: Option<u64>,
     /// Boxed, because few records have a request id.
-    stamp: Option<Box<Stamped>>,
+    stamp: Option<Box<DedupRecord>>,
 }
 
 impl Wal {
@@ -118,8 +118,8 @@ impl Wal {
     /// ready.
     pub(in crate::store) fn compaction_has_work(&mut self, now: Now) -> bool {
         if self.maintenance.compaction.is_none() {
-            self.maintenance.calm_due = self.calm_due(now);
-            if self.maintenance.calm_due.is_some() {
+            self.maintenance.idle_due = self.idle_due(now);
+            if self.maintenance.idle_due.is_some() {
                 return false;
             }
             let victims = self.victims(self.wanted_bytes(now));
@@ -140,7 +140,7 @@ impl Wal {
         let Compaction { step, keep, .. } = compaction;
         match step {
             Step::Read { at, bytes } => {
-                *bytes = self.pace.slice_bytes().max(*bytes);
+                *bytes = self.throttle.slice_bytes().max(*bytes);
                 let length = u32::try_from(*bytes).expect("a slice is shorter than 4 GiB");
                 Some(DiskOp::Read { file: FileName::Segment(victim), offset: *at, length })
             }
@@ -158,8 +158,8 @@ impl Wal {
             }
             Step::Fill(output) => {
                 let offset = output.at;
-                let parts = output.write(keep, self.config.shards, self.pace.slice_bytes());
-                self.pace.pay(output.at - offset);
+                let parts = output.write(keep, self.config.shards, self.throttle.slice_bytes());
+                self.throttle.reduce_debt(output.at - offset);
                 let file = FileName::Prepared(output.segment.number);
                 Some(DiskOp::Write { file, offset, parts })
             }
@@ -180,10 +180,10 @@ impl Wal {
         let idle = Step::Asking { next: None, asked: BTreeMap::new() };
         match (std::mem::replace(&mut compaction.step, idle), result) {
             (Step::Read { at, bytes: wanted }, Ok(DiskDone::Bytes(bytes))) => {
-                self.pace.pay(to_u64(bytes.len()));
+                self.throttle.reduce_debt(to_u64(bytes.len()));
                 self.on_slice(compaction, at, wanted, &bytes);
             }
-            (Step::Read { .. }, _) => self.give_up(&compaction),
+            (Step::Read { .. }, _) => self.abandon_compaction(&compaction),
             (Step::Create(output, _) | Step::Fill(output), Err(DiskError::Full)) => {
                 self.on_no_room_to_compact();
                 self.on_no_space(now, Some(output.segment.number));
@@ -247,7 +247,7 @@ impl Wal {
             sometimes!("a compaction dropped a dead record", !stays);
             if stays {
                 let is_delete = header.kind == Kind::Forget;
-                sometimes!("a compaction kept a delete that still matters", is_delete);
+                sometimes!("a compaction kept a needed tombstone", is_delete);
                 compaction.keep.copy(&header, place, &bytes);
             } else {
                 compaction.drop_record(&header, stamp);
@@ -280,15 +280,16 @@ impl Wal {
         let stays = |handed: &[Seq]| {
             handed.iter().zip(&self.writers.durable).all(|(put, upto)| put <= upto)
         };
-        let said = match self.maintenance.compaction.as_ref().map(|compaction| &compaction.step) {
-            Some(Step::Settling { handed }) if stays(handed) => self.said(),
-            Some(Step::Proving(said)) => *said,
+        let data_end = match self.maintenance.compaction.as_ref().map(|compaction| &compaction.step)
+        {
+            Some(Step::Settling { handed }) if stays(handed) => self.data_end(),
+            Some(Step::Proving(data_end)) => *data_end,
             _ => return,
         };
         if let Some(compaction) = &mut self.maintenance.compaction {
-            compaction.step = Step::Proving(said);
+            compaction.step = Step::Proving(data_end);
         }
-        if !self.prove(said) {
+        if !self.prove(data_end) {
             return;
         }
         let Some(Compaction { victims, written, .. }) = self.maintenance.compaction.take() else {
@@ -301,7 +302,7 @@ impl Wal {
         self.maintenance.dirty = true;
         self.status.compactions += to_u64(victims.len());
         for victim in victims {
-            self.doom(victim);
+            self.discard(victim);
         }
     }
 
@@ -335,12 +336,12 @@ impl Wal {
             let Some(header) = verify(rest, held.segment.seed(), offset) else {
                 let whole = Header::decode(rest).map_or(HEADER_BYTES, |header| header.bytes());
                 if rest.len() >= whole || offset + to_u64(whole) > held.end {
-                    return self.give_up(&compaction);
+                    return self.abandon_compaction(&compaction);
                 }
                 // The record continues past the slice: re-read from its start, unless the file is
                 // truncated.
                 if bytes.len() < wanted {
-                    return self.give_up(&compaction);
+                    return self.abandon_compaction(&compaction);
                 }
                 let more = whole.max(SLICE_BYTES);
                 compaction.step = self.after_slice(&mut compaction, next, more, asked);
@@ -354,8 +355,8 @@ impl Wal {
                 compaction.keep.copy(&header, place, record);
             } else {
                 let record = bytes.slice_ref(record);
-                if self.sort_out(&mut compaction, header, record, place, &mut asked).is_none() {
-                    return self.give_up(&compaction);
+                if self.classify(&mut compaction, header, record, place, &mut asked).is_none() {
+                    return self.abandon_compaction(&compaction);
                 }
             }
             next = self.next_to_read(&held, offset + to_u64(header.bytes()));
@@ -366,7 +367,7 @@ impl Wal {
 
     /// Classifies a record that the live bitmap does not show as a live write: keeps it, drops it,
     /// or queues a query to its shard.
-    fn sort_out(
+    fn classify(
         &self,
         compaction: &mut Compaction,
         header: Header,
@@ -382,7 +383,7 @@ impl Wal {
                 if header.kind == Kind::Write
                     && self.segments.live.of(compaction.victim()).is_some()
                 {
-                    sometimes!("a compaction knew that a record was dead");
+                    sometimes!("the live bitmap showed a record as dead");
                     compaction.drop_record(&header, stamp);
                     return Some(());
                 }
@@ -399,7 +400,7 @@ impl Wal {
                 // then comes from anti-entropy, so it needs a fresh snapshot too.
                 let newest = self.clock_records.get(&header.partition);
                 if newest.is_none_or(|newest| newest.1 == place || newest.0 < header.lsn) {
-                    compaction.dropped.note(header.partition, u64::MAX);
+                    compaction.dropped.raise(header.partition, u64::MAX);
                 }
             }
             Kind::Control => {
@@ -423,7 +424,7 @@ impl Wal {
     /// bitmap accurate. Otherwise a deleted value could be copied while its tombstone is dropped.
     fn begin_compaction(&mut self, victims: Vec<u32>) -> Compaction {
         let held = victims.iter().filter_map(|victim| self.segments.files.get(victim));
-        let keep = CopyBuffer::with_room(held.map(|held| held.live + held.forgets).sum());
+        let keep = CopyBuffer::with_room(held.map(|held| held.live + held.tombstones).sum());
         let mut compaction = Compaction::new(victims, keep);
         for rest in compaction.victims.iter().filter_map(|victim| self.segments.live.of(*victim)) {
             compaction.dropped.join(&rest.newest);
@@ -443,12 +444,12 @@ impl Wal {
     fn next_to_read(&self, held: &SegmentInfo, at: u64) -> Option<u64> {
         let rest = self.segments.live.of(held.number());
         let is_remembered =
-            |rest: &&LiveBitmap| rest.stamped_lsn.is_some_and(|lsn| self.ages.remember(lsn));
+            |rest: &&LiveBitmap| rest.stamped_lsn.is_some_and(|lsn| self.ages.is_recent(lsn));
         let next = match rest.filter(|rest| !is_remembered(rest)) {
             Some(rest) => rest.next(at),
             None => Some(at),
         };
-        sometimes!("a compaction passed dead records over", next != Some(at));
+        sometimes!("a compaction skipped dead records", next != Some(at));
         next.filter(|next| *next < held.end)
     }
 
@@ -553,7 +554,7 @@ impl Wal {
         };
         let salt = self.new_salt();
         let mut output = Output::new(number, salt, &keep.records, self.lsns.next);
-        // The log takes up to twice its live bytes. In a larger store, these old records would only
+        // The WAL takes up to twice its live bytes. In a larger store, these old records would only
         // evict recent writes.
         let fits = 2 * self.status().live_bytes <= to_u64(tail_bytes(self.config.cache_bytes));
         output.pieces = fits.then(Vec::new);
@@ -567,7 +568,7 @@ impl Wal {
         self.status.moved_bytes += segment.bytes;
         let kept = std::mem::take(&mut compaction.keep).records;
         self.segments.files.insert(segment.number, output.held(&kept, now.mono));
-        self.note_stamps(segment.number, &kept);
+        self.track_stamps(segment.number, &kept);
         output.rest.stamped_lsn = compaction.stamped_lsn;
         self.segments.live.begin(segment.number, output.rest);
         self.segments.filters.insert(segment.number, output.filter);
@@ -609,8 +610,8 @@ impl Wal {
 
     /// Abandons the compaction because the old segment is corrupt. The segment is kept, and reads
     /// will detect the corrupt records.
-    fn give_up(&mut self, compaction: &Compaction) {
-        sometimes!("a compaction gave a damaged segment up");
+    fn abandon_compaction(&mut self, compaction: &Compaction) {
+        sometimes!("a compaction abandoned a corrupt segment");
         let file = FileName::Segment(compaction.victim());
         let line = format!(
             "{file} is corrupt and will not be compacted; its records are still read as before"
@@ -639,8 +640,8 @@ impl Compaction {
     }
 
     /// Drops a dead record, preserving its effect on the partition clock and its request id.
-    fn drop_record(&mut self, header: &Header, stamp: Option<Box<Stamped>>) {
-        self.dropped.note(header.partition, header.lsn);
+    fn drop_record(&mut self, header: &Header, stamp: Option<Box<DedupRecord>>) {
+        self.dropped.raise(header.partition, header.lsn);
         if let Some(stamped) = stamp {
             request_ids::keep(&mut self.stamps, *stamped);
         }

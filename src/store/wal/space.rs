@@ -1,4 +1,4 @@
-//! The log's space amplification target and segment sizing.
+//! The WAL's space amplification target and segment sizing.
 //!
 //! The target is twice the live bytes. Some segments are always in progress (active, spare, or
 //! compaction output), and their space is not available for letting dead records accumulate before
@@ -12,11 +12,11 @@ use crate::limits::SEGMENT_BYTES_FIRST;
 /// A new segment is 1/`SEGMENT_SHARE` of the live bytes.
 const SEGMENT_SHARE: u64 = 24;
 /// The segments in progress at once: active, spare, compaction input and compaction output.
-const PRESSED_SEGMENTS: u64 = 4;
+const WORKING_SEGMENTS: u64 = 4;
 /// The segments in progress when no compaction is needed, plus one.
-const CROWDED_SEGMENTS: u64 = 3;
+const THRESHOLD_SEGMENTS: u64 = 3;
 
-/// The log's disk usage, in bytes.
+/// The WAL's disk usage, in bytes.
 #[derive(Clone, Copy, Debug, Default)]
 pub(in crate::store) struct Space {
     segments: u64,
@@ -52,23 +52,23 @@ impl Space {
     }
 
     /// The bytes by which segments and sidecars exceed the compaction threshold.
-    pub(in crate::store) fn crowding_bytes(self) -> u64 {
+    pub(in crate::store) fn excess_bytes(self) -> u64 {
         (self.segments + self.sidecars).saturating_sub(self.room(self.segment_bytes()))
     }
 
     /// Whether space is scarce: dead bytes exceed live bytes, not counting the segments in
     /// progress.
     pub(in crate::store) fn is_scarce(self) -> bool {
-        self.segments > 2 * self.live + PRESSED_SEGMENTS * self.segment_bytes()
+        self.segments > 2 * self.live + WORKING_SEGMENTS * self.segment_bytes()
     }
 
-    /// The disk usage at which compaction starts, chosen so that the log stays within twice its
+    /// The disk usage at which compaction starts, chosen so that the WAL stays within twice its
     /// live bytes until it finishes. A store with few segments cannot meet that, and is allowed
     /// dead bytes of half its live bytes in addition to the segments in progress.
     fn room(self, segment_bytes: u64) -> u64 {
         let live = self.records();
-        let under_way = PRESSED_SEGMENTS * segment_bytes.max(live / SEGMENT_SHARE);
-        let least = live + live / 2 + CROWDED_SEGMENTS * segment_bytes;
+        let under_way = WORKING_SEGMENTS * segment_bytes.max(live / SEGMENT_SHARE);
+        let least = live + live / 2 + THRESHOLD_SEGMENTS * segment_bytes;
         (2 * live).saturating_sub(under_way).max(least)
     }
 
@@ -99,19 +99,19 @@ mod tests {
     /// Regression: with 64 MiB segments from the start, a million keys took more than twice their
     /// live bytes.
     #[test]
-    fn a_compaction_begins_while_twice_the_live_bytes_have_room_for_what_is_under_way() {
+    fn compaction_starts_early_enough_to_stay_within_twice_the_live_bytes() {
         for live in [128, 175, 400, 1_536, 100_000] {
-            let under_way = CROWDED_SEGMENTS * space(live, 2 * live).segment_bytes() / MIB;
-            assert!(space(live, 2 * live - under_way).crowding_bytes() > 0, "{live} MiB");
-            assert_eq!(space(live, live + live / 2).crowding_bytes(), 0, "{live} MiB");
+            let under_way = THRESHOLD_SEGMENTS * space(live, 2 * live).segment_bytes() / MIB;
+            assert!(space(live, 2 * live - under_way).excess_bytes() > 0, "{live} MiB");
+            assert_eq!(space(live, live + live / 2).excess_bytes(), 0, "{live} MiB");
         }
     }
 
     #[test]
     fn a_small_store_that_is_overwritten_gets_long_segments_instead_of_compactions() {
-        let crowded = space(20, 56);
-        assert_eq!((crowded.segment_bytes(), crowded.crowding_bytes()), (SEGMENT_BYTES, 0));
-        assert!(space(20, 256).crowding_bytes() > 0);
+        let excess = space(20, 56);
+        assert_eq!((excess.segment_bytes(), excess.excess_bytes()), (SEGMENT_BYTES, 0));
+        assert!(space(20, 256).excess_bytes() > 0);
         assert_eq!(space(40, 256).segment_bytes(), SEGMENT_BYTES_FIRST);
     }
 }

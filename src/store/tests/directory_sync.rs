@@ -81,7 +81,7 @@ fn enumerate(disk: MemoryDisk) -> (usize, Option<String>) {
 }
 
 #[test]
-fn every_subset_of_unsynced_names_is_a_start_without_loss() {
+fn recovery_loses_nothing_for_any_subset_of_unsynced_directory_entries() {
     let (count, wrong) = enumerate(MemoryDisk::default());
     assert_eq!(wrong, None);
     assert!(count > 1_000, "{count} disks");
@@ -90,7 +90,7 @@ fn every_subset_of_unsynced_names_is_a_start_without_loss() {
 /// The process crashes at any step, the next one cleans up the directory, and then the power fails.
 /// The first one's unsynced directory changes may be undone together with the second one's.
 #[test]
-fn a_start_among_unsynced_names_may_lose_power_at_any_step() {
+fn recovery_with_unsynced_directory_entries_survives_power_loss_at_any_step() {
     let (mut count, mut first) = (0, None);
     live(MemoryDisk::default(), &mut |disk, written| {
         if !disk.has_unsynced_names() || first.is_some() {
@@ -117,9 +117,9 @@ fn a_start_among_unsynced_names_may_lose_power_at_any_step() {
 
 /// The enumeration detects a missing directory fsync.
 #[test]
-fn a_disk_that_forgets_synced_names_is_found() {
+fn a_disk_that_loses_synced_directory_entries_is_detected() {
     let mut disk = MemoryDisk::default();
-    disk.lies_of_names = true;
+    disk.fakes_directory_sync = true;
     let (_, wrong) = enumerate(disk);
     assert!(wrong.is_some());
 }

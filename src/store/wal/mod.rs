@@ -5,7 +5,7 @@
 //!
 //! - Log sequence numbers (LSNs) increase by one per record, in file order.
 //! - Nothing is reported durable before the operation that makes it durable has completed.
-//! - After the first failure, the log reports nothing and does nothing.
+//! - After the first failure, the WAL reports nothing and does nothing.
 
 pub(super) mod append;
 pub(super) mod bloom;
@@ -31,7 +31,7 @@ use super::format::commit::Tally;
 use super::format::location::Location;
 use super::format::record::{Seed, encode_control};
 use super::messages::{
-    Answer, Event, LogPut, Recovered, WalBatch, WalConfig, WalError, WalNotification, WalStatus,
+    Answer, Event, Recovered, WalBatch, WalConfig, WalError, WalNotification, WalPut, WalStatus,
 };
 use super::recovery::replay::Control;
 use super::recovery::{Outcome, Recovery};
@@ -59,7 +59,7 @@ pub struct Wal {
     pub(super) queue: Queue,
     pub(super) append: Append,
     pub(super) maintenance: Maintenance,
-    pub(super) pace: Throttle,
+    pub(super) throttle: Throttle,
     pub(super) segments: Segments,
     pub(super) lsns: Lsns,
     pub(super) control: ControlRecords,
@@ -89,13 +89,13 @@ pub(super) struct ControlRecords {
 /// The progress of each writer: the shards, then the control plane.
 #[derive(Debug)]
 pub(super) struct Writers {
-    /// The newest put that it has handed to the log.
+    /// The newest put that it has handed to the WAL.
     pub(super) handed: Vec<Seq>,
     /// The newest put that was announced to it as durable.
     pub(super) durable: Vec<Seq>,
 }
 
-/// The log's lifecycle phase.
+/// The WAL's lifecycle phase.
 #[derive(Debug)]
 pub(super) enum Phase {
     Recovering(Box<Recovery>),
@@ -112,7 +112,7 @@ pub(super) enum Owner {
 }
 
 impl Wal {
-    /// Creates a log, which starts recovery from disk when it is first pumped.
+    /// Creates a WAL, which starts recovery from disk when it is first pumped.
     pub fn new(config: WalConfig) -> Self {
         assert!(config.shards > 0, "a node has at least one shard");
         let writers = usize::from(config.shards) + 1;
@@ -121,7 +121,7 @@ impl Wal {
             queue: Queue::new(writers),
             append: Append::default(),
             maintenance: Maintenance::default(),
-            pace: Throttle::default(),
+            throttle: Throttle::default(),
             segments: Segments::new(config.memory_bytes),
             lsns: Lsns::default(),
             control: ControlRecords::default(),
@@ -143,7 +143,7 @@ impl Wal {
     pub fn submit(&mut self, shard: ShardId, batch: WalBatch) {
         let writer = usize::from(shard.0);
         let WalBatch { mut bytes, puts, freed, answers } = batch;
-        for LogPut { seq, group, tally } in puts {
+        for WalPut { seq, group, tally } in puts {
             let bytes = bytes.split_to(tally.bytes);
             self.writers.handed[writer] = seq;
             self.queue.push(writer, Put { seq, group, bytes, tally });
@@ -185,7 +185,7 @@ impl Wal {
     /// Submits every operation that can begin now.
     pub fn pump(&mut self, now: Now, disk: &mut impl Disk) {
         if matches!(self.phase, Phase::Running) {
-            self.note_age(now);
+            self.sample_age(now);
         }
         while let Some((owner, op)) = self.next_operation(now) {
             let id = IoId(self.next_io);
@@ -222,7 +222,7 @@ impl Wal {
         match self.phase {
             Phase::Running => {
                 // A component with an operation in flight cannot act until it completes, and an
-                // overdue deadline would wake the log in a busy loop.
+                // overdue deadline would wake the WAL in a busy loop.
                 let append = self.append_deadline().filter(|_| self.append.is_idle());
                 let maintenance = self.upkeep_deadline().filter(|_| self.maintenance.is_idle());
                 append.into_iter().chain(maintenance).min()
@@ -254,7 +254,7 @@ impl Wal {
         self.append.flush = true;
     }
 
-    /// Whether the log is idle and every put handed over is fsynced.
+    /// Whether the WAL is idle and every put handed over is fsynced.
     pub fn is_synced(&self) -> bool {
         self.is_idle() && (self.append.is_synced() || matches!(self.phase, Phase::Failed))
     }
@@ -268,7 +268,7 @@ impl Wal {
     /// 100 if a write is blocked on it, if space is scarce, or if writes do not wait for the disk.
     pub fn need_percent(&self) -> u8 {
         if self.maintenance.is_urgent()
-            || self.pace.pressed
+            || self.throttle.under_pressure
             || self.config.durability == Durability::Os
         {
             return 100;
@@ -278,7 +278,7 @@ impl Wal {
         u8::try_from(filled).expect("records end within their segment")
     }
 
-    /// The log's counters and gauges.
+    /// The WAL's counters and gauges.
     pub fn status(&self) -> WalStatus {
         let segments = self.segments.files.values();
         let sealed = segments.clone().filter(|held| self.is_sealed(held));
@@ -329,13 +329,13 @@ impl Wal {
         };
         let format = recovery.format;
         self.report_repairs(&recovery.repaired);
-        let Outcome { segments, replay, next_lsn, has_lost_its_end, last_number, torn_bytes } =
+        let Outcome { segments, replay, next_lsn, has_lost_tail, last_number, torn_bytes } =
             recovery.into_outcome();
-        self.maintenance.is_behind_a_gap = has_lost_its_end;
+        self.maintenance.is_behind_a_gap = has_lost_tail;
         self.lsns.next = next_lsn;
         self.lsns.announced = next_lsn;
         self.lsns.synced = next_lsn;
-        self.lsns.said = next_lsn;
+        self.lsns.data_end = next_lsn;
         self.segments.last_number = last_number;
         let seeds: BTreeMap<u32, Seed> = segments
             .iter()
@@ -344,8 +344,8 @@ impl Wal {
         let (hlc, records) = (replay.hlc, replay.records);
         let found = replay.finish(&seeds, &self.config);
         let (is_whole, unnamed) = (found.damage.is_none(), found.damage.unnamed);
-        sometimes!("recovery found damage of unknown keys", unnamed);
-        sometimes!("recovery found damage and named every key of it", !is_whole && !unnamed);
+        sometimes!("recovery found corruption of unknown keys", unnamed);
+        sometimes!("recovery identified every corrupt key", !is_whole && !unnamed);
         for recalled in segments {
             let mut segment = recalled.segment;
             let spare = !segment.cold && segment.first == 0;
@@ -355,18 +355,18 @@ impl Wal {
                 // It cannot be appended to, so seal it.
                 segment.next = next_lsn;
             }
-            let forgets = found.forgets.get(&segment.number).copied().unwrap_or(0);
+            let tombstones = found.tombstones.get(&segment.number).copied().unwrap_or(0);
             let overhead = found.overhead.get(&segment.number).copied().unwrap_or(0);
-            let kept_forgets = if segment.cold { forgets } else { 0 };
+            let kept_tombstones = if segment.cold { tombstones } else { 0 };
             self.segments.files.insert(
                 segment.number,
                 SegmentInfo {
                     segment,
                     end: recalled.end,
                     live: found.live.get(&segment.number).copied().unwrap_or(0),
-                    forgets: forgets - kept_forgets,
-                    kept_forgets,
-                    commits: overhead.saturating_sub(kept_forgets),
+                    tombstones: tombstones - kept_tombstones,
+                    kept_tombstones,
+                    commits: overhead.saturating_sub(kept_tombstones),
                     filled: Mono::default(),
                     damaged: recalled.damaged || (spare && !recalled.appendable),
                     listed: true,
@@ -384,7 +384,7 @@ impl Wal {
         self.recover_format(format);
         self.clock_records = found.clock_records;
         self.maintenance.dirty = !self.segments.files.is_empty();
-        self.note_recovered_tail();
+        self.on_recovered_tail();
         let control = self.control.durable.iter().map(|(slot, found)| (*slot, found.body.clone()));
         self.events.push(Event::Recovered(Box::new(Recovered {
             control: control.collect(),

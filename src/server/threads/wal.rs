@@ -1,4 +1,4 @@
-//! The log thread: group commit, with one write and one fsync for all shards and the control plane.
+//! The WAL thread: group commit, with one write and one fsync for all shards and the control plane.
 //!
 //! It takes everything queued and writes and fsyncs it as one group. More puts queue up meanwhile,
 //! so groups grow with the load.
@@ -10,10 +10,10 @@
 //! some writes and replicates others, large and small groups alternate.
 //!
 //! If writes are acknowledged before the fsync, the hand-over (a wake-up each way) costs more than
-//! the write. A shard then drives the log itself, provided the log is free and nothing is queued.
+//! the write. A shard then drives the WAL itself, provided the WAL is free and nothing is queued.
 //! With `always` it does so only if it [may fsync inline](super::inline_fsync).
 //!
-//! Invariant: only the thread that holds the log takes queued messages, so each shard's batches
+//! Invariant: only the thread that holds the WAL takes queued messages, so each shard's batches
 //! stay in order.
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -21,7 +21,7 @@ use std::sync::mpsc::{self, Receiver, Sender};
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use super::log_driver::{LogDisk, LogSeat};
+use super::wal_driver::{WalDisk, WalDriver};
 use crate::cluster::ControlRecord;
 use crate::config::Durability;
 use crate::hash::PartitionId;
@@ -39,33 +39,33 @@ const GATHERED_PERCENT: usize = 90;
 const REMEMBERED_PERCENT: usize = 97;
 /// The maximum commit delay, as a multiple of the last group's duration.
 const GATHERING_TIMES: u32 = 2;
-/// Added to that multiple for each other replica, because clients also wait for its log.
-const GATHERING_TIMES_A_REPLICA: u32 = 3;
+/// Added to that multiple for each other replica, because clients also wait for its WAL.
+const GATHERING_TIMES_PER_REPLICA: u32 = 3;
 /// The absolute cap on the commit delay: a client's round trip within one data centre.
 const GATHERING_MAX: Duration = Duration::from_millis(1);
 
-/// The log thread's mailbox.
+/// The WAL thread's mailbox.
 #[derive(Debug, Default)]
-pub(crate) struct LogQueue {
+pub(crate) struct WalQueue {
     waiting: Mutex<Waiting>,
-    bell: Condvar,
+    wakeup: Condvar,
     /// The thread has exited, so posted messages are dropped. Read and set under the lock.
     is_closed: AtomicBool,
-    /// The duration of the last log fsync, in microseconds.
+    /// The duration of the last WAL fsync, in microseconds.
     sync_us: AtomicU64,
-    /// The log, while its thread runs. Lock order: `seat` before `waiting`.
-    seat: Mutex<Option<LogSeat>>,
+    /// The WAL, while its thread runs. Lock order: `driver` before `waiting`.
+    driver: Mutex<Option<WalDriver>>,
 }
 
 #[derive(Debug, Default)]
 struct Waiting {
-    letters: Vec<LogMail>,
-    /// The number of puts in `letters`.
+    queued: Vec<WalMessage>,
+    /// The number of puts in `queued`.
     puts: usize,
     /// The number of puts that the thread is waiting for; 0 = any message wakes it.
     wanted: usize,
     /// The thread must wake even if there are no messages.
-    is_rung: bool,
+    is_woken: bool,
 }
 
 /// Estimates how many puts to wait for before the next group.
@@ -76,7 +76,7 @@ struct Expected {
 }
 
 #[derive(Debug)]
-pub(in crate::server) enum LogMail {
+pub(in crate::server) enum WalMessage {
     Batch(ShardId, WalBatch),
     Control(Vec<(Seq, ControlRecord)>),
     Done(IoId, DiskResult),
@@ -86,20 +86,20 @@ pub(in crate::server) enum LogMail {
 
 impl Waiting {
     fn is_enough(&self) -> bool {
-        !self.letters.is_empty() && self.puts >= self.wanted
+        !self.queued.is_empty() && self.puts >= self.wanted
     }
 
     /// Queues a message that holds `puts` puts. Returns whether to wake the thread.
-    fn add(&mut self, letter: LogMail, puts: usize) -> bool {
+    fn add(&mut self, item: WalMessage, puts: usize) -> bool {
         let was_enough = self.is_enough();
-        self.letters.push(letter);
+        self.queued.push(item);
         self.puts += puts;
         !was_enough && self.is_enough()
     }
 
     /// Takes all messages, and returns how many puts they hold.
-    fn take(&mut self, letters: &mut Vec<LogMail>) -> usize {
-        letters.append(&mut self.letters);
+    fn take(&mut self, queued: &mut Vec<WalMessage>) -> usize {
+        queued.append(&mut self.queued);
         std::mem::take(&mut self.puts)
     }
 }
@@ -113,111 +113,111 @@ impl Expected {
     }
 }
 
-impl LogQueue {
+impl WalQueue {
     /// Submits one turn's puts. `may_sync` allows the calling shard to fsync them inline.
     pub(crate) fn put(&self, shared: &Shared, shard: ShardId, batch: WalBatch, may_sync: bool) {
         let may_write = may_sync || shared.config.durability != Durability::Always;
         let left = if may_write { self.write(shared, shard, batch) } else { Some(batch) };
         if let Some(batch) = left {
-            self.post(LogMail::Batch(shard, batch));
+            self.post(WalMessage::Batch(shard, batch));
         }
     }
 
-    /// Writes a batch on the calling thread. Returns it unwritten if another thread holds the log
+    /// Writes a batch on the calling thread. Returns it unwritten if another thread holds the WAL
     /// or messages are already queued.
     fn write(&self, shared: &Shared, shard: ShardId, batch: WalBatch) -> Option<WalBatch> {
-        let Ok(mut seat) = self.seat.try_lock() else { return Some(batch) };
-        let Some(seat) = seat.as_mut() else { return Some(batch) };
-        if !self.waiting().letters.is_empty() {
+        let Ok(mut driver) = self.driver.try_lock() else { return Some(batch) };
+        let Some(driver) = driver.as_mut() else { return Some(batch) };
+        if !self.waiting().queued.is_empty() {
             return Some(batch);
         }
-        if seat.drive_for(shared, shard, batch) {
+        if driver.drive_for(shared, shard, batch) {
             self.wake();
         }
         None
     }
 
-    /// The duration of the last log fsync, in microseconds.
+    /// The duration of the last WAL fsync, in microseconds.
     pub(crate) fn sync_us(&self) -> u64 {
         self.sync_us.load(Ordering::Relaxed)
     }
 
     /// Records the duration of an fsync.
-    pub(in crate::server) fn note_sync(&self, took_us: u64) {
+    pub(in crate::server) fn record_sync(&self, took_us: u64) {
         self.sync_us.store(took_us, Ordering::Relaxed);
     }
 
     /// Queues control plane records, in order.
     pub(crate) fn put_control(&self, records: Vec<(Seq, ControlRecord)>) {
-        self.post(LogMail::Control(records));
+        self.post(WalMessage::Control(records));
     }
 
-    /// Returns a receiver that is signalled once everything queued so far is fsynced and the log is
+    /// Returns a receiver that is signalled once everything queued so far is fsynced and the WAL is
     /// idle.
     pub(crate) fn finish(&self) -> Receiver<()> {
         let (sender, receiver) = mpsc::channel();
-        self.post(LogMail::Finish(sender));
+        self.post(WalMessage::Finish(sender));
         receiver
     }
 
-    /// Wakes the thread to drive the log, or to notice that the node has stopped.
+    /// Wakes the thread to drive the WAL, or to notice that the node has stopped.
     pub(crate) fn wake(&self) {
-        self.waiting().is_rung = true;
-        self.bell.notify_one();
+        self.waiting().is_woken = true;
+        self.wakeup.notify_one();
     }
 
-    fn post(&self, letter: LogMail) {
-        let puts = if let LogMail::Batch(_, batch) = &letter { batch.puts() } else { 0 };
+    fn post(&self, item: WalMessage) {
+        let puts = if let WalMessage::Batch(_, batch) = &item { batch.puts() } else { 0 };
         let rings = {
             let mut waiting = self.waiting();
             if self.is_closed.load(Ordering::Relaxed) {
                 // Dropping the message disconnects any receiver that waits for its reply.
                 return;
             }
-            waiting.add(letter, puts)
+            waiting.add(item, puts)
         };
         if rings {
-            self.bell.notify_one();
+            self.wakeup.notify_one();
         }
     }
 
     /// Closes the queue when the thread exits, which disconnects all waiters.
     fn close(&self) {
-        if let Some(seat) = self.seat().take() {
-            seat.leave();
+        if let Some(driver) = self.driver().take() {
+            driver.leave();
         }
         let mut waiting = self.waiting();
         self.is_closed.store(true, Ordering::Relaxed);
-        waiting.letters.clear();
+        waiting.queued.clear();
     }
 
     /// Blocks until `puts` puts are queued, the thread is woken, or the timeout passes.
-    fn gather(&self, puts: usize, patience: Duration) {
+    fn gather(&self, puts: usize, max_wait: Duration) {
         let mut waiting = self.waiting();
         waiting.wanted = puts;
-        let is_short = |waiting: &mut Waiting| !waiting.is_enough() && !waiting.is_rung;
-        let waited = self.bell.wait_timeout_while(waiting, patience, is_short);
+        let is_short = |waiting: &mut Waiting| !waiting.is_enough() && !waiting.is_woken;
+        let waited = self.wakeup.wait_timeout_while(waiting, max_wait, is_short);
         waited.unwrap_or_else(PoisonError::into_inner).0.wanted = 0;
     }
 
     /// Blocks until a message is queued, the thread is woken, the timeout passes, or the node
     /// stops.
-    fn wait(&self, shared: &Shared, patience: Option<Duration>) {
+    fn wait(&self, shared: &Shared, max_wait: Option<Duration>) {
         let mut waiting = self.waiting();
-        while waiting.letters.is_empty() && !waiting.is_rung && !shared.has_ended() {
-            let Some(patience) = patience else {
-                waiting = self.bell.wait(waiting).unwrap_or_else(PoisonError::into_inner);
+        while waiting.queued.is_empty() && !waiting.is_woken && !shared.has_ended() {
+            let Some(max_wait) = max_wait else {
+                waiting = self.wakeup.wait(waiting).unwrap_or_else(PoisonError::into_inner);
                 continue;
             };
-            let waited = self.bell.wait_timeout(waiting, patience);
+            let waited = self.wakeup.wait_timeout(waiting, max_wait);
             waiting = waited.unwrap_or_else(PoisonError::into_inner).0;
             break;
         }
-        waiting.is_rung = false;
+        waiting.is_woken = false;
     }
 
-    fn seat(&self) -> MutexGuard<'_, Option<LogSeat>> {
-        self.seat.lock().unwrap_or_else(PoisonError::into_inner)
+    fn driver(&self) -> MutexGuard<'_, Option<WalDriver>> {
+        self.driver.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     fn waiting(&self) -> MutexGuard<'_, Waiting> {
@@ -225,42 +225,42 @@ impl LogQueue {
     }
 }
 
-/// A log that has finished recovery.
-pub(crate) struct OpenLog {
-    log: Wal,
-    disk: LogDisk,
+/// A WAL that has finished recovery.
+pub(crate) struct OpenWal {
+    wal: Wal,
+    disk: WalDisk,
     /// The recovered state.
     pub(crate) recovered: Recovered,
 }
 
-impl OpenLog {
-    /// Opens and recovers a log. Blocks until that is done.
+impl OpenWal {
+    /// Opens and recovers a WAL. Blocks until that is done.
     pub(crate) fn open(config: WalConfig, files: Files, clock: Clock) -> Result<Self, WalError> {
-        let mut log = Wal::new(config);
+        let mut wal = Wal::new(config);
         files.check_access();
-        let (watched, mut disk) = (files.clone(), LogDisk::new(files));
+        let (watched, mut disk) = (files.clone(), WalDisk::new(files));
         loop {
-            log.pump(clock.now(), &mut disk);
+            wal.pump(clock.now(), &mut disk);
             if let Some(error) = watched.unreadable() {
                 return Err(error);
             }
             let Some((id, result)) = disk.done.pop_front() else {
-                unreachable!("a log that is being recovered waits for its disk");
+                unreachable!("a recovering WAL waits for its disk");
             };
-            log.on_io(clock.now(), id, result);
+            wal.on_io(clock.now(), id, result);
             let mut recovered = None;
-            for event in log.take_events() {
+            for event in wal.take_events() {
                 match event {
                     Event::Recovered(found) => recovered = Some(found),
                     Event::Notice(text) => tracing::info!("{text}"),
                     Event::Fatal(error) => return Err(error),
                     Event::Note { .. } | Event::ControlDurable { .. } | Event::Stored { .. } => {
-                        unreachable!("a log tells of nothing before it is recovered")
+                        unreachable!("a WAL reports nothing before recovery")
                     }
                 }
             }
             if let Some(recovered) = recovered {
-                return Ok(Self { log, disk, recovered: *recovered });
+                return Ok(Self { wal, disk, recovered: *recovered });
             }
         }
     }
@@ -276,30 +276,30 @@ impl OpenLog {
     }
 }
 
-/// Serves the log until the node ends. Blocks.
-pub(crate) fn run(shared: &Arc<Shared>, open: OpenLog, elsewhere: Sender<(IoId, DiskOp)>) {
-    *shared.log.seat() = Some(LogSeat::new(open.log, open.disk, elsewhere));
-    let (mut letters, mut expected) = (Vec::new(), Expected::default());
+/// Serves the WAL until the node ends. Blocks.
+pub(crate) fn run(shared: &Arc<Shared>, open: OpenWal, elsewhere: Sender<(IoId, DiskOp)>) {
+    *shared.wal.driver() = Some(WalDriver::new(open.wal, open.disk, elsewhere));
+    let (mut queued, mut expected) = (Vec::new(), Expected::default());
     while !shared.has_ended() {
         let began = shared.clock.mono();
-        let (puts, patience) = {
-            let mut seat = shared.log.seat();
-            let seat = seat.as_mut().expect("nobody else takes the log away");
-            let puts = shared.log.waiting().take(&mut letters);
-            if !seat.drive(shared, &mut letters) {
+        let (puts, max_wait) = {
+            let mut driver = shared.wal.driver();
+            let driver = driver.as_mut().expect("only this thread removes the driver");
+            let puts = shared.wal.waiting().take(&mut queued);
+            if !driver.drive(shared, &mut queued) {
                 break;
             }
-            (puts, seat.patience(shared.clock))
+            (puts, driver.max_wait(shared.clock))
         };
         let expected = expected.after(puts);
         if expected > 1 && shared.config.durability == Durability::Always {
             let took = Duration::from_micros(shared.clock.mono().0 - began.0);
-            let times = GATHERING_TIMES + GATHERING_TIMES_A_REPLICA * other_replicas(shared);
-            shared.log.gather(expected, (took * times).min(GATHERING_MAX));
+            let times = GATHERING_TIMES + GATHERING_TIMES_PER_REPLICA * other_replicas(shared);
+            shared.wal.gather(expected, (took * times).min(GATHERING_MAX));
         }
-        shared.log.wait(shared, patience);
+        shared.wal.wait(shared, max_wait);
     }
-    shared.log.close();
+    shared.wal.close();
 }
 
 /// The size of a replica set, minus one.
@@ -309,8 +309,8 @@ fn other_replicas(shared: &Shared) -> u32 {
     u32::try_from(row.saturating_sub(1)).expect("rows are short")
 }
 
-/// Runs the log's slow maintenance I/O until the node stops. Blocks.
-pub(crate) fn run_elsewhere(
+/// Runs the WAL's slow maintenance I/O until the node stops. Blocks.
+pub(crate) fn run_maintenance(
     shared: &Arc<Shared>,
     files: &Files,
     work: &Receiver<(IoId, DiskOp)>,
@@ -329,7 +329,7 @@ pub(crate) fn run_elsewhere(
         if shared.stop_if_unreadable(files) {
             return;
         }
-        shared.log.post(LogMail::Done(id, result));
+        shared.wal.post(WalMessage::Done(id, result));
     }
 }
 
@@ -338,14 +338,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_bell_rings_for_the_first_letter_or_for_as_many_puts_as_are_waited_for() {
+    fn the_thread_wakes_for_the_first_message_or_the_expected_number_of_puts() {
         let mut waiting = Waiting::default();
-        let letter = || LogMail::Control(Vec::new());
-        assert!(waiting.add(letter(), 0));
-        assert!(!waiting.add(letter(), 5), "the thread knows already");
+        let item = || WalMessage::Control(Vec::new());
+        assert!(waiting.add(item(), 0));
+        assert!(!waiting.add(item(), 5), "the thread knows already");
         assert_eq!(waiting.take(&mut Vec::new()), 5);
         waiting.wanted = 3;
-        let rings: Vec<bool> = [2, 0, 1, 1].map(|puts| waiting.add(letter(), puts)).into();
+        let rings: Vec<bool> = [2, 0, 1, 1].map(|puts| waiting.add(item(), puts)).into();
         assert_eq!(rings, [false, false, true, false]);
         assert_eq!(waiting.take(&mut Vec::new()), 4);
     }
@@ -360,11 +360,11 @@ mod tests {
         assert_eq!(later.last(), Some(&9));
     }
 
-    /// Regression: a node that refused its cluster took half a minute to exit, waiting for a log
+    /// Regression: a node that refused its cluster took half a minute to exit, waiting for a WAL
     /// thread that had exited between the request and the reply.
     #[test]
-    fn whoever_waits_for_a_log_that_has_ended_hears_of_it_at_once() {
-        let queue = LogQueue::default();
+    fn waiting_for_a_stopped_wal_returns_at_once() {
+        let queue = WalQueue::default();
         let before = queue.finish();
         queue.close();
         assert_eq!(before.try_recv(), Err(mpsc::TryRecvError::Disconnected));

@@ -1,7 +1,7 @@
 //! Throttling of compactions and segment scans, and write stalls.
 //!
 //! Compaction runs as late as space allows, because more records die the longer it waits. It runs
-//! in short steps with pauses, because clients share the disk, but never slower than the log grows.
+//! in short steps with pauses, because clients share the disk, but never slower than the WAL grows.
 //! So the step size follows the append rate, and pauses stop when space is scarce. If that is not
 //! enough, the next segment is withheld until compaction catches up, which applies backpressure to
 //! writes. Source: ours, after the write stalls of LSM trees (Luo and Carey, "On Performance
@@ -17,20 +17,20 @@ pub(in crate::store) const SLICE_BYTES: usize = 64 * 1024;
 /// The largest step, used under write loads so heavy that clients wait longer for each other
 /// anyway.
 const SLICE_BYTES_MAX: usize = 1024 * 1024;
-/// Bytes of compaction I/O per byte appended. Freeing one byte in a half-dead log takes three: two
+/// Bytes of compaction I/O per byte appended. Freeing one byte in a half-dead WAL takes three: two
 /// read and one written.
 const WORK_TIMES: u64 = 4;
 /// The pause after each step, as a multiple of the step's duration.
-const REST_TIMES: u64 = 3;
+const PAUSE_TIMES: u64 = 3;
 /// The maximum pause, in milliseconds.
-const REST_MS_MAX: u64 = 50;
+const PAUSE_MS_MAX: u64 = 50;
 /// The scrub's maximum read rate.
-const SCRUB_BYTES_A_SECOND: u64 = 5 * 1024 * 1024;
-/// A sidecar waits for an idle log for at most this multiple of `calm_ms`.
-const SIDECAR_CALMS: u64 = 6;
+const SCRUB_BYTES_PER_S: u64 = 5 * 1024 * 1024;
+/// A sidecar waits for an idle WAL for at most this multiple of `calm_ms`.
+const SIDECAR_IDLE_TIMES: u64 = 6;
 /// Sidecars do not wait at all if recovery would have to read more than this many bytes of sealed
 /// segments.
-const UNSURVEYED_BYTES_MAX: u64 = 384 * 1024 * 1024;
+const UNINDEXED_BYTES_MAX: u64 = 384 * 1024 * 1024;
 
 /// The rate control for compactions and segment scans.
 #[derive(Debug, Default)]
@@ -42,11 +42,11 @@ pub(in crate::store) struct Throttle {
     /// The step size needed to keep up. It adapts gradually, because appends come in bursts.
     wanted: usize,
     /// The end of the current pause.
-    pub(in crate::store) rests_until: Option<Mono>,
+    pub(in crate::store) paused_until: Option<Mono>,
     /// Space was scarce after the last step.
-    pub(in crate::store) pressed: bool,
+    pub(in crate::store) under_pressure: bool,
     /// The compaction I/O still owed for the last prepared segment, in bytes.
-    owed: u64,
+    debt_bytes: u64,
 }
 
 impl Throttle {
@@ -64,13 +64,13 @@ impl Throttle {
     }
 
     /// Sets the compaction debt for a new segment of `bytes` bytes.
-    pub(in crate::store) fn owe(&mut self, bytes: u64) {
-        self.owed = WORK_TIMES * bytes;
+    pub(in crate::store) fn set_debt(&mut self, bytes: u64) {
+        self.debt_bytes = WORK_TIMES * bytes;
     }
 
     /// Credits `bytes` of compaction I/O against the debt.
-    pub(in crate::store) fn pay(&mut self, bytes: u64) {
-        self.owed = self.owed.saturating_sub(bytes);
+    pub(in crate::store) fn reduce_debt(&mut self, bytes: u64) {
+        self.debt_bytes = self.debt_bytes.saturating_sub(bytes);
     }
 }
 
@@ -78,62 +78,58 @@ impl Wal {
     /// Pauses after a step to leave the disk to clients, unless space is scarce. A scrub of
     /// `scrubbed` bytes always keeps to its rate limit.
     pub(in crate::store) fn rest(&mut self, now: Now, scrubbed: usize) {
-        let took_us = now.mono.0.saturating_sub(self.pace.begun.0);
-        self.pace.pressed = self.is_pressed();
-        let rest_us = if self.pace.pressed { 0 } else { took_us * REST_TIMES };
-        let scrub_us = to_u64(scrubbed) * 1_000_000 / SCRUB_BYTES_A_SECOND;
-        let rest_us = rest_us.min(REST_MS_MAX * 1_000).max(scrub_us);
-        self.pace.rests_until = (rest_us > 0).then_some(Mono(now.mono.0 + rest_us));
+        let took_us = now.mono.0.saturating_sub(self.throttle.begun.0);
+        self.throttle.under_pressure = self.is_under_pressure();
+        let pause_us = if self.throttle.under_pressure { 0 } else { took_us * PAUSE_TIMES };
+        let scrub_us = to_u64(scrubbed) * 1_000_000 / SCRUB_BYTES_PER_S;
+        let pause_us = pause_us.min(PAUSE_MS_MAX * 1_000).max(scrub_us);
+        self.throttle.paused_until = (pause_us > 0).then_some(Mono(now.mono.0 + pause_us));
     }
 
     /// Whether space is so scarce that compaction has top priority.
-    pub(in crate::store) fn is_pressed(&self) -> bool {
+    pub(in crate::store) fn is_under_pressure(&self) -> bool {
         self.full || self.space().is_scarce()
     }
 
     /// Whether writes outpace compaction, so the next segment must wait (a write stall). Never true
     /// while the compaction itself waits for writes. The stall lasts for at most one segment's
     /// debt, because mass deletes can leave an hour of compaction work.
-    pub(in crate::store) fn is_outrun(&self) -> bool {
-        let goes_on = || match &self.maintenance.compaction {
+    pub(in crate::store) fn must_stall_writes(&self) -> bool {
+        let continues = || match &self.maintenance.compaction {
             Some(compaction) => !compaction.waits_for_writes(),
             None => !self.victims(u64::MAX).is_empty(),
         };
-        self.pace.owed > 0 && !self.full && self.is_pressed() && goes_on()
+        self.throttle.debt_bytes > 0 && !self.full && self.is_under_pressure() && continues()
     }
 
     /// The time until which compaction is deferred; `None` if it is not.
     ///
     /// Under overwrites, old segments keep losing live records, so waiting leaves less to copy.
     /// Compaction is therefore deferred until most of the space allowed for dead records is used.
-    pub(in crate::store) fn calm_due(&self, now: Now) -> Option<Mono> {
-        let due = self.calm_at();
-        (due > now.mono && self.space().crowding_bytes() == 0 && !self.full).then_some(due)
+    pub(in crate::store) fn idle_due(&self, now: Now) -> Option<Mono> {
+        let due = self.idle_at();
+        (due > now.mono && self.space().excess_bytes() == 0 && !self.full).then_some(due)
     }
 
     /// The bytes that a compaction should free. Under write load this is the minimum necessary,
     /// because the segments left alone keep losing live records.
     pub(in crate::store) fn wanted_bytes(&self, now: Now) -> u64 {
-        if self.calm_at() <= now.mono || self.full {
-            u64::MAX
-        } else {
-            self.space().crowding_bytes()
-        }
+        if self.idle_at() <= now.mono || self.full { u64::MAX } else { self.space().excess_bytes() }
     }
 
     /// When to build a sealed segment's sidecar. Under fast overwrites the segment is mostly dead
     /// by then, and needs none.
     pub(in crate::store) fn sidecar_at(&self, held: &SegmentInfo) -> Mono {
         let lacks = |held: &&SegmentInfo| self.is_sealed(held) && held.sidecar.is_none();
-        let unsurveyed: u64 = self.segments.files.values().filter(lacks).map(|held| held.end).sum();
-        if unsurveyed > UNSURVEYED_BYTES_MAX {
+        let unindexed: u64 = self.segments.files.values().filter(lacks).map(|held| held.end).sum();
+        if unindexed > UNINDEXED_BYTES_MAX {
             return held.filled;
         }
-        self.calm_at().min(held.filled.plus_ms(SIDECAR_CALMS * self.config.calm_ms))
+        self.idle_at().min(held.filled.plus_ms(SIDECAR_IDLE_TIMES * self.config.calm_ms))
     }
 
-    /// When the log counts as idle, if nothing is written before then.
-    fn calm_at(&self) -> Mono {
+    /// When the WAL counts as idle, if nothing is written before then.
+    fn idle_at(&self) -> Mono {
         self.append.last_put.plus_ms(self.config.calm_ms)
     }
 }

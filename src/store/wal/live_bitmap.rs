@@ -119,7 +119,7 @@ impl LiveBitmap {
         match header.kind {
             Kind::Commit | Kind::Noop => return,
             Kind::Write | Kind::Forget | Kind::ClockAdopt => {
-                self.newest.note(header.partition, header.lsn);
+                self.newest.raise(header.partition, header.lsn);
             }
             Kind::Control | Kind::Stamp => {}
         }
@@ -154,7 +154,7 @@ impl LiveBitmap {
 
 impl Newest {
     /// Raises the partition's LSN to at least `lsn`.
-    pub(in crate::store) fn note(&mut self, partition: PartitionId, lsn: u64) {
+    pub(in crate::store) fn raise(&mut self, partition: PartitionId, lsn: u64) {
         let place = usize::from(partition.0);
         if self.0.len() <= place {
             self.0.resize(place + 1, 0);
@@ -164,7 +164,7 @@ impl Newest {
 
     /// Takes the maximum with `other`, per partition.
     pub(in crate::store) fn join(&mut self, other: &Self) {
-        other.iter().for_each(|(partition, lsn)| self.note(partition, lsn));
+        other.iter().for_each(|(partition, lsn)| self.raise(partition, lsn));
     }
 
     /// The partitions that have a record, each with its newest LSN.
@@ -200,7 +200,7 @@ mod tests {
     }
 
     #[test]
-    fn what_nothing_has_replaced_is_found_in_order() {
+    fn live_records_are_found_in_order() {
         let mut remains = LiveBitmaps::new(100);
         remains.begin(3, LiveBitmap::new(10_000));
         remains.add(3, 64, &headers(&[48, 600, 40, 40, 8_000, 40]), false);
@@ -219,7 +219,7 @@ mod tests {
     }
 
     #[test]
-    fn of_too_many_segments_nothing_is_known_of_the_last() {
+    fn segments_beyond_the_budget_have_no_bitmap() {
         let mut remains = LiveBitmaps::new(100);
         (1..=3).for_each(|segment| remains.begin(segment, LiveBitmap::new(50)));
         let known = |remains: &LiveBitmaps| [1, 2, 3].map(|segment| remains.of(segment).is_some());
