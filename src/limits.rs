@@ -44,7 +44,7 @@ pub const CONTEXT_BYTES_MAX: usize = 16 * 1024;
 /// Most entries in a session's clock: one for each actor of each partition that it read.
 pub const SESSION_ENTRIES_MAX: usize = 32 * 1024;
 /// Retry markers on a key beyond which its coordinator adds no more.
-pub const RETRY_NOTES_MAX: usize = 256;
+pub const RETRY_MARKERS_MAX: usize = 256;
 /// Retry markers per partition that a replica checks for garbage collection at a time.
 pub const RETRY_NOTES_WATCHED_MAX: usize = 512;
 /// Losing siblings that a key keeps in a bucket whose reads return only the winner.
@@ -88,11 +88,11 @@ pub const CONNECTION_REPLY_BYTES_MAX: usize = 1024 * 1024;
 /// small because all connections share the kernel's memory.
 pub const UNSENT_BYTES_MAX: u32 = 64 * 1024;
 /// Most arguments in a command from an unauthenticated client, if a token is required.
-pub const STRANGER_ARGUMENTS_MAX: usize = 10;
+pub const UNAUTHENTICATED_ARGUMENTS_MAX: usize = 10;
 /// Longest argument, line or inline command from an unauthenticated client, in bytes.
-pub const STRANGER_BYTES_MAX: usize = 16 * 1024;
+pub const UNAUTHENTICATED_BYTES_MAX: usize = 16 * 1024;
 /// Unread reply bytes of an unauthenticated client before it is no longer read from.
-pub const STRANGER_REPLY_BYTES_MAX: usize = 1024;
+pub const UNAUTHENTICATED_REPLY_BYTES_MAX: usize = 1024;
 /// Failed authentications from one address within [`AUTH_FAILURES_MS`] before it is locked out.
 pub const AUTH_FAILURES_MAX: u32 = 5;
 /// The window for counting failed authentications, and the lockout time, in milliseconds.
@@ -117,7 +117,7 @@ pub const REQUEST_MS_DEFAULT: u64 = 30_000;
 /// Default timeout for a client to read its replies, in milliseconds.
 pub const UNREAD_MS_DEFAULT: u64 = 30_000;
 /// Longest configurable client timeout, in milliseconds: a day.
-pub const PATIENCE_MS_CEILING: u64 = 24 * 3600 * 1000;
+pub const CLIENT_TIMEOUT_MS_CEILING: u64 = 24 * 3600 * 1000;
 /// Minimum client transfer rate: each time this many bytes move, a request or read timeout is
 /// extended by one millisecond.
 pub const SLOW_BYTES_PER_MS: u64 = 16;
@@ -129,9 +129,9 @@ pub const CLIENT_BYTES_MAX_DEFAULT: usize = 256 * 1024 * 1024;
 pub const CLIENT_BYTES_MIN: usize = 16 * 1024 * 1024;
 /// Under memory pressure, connections that hold buffers and have stalled for this many milliseconds
 /// are closed, largest first.
-pub const PRESSED_MS: u64 = 1_000;
+pub const PRESSURE_STALL_MS: u64 = 1_000;
 /// Size of one socket read under memory pressure, in bytes.
-pub const PRESSED_READ_BYTES: usize = 4 * 1024;
+pub const PRESSURE_READ_BYTES: usize = 4 * 1024;
 /// Default memory budget, as a percentage of the machine's memory or the cgroup limit;
 /// `--memory-bytes` overrides it.
 pub const MEMORY_PERCENT: u64 = 60;
@@ -139,7 +139,7 @@ pub const MEMORY_PERCENT: u64 = 60;
 pub(crate) const MEMORY_WARNING_PERCENT: u64 = 85;
 /// Time without a turn or a sweep after which a shard counts as stuck, in milliseconds.
 pub(crate) const SHARD_STUCK_MS: u64 = 10_000;
-/// Duration of one log write or fsync after which the disk is reported as stalled, in milliseconds.
+/// Duration of one WAL write or fsync after which the disk is reported as stalled, in milliseconds.
 pub(crate) const DISK_STALLED_MS: u64 = 5_000;
 /// Smallest memory budget, in bytes.
 pub const MEMORY_BYTES_MIN: u64 = 64 * 1024 * 1024;
@@ -152,7 +152,7 @@ pub const REFUSAL_MS: u64 = 500;
 /// Log lines that wait for stderr, and status lines that wait for stdout. More are dropped.
 pub(crate) const OUTPUT_LINES_MAX: usize = 1_024;
 /// Most connections to the cluster port that have not finished the handshake.
-pub const STRANGERS_MAX: usize = 256;
+pub const PENDING_HANDSHAKES_MAX: usize = 256;
 /// Bytes queued for one peer link.
 pub const LINK_QUEUE_BYTES_MAX: usize = 16 * 1024 * 1024;
 /// Keys for which a connection remembers the context it read (docs/consistency.md, rule 2 of
@@ -184,7 +184,7 @@ pub const DENIALS_MAX: usize = 65_536;
 
 /// Most entries in a node's dot log, about 100 bytes each. Anti-entropy uses it to send a replica
 /// only the keys that it missed; older writes need a key-by-key comparison.
-pub const DOTS_NAMED_MAX: usize = 256 * 1024;
+pub const DOT_LOG_ENTRIES_MAX: usize = 256 * 1024;
 /// Minimum size of one partition's dot log, however many partitions there are.
 pub const DOTS_NAMED_MIN: usize = 64;
 /// Default anti-entropy rate limit, in bytes per second.
@@ -235,7 +235,7 @@ pub const PARTITIONS_MAX: u16 = 16_384;
 /// Nodes of one cluster.
 pub const NODES_MAX: usize = 1_000;
 
-/// Bytes to which log segments grow with the store, unless `--segment-bytes` says otherwise.
+/// Bytes to which WAL segments grow with the store, unless `--segment-bytes` says otherwise.
 pub const SEGMENT_BYTES: u64 = 64 * 1024 * 1024;
 /// Segment size of a small store in bytes, unless `--segment-bytes` is smaller.
 pub const SEGMENT_BYTES_FIRST: u64 = 8 * 1024 * 1024;
@@ -253,7 +253,7 @@ pub const RESERVE_SEGMENTS: u64 = 2;
 /// Interval between scrub rounds, which read every sealed segment, in milliseconds: a week.
 pub const SCRUB_MS: u64 = 7 * 24 * 3600 * 1000;
 /// Write-idle time after which non-urgent compactions run, in milliseconds.
-pub const CALM_MS: u64 = 10_000;
+pub const COMPACTION_IDLE_MS: u64 = 10_000;
 /// Value caches take at most 1/`CACHE_SHARE` of the stores' memory budget.
 pub const CACHE_SHARE: usize = 4;
 /// Not used, and kept for programs that name it. The tail cache takes half of the cache memory.
@@ -279,11 +279,11 @@ pub const EXPIRED_LOOK_MS: u64 = 5_000;
 /// Most keys examined for expiry in one turn.
 pub const EXPIRED_RECORDS_MAX: usize = 256;
 
-/// Requests that share one slot of a partition's log.
+/// Requests that share one entry of a partition's consensus log.
 pub const LOG_SLOT_REQUESTS_MAX: usize = 1_024;
-/// Bytes of keys and values after which a slot takes no further request.
+/// Bytes of keys and values after which an entry takes no further request.
 pub const LOG_SLOT_BYTES: usize = 1024 * 1024;
-/// Requests that wait at the leader of one log. More are refused with `overloaded`.
+/// Requests that wait at the leader of one consensus log. More are refused with `overloaded`.
 pub const LOG_QUEUE_REQUESTS_MAX: usize = 65_536;
 /// Bytes of those requests.
 pub const LOG_QUEUE_BYTES_MAX: usize = 64 * 1024 * 1024;
@@ -297,7 +297,7 @@ pub(crate) const LOG_RECENT_MS: u64 = WRITE_TIMEOUT_MS as u64 + 1_000;
 pub(crate) const LOG_RECENT_BYTES_MAX: usize = 4 * 1024 * 1024;
 /// The deletes that the leaders of all partitions together remember for WATCH.
 pub(crate) const LOG_DELETIONS_MAX: usize = 65_536;
-/// Time without a new slot after which a replica drops the values of its last one, or asks for its
+/// Time without a new entry after which a replica drops the values of its last one, or asks for its
 /// fate, in milliseconds.
 pub(crate) const LOG_QUIET_MS: u64 = 700;
 /// Time after which a leader whose put is not durable takes its disk for stalled, in milliseconds.
@@ -376,6 +376,17 @@ pub const HTTP_CONNECTIONS_PER_ADDRESS_MAX: usize = 256;
 pub const HTTP_HEAD_BYTES_MAX: usize = 64 * 1024;
 /// Bytes of all HTTP bodies that are being received or wait to be read.
 pub const HTTP_BUFFER_BYTES_MAX: usize = 128 * 1024 * 1024;
+
+// The released names.
+#[doc(hidden)]
+pub use self::{
+    CLIENT_TIMEOUT_MS_CEILING as PATIENCE_MS_CEILING, COMPACTION_IDLE_MS as CALM_MS,
+    DOT_LOG_ENTRIES_MAX as DOTS_NAMED_MAX, PENDING_HANDSHAKES_MAX as STRANGERS_MAX,
+    PRESSURE_READ_BYTES as PRESSED_READ_BYTES, PRESSURE_STALL_MS as PRESSED_MS,
+    RETRY_MARKERS_MAX as RETRY_NOTES_MAX, UNAUTHENTICATED_ARGUMENTS_MAX as STRANGER_ARGUMENTS_MAX,
+    UNAUTHENTICATED_BYTES_MAX as STRANGER_BYTES_MAX,
+    UNAUTHENTICATED_REPLY_BYTES_MAX as STRANGER_REPLY_BYTES_MAX,
+};
 
 const _: () = {
     assert!(EXPIRED_KEPT_MS + EXPIRED_LOOK_MS < 60_000);

@@ -11,7 +11,7 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use super::{Dot, PartitionClock, VersionVector};
-use crate::limits::RETRY_NOTES_MAX;
+use crate::limits::RETRY_MARKERS_MAX;
 use crate::planted::{Bug, ExtraBug, planted};
 use crate::time::Hlc;
 
@@ -209,7 +209,7 @@ impl Object {
 
     /// The smallest context that covers every sibling, plus the retry markers.
     pub fn cover(&self) -> VersionVector {
-        self.dots().chain(self.ctx.retry_markers().take(RETRY_NOTES_MAX)).collect()
+        self.dots().chain(self.ctx.retry_markers().take(RETRY_MARKERS_MAX)).collect()
     }
 
     /// The plain vector clock of this object, for display: its context joined with its dots.

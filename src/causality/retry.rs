@@ -15,7 +15,7 @@
 
 use super::{Actor, Dot, Dots, Entry, Object, VersionVector};
 use crate::hash::fold;
-use crate::limits::RETRY_NOTES_MAX;
+use crate::limits::RETRY_MARKERS_MAX;
 
 /// Sequence numbers that no real actor will ever reach.
 const RETRIED: u64 = 0xffff_ffff_0000_0001;
@@ -94,7 +94,7 @@ impl VersionVector {
 
     /// Adds a retry marker for `name`, unless the marker limit is reached.
     pub fn add_retry_marker(&mut self, name: Actor) {
-        if self.retry_markers().count() < RETRY_NOTES_MAX {
+        if self.retry_markers().count() < RETRY_MARKERS_MAX {
             self.raise(name, RETRIED);
         }
     }
@@ -204,7 +204,7 @@ mod tests {
     #[test]
     fn retry_markers_are_bounded_and_hidden_from_the_vector_clock() {
         let object = (1..1_000).fold(Object::default(), |held, rid| retried(&held, 1, rid, "v"));
-        assert_eq!(object.ctx.retry_markers().count(), RETRY_NOTES_MAX);
+        assert_eq!(object.ctx.retry_markers().count(), RETRY_MARKERS_MAX);
         assert_eq!(object.vector_clock().len(), 1);
     }
 }

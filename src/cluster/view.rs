@@ -29,7 +29,7 @@ pub struct View {
 /// A node's membership state.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Phase {
-    /// The node has not joined a cluster yet; the text says what it is waiting for.
+    /// The node is bootstrapping or joining a cluster; the text says what it is waiting for.
     Unborn(String),
     /// The node is a member of the layout's cluster.
     Member,
@@ -40,8 +40,8 @@ pub enum Phase {
 /// The result of rollback detection: whether a node's disk still has all the data that it once had.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum RollbackStatus {
-    /// The node has just started and is checking with the other members. Its answers do not count
-    /// yet, and it mints no dots.
+    /// The rollback check is running: the node is comparing its WAL position with the other
+    /// members. Its answers do not count yet, and it mints no dots.
     Asking,
     /// No data loss is known.
     Whole,

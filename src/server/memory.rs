@@ -9,7 +9,7 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 
 use super::os::cgroup;
 use crate::config::Config;
-use crate::limits::{DOTS_NAMED_MAX, MEMORY_BYTES_MIN, MEMORY_PERCENT, SEGMENT_BYTES_FIRST};
+use crate::limits::{DOT_LOG_ENTRIES_MAX, MEMORY_BYTES_MIN, MEMORY_PERCENT, SEGMENT_BYTES_FIRST};
 use crate::shard::ShardId;
 
 /// The assumed memory size if the system does not report one, in bytes.
@@ -22,7 +22,7 @@ const CLIENT_SHARE: usize = 4;
 /// again to describe their records, and compaction holds one.
 const SEGMENT_SHARE: u64 = 8;
 /// The dot logs have at most one entry, of about 100 bytes, for this many bytes of the budget.
-const BYTES_PER_DOT: usize = 2_048;
+const BYTES_PER_DOT_LOG_ENTRY: usize = 2_048;
 
 /// How the budget of a node is divided, in bytes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -103,7 +103,7 @@ impl Budget {
 
     /// The entries of all dot logs.
     pub(crate) fn dots_named(self) -> usize {
-        DOTS_NAMED_MAX.min(self.total / BYTES_PER_DOT)
+        DOT_LOG_ENTRIES_MAX.min(self.total / BYTES_PER_DOT_LOG_ENTRY)
     }
 
     fn divided(total: usize, clients_max: usize) -> Self {
@@ -202,7 +202,7 @@ mod tests {
             let budget = Budget::divided(mib << 20, usize::MAX);
             (budget.segment_bytes(crate::limits::SEGMENT_BYTES) >> 20, budget.dots_named())
         };
-        assert_eq!([64, 512].map(sizes), [(8, DOTS_NAMED_MAX / 8), (64, DOTS_NAMED_MAX)]);
+        assert_eq!([64, 512].map(sizes), [(8, DOT_LOG_ENTRIES_MAX / 8), (64, DOT_LOG_ENTRIES_MAX)]);
     }
 
     #[test]

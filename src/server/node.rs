@@ -512,7 +512,7 @@ fn check(config: &Config) -> Result<(), StartError> {
 /// Validates the client limits and timeouts.
 fn check_clients(config: &Config) -> Result<(), StartError> {
     let connections = 1..=limits::CONNECTIONS_CEILING;
-    let times = 1..=limits::PATIENCE_MS_CEILING;
+    let times = 1..=limits::CLIENT_TIMEOUT_MS_CEILING;
     let per_address = config.connections_per_address_max;
     let wrong = if !connections.contains(&config.connections_max) {
         format!("connections-max must be 1 to {}", limits::CONNECTIONS_CEILING)
@@ -528,7 +528,7 @@ fn check_clients(config: &Config) -> Result<(), StartError> {
             ("unread-ms", config.unread_ms),
         ];
         match max_wait.into_iter().find(|(_, ms)| !times.contains(ms)) {
-            Some((name, _)) => format!("{name} must be 1 to {}", limits::PATIENCE_MS_CEILING),
+            Some((name, _)) => format!("{name} must be 1 to {}", limits::CLIENT_TIMEOUT_MS_CEILING),
             None => return Ok(()),
         }
     };
@@ -632,7 +632,7 @@ fn open_wal(
         cache_bytes: budget.stores / limits::CACHE_SHARE,
         memory_bytes: budget.stores,
         scrub_ms: Some(limits::SCRUB_MS),
-        calm_ms: limits::CALM_MS,
+        calm_ms: limits::COMPACTION_IDLE_MS,
         seed: random()?,
     };
     let files = Files::new(directory.wal.clone());

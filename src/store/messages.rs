@@ -70,8 +70,8 @@ pub(super) struct WalPut {
 /// A table's response to a compaction.
 #[derive(Debug)]
 pub(super) enum Answer {
-    /// The response to [`WalNotification::Ask`]: for each record, whether the index still points to it and
-    /// whether its key exists (the tombstone of a key that exists again can be dropped).
+    /// The response to [`WalNotification::Ask`]: for each record, whether the index still points to
+    /// it and whether its key exists (the tombstone of a key that exists again can be dropped).
     Live {
         /// One entry per queried record, in query order.
         records: Vec<Liveness>,
@@ -122,7 +122,7 @@ pub enum WalNotification {
     Rotten(CorruptRegions),
 }
 
-/// Corrupt byte ranges of a segment (bit rot).
+/// Corrupt byte ranges of a segment.
 #[derive(Clone, Debug)]
 pub struct CorruptRegions {
     /// The segment number.

@@ -38,9 +38,9 @@
 //!
 //! After a turn's inputs, send `store.take_batch()` to the WAL and each of `store.take_reads()` to
 //! a reader. Pass a read's result to `store.on_read(id, result)`, and step the token it returns as
-//! `Input::Fetched` in the same turn or the next. Pass the WAL's notifications to `store.on_notification`
-//! in order, and step its result as `Input::Durable`. Either call can queue work for the WAL or a
-//! reader even when it returns nothing, so run a turn after each.
+//! `Input::Fetched` in the same turn or the next. Pass the WAL's notifications to
+//! `store.on_notification` in order, and step its result as `Input::Durable`. Either call can queue
+//! work for the WAL or a reader even when it returns nothing, so run a turn after each.
 
 pub mod disk;
 mod format;

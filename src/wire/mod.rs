@@ -55,7 +55,7 @@ pub(crate) use search::IndexStatus;
 pub use crate::redis::commands;
 
 use crate::api::{Access, Fault, Session, Tokens};
-use crate::limits::{INLINE_BYTES_MAX, STRANGER_BYTES_MAX};
+use crate::limits::{INLINE_BYTES_MAX, UNAUTHENTICATED_BYTES_MAX};
 use crate::redis::pubsub::{Change, Delivery};
 use crate::time::Mono;
 use call::Answer;
@@ -147,8 +147,11 @@ impl Connection {
 
     fn next_call(&mut self, now: Mono, buffer: &mut BytesMut) -> Option<Call> {
         if let Codec::Undecided { searched } = &mut self.codec {
-            let line_bytes_max =
-                if self.session.access.is_let_in() { INLINE_BYTES_MAX } else { STRANGER_BYTES_MAX };
+            let line_bytes_max = if self.session.access.is_let_in() {
+                INLINE_BYTES_MAX
+            } else {
+                UNAUTHENTICATED_BYTES_MAX
+            };
             match sniff::sniff(buffer, searched, line_bytes_max) {
                 Sniffed::NeedMore => return None,
                 Sniffed::Json => self.codec = Codec::Json(json::Decoder::new(self.value_bytes_max)),

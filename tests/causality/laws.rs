@@ -149,7 +149,7 @@ proptest! {
     }
 
     #[test]
-    fn a_put_replaces_the_siblings_that_its_context_covers(stored in object(), known in vector(), delete: bool) {
+    fn a_put_replaces_covered_siblings(stored in object(), known in vector(), delete: bool) {
         let dot = Dot { actor: Actor(ACTORS), seq: 1 };
         let before: BTreeSet<Dot> = stored.dots().collect();
         let written = (!delete).then(|| Entry { rid: 0, ..entry(dot) });

@@ -165,7 +165,7 @@ impl Replica {
         }
     }
 
-    fn note(&mut self, name: Name, dots: impl IntoIterator<Item = Dot>) {
+    fn record_dots(&mut self, name: Name, dots: impl IntoIterator<Item = Dot>) {
         for dot in dots {
             self.clock.add(dot);
             self.dots.insert(dot, name);
@@ -181,7 +181,7 @@ impl Replica {
             Entry { rid: request, ..Entry::register(dot, Hlc(at), payload) }
         });
         let done = put(self.read(write.name), dot, &write.known, entry);
-        self.note(write.name, [dot]);
+        self.record_dots(write.name, [dot]);
         self.save(write.name, done.object.clone());
         let gone = if self.is(Mutant::ReplacedDotsNotSent) { Vec::new() } else { done.gone };
         (dot, done.object, [dot].into_iter().chain(gone).collect())
@@ -190,7 +190,7 @@ impl Replica {
     /// Merges another replica's object for a key.
     pub(crate) fn receive(&mut self, name: Name, object: &Object, dots: &[Dot]) {
         let merged = merge(&self.read(name), object);
-        self.note(name, dots.iter().copied().chain(object.dots()));
+        self.record_dots(name, dots.iter().copied().chain(object.dots()));
         self.save(name, merged);
     }
 

@@ -218,7 +218,7 @@ async fn write_until(
         tokio::task::yield_now().await;
         let Some(number) = lock(&ledger).models[writer][name].begin() else { continue };
         let outcome = client.call(&write(writer, name, number)).await;
-        lock(&ledger).note(writer, name, &outcome);
+        lock(&ledger).record(writer, name, &outcome);
         if let Err(Error::Refused(_)) = outcome {
             sleep_until(Instant::now() + REFUSED_PAUSE).await;
         }
@@ -249,7 +249,7 @@ fn write(writer: usize, name: usize, number: u64) -> Call {
 }
 
 impl Ledger {
-    fn note(&mut self, writer: usize, name: usize, outcome: &Result<Answer, Error>) {
+    fn record(&mut self, writer: usize, name: usize, outcome: &Result<Answer, Error>) {
         let fate = &mut self.models[writer][name];
         match outcome {
             Ok(_) => {
@@ -292,7 +292,7 @@ async fn check(
         let found = numbers.chunks(names[0].len());
         for ((fate, keys), found) in ledger.models[writer].iter_mut().zip(&names).zip(found) {
             let before = fate.clone();
-            findings.note(fate.judge(found), || format!("{}: {found:?}, {before:?}", keys[0]));
+            findings.record(fate.judge(found), || format!("{}: {found:?}, {before:?}", keys[0]));
         }
     }
     Ok(())
@@ -333,7 +333,7 @@ fn number(answer: &Answer) -> Result<u64, Failure> {
 }
 
 impl Findings {
-    fn note(&mut self, verdict: Verdict, complaint: impl FnOnce() -> String) {
+    fn record(&mut self, verdict: Verdict, complaint: impl FnOnce() -> String) {
         let (count, what) = match verdict {
             Verdict::Kept => return,
             Verdict::Lost => (&mut self.lost, "lost"),
@@ -374,9 +374,9 @@ mod tests {
     #[test]
     fn a_loss_is_a_failure_that_names_the_key() {
         let mut findings = Findings::default();
-        findings.note(Verdict::Kept, || unreachable!("nothing to complain of"));
+        findings.record(Verdict::Kept, || unreachable!("nothing to complain of"));
         assert!(verdict(&findings).is_ok());
-        findings.note(Verdict::Lost, || String::from("single:1:2"));
+        findings.record(Verdict::Lost, || String::from("single:1:2"));
         let failure = verdict(&findings).unwrap_err();
         assert_eq!(failure.code(), 1);
         assert!(failure.to_string().contains("lost: single:1:2"), "{failure}");

@@ -69,13 +69,13 @@ impl Progress {
     /// Counts `items` more and moves the bar to `position`.
     pub(crate) fn reach(&self, items: u64, position: u64) {
         self.bar.set_position(position);
-        self.note(items);
+        self.record(items);
     }
 
     /// Counts `items` more and advances the bar by `units`.
     pub(crate) fn advance(&self, items: u64, units: u64) {
         self.bar.inc(units);
-        self.note(items);
+        self.record(items);
     }
 
     /// Sets the status text, which is shown from the next update on.
@@ -83,7 +83,7 @@ impl Progress {
         self.items.lock().expect("no thread panics while it counts").status = text;
     }
 
-    fn note(&self, more: u64) {
+    fn record(&self, more: u64) {
         let mut items = self.items.lock().expect("no thread panics while it counts");
         items.count += more;
         let elapsed = self.bar.elapsed();

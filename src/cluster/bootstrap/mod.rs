@@ -1,5 +1,5 @@
-//! Seed discovery: an unjoined node contacts its seeds, then either bootstraps a cluster
-//! with other such nodes or joins an existing one.
+//! Seed discovery: an unjoined node contacts its seeds, then either bootstraps a cluster with other
+//! such nodes or joins an existing one.
 //!
 //! A node that has accepted a bootstrap is bound to it, and one that has asked to join is bound to
 //! that cluster. Both survive restarts, so no node ever belongs to two clusters.

@@ -122,6 +122,7 @@ impl Cluster {
         self.with_rollback(|rollback, cx| rollback.on_first_layout(cx, bound.is_some()));
     }
 
+    /// Appends a decided layout to the chain.
     pub(in crate::cluster) fn adopt(&mut self, layout: &Arc<Layout>) {
         let text = format!(
             "adopted layout {} of cluster {} (members: {})",
@@ -133,11 +134,12 @@ impl Cluster {
         let seq = self.cx.journal.store_layout(layout, &mut self.cx.out);
         self.consensus.on_adopted(layout.epoch);
         self.cx.chain.append(Arc::clone(layout), seq, &self.cx.journal);
-        self.gossip.facts.retain(|node| layout.roles.contains_key(&node));
-        self.detector.retain(|node| layout.roles.contains_key(&node));
-        self.rollback.retain(|node| layout.roles.contains_key(&node));
+        let is_member = |node| layout.roles.contains_key(&node);
+        self.gossip.facts.retain(is_member);
+        self.detector.retain(is_member);
+        self.rollback.retain(is_member);
         let hellos = self.cx.links.iter().map(|(_, peer)| &peer.hello);
-        let members = hellos.filter(|hello| layout.roles.contains_key(&hello.node));
+        let members = hellos.filter(|hello| is_member(hello.node));
         for hello in members.cloned().collect::<Vec<_>>() {
             self.gossip.on_hello(&mut self.cx, &mut self.detector, &hello);
         }

@@ -48,7 +48,7 @@ pub fn next(
     flow.keep(previous);
     flow.shed();
     flow.fill();
-    rank(previous, &owners, flow.replica_sets)
+    rank(previous, &owners, flow.sets)
 }
 
 struct Owner {
@@ -58,12 +58,10 @@ struct Owner {
 }
 
 /// The smallest per-zone limit on replicas of one partition that still lets the zones, given their
-/// node counts, hold `replica_set` replicas.
-fn zone_ceiling(zone_sizes: &[usize], replica_set: usize) -> usize {
-    (1..=replica_set)
-        .find(|&ceiling| {
-            zone_sizes.iter().map(|&size| size.min(ceiling)).sum::<usize>() >= replica_set
-        })
+/// node counts, hold `set` replicas.
+fn zone_ceiling(zone_sizes: &[usize], set: usize) -> usize {
+    (1..=set)
+        .find(|&ceiling| zone_sizes.iter().map(|&size| size.min(ceiling)).sum::<usize>() >= set)
         .expect("there are enough owners for a replica set")
 }
 
@@ -111,14 +109,14 @@ fn share(total: u64, weights: &[u64], ceilings: &[u64]) -> Vec<u64> {
 
 /// The flow network of partitions, each partition's zones, and nodes, all by index.
 struct Flow {
-    replica_set: usize,
+    set: usize,
     ceiling: usize,
     zone_of: Vec<usize>,
     members: Vec<Vec<usize>>,
     quota: Vec<usize>,
     load: Vec<usize>,
     owned: Vec<BTreeSet<usize>>,
-    replica_sets: Vec<Vec<usize>>,
+    sets: Vec<Vec<usize>>,
     /// Replicas by partition and zone.
     in_zone: Vec<Vec<usize>>,
     /// The first 8 bytes of SHA-256(partition, node), which break ties between assignments.
@@ -146,9 +144,9 @@ impl Flow {
         for (node, &zone) in zone_of.iter().enumerate() {
             members[zone].push(node);
         }
-        let replica_set = replicas.min(owners.len());
+        let set = replicas.min(owners.len());
         let sizes: Vec<usize> = members.iter().map(Vec::len).collect();
-        let ceiling = zone_ceiling(&sizes, replica_set);
+        let ceiling = zone_ceiling(&sizes, set);
         let by_hash = |partition: usize, name: &[u8]| {
             let digest = Sha256::new()
                 .chain_update(u64::try_from(partition).expect("a partition number").to_le_bytes())
@@ -164,12 +162,12 @@ impl Flow {
             })
             .collect();
         Self {
-            replica_set,
+            set,
             ceiling,
-            quota: quotas(owners, &members, partitions, replica_set, ceiling),
+            quota: quotas(owners, &members, partitions, set, ceiling),
             load: vec![0; owners.len()],
             owned: vec![BTreeSet::new(); owners.len()],
-            replica_sets: vec![Vec::new(); partitions],
+            sets: vec![Vec::new(); partitions],
             in_zone: vec![vec![0; zones.len()]; partitions],
             node_order: (0..partitions)
                 .map(|partition| {
@@ -184,14 +182,14 @@ impl Flow {
     }
 
     fn add(&mut self, partition: usize, node: usize) {
-        self.replica_sets[partition].push(node);
+        self.sets[partition].push(node);
         self.owned[node].insert(partition);
         self.load[node] += 1;
         self.in_zone[partition][self.zone_of[node]] += 1;
     }
 
     fn remove(&mut self, partition: usize, node: usize) {
-        self.replica_sets[partition].retain(|&member| member != node);
+        self.sets[partition].retain(|&member| member != node);
         self.owned[node].remove(&partition);
         self.load[node] -= 1;
         self.in_zone[partition][self.zone_of[node]] -= 1;
@@ -199,11 +197,11 @@ impl Flow {
 
     /// Starts from the previous table's replicas, as far as nodes and zones still allow them.
     fn keep(&mut self, previous: &[Owners]) {
-        for (partition, replica_set) in previous.iter().enumerate() {
-            for id in replica_set {
+        for (partition, set) in previous.iter().enumerate() {
+            for id in set {
                 let Some(&node) = self.ids.get(id) else { continue };
                 let fits = self.in_zone[partition][self.zone_of[node]] < self.ceiling;
-                if fits && self.replica_sets[partition].len() < self.replica_set {
+                if fits && self.sets[partition].len() < self.set {
                     self.add(partition, node);
                 }
             }
@@ -223,8 +221,8 @@ impl Flow {
     }
 
     fn fill(&mut self) {
-        for partition in 0..self.replica_sets.len() {
-            while self.replica_sets[partition].len() < self.replica_set {
+        for partition in 0..self.sets.len() {
+            while self.sets[partition].len() < self.set {
                 assert!(self.augment(partition), "quotas within zone and node ceilings can be met");
             }
         }
@@ -266,11 +264,11 @@ impl Flow {
                 let mut nodes: Vec<usize> = self.members[zone]
                     .iter()
                     .copied()
-                    .filter(|node| !self.replica_sets[partition].contains(node))
+                    .filter(|node| !self.sets[partition].contains(node))
                     .collect();
                 // The emptiest first: load - quota, shifted so that it stays unsigned.
                 nodes.sort_by_key(|&node| {
-                    let room = self.quota[node] + self.replica_sets.len() - self.load[node];
+                    let room = self.quota[node] + self.sets.len() - self.load[node];
                     (usize::MAX - room, self.node_order[partition][node])
                 });
                 let mut next: Vec<Vertex> = nodes.into_iter().map(Vertex::Node).collect();
@@ -310,7 +308,7 @@ fn quotas(
     owners: &[Owner],
     members: &[Vec<usize>],
     partitions: usize,
-    replica_set: usize,
+    set: usize,
     ceiling: usize,
 ) -> Vec<usize> {
     let wide = |count: usize| u64::try_from(count).expect("a count of replicas fits 64 bits");
@@ -318,7 +316,7 @@ fn quotas(
         members.iter().map(|nodes| nodes.iter().map(|&node| owners[node].capacity).sum()).collect();
     let ceilings: Vec<u64> =
         members.iter().map(|nodes| wide(partitions * ceiling.min(nodes.len()))).collect();
-    let zone_shares = share(wide(partitions * replica_set), &weights, &ceilings);
+    let zone_shares = share(wide(partitions * set), &weights, &ceilings);
     let mut quota = vec![0; owners.len()];
     for (nodes, total) in members.iter().zip(zone_shares) {
         let weights: Vec<u64> = nodes.iter().map(|&node| owners[node].capacity).collect();
@@ -332,36 +330,29 @@ fn quotas(
 
 /// Orders each replica set by preference. Remaining nodes keep their positions, new nodes take the
 /// vacated ones, and then the first positions are balanced.
-fn rank(previous: &[Owners], owners: &[Owner], replica_sets: Vec<Vec<usize>>) -> Vec<Owners> {
-    let ids =
-        |replica_set: &[usize]| replica_set.iter().map(|&node| owners[node].id).collect::<Owners>();
+fn rank(previous: &[Owners], owners: &[Owner], sets: Vec<Vec<usize>>) -> Vec<Owners> {
+    let ids = |set: &[usize]| set.iter().map(|&node| owners[node].id).collect::<Owners>();
     let index: BTreeMap<NodeId, usize> =
         owners.iter().enumerate().map(|(index, owner)| (owner.id, index)).collect();
-    let mut ranked: Vec<Vec<usize>> = replica_sets
+    let mut ranked: Vec<Vec<usize>> = sets
         .into_iter()
         .enumerate()
-        .map(|(partition, replica_set)| match previous.get(partition) {
-            None => replica_set,
-            Some(before) => inherit(before, &replica_set, &index),
+        .map(|(partition, set)| match previous.get(partition) {
+            None => set,
+            Some(before) => inherit(before, &set, &index),
         })
         .collect();
     even_leaders(&mut ranked, owners.len());
-    ranked.iter().map(|replica_set| ids(replica_set)).collect()
+    ranked.iter().map(|set| ids(set)).collect()
 }
 
-fn inherit(
-    before: &[NodeId],
-    replica_set: &[usize],
-    index: &BTreeMap<NodeId, usize>,
-) -> Vec<usize> {
+fn inherit(before: &[NodeId], set: &[usize], index: &BTreeMap<NodeId, usize>) -> Vec<usize> {
     let before: Vec<Option<usize>> = before.iter().map(|id| index.get(id).copied()).collect();
     let mut fresh: VecDeque<usize> =
-        replica_set.iter().copied().filter(|&node| !before.contains(&Some(node))).collect();
+        set.iter().copied().filter(|&node| !before.contains(&Some(node))).collect();
     let mut ranked: Vec<usize> = before
         .iter()
-        .filter_map(|&place| {
-            place.filter(|node| replica_set.contains(node)).or_else(|| fresh.pop_front())
-        })
+        .filter_map(|&place| place.filter(|node| set.contains(node)).or_else(|| fresh.pop_front()))
         .collect();
     ranked.extend(fresh);
     ranked
@@ -370,16 +361,14 @@ fn inherit(
 /// Changes as few first positions as needed so that each node is first in the floor or ceiling of
 /// its share (its replicas divided by the replica set size). Such an integral flow exists because a
 /// fractional one does, in which the replicas share each first position equally.
-fn even_leaders(replica_sets: &mut [Vec<usize>], nodes: usize) {
-    let Some(replica_set) =
-        replica_sets.first().map(Vec::len).filter(|&replica_set| replica_set > 0)
-    else {
+fn even_leaders(sets: &mut [Vec<usize>], nodes: usize) {
+    let Some(set) = sets.first().map(Vec::len).filter(|&set| set > 0) else {
         return;
     };
     let mut load = vec![0_usize; nodes];
     let mut leads = vec![0_usize; nodes];
     let mut held = vec![Vec::new(); nodes];
-    for (partition, members) in replica_sets.iter().enumerate() {
+    for (partition, members) in sets.iter().enumerate() {
         leads[members[0]] += 1;
         for &member in members {
             load[member] += 1;
@@ -387,19 +376,19 @@ fn even_leaders(replica_sets: &mut [Vec<usize>], nodes: usize) {
         }
     }
     for node in 0..nodes {
-        while leads[node] > load[node].div_ceil(replica_set) {
-            let below_ceiling = |other: usize| leads[other] < load[other].div_ceil(replica_set);
-            let path = leader_path(replica_sets, &held, node, below_ceiling, true)
+        while leads[node] > load[node].div_ceil(set) {
+            let below_ceiling = |other: usize| leads[other] < load[other].div_ceil(set);
+            let path = leader_path(sets, &held, node, below_ceiling, true)
                 .expect("a flow with these bounds exists");
-            apply_leaders(replica_sets, &mut leads, &path);
+            apply_leaders(sets, &mut leads, &path);
         }
     }
     for node in 0..nodes {
-        while leads[node] < load[node] / replica_set {
-            let above_floor = |other: usize| leads[other] > load[other] / replica_set;
-            let path = leader_path(replica_sets, &held, node, above_floor, false)
+        while leads[node] < load[node] / set {
+            let above_floor = |other: usize| leads[other] > load[other] / set;
+            let path = leader_path(sets, &held, node, above_floor, false)
                 .expect("a flow with these bounds exists");
-            apply_leaders(replica_sets, &mut leads, &path);
+            apply_leaders(sets, &mut leads, &path);
         }
     }
 }
@@ -407,7 +396,7 @@ fn even_leaders(replica_sets: &mut [Vec<usize>], nodes: usize) {
 /// A shortest chain of swaps that moves a first position away from `start` (if `giving`) or to it,
 /// and ends at a node for which `ends` holds. Each step is (partition, its new first node).
 fn leader_path(
-    replica_sets: &[Vec<usize>],
+    sets: &[Vec<usize>],
     held: &[Vec<usize>],
     start: usize,
     ends: impl Fn(usize) -> bool,
@@ -418,11 +407,11 @@ fn leader_path(
     let mut queue = VecDeque::from([start]);
     while let Some(node) = queue.pop_front() {
         for &partition in &held[node] {
-            let replica_set = &replica_sets[partition];
+            let set = &sets[partition];
             let steps: Vec<(usize, usize)> = if !giving {
-                vec![(replica_set[0], node)]
-            } else if replica_set[0] == node {
-                replica_set[1..].iter().map(|&other| (other, other)).collect()
+                vec![(set[0], node)]
+            } else if set[0] == node {
+                set[1..].iter().map(|&other| (other, other)).collect()
             } else {
                 Vec::new()
             };
@@ -447,15 +436,13 @@ fn leader_path(
     None
 }
 
-fn apply_leaders(replica_sets: &mut [Vec<usize>], leads: &mut [usize], path: &[(usize, usize)]) {
+fn apply_leaders(sets: &mut [Vec<usize>], leads: &mut [usize], path: &[(usize, usize)]) {
     for &(partition, first) in path {
-        let replica_set = &mut replica_sets[partition];
-        leads[replica_set[0]] -= 1;
+        let set = &mut sets[partition];
+        leads[set[0]] -= 1;
         leads[first] += 1;
-        let place = replica_set
-            .iter()
-            .position(|&node| node == first)
-            .expect("a leader is in its replica set");
-        replica_set.swap(0, place);
+        let place =
+            set.iter().position(|&node| node == first).expect("a leader is in its replica set");
+        set.swap(0, place);
     }
 }

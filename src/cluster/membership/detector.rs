@@ -60,11 +60,11 @@ impl FailureDetector {
 
     /// Updates the set of unreachable members after a change.
     pub(crate) fn update_unreachable(&mut self, cx: &mut Context, facts: &Facts) {
-        let Some(link) = cx.chain.newest() else { return };
-        let others = link.layout.roles.keys().copied().filter(|&node| node != cx.me);
+        let Some(layout) = cx.chain.layout() else { return };
+        let others = layout.roles.keys().copied().filter(|&node| node != cx.me);
         let missing: BTreeSet<NodeId> =
             others.filter(|&node| !cx.links.reaches(node) && !facts.has_left(node)).collect();
-        let spread = (link.layout.roles.len() as u64 * SPREAD_MS_EACH).min(SPREAD_MS_MAX);
+        let spread = (layout.roles.len() as u64 * SPREAD_MS_EACH).min(SPREAD_MS_MAX);
         let delay_ms = cx.rng.random_range(0..=spread);
         for lost in self.prober.on_missing(&missing, cx.now.mono, delay_ms) {
             self.suspicions.on_heard(lost, cx.now.mono);

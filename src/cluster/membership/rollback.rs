@@ -7,8 +7,8 @@
 //! Meanwhile it mints no dots, counts towards no read and does not vote. If a peer knew a later
 //! position, the node takes a new epoch and rebuilds its partitions from the other replicas. It
 //! votes again only after a ballot of its own has recovered any Paxos promises that it lost
-//! (`Proposal::recover`). If a peer reports that the node is already running elsewhere, the check stays open:
-//! this process may be a clone, and whatever it stored would be lost with it.
+//! (`Proposal::recover`). If a peer reports that the node is already running elsewhere, the check
+//! stays open: this process may be a clone, and whatever it stored would be lost with it.
 //!
 //! Invariant: a [`WalPosition`] reported to peers is durable on that disk, unless the disk was
 //! replaced. The hazard is described in Riak's issue `riak_kv` 679; the remedy is ours.
@@ -406,8 +406,8 @@ impl RollbackDetector {
         if !self.rebuild.has_no_vote || self.until.is_some() {
             return false;
         }
-        let Some(link) = cx.chain.newest() else { return false };
-        let voters = &link.layout.voters;
+        let Some(layout) = cx.chain.layout() else { return false };
+        let voters = &layout.voters;
         let reached = voters.iter().filter(|&&node| cx.links.reaches(node)).count();
         reached >= Proposal::needed_to_recover(voters.len())
     }

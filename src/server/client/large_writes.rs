@@ -14,7 +14,7 @@ use std::sync::atomic::Ordering;
 
 use super::socket::ClientSocket;
 use crate::api::Request;
-use crate::limits::{PRESSED_MS, PRESSED_READ_BYTES, SWEEP_MS, WRITE_TIMEOUT_MS};
+use crate::limits::{PRESSURE_READ_BYTES, PRESSURE_STALL_MS, SWEEP_MS, WRITE_TIMEOUT_MS};
 use crate::server::threads::shard::Shell;
 use crate::time::Mono;
 
@@ -22,7 +22,7 @@ use crate::time::Mono;
 /// and the replicas, which live shorter.
 const COPIES: usize = 2;
 /// The line counts as moving for this long after a large write completed, in milliseconds.
-const MOVING_MS: u64 = WRITE_TIMEOUT_MS as u64 + PRESSED_MS;
+const MOVING_MS: u64 = WRITE_TIMEOUT_MS as u64 + PRESSURE_STALL_MS;
 /// A request with the right of way counts as moving each time so many of its bytes have arrived.
 const MOVING_BYTES: usize = 1024 * 1024;
 /// Only a request that holds over 1/`OVERDRAFT_SHARE` of the budget may overdraw it. Smaller ones
@@ -65,7 +65,7 @@ pub(super) struct QueueEntry {
 impl InFlight {
     pub(super) fn add(&mut self, number: u32, request: &Request) {
         let bytes = request.op.bytes();
-        if bytes > PRESSED_READ_BYTES {
+        if bytes > PRESSURE_READ_BYTES {
             self.requests.push_back((number, bytes));
             self.bytes += bytes;
             self.is_new.set(true);
@@ -183,7 +183,7 @@ impl Shell {
     pub(super) fn waits_its_turn(&self, socket: &ClientSocket, now: Mono) -> bool {
         let QueueEntry { is_queued_large, refused } = &socket.place;
         // One whose turn has just come gets the usual time to use it.
-        (is_queued_large.get() || is_within(refused.get(), now, PRESSED_MS))
+        (is_queued_large.get() || is_within(refused.get(), now, PRESSURE_STALL_MS))
             && is_within(self.line.moved.get(), now, MOVING_MS)
     }
 }

@@ -29,8 +29,8 @@ use bytes::Buf as _;
 use crate::api::{Fault, Reply, Request, Tokens};
 use crate::cluster::View;
 use crate::limits::{
-    CONNECTION_REPLY_BYTES_MAX, CONNECTION_REQUESTS_MAX, PRESSED_READ_BYTES,
-    STRANGER_REPLY_BYTES_MAX, SUBSCRIBER_BYTES_MAX,
+    CONNECTION_REPLY_BYTES_MAX, CONNECTION_REQUESTS_MAX, PRESSURE_READ_BYTES, SUBSCRIBER_BYTES_MAX,
+    UNAUTHENTICATED_REPLY_BYTES_MAX,
 };
 use crate::redis::pubsub::{Change, Delivery};
 use crate::time::Mono;
@@ -278,10 +278,10 @@ impl Client {
         self.closing = true;
     }
 
-    /// Updates the memory pressure state: `is_under_pressure` if reply memory is short, `is_full` if it is
-    /// exhausted.
+    /// Updates the memory pressure state: `is_under_pressure` if reply memory is short, `is_full`
+    /// if it is exhausted.
     pub(crate) fn set_pressure(&mut self, is_under_pressure: bool, is_full: bool) {
-        let is_large = self.known_reply_bytes > PRESSED_READ_BYTES;
+        let is_large = self.known_reply_bytes > PRESSURE_READ_BYTES;
         self.memory = match (is_under_pressure, self.memory) {
             (false, _) => Memory::Ample,
             (true, Memory::Gone) => Memory::Gone,
@@ -321,7 +321,7 @@ impl Client {
     /// A snapshot of the connection's progress, for timeout checks.
     pub(crate) fn activity(&self) -> Activity {
         // A large transaction must not hold its memory forever.
-        let has_large_transaction = self.codec.queued_bytes() > PRESSED_READ_BYTES;
+        let has_large_transaction = self.codec.queued_bytes() > PRESSURE_READ_BYTES;
         Activity {
             is_authenticated: self.codec.is_let_in(),
             calls: self.pipeline.next_number(),
@@ -513,7 +513,11 @@ impl Client {
 
     /// The unread reply bytes at which the node stops reading from the client.
     fn unread_bytes_max(&self) -> usize {
-        if self.codec.is_let_in() { CONNECTION_REPLY_BYTES_MAX } else { STRANGER_REPLY_BYTES_MAX }
+        if self.codec.is_let_in() {
+            CONNECTION_REPLY_BYTES_MAX
+        } else {
+            UNAUTHENTICATED_REPLY_BYTES_MAX
+        }
     }
 
     fn encode(&mut self, facts: &Facts<'_>) {
@@ -547,7 +551,7 @@ impl Client {
     /// its oldest call finishes. That call's remaining requests are refused instead.
     fn would_deadlock(&self) -> bool {
         self.pipeline.oldest_has_request()
-            && (self.pipeline.held_bytes() > 0 || self.incoming.kept_bytes() > PRESSED_READ_BYTES)
+            && (self.pipeline.held_bytes() > 0 || self.incoming.kept_bytes() > PRESSURE_READ_BYTES)
     }
 
     /// Submits the requests that the pipeline allows. Returns the limit that stopped it, if any.

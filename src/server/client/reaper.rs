@@ -12,7 +12,7 @@ use tokio::time::{Duration, sleep};
 
 use super::socket::ClientSocket;
 use super::timeouts::{Overdue, Timeouts};
-use crate::limits::{PRESSED_READ_BYTES, SWEEP_MS};
+use crate::limits::{PRESSURE_READ_BYTES, SWEEP_MS};
 use crate::server::threads::shard::Shell;
 use crate::time::Mono;
 
@@ -104,7 +104,7 @@ fn settle(shell: &Shell, slot: u32, socket: &ClientSocket) {
 /// Whether a client is stalled while holding significant memory. Closing one that holds almost none
 /// would not help.
 fn is_evictable(shell: &Shell, slot: u32, socket: &ClientSocket, now: Mono) -> bool {
-    socket.kept.get() > PRESSED_READ_BYTES
+    socket.kept.get() > PRESSURE_READ_BYTES
         && socket.watch.borrow().is_stalled(now)
         && !shell.waits_its_turn(socket, now)
         && !shell.uses_its_turn(slot, now)

@@ -23,7 +23,7 @@ use super::timeouts::TimeoutState;
 use super::transport::Transport;
 use super::{Client, Interest};
 use crate::api::Reply;
-use crate::limits::PRESSED_READ_BYTES;
+use crate::limits::PRESSURE_READ_BYTES;
 use crate::redis::pubsub::Change;
 use crate::server::os::rcv_lowat::LowWaterMark;
 use crate::server::panic;
@@ -144,7 +144,7 @@ impl Shell {
         let more = bytes.saturating_sub(client.expected_bytes());
         // Never refuse a write's reply: the write was applied, and the value it replaced is gone.
         let is_read = !matches!(*reply, Reply::Written(_) | Reply::Unchanged { .. });
-        if is_read && bytes > PRESSED_READ_BYTES && self.is_full(more) {
+        if is_read && bytes > PRESSURE_READ_BYTES && self.is_full(more) {
             client.on_out_of_memory(number, bytes);
         } else {
             client.on_reply(number, reply);
@@ -206,8 +206,8 @@ impl Shell {
     fn read_bytes(&self, slot: u32, socket: &ClientSocket) -> (usize, bool) {
         if !self.is_under_pressure() {
             (READ_BYTES, false)
-        } else if socket.kept.get() <= PRESSED_READ_BYTES {
-            (PRESSED_READ_BYTES, false)
+        } else if socket.kept.get() <= PRESSURE_READ_BYTES {
+            (PRESSURE_READ_BYTES, false)
         } else if self.may_take_priority(slot, socket) {
             (READ_BYTES, true)
         } else {

@@ -301,7 +301,7 @@ fn a_call_that_waits_for_memory_does_not_keep_any() {
         harness.advance();
     }
     assert!(refused > more / 2, "{refused}");
-    assert!(harness.client.kept_bytes() < 2 * PRESSED_READ_BYTES);
+    assert!(harness.client.kept_bytes() < 2 * PRESSURE_READ_BYTES);
     assert_eq!(harness.asked.len(), 2);
 }
 
@@ -521,7 +521,7 @@ fn a_transaction_whose_memory_was_taken_is_aborted() {
     harness.say(&format!("MULTI\r\nSET k {}\r\n", "v".repeat(20_000)));
     assert_eq!(harness.receive(99), "+OK\r\n+QUEUED\r\n");
     assert!(harness.client.drop_request());
-    assert!(harness.client.kept_bytes() < PRESSED_READ_BYTES);
+    assert!(harness.client.kept_bytes() < PRESSURE_READ_BYTES);
     harness.say("SET other v\r\nEXEC\r\n");
     assert!(harness.receive(999).contains("-EXECABORT") && harness.asked.is_empty());
 }

@@ -6,7 +6,7 @@
 //! requests never times out.
 
 use crate::config::Config;
-use crate::limits::{PRESSED_MS, SLOW_BYTES_PER_MS};
+use crate::limits::{PRESSURE_STALL_MS, SLOW_BYTES_PER_MS};
 use crate::time::Mono;
 
 /// The client timeouts, in milliseconds.
@@ -141,7 +141,7 @@ impl TimeoutState {
         [self.partial, self.unread]
             .into_iter()
             .flatten()
-            .any(|since| now.ms_since(since.at) >= PRESSED_MS)
+            .any(|since| now.ms_since(since.at) >= PRESSURE_STALL_MS)
     }
 }
 
@@ -222,13 +222,13 @@ mod tests {
         let mut watch = TimeoutState::new(Mono(0));
         let partial = Activity { is_partial: true, ..QUIET };
         watch.check_timeouts(Mono(0), partial, TIMEOUTS);
-        assert!(!watch.is_stalled(Mono(0).plus_ms(PRESSED_MS - 1)));
-        assert!(watch.is_stalled(Mono(0).plus_ms(PRESSED_MS)));
+        assert!(!watch.is_stalled(Mono(0).plus_ms(PRESSURE_STALL_MS - 1)));
+        assert!(watch.is_stalled(Mono(0).plus_ms(PRESSURE_STALL_MS)));
         watch.check_timeouts(
-            Mono(0).plus_ms(PRESSED_MS),
+            Mono(0).plus_ms(PRESSURE_STALL_MS),
             Activity { calls: 2, ..partial },
             TIMEOUTS,
         );
-        assert!(!watch.is_stalled(Mono(0).plus_ms(PRESSED_MS)));
+        assert!(!watch.is_stalled(Mono(0).plus_ms(PRESSURE_STALL_MS)));
     }
 }

@@ -19,7 +19,7 @@ use axum::response::{IntoResponse, Response};
 use super::App;
 use super::connection::Remote;
 use super::problem::Problem;
-use crate::limits::PRESSED_READ_BYTES;
+use crate::limits::PRESSURE_READ_BYTES;
 use crate::server::tls::TlsMode;
 
 /// Set on every response that does not set them itself.
@@ -38,7 +38,7 @@ pub(super) async fn guard(State(app): State<Arc<App>>, request: Request, next: N
         Err(problem) => problem.into_response(),
     };
     // The answer to a write is small, and must not be replaced by a refusal.
-    if is_read && response.body().size_hint().lower() > PRESSED_READ_BYTES as u64 {
+    if is_read && response.body().size_hint().lower() > PRESSURE_READ_BYTES as u64 {
         let (head, body) = response.into_parts();
         let bytes = to_bytes(body, usize::MAX).await.expect("every body is in memory");
         response = match app.buffers.hold(bytes) {

@@ -7,7 +7,7 @@ use std::sync::OnceLock;
 
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
-use crate::limits::{CONNECTIONS_RESERVED, REFUSALS_MAX, STRANGERS_MAX};
+use crate::limits::{CONNECTIONS_RESERVED, PENDING_HANDSHAKES_MAX, REFUSALS_MAX};
 
 /// The most segments that stay open; further ones are opened on demand.
 const SEGMENTS_MAX: usize = 256;
@@ -61,7 +61,7 @@ impl Shares {
         Self {
             limit,
             segments: share(SEGMENTS_MAX, 8),
-            handshakes: share(STRANGERS_MAX, 8),
+            handshakes: share(PENDING_HANDSHAKES_MAX, 8),
             refusals: share(REFUSALS_MAX, 16),
             links: share(LINKS_MAX, 8),
         }

@@ -5,7 +5,7 @@ use crate::api::{Grant, Role, Tokens};
 use std::sync::Arc;
 
 use crate::cluster::{AuthMessage, Nonce, Secret};
-use crate::limits::STRANGERS_MAX;
+use crate::limits::PENDING_HANDSHAKES_MAX;
 
 fn secret(byte: u8) -> Secret {
     Secret::new([byte; 32])
@@ -87,7 +87,7 @@ fn silent_connections_to_the_cluster_port_are_bounded_and_block_no_peer() {
         Node::start(config, NodeOptions { secret: Some(secret(1)), ..NodeOptions::default() })
     };
     let first = start(0).unwrap();
-    let silent: Vec<TcpStream> = (0..STRANGERS_MAX + TOO_MANY)
+    let silent: Vec<TcpStream> = (0..PENDING_HANDSHAKES_MAX + TOO_MANY)
         .map(|_| TcpStream::connect(first.cluster_addr()).unwrap())
         .collect();
     let evicted = || first.metrics().strangers_pushed_out.count();

@@ -100,7 +100,7 @@ impl Shell {
         let layout = view.layout.as_deref().filter(|layout| layout.partitions > 1)?;
         let partition = key.token.partition(layout.partitions);
         let owner = usize::from(partition.0) % shards;
-        (owner != usize::from(self.id.0) && layout.row(partition).contains(&view.me))
+        (owner != usize::from(self.id.0) && layout.replica_set(partition).contains(&view.me))
             .then_some(owner)
     }
 

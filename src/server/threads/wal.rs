@@ -305,8 +305,9 @@ pub(crate) fn run(shared: &Arc<Shared>, open: OpenWal, elsewhere: Sender<(IoId, 
 /// The size of a replica set, minus one.
 fn other_replicas(shared: &Shared) -> u32 {
     let view = shared.view.borrow();
-    let row = view.layout.as_ref().map_or(1, |layout| layout.row(PartitionId(0)).len());
-    u32::try_from(row.saturating_sub(1)).expect("rows are short")
+    let replicas =
+        view.layout.as_ref().map_or(1, |layout| layout.replica_set(PartitionId(0)).len());
+    u32::try_from(replicas.saturating_sub(1)).expect("replica sets are short")
 }
 
 /// Runs the WAL's slow maintenance I/O until the node stops. Blocks.

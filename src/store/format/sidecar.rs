@@ -85,7 +85,8 @@ pub(in crate::store) struct Summary {
     pub(in crate::store) refused: Vec<(PartitionId, Key, u64, bool)>,
     /// The lowest LSN.
     pub(in crate::store) first_lsn: Option<u64>,
-    /// Bytes of Commits and tombstones of a cold segment: another compaction would write them again.
+    /// Bytes of Commits and tombstones of a cold segment: another compaction would write them
+    /// again.
     pub(in crate::store) overhead: u64,
     /// The highest timestamp of any value.
     pub(in crate::store) hlc: Hlc,

@@ -357,7 +357,7 @@ impl Store {
             let entries = index.find(token);
             if entries.iter().any(|entry| entry.place == place) {
                 Liveness::Live
-            } else if entries.iter().any(|entry| Some(entry.mark()) == mark) {
+            } else if entries.iter().any(|entry| Some(entry.fingerprint()) == mark) {
                 Liveness::Replaced
             } else {
                 Liveness::Unknown
@@ -584,7 +584,7 @@ impl Table for Store {
             if entry.is_lost() {
                 return (Lookup::Unknown, Seq(0));
             }
-            if entry.mark() != key.mark {
+            if entry.fingerprint() != key.mark {
                 continue;
             }
             if let Some(known) = self.in_memory(entry.place) {
@@ -603,14 +603,15 @@ impl Table for Store {
 
     fn cause(&mut self, key: &Key) -> Cause {
         let entries = self.index.find(key.token);
-        let place = entries.iter().find(|entry| entry.mark() == key.mark).map(|entry| entry.place);
+        let place =
+            entries.iter().find(|entry| entry.fingerprint() == key.mark).map(|entry| entry.place);
         place.map_or(Cause::Unsaid, |place| self.cause_at(place))
     }
 
     fn plain_event(&mut self, key: &Key) -> Option<Dot> {
         let entry = self.index.only(key.token)?;
         let dot = self.index.event(entry).filter(|_| !entry.is_corrupt())?;
-        (entry.mark() == key.mark).then_some(dot)
+        (entry.fingerprint() == key.mark).then_some(dot)
     }
 
     fn put(&mut self, batch: Batch) -> Seq {
@@ -661,7 +662,7 @@ impl Table for Store {
         let place = Location(entry.place);
         let known = self.index.find(entry.token).iter().find(|known| known.place == place).copied();
         let Some(known) = known else { return (None, Seq(0)) };
-        let (token, mark) = (entry.token, known.mark());
+        let (token, mark) = (entry.token, known.fingerprint());
         if let Some(known) = self.in_memory(place) {
             let (bucket, bytes) = known.name();
             let (lookup, seq) = known.lookup();

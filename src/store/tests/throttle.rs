@@ -8,10 +8,10 @@ use crate::shard::Table as _;
 use crate::store::{FileName, WalConfig};
 
 const SEGMENT_BYTES: u64 = 128 * 1024;
-const CALM_MS: u64 = 10_000;
+const COMPACTION_IDLE_MS: u64 = 10_000;
 
 fn start() -> Node {
-    let settings = WalConfig { calm_ms: CALM_MS, ..config(1, SEGMENT_BYTES) };
+    let settings = WalConfig { calm_ms: COMPACTION_IDLE_MS, ..config(1, SEGMENT_BYTES) };
     Node::start(settings, MemoryDisk::default(), 0)
 }
 
@@ -46,7 +46,7 @@ fn the_wal_does_not_outgrow_its_compaction() {
 
 #[test]
 fn segments_begin_short_and_get_long_where_few_keys_are_written_again() {
-    let settings = WalConfig { calm_ms: CALM_MS, ..config(1, 2 * SEGMENT_BYTES_FIRST) };
+    let settings = WalConfig { calm_ms: COMPACTION_IDLE_MS, ..config(1, 2 * SEGMENT_BYTES_FIRST) };
     let mut node = Node::start(settings, MemoryDisk::default(), 0);
     let lengths = |node: &Node| -> Vec<u64> {
         node.wal

@@ -36,9 +36,9 @@ const SEAL_AFTER_MS: u64 = 30_000;
 /// A segment is wasteful if its dead bytes exceed both half of its used bytes and 1/`SEAL_SHARE` of
 /// its size.
 const SEAL_SHARE: u64 = 64;
-/// The minimum distance in bytes from a record to its `SyncProof`, which puts them in different disk
-/// sectors. Otherwise one bad sector could destroy both, and the loss would pass for a torn tail.
-/// Capped at 1/`PROOF_SHARE` of a segment, so that proofs alone do not fill segments.
+/// The minimum distance in bytes from a record to its `SyncProof`, which puts them in different
+/// disk sectors. Otherwise one bad sector could destroy both, and the loss would pass for a torn
+/// tail. Capped at 1/`PROOF_SHARE` of a segment, so that proofs alone do not fill segments.
 const PROOF_DISTANCE: u64 = 4_096;
 const PROOF_SHARE: u64 = 8;
 /// The interval between `Event::Stored` reports under load, in milliseconds.

@@ -19,7 +19,7 @@ pub(super) use reply::{Answer, encode, put_refusal};
 
 use super::call::{self, Call};
 use crate::api::{Fault, Session};
-use crate::limits::{JSON_LINE_BYTES_EXTRA, STRANGER_BYTES_MAX};
+use crate::limits::{JSON_LINE_BYTES_EXTRA, UNAUTHENTICATED_BYTES_MAX};
 use crate::time::Mono;
 
 /// Cuts a stream into lines and lines into calls.
@@ -64,8 +64,11 @@ impl Decoder {
         buffer: &mut BytesMut,
         session: &mut Session,
     ) -> Option<Call> {
-        let line_bytes_max =
-            if session.access.is_let_in() { self.line_bytes_max } else { STRANGER_BYTES_MAX };
+        let line_bytes_max = if session.access.is_let_in() {
+            self.line_bytes_max
+        } else {
+            UNAUTHENTICATED_BYTES_MAX
+        };
         let fresh = buffer.get(self.searched..).unwrap_or_default();
         let Some(offset) = fresh.iter().position(|&byte| byte == b'\n') else {
             self.searched = buffer.len();

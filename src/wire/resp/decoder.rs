@@ -14,7 +14,7 @@ use super::{Answer, Version, protocol_error, pubsub};
 use crate::api::{Fault, Session};
 use crate::limits::{
     BATCH_BYTES_MAX, INLINE_BYTES_MAX, RESP_ARRAY_MAX, RESP_BULK_BYTES_MAX, RESP_NAMES_BYTES_MAX,
-    STRANGER_ARGUMENTS_MAX, STRANGER_BYTES_MAX,
+    UNAUTHENTICATED_ARGUMENTS_MAX, UNAUTHENTICATED_BYTES_MAX,
 };
 use crate::redis::Arguments;
 use crate::redis::pubsub::{Change, Delivery};
@@ -292,7 +292,7 @@ impl Decoder {
     }
 
     fn on_inline(&mut self, buffer: &BytesMut) -> Step {
-        let bytes_max = if self.is_stranger { STRANGER_BYTES_MAX } else { INLINE_BYTES_MAX };
+        let bytes_max = if self.is_stranger { UNAUTHENTICATED_BYTES_MAX } else { INLINE_BYTES_MAX };
         let fresh = buffer.get(self.position..).unwrap_or_default();
         match fresh.iter().position(|&byte| byte == b'\n') {
             Some(offset) if self.position + offset < bytes_max => {
@@ -315,7 +315,7 @@ impl Decoder {
         };
         match usize::try_from(count) {
             Ok(missing) if missing > RESP_ARRAY_MAX => return BAD,
-            Ok(missing) if self.is_stranger && missing > STRANGER_ARGUMENTS_MAX => {
+            Ok(missing) if self.is_stranger && missing > UNAUTHENTICATED_ARGUMENTS_MAX => {
                 return Step::Broken("unauthenticated multibulk length");
             }
             Ok(missing) if missing > 0 => {
@@ -344,7 +344,7 @@ impl Decoder {
         if length > RESP_BULK_BYTES_MAX {
             return BAD;
         }
-        if self.is_stranger && length > STRANGER_BYTES_MAX {
+        if self.is_stranger && length > UNAUTHENTICATED_BYTES_MAX {
             return Step::Broken("unauthenticated bulk length");
         }
         self.position = end;

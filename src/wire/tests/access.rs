@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use super::*;
 use crate::api::{Grant, Role, Tokens};
-use crate::limits::{STRANGER_ARGUMENTS_MAX, STRANGER_BYTES_MAX};
+use crate::limits::{UNAUTHENTICATED_ARGUMENTS_MAX, UNAUTHENTICATED_BYTES_MAX};
 
 fn world() -> World {
     let lines = [("t-read", Role::Read, "reader"), ("t-write", Role::Write, "app")];
@@ -111,7 +111,7 @@ fn the_fifth_wrong_token_is_told_apart_from_those_that_follow() {
 
 #[test]
 fn until_then_commands_are_short() {
-    let words = STRANGER_ARGUMENTS_MAX + 1;
+    let words = UNAUTHENTICATED_ARGUMENTS_MAX + 1;
     let broken = "-ERR Protocol error: unauthenticated";
     for bytes in [format!("*{words}\r\n"), format!("*2\r\n$4\r\nAUTH\r\n${}\r\n", 16 * 1024 + 1)] {
         let mut world = world();
@@ -121,19 +121,19 @@ fn until_then_commands_are_short() {
         assert!(world.pending_bytes() < 100);
     }
     let mut inline = world();
-    let answer = inline.say(&"x".repeat(STRANGER_BYTES_MAX));
+    let answer = inline.say(&"x".repeat(UNAUTHENTICATED_BYTES_MAX));
     assert!(answer.starts_with("-ERR Protocol error"), "{answer}");
     assert!(inline.is_closed());
     let mut json = world();
-    let answer = json.say(&format!("{{\"cmd\":\"{}\"}}\n", "x".repeat(STRANGER_BYTES_MAX)));
+    let answer = json.say(&format!("{{\"cmd\":\"{}\"}}\n", "x".repeat(UNAUTHENTICATED_BYTES_MAX)));
     assert!(answer.contains("longer than the limit of 16384 bytes"), "{answer}");
-    assert_eq!(json.say(&"{".repeat(STRANGER_BYTES_MAX + 1)), "");
+    assert_eq!(json.say(&"{".repeat(UNAUTHENTICATED_BYTES_MAX + 1)), "");
     assert_eq!(json.pending_bytes(), 0);
     // After authentication, commands may be long.
     let mut known = world();
     let mut mset = String::from("AUTH t-write\r\n*21\r\n$4\r\nMSET\r\n");
     for number in 10..20 {
-        let value = "v".repeat(STRANGER_BYTES_MAX + 1);
+        let value = "v".repeat(UNAUTHENTICATED_BYTES_MAX + 1);
         write!(mset, "$2\r\n{number}\r\n${}\r\n{value}\r\n", value.len()).unwrap();
     }
     assert_eq!(known.say(&mset), "+OK\r\n+OK\r\n");

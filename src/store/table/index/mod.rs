@@ -126,7 +126,7 @@ impl Entry {
     }
 
     /// The key's fingerprint.
-    pub(in crate::store) fn mark(self) -> u64 {
+    pub(in crate::store) fn fingerprint(self) -> u64 {
         self.mark & !FLAGS
     }
 
@@ -299,17 +299,18 @@ impl Index {
             .get_mut(position_hint.entry)
     }
 
-    /// Inserts an entry, replacing that of the same key or, if `repairs_lost_record` is set, a lost entry
-    /// with the same token. Returns the replaced entry and the new position. `position_hint` is a position
-    /// hint. O(WAL n).
+    /// Inserts an entry, replacing that of the same key or, if `repairs_lost_record` is set, a lost
+    /// entry with the same token. Returns the replaced entry and the new position. `position_hint`
+    /// is a position hint. O(WAL n).
     pub(in crate::store) fn put(
         &mut self,
         entry: Entry,
         position_hint: PositionHint,
         repairs_lost_record: bool,
     ) -> (Option<Entry>, PositionHint) {
-        let same =
-            |old: &Entry| old.token == entry.token && old.mark() == entry.mark() && !old.is_lost();
+        let same = |old: &Entry| {
+            old.token == entry.token && old.fingerprint() == entry.fingerprint() && !old.is_lost()
+        };
         if let Some(old) = self.at(entry.token, position_hint).filter(|old| same(old)) {
             return (Some(std::mem::replace(old, entry)), position_hint);
         }
@@ -342,8 +343,8 @@ impl Index {
         (None, PositionHint { bucket: position, entry: run.end })
     }
 
-    /// Changes the entry of `token` that points to `place`, and returns whether it exists. `position_hint`
-    /// is a position hint.
+    /// Changes the entry of `token` that points to `place`, and returns whether it exists.
+    /// `position_hint` is a position hint.
     pub(in crate::store) fn change(
         &mut self,
         token: Token,

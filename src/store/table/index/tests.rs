@@ -130,7 +130,7 @@ fn an_entry_holds_the_dot_of_its_value_or_none() {
             let dot = Dot { actor, seq };
             let named = index.with_event(plain, dot);
             assert_eq!(index.event(named), Some(dot));
-            assert_eq!((named.mark(), named.place), (plain.mark(), plain.place));
+            assert_eq!((named.fingerprint(), named.place), (plain.fingerprint(), plain.place));
         }
     }
     assert_eq!(index.actors.len(), 2);

@@ -388,8 +388,8 @@ impl Wal {
                     return Some(());
                 }
                 // Only for a tombstone does it matter whether the key was written again.
-                let mark_of = |key| Key::at(header.token, header.bucket, key).mark;
-                let mark = (header.kind == Kind::Forget).then(|| mark_of(key));
+                let fingerprint_of = |key| Key::at(header.token, header.bucket, key).mark;
+                let mark = (header.kind == Kind::Forget).then(|| fingerprint_of(key));
                 let stamped_lsn = stamp.is_some().then_some(header.lsn);
                 compaction.stamped_lsn = compaction.stamped_lsn.max(stamped_lsn);
                 let candidate = Candidate { header, place, bytes, mark, stamp };
