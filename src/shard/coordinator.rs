@@ -1,5 +1,5 @@
-//! The entry point for client requests, and the helpers that every coordinator shares: key
-//! placement, quorum sizes, deadlines and the wording of refusals.
+//! The entry point for client requests and forwarded writes, and the helpers that every
+//! coordinator shares: deadlines and the wording of refusals.
 
 use super::admin::buckets::DefineOp;
 use super::admin::explain::ExplainOp;
@@ -16,7 +16,7 @@ use super::search::SearchOp;
 use super::write::pre_read::Asked;
 use super::write::{Led, lead};
 use super::{Context, Origin, ReplicaSet, ShardView, Table, Ticket, batch, read, write};
-use crate::api::{Command, Fault, Level, Op, Request};
+use crate::api::{Command, Fault, Op, Request};
 use crate::causality::NodeId;
 use crate::hash::{BucketId, PartitionId};
 use crate::limits::TIMEOUT_MS_MAX;
@@ -158,32 +158,6 @@ fn check_database(view: &ShardView, request: &Request) -> Result<(), Fault> {
         view.upgraded_layout("a write to the databases 1 to 15")?;
     }
     Ok(())
-}
-
-/// The quorum size for a request: the explicit `number` if given, or else that of its level.
-pub(super) fn needed(
-    which: &str,
-    number: Option<u8>,
-    request: &Request,
-    replica_set: &ReplicaSet,
-) -> Result<usize, Fault> {
-    required(which, number, request.level, replica_set)
-}
-
-/// Like `needed`, for callers that have only the level.
-pub(super) fn required(
-    which: &str,
-    number: Option<u8>,
-    level: Level,
-    replica_set: &ReplicaSet,
-) -> Result<usize, Fault> {
-    let Some(number) = number else { return Ok(level.required(replica_set.len())) };
-    let needed = usize::from(number);
-    if (1..=replica_set.len()).contains(&needed) {
-        return Ok(needed);
-    }
-    let replica_set = byte(replica_set.len());
-    Err(Fault::BadLevel { which: String::from(which), number, row: replica_set })
 }
 
 /// Milliseconds until a deadline, rounded up so that nothing times out early.

@@ -520,3 +520,10 @@ impl CallId {
         ShardId(u16::from((self.0 >> 56) as u8))
     }
 }
+
+impl ReplicaItem {
+    /// An item that carries only a state to merge: no write of its own, and no request id.
+    pub(super) fn of_state(key: Key, object: Object) -> Self {
+        Self { key, object, dots: Vec::new(), stamp: None }
+    }
+}

@@ -10,6 +10,7 @@
 //! A handler reads everything that it needs before it changes anything. If a record is cold or a
 //! batch has locked a key, the input is parked unchanged and later reruns from the start.
 
+mod acks;
 mod admin;
 mod anti_entropy;
 mod batch;
@@ -23,6 +24,7 @@ mod memory;
 pub mod message;
 mod ownership;
 mod partition;
+mod quorum;
 mod read;
 mod redis;
 mod replica;
@@ -87,6 +89,7 @@ use message::CallId;
 use ownership::Ownership;
 use partition::Partition;
 use partition::owned::Partitions;
+use quorum::{Consistency, Quorum};
 use redis::{Redis, TurnBudget};
 use replica::range_read::Pages;
 use replica_set::{REPLICA_SET_MAX, ReplicaSet};
@@ -327,7 +330,7 @@ impl Shard {
         let partition = |(token, _): &(Token, bool)| token.partition(layout.partitions);
         for id in keys.iter().map(partition) {
             self.shared.partitions.prefetch(id);
-            prefetch::fetch(layout.row(id));
+            prefetch::fetch(layout.replica_set(id));
         }
         let written = keys.iter().filter(|(_, is_read)| !is_read).map(partition);
         written

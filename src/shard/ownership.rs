@@ -71,7 +71,7 @@ impl Ownership {
             let holds = layout.holds(view.me, id);
             // The only replica of a partition has no peer to rebuild from, so its surviving data
             // counts.
-            let is_alone = layout.row(id) == [view.me];
+            let is_alone = cx.view.replicas(id) == [view.me];
             let is_gained = layout.stage() == Some(Stage::Joint) && !cx.view.serves(id);
             let is_outdated =
                 |it: &Partition| !holds || is_gained && it.since != layout.ring_epoch();

@@ -4,10 +4,9 @@
 use std::sync::Arc;
 
 use super::ReplicaSet;
-use super::coordinator::{KeyPlacement, overloaded, unavailable, words};
+use super::coordinator::{KeyPlacement, overloaded, words};
 use super::message::Nack;
-use super::ring::Quorum;
-use crate::api::{Concurrent, Fault, Level, Merge, Mode};
+use crate::api::{Concurrent, Fault, Merge, Mode};
 use crate::causality::NodeId;
 use crate::cluster::{Layout, Phase, View};
 use crate::hash::{BucketId, Key, PartitionId};
@@ -44,6 +43,16 @@ impl ShardView {
         Some(ReplicaSet::new(self.layout()?.table.get(usize::from(id.0))?))
     }
 
+    /// The same without a copy; empty in those cases.
+    pub(super) fn replicas(&self, id: PartitionId) -> &[NodeId] {
+        self.layout().and_then(|it| it.table.get(usize::from(id.0))).map_or(&[], |set| set)
+    }
+
+    /// The other replica set of a partition whose owners are changing.
+    pub(super) fn joint_replicas(&self, id: PartitionId) -> Option<&[NodeId]> {
+        self.layout()?.joint_replica_set(id)
+    }
+
     /// Every node that stores a partition: its replica set, and during a change the other one too.
     pub(super) fn holders(&self, id: PartitionId) -> smallvec::SmallVec<[NodeId; 4]> {
         self.layout().map(|layout| layout.holders(id)).unwrap_or_default()
@@ -51,8 +60,7 @@ impl ShardView {
 
     /// Whether this node is in the replica set that serves reads and coordinates writes.
     pub(super) fn serves(&self, id: PartitionId) -> bool {
-        let row = self.layout().and_then(|layout| layout.table.get(usize::from(id.0)));
-        row.zip(self.me()).is_some_and(|(row, me)| row.contains(&me))
+        self.me().is_some_and(|me| self.replicas(id).contains(&me))
     }
 
     /// A node's display name.
@@ -86,7 +94,7 @@ impl ShardView {
     pub(super) fn place(&self, key: &Key) -> Result<KeyPlacement, Fault> {
         let layout = self.layout().ok_or_else(|| self.no_cluster())?;
         let partition = key.token.partition(layout.partitions);
-        let replica_set = ReplicaSet::new(layout.row(partition));
+        let replica_set = ReplicaSet::new(layout.replica_set(partition));
         Ok(KeyPlacement { partition, replica_set })
     }
 
@@ -100,50 +108,9 @@ impl ShardView {
         Fault::NoCluster { detail }
     }
 
-    /// The reachable replicas in the order in which to ask them: this node first, because it is
-    /// nearest, then the others in preference order.
-    pub(super) fn members(&self, replica_set: &ReplicaSet) -> impl Iterator<Item = NodeId> {
-        let me = self.me();
-        let own = replica_set.iter().copied().filter(move |&node| Some(node) == me);
-        let others = replica_set.iter().copied().filter(move |&node| Some(node) != me);
-        own.chain(others).filter(|&node| self.reaches(node))
-    }
-
-    /// The reachable replicas as a stack, with the first to ask on top. Replicas in `silent` go to
-    /// the bottom, so they are asked last.
-    pub(super) fn members_to_ask(
-        &self,
-        replica_set: &ReplicaSet,
-        silent: &[NodeId],
-    ) -> Vec<NodeId> {
-        let mut left: Vec<NodeId> = self.members(replica_set).collect();
-        left.reverse();
-        left.sort_by_key(|node| !silent.contains(node));
-        left
-    }
-
-    /// Fails if fewer than `needed` replicas are reachable.
-    pub(super) fn check_reach(&self, replica_set: &ReplicaSet, needed: usize) -> Result<(), Fault> {
-        let reachable = replica_set.iter().filter(|&&node| self.reaches(node)).count();
-        if reachable >= needed {
-            return Ok(());
-        }
-        let missing: Vec<String> = replica_set
-            .iter()
-            .filter(|&&node| !self.reaches(node))
-            .map(|&node| format!("{} cannot be reached", self.name(node)))
-            .collect();
-        Err(unavailable(needed, reachable, &missing))
-    }
-
     /// The ring epoch of the current view.
     pub(super) fn ring_epoch(&self) -> u32 {
         self.layout().map_or(0, Layout::ring_epoch)
-    }
-
-    /// Whether the owners of a partition are changing.
-    pub(super) fn is_joint(&self, partition: PartitionId) -> bool {
-        self.layout().is_some_and(|layout| layout.joint_row(partition).is_some())
     }
 
     /// Whether the cluster has nodes outside this replica set.
@@ -198,55 +165,5 @@ impl ShardView {
 
     pub(super) fn has_primary(&self) -> bool {
         self.layout().is_some_and(|layout| layout.mode() == Mode::PrimarySecondary)
-    }
-
-    /// Refuses a write if too few nodes are reachable. At `sloppy`, fallback nodes count too,
-    /// provided that one replica is reachable.
-    pub(super) fn check_write_reach(
-        &self,
-        place: &KeyPlacement,
-        quorum: Quorum,
-    ) -> Result<(), Fault> {
-        let joint = self.layout().and_then(|layout| layout.joint_row(place.partition));
-        self.check_set_reach(place.partition, &place.replica_set, quorum)?;
-        joint.map_or(Ok(()), |it| {
-            self.check_set_reach(place.partition, &ReplicaSet::new(it), quorum)
-        })
-    }
-
-    fn check_set_reach(
-        &self,
-        partition: PartitionId,
-        replica_set: &ReplicaSet,
-        quorum: Quorum,
-    ) -> Result<(), Fault> {
-        let needed = quorum.size(replica_set.len());
-        let refusal = match self.check_reach(replica_set, needed) {
-            Err(fault) if quorum.level == Level::Sloppy => fault,
-            result => return result,
-        };
-        let members = replica_set.iter().filter(|&&node| self.reaches(node)).count();
-        let fallbacks =
-            self.fallbacks(partition).into_iter().filter(|&node| self.reaches(node)).count();
-        if members > 0 && members + fallbacks >= needed { Ok(()) } else { Err(refusal) }
-    }
-
-    /// The different replica sets that a write of these partitions needs a quorum of, each with the
-    /// size of that quorum.
-    pub(super) fn write_sets(
-        &self,
-        partitions: impl Iterator<Item = PartitionId>,
-        quorum: Quorum,
-    ) -> Vec<(ReplicaSet, usize)> {
-        let Some(layout) = self.layout() else { return Vec::new() };
-        let mut sets: Vec<(ReplicaSet, usize)> = Vec::new();
-        for set in
-            partitions.flat_map(|id| [layout.row(id)].into_iter().chain(layout.joint_row(id)))
-        {
-            if sets.iter().all(|(other, _)| other[..] != *set) {
-                sets.push((ReplicaSet::new(set), quorum.size(set.len())));
-            }
-        }
-        sets
     }
 }

@@ -145,7 +145,7 @@ impl KeyCompareOp {
         let only = if let Scope::Token(token, keys) = scope { Some((token, keys)) } else { None };
         let from = only.map_or(partition.tokens(layout.partitions).0, |(token, _)| token);
         let is_heard = |node: &NodeId| *node == me || others.contains(node);
-        let is_of_all = only.is_some() || layout.row(partition).iter().all(is_heard);
+        let is_of_all = only.is_some() || cx.view.replicas(partition).iter().all(is_heard);
         let is_transfer = matches!(scope, Scope::Transfer);
         let is_lost = cx.partitions.owned(partition).is_some_and(Partition::is_rebuilding);
         let is_bulk = is_transfer && is_lost && layout.has_level_2();
@@ -352,7 +352,7 @@ impl KeyCompareOp {
             }
             let object = source.items.remove(key).unwrap_or_default();
             comparison.expect_copy(key);
-            items.push(ReplicaItem { key: key.clone(), object, dots: Vec::new(), stamp: None });
+            items.push(ReplicaItem::of_state(key.clone(), object));
             false
         });
         // Large values make short ranges, and what the others list beyond a range is wasted.

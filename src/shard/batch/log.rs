@@ -149,10 +149,8 @@ fn replay_delay_ms(view: &ShardView, log: &Key, is_own: bool) -> u64 {
     if is_own {
         return OWN_PATIENCE_MS;
     }
-    let replica_set =
-        view.layout().map(|layout| layout.row(log.token.partition(layout.partitions)));
-    let place = replica_set
-        .and_then(|replica_set| replica_set.iter().position(|&node| Some(node) == view.me()));
+    let replicas = view.place(log).map(|place| place.replica_set).ok();
+    let place = replicas.and_then(|set| set.iter().position(|&node| Some(node) == view.me()));
     let steps = u64::try_from(place.unwrap_or(0)).expect("rows are short");
     PATIENCE_MS + steps * PATIENCE_STEP_MS
 }

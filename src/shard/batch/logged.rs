@@ -30,7 +30,7 @@ use crate::shard::coordinator::{KeyPlacement, left_ms};
 use crate::shard::dispatch::Operation;
 use crate::shard::dispatch::operations::OperationId;
 use crate::shard::write::forward::ForwardOp;
-use crate::shard::{Context, Origin, ReplicaSet, Seq, ShardView, Table, read};
+use crate::shard::{Consistency, Context, Origin, Quorum, ReplicaSet, Seq, ShardView, Table, read};
 use crate::time::Mono;
 
 /// The coordinator's retry delay for a part, in milliseconds.
@@ -160,12 +160,11 @@ impl LoggedBatchOp {
     pub(super) fn begin<T: Table>(
         cx: &mut Context<'_, T>,
         origin: Origin,
-        (request, deletions): (Request, Vec<Deletion>),
-        replica_sets: &[(ReplicaSet, usize)],
+        request: Request,
+        deletions: Vec<Deletion>,
+        replica_sets: &[ReplicaSet],
     ) -> Result<(), Fault> {
-        for (replica_set, needed) in replica_sets {
-            cx.view.check_reach(replica_set, *needed)?;
-        }
+        super::check_reachable(cx.view, &request, replica_sets)?;
         cx.check_clock(&request.op)?;
         let request_id = request.request_id.unwrap_or_else(|| cx.new_request_id());
         let left_ms = request.left_ms.min(COORDINATOR_MS_MAX);
@@ -184,7 +183,7 @@ impl LoggedBatchOp {
         super::check_room(cx, bytes)?;
         let log = BatchLog::key(request_id);
         let place = cx.view.place(&log)?;
-        cx.view.check_reach(&place.replica_set, Level::Quorum.required(place.replica_set.len()))?;
+        Quorum::majority(&place.replica_set).check_reachable(cx.view)?;
         let (count, events) = (u32::try_from(items.len()).unwrap_or(u32::MAX), Vec::new());
         let client = Client { origin, request_id, count, events };
         let logged = BatchLog { deletions, ..BatchLog::new(request_id, items.clone()) };
@@ -443,8 +442,8 @@ impl LoggedBatchOp {
             }
             return;
         }
-        let needed = request.w.map_or(request.level.required(place.replica_set.len()), usize::from);
-        let left = cx.view.members_to_ask(&place.replica_set, &[]);
+        let quorum = Quorum::new(Consistency::of_write(&request), &place.replica_set);
+        let (needed, left) = (quorum.size(), quorum.candidate_stack(cx.view, &[]));
         ForwardOp::begin(cx, origin, place, Box::new(request), needed, left);
     }
 

@@ -17,13 +17,13 @@ pub(super) mod log_recovery;
 pub(super) mod logged;
 mod pre_read;
 
-use super::coordinator::{KeyPlacement, left_ms, needed, overloaded, words};
+use super::acks::{Ack, Acks};
+use super::coordinator::{KeyPlacement, left_ms, overloaded};
 use super::dispatch::operations::OperationId;
 use super::message::{CallId, HoldWork, Message, Nack, ReplicaItem};
-use super::ring::Quorum;
 use super::write::forward::ForwardOp;
-use super::write::{Ack, may_succeed_elsewhere};
-use super::{Context, Origin, ReplicaSet, Seq, ShardView, Table};
+use super::write::may_succeed_elsewhere;
+use super::{Consistency, Context, Origin, Quorum, ReplicaSet, Seq, ShardView, Table};
 use crate::api::{BatchKind, Fault, Item, Op, Reply, Request, RequestId};
 use crate::causality::{Dot, NodeId};
 use crate::hash::{Key, PartitionId};
@@ -74,9 +74,9 @@ struct Writing {
     origin: Option<Origin>,
     request_id: RequestId,
     count: u32,
-    /// The distinct replica sets of the keys, each with its write quorum.
-    replica_sets: Vec<(ReplicaSet, usize)>,
-    quorum: Quorum,
+    /// The distinct replica sets of the keys. The batch needs a quorum of each.
+    replica_sets: Vec<ReplicaSet>,
+    consistency: Consistency,
     /// What the other replicas merge. It is kept for those that a ring change may add.
     items: Vec<(PartitionId, ReplicaItem)>,
     /// The resulting dots, if a session needs them.
@@ -95,7 +95,7 @@ enum Stage {
     /// Writing: `left` shards have not yet reported their part durable.
     Applying { left: usize, items: Vec<(PartitionId, ReplicaItem)> },
     /// Replicating: the other replicas have been sent their items.
-    Spreading { members: Vec<(NodeId, Ack)> },
+    Spreading { members: Acks },
 }
 
 /// Starts a client's batch.
@@ -107,25 +107,22 @@ pub(super) fn begin<T: Table>(
     let (place, replica_sets) = common_replicas(cx.view, &request)?;
     let may_be_logged = matches!(request.op, Op::Batch { kind: BatchKind::Any, .. });
     if may_be_logged && !place.replica_set.iter().any(|&node| cx.view.reaches(node)) {
-        return LoggedBatchOp::begin(cx, origin, (request, Vec::new()), &replica_sets);
+        return LoggedBatchOp::begin(cx, origin, request, Vec::new(), &replica_sets);
     }
     if place.replica_set.is_empty() {
         sometimes!("a batch was refused because no node owns all of it");
         return Err(Fault::NotOneGroup);
     }
     let me = cx.view.me();
-    let mut others: Vec<NodeId> =
-        cx.view.members(&place.replica_set).filter(|&node| Some(node) != me).collect();
-    others.reverse();
+    let mut others: Vec<NodeId> = Quorum::one(&place.replica_set).candidate_stack(cx.view, &[]);
+    others.retain(|&node| Some(node) != me);
     if me.is_some_and(|me| place.replica_set.contains(&me)) {
-        for (replica_set, needed) in &replica_sets {
-            cx.view.check_reach(replica_set, *needed)?;
-        }
+        check_reachable(cx.view, &request, &replica_sets)?;
         let elsewhere = (!others.is_empty()).then(|| (place, request.clone(), others));
         return lead_batch(cx, origin, request, elsewhere);
     }
     if others.is_empty() {
-        let fault = cx.view.check_reach(&place.replica_set, 1).err();
+        let fault = Quorum::one(&place.replica_set).check_reachable(cx.view).err();
         return Err(fault.unwrap_or(Fault::TimedOut));
     }
     ForwardOp::begin(cx, origin, place, Box::new(request), 1, others);
@@ -145,10 +142,10 @@ pub(super) fn begin_with_deletions<T: Table>(
     let written = items(&request.op).iter().map(|item| &item.key);
     let keys = written.chain(deletions.iter().map(|deletion| &deletion.key));
     let places: Vec<_> = keys.map(|key| cx.view.place(key)).collect::<Result<_, _>>()?;
-    needed("w", request.w, &request, &places[0].replica_set)?;
+    Quorum::of_write(&request, &places[0].replica_set)?;
     let partitions = places.iter().map(|place| place.partition);
-    let replica_sets = cx.view.write_sets(partitions, Quorum::of_write(&request));
-    LoggedBatchOp::begin(cx, origin, (request, deletions), &replica_sets)
+    let replica_sets = write_sets(cx.view, partitions);
+    LoggedBatchOp::begin(cx, origin, request, deletions, &replica_sets)
 }
 
 /// Coordinates a batch that another node forwarded to this one.
@@ -161,9 +158,7 @@ pub(super) fn on_forward<T: Table>(
     if cx.view.me().is_none_or(|me| !place.replica_set.contains(&me)) {
         return Err(cx.view.fault_of(Nack::NotOwner));
     }
-    for (replica_set, needed) in &replica_sets {
-        cx.view.check_reach(replica_set, *needed)?;
-    }
+    check_reachable(cx.view, &request, &replica_sets)?;
     lead_batch(cx, origin, request, None)
 }
 
@@ -192,29 +187,49 @@ pub(super) fn on_replicate<T: Table>(
 }
 
 /// Returns the nodes that replicate every key of a batch (possibly none), placed at the first
-/// key's partition, and the batch's distinct replica sets with their write quorums.
+/// key's partition, and the batch's distinct replica sets.
 fn common_replicas(
     view: &ShardView,
     request: &Request,
-) -> Result<(KeyPlacement, Vec<(ReplicaSet, usize)>), Fault> {
+) -> Result<(KeyPlacement, Vec<ReplicaSet>), Fault> {
     let keys = items(&request.op).iter().map(|item| &item.key);
-    let mut replica_sets: Vec<(ReplicaSet, usize)> = Vec::new();
+    let mut replica_sets: Vec<ReplicaSet> = Vec::new();
     let mut common: Option<(PartitionId, Vec<NodeId>)> = None;
     for key in keys {
         let KeyPlacement { partition, replica_set } = view.place(key)?;
         let (_, nodes) = common.get_or_insert_with(|| (partition, replica_set.to_vec()));
-        if replica_sets.iter().all(|(other, _)| other[..] != replica_set[..]) {
+        if replica_sets.iter().all(|other| other[..] != replica_set[..]) {
             nodes.retain(|node| replica_set.contains(node));
-            replica_sets.push((replica_set, needed("w", request.w, request, &replica_set)?));
+            Quorum::of_write(request, &replica_set)?;
+            replica_sets.push(replica_set);
         }
     }
     let (partition, nodes) =
         common.ok_or_else(|| Fault::BadRequest { text: String::from("the batch has no keys") })?;
     if let Some(layout) = view.layout().filter(|layout| layout.stage().is_some()) {
         let ids = items(&request.op).iter().map(|it| it.key.token.partition(layout.partitions));
-        replica_sets = view.write_sets(ids, Quorum::of_write(request));
+        replica_sets = write_sets(view, ids);
     }
     Ok((KeyPlacement { partition, replica_set: ReplicaSet::new(&nodes) }, replica_sets))
+}
+
+/// The different replica sets that a write of these partitions needs a quorum of.
+fn write_sets(view: &ShardView, partitions: impl Iterator<Item = PartitionId>) -> Vec<ReplicaSet> {
+    let mut sets: Vec<ReplicaSet> = Vec::new();
+    for set in
+        partitions.flat_map(|id| [view.replicas(id)].into_iter().chain(view.joint_replicas(id)))
+    {
+        if sets.iter().all(|other| other[..] != *set) {
+            sets.push(ReplicaSet::new(set));
+        }
+    }
+    sets
+}
+
+/// Fails if a batch cannot reach its quorum in one of its replica sets.
+fn check_reachable(view: &ShardView, request: &Request, sets: &[ReplicaSet]) -> Result<(), Fault> {
+    let consistency = Consistency::of_write(request);
+    sets.iter().try_for_each(|set| Quorum::new(consistency, set).check_reachable(view))
 }
 
 fn lead_batch<T: Table>(
@@ -230,7 +245,7 @@ fn lead_batch<T: Table>(
     }
     // A request without an id cannot be retried.
     let Request { request_id: given, attempt, .. } = request;
-    let quorum = Quorum::of_write(&request);
+    let consistency = Consistency::of_write(&request);
     let reads = PreReads::of(cx, &request);
     let request_id = given.unwrap_or_else(|| cx.new_request_id());
     let Op::Batch { items, kind } = request.op else { unreachable!("the caller matched a batch") };
@@ -255,7 +270,7 @@ fn lead_batch<T: Table>(
     let (origin, events) = (Some(origin), request.session.map(|_| Vec::new()));
     let (replica_sets, items) = (Vec::new(), Vec::new());
     let writing =
-        Writing { origin, request_id, count, replica_sets, quorum, items, events, elsewhere };
+        Writing { origin, request_id, count, replica_sets, consistency, items, events, elsewhere };
     begin_locking(cx, (Goal::Write(Box::new(writing)), reads), bytes, request.left_ms, parts);
     Ok(())
 }
@@ -265,25 +280,14 @@ fn check_room<T: Table>(cx: &Context<'_, T>, bytes: usize) -> Result<(), Fault> 
     let under_way: usize = cx
         .operations
         .machines()
-        .map(|operation| match operation {
-            Operation::Batch(operation) => operation.bytes,
-            Operation::LoggedBatch(operation) => operation.bytes(),
-            Operation::LogRecovery(_)
-            | Operation::Forward(_)
-            | Operation::Write(_)
-            | Operation::Read(_)
-            | Operation::Scan(_)
-            | Operation::Count(_)
-            | Operation::Define(_)
-            | Operation::Search(_)
-            | Operation::Redis(_)
-            | Operation::Explain(_)
-            | Operation::VerifyClocks(_)
-            | Operation::VerifyKeys(_)
-            | Operation::Outcome(_)
-            | Operation::Push(_)
-            | Operation::KeyCompare(_)
-            | Operation::Handoff(_) => 0,
+        .map(|operation| {
+            if let Operation::Batch(batch) = operation {
+                batch.bytes
+            } else if let Operation::LoggedBatch(batch) = operation {
+                batch.bytes()
+            } else {
+                0
+            }
         })
         .sum();
     if under_way > 0 && under_way + bytes > BATCHES_BYTES_MAX {
@@ -411,12 +415,9 @@ impl BatchOp {
         }
         let Stage::Spreading { members } = &mut self.stage else { return Some(self) };
         let index = request_index.wrapping_sub(MEMBER_QUESTIONS);
-        let member = members.get_mut(index).filter(|member| member.0 == from);
-        let Some((_, ack)) = member else { return Some(self) };
-        match *ack {
-            Ack::Waiting | Ack::Lost => *ack = refusal.map_or(Ack::Durable, Ack::Refused),
-            // A repeated acknowledgement counts once.
-            Ack::Durable | Ack::Refused(_) => return Some(self),
+        // A repeated acknowledgement counts once.
+        if !members.get_mut(index, from).is_some_and(|ack| ack.record(refusal)) {
+            return Some(self);
         }
         self.advance(cx)
     }
@@ -467,11 +468,7 @@ impl BatchOp {
         cx: &mut Context<'_, T>,
     ) -> Option<Box<Self>> {
         let Stage::Spreading { members } = &mut self.stage else { return Some(self) };
-        for (node, ack) in members {
-            if *ack == Ack::Waiting && !cx.view.reaches(*node) {
-                *ack = Ack::Lost;
-            }
-        }
+        members.on_reach(cx.view);
         self.advance(cx)
     }
 
@@ -544,13 +541,10 @@ impl BatchOp {
         if let Some(events) = &mut writing.events {
             *events = events_of(&items);
         }
-        writing.replica_sets = cx.view.write_sets(items.iter().map(|(id, _)| *id), writing.quorum);
+        writing.replica_sets = write_sets(cx.view, items.iter().map(|(id, _)| *id));
         let me = cx.view.me();
-        let mut members: Vec<NodeId> = writing
-            .replica_sets
-            .iter()
-            .flat_map(|(replica_set, _)| replica_set.iter().copied())
-            .collect();
+        let mut members: Vec<NodeId> =
+            writing.replica_sets.iter().flat_map(|set| set.iter().copied()).collect();
         members.sort_unstable();
         members.dedup();
         members.retain(|&node| Some(node) != me);
@@ -565,7 +559,7 @@ impl BatchOp {
             cx.send(Seq(0), node, message);
         }
         writing.items = items;
-        let members = members.into_iter().map(|node| (node, Ack::Waiting)).collect();
+        let members = Acks::awaiting(members.into_iter());
         self.stage = Stage::Spreading { members };
         self.advance(cx)
     }
@@ -577,27 +571,17 @@ impl BatchOp {
             unreachable!("only a client's batch is spread");
         };
         let origin = writing.origin?;
-        let count = |replica_set: &ReplicaSet, wanted: Ack| {
-            members
-                .iter()
-                .filter(|(node, ack)| *ack == wanted && replica_set.contains(node))
-                .count()
+        let has_quorums = |states: &[Ack]| {
+            let has = |node| cx.view.me() == Some(node) || members.is_in(node, states);
+            writing.replica_sets.iter().all(|set| Quorum::new(writing.consistency, set).is_met(has))
         };
-        let durable = |replica_set: &ReplicaSet| {
-            let is_member = cx.view.me().is_some_and(|me| replica_set.contains(&me));
-            usize::from(is_member) + count(replica_set, Ack::Durable)
-        };
-        if writing.replica_sets.iter().all(|(replica_set, needed)| durable(replica_set) >= *needed)
-        {
+        if has_quorums(&[Ack::Durable]) {
             let (count, events) = (writing.count, writing.events.take().unwrap_or_default());
             let reply = Reply::BatchWritten { count, isolated: true, events };
             cx.answer(origin, Seq(0), reply);
             return None;
         }
-        let hopeless = |(replica_set, needed): &(ReplicaSet, usize)| {
-            durable(replica_set) + count(replica_set, Ack::Waiting) < *needed
-        };
-        if writing.replica_sets.iter().any(hopeless) {
+        if !has_quorums(&[Ack::Durable, Ack::Waiting]) {
             self.give_up(cx);
             return None;
         }
@@ -609,18 +593,10 @@ impl BatchOp {
         let Stage::Spreading { members } = &self.stage else {
             unreachable!("only a batch that was spread misses members");
         };
-        let troubles: Vec<String> = members
-            .iter()
-            .filter_map(|&(node, ack)| match ack {
-                Ack::Durable => None,
-                Ack::Waiting => Some(format!("{} did not answer", cx.view.name(node))),
-                Ack::Lost => Some(format!("{} cannot be reached", cx.view.name(node))),
-                Ack::Refused(why) => Some(format!("{} {}", cx.view.name(node), words(why))),
-            })
-            .collect();
+
         let detail = format!(
             "the coordinator wrote the whole batch, but too few other replicas acknowledged it: {}",
-            troubles.join(", ")
+            members.problems(cx.view).join(", ")
         );
         self.answer_unknown(cx, &detail);
     }
@@ -645,22 +621,8 @@ impl BatchOp {
 const MEMBER_QUESTIONS: usize = 2 * HOLD_QUESTIONS;
 
 pub(super) fn items(op: &Op) -> &[Item] {
-    match op {
-        Op::Batch { items, .. } => items,
-        Op::Put { .. }
-        | Op::Delete { .. }
-        | Op::Expire { .. }
-        | Op::Get { .. }
-        | Op::Scan(_)
-        | Op::Count { .. }
-        | Op::Explain { .. }
-        | Op::Verify { .. }
-        | Op::Outcome { .. }
-        | Op::Search(_)
-        | Op::Define(_)
-        | Op::Conditional(_)
-        | Op::Conflicts { .. } => unreachable!("the caller matched a batch"),
-    }
+    let Op::Batch { items, .. } = op else { unreachable!("the caller matched a batch") };
+    items
 }
 
 /// The dot that the batch minted for each key.

@@ -10,10 +10,10 @@ use crate::api::{BatchKind, Expiry, Item, Level, Op, Request, RequestId};
 use crate::hash::Key;
 use crate::limits::PRE_READ_PATIENCE_MS;
 use crate::planted::{Bug, planted};
-use crate::shard::coordinator::{needed, rest_ms};
+use crate::shard::coordinator::rest_ms;
 use crate::shard::message::CallId;
 use crate::shard::write::pre_read;
-use crate::shard::{Context, Origin, Table};
+use crate::shard::{Context, Origin, Quorum, Table};
 use crate::time::Mono;
 
 /// Reads in flight at a time; far fewer than may wait for the disk at a shard.
@@ -45,15 +45,16 @@ impl PreReads {
         };
         let left: Vec<Key> = items.iter().filter(needs_read).map(|item| item.key.clone()).collect();
         let replica_set = cx.view.place(left.first()?).ok()?.replica_set;
-        let majority = Level::Quorum.required(replica_set.len());
+
         // A batch that cannot be acknowledged without a majority gains nothing by giving up early.
-        let patience_ms = if needed("w", request.w, request, &replica_set).ok()? >= majority {
+        let patience_ms = if Quorum::of_write(request, &replica_set).ok()?.is_majority() {
             request.left_ms
         } else {
             request.left_ms.div_ceil(2).min(PRE_READ_PATIENCE_MS)
         };
         let until = cx.now.mono.plus_ms(u64::from(patience_ms));
-        (majority > 1).then_some(Self { left, in_flight: 0, until, request_id: request.request_id })
+        let reads = Self { left, in_flight: 0, until, request_id: request.request_id };
+        (Quorum::majority(&replica_set).size() > 1).then_some(reads)
     }
 
     /// One read has ended, whatever it found.

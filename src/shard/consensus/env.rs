@@ -10,7 +10,7 @@ use crate::shard::consensus::fitness::Fitness;
 use crate::shard::message::{Message, ReadAnswer, ReplicaItem};
 use crate::shard::partition::Partition;
 use crate::shard::replica::Local;
-use crate::shard::{Context, Lookup, Records, Seq, Table, replica};
+use crate::shard::{Context, Lookup, Quorum, Records, Seq, Table, replica};
 use crate::time::Mono;
 
 /// Records that one pass asks the disk for.
@@ -55,7 +55,7 @@ impl<T: Table> Env<'_, '_, T> {
     }
 
     pub(super) fn reaches_majority(&self) -> bool {
-        self.quorums.count(|node| self.cx.view.reaches(node)) >= self.quorums.majority()
+        Quorum::majority(&self.quorums.current).is_reachable(self.cx.view)
     }
 
     /// The first and the last token of the partition.

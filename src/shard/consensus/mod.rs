@@ -261,8 +261,8 @@ impl Consensus {
 
 /// The quorums of a partition's log, if this shard is one of its replicas.
 fn log_quorums<T: Table>(cx: &Context<'_, T>, partition: PartitionId) -> Option<Quorums> {
-    let layout = cx.view.layout().filter(|layout| layout.has_level_2())?;
-    let (quorums, me) = (Quorums::of(layout, partition)?, cx.view.me()?);
+    cx.view.layout().filter(|layout| layout.has_level_2())?;
+    let (quorums, me) = (Quorums::of(cx.view, partition)?, cx.view.me()?);
     let is_member = quorums.members().any(|node| node == me);
     (is_member && cx.partitions.owned(partition).is_some()).then_some(quorums)
 }

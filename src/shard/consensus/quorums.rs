@@ -10,12 +10,10 @@
 //! stages outbids all leaders of the stages before it.
 
 use super::message::Ballot;
-use crate::api::Mode;
 use crate::causality::NodeId;
-use crate::cluster::Layout;
 use crate::cluster::ring::Stage;
 use crate::hash::PartitionId;
-use crate::shard::ReplicaSet;
+use crate::shard::{Quorum, ReplicaSet, ShardView};
 
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Quorums {
@@ -30,14 +28,15 @@ pub(super) struct Quorums {
 
 impl Quorums {
     /// `None` if the layout has no such partition.
-    pub(super) fn of(layout: &Layout, partition: PartitionId) -> Option<Self> {
-        (partition.0 < layout.partitions).then(|| Self {
+    pub(super) fn of(view: &ShardView, partition: PartitionId) -> Option<Self> {
+        let layout = view.layout()?;
+        Some(Self {
             partitions: layout.partitions,
-            has_primary: layout.mode() == Mode::PrimarySecondary,
+            has_primary: view.has_primary(),
             ring_epoch: layout.ring_epoch().into(),
-            current: ReplicaSet::new(layout.row(partition)),
-            target: layout
-                .joint_row(partition)
+            current: view.replica_set(partition)?,
+            target: view
+                .joint_replicas(partition)
                 .filter(|_| layout.stage() == Some(Stage::Joint))
                 .map(ReplicaSet::new),
         })
@@ -64,7 +63,7 @@ impl Quorums {
     }
 
     pub(super) fn majority(&self) -> usize {
-        self.current.len() / 2 + 1
+        Quorum::majority(&self.current).size()
     }
 
     /// The number of promises that meets every majority. For an even number of replicas it is less
@@ -75,19 +74,19 @@ impl Quorums {
 
     /// The number of current replicas for which `holds` is true.
     pub(super) fn count(&self, holds: impl Fn(NodeId) -> bool) -> usize {
-        self.current.iter().filter(|&&node| holds(node)).count()
+        Quorum::majority(&self.current).count(holds)
     }
 
     /// Whether the replicas for which `holds` is true can decide an entry in this ballot.
     pub(super) fn is_quorum(&self, ballot: Ballot, holds: impl Fn(NodeId) -> bool) -> bool {
-        self.count(&holds) >= self.majority()
-            && (ballot.epoch != self.joint_epoch() || self.is_target_majority(holds))
+        let is_joint = ballot.epoch == self.joint_epoch();
+        let target = self.target.as_deref().filter(|_| is_joint);
+        is_joint == target.is_some()
+            && Quorum::majority(&self.current).joint_with(target).is_met(holds)
     }
 
     /// Whether the ring changes, and `holds` is true for a majority of the new replica set.
     pub(super) fn is_target_majority(&self, holds: impl Fn(NodeId) -> bool) -> bool {
-        self.target.is_some_and(|target| {
-            target.iter().filter(|&&node| holds(node)).count() > target.len() / 2
-        })
+        self.target.is_some_and(|target| Quorum::majority(&target).is_met(holds))
     }
 }

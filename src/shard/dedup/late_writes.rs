@@ -7,7 +7,7 @@
 //! other replicas whether one of them has already applied it.
 
 use super::requests::WriteIdentity;
-use crate::api::{Fault, Level, Request};
+use crate::api::{Fault, Request};
 use crate::causality::Object;
 use crate::limits::MEMBER_PATIENCE_MS;
 use crate::marks::sometimes;
@@ -19,7 +19,7 @@ use crate::shard::message::CallId;
 use crate::shard::write::forward::ForwardOp;
 use crate::shard::write::pre_read::Asked;
 use crate::shard::write::{Led, may_succeed_elsewhere, parts, pre_read};
-use crate::shard::{Context, Origin, ReplicaSet, Table};
+use crate::shard::{Context, Origin, Quorum, ReplicaSet, Table};
 use crate::time::{Hlc, Mono, Now};
 
 /// The age in milliseconds at which a write may also have been sent to another replica. Clients
@@ -76,7 +76,7 @@ pub(in crate::shard) fn fail_or_forward<T: Table>(
     fault: Fault,
 ) {
     let me = cx.view.me();
-    let mut left = cx.view.members_to_ask(&place.replica_set, &[]);
+    let mut left = Quorum::one(&place.replica_set).candidate_stack(cx.view, &[]);
     left.retain(|&node| Some(node) != me);
     let is_of_client = matches!(origin, Origin::Client(_));
     if is_of_client && may_succeed_elsewhere(&fault) && !left.is_empty() {
@@ -117,7 +117,7 @@ fn made_ms(identity: Option<WriteIdentity>) -> Option<u64> {
 /// How many other replicas must confirm that they have not applied a write: enough to intersect
 /// every majority.
 fn answers_needed(place: &KeyPlacement) -> usize {
-    place.replica_set.len() - Level::Quorum.required(place.replica_set.len())
+    place.replica_set.len() - Quorum::majority(&place.replica_set).size()
 }
 
 impl LateWrite {

@@ -18,8 +18,8 @@ use std::mem;
 
 use bytes::BytesMut;
 
-use crate::api::{self, BatchKind, Cause, Fault, RequestId, SEVERAL_KEYS};
-use crate::causality::{Actor, Dot, Dots, Object};
+use crate::api::{self, BatchKind, Fault, RequestId, SEVERAL_KEYS};
+use crate::causality::{Actor, Dot, Object};
 use crate::hash::{BucketId, Key, PartitionId, Token};
 use crate::limits::{DENIALS_MAX, OWED_MEMORY_MS, PASSED_ON_MEMORY_MS, REQUEST_MEMORY_MS};
 use crate::marks::sometimes;
@@ -424,16 +424,7 @@ impl Refusal {
     }
 
     fn with(&self, partition: PartitionId, object: Object) -> Record {
-        let (dots, removed) = (Dots::new(), Dots::new());
-        Record {
-            key: self.0.clone(),
-            partition,
-            object,
-            dots,
-            removed,
-            stamp: None,
-            cause: Cause::Unsaid,
-        }
+        Record::without_event(self.0.clone(), partition, object)
     }
 
     fn name(&self) -> Option<Name> {

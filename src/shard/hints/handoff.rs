@@ -5,7 +5,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
 
-use super::{AGAIN_MS, Hint, Hints, RateLimit, parse, record};
+use super::{AGAIN_MS, Hint, Hints, RateLimit, parse};
 use crate::api::Cause;
 use crate::causality::{NodeId, Object};
 use crate::cluster::ring::Stage;
@@ -18,7 +18,7 @@ use crate::shard::dispatch::Operation;
 use crate::shard::dispatch::operations::OperationId;
 use crate::shard::message::{Message, Nack};
 use crate::shard::partition::owned::Partitions;
-use crate::shard::{Context, Lookup, Seq, Table};
+use crate::shard::{Context, Lookup, Record, Seq, Table};
 use crate::time::Mono;
 
 /// Maximum requests in flight; the last hint's requests may exceed it.
@@ -144,7 +144,10 @@ impl Hints {
             entry.delivered += 1;
             entry.pace.note(cx.now.mono);
         }
-        Partitions::store_hint(cx.table, record(name, partition, Object::default()));
+        Partitions::store_hint(
+            cx.table,
+            Record::without_event(name.clone(), partition, Object::default()),
+        );
         self.forget(target, name);
     }
 }

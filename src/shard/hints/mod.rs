@@ -32,8 +32,7 @@ use super::partition::owned::Partitions;
 use super::replica::REPLICATED_BYTES_MAX;
 use super::table::{Record, Stamp};
 use super::{Context, Lookup, Seq, Table};
-use crate::api::Cause;
-use crate::causality::{Actor, Dot, Dots, Entry, NodeId, Object, merge};
+use crate::causality::{Actor, Dot, Entry, NodeId, Object, merge};
 use crate::hash::{BucketId, Key, PartitionId};
 use crate::limits::{HINT_BYTES_DEFAULT, HINT_BYTES_LEAST};
 use crate::marks::sometimes;
@@ -384,7 +383,10 @@ impl Hints {
             let refusal = Some(Nack::HintsFull);
             return cx.send(Seq(0), from, Message::ReplicateAck { call, refusal });
         }
-        let seq = Partitions::store_hint(cx.table, record(&name, offer.partition, object));
+        let seq = Partitions::store_hint(
+            cx.table,
+            Record::without_event(name.clone(), offer.partition, object),
+        );
         self.note(offer.target, name, Kept { bytes, seq, told: 0 });
         self.try_again(offer.target, cx.now.mono.plus_ms(YOUNG_MS));
         let depends_on = if planted(Bug::HintNotDurable) { Seq(0) } else { seq };
@@ -444,20 +446,6 @@ pub(super) struct Offer {
     pub(super) left_ms: u32,
     pub(super) target: NodeId,
     pub(super) item: Box<ReplicaItem>,
-}
-
-/// The record that stores a hint, or deletes it if the object is void. It changes no clock.
-fn record(name: &Key, partition: PartitionId, object: Object) -> Record {
-    let (dots, removed) = (Dots::new(), Dots::new());
-    Record {
-        key: name.clone(),
-        partition,
-        object,
-        dots,
-        removed,
-        stamp: None,
-        cause: Cause::Unsaid,
-    }
 }
 
 #[cfg(test)]

@@ -10,15 +10,16 @@
 
 use std::collections::BTreeMap;
 
-use crate::api::{Fault, Level, Op, Reply, Request};
+use crate::api::{Fault, Op, Reply, Request};
 use crate::causality::NodeId;
 use crate::hash::{BucketId, PartitionId};
 use crate::limits::MEMBER_PATIENCE_MS;
-use crate::shard::coordinator::{required, unavailable};
 use crate::shard::dispatch::Operation;
 use crate::shard::dispatch::operations::OperationId;
 use crate::shard::message::Message;
-use crate::shard::{Context, Origin, ReplicaSet, Seq, ShardView, Table, Ticket};
+use crate::shard::{
+    Consistency, Context, Origin, Quorum, ReplicaSet, Seq, ShardView, Table, Ticket,
+};
 use crate::time::Mono;
 
 /// Maximum partitions queried at once.
@@ -30,8 +31,7 @@ pub(in crate::shard) struct CountOp {
     id: OperationId,
     origin: Origin,
     bucket: BucketId,
-    level: Level,
-    r: Option<u8>,
+    consistency: Consistency,
     is_upper_bound: bool,
     deadline: Mono,
     /// When to ask additional replicas in place of silent ones.
@@ -50,11 +50,11 @@ pub(in crate::shard) struct CountOp {
 #[derive(Debug)]
 struct Tally {
     replica_set: ReplicaSet,
-    needed: usize,
+    consistency: Consistency,
     /// Replicas not asked yet, the next one last.
     left: Vec<NodeId>,
     waiting: Vec<NodeId>,
-    answers: usize,
+    answered: Vec<NodeId>,
     /// The event count and key count of the best response.
     best: (u64, u64),
 }
@@ -91,8 +91,7 @@ impl CountOp {
             id: cx.operations.open(),
             origin: Origin::Client(ticket),
             bucket,
-            level: request.level,
-            r: request.r,
+            consistency: Consistency::of_read(request),
             is_upper_bound: request.previous,
             deadline: cx.now.mono.plus_ms(u64::from(request.left_ms)),
             next_ask: cx.now.mono.plus_ms(MEMBER_PATIENCE_MS),
@@ -128,10 +127,10 @@ impl CountOp {
         };
         tally.waiting.remove(index);
         if let (Some(count), events) = answer {
-            tally.answers += 1;
+            tally.answered.push(from);
             tally.best = tally.best.max((if self.is_upper_bound { 0 } else { events }, count));
         }
-        if tally.answers < tally.needed && tally.lacks() == 0 {
+        if !tally.is_complete() && tally.lacks() == 0 {
             return Some(self);
         }
         self.advance(cx)
@@ -182,7 +181,7 @@ impl CountOp {
     fn advance<T: Table>(mut self: Box<Self>, cx: &mut Context<'_, T>) -> Option<Box<Self>> {
         let sum = &mut self.sum;
         self.open.retain(|_, tally| {
-            let is_open = tally.answers < tally.needed;
+            let is_open = !tally.is_complete();
             if !is_open {
                 *sum += tally.best.1;
             }
@@ -198,7 +197,8 @@ impl CountOp {
         for partition in open {
             while self.open.get(&partition).is_some_and(|tally| tally.lacks() > 0) {
                 if !self.ask_one(cx, partition) {
-                    let fault = self.open[&partition].fault(cx.view);
+                    let tally = &self.open[&partition];
+                    let fault = tally.quorum().unavailable(cx.view, tally.answered.len());
                     cx.fail(self.origin, fault);
                     return None;
                 }
@@ -215,10 +215,11 @@ impl CountOp {
         let number = u16::try_from(self.next).expect("a ring has at most 16,384 partitions");
         let partition = PartitionId(number);
         let replica_set = view.replica_set(partition).ok_or_else(|| view.no_cluster())?;
-        let needed = required("r", self.r, self.level, &replica_set)?;
-        let left = view.members_to_ask(&replica_set, &self.silent);
-        let (waiting, answers, best) = (Vec::with_capacity(needed), 0, (0, 0));
-        self.open.insert(partition, Tally { replica_set, needed, left, waiting, answers, best });
+        let consistency = self.consistency;
+        let left = Quorum::checked(consistency, &replica_set)?.candidate_stack(view, &self.silent);
+        let (waiting, answered, best) = (Vec::new(), Vec::new(), (0, 0));
+        self.open
+            .insert(partition, Tally { replica_set, consistency, left, waiting, answered, best });
         self.next += 1;
         Ok(())
     }
@@ -238,13 +239,14 @@ impl CountOp {
 impl Tally {
     /// Number of replicas that must still be asked.
     fn lacks(&self) -> usize {
-        self.needed.saturating_sub(self.answers + self.waiting.len())
+        self.quorum().missing(|node| self.answered.contains(&node) || self.waiting.contains(&node))
     }
 
-    fn fault(&self, view: &ShardView) -> Fault {
-        let missing = self.replica_set.iter().filter(|&&node| !view.reaches(node));
-        let troubles: Vec<String> =
-            missing.map(|&node| format!("{} cannot be reached", view.name(node))).collect();
-        unavailable(self.needed, self.answers, &troubles)
+    fn is_complete(&self) -> bool {
+        self.quorum().is_met(|node| self.answered.contains(&node))
+    }
+
+    fn quorum(&self) -> Quorum<'_> {
+        Quorum::new(self.consistency, &self.replica_set)
     }
 }

@@ -13,7 +13,7 @@ impl ReadOp {
         let answered = self.count(|answer| {
             matches!(answer, Answer::Object(_) | Answer::Digest(_) | Answer::Repaired)
         });
-        let needed = self.needed.max(self.durable_on);
+        let needed = self.quorum().size();
         let waiting = self.count(|answer| matches!(answer, Answer::Waiting));
         let damaged = self.count(|answer| matches!(answer, Answer::Unknown(_)));
         let overloaded = self.count(|answer| matches!(answer, Answer::Refused(Nack::Overloaded)));

@@ -9,8 +9,9 @@ use crate::marks::sometimes;
 use crate::shard::coordinator::{left_ms, unavailable};
 use crate::shard::dispatch::Operation;
 use crate::shard::message::{Message, Nack, ReplicaItem};
-use crate::shard::write::Ack;
-use crate::shard::{Context, Table};
+
+use crate::shard::acks::{Ack, Acks};
+use crate::shard::{Context, Quorum, ReplicaSet, Table};
 
 /// The request index of the first member of the second set; those below are of the read itself.
 const FIRST_REQUEST: usize = 64;
@@ -19,13 +20,14 @@ const FIRST_REQUEST: usize = 64;
 #[derive(Debug)]
 pub(super) struct Confirming {
     object: Object,
-    members: Vec<(NodeId, Ack)>,
+    replicas: ReplicaSet,
+    acks: Acks,
 }
 
 impl Confirming {
     pub(super) fn on_ack(&mut self, request_index: usize, from: NodeId, refusal: Option<Nack>) {
-        let member = self.members.get_mut(request_index.wrapping_sub(FIRST_REQUEST));
-        if let Some((_, ack)) = member.filter(|(node, ack)| *node == from && *ack != Ack::Durable) {
+        let ack = self.acks.get_mut(request_index.wrapping_sub(FIRST_REQUEST), from);
+        if let Some(ack) = ack.filter(|ack| **ack != Ack::Durable) {
             *ack = refusal.map_or(Ack::Durable, Ack::Refused);
         }
     }
@@ -41,10 +43,8 @@ impl ReadOp {
         sometimes!("a read in flight started again with other replicas");
         self.id = cx.operations.open();
         self.place.replica_set = now;
-        let is_strict = self.quorum.level == Level::Strict;
-        self.durable_on = if is_strict { Level::Strict.required(now.len()) } else { 0 };
-        self.needed = self.quorum.size(now.len()).max(self.durable_on);
-        self.left = cx.view.members(&now).collect();
+        self.durable_on = super::durable_on(self.consistency.level, &now);
+        self.left = self.quorum().candidates(cx.view).collect();
         self.asked.clear();
         (self.repairing, self.confirming) = (None, None);
         (self.next_ask, self.behind_ms) = (self.deadline, 0);
@@ -58,9 +58,8 @@ impl ReadOp {
         object: Object,
     ) -> Option<Self> {
         let partition = self.place.partition;
-        let is_strict = self.quorum.level == Level::Strict && self.learning.is_none();
-        let joint = cx.view.layout().filter(|_| is_strict).and_then(|it| it.joint_row(partition));
-        let Some(joint) = joint else {
+        let is_strict = self.consistency.level == Level::Strict && self.learning.is_none();
+        let Some(joint) = cx.view.joint_replicas(partition).filter(|_| is_strict) else {
             self.show(cx, object);
             return None;
         };
@@ -77,7 +76,7 @@ impl ReadOp {
                 call: cx.operations.call(self.id, FIRST_REQUEST + index),
                 partition,
                 left_ms: left_ms(cx.now.mono, self.deadline),
-                items: vec![ReplicaItem { key, object, dots: Vec::new(), stamp: None }],
+                items: vec![ReplicaItem::of_state(key, object)],
                 repair: false,
                 cause: Cause::ReadRepair,
             };
@@ -85,7 +84,8 @@ impl ReadOp {
         }
         self.left.clear();
         (self.next_ask, self.behind_ms) = (self.deadline, 0);
-        self.advance_confirming(cx, Box::new(Confirming { object, members }))
+        let (replicas, acks) = (ReplicaSet::new(joint), Acks(members));
+        self.advance_confirming(cx, Box::new(Confirming { object, replicas, acks }))
     }
 
     pub(super) fn advance_confirming<T: Table>(
@@ -93,22 +93,15 @@ impl ReadOp {
         cx: &mut Context<'_, T>,
         mut confirming: Box<Confirming>,
     ) -> Option<Self> {
-        for (node, ack) in &mut confirming.members {
-            if *ack == Ack::Waiting && !cx.view.reaches(*node) {
-                *ack = Ack::Lost;
-            }
-        }
-        let members = &confirming.members;
-        let count = |wanted: Ack| members.iter().filter(|(_, ack)| *ack == wanted).count();
-        let (durable, needed) = (count(Ack::Durable), Level::Strict.required(members.len()));
-        if durable >= needed {
+        confirming.acks.on_reach(cx.view);
+        let (quorum, acks) = (Quorum::majority(&confirming.replicas), &confirming.acks);
+        if quorum.is_met(|node| acks.is_in(node, &[Ack::Durable])) {
             self.show(cx, confirming.object);
             return None;
         }
-        if durable + count(Ack::Waiting) < needed {
-            let troubles =
-                members.iter().filter_map(|&(node, ack)| ack.trouble(&cx.view.name(node)));
-            let fault = unavailable(needed, durable, &troubles.collect::<Vec<_>>());
+        if !quorum.is_met(|node| acks.is_in(node, &[Ack::Durable, Ack::Waiting])) {
+            let fault =
+                unavailable(quorum.size(), acks.count(Ack::Durable), &acks.problems(cx.view));
             cx.fail(self.origin, fault);
             return None;
         }

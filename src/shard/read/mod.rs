@@ -19,14 +19,13 @@ use std::collections::VecDeque;
 
 use bytes::Bytes;
 
-use super::coordinator::{KeyPlacement, left_ms, needed};
+use super::coordinator::{KeyPlacement, left_ms};
 use super::dedup::late_writes::LATE_MS;
 use super::dispatch::operations::OperationId;
 use super::message::{Message, Nack, ReadAnswer, Witness};
 use super::replica::{Local, digest};
-use super::ring::Quorum;
 use super::write::pre_read::Learning;
-use super::{Context, Late, Origin, Seq, Table, replica};
+use super::{Consistency, Context, Late, Origin, Quorum, Seq, Table, replica};
 use crate::api::{Fault, Level, Read, Reply, Request};
 use crate::causality::{
     Entry, NodeId, Object, PartitionClock, VersionVector, encode_context, merge,
@@ -48,8 +47,7 @@ pub(super) struct ReadOp {
     origin: Origin,
     key: Key,
     place: KeyPlacement,
-    quorum: Quorum,
-    needed: usize,
+    consistency: Consistency,
     /// Whether the client wants the context token.
     context: bool,
     /// Replicas on which the result must be durable before the reply; 0 except at `strict`.
@@ -136,14 +134,11 @@ pub(super) fn begin_at<T: Table>(
     learning: Option<Learning>,
 ) -> Result<(), Fault> {
     let key = key_of(request);
-    let needed = needed("r", request.r, request, &place.replica_set)?;
-    cx.view.check_reach(&place.replica_set, needed)?;
+    let quorum = Quorum::of_read(request, &place.replica_set)?;
+    quorum.check_reachable(cx.view)?;
     // A strict read needs its result durable on a majority, so it asks one regardless of `r`.
-    let durable_on = match request.level {
-        Level::Strict => Level::Strict.required(place.replica_set.len()),
-        Level::One | Level::Sloppy | Level::Quorum | Level::All => 0,
-    };
-    let needed = needed.max(durable_on);
+    let durable_on = durable_on(request.level, &place.replica_set);
+    let needed = quorum.at_least(durable_on).size();
     let session = request.session.as_ref().filter(|_| learning.is_none());
     let session = session.map(|session| Box::new(session.seen.clone()));
     cx.latency.earn_hedge();
@@ -154,7 +149,7 @@ pub(super) fn begin_at<T: Table>(
     if needed == 1
         && cx.partitions.owned(place.partition).is_some()
         && cx.view.serves(place.partition)
-        && (durable_on == 0 || !cx.view.is_joint(place.partition))
+        && (durable_on == 0 || cx.view.joint_replicas(place.partition).is_none())
         && let Local::Answer(ReadAnswer::Object(object), depends_on) =
             replica::read_local(cx, place.partition, key, u32::MAX, wants_context)
     {
@@ -171,15 +166,14 @@ pub(super) fn begin_at<T: Table>(
             return Ok(());
         }
     }
-    let mut left: Vec<NodeId> = cx.view.members(&place.replica_set).collect();
+    let mut left: Vec<NodeId> = quorum.candidates(cx.view).collect();
     cx.latency.put_silent_last(&mut left, now);
     let operation = ReadOp {
         id: cx.operations.open(),
         origin,
         key: key.clone(),
         place,
-        quorum: Quorum::of_read(request),
-        needed,
+        consistency: Consistency::of_read(request),
         context: request.context,
         durable_on,
         deadline,
@@ -330,17 +324,14 @@ impl ReadOp {
             return self.advance_repair(cx, merged);
         }
         loop {
-            let counted =
-                self.count(|answer| matches!(answer, Answer::Object(_) | Answer::Digest(_)));
-            let waiting = self.count(|answer| matches!(answer, Answer::Waiting));
-            if counted >= self.needed {
+            if self.has_quorum(Answer::is_usable) {
                 return self.resolve(cx);
             }
-            if counted + waiting >= self.needed {
+            if self.has_quorum(|answer| answer.is_usable() || matches!(answer, Answer::Waiting)) {
                 return Some(self);
             }
             let Some(node) = self.left.pop_front() else {
-                return self.heal(cx, counted, waiting);
+                return self.heal(cx);
             };
             let full_up_to = if self.asked.is_empty() { u32::MAX } else { FULL_UP_TO };
             self.ask(cx, node, full_up_to);
@@ -431,15 +422,13 @@ impl ReadOp {
 
     /// Handles a shortage of usable answers. If some replicas lost their record and all the others
     /// answer, the lost records are repaired first. Otherwise the read fails.
-    fn heal<T: Table>(
-        mut self,
-        cx: &mut Context<'_, T>,
-        counted: usize,
-        waiting: usize,
-    ) -> Option<Self> {
+    fn heal<T: Table>(mut self, cx: &mut Context<'_, T>) -> Option<Self> {
+        let waiting = self.count(|answer| matches!(answer, Answer::Waiting));
         let damaged = self.count(|answer| matches!(answer, Answer::Unknown(_)));
-        let may_heal = damaged > 0 && counted + waiting > 0;
-        if !may_heal || counted + waiting + damaged < self.needed {
+        let may_heal = damaged > 0 && self.count(Answer::is_usable) + waiting > 0;
+        let may_count =
+            |it: &Answer| it.is_usable() || matches!(it, Answer::Waiting | Answer::Unknown(_));
+        if !may_heal || !self.has_quorum(may_count) {
             self.fail(cx);
             return None;
         }
@@ -456,7 +445,7 @@ impl ReadOp {
         if self.is_about_events() {
             return self.resolve(cx);
         }
-        self.durable_on = self.durable_on.max(self.needed);
+        self.durable_on = self.quorum().size();
         let merged = self.merged();
         if !self.knows_enough() {
             return self.catch_up(cx);
@@ -550,6 +539,16 @@ impl ReadOp {
             .unwrap_or(self.deadline)
     }
 
+    fn quorum(&self) -> Quorum<'_> {
+        Quorum::new(self.consistency, &self.place.replica_set).at_least(self.durable_on)
+    }
+
+    /// Whether the replicas with such an answer are a quorum.
+    fn has_quorum(&self, wanted: impl Fn(&Answer) -> bool) -> bool {
+        self.quorum()
+            .is_met(|node| self.asked.iter().any(|it| it.node == node && wanted(&it.answer)))
+    }
+
     fn count(&self, wanted: impl Fn(&Answer) -> bool) -> usize {
         self.asked.iter().filter(|asked| wanted(&asked.answer)).count()
     }
@@ -576,6 +575,13 @@ impl End<'_> {
     }
 }
 
+impl Answer {
+    /// Whether it counts towards the quorum.
+    fn is_usable(&self) -> bool {
+        matches!(self, Self::Object(_) | Self::Digest(_))
+    }
+}
+
 impl From<ReadAnswer> for Answer {
     fn from(answer: ReadAnswer) -> Self {
         match answer {
@@ -585,6 +591,11 @@ impl From<ReadAnswer> for Answer {
             ReadAnswer::Refused(why) => Self::Refused(why),
         }
     }
+}
+
+/// The replicas on which a result must be durable before it is shown.
+fn durable_on(level: Level, replicas: &[NodeId]) -> usize {
+    if level == Level::Strict { Quorum::majority(replicas).size() } else { 0 }
 }
 
 fn key_of(request: &Request) -> &Key {
@@ -603,26 +614,10 @@ fn shown(mut object: Object, unix_ms: u64) -> Vec<Entry> {
 
 /// The object in an answer, including the surviving data of a replica that lost records.
 fn object(answer: &Answer) -> Option<&Object> {
-    match answer {
-        Answer::Object(object) | Answer::Unknown(object) => Some(object),
-        Answer::Waiting
-        | Answer::Lost
-        | Answer::Digest(_)
-        | Answer::Refused(_)
-        | Answer::Repairing
-        | Answer::Repaired => None,
-    }
+    if let Answer::Object(object) | Answer::Unknown(object) = answer { Some(object) } else { None }
 }
 
 fn take_object(answer: &mut Answer) -> Object {
-    match answer {
-        Answer::Object(object) => std::mem::take(object),
-        Answer::Waiting
-        | Answer::Lost
-        | Answer::Digest(_)
-        | Answer::Unknown(_)
-        | Answer::Refused(_)
-        | Answer::Repairing
-        | Answer::Repaired => unreachable!("the caller found an object here"),
-    }
+    let Answer::Object(object) = answer else { unreachable!("the caller found an object here") };
+    std::mem::take(object)
 }

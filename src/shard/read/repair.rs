@@ -89,12 +89,7 @@ impl ReadOp {
         merged: &Object,
     ) {
         cx.counters.read_repairs += 1;
-        let item = ReplicaItem {
-            key: self.key.clone(),
-            object: merged.clone(),
-            dots: Vec::new(),
-            stamp: None,
-        };
+        let item = ReplicaItem::of_state(self.key.clone(), merged.clone());
         let message = Message::Replicate {
             call: cx.operations.call(self.id, request_index),
             partition: self.place.partition,

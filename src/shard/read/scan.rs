@@ -17,15 +17,17 @@ use std::collections::{BTreeMap, VecDeque};
 
 use bytes::Bytes;
 
-use crate::api::{Conflicts, Fault, Level, Op, Page, Read, Reply, Request, Scan};
+use crate::api::{Conflicts, Fault, Op, Page, Read, Reply, Request, Scan};
 use crate::causality::{Entry, NodeId, Object, VersionVector, merge};
 use crate::hash::{Key, PartitionId, Token};
 use crate::limits::{MEMBER_PATIENCE_MS, PAGE_BYTES_MAX, PAGE_KEYS_MAX, PARTITIONS_MAX};
-use crate::shard::coordinator::{left_ms, required, unavailable, words};
+use crate::shard::coordinator::{left_ms, unavailable, words};
 use crate::shard::dispatch::Operation;
 use crate::shard::dispatch::operations::OperationId;
 use crate::shard::message::{Message, Nack, PageOf};
-use crate::shard::{Context, Origin, ReplicaSet, Seq, ShardView, Table, Ticket};
+use crate::shard::{
+    Consistency, Context, Origin, Quorum, ReplicaSet, Seq, ShardView, Table, Ticket,
+};
 use crate::time::Mono;
 
 /// Initial number of partitions queried at once.
@@ -42,8 +44,7 @@ pub(in crate::shard) struct ScanOp {
     /// The cluster tag that cursors carry.
     mark: u64,
     conflicts: bool,
-    level: Level,
-    r: Option<u8>,
+    consistency: Consistency,
     limit: usize,
     deadline: Mono,
     /// Replicas that timed out. They are asked last from then on, so each costs only one timeout.
@@ -67,7 +68,7 @@ pub(in crate::shard) struct ScanOp {
 struct Arc {
     partition: PartitionId,
     replica_set: ReplicaSet,
-    needed: usize,
+    consistency: Consistency,
     from: Token,
     last: Token,
     /// The number of the current request round in this partition; each round reads a later range.
@@ -102,24 +103,13 @@ impl ScanOp {
     ) -> Result<(), Fault> {
         let layout = cx.view.layout().ok_or_else(|| cx.view.no_cluster())?;
         let (partitions, mark) = (layout.partitions, layout.cluster.cursor_mark());
-        let (mut scan, conflicts) = match request.op {
-            Op::Scan(scan) => (scan, false),
-            Op::Conflicts { bucket, cursor, limit } => {
-                let (prefix, pattern) = (Bytes::new(), Bytes::new());
-                (Scan { bucket, cursor, limit, prefix, pattern, values: true }, true)
-            }
-            Op::Put { .. }
-            | Op::Delete { .. }
-            | Op::Expire { .. }
-            | Op::Get { .. }
-            | Op::Batch { .. }
-            | Op::Count { .. }
-            | Op::Outcome { .. }
-            | Op::Verify { .. }
-            | Op::Search(_)
-            | Op::Define(_)
-            | Op::Conditional(_)
-            | Op::Explain { .. } => unreachable!("the caller matched a scan"),
+        let consistency = Consistency::of_read(&request);
+        let (mut scan, conflicts) = if let Op::Conflicts { bucket, cursor, limit } = request.op {
+            let (prefix, pattern) = (Bytes::new(), Bytes::new());
+            (Scan { bucket, cursor, limit, prefix, pattern, values: true }, true)
+        } else {
+            let Op::Scan(scan) = request.op else { unreachable!("the caller matched a scan") };
+            (scan, false)
         };
         // An untagged cursor is a position chosen by the client, or by the shell on its behalf.
         if ![0, mark].contains(&scan.cursor.mark()) {
@@ -128,15 +118,14 @@ impl ScanOp {
         }
         scan.cursor = scan.cursor.block();
         // List conflicts as one replica sees them; a read shows the result across replicas.
-        let (level, r) = if conflicts { (Level::One, None) } else { (request.level, request.r) };
+        let consistency = if conflicts { Consistency::ONE } else { consistency };
         let limit = usize::try_from(scan.limit).unwrap_or(usize::MAX).clamp(1, PAGE_KEYS_MAX);
         let operation = Self {
             id: cx.operations.open(),
             origin: Origin::Client(ticket),
             mark,
             conflicts,
-            level,
-            r,
+            consistency,
             limit,
             deadline: cx.now.mono.plus_ms(u64::from(request.left_ms)),
             silent: Vec::new(),
@@ -258,7 +247,7 @@ impl ScanOp {
                 self.end(cx, None);
                 return None;
             };
-            if arc.answers() < arc.needed {
+            if !arc.quorum().is_met(|node| arc.has_page(node)) {
                 if arc.lacks() == 0 {
                     return Some(self);
                 }
@@ -280,16 +269,16 @@ impl ScanOp {
             let partition = PartitionId(number);
             let (first, last) = partition.tokens(self.partitions);
             let replica_set = cx.view.replica_set(partition).ok_or_else(|| cx.view.no_cluster())?;
-            let needed = required("r", self.r, self.level, &replica_set)?;
+            let quorum = Quorum::checked(self.consistency, &replica_set)?;
             self.arcs.push_back(Arc {
                 partition,
                 replica_set,
-                needed,
+                consistency: self.consistency,
                 from: first.max(self.reached),
                 last,
                 round: 0,
-                left: cx.view.members_to_ask(&replica_set, &self.silent),
-                asked: Vec::with_capacity(needed),
+                left: quorum.candidate_stack(cx.view, &self.silent),
+                asked: Vec::with_capacity(quorum.size()),
                 next_ask: cx.now.mono.plus_ms(MEMBER_PATIENCE_MS),
             });
             self.next += 1;
@@ -338,7 +327,7 @@ impl ScanOp {
         let is_full = self.items.len() >= self.limit || self.bytes >= PAGE_BYTES_MAX;
         if let Some(next) = next {
             self.reached = next;
-            arc.go_on(next, view.members_to_ask(&arc.replica_set, &self.silent));
+            arc.go_on(next, arc.quorum().candidate_stack(view, &self.silent));
             return is_full && !is_inside(&self.items, next);
         }
         self.reached = arc.last.0.checked_add(1).map_or(DONE, Token);
@@ -402,7 +391,7 @@ impl ScanOp {
 impl Arc {
     /// Number of replicas that must still be asked.
     fn lacks(&self) -> usize {
-        self.needed.saturating_sub(self.answers() + self.waiting().count())
+        self.quorum().missing(|node| self.has_page(node) || self.waiting().any(|it| it == node))
     }
 
     /// The replicas that have not answered yet.
@@ -411,9 +400,12 @@ impl Arc {
         self.asked.iter().filter(waits).map(|asked| asked.node)
     }
 
-    fn answers(&self) -> usize {
-        let is_page = |asked: &&Asked| matches!(asked.answer, Answer::Page { .. });
-        self.asked.iter().filter(is_page).count()
+    fn has_page(&self, node: NodeId) -> bool {
+        self.asked.iter().any(|it| it.node == node && matches!(it.answer, Answer::Page { .. }))
+    }
+
+    fn quorum(&self) -> Quorum<'_> {
+        Quorum::new(self.consistency, &self.replica_set)
     }
 
     /// Merges the replicas' pages, up to the token that all of them reached.
@@ -465,7 +457,8 @@ impl Arc {
                 }
             })
             .collect();
-        unavailable(self.needed, self.answers(), &troubles)
+        let quorum = self.quorum();
+        unavailable(quorum.size(), quorum.count(|node| self.has_page(node)), &troubles)
     }
 }
 

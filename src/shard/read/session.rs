@@ -34,12 +34,11 @@ impl ReadOp {
 
     /// Whether the responding replicas together have every event that the session has seen.
     pub(super) fn knows_enough(&self) -> bool {
-        let counts = |answer: &Answer| matches!(answer, Answer::Object(_) | Answer::Digest(_));
         let Some(seen) = self.session.as_ref().filter(|_| !planted(Bug::SessionIgnored)) else {
             return true;
         };
         let mut known = PartitionClock::new();
-        let counted = self.asked.iter().filter(|asked| counts(&asked.answer));
+        let counted = self.asked.iter().filter(|asked| asked.answer.is_usable());
         counted.for_each(|asked| known.join(&asked.known));
         known.lacks(seen) == 0
     }
@@ -67,7 +66,7 @@ impl ReadOp {
         sometimes!("a read in a session waited until a replica had caught up");
         self.behind_ms *= 2;
         self.next_ask = cx.now.mono.plus_ms(self.behind_ms);
-        for node in cx.view.members(&self.place.replica_set).collect::<Vec<_>>() {
+        for node in self.quorum().candidates(cx.view).collect::<Vec<_>>() {
             match self.asked.iter().position(|asked| asked.node == node) {
                 Some(request_index) => self.ask_again(cx, request_index, u32::MAX),
                 None => self.ask(cx, node, u32::MAX),

@@ -15,7 +15,7 @@ use crate::shard::anti_entropy::AntiEntropy;
 use crate::shard::batch::locks::BatchLocks;
 use crate::shard::message::Message;
 use crate::shard::partition::Partition;
-use crate::shard::{Context, Seq, Table};
+use crate::shard::{Context, Quorum, Seq, Table};
 use crate::time::Mono;
 
 /// Partitions whose owners are asked for their clocks in one round.
@@ -94,9 +94,9 @@ impl Ring {
             let Some(owned) = cx.partitions.owned(id) else { continue };
             let coverage = self.handovers.open.entry(id);
             let coverage = coverage.or_insert_with(|| Coverage::of(owned.clock().clone()));
-            let owners = layout.row(id);
+            let owners = cx.view.replicas(id);
             let living = owners.iter().filter(|&&node| !layout.is_given_up(node)).count();
-            if coverage.covered_by.len() >= living.min(owners.len() / 2 + 1) {
+            if coverage.covered_by.len() >= living.min(Quorum::majority(owners).size()) {
                 self.handovers.open.remove(&id);
                 self.handovers.done.insert(id);
             } else if asked < ASKED_MAX {

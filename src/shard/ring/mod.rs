@@ -8,13 +8,12 @@ pub(super) mod fence;
 mod handover;
 mod message;
 mod purge;
-mod quorum;
+
 pub(super) mod transfer;
 
 use std::collections::BTreeSet;
 
 pub use message::RingMessage;
-pub(super) use quorum::Quorum;
 
 use super::admin::verify_keys::listing;
 use super::anti_entropy::AntiEntropy;

@@ -73,7 +73,7 @@ impl Ring {
         if !std::mem::replace(&mut self.purges.is_listed, true) {
             for id in layout.partition_ids().filter(|&id| cx.partitions.is_of_this_shard(id)) {
                 let is_early = planted(Bug::DroppedTooEarly)
-                    && layout.joint_row(id).is_some_and(|it| !it.contains(&view.me));
+                    && cx.view.joint_replicas(id).is_some_and(|it| !it.contains(&view.me));
                 let ((first, last), mut found) = (id.tokens(layout.partitions), Vec::new());
                 if cx.partitions.owned(id).is_none() || is_early {
                     cx.table.page(first, last, 1, &mut found);
@@ -88,7 +88,7 @@ impl Ring {
         let mut due = Vec::new();
         for (&id, coverage) in &mut self.purges.leftovers {
             if due.len() < ASKED_MAX {
-                let nodes = coverage.take_due(layout.row(id), cx.now.mono);
+                let nodes = coverage.take_due(cx.view.replicas(id), cx.now.mono);
                 due.extend((!nodes.is_empty()).then_some((id, nodes)));
             }
         }
@@ -114,7 +114,7 @@ impl Ring {
             if purges.current.is_none() {
                 let mut leftovers = purges.leftovers.iter();
                 let covered =
-                    leftovers.find(|(id, it)| it.covered_by.len() >= layout.row(**id).len());
+                    leftovers.find(|(id, it)| it.covered_by.len() >= cx.view.replicas(**id).len());
                 let Some((&partition, _)) = covered else { return };
                 let from = Some(partition.tokens(layout.partitions).0);
                 purges.current = Some(Purge { partition, from, cold: BTreeSet::new() });

@@ -233,12 +233,12 @@ pub(in crate::shard) fn sources<T: Table>(
     cx: &Context<'_, T>,
     id: PartitionId,
 ) -> Option<Vec<NodeId>> {
-    let (row, me) = (cx.view.layout()?.row(id), cx.view.me()?);
+    let (replicas, me) = (cx.view.replicas(id), cx.view.me()?);
     let mut sources: Vec<NodeId> =
-        row.iter().copied().filter(|&node| node != me && cx.view.reaches(node)).collect();
-    let counts_itself = row.contains(&me) && cx.partitions.owned(id)?.is_ready();
-    let mut needed = (meets_every_majority(row.len()) - usize::from(counts_itself)).max(1);
-    if planted(Bug::OneSourceTooFew) && !row.contains(&me) {
+        replicas.iter().copied().filter(|&node| node != me && cx.view.reaches(node)).collect();
+    let counts_itself = replicas.contains(&me) && cx.partitions.owned(id)?.is_ready();
+    let mut needed = (meets_every_majority(replicas.len()) - usize::from(counts_itself)).max(1);
+    if planted(Bug::OneSourceTooFew) && !replicas.contains(&me) {
         needed = (needed - 1).max(1);
         sources.truncate(needed);
     }

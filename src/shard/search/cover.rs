@@ -12,7 +12,7 @@ use crate::hash::PartitionId;
 use crate::marks::sometimes;
 use crate::planted::{Bug, planted};
 use crate::search::protocol::{Clocks, Refusal};
-use crate::shard::ShardView;
+use crate::shard::{Quorum, ShardView};
 use crate::time::Mono;
 
 /// The first pause before replicas that refused are asked again, in milliseconds. It doubles.
@@ -279,7 +279,7 @@ impl Cover {
     /// Every reachable replica of a partition has refused it, if there is any.
     fn on_stuck(&mut self, view: &ShardView, now: Mono, id: PartitionId) -> Result<(), Fault> {
         let replica_set = view.replica_set(id).ok_or_else(|| view.no_cluster())?;
-        let is_unreachable = view.members(&replica_set).next().is_none();
+        let is_unreachable = !Quorum::one(&replica_set).is_reachable(view);
         // A stale replica catches up within moments; one that is indexing may take minutes.
         let is_brief = matches!(self.progress(id).last_refusal, Some((_, Refusal::Stale)));
         let is_worth_waiting = !is_unreachable && is_brief && !self.timing.settles_for_less(now);
@@ -288,7 +288,7 @@ impl Cover {
         } else if is_unreachable {
             let name = |&node: &NodeId| format!("{} cannot be reached", view.name(node));
             let is_lost = |&id: &PartitionId| {
-                view.replica_set(id).is_none_or(|set| view.members(&set).next().is_none())
+                view.replica_set(id).is_none_or(|set| !Quorum::one(&set).is_reachable(view))
             };
             let reasons: Vec<String> = replica_set.iter().map(name).collect();
             return Err(incomplete(self.ids().filter(is_lost).count(), &reasons, (0, 1)));
@@ -308,7 +308,7 @@ impl Cover {
     fn untried(&self, view: &ShardView, id: PartitionId) -> Vec<NodeId> {
         let Some(replica_set) = view.replica_set(id) else { return Vec::new() };
         let tried = &self.partitions[usize::from(id.0)].tried;
-        view.members(&replica_set).filter(|node| !tried.contains(node)).collect()
+        Quorum::one(&replica_set).candidates(view).filter(|node| !tried.contains(node)).collect()
     }
 
     fn in_state(&self, state: State) -> impl Iterator<Item = PartitionId> + '_ {

@@ -12,15 +12,16 @@ use crate::api::{Fault, Request};
 use crate::causality::NodeId;
 use crate::hash::PartitionId;
 use crate::search::protocol::Clocks;
-use crate::shard::coordinator::{byte, needed};
-use crate::shard::{ReplicaSet, ShardView};
+use crate::shard::coordinator::byte;
+use crate::shard::{Consistency, Quorum, ReplicaSet, ShardView};
 use crate::time::Mono;
 
 /// The clocks that have been collected.
 #[derive(Debug)]
 pub(super) struct Freshness {
-    /// The partitions that still lack a quorum, with their replicas and the size of the quorum.
-    open: BTreeMap<PartitionId, (ReplicaSet, usize)>,
+    /// The partitions that still lack a quorum, with their replicas.
+    open: BTreeMap<PartitionId, ReplicaSet>,
+    consistency: Consistency,
     /// The latest answer of each node, and the partitions for which it counts.
     answers: BTreeMap<NodeId, Clocks>,
     ask_at: Mono,
@@ -33,12 +34,16 @@ impl Freshness {
         let mut open = BTreeMap::new();
         for id in cover.ids() {
             let replica_set = view.replica_set(id).ok_or_else(|| view.no_cluster())?;
-            let needed = needed("r", read.r, read, &replica_set)?;
-            if needed > 1 {
-                open.insert(id, (replica_set, needed));
+            if Quorum::of_read(read, &replica_set)?.size() > 1 {
+                open.insert(id, replica_set);
             }
         }
-        Ok(Self { open, answers: BTreeMap::new(), ask_at: Mono(0) })
+        Ok(Self {
+            open,
+            consistency: Consistency::of_read(read),
+            answers: BTreeMap::new(),
+            ask_at: Mono(0),
+        })
     }
 
     pub(super) fn wake(&self) -> Mono {
@@ -46,7 +51,7 @@ impl Freshness {
     }
 
     pub(super) fn on_answer(&mut self, from: NodeId, mut clocks: Clocks) {
-        clocks.retain(|id, _| self.open.get(id).is_some_and(|(set, _)| set.contains(&from)));
+        clocks.retain(|id, _| self.open.get(id).is_some_and(|set| set.contains(&from)));
         self.answers.entry(from).or_default().extend(clocks);
     }
 
@@ -58,22 +63,23 @@ impl Freshness {
         cover: &mut Cover,
     ) -> Result<Option<BTreeSet<NodeId>>, Fault> {
         let mut to_ask = BTreeSet::new();
-        for (id, (replica_set, needed)) in std::mem::take(&mut self.open) {
+        for (id, replica_set) in std::mem::take(&mut self.open) {
             let clock_of = |node: &NodeId| Some((*node, self.answers.get(node)?.get(&id)?));
             let clocks = || replica_set.iter().filter_map(clock_of);
-            let silent = || view.members(&replica_set).filter(|node| clock_of(node).is_none());
-            let is_hopeless = clocks().count() + silent().count() < needed;
-            if clocks().count() >= needed {
+            let quorum = Quorum::new(self.consistency, &replica_set);
+            let has_answered = |node| clock_of(&node).is_some();
+            let is_hopeless = !quorum.is_met(|node| has_answered(node) || view.reaches(node));
+            if quorum.is_met(has_answered) {
                 clocks().for_each(|(_, clock)| cover.require(id, clock));
                 clocks().for_each(|(node, clock)| cover.note_clock(id, node, clock));
             } else if timing.settles_for_less(now) || is_hopeless && timing.partial_from.is_some() {
                 cover.leave_out(id);
             } else if is_hopeless {
-                view.check_reach(&replica_set, needed)?;
+                quorum.check_reachable(view)?;
                 unreachable!("fewer replicas than needed are reachable");
             } else {
-                to_ask.extend(silent());
-                self.open.insert(id, (replica_set, needed));
+                to_ask.extend(quorum.candidates(view).filter(|&node| !has_answered(node)));
+                self.open.insert(id, replica_set);
             }
         }
         if self.open.is_empty() {
@@ -88,7 +94,7 @@ impl Freshness {
 
     /// Why the round did not end in time.
     pub(super) fn fault(&self, view: &ShardView) -> Fault {
-        let Some((id, (replica_set, needed))) = self.open.first_key_value() else {
+        let Some((id, replica_set)) = self.open.first_key_value() else {
             return Fault::TimedOut;
         };
         let is_silent =
@@ -97,7 +103,8 @@ impl Freshness {
             |&node: &NodeId| format!("{} did not report its writes in time", view.name(node));
         let reasons: Vec<String> = replica_set.iter().filter(is_silent).map(name).collect();
         let answered = replica_set.len() - reasons.len();
-        incomplete(self.open.len(), &reasons, (byte(answered), byte(*needed)))
+        let needed = Quorum::new(self.consistency, replica_set).size();
+        incomplete(self.open.len(), &reasons, (byte(answered), byte(needed)))
     }
 }
 

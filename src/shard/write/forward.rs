@@ -15,7 +15,7 @@ use crate::shard::coordinator::{KeyPlacement, left_ms, unavailable};
 use crate::shard::dispatch::Operation;
 use crate::shard::dispatch::operations::OperationId;
 use crate::shard::message::Message;
-use crate::shard::{Context, Origin, Seq, ShardView, Table};
+use crate::shard::{Context, Origin, Quorum, Seq, ShardView, Table};
 use crate::time::Mono;
 
 /// A write forwarded to another replica.
@@ -245,7 +245,8 @@ impl ForwardOp {
             answer
         } else {
             // The replicas that were reachable when the write arrived have since gone down.
-            let now = cx.view.check_reach(&self.place.replica_set, self.needed);
+            let now =
+                Quorum::one(&self.place.replica_set).at_least(self.needed).check_reachable(cx.view);
             Reply::Fault(now.err().unwrap_or_else(|| unavailable(self.needed, 0, &[])))
         };
         // The leader sent this reply only after its puts were durable.

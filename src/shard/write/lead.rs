@@ -27,14 +27,13 @@ use crate::planted::{Bug, planted};
 use crate::shard::batch::log;
 use crate::shard::batch::log::{BATCH_LOG_BUCKET, check_replaced, is_log_of_deletes};
 use crate::shard::consensus::routing;
-use crate::shard::coordinator::{KeyPlacement, needed, overloaded};
+use crate::shard::coordinator::{KeyPlacement, overloaded};
 use crate::shard::dedup::late_writes;
 use crate::shard::dedup::late_writes::{dated, identity, may_be_done};
 use crate::shard::dedup::requests::WriteIdentity;
 use crate::shard::message::Nack;
 use crate::shard::partition::{Partition, Seen, Write};
-use crate::shard::ring::Quorum;
-use crate::shard::{Context, Lookup, Origin, Seq, Stamp, Table};
+use crate::shard::{Consistency, Context, Lookup, Origin, Quorum, Seq, Stamp, Table};
 
 /// A write that this replica may coordinate.
 struct Admitted {
@@ -118,7 +117,7 @@ fn admit<T: Table>(
     place: KeyPlacement,
     request: &Request,
 ) -> Result<Option<Admitted>, Fault> {
-    let needed = needed("w", request.w, request, &place.replica_set)?;
+    let quorum = Quorum::of_write(request, &place.replica_set)?;
     let owned = cx.partitions.owned(place.partition);
     let owned = owned.filter(|_| cx.view.serves(place.partition));
     let owned = owned.ok_or_else(|| cx.view.fault_of(Nack::NotOwner))?;
@@ -136,14 +135,14 @@ fn admit<T: Table>(
     check_room(cx.table, &request.op, adds)?;
     if matches!(origin, Origin::Peer { .. }) {
         // The forwarding node could reach enough replicas; this node may not.
-        cx.view.check_write_reach(&place, Quorum::of_write(request))?;
+        quorum.check_writable(cx.view, place.partition)?;
     }
     if cx.queues.parked.blocks(key.token) {
         return Ok(None);
     }
     cx.requests.check_identity(key.token, identity)?;
     let keeps_losers = matches!(context, WriteContext::Token(_)) || cx.view.keeps_losers(key);
-    Ok(Some(Admitted { origin, place, needed, seen, identity, done, keeps_losers }))
+    Ok(Some(Admitted { origin, place, needed: quorum.size(), seen, identity, done, keeps_losers }))
 }
 
 /// Decides what to ask other replicas, given what they were `asked` already.
@@ -260,8 +259,8 @@ fn prepare<T: Table>(
         is_ordered,
     };
     let Request { left_ms, previous, context, .. } = *request;
-    let quorum = Quorum::of_write(request);
-    (Goal { origin, place, request_id, needed, quorum, left_ms, previous, context }, write)
+    let consistency = Consistency::of_write(request);
+    (Goal { origin, place, request_id, needed, consistency, left_ms, previous, context }, write)
 }
 
 /// Applies the write and replies once its quorum has acknowledged it.

@@ -15,13 +15,13 @@ pub(super) mod sloppy_quorum;
 
 use bytes::Bytes;
 
-use super::coordinator::{KeyPlacement, byte, left_ms, needed, unavailable};
+use super::acks::{Ack, Acks};
+use super::coordinator::{KeyPlacement, byte, left_ms, unavailable};
 use super::dispatch::operations::OperationId;
 use super::dispatch::parked::Waiting;
 use super::message::{Message, Nack, ReplicaItem};
 use super::partition::{Made, Minted, Write};
-use super::ring::Quorum;
-use super::{Context, Late, Origin, Seq, ShardView, Table, Ticket};
+use super::{Consistency, Context, Late, Origin, Quorum, Seq, ShardView, Table, Ticket};
 use crate::api::{Cause, Fault, Level, Op, Reply, Request, RequestId, WriteContext, Written};
 use crate::causality::{NodeId, Object, decode_context, encode_context};
 use crate::hash::{Key, PartitionId};
@@ -40,26 +40,16 @@ pub(super) struct WriteOp {
     origin: Origin,
     request_id: RequestId,
     partition: PartitionId,
-    quorum: Quorum,
+    consistency: Consistency,
     /// What the replicas merge. It is kept for those that a ring change may add.
     item: Box<ReplicaItem>,
     deadline: Mono,
     depends_on: Seq,
     written: Written,
     /// The other replicas, by request index.
-    members: Vec<(NodeId, Ack)>,
+    members: Acks,
     /// Set if fallback nodes may store hints in place of replicas.
     fallbacks: Option<Box<Fallbacks>>,
-}
-
-/// The acknowledgement state of one replica.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Ack {
-    Waiting,
-    Durable,
-    Refused(Nack),
-    /// The replica became unreachable; an acknowledgement may still be in flight.
-    Lost,
 }
 
 /// The quorum that a write must reach and the reply that its sender expects.
@@ -69,7 +59,7 @@ pub(super) struct Goal {
     pub(super) place: KeyPlacement,
     request_id: RequestId,
     needed: usize,
-    quorum: Quorum,
+    consistency: Consistency,
     pub(super) left_ms: u32,
     /// Whether the reply includes the replaced value.
     pub(super) previous: bool,
@@ -96,11 +86,11 @@ pub(super) fn begin<T: Table>(
     let (key, _, context) = parts(&request.op);
     let origin = Origin::Client(ticket);
     let place = cx.place_for(origin, key)?;
-    let needed = needed("w", request.w, &request, &place.replica_set)?;
+    let quorum = Quorum::of_write(&request, &place.replica_set)?;
     if let WriteContext::Token(token) = context {
         decode(place.partition, token)?;
     }
-    cx.view.check_write_reach(&place, Quorum::of_write(&request))?;
+    quorum.check_writable(cx.view, place.partition)?;
     let mut refusal = None;
     if cx.partitions.owned(place.partition).is_some() && cx.view.serves(place.partition) {
         let token = key.token;
@@ -116,14 +106,14 @@ pub(super) fn begin<T: Table>(
     }
     let tried = if refusal.is_some() { cx.view.me() } else { None };
     let mut left: Vec<NodeId> =
-        cx.view.members(&place.replica_set).filter(|&node| Some(node) != tried).collect();
+        quorum.candidates(cx.view).filter(|&node| Some(node) != tried).collect();
     cx.latency.put_silent_last(&mut left, cx.now.mono);
     left.reverse();
     match refusal {
         Some(fault) if left.is_empty() => Err(fault),
         Some(_) | None => {
             sometimes!("a leader that could not lead passed the write on", tried.is_some());
-            ForwardOp::begin(cx, origin, place, request, needed, left);
+            ForwardOp::begin(cx, origin, place, request, quorum.size(), left);
             Ok(())
         }
     }
@@ -178,7 +168,7 @@ fn store_and_replicate<T: Table>(
     minted: Minted,
     held_since: Seq,
 ) {
-    let Goal { origin, place, request_id, needed, quorum, left_ms, previous, context } = goal;
+    let Goal { origin, place, request_id, needed, consistency, left_ms, previous, context } = goal;
     if previous && minted.is_repeated && minted.previous.is_none() {
         if let Made::Change(record) = minted.made {
             // The clock has gained a dot, and without its record a restart would leave a gap.
@@ -201,7 +191,7 @@ fn store_and_replicate<T: Table>(
         previous: minted.previous.filter(|_| previous),
     };
     let partition = place.partition;
-    let is_joint = cx.view.is_joint(partition);
+    let is_joint = cx.view.joint_replicas(partition).is_some();
     let has_others = is_joint || place.replica_set.len() > 1;
     let (depends_on, item) = match minted.made {
         Made::Change(record) => {
@@ -217,11 +207,11 @@ fn store_and_replicate<T: Table>(
     };
     let deadline = cx.now.mono.plus_ms(u64::from(left_ms));
     let id = cx.operations.open();
-    let mut members = Vec::new();
+    let mut members = Acks::default();
     if has_others {
         let me = cx.view.me();
         let others = cx.view.holders(partition).into_iter().filter(|&node| Some(node) != me);
-        members.extend(others.map(|node| (node, Ack::Waiting)));
+        members = Acks::awaiting(others);
     }
     let item = match item {
         Some(item) if needed > 1 || is_joint => Box::new(item),
@@ -238,7 +228,7 @@ fn store_and_replicate<T: Table>(
         origin,
         request_id,
         partition,
-        quorum,
+        consistency,
         item,
         deadline,
         depends_on,
@@ -254,11 +244,11 @@ fn store_and_replicate<T: Table>(
 fn replicate<T: Table>(
     cx: &mut Context<'_, T>,
     (id, partition): (OperationId, PartitionId),
-    members: &[(NodeId, Ack)],
+    members: &Acks,
     item: &ReplicaItem,
     (depends_on, left_ms): (Seq, u32),
 ) {
-    for (request_index, &(node, ack)) in members.iter().enumerate() {
+    for (request_index, &(node, ack)) in members.0.iter().enumerate() {
         if ack == Ack::Waiting {
             let call = cx.operations.call(id, request_index);
             let (items, repair, cause) = (vec![item.clone()], false, Cause::Write);
@@ -274,10 +264,10 @@ impl WriteOp {
         let (id, now) = (self.id, cx.now.mono);
         let sending = (self.depends_on, left_ms(now, self.deadline));
         replicate(cx, (id, self.partition), &self.members, &self.item, sending);
-        let may_fall_back = self.quorum.level == Level::Sloppy
-            && cx.view.layout().is_some_and(|layout| layout.roles.len() > self.members.len() + 1);
+        let may_fall_back = self.consistency.level == Level::Sloppy
+            && cx.view.layout().is_some_and(|layout| layout.roles.len() > self.members.0.len() + 1);
         self.fallbacks = may_fall_back.then(|| {
-            Fallbacks::new(id, self.partition, (*self.item).clone(), self.members.len(), now)
+            Fallbacks::new(id, self.partition, (*self.item).clone(), self.members.0.len(), now)
         });
         // Do not wait for unreachable replicas if a fallback node can take their place.
         let operation = if may_fall_back { self.on_reach(cx) } else { self.advance(cx) };
@@ -288,36 +278,28 @@ impl WriteOp {
     pub(super) fn on_ring_change<T: Table>(mut self, cx: &mut Context<'_, T>) {
         let mut others = cx.view.holders(self.partition);
         others.retain(|node| Some(*node) != cx.view.me());
-        let is_asked = |node: &NodeId| self.members.iter().any(|(asked, _)| asked == node);
-        if others.len() == self.members.len() && others.iter().all(is_asked) {
+        let is_asked = |node: &NodeId| self.members.0.iter().any(|(asked, _)| asked == node);
+        if others.len() == self.members.0.len() && others.iter().all(is_asked) {
             return cx.wait(self.id, Some(Operation::Write(self)));
         }
         sometimes!("a write in flight went on with other replicas");
-        let is_durable = |node| self.members.contains(&(node, Ack::Durable));
+        let is_durable = |node| self.members.is_in(node, &[Ack::Durable]);
         let ack = |node| (node, if is_durable(node) { Ack::Durable } else { Ack::Waiting });
-        self.members = others.into_iter().map(ack).collect();
+        self.members = Acks(others.into_iter().map(ack).collect());
         self.id = cx.operations.open();
         self.start(cx);
     }
 
-    /// How many more nodes the write needs, if this one and the members in these states count.
-    fn missing(&self, view: &ShardView, counted: &[Ack]) -> usize {
-        let layout = view.layout().expect("a shard that led a write has a layout");
-        let counts = |node: NodeId| match self.members.iter().find(|(other, _)| *other == node) {
-            Some((_, ack)) => counted.contains(ack),
-            None => view.me() == Some(node),
-        };
-        self.quorum.missing(layout, self.partition, counts)
+    /// The quorum by the current layout, so that it stays right through a ring change.
+    fn quorum<'a>(&self, view: &'a ShardView) -> Quorum<'a> {
+        let quorum = Quorum::new(self.consistency, view.replicas(self.partition));
+        quorum.joint_with(view.joint_replicas(self.partition))
     }
 
-    /// The replicas that have the write; during a ring change, in the set that has fewer.
-    fn at_home(&self, view: &ShardView) -> usize {
-        let layout = view.layout().expect("a shard that led a write has a layout");
-        let has = |node: &&NodeId| {
-            view.me() == Some(**node) || self.members.contains(&(**node, Ack::Durable))
-        };
-        let sets = [layout.row(self.partition)].into_iter().chain(layout.joint_row(self.partition));
-        sets.map(|set| set.iter().filter(has).count()).min().unwrap_or(0)
+    /// How many more nodes the write needs, if this one and the members in these states count.
+    fn missing(&self, view: &ShardView, states: &[Ack]) -> usize {
+        self.quorum(view)
+            .missing(|node| view.me() == Some(node) || self.members.is_in(node, states))
     }
 
     /// The time of the next timer event.
@@ -333,21 +315,16 @@ impl WriteOp {
         from: NodeId,
         refusal: Option<Nack>,
     ) -> Option<Self> {
-        if request_index >= self.members.len()
+        if request_index >= self.members.0.len()
             && let Some(fallbacks) = &mut self.fallbacks
         {
             fallbacks.on_ack(request_index, from, refusal);
             return self.advance(cx);
         }
-        let member = self.members.get_mut(request_index).filter(|member| member.0 == from);
-        let Some((_, ack)) = member else { return Some(self) };
-        match *ack {
-            Ack::Waiting | Ack::Lost => *ack = refusal.map_or(Ack::Durable, Ack::Refused),
-            // A repeated acknowledgement counts once.
-            Ack::Durable | Ack::Refused(_) => {
-                sometimes!("a repeated acknowledgement counted once");
-                return Some(self);
-            }
+        let Some(ack) = self.members.get_mut(request_index, from) else { return Some(self) };
+        if !ack.record(refusal) {
+            sometimes!("a repeated acknowledgement counted once");
+            return Some(self);
         }
         self.advance(cx)
     }
@@ -367,23 +344,22 @@ impl WriteOp {
 
     /// Stops waiting for nodes that became unreachable.
     pub(super) fn on_reach<T: Table>(mut self, cx: &mut Context<'_, T>) -> Option<Self> {
-        for (node, ack) in &mut self.members {
-            if *ack == Ack::Waiting && !cx.view.reaches(*node) {
-                *ack = Ack::Lost;
-            }
-        }
+        self.members.on_reach(cx.view);
         if let Some(fallbacks) = &mut self.fallbacks {
-            fallbacks.on_reach(cx.view);
+            fallbacks.acks.on_reach(cx.view);
         }
         self.advance(cx)
     }
 
     fn advance<T: Table>(mut self, cx: &mut Context<'_, T>) -> Option<Self> {
-        let kept = self.fallbacks.as_ref().map_or(0, |fallbacks| fallbacks.durable());
+        let kept =
+            self.fallbacks.as_ref().map_or(0, |fallbacks| fallbacks.acks.count(Ack::Durable));
         let missing = self.missing(cx.view, &[Ack::Durable]).saturating_sub(kept);
-        let has_answer = self.members.iter().any(|(_, ack)| *ack != Ack::Waiting);
+        let has_answer = self.members.0.iter().any(|(_, ack)| *ack != Ack::Waiting);
         if missing == 0 || missing == 1 && has_answer && planted(Bug::QuorumOneShort) {
-            let home = self.at_home(cx.view);
+            let has =
+                |node| cx.view.me() == Some(node) || self.members.is_in(node, &[Ack::Durable]);
+            let home = self.quorum(cx.view).count(has);
             let durable = home + kept;
             let is_all_home = planted(Bug::SloppyCountedAsHome);
             sometimes!("a write was acknowledged by fewer members than a majority", kept > 0);
@@ -397,8 +373,8 @@ impl WriteOp {
         let mut waiting = 0;
         if let Some(fallbacks) = &mut self.fallbacks {
             let wanted = (missing, self.depends_on, self.deadline);
-            fallbacks.ask(cx, &self.members, wanted);
-            waiting += fallbacks.waiting();
+            fallbacks.ask(cx, &self.members.0, wanted);
+            waiting += fallbacks.acks.count(Ack::Waiting);
         }
         if kept + waiting < self.missing(cx.view, &[Ack::Durable, Ack::Waiting]) {
             sometimes!("a write was unknown when too few members were left");
@@ -408,13 +384,11 @@ impl WriteOp {
     }
 
     fn give_up<T: Table>(self, cx: &mut Context<'_, T>) -> Option<Self> {
-        let durable = self.members.iter().filter(|(_, ack)| *ack == Ack::Durable).count();
+        let durable = self.members.count(Ack::Durable);
         let needed = 1 + self.missing(cx.view, &[]);
-        let members = self.members.iter();
-        let mut troubles: Vec<String> =
-            members.filter_map(|&(node, ack)| ack.trouble(&cx.view.name(node))).collect();
+        let mut troubles = self.members.problems(cx.view);
         if let Some(fallbacks) = &self.fallbacks {
-            troubles.extend(fallbacks.troubles(cx.view));
+            troubles.extend(fallbacks.acks.problems(cx.view));
         }
         let detail = format!(
             "the coordinator wrote it, but too few other replicas acknowledged it ({durable} of \

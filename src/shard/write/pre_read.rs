@@ -21,12 +21,12 @@ use crate::hash::{Key, PartitionId, Token};
 use crate::limits::PRE_READ_PATIENCE_MS;
 use crate::marks::sometimes;
 use crate::planted::{Bug, planted};
-use crate::shard::coordinator::{KeyPlacement, needed, rest_ms};
+use crate::shard::coordinator::{KeyPlacement, rest_ms};
 use crate::shard::dedup::late_writes;
 use crate::shard::dedup::late_writes::{LATE_MS, delayed_since};
 use crate::shard::dispatch::parked::Waiting;
 use crate::shard::message::{Message, ReplicaItem};
-use crate::shard::{Context, Origin, Seq, ShardView, Table, read, replica};
+use crate::shard::{Context, Origin, Quorum, Seq, ShardView, Table, read, replica};
 use crate::time::Mono;
 
 /// The queries that a write's leader has already made to other replicas.
@@ -82,17 +82,17 @@ pub(super) fn needs_pre_read<T: Table>(
     let replica_set = &place.replica_set;
     if let Op::Put { key, expiry, .. } = &request.op {
         let expires = *expiry != Expiry::Never && !planted(Bug::OverwrittenReturns);
-        let majority = Level::Quorum.required(replica_set.len());
+        let majority = Quorum::majority(replica_set);
         let may_lose = (cx.doubts_timestamp(key)
             || delayed_since(cx.now.unix_ms, request).is_some() && cx.view.orders_writes(key))
-            && needed("w", request.w, request, replica_set)? >= majority;
+            && Quorum::of_write(request, replica_set)?.is_majority();
         return Ok((expires || request.previous || may_lose)
             && !keeps_losers
-            && majority > 1
-            && cx.view.check_reach(replica_set, majority).is_ok());
+            && majority.size() > 1
+            && majority.is_reachable(cx.view));
     }
     let is_deletion = matches!(request.op, Op::Delete { context: WriteContext::Known, .. });
-    let asks_others = is_deletion && needed("r", request.r, request, replica_set)? > 1;
+    let asks_others = is_deletion && Quorum::of_read(request, replica_set)?.size() > 1;
     let is_planted = planted(Bug::DeletedUnheard);
     Ok(matches!(request.op, Op::Expire { .. }) || asks_others && !is_planted)
 }
@@ -136,9 +136,9 @@ pub(in crate::shard) fn read_for_batch<T: Table>(
 /// without one gains nothing by giving up early.
 fn pre_read_ms(view: &ShardView, request: &Request, place: &KeyPlacement) -> Result<u32, Fault> {
     let replica_set = &place.replica_set;
-    let majority = Level::Quorum.required(replica_set.len());
+
     let is_sloppy = request.level == Level::Sloppy && view.has_fallbacks(replica_set);
-    if !is_sloppy && needed("w", request.w, request, replica_set)? >= majority {
+    if !is_sloppy && Quorum::of_write(request, replica_set)?.is_majority() {
         return Ok(request.left_ms);
     }
     Ok(request.left_ms.div_ceil(2).min(PRE_READ_PATIENCE_MS))
@@ -195,7 +195,7 @@ pub(super) fn merge_pre_read<T: Table>(
     if found.dots().eq(stored.dots()) {
         return (stored, held_since);
     }
-    let item = ReplicaItem { key: key.clone(), object: found, dots: Vec::new(), stamp: None };
+    let item = ReplicaItem::of_state(key.clone(), found);
     match replica::absorb(cx, partition, Some(stored.clone()), item) {
         Some(record) => {
             sometimes!("a leader learned of a value before it gave it another end");
@@ -307,7 +307,7 @@ impl Learning {
                 call,
                 partition: place.partition,
                 left_ms: self.request.left_ms,
-                items: vec![ReplicaItem { key, object, dots: Vec::new(), stamp: None }],
+                items: vec![ReplicaItem::of_state(key, object)],
                 repair: false,
                 cause: Cause::ReadRepair,
             },

@@ -24,7 +24,7 @@ use crate::shard::consensus::nudges::Nudges;
 use crate::shard::coordinator::{byte, rest_ms};
 use crate::shard::dispatch::operations::OperationId;
 use crate::shard::message::CallId;
-use crate::shard::{Context, ShardView, Table};
+use crate::shard::{Context, Quorum, ShardView, Table};
 use crate::time::Mono;
 use routing::Continuation;
 
@@ -167,7 +167,7 @@ impl Submission {
     }
 
     fn quorums(&self, view: &ShardView) -> Quorums {
-        let quorums = view.layout().and_then(|layout| Quorums::of(layout, self.partition));
+        let quorums = Quorums::of(view, self.partition);
         quorums.expect("a request was placed by a layout")
     }
 
@@ -181,9 +181,9 @@ impl Submission {
 
     fn attempt<T: Table>(mut self: Box<Self>, cx: &mut Context<'_, T>) {
         let (now, quorums) = (cx.now.mono, self.quorums(cx.view));
-        let needed =
-            if matches!(self.continuation, Continuation::Nothing) { 1 } else { quorums.majority() };
-        if let Err(fault) = cx.view.check_reach(&quorums.current, needed) {
+        let is_nudge = matches!(self.continuation, Continuation::Nothing);
+        let quorum = if is_nudge { Quorum::one } else { Quorum::majority }(&quorums.current);
+        if let Err(fault) = quorum.check_reachable(cx.view) {
             return self.on_refusal(cx, without_level_advice(fault));
         }
         let node = self.choose(cx, &quorums);
@@ -356,7 +356,7 @@ impl Submission {
             && !quorums.has_primary
             && !matches!(self.continuation, Continuation::Nothing)
             && !planted(ExtraBug::LogSlotLeftPending)
-            && cx.view.check_reach(&quorums.current, quorums.majority()).is_ok()
+            && Quorum::majority(&quorums.current).is_reachable(cx.view)
         {
             cx.log_client.nudges.request_after_silence(self.partition);
         }

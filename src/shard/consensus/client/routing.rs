@@ -24,12 +24,12 @@ use crate::planted::{Bug, ExtraBug, planted};
 use crate::shard::consensus::Consensus;
 use crate::shard::consensus::log::NUDGE_MS;
 use crate::shard::consensus::message::{Job, Task, reads};
-use crate::shard::coordinator::{KeyPlacement, byte, needed, rest_ms};
+use crate::shard::coordinator::{KeyPlacement, byte, rest_ms};
 use crate::shard::dedup::late_writes::identity;
 use crate::shard::read::count::CountOp;
 use crate::shard::read::scan::ScanOp;
 use crate::shard::search::SearchOp;
-use crate::shard::{Context, Origin, Seq, ShardView, Table, Ticket, write};
+use crate::shard::{Context, Origin, Quorum, Seq, ShardView, Table, Ticket, write};
 use crate::time::Mono;
 
 /// What the coordinator does with the result of a request.
@@ -72,7 +72,7 @@ impl Consensus {
     fn is_alone_and_quiet<T: Table>(&self, cx: &Context<'_, T>, place: &KeyPlacement) -> bool {
         let log = self.logs.get(&place.partition);
         place.replica_set.len() == 1
-            && !cx.view.is_joint(place.partition)
+            && cx.view.joint_replicas(place.partition).is_none()
             && cx.view.serves(place.partition)
             && cx.partitions.owned(place.partition).is_some_and(|owned| {
                 owned.is_ready() && log.is_none_or(|log| log.is_quiet(owned.clock()))
@@ -192,13 +192,10 @@ pub(in crate::shard) fn nudge<T: Table>(cx: &mut Context<'_, T>, partition: Part
 fn changes_through_log<T: Table>(cx: &Context<'_, T>, request: &Request) -> bool {
     let (Op::Delete { key, .. } | Op::Expire { key, .. }) = &request.op else { return false };
     let Ok(place) = cx.view.place(key) else { return false };
-    let majority = Level::Quorum.required(place.replica_set.len());
-    let is_majority =
-        |number| needed("", number, request, &place.replica_set).is_ok_and(|it| it >= majority);
 
     cx.view.orders_writes(key)
-        && is_majority(request.r)
-        && is_majority(request.w)
+        && Quorum::of_read(request, &place.replica_set).is_ok_and(Quorum::is_majority)
+        && Quorum::of_write(request, &place.replica_set).is_ok_and(Quorum::is_majority)
         && !cx.requests.has_plain_record(key.token, identity(request))
         && !planted(ExtraBug::DeleteBypassesLog)
         && !planted(Bug::DeletedUnheard)
@@ -229,10 +226,11 @@ fn prefers_log(view: &ShardView, request: &Request, context: &WriteContext) -> b
     else {
         return false;
     };
-    let majority = Level::Quorum.required(replica_set.len());
-    let is_majority = |number: Option<u8>| number.is_none_or(|it| usize::from(it) >= majority);
+    let majority = Quorum::majority(&replica_set);
+    let is_majority =
+        |number: Option<u8>| number.is_none_or(|it| usize::from(it) >= majority.size());
     let reads_majority = matches!(request.op, Op::Delete { .. }) && is_majority(request.r);
-    is_majority(request.w) && (reads_majority || view.check_reach(&replica_set, majority).is_ok())
+    is_majority(request.w) && (reads_majority || majority.is_reachable(view))
 }
 
 /// Whether the plain path could still acknowledge a `SET ... GET` with the help of hints.
@@ -255,19 +253,19 @@ fn build_job<T: Table>(
     let policy = request.op.bucket().and_then(|bucket| layout.buckets.policy(bucket));
     let bucket_bytes_max = policy.and_then(|policy| policy.value_bytes_max);
     let place = place_all(cx, origin, &request.op)?;
-    let mut replicas = needed("w", request.w, &request, &place.replica_set)?;
-    let readers = needed("r", request.r, &request, &place.replica_set)?;
+    let mut copies = Quorum::of_write(&request, &place.replica_set)?;
+    let readers = Quorum::of_read(&request, &place.replica_set)?;
     if changes_through_log(cx, &request) {
         // The leader reads as many replicas as must apply the write.
-        replicas = replicas.max(readers);
-        cx.view.check_reach(&place.replica_set, replicas)?;
+        copies = copies.at_least(readers.size());
+        copies.check_reachable(cx.view)?;
     }
     let mut command = command(request.op, place.partition)?;
     if let (Command::Append { bytes_max, .. }, Some(max)) = (&mut command, bucket_bytes_max) {
         *bytes_max = (*bytes_max).min(max.into());
     }
     let is_write = command.is_write();
-    let wants_more = is_write && replicas > Level::Quorum.required(place.replica_set.len());
+    let wants_more = is_write && copies.size() > Quorum::majority(&place.replica_set).size();
     let own_id = || (is_write && assigns_ids).then(|| cx.new_request_id());
     let id = request.request_id.filter(|_| is_write).or_else(own_id);
     let job = Job {
@@ -276,7 +274,7 @@ fn build_job<T: Table>(
         is_retry: request.attempt == Attempt::Again,
         previous: request.previous,
         has_session: request.session.is_some(),
-        copies: if wants_more { byte(replicas) } else { u8::from(!cx.view.has_primary()) },
+        copies: if wants_more { byte(copies.size()) } else { u8::from(!cx.view.has_primary()) },
     };
     Ok((place, job))
 }
