@@ -129,7 +129,7 @@ impl Worker {
     /// What this shard knows about the primary, if that has changed since the last call. See
     /// [`Shard::replication`].
     pub fn take_replication_update(&mut self) -> Option<Option<Replication>> {
-        self.shard.take_replication_news().then(|| self.shard.replication().cloned())
+        self.shard.take_replication_changed().then(|| self.shard.replication().cloned())
     }
 
     #[doc(hidden)]
@@ -139,7 +139,7 @@ impl Worker {
 
     /// The total of this shard's hints, if it changed since the last call.
     pub fn take_hint_update(&mut self) -> Option<HintsHeld> {
-        self.shard.take_hint_news()
+        self.shard.take_hint_update()
     }
 
     #[doc(hidden)]
@@ -163,7 +163,7 @@ impl Worker {
     /// The number of client requests since the last call for keys of which this node is not a
     /// replica.
     pub fn take_non_replica_requests(&mut self) -> u64 {
-        self.shard.take_detours()
+        self.shard.take_non_replica_requests()
     }
 
     #[doc(hidden)]

@@ -1,7 +1,7 @@
 //! The acknowledgements that a write, a batch or a strict read awaits from other replicas.
 
 use super::ShardView;
-use super::coordinator::words;
+use super::coordinator::describe_refusal;
 use super::message::Nack;
 use crate::causality::NodeId;
 
@@ -39,7 +39,7 @@ impl Acks {
     }
 
     /// Stops waiting for nodes that became unreachable.
-    pub(super) fn on_reach(&mut self, view: &ShardView) {
+    pub(super) fn on_view_change(&mut self, view: &ShardView) {
         for (node, ack) in &mut self.0 {
             if *ack == Ack::Waiting && !view.reaches(*node) {
                 *ack = Ack::Lost;
@@ -54,7 +54,7 @@ impl Acks {
                 Ack::Durable => return None,
                 Ack::Waiting => "did not answer",
                 Ack::Lost => "cannot be reached",
-                Ack::Refused(why) => words(why),
+                Ack::Refused(why) => describe_refusal(why),
             };
             Some(format!("{} {why}", view.name(node)))
         };

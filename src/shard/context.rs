@@ -46,7 +46,7 @@ pub(super) struct Shared {
     pub(super) turn_budget: TurnBudget,
     pub(super) counters: Counters,
     /// Client requests for keys that this node does not replicate, since the count was last taken.
-    pub(super) detours: u64,
+    pub(super) non_replica_requests: u64,
 }
 
 /// The shared state during one step, with the time, the storage and the output of that step. Each
@@ -70,7 +70,7 @@ pub(super) struct Context<'a, T> {
     pub(super) repairs: &'a mut RepairSchedule,
     pub(super) turn_budget: &'a mut TurnBudget,
     pub(super) counters: &'a mut Counters,
-    detours: &'a mut u64,
+    non_replica_requests: &'a mut u64,
 }
 
 impl Shared {
@@ -100,7 +100,7 @@ impl Shared {
             repairs: &mut self.repairs,
             turn_budget: &mut self.turn_budget,
             counters: &mut self.counters,
-            detours: &mut self.detours,
+            non_replica_requests: &mut self.non_replica_requests,
         }
     }
 }
@@ -108,7 +108,7 @@ impl Shared {
 impl<T: Table> Context<'_, T> {
     /// Schedules an anti-entropy round if anything was put since the last call.
     pub(super) fn wake_repairs_after_put(&mut self) {
-        if self.partitions.take_news() {
+        if self.partitions.take_changed() {
             self.repairs.wake(self.now.mono);
         }
     }
@@ -153,8 +153,10 @@ impl<T: Table> Context<'_, T> {
     pub(super) fn answer_by(
         &mut self,
         origin: Origin,
-        (depends_on, reply): (Seq, Reply),
-        (deadline, late): (Mono, Late),
+        depends_on: Seq,
+        reply: Reply,
+        deadline: Mono,
+        late: Late,
     ) {
         if let Origin::Client(ticket) = origin
             && depends_on > Seq(0)
@@ -195,11 +197,12 @@ impl<T: Table> Context<'_, T> {
         }
     }
 
-    /// Like `place`, and counts a detour if a client asked a node that is not a replica of the key.
+    /// Like `place`, and counts the request if a client asked a node that is not a replica of the
+    /// key.
     pub(super) fn place_for(&mut self, origin: Origin, key: &Key) -> Result<KeyPlacement, Fault> {
         let place = self.view.place(key)?;
         let is_held = self.view.me().is_some_and(|me| place.replica_set.contains(&me));
-        *self.detours += u64::from(!is_held && matches!(origin, Origin::Client(_)));
+        *self.non_replica_requests += u64::from(!is_held && matches!(origin, Origin::Client(_)));
         Ok(place)
     }
 

@@ -14,13 +14,20 @@ use super::read::scan::ScanOp;
 use super::redis::{BroadcastOp, is_for_redis};
 use super::search::SearchOp;
 use super::write::pre_read::Asked;
-use super::write::{Led, lead};
+use super::write::{Admission, lead};
 use super::{Context, Origin, ReplicaSet, ShardView, Table, Ticket, batch, read, write};
 use crate::api::{Command, Fault, Op, Request};
 use crate::causality::NodeId;
 use crate::hash::{BucketId, PartitionId};
 use crate::limits::TIMEOUT_MS_MAX;
 use crate::time::Mono;
+
+/// Where a request came from, and where its key lives.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Routing {
+    pub(super) origin: Origin,
+    pub(super) place: KeyPlacement,
+}
 
 /// A key's partition and replica set.
 #[derive(Clone, Copy, Debug)]
@@ -103,7 +110,7 @@ impl Features {
         mut request: Box<Request>,
     ) {
         let origin = Origin::Peer { node: from, call };
-        let led = match &request.op {
+        let admission = match &request.op {
             Op::Put { key, .. } | Op::Delete { key, .. } | Op::Expire { key, .. } => {
                 match cx.view.place(key) {
                     Ok(place) if place.partition == partition => {
@@ -115,10 +122,10 @@ impl Features {
             }
             Op::Conditional(command) if let Command::Broadcast(broadcast) = &**command => {
                 BroadcastOp::begin(cx, &mut self.redis, origin, broadcast, request.left_ms)
-                    .map(|()| Led::Done)
+                    .map(|()| Admission::Done)
             }
             Op::Batch { .. } => {
-                batch::on_forward(cx, origin, (*request).clone()).map(|()| Led::Done)
+                batch::on_forward(cx, origin, (*request).clone()).map(|()| Admission::Done)
             }
             Op::Get { .. }
             | Op::Scan(_)
@@ -133,7 +140,7 @@ impl Features {
                 Err(Fault::BadRequest { text: String::from("only writes are forwarded") })
             }
         };
-        write::park_or_fail(cx, (origin, partition), request, led);
+        write::park_or_fail(cx, origin, partition, request, admission);
     }
 }
 
@@ -153,7 +160,7 @@ fn check_database(view: &ShardView, request: &Request) -> Result<(), Fault> {
     let Some(layout) = view.layout().filter(|layout| !layout.has_level_2()) else {
         return Ok(());
     };
-    let is_implicit = |bucket: BucketId| !bucket.is_own() && !layout.buckets.has(bucket);
+    let is_implicit = |bucket: BucketId| !bucket.is_internal() && !layout.buckets.has(bucket);
     if request.op.is_write() && request.op.bucket().is_some_and(is_implicit) {
         view.upgraded_layout("a write to the databases 1 to 15")?;
     }
@@ -178,8 +185,8 @@ pub(super) fn byte(count: usize) -> u8 {
 }
 
 /// Builds the fault for too few replicas, listing the problem with each missing one.
-pub(super) fn unavailable(needed: usize, answered: usize, troubles: &[String]) -> Fault {
-    let mut detail = troubles.join(", ");
+pub(super) fn unavailable(needed: usize, answered: usize, problems: &[String]) -> Fault {
+    let mut detail = problems.join(", ");
     if !detail.is_empty() {
         detail.push_str("; ");
     }
@@ -197,7 +204,7 @@ pub(super) fn overloaded(what: &str) -> Fault {
 }
 
 /// Describes a refusal as a phrase to follow a node name.
-pub(super) fn words(why: Nack) -> &'static str {
+pub(super) fn describe_refusal(why: Nack) -> &'static str {
     match why {
         Nack::Overloaded => "is overloaded",
         Nack::DiskFull => "has a full disk",

@@ -80,7 +80,7 @@ mod tests {
             let (id, dot) = (RequestId(u128::from(seq) << 64), Dot { actor: Actor(1), seq });
             let print = crate::api::SEVERAL_KEYS;
             let stamp = Stamp { id, at_ms: 0, dot, print, existed: false, owed: false };
-            shard.shared.requests.note(Token(seq), stamp, Mono(0));
+            shard.shared.requests.insert(Token(seq), stamp, Mono(0));
         }
         assert_eq!(shard.memory_use().remembered, BUDGET / REQUESTS_SHARE);
     }

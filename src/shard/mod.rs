@@ -82,7 +82,7 @@ use dedup::requests::RequestTable;
 use dispatch::Features;
 use dispatch::latency::Latency;
 use dispatch::loopback::Loopback;
-use dispatch::operations::Operations;
+use dispatch::operations::{Operations, Responder};
 use dispatch::parked::WaitQueues;
 use hints::Hints;
 use message::CallId;
@@ -280,14 +280,14 @@ impl Shard {
         let ShardConfig { shard, shards, seed, sync, mut recovered, hint_bytes } = config;
         assert!(shards >= 1, "a node has at least one shard");
         assert!(shards <= SHARDS_MAX, "a node has at most {SHARDS_MAX} shards");
-        let [lasting, passed_on] =
+        let [lasting, forwarded] =
             [REQUESTS_REMEMBERED, PASSED_ON_REMEMBERED].map(|all| all / usize::from(shards));
         let ring = Ring::new(&mut recovered);
-        let requests = RequestTable::new(lasting, passed_on, &mut recovered);
+        let requests = RequestTable::new(lasting, forwarded, &mut recovered);
         let mut random = Xoshiro256PlusPlus::seed_from_u64(seed);
         let mut partitions = Partitions::new(shard.0, shards);
         for (token, expiry_ms) in recovered.expiring {
-            partitions.expiring.note_end(token, expiry_ms);
+            partitions.expiring.schedule_expiry(token, expiry_ms);
         }
         let shared = Shared {
             id: shard,
@@ -305,7 +305,7 @@ impl Shard {
             repairs: RepairSchedule::new(sync.bytes_per_s / u64::from(shards)),
             turn_budget: TurnBudget::default(),
             counters: Counters::default(),
-            detours: 0,
+            non_replica_requests: 0,
         };
         let features = Features {
             bootstrap: Bootstrap::default(),
@@ -401,8 +401,13 @@ impl Shard {
     }
 
     /// Returns and resets the number of client requests for keys that this node does not replicate.
+    pub fn take_non_replica_requests(&mut self) -> u64 {
+        mem::take(&mut self.shared.non_replica_requests)
+    }
+
+    #[doc(hidden)]
     pub fn take_detours(&mut self) -> u64 {
-        mem::take(&mut self.shared.detours)
+        self.take_non_replica_requests()
     }
 
     /// Lowers the shard's limits to fit a budget. Call it before the first step.
@@ -455,8 +460,13 @@ impl Shard {
     }
 
     /// Whether [`Shard::replication`] has changed since the last call.
-    pub fn take_replication_news(&mut self) -> bool {
+    pub fn take_replication_changed(&mut self) -> bool {
         mem::take(&mut self.features.consensus.has_replication_news)
+    }
+
+    #[doc(hidden)]
+    pub fn take_replication_news(&mut self) -> bool {
+        self.take_replication_changed()
     }
 
     /// Changes the subscriptions of a connection.
@@ -475,8 +485,13 @@ impl Shard {
     }
 
     /// The totals over all targets, if they changed since the last call.
+    pub fn take_hint_update(&mut self) -> Option<HintsHeld> {
+        self.features.hints.take_changed()
+    }
+
+    #[doc(hidden)]
     pub fn take_hint_news(&mut self) -> Option<HintsHeld> {
-        self.features.hints.take_news()
+        self.take_hint_update()
     }
 
     /// The shard's progress if it has changed, and the put that must be durable before the control

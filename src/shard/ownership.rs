@@ -11,7 +11,7 @@ use super::ring::Ring;
 use super::{Context, Table};
 use crate::causality::{Actor, PartitionClock};
 use crate::cluster::ring::Stage;
-use crate::cluster::{Layout, Recall, View};
+use crate::cluster::{Layout, RollbackStatus, View};
 use crate::hash::PartitionId;
 use crate::limits::DOTS_NAMED_MIN;
 use crate::planted::{Bug, planted};
@@ -25,7 +25,7 @@ pub(super) struct Ownership {
     rebuilding: bool,
     loss: Option<DataLoss>,
     /// Partitions whose batch logs have not been read since the start.
-    pub(super) unrecalled: Vec<PartitionId>,
+    pub(super) unrecovered: Vec<PartitionId>,
     /// The last dot minted in each partition that was given up, in case it comes back.
     minted: BTreeMap<PartitionId, (Option<Actor>, u64)>,
 }
@@ -40,8 +40,8 @@ struct DataLoss {
 
 impl Ownership {
     pub(super) fn new(recovered: BTreeMap<PartitionId, PartitionClock>, rebuilding: bool) -> Self {
-        let (unrecalled, minted) = (Vec::new(), BTreeMap::new());
-        Self { recovered, rebuilding, loss: None, unrecalled, minted }
+        let (unrecovered, minted) = (Vec::new(), BTreeMap::new());
+        Self { recovered, rebuilding, loss: None, unrecovered, minted }
     }
 
     /// All events that the log claims of a partition that is not owned.
@@ -65,7 +65,7 @@ impl Ownership {
         ring.transfers.recover(layout.partitions);
         cx.partitions.is_settling = false;
         for id in layout.partition_ids() {
-            if !cx.partitions.is_of_this_shard(id) {
+            if !cx.partitions.belongs_here(id) {
                 continue;
             }
             let holds = layout.holds(view.me, id);
@@ -99,14 +99,14 @@ impl Ownership {
             if is_alone && owned.is_rebuilding() {
                 cx.partitions.adopt(cx.table, id, &self.stored_clock(id));
             } else if is_lost && !is_alone {
-                let log = new_dot_log(anti_entropy, view, layout, id);
+                let dot_log = new_dot_log(anti_entropy, view, layout, id);
                 let owned = cx.partitions.owned_mut(id).expect("it is owned, see above");
                 self.recovered.entry(id).or_default().join(owned.clock());
-                owned.forget(log);
+                owned.forget(dot_log);
             }
         }
         for owned in cx.partitions.iter_mut() {
-            owned.set_trial(view.recall == Recall::Asking);
+            owned.set_checking_rollback(view.recall == RollbackStatus::Asking);
         }
         cx.partitions.open(view.actor);
     }
@@ -146,19 +146,19 @@ impl Ownership {
         } else {
             (State::Rebuilding, PartitionClock::new())
         };
-        let is_cut = planted(Bug::SealedActorDropped);
-        let clock = if is_cut { clock.without_sealed() } else { clock };
-        let mut log = new_dot_log(anti_entropy, view, layout, id);
+        let has_lost_context = planted(Bug::SealedActorDropped);
+        let clock = if has_lost_context { clock.without_sealed() } else { clock };
+        let mut dot_log = new_dot_log(anti_entropy, view, layout, id);
         if !clock.is_empty() {
-            log.note_unnamed();
+            dot_log.mark_incomplete();
         }
-        let mut partition = Partition::new(id, clock, state, log);
+        let mut partition = Partition::new(id, clock, state, dot_log);
         partition.since = layout.ring_epoch();
         if let Some(last) = self.minted.remove(&id) {
             partition.resume_minting(last);
         }
         cx.partitions.own(partition);
-        self.unrecalled.push(id);
+        self.unrecovered.push(id);
     }
 
     /// Stops serving a partition. Its records stay until they are purged.
@@ -176,14 +176,14 @@ impl Ownership {
         let Some(partition) = cx.partitions.disown(id) else { return };
         self.recovered.entry(id).or_default().join(partition.clock());
         self.minted.insert(id, partition.last_minted());
-        self.unrecalled.retain(|&other| other != id);
+        self.unrecovered.retain(|&other| other != id);
         anti_entropy.forget(id);
     }
 
     /// Whether the node has just learned that its disk was rolled back, so that its partitions must
     /// be rebuilt.
     pub(super) fn notice_data_loss(&mut self, view: &View) -> bool {
-        let Recall::Lost { since } = view.recall else { return false };
+        let RollbackStatus::Lost { since } = view.recall else { return false };
         if view.layout.is_none() || self.loss.is_some_and(|loss| loss.since == since) {
             return false;
         }
@@ -225,8 +225,8 @@ pub(super) fn renumber_replicas<T: Table>(
     for owned in cx.partitions.iter_mut() {
         let holders = layout.holders(owned.id());
         if holders != before.holders(owned.id()) {
-            owned.log.renumber(&holders, view.me);
-            owned.retries.restart_roll_call();
+            owned.dot_log.renumber(&holders, view.me);
+            owned.retries.restart_check();
             anti_entropy.forget(owned.id());
         }
     }

@@ -18,7 +18,10 @@ pub(super) const REPLICA_SET_MAX: usize = REPLICAS_MAX as usize;
 
 impl ReplicaSet {
     pub(super) fn new(nodes: &[NodeId]) -> Self {
-        assert!(nodes.len() <= REPLICA_SET_MAX, "a row has at most {REPLICA_SET_MAX} nodes");
+        assert!(
+            nodes.len() <= REPLICA_SET_MAX,
+            "a replica set has at most {REPLICA_SET_MAX} nodes"
+        );
         let node = |index: usize| nodes.get(index).copied().unwrap_or_default();
         Self { nodes: std::array::from_fn(node), len: nodes.len() }
     }

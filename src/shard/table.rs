@@ -135,15 +135,27 @@ pub struct Stamp {
     pub at_ms: u64,
     /// The dot of the write.
     pub dot: Dot,
-    /// The fingerprint that distinguishes different requests with the same id.
+    /// The released name of [`Stamp::fingerprint`].
+    #[doc(hidden)]
     pub print: u64,
     /// Whether there was a live value before.
     pub existed: bool,
-    /// Whether the write is part of a logged batch, which a replay may resend much later.
+    /// The released name of [`Stamp::in_logged_batch`].
+    #[doc(hidden)]
     pub owed: bool,
 }
 
 impl Stamp {
+    /// The fingerprint that distinguishes different requests with the same id.
+    pub fn fingerprint(&self) -> u64 {
+        self.print
+    }
+
+    /// Whether the write is part of a logged batch, which a replay may resend much later.
+    pub fn in_logged_batch(&self) -> bool {
+        self.owed
+    }
+
     /// Packs `existed` and `owed` into one byte.
     pub fn flags(&self) -> u8 {
         u8::from(self.existed) | u8::from(self.owed) << 1

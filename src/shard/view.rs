@@ -4,7 +4,7 @@
 use std::sync::Arc;
 
 use super::ReplicaSet;
-use super::coordinator::{KeyPlacement, overloaded, words};
+use super::coordinator::{KeyPlacement, describe_refusal, overloaded};
 use super::message::Nack;
 use crate::api::{Concurrent, Fault, Merge, Mode};
 use crate::causality::NodeId;
@@ -76,7 +76,9 @@ impl ShardView {
             Nack::DiskFull | Nack::HintsFull => Fault::DiskFull,
             Nack::Expired => Fault::TimedOut,
             Nack::Stopping => Fault::ShuttingDown,
-            Nack::Rebuilding | Nack::NotOwner | Nack::Done => self.unavailable_here(words(why)),
+            Nack::Rebuilding | Nack::NotOwner | Nack::Done => {
+                self.unavailable_here(describe_refusal(why))
+            }
         }
     }
 
@@ -153,7 +155,7 @@ impl ShardView {
     /// a masterless cluster that shows one winner and has no merge rule for the key.
     pub(super) fn orders_writes(&self, key: &Key) -> bool {
         self.layout().is_some_and(Layout::has_level_3)
-            && !key.bucket.is_own()
+            && !key.bucket.is_internal()
             && !self.has_primary()
             && !self.is_linearizable(key.bucket)
             && !self.keeps_losers(key)

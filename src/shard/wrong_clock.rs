@@ -48,7 +48,7 @@ impl<T: Table> Context<'_, T> {
     }
 
     /// Whether a write of this key must read a majority to be sure of having the latest timestamp.
-    pub(super) fn doubts_timestamp(&self, key: &Key) -> bool {
+    pub(super) fn is_timestamp_uncertain(&self, key: &Key) -> bool {
         self.clocks.write.is_unsure(self.now.mono)
             && self.follows_fastest_clock()
             && self.view.orders_writes(key)

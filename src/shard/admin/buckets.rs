@@ -63,7 +63,7 @@ impl DefineOp {
     }
 
     /// Checks whether the new view contains the change.
-    pub(in crate::shard) fn on_reach<T: Table>(
+    pub(in crate::shard) fn on_view_change<T: Table>(
         self: Box<Self>,
         cx: &mut Context<'_, T>,
     ) -> Option<Box<Self>> {

@@ -9,7 +9,7 @@ use crate::shard::dispatch::Operation;
 use crate::shard::dispatch::operations::OperationId;
 use crate::shard::dispatch::parked::Waiting;
 use crate::shard::message::{CallId, Message};
-use crate::shard::{Context, Lookup, Origin, Seq, Table, Ticket};
+use crate::shard::{Context, Lookup, Origin, Responder, Seq, Table, Ticket};
 use crate::time::Mono;
 
 /// An EXPLAIN request that is waiting for replicas.
@@ -108,11 +108,10 @@ impl ExplainOp {
     }
 
     /// Records one replica's report.
-    pub(in crate::shard) fn on_holding<T: Table>(
+    pub(in crate::shard) fn on_versions<T: Table>(
         mut self,
         cx: &mut Context<'_, T>,
-        request_index: usize,
-        from: NodeId,
+        Responder { request_index, from }: Responder,
         holding: Holding,
     ) -> Option<Self> {
         let replica = self.explained.replicas.get_mut(request_index);
@@ -130,7 +129,10 @@ impl ExplainOp {
     }
 
     /// Stops waiting for replicas that became unreachable.
-    pub(in crate::shard) fn on_reach<T: Table>(mut self, cx: &mut Context<'_, T>) -> Option<Self> {
+    pub(in crate::shard) fn on_view_change<T: Table>(
+        mut self,
+        cx: &mut Context<'_, T>,
+    ) -> Option<Self> {
         let replicas = &self.explained.replicas;
         self.waiting.retain(|&index| cx.view.reaches(replicas[index].node));
         self.advance(cx)

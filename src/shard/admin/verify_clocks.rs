@@ -15,14 +15,14 @@ use crate::shard::dispatch::operations::OperationId;
 use crate::shard::message::Message;
 use crate::shard::partition::Partition;
 use crate::shard::{
-    CallId, Context, Origin, REPLICA_SET_MAX, ReplicaSet, Seq, ShardView, Table, Ticket,
+    CallId, Context, Origin, REPLICA_SET_MAX, ReplicaSet, Responder, Seq, ShardView, Table, Ticket,
 };
 use crate::time::Mono;
 
 /// The polling interval, which is also the timeout of one poll, in milliseconds.
-const LOOK_MS: u64 = 500;
+const POLL_MS: u64 = 500;
 /// Maximum number of polls.
-const LOOKS_MAX: u8 = 5;
+const POLLS_MAX: u8 = 5;
 /// Request indexes per partition: one for each replica.
 const MEMBERS: usize = REPLICA_SET_MAX;
 
@@ -32,26 +32,26 @@ pub(in crate::shard) struct VerifyClocksOp {
     id: OperationId,
     origin: Origin,
     deadline: Mono,
-    next_look: Mono,
-    looks: u8,
-    partitions: Vec<Looked>,
+    next_check: Mono,
+    polls: u8,
+    partitions: Vec<PartitionCheck>,
     next: Option<PartitionId>,
 }
 
 /// The comparison state of one partition.
 #[derive(Debug)]
-struct Looked {
+struct PartitionCheck {
     partition: PartitionId,
     replica_set: ReplicaSet,
     /// The target: the join of all replicas' clocks at the first poll.
-    mark: PartitionClock,
-    members: Vec<Word>,
+    target: PartitionClock,
+    members: Vec<Response>,
     equal_ms: u64,
 }
 
 /// One replica's response.
 #[derive(Debug)]
-enum Word {
+enum Response {
     /// No response yet.
     Asked,
     /// The replica's clock.
@@ -79,19 +79,19 @@ pub(in crate::shard) fn on_verify<T: Table>(
 pub(in crate::shard) fn on_answer<T: Table>(
     cx: &mut Context<'_, T>,
     operation: Operation,
-    asked: (usize, NodeId),
+    responder: Responder,
     message: Message,
 ) -> Option<Operation> {
     match (operation, message) {
         (Operation::VerifyClocks(operation), Message::VerifyReply { clock, equal_ms, .. }) => {
-            operation.on_clock(cx, asked, (clock, equal_ms)).map(Operation::VerifyClocks)
+            operation.on_clock(cx, responder, clock, equal_ms).map(Operation::VerifyClocks)
         }
         (Operation::VerifyKeys(operation), Message::PageReply { items, next, refusal, .. }) => {
             let page = refusal.is_none().then_some((items, next));
-            operation.on_page(cx, asked, page).map(Operation::VerifyKeys)
+            operation.on_page(cx, responder, page).map(Operation::VerifyKeys)
         }
         (Operation::VerifyKeys(operation), Message::ExplainReply { holding, .. }) => {
-            operation.on_holding(cx, asked, holding).map(Operation::VerifyKeys)
+            operation.on_versions(cx, responder, holding).map(Operation::VerifyKeys)
         }
         // Ignore a response of the wrong type: it is forged, or the peer has a bug.
         (operation, _) => Some(operation),
@@ -116,44 +116,47 @@ impl VerifyClocksOp {
             return Ok(());
         }
         if keys {
-            return VerifyKeysOp::begin(cx, anti_entropy, (origin, deadline), depth, from);
+            return VerifyKeysOp::begin(cx, anti_entropy, origin, deadline, depth, from);
         }
         let end = from.0.saturating_add(limit.clamp(1, VERIFIED_MAX)).min(partitions);
         let operation = Self {
             id: cx.operations.open(),
             origin,
             deadline,
-            next_look: cx.now.mono.plus_ms(LOOK_MS),
-            looks: 0,
-            partitions: (from.0..end).filter_map(|number| Looked::new(cx.view, number)).collect(),
+            next_check: cx.now.mono.plus_ms(POLL_MS),
+            polls: 0,
+            partitions: (from.0..end)
+                .filter_map(|number| PartitionCheck::new(cx.view, number))
+                .collect(),
             next: (end < partitions).then_some(PartitionId(end)),
         };
         let id = operation.id;
-        let operation = Box::new(operation).look(cx);
+        let operation = Box::new(operation).poll(cx);
         cx.wait(id, operation.map(Operation::VerifyClocks));
         Ok(())
     }
 
     /// The time of the next timer event.
     pub(in crate::shard) fn wake(&self) -> Mono {
-        self.next_look.min(self.deadline)
+        self.next_check.min(self.deadline)
     }
 
     /// Records one replica's clock.
     pub(in crate::shard) fn on_clock<T: Table>(
         mut self: Box<Self>,
         cx: &mut Context<'_, T>,
-        (request_index, from): (usize, NodeId),
-        (clock, equal_ms): (Option<PartitionClock>, u64),
+        Responder { request_index, from }: Responder,
+        clock: Option<PartitionClock>,
+        equal_ms: u64,
     ) -> Option<Box<Self>> {
         let (index, member) = (request_index / MEMBERS, request_index % MEMBERS);
-        let looked = self.partitions.get_mut(index);
-        let Some(looked) = looked.filter(|it| it.replica_set.get(member) == Some(&from)) else {
+        let check = self.partitions.get_mut(index);
+        let Some(check) = check.filter(|it| it.replica_set.get(member) == Some(&from)) else {
             return Some(self);
         };
-        looked.equal_ms = looked.equal_ms.max(equal_ms);
-        looked.members[member] = clock.map_or(Word::None(Standing::Rebuilding), Word::Clock);
-        self.judge(cx)
+        check.equal_ms = check.equal_ms.max(equal_ms);
+        check.members[member] = clock.map_or(Response::None(Standing::Rebuilding), Response::Clock);
+        self.evaluate(cx)
     }
 
     /// Polls the lagging replicas again, or finishes on timeout.
@@ -162,69 +165,69 @@ impl VerifyClocksOp {
         cx: &mut Context<'_, T>,
     ) -> Option<Box<Self>> {
         // Set the target without the replicas that have not answered yet.
-        self.set_marks();
-        if cx.now.mono >= self.deadline || self.looks >= LOOKS_MAX {
+        self.set_targets();
+        if cx.now.mono >= self.deadline || self.polls >= POLLS_MAX {
             return self.finish(cx);
         }
-        self.next_look = cx.now.mono.plus_ms(LOOK_MS);
-        self.look(cx)
+        self.next_check = cx.now.mono.plus_ms(POLL_MS);
+        self.poll(cx)
     }
 
     /// Stops waiting for replicas that became unreachable.
-    pub(in crate::shard) fn on_reach<T: Table>(
+    pub(in crate::shard) fn on_view_change<T: Table>(
         mut self: Box<Self>,
         cx: &mut Context<'_, T>,
     ) -> Option<Box<Self>> {
-        for looked in &mut self.partitions {
-            for (word, &node) in looked.members.iter_mut().zip(looked.replica_set.iter()) {
-                if matches!(word, Word::Asked) && !cx.view.reaches(node) {
-                    *word = Word::None(Standing::Silent);
+        for check in &mut self.partitions {
+            for (response, &node) in check.members.iter_mut().zip(check.replica_set.iter()) {
+                if matches!(response, Response::Asked) && !cx.view.reaches(node) {
+                    *response = Response::None(Standing::Silent);
                 }
             }
         }
-        self.judge(cx)
+        self.evaluate(cx)
     }
 
     /// Polls every replica that has not yet reported reaching the target.
-    fn look<T: Table>(mut self: Box<Self>, cx: &mut Context<'_, T>) -> Option<Box<Self>> {
-        self.looks += 1;
-        for (index, looked) in self.partitions.iter_mut().enumerate() {
-            for (member, &node) in looked.replica_set.iter().enumerate() {
-                let is_open = match &looked.members[member] {
-                    Word::Asked => true,
-                    Word::Clock(clock) => clock.lacks(&looked.mark) > 0,
-                    Word::None(_) => false,
+    fn poll<T: Table>(mut self: Box<Self>, cx: &mut Context<'_, T>) -> Option<Box<Self>> {
+        self.polls += 1;
+        for (index, check) in self.partitions.iter_mut().enumerate() {
+            for (member, &node) in check.replica_set.iter().enumerate() {
+                let is_open = match &check.members[member] {
+                    Response::Asked => true,
+                    Response::Clock(clock) => clock.lacks(&check.target) > 0,
+                    Response::None(_) => false,
                 };
                 if is_open && cx.view.reaches(node) {
                     let call = cx.operations.call(self.id, index * MEMBERS + member);
-                    let message = Message::Verify { call, partition: looked.partition };
+                    let message = Message::Verify { call, partition: check.partition };
                     cx.send(Seq(0), node, message);
                 } else if is_open {
-                    looked.members[member] = Word::None(Standing::Silent);
+                    check.members[member] = Response::None(Standing::Silent);
                 }
             }
         }
-        self.judge(cx)
+        self.evaluate(cx)
     }
 
     /// Sets each partition's target, once, to the join of the reported clocks.
-    fn set_marks(&mut self) {
-        for looked in self.partitions.iter_mut().filter(|looked| looked.mark.is_empty()) {
-            for word in &looked.members {
-                if let Word::Clock(clock) = word {
-                    looked.mark.join(clock);
+    fn set_targets(&mut self) {
+        for check in self.partitions.iter_mut().filter(|check| check.target.is_empty()) {
+            for response in &check.members {
+                if let Response::Clock(clock) = response {
+                    check.target.join(clock);
                 }
             }
         }
     }
 
-    fn judge<T: Table>(mut self: Box<Self>, cx: &mut Context<'_, T>) -> Option<Box<Self>> {
-        let mut words = self.partitions.iter().flat_map(|looked| &looked.members);
-        if words.any(|word| matches!(word, Word::Asked)) {
+    fn evaluate<T: Table>(mut self: Box<Self>, cx: &mut Context<'_, T>) -> Option<Box<Self>> {
+        let mut responses = self.partitions.iter().flat_map(|check| &check.members);
+        if responses.any(|response| matches!(response, Response::Asked)) {
             return Some(self);
         }
-        self.set_marks();
-        let is_late = |looked: &Looked| looked.standings().any(|it| it.lacks() > 0);
+        self.set_targets();
+        let is_late = |check: &PartitionCheck| check.standings().any(|it| it.lacks() > 0);
         if self.partitions.iter().any(is_late) {
             return Some(self);
         }
@@ -232,11 +235,11 @@ impl VerifyClocksOp {
     }
 
     fn finish<T: Table>(self, cx: &mut Context<'_, T>) -> Option<Box<Self>> {
-        let compared = |looked: &Looked| {
-            let names = looked.replica_set.iter().map(|&node| cx.view.name(node));
-            let replicas: Vec<(String, Standing)> = names.zip(looked.standings()).collect();
-            let partition = looked.partition;
-            let mut compared = Compared { partition, equal_ms: looked.equal_ms, replicas };
+        let compared = |check: &PartitionCheck| {
+            let names = check.replica_set.iter().map(|&node| cx.view.name(node));
+            let replicas: Vec<(String, Standing)> = names.zip(check.standings()).collect();
+            let partition = check.partition;
+            let mut compared = Compared { partition, equal_ms: check.equal_ms, replicas };
             if compared.is_equal() {
                 compared.equal_ms = cx.now.unix_ms;
             }
@@ -249,19 +252,19 @@ impl VerifyClocksOp {
     }
 }
 
-impl Looked {
+impl PartitionCheck {
     fn new(view: &ShardView, number: u16) -> Option<Self> {
         let partition = PartitionId(number);
         let replica_set = view.replica_set(partition)?;
-        let members = replica_set.iter().map(|_| Word::Asked).collect();
-        Some(Self { partition, replica_set, mark: PartitionClock::new(), members, equal_ms: 0 })
+        let members = replica_set.iter().map(|_| Response::Asked).collect();
+        Some(Self { partition, replica_set, target: PartitionClock::new(), members, equal_ms: 0 })
     }
 
     fn standings(&self) -> impl Iterator<Item = Standing> {
-        self.members.iter().map(|word| match word {
-            Word::Asked => Standing::Silent,
-            Word::None(standing) => *standing,
-            Word::Clock(clock) => match clock.lacks(&self.mark) {
+        self.members.iter().map(|response| match response {
+            Response::Asked => Standing::Silent,
+            Response::None(standing) => *standing,
+            Response::Clock(clock) => match clock.lacks(&self.target) {
                 0 => Standing::Equal,
                 events => Standing::Behind(events),
             },

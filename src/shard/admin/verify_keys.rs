@@ -7,25 +7,24 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use bytes::Bytes;
-
 use super::contents::{self, Version};
-use crate::api::{Compared, Fault, Holding, Reply, Scan, Standing, Verified};
+use crate::api::{Compared, Fault, Holding, Reply, Standing, Verified};
 use crate::causality::{Dot, NodeId, Object};
 use crate::hash::{BucketId, Key, PartitionId, SLOTS, Token};
-use crate::limits::{PAGE_KEYS_MAX, WRITE_TIMEOUT_MS};
+use crate::limits::WRITE_TIMEOUT_MS;
 use crate::shard::anti_entropy::AntiEntropy;
 use crate::shard::dispatch::Operation;
 use crate::shard::dispatch::operations::OperationId;
 use crate::shard::message::{CallId, Message, PageOf};
+use crate::shard::replica::range_read::full_page;
 use crate::shard::ring::RingMessage;
-use crate::shard::{Context, Origin, REPLICA_SET_MAX, ReplicaSet, Seq, Table};
+use crate::shard::{Context, Origin, REPLICA_SET_MAX, ReplicaSet, Responder, Seq, Table};
 use crate::time::{Hlc, Mono};
 
 /// Delay before differing keys are rechecked, in milliseconds.
 const SETTLING_MS: u64 = 2_000;
 /// Timeout for one listing, which may have to be read from a slow disk.
-const PATIENCE_MS: u32 = 5 * WRITE_TIMEOUT_MS;
+const TIMEOUT_MS: u32 = 5 * WRITE_TIMEOUT_MS;
 /// Maximum number of keys to recheck. Beyond that, it is only known that the listings differ.
 const SUSPECTS_MAX: usize = 1_000;
 /// Request indexes per key: one for each replica.
@@ -84,7 +83,8 @@ impl VerifyKeysOp {
     pub(super) fn begin<T: Table>(
         cx: &mut Context<'_, T>,
         anti_entropy: &AntiEntropy,
-        (origin, deadline): (Origin, Mono),
+        origin: Origin,
+        deadline: Mono,
         depth: Depth,
         from: PartitionId,
     ) -> Result<(), Fault> {
@@ -142,7 +142,7 @@ impl VerifyKeysOp {
         cx: &mut Context<'_, T>,
         cursor: Token,
     ) -> Option<Box<Self>> {
-        self.wake = cx.now.mono.plus_ms(u64::from(PATIENCE_MS));
+        self.wake = cx.now.mono.plus_ms(u64::from(TIMEOUT_MS));
         (self.cursor, self.listings) = (cursor, self.listings + 1);
         self.lists = self.replica_set.iter().map(|_| None).collect();
         for (member, &node) in
@@ -163,7 +163,7 @@ impl VerifyKeysOp {
     pub(in crate::shard) fn on_page<T: Table>(
         mut self: Box<Self>,
         cx: &mut Context<'_, T>,
-        (member, from): (usize, NodeId),
+        Responder { request_index: member, from }: Responder,
         page: Option<Listed>,
     ) -> Option<Box<Self>> {
         if self.stage != Stage::Listing || self.replica_set.get(member) != Some(&from) {
@@ -186,10 +186,10 @@ impl VerifyKeysOp {
     }
 
     /// Records a replica's report on a key that differed.
-    pub(in crate::shard) fn on_holding<T: Table>(
+    pub(in crate::shard) fn on_versions<T: Table>(
         mut self: Box<Self>,
         cx: &mut Context<'_, T>,
-        (request_index, from): (usize, NodeId),
+        Responder { request_index, from }: Responder,
         holding: Holding,
     ) -> Option<Box<Self>> {
         let (index, member) = (request_index / MEMBERS, request_index % MEMBERS);
@@ -224,7 +224,7 @@ impl VerifyKeysOp {
     }
 
     /// Stops waiting for replicas that became unreachable.
-    pub(in crate::shard) fn on_reach<T: Table>(
+    pub(in crate::shard) fn on_view_change<T: Table>(
         mut self: Box<Self>,
         cx: &mut Context<'_, T>,
     ) -> Option<Box<Self>> {
@@ -251,7 +251,7 @@ impl VerifyKeysOp {
             return Some(self);
         }
         if self.stage == Stage::Asking {
-            self.judge();
+            self.count_differences();
             return self.finish(cx);
         }
         let next = self.find_suspects(cx.now.unix_ms);
@@ -290,15 +290,15 @@ impl VerifyKeysOp {
             }
             // Replicas remove an expired value at different times, and without a write.
             let expires = |it: &Version| (1..=unix_ms + SETTLING_MS).contains(&it.expiry_ms);
-            let mut is_judged =
+            let mut is_counted =
                 self.depth == Depth::Contents && held.iter().copied().flatten().any(expires);
             for ((member, _), mine) in lists.iter().zip(&held) {
                 if contents::has_other_value(mine, &held) {
                     self.standings[*member] = Standing::Behind(self.standings[*member].lacks() + 1);
-                    is_judged = true;
+                    is_counted = true;
                 }
             }
-            if !is_judged && self.suspects.len() < SUSPECTS_MAX {
+            if !is_counted && self.suspects.len() < SUSPECTS_MAX {
                 self.suspects.insert(key.clone(), vec![None; self.replica_set.len()]);
             }
         }
@@ -308,7 +308,7 @@ impl VerifyKeysOp {
 
     fn ask<T: Table>(mut self: Box<Self>, cx: &mut Context<'_, T>) -> Option<Box<Self>> {
         self.stage = Stage::Asking;
-        self.wake = cx.now.mono.plus_ms(u64::from(PATIENCE_MS));
+        self.wake = cx.now.mono.plus_ms(u64::from(TIMEOUT_MS));
         for (index, key) in self.suspects.keys().enumerate() {
             for (member, &node) in
                 self.replica_set.iter().enumerate().filter(|(it, _)| self.counts(*it))
@@ -322,7 +322,7 @@ impl VerifyKeysOp {
     }
 
     /// Counts, for each replica, the keys on which it is behind.
-    fn judge(&mut self) {
+    fn count_differences(&mut self) {
         for answers in self.suspects.values() {
             for (member, answer) in answers.iter().enumerate() {
                 let others = answers.iter().flatten();
@@ -358,15 +358,8 @@ impl VerifyKeysOp {
 
 /// The request for a page of a replica's keys with their values.
 pub(in crate::shard) fn listing(call: CallId, partition: PartitionId, cursor: Token) -> Message {
-    let scan = Scan {
-        bucket: BucketId(0),
-        cursor,
-        limit: u32::try_from(PAGE_KEYS_MAX).expect("a page holds a thousand keys"),
-        prefix: Bytes::new(),
-        pattern: Bytes::new(),
-        values: true,
-    };
-    Message::Page { call, partition, scan, of: PageOf::Replica, left_ms: PATIENCE_MS }
+    let scan = full_page(BucketId(0), cursor, true);
+    Message::Page { call, partition, scan, of: PageOf::Replica, left_ms: TIMEOUT_MS }
 }
 
 /// Whether a replica has never seen a version that another holds, holds a version that the other

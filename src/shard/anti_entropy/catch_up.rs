@@ -18,8 +18,8 @@ impl AntiEntropy {
         let is_sending = self.pairs.get(&pair).is_some_and(|peer| peer.is_sending);
         let owned = cx.partitions.owned(partition).filter(|owned| owned.is_ready());
         let Some(owned) = owned.filter(|_| !is_sending) else { return };
-        let missing = owned.log.missing(theirs, cx.partitions.round);
-        if theirs.lacks(owned.clock()) > missing.named {
+        let missing = owned.dot_log.missing(theirs, cx.partitions.round);
+        if theirs.lacks(owned.clock()) > missing.logged {
             cx.send(Seq(0), node, Message::CompareKeys { partition });
         }
         if !missing.changes.is_empty() {

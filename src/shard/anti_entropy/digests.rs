@@ -13,11 +13,11 @@ use crate::marks::sometimes;
 use crate::shard::{Context, Table};
 
 /// Rounds between publications, so that a partition written every second is rarely published.
-const SAY_ROUNDS: u32 = 2;
+const PUBLISH_ROUNDS: u32 = 2;
 
 /// The digest state of one local partition clock.
 #[derive(Clone, Copy, Debug, Default)]
-pub(super) struct Own {
+pub(super) struct OwnDigest {
     /// The clock's event count in the previous round; `None` before the first round.
     events: Option<u64>,
     /// The clock's digest, once the clock is idle.
@@ -28,31 +28,31 @@ impl AntiEntropy {
     /// Publishes the digest of each clock that has become idle. Returns whether any remain
     /// unpublished.
     pub(super) fn publish_digests<T: Table>(&mut self, cx: &mut Context<'_, T>) -> bool {
-        let says = cx.partitions.round.is_multiple_of(SAY_ROUNDS);
-        let (mut said, mut is_left) = (Vec::new(), false);
+        let publishes = cx.partitions.round.is_multiple_of(PUBLISH_ROUNDS);
+        let (mut published, mut has_unpublished) = (Vec::new(), false);
         for owned in cx.partitions.iter().filter(|owned| owned.is_ready()) {
             let own = self.own.entry(owned.id()).or_default();
             let events = Some(owned.clock().events());
             let has_moved = own.events != events;
             if has_moved {
-                *own = Own { events, digest: None };
+                *own = OwnDigest { events, digest: None };
             }
-            if own.digest.is_none() && (has_moved || !says) {
-                is_left = true;
+            if own.digest.is_none() && (has_moved || !publishes) {
+                has_unpublished = true;
             } else if own.digest.is_none() {
                 let digest = owned.clock().digest();
                 own.digest = Some(digest);
-                said.push(owned.id());
+                published.push(owned.id());
                 cx.out.digests.push((owned.newest(), (owned.id(), digest)));
             }
         }
-        for partition in said {
+        for partition in published {
             let (others, _) = super::reachable_peers(cx.view, partition);
             for node in others {
                 self.compare_digests(cx, (partition, node), false);
             }
         }
-        is_left
+        has_unpublished
     }
 
     /// Records the digests that another node gossiped.
@@ -65,7 +65,7 @@ impl AntiEntropy {
         for &(partition, digest) in digests {
             let is_member = cx.view.holders(partition).contains(&node);
             if is_member && cx.partitions.owned(partition).is_some() {
-                self.pairs.entry((partition, node)).or_default().said = Some(digest);
+                self.pairs.entry((partition, node)).or_default().gossiped = Some(digest);
                 self.compare_digests(cx, (partition, node), true);
             }
         }
@@ -79,15 +79,15 @@ impl AntiEntropy {
         };
         let events = owned.clock().events();
         let own = self.own.get(&partition).filter(|own| own.events == Some(events));
-        let standing = self.pairs.entry(pair).or_default();
-        let Some((mine, theirs)) = own.and_then(|own| own.digest).zip(standing.said) else {
+        let peer_state = self.pairs.entry(pair).or_default();
+        let Some((mine, theirs)) = own.and_then(|own| own.digest).zip(peer_state.gossiped) else {
             return;
         };
         if mine == theirs {
-            sometimes!("replicas found out by gossip that they are equal");
+            sometimes!("gossiped digests showed that replicas are equal");
             self.on_equal(cx, pair);
         } else if is_news {
-            standing.due = Some(cx.now.mono);
+            peer_state.due = Some(cx.now.mono);
             cx.repairs.wake(cx.now.mono);
         }
     }

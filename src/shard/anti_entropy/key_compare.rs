@@ -14,8 +14,6 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::mem;
 
-use bytes::Bytes;
-
 use super::push::listed_bytes;
 use super::{AntiEntropy, FinishedComparison, MESSAGE_BYTES};
 use crate::api::{Cause, Scan};
@@ -28,17 +26,18 @@ use crate::shard::dispatch::Operation;
 use crate::shard::dispatch::operations::OperationId;
 use crate::shard::message::{Message, Nack, PageOf, ReadAnswer, ReplicaItem};
 use crate::shard::partition::Partition;
-use crate::shard::{ACCEPTOR_BUCKET, Context, Seq, Table};
+use crate::shard::replica::range_read::full_page;
+use crate::shard::{ACCEPTOR_BUCKET, Context, Responder, Seq, Table};
 use crate::time::Mono;
 
 /// Maximum number of keys being merged at once.
 const WINDOW: usize = 32;
 /// Inactivity timeout in milliseconds. A listing may have to be read from a slow disk.
-const PATIENCE_MS: u32 = 5 * WRITE_TIMEOUT_MS;
-/// Request indexes per slot: one for each replica, including this one.
+const TIMEOUT_MS: u32 = 5 * WRITE_TIMEOUT_MS;
+/// Request indexes per request group: one for each replica, including this one.
 const MEMBERS: usize = 16;
-/// Number of slots that fit in the request index. Slot 0 is for listings.
-const SLOTS: usize = 65_536 / MEMBERS;
+/// Number of request groups that fit in the request index. Group 0 is for listings.
+const GROUPS: usize = 65_536 / MEMBERS;
 /// The index of the replica that lists values in a bulk copy.
 const SOURCE: usize = 1;
 
@@ -62,7 +61,7 @@ pub(in crate::shard) struct KeyCompareOp {
     /// This node, followed by the replicas that it compares with.
     members: Vec<NodeId>,
     /// Whether `members` is the whole replica set, which is required to repair a corrupt record.
-    is_of_all: bool,
+    has_all_replicas: bool,
     /// The corrupt token, if only that token is compared.
     only: Option<Token>,
     /// Indexes of the replicas that are rebuilding too. They report only their surviving data.
@@ -77,10 +76,10 @@ pub(in crate::shard) struct KeyCompareOp {
     lists: Vec<Option<List>>,
     /// Differing keys that are still to be merged.
     left: VecDeque<Key>,
-    /// Keys being merged, by slot.
+    /// Keys being merged, by request group.
     merging: BTreeMap<usize, Merging>,
-    slot: usize,
-    /// The slot of the listing requests of the current range.
+    group: usize,
+    /// The request group of the listing requests of the current range.
     listing: usize,
     /// Whether this is the copy of a partition that was lost, or that a ring change asks for.
     is_transfer: bool,
@@ -91,7 +90,7 @@ pub(in crate::shard) struct KeyCompareOp {
     is_bulk: bool,
     /// The keys that the other replicas list at most in a range.
     limit: u16,
-    /// The keys that are being written straight from a listing, and their slot.
+    /// The keys that are being written straight from a listing, and their request group.
     copying: Option<(usize, Vec<Key>)>,
     /// When the rate limit allows the next range.
     resume: Option<Mono>,
@@ -100,6 +99,13 @@ pub(in crate::shard) struct KeyCompareOp {
     /// The dots of the keys found on this replica.
     held: PartitionClock,
     deadline: Mono,
+}
+
+/// A replica's response to a listing request.
+pub(super) struct ListedPage {
+    pub(super) items: Vec<(Key, Object)>,
+    pub(super) known: PartitionClock,
+    pub(super) next: Option<Token>,
 }
 
 /// One replica's listing of a range.
@@ -145,7 +151,7 @@ impl KeyCompareOp {
         let only = if let Scope::Token(token, keys) = scope { Some((token, keys)) } else { None };
         let from = only.map_or(partition.tokens(layout.partitions).0, |(token, _)| token);
         let is_heard = |node: &NodeId| *node == me || others.contains(node);
-        let is_of_all = only.is_some() || cx.view.replicas(partition).iter().all(is_heard);
+        let has_all_replicas = only.is_some() || cx.view.replicas(partition).iter().all(is_heard);
         let is_transfer = matches!(scope, Scope::Transfer);
         let is_lost = cx.partitions.owned(partition).is_some_and(Partition::is_rebuilding);
         let is_bulk = is_transfer && is_lost && layout.has_level_2();
@@ -153,7 +159,7 @@ impl KeyCompareOp {
             id: cx.operations.open(),
             partition,
             members: [&[me], others].concat(),
-            is_of_all,
+            has_all_replicas,
             only: only.map(|(token, _)| token),
             rebuilding: BTreeSet::new(),
             is_claimed: false,
@@ -162,7 +168,7 @@ impl KeyCompareOp {
             lists: Vec::new(),
             left: only.into_iter().flat_map(|(_, keys)| keys).cloned().collect(),
             merging: BTreeMap::new(),
-            slot: 0,
+            group: 0,
             listing: 0,
             is_transfer,
             may_be_bulk: is_bulk,
@@ -190,23 +196,22 @@ impl KeyCompareOp {
         mut self: Box<Self>,
         cx: &mut Context<'_, T>,
         anti_entropy: &mut AntiEntropy,
-        (request_index, from): (usize, NodeId),
-        (items, known, next): (Vec<(Key, Object)>, PartitionClock, Option<Token>),
-        refusal: Option<Nack>,
+        Responder { request_index, from }: Responder,
+        page: Result<ListedPage, Nack>,
     ) -> Option<Box<Self>> {
-        let (slot, request_index) = (request_index / MEMBERS, request_index % MEMBERS);
+        let (group, request_index) = (request_index / MEMBERS, request_index % MEMBERS);
         let is_awaited =
-            slot == self.listing && matches!(self.lists.get(request_index), Some(None));
+            group == self.listing && matches!(self.lists.get(request_index), Some(None));
         if self.members.get(request_index) != Some(&from) || !is_awaited {
             return Some(self);
         }
-        if let Some(why) = refusal {
-            if why == Nack::Rebuilding {
-                // That replica is rebuilding too, and will announce when it has finished.
-                cx.repairs.refused.insert(self.partition);
-            }
-            return self.give_up(cx, anti_entropy);
+        if matches!(page, Err(Nack::Rebuilding)) {
+            // That replica is rebuilding too, and will announce when it has finished.
+            cx.repairs.refused.insert(self.partition);
         }
+        let Ok(ListedPage { items, known, next }) = page else {
+            return self.give_up(cx, anti_entropy);
+        };
         self.progress(cx);
         if request_index > 0 && !self.has_begun && self.only.is_none() {
             let owned = cx.partitions.owned_mut(self.partition);
@@ -222,7 +227,7 @@ impl KeyCompareOp {
         }
         if request_index > 0 {
             let bytes = items.iter().map(|(key, object)| listed_bytes(key, object)).sum::<usize>();
-            cx.repairs.pace.spend(cx.now.mono, MESSAGE_BYTES + bytes);
+            cx.repairs.rate_limit.spend(cx.now.mono, MESSAGE_BYTES + bytes);
         }
         // A replica that is rebuilding names no clock, and cannot vouch for its contexts.
         let is_complete = self.is_bulk && request_index == SOURCE && !known.is_empty();
@@ -245,8 +250,8 @@ impl KeyCompareOp {
         request_index: usize,
         answer: ReadAnswer,
     ) -> Option<Box<Self>> {
-        let (slot, member) = (request_index / MEMBERS, request_index % MEMBERS);
-        let Some(merging) = self.merging.get_mut(&slot) else { return Some(self) };
+        let (group, member) = (request_index / MEMBERS, request_index % MEMBERS);
+        let Some(merging) = self.merging.get_mut(&group) else { return Some(self) };
         if !merging.asked.remove(&member) {
             return Some(self);
         }
@@ -262,10 +267,12 @@ impl KeyCompareOp {
                 return self.give_up(cx, anti_entropy);
             }
         };
-        cx.repairs.pace.spend(cx.now.mono, MESSAGE_BYTES + listed_bytes(&merging.key, &object));
+        cx.repairs
+            .rate_limit
+            .spend(cx.now.mono, MESSAGE_BYTES + listed_bytes(&merging.key, &object));
         merging.merged = merge(&merging.merged, &object);
         self.progress(cx);
-        self.store(cx, slot);
+        self.store(cx, group);
         Some(self)
     }
 
@@ -277,11 +284,11 @@ impl KeyCompareOp {
         request_index: usize,
         refusal: Option<Nack>,
     ) -> Option<Box<Self>> {
-        let slot = request_index / MEMBERS;
-        if let Some((_, keys)) = self.copying.take_if(|(copying, _)| *copying == slot) {
+        let group = request_index / MEMBERS;
+        if let Some((_, keys)) = self.copying.take_if(|(copying, _)| *copying == group) {
             // One damaged record refuses the whole message, so they go one by one.
             self.left.extend(keys.into_iter().filter(|_| refusal == Some(Nack::Rebuilding)));
-        } else if self.merging.remove(&slot).is_none() {
+        } else if self.merging.remove(&group).is_none() {
             return Some(self);
         }
         match refusal {
@@ -315,9 +322,9 @@ impl KeyCompareOp {
         self.give_up(cx, anti_entropy);
     }
 
-    fn next_slot(&mut self) -> usize {
-        self.slot = self.slot % (SLOTS - 1) + 1;
-        self.slot
+    fn next_group(&mut self) -> usize {
+        self.group = self.group % (GROUPS - 1) + 1;
+        self.group
     }
 
     /// Writes, as one put, the differing keys that are absent here and of which the replica that
@@ -363,12 +370,12 @@ impl KeyCompareOp {
         if items.is_empty() {
             return;
         }
-        let slot = self.next_slot();
-        self.copying = Some((slot, items.iter().map(|item| item.key.clone()).collect()));
+        let group = self.next_group();
+        self.copying = Some((group, items.iter().map(|item| item.key.clone()).collect()));
         let message = Message::Replicate {
-            call: cx.operations.call(self.id, slot * MEMBERS),
+            call: cx.operations.call(self.id, group * MEMBERS),
             partition: self.partition,
-            left_ms: PATIENCE_MS,
+            left_ms: TIMEOUT_MS,
             items,
             repair: false,
             cause: Cause::Comparison,
@@ -377,7 +384,7 @@ impl KeyCompareOp {
     }
 
     /// Aborts if a participant became unreachable.
-    pub(in crate::shard) fn on_reach<T: Table>(
+    pub(in crate::shard) fn on_view_change<T: Table>(
         self: Box<Self>,
         cx: &mut Context<'_, T>,
         anti_entropy: &mut AntiEntropy,
@@ -400,17 +407,17 @@ impl KeyCompareOp {
     }
 
     fn progress<T: Table>(&mut self, cx: &Context<'_, T>) {
-        self.deadline = cx.now.mono.plus_ms(u64::from(PATIENCE_MS));
+        self.deadline = cx.now.mono.plus_ms(u64::from(TIMEOUT_MS));
     }
 
     /// Requests every participant's listing from the start of the current range.
     fn list<T: Table>(mut self, cx: &mut Context<'_, T>, anti_entropy: &AntiEntropy) -> Self {
-        self.resume = cx.repairs.pace.wait(cx.now.mono).filter(|_| self.only.is_none());
+        self.resume = cx.repairs.rate_limit.wait(cx.now.mono).filter(|_| self.only.is_none());
         if self.resume.is_some() {
             return self;
         }
         self.progress(cx);
-        self.listing = self.next_slot();
+        self.listing = self.next_group();
         self.lists = self.members.iter().map(|_| None).collect();
         // Track local writes from now on: this replica lists its keys before the others do.
         if self.only.is_none()
@@ -419,7 +426,7 @@ impl KeyCompareOp {
             owned.comparison.get_or_insert_default().begin_range();
         }
         let owned = cx.partitions.owned(self.partition);
-        let hears_all = self.is_of_all && owned.is_some_and(Partition::is_rebuilding);
+        let hears_all = self.has_all_replicas && owned.is_some_and(Partition::is_rebuilding);
         for (request_index, &node) in self.members.iter().enumerate() {
             let of = match self.only {
                 Some(_) => PageOf::Token,
@@ -431,16 +438,9 @@ impl KeyCompareOp {
             let message = Message::Page {
                 call: cx.operations.call(self.id, self.listing * MEMBERS + request_index),
                 partition: self.partition,
-                scan: Scan {
-                    bucket: BucketId(0),
-                    cursor: self.from,
-                    limit: limit.into(),
-                    prefix: Bytes::new(),
-                    pattern: Bytes::new(),
-                    values,
-                },
+                scan: Scan { limit: limit.into(), ..full_page(BucketId(0), self.from, values) },
                 of,
-                left_ms: PATIENCE_MS,
+                left_ms: TIMEOUT_MS,
             };
             cx.send(Seq(0), node, message);
         }
@@ -449,16 +449,16 @@ impl KeyCompareOp {
 
     /// The first token after the range that all replicas have listed; `None` at the end of the
     /// partition.
-    fn end(&self) -> Option<Token> {
+    fn range_end(&self) -> Option<Token> {
         self.lists.iter().flatten().filter_map(|list| list.next).min()
     }
 
     /// Finds the keys about which another replica knows more than this one.
     fn find_differences<T: Table>(&mut self, cx: &Context<'_, T>) {
-        let end = self.end();
+        let range_end = self.range_end();
         let mut lists = self.lists.iter().flatten();
         let Some(mine) = lists.next() else { return };
-        let is_listed = |key: &&Key| end.is_none_or(|end| key.token < end);
+        let is_listed = |key: &&Key| range_end.is_none_or(|range_end| key.token < range_end);
         // The bases that this replica will have once it adopts the other replicas' clocks.
         let mut clock = self.known.bases();
         let Some(owned) = cx.partitions.owned(self.partition) else { return };
@@ -469,8 +469,8 @@ impl KeyCompareOp {
             for key in mine.items.keys().chain(theirs.items.keys()).filter(is_listed) {
                 let here = mine.items.get(key).unwrap_or(&nothing);
                 let there = theirs.items.get(key).unwrap_or(&nothing);
-                let is_cut = !here.ctx.is_empty() && owned.is_cut(key.token);
-                if is_cut || knows_more(there, here, &self.known, &clock) {
+                let has_lost_context = !here.ctx.is_empty() && owned.has_lost_context(key.token);
+                if has_lost_context || knows_more(there, here, &self.known, &clock) {
                     differing.insert(key.clone());
                 }
             }
@@ -499,7 +499,7 @@ impl KeyCompareOp {
                 return Some(self);
             }
             if let Some(token) = self.only {
-                sometimes!("a damaged token was made good by all other members");
+                sometimes!("a corrupt token was repaired from all other replicas");
                 // No replica had a value, so there was nothing to repair and nothing is missing.
                 if !self.is_claimed {
                     cx.partitions.unclaimed.insert(token);
@@ -508,17 +508,17 @@ impl KeyCompareOp {
                 anti_entropy.repair_next_token(cx, token);
                 return None;
             }
-            let end = self.end();
+            let range_end = self.range_end();
             let owned = cx.partitions.owned_mut(self.partition);
             let Some(comparison) = owned.and_then(|owned| owned.comparison.as_mut()) else {
                 return self.give_up(cx, anti_entropy);
             };
-            self.left.extend(comparison.end_range(end));
+            self.left.extend(comparison.end_range(range_end));
             if !self.left.is_empty() {
                 sometimes!("a key was put while it was compared");
                 continue;
             }
-            let Some(next) = end else { break };
+            let Some(next) = range_end else { break };
             self.from = next;
             return Some(Box::new(self.list(cx, anti_entropy)));
         }
@@ -528,26 +528,26 @@ impl KeyCompareOp {
 
     /// Requests a key's object from every other participant.
     fn ask<T: Table>(&mut self, cx: &mut Context<'_, T>, key: Key) {
-        self.next_slot();
+        self.next_group();
         for (member, &node) in self.members.iter().enumerate().skip(1) {
             let message = Message::Read {
-                call: cx.operations.call(self.id, self.slot * MEMBERS + member),
+                call: cx.operations.call(self.id, self.group * MEMBERS + member),
                 partition: self.partition,
                 key: key.clone(),
                 full_up_to: u32::MAX,
-                left_ms: PATIENCE_MS,
+                left_ms: TIMEOUT_MS,
                 session: None,
                 write: None,
             };
             cx.send(Seq(0), node, message);
         }
         let asked = (1..self.members.len()).collect();
-        self.merging.insert(self.slot, Merging { key, merged: Object::default(), asked });
+        self.merging.insert(self.group, Merging { key, merged: Object::default(), asked });
     }
 
     /// Stores a merged key once every participant has sent its object.
-    fn store<T: Table>(&mut self, cx: &mut Context<'_, T>, slot: usize) {
-        let Some(merging) = self.merging.get_mut(&slot).filter(|it| it.asked.is_empty()) else {
+    fn store<T: Table>(&mut self, cx: &mut Context<'_, T>, group: usize) {
+        let Some(merging) = self.merging.get_mut(&group).filter(|it| it.asked.is_empty()) else {
             return;
         };
         let (key, object) = (merging.key.clone(), mem::take(&mut merging.merged));
@@ -558,11 +558,11 @@ impl KeyCompareOp {
         let held = listed.and_then(|list| list.items.get(&key));
         let dots = held.into_iter().flat_map(Object::dots).collect();
         let message = Message::Replicate {
-            call: cx.operations.call(self.id, slot * MEMBERS),
+            call: cx.operations.call(self.id, group * MEMBERS),
             partition: self.partition,
-            left_ms: PATIENCE_MS,
+            left_ms: TIMEOUT_MS,
             items: vec![ReplicaItem { key, object, dots, stamp: None }],
-            repair: self.is_of_all,
+            repair: self.has_all_replicas,
             cause: Cause::Comparison,
         };
         cx.send_local(Seq(0), message);
@@ -576,7 +576,7 @@ impl KeyCompareOp {
     ) {
         let owned = cx.partitions.owned_mut(self.partition).expect("it is owned, see above");
         sometimes!("a replica compared its keys with another one", owned.is_ready());
-        sometimes!("a replica that had lost something is whole again", !owned.is_ready());
+        sometimes!("a replica finished rebuilding after data loss", !owned.is_ready());
         let unconfirmed = mem::take(&mut owned.unconfirmed);
         self.known.join(&self.held);
         cx.partitions.adopt(cx.table, self.partition, &self.known);

@@ -28,7 +28,7 @@ use std::ops::Bound;
 use super::message::{Message, ReplicaItem};
 use super::partition::Partition;
 use super::ring::{Ring, transfer};
-use super::{Context, Seq, ShardView, Table};
+use super::{Context, Responder, Seq, ShardView, Table};
 use crate::api::Cause;
 use crate::causality::{NodeId, PartitionClock};
 use crate::hash::{PartitionId, Token};
@@ -37,9 +37,9 @@ use crate::marks::sometimes;
 use crate::shard::dispatch::Operation;
 use crate::time::Mono;
 pub(super) use compared_range::Comparison;
-use digests::Own;
+use digests::OwnDigest;
 pub(super) use key_compare::KeyCompareOp;
-use key_compare::Scope;
+use key_compare::{ListedPage, Scope};
 pub(super) use push::{MESSAGE_BYTES, PushOp, bytes_of};
 pub(super) use schedule::RepairSchedule;
 
@@ -50,7 +50,7 @@ const SETTLED_ROUNDS: u32 = 4;
 /// Time allowed for gossip to show that two replicas are equal, in milliseconds.
 const GOSSIP_MS: u64 = 3_000;
 /// Minimum interval between clock exchanges for one partition and peer, in milliseconds.
-const AGAIN_MS: u64 = 2_000;
+const RETRY_MS: u64 = 2_000;
 /// Maximum clock exchanges started per round. Under constant load, 1,024 partitions with three
 /// replicas are all compared within 16 s, at about one percent of a core.
 const EXCHANGES_MAX: usize = 64;
@@ -94,9 +94,9 @@ pub(super) struct AntiEntropy {
     pub(super) config: SyncConfig,
     pairs: BTreeMap<Pair, PeerState>,
     /// The digest state of each local partition.
-    own: BTreeMap<PartitionId, Own>,
+    own: BTreeMap<PartitionId, OwnDigest>,
     /// For each partition, the last peer that this shard asked for missing events, and when.
-    told: BTreeMap<PartitionId, (NodeId, Mono)>,
+    last_asked: BTreeMap<PartitionId, (NodeId, Mono)>,
     /// Partitions whose keys are being compared.
     comparing: BTreeSet<PartitionId>,
     /// Partitions to copy as soon as a comparison ends. Each round rebuilds the list.
@@ -145,13 +145,13 @@ struct PeerState {
     /// Number of this replica's events that the peer is known to have.
     known: u64,
     /// The peer's latest gossiped digest.
-    said: Option<u64>,
+    gossiped: Option<u64>,
     /// When to exchange clocks, unless the two are found equal first.
     due: Option<Mono>,
     /// Whether a push to the peer is in progress.
     is_sending: bool,
     /// Whether the last push was incomplete. A peer may keep refusing one key for a long time.
-    is_in_arrears: bool,
+    is_backlogged: bool,
     /// When the last complete push finished.
     sent: Option<Mono>,
 }
@@ -159,7 +159,7 @@ struct PeerState {
 impl PeerState {
     /// Whether a clock exchange is due.
     fn is_due(&self, now: Mono) -> bool {
-        let is_late = |compared: Mono| compared.plus_ms(AGAIN_MS) <= now;
+        let is_late = |compared: Mono| compared.plus_ms(RETRY_MS) <= now;
         !self.is_sending
             && self.due.is_some_and(|due| due <= now)
             && self.compared.is_none_or(is_late)
@@ -172,7 +172,7 @@ impl AntiEntropy {
             config,
             pairs: BTreeMap::new(),
             own: BTreeMap::new(),
-            told: BTreeMap::new(),
+            last_asked: BTreeMap::new(),
             comparing: BTreeSet::new(),
             transfers: VecDeque::new(),
             requested: BTreeMap::new(),
@@ -191,11 +191,11 @@ impl AntiEntropy {
 
     /// Whether this peer may be asked for missing events now. If so, records that it was.
     fn may_ask(&mut self, (partition, node): Pair, now: Mono) -> bool {
-        let told = self.told.get(&partition);
-        let may_ask =
-            told.is_none_or(|&(last, at)| last == node || at.plus_ms(ONE_AT_A_TIME_MS) <= now);
+        let last_asked = self.last_asked.get(&partition);
+        let may_ask = last_asked
+            .is_none_or(|&(last, at)| last == node || at.plus_ms(ONE_AT_A_TIME_MS) <= now);
         if may_ask {
-            self.told.insert(partition, (node, now));
+            self.last_asked.insert(partition, (node, now));
         }
         may_ask
     }
@@ -210,8 +210,8 @@ impl AntiEntropy {
 
     /// Resets all equality results when this node starts serving its replicas. Peers that asked
     /// earlier were told that it was not ready, and their clocks were never examined.
-    pub(super) fn forget_who_is_equal(&mut self) {
-        self.pairs.values_mut().for_each(|standing| standing.equal = None);
+    pub(super) fn reset_equality(&mut self) {
+        self.pairs.values_mut().for_each(|peer_state| peer_state.equal = None);
     }
 
     /// Runs one round if it is due, starting with the partitions that were compared least recently.
@@ -220,18 +220,18 @@ impl AntiEntropy {
             return;
         }
         cx.partitions.round += 1;
-        cx.partitions.tidy();
-        let is_unsaid = self.publish_digests(cx);
+        cx.partitions.schedule_garbage();
+        let has_unpublished = self.publish_digests(cx);
         let different = self.diverged_pairs(cx);
-        let has_notes = cx.partitions.iter().any(|owned| owned.retries.wants_round());
-        cx.repairs.is_awake = is_unsaid || has_notes || !different.is_empty();
+        let has_retry_markers = cx.partitions.iter().any(|owned| owned.retries.wants_round());
+        cx.repairs.is_awake = has_unpublished || has_retry_markers || !different.is_empty();
         self.measure(cx);
         cx.repairs.next_round = cx.now.mono.plus_ms(ROUND_MS);
         let mut due: Vec<(Option<Mono>, Pair)> = different
             .into_iter()
             .map(|pair| (self.pairs.get(&pair).copied().unwrap_or_default(), pair))
-            .filter(|(standing, _)| standing.is_due(cx.now.mono))
-            .map(|(standing, pair)| (standing.compared, pair))
+            .filter(|(peer_state, _)| peer_state.is_due(cx.now.mono))
+            .map(|(peer_state, pair)| (peer_state.compared, pair))
             .collect();
         due.sort_unstable();
         // Only one peer per partition at a time: the next one may then have nothing to add.
@@ -279,7 +279,7 @@ impl AntiEntropy {
     /// that has heard from all of them can know what a lost record held.
     fn repair_damaged<T: Table>(&mut self, cx: &mut Context<'_, T>) {
         for token in std::mem::take(&mut self.provisional) {
-            if lacks_a_holder(cx.view, token) {
+            if has_unreachable_holder(cx.view, token) {
                 self.provisional.insert(token);
             } else {
                 cx.repairs.damaged.entry(token).or_default();
@@ -293,11 +293,11 @@ impl AntiEntropy {
 
     /// Starts on the partition's next corrupt token right after one was repaired, so that many
     /// corrupt records do not take one round each.
-    fn repair_next_token<T: Table>(&mut self, cx: &mut Context<'_, T>, made_good: Token) {
+    fn repair_next_token<T: Table>(&mut self, cx: &mut Context<'_, T>, repaired: Token) {
         let (Some(layout), Some(me)) = (cx.view.layout(), cx.view.me()) else { return };
-        let partition = made_good.partition(layout.partitions);
+        let partition = repaired.partition(layout.partitions);
         let (_, last) = partition.tokens(layout.partitions);
-        let rest = (Bound::Excluded(made_good), Bound::Included(last));
+        let rest = (Bound::Excluded(repaired), Bound::Included(last));
         if let Some((&next, _)) = cx.repairs.damaged.range(rest).next() {
             self.pairs.entry((partition, me)).or_default().compared = None;
             self.repair_token(cx, next);
@@ -317,7 +317,7 @@ impl AntiEntropy {
         cx.repairs.is_awake |= is_possible && !cx.repairs.refused.contains(&partition);
         if !is_possible || !self.compare_keys(cx, partition, Scope::Token(token, &keys), &others) {
             cx.repairs.damaged.insert(token, keys);
-        } else if lacks_a_holder(cx.view, token) {
+        } else if has_unreachable_holder(cx.view, token) {
             self.provisional.insert(token);
         }
     }
@@ -353,12 +353,12 @@ impl AntiEntropy {
         let most = if matches!(scope, Scope::Token(..)) { COMPARISONS_MAX } else { TRANSFERS_MAX };
         let is_busy = self.comparing.len() >= most;
         let Some(me) = cx.view.me().filter(|_| !is_busy) else { return false };
-        let tried = &mut self.pairs.entry((partition, me)).or_default().compared;
-        let is_late = tried.is_none_or(|tried| tried.plus_ms(AGAIN_MS) <= cx.now.mono);
+        let attempted = &mut self.pairs.entry((partition, me)).or_default().compared;
+        let is_late = attempted.is_none_or(|attempted| attempted.plus_ms(RETRY_MS) <= cx.now.mono);
         if !is_late || self.comparing.contains(&partition) {
             return false;
         }
-        *tried = Some(cx.now.mono);
+        *attempted = Some(cx.now.mono);
         KeyCompareOp::begin(cx, self, partition, scope, others);
         true
     }
@@ -372,9 +372,9 @@ impl AntiEntropy {
             let events = LazyCell::new(|| owned.clock().events());
             for (member, &node) in replica_set.iter().enumerate().filter(|it| Some(*it.1) != me) {
                 let pair = (owned.id(), node);
-                let standing = self.pairs.entry(pair).or_default();
-                if standing.equal != Some(*events) || owned.retries.awaits(member) {
-                    standing.due.get_or_insert(cx.now.mono.plus_ms(GOSSIP_MS));
+                let peer_state = self.pairs.entry(pair).or_default();
+                if peer_state.equal != Some(*events) || owned.retries.awaits(member) {
+                    peer_state.due.get_or_insert(cx.now.mono.plus_ms(GOSSIP_MS));
                     different.push(pair);
                 }
             }
@@ -390,9 +390,9 @@ impl AntiEntropy {
         for owned in cx.partitions.iter().filter(|owned| owned.is_ready()) {
             let events = LazyCell::new(|| owned.clock().events());
             let pairs = cx.view.holders(owned.id()).into_iter().map(|node| (owned.id(), node));
-            let late = pairs.filter_map(|pair| self.pairs.get(&pair)).filter(|standing| {
-                standing.due.is_some_and(|due| due <= cx.now.mono)
-                    && standing.equal != Some(*events)
+            let late = pairs.filter_map(|pair| self.pairs.get(&pair)).filter(|peer_state| {
+                peer_state.due.is_some_and(|due| due <= cx.now.mono)
+                    && peer_state.equal != Some(*events)
             });
             let missing: u64 = late.map(|late| events.saturating_sub(late.known)).sum();
             found.partitions += u64::from(missing > 0);
@@ -415,8 +415,8 @@ impl AntiEntropy {
     pub(super) fn equal_ms(&self, view: &ShardView, partition: PartitionId) -> u64 {
         let Some(replica_set) = view.replica_set(partition) else { return 0 };
         let others = replica_set.iter().filter(|&&node| Some(node) != view.me());
-        let standing = |&node: &NodeId| self.pairs.get(&(partition, node));
-        others.map(|node| standing(node).map_or(0, |it| it.equal_ms)).min().unwrap_or(0)
+        let peer_state = |&node: &NodeId| self.pairs.get(&(partition, node));
+        others.map(|node| peer_state(node).map_or(0, |it| it.equal_ms)).min().unwrap_or(0)
     }
 
     /// Records that this replica and a peer have the same events.
@@ -427,11 +427,11 @@ impl AntiEntropy {
             return;
         };
         owned.on_equal(member);
-        let standing = self.pairs.entry(pair).or_default();
-        standing.known = owned.clock().events();
-        standing.equal = Some(standing.known);
-        standing.equal_ms = cx.now.unix_ms;
-        standing.due = None;
+        let peer_state = self.pairs.entry(pair).or_default();
+        peer_state.known = owned.clock().events();
+        peer_state.equal = Some(peer_state.known);
+        peer_state.equal_ms = cx.now.unix_ms;
+        peer_state.due = None;
     }
 
     /// Sends this replica's clock to a peer.
@@ -465,10 +465,10 @@ impl AntiEntropy {
         if wants_answer && (we_lack == 0 || self.may_ask(pair, cx.now.mono)) {
             self.send_clock(cx, pair, false);
         }
-        let standing = self.pairs.entry(pair).or_default();
+        let peer_state = self.pairs.entry(pair).or_default();
         let Some(theirs) = theirs.filter(|_| is_ready) else {
             // A rebuilding replica restarts the exchange when it has finished.
-            standing.equal = Some(events);
+            peer_state.equal = Some(events);
             return cx.repairs.wake(cx.now.mono);
         };
         let owned = cx.partitions.owned_mut(partition).expect("it is owned, see above");
@@ -477,21 +477,21 @@ impl AntiEntropy {
         if they_lack == 0 && we_lack == 0 {
             return self.on_equal(cx, pair);
         }
-        owned.log.learn(member, theirs);
-        standing.equal = None;
-        standing.known = events.saturating_sub(they_lack);
-        let missing = owned.log.missing(theirs, settled);
-        if they_lack <= missing.named {
-            owned.log.names_all_for(member);
+        owned.dot_log.learn(member, theirs);
+        peer_state.equal = None;
+        peer_state.known = events.saturating_sub(they_lack);
+        let missing = owned.dot_log.missing(theirs, settled);
+        if they_lack <= missing.logged {
+            owned.dot_log.mark_complete_for(member);
         }
         // Back off: if the peer still lacks these keys just after a push, another push will not
         // help.
-        let was_sent = standing.sent.is_some_and(|sent| sent.plus_ms(AGAIN_MS) > cx.now.mono);
-        if standing.is_sending || was_sent {
+        let was_sent = peer_state.sent.is_some_and(|sent| sent.plus_ms(RETRY_MS) > cx.now.mono);
+        if peer_state.is_sending || was_sent {
             return;
         }
-        let is_sent_first = !missing.changes.is_empty() && !standing.is_in_arrears;
-        if they_lack > missing.named && !is_sent_first {
+        let is_sent_first = !missing.changes.is_empty() && !peer_state.is_backlogged;
+        if they_lack > missing.logged && !is_sent_first {
             cx.send(Seq(0), from, Message::CompareKeys { partition });
         }
         if !missing.changes.is_empty() {
@@ -505,30 +505,31 @@ impl AntiEntropy {
         &mut self,
         cx: &mut Context<'_, T>,
         operation: Operation,
-        (request_index, from): (usize, NodeId),
+        responder: Responder,
         message: Message,
     ) -> Option<Operation> {
-        let is_own = Some(from) == cx.view.me();
+        let is_own = Some(responder.from) == cx.view.me();
         match (operation, message) {
             (Operation::Push(operation), Message::ReadReply { answer, .. }) if is_own => {
-                operation.on_read(cx, self, request_index, answer).map(Operation::Push)
+                operation.on_read(cx, self, responder.request_index, answer).map(Operation::Push)
             }
             (Operation::Push(operation), Message::ReplicateAck { refusal, .. }) => {
-                operation.on_ack(cx, self, (request_index, from), refusal).map(Operation::Push)
+                operation.on_ack(cx, self, responder, refusal).map(Operation::Push)
             }
             (
                 Operation::KeyCompare(operation),
                 Message::PageReply { items, known, next, refusal, .. },
             ) => {
-                let page = (items, known, next);
-                let asked = (request_index, from);
-                operation.on_page(cx, self, asked, page, refusal).map(Operation::KeyCompare)
+                let page = refusal.map_or(Ok(ListedPage { items, known, next }), Err);
+                operation.on_page(cx, self, responder, page).map(Operation::KeyCompare)
             }
-            (Operation::KeyCompare(operation), Message::ReadReply { answer, .. }) => {
-                operation.on_read(cx, self, request_index, answer).map(Operation::KeyCompare)
-            }
+            (Operation::KeyCompare(operation), Message::ReadReply { answer, .. }) => operation
+                .on_read(cx, self, responder.request_index, answer)
+                .map(Operation::KeyCompare),
             (Operation::KeyCompare(operation), Message::ReplicateAck { refusal, .. }) if is_own => {
-                operation.on_ack(cx, self, request_index, refusal).map(Operation::KeyCompare)
+                operation
+                    .on_ack(cx, self, responder.request_index, refusal)
+                    .map(Operation::KeyCompare)
             }
             // Ignore a response of the wrong type: it is forged, or the peer has a bug.
             (operation, _) => Some(operation),
@@ -537,19 +538,19 @@ impl AntiEntropy {
 
     /// Records the end of a push, complete or not.
     fn on_push_finished<T: Table>(&mut self, cx: &mut Context<'_, T>, pair: Pair, has_all: bool) {
-        let standing = self.pairs.entry(pair).or_default();
-        standing.is_sending = false;
-        standing.is_in_arrears = !has_all;
+        let peer_state = self.pairs.entry(pair).or_default();
+        peer_state.is_sending = false;
+        peer_state.is_backlogged = !has_all;
         if has_all {
-            standing.sent = Some(cx.now.mono);
-            sometimes!("a replica was sent what it had missed");
+            peer_state.sent = Some(cx.now.mono);
+            sometimes!("anti-entropy pushed missed writes to a replica");
             self.send_clock(cx, pair, true);
         }
     }
 }
 
 /// Whether a holder of the token's partition cannot be reached.
-fn lacks_a_holder(view: &ShardView, token: Token) -> bool {
+fn has_unreachable_holder(view: &ShardView, token: Token) -> bool {
     let holders = view.layout().map(|it| it.holders(token.partition(it.partitions)));
     let is_away = |node: &NodeId| Some(*node) != view.me() && !view.reaches(*node);
     holders.is_some_and(|holders| holders.iter().any(is_away))

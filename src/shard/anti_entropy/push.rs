@@ -9,7 +9,7 @@ use std::mem;
 
 use super::{AntiEntropy, Pair};
 use crate::api::Cause;
-use crate::causality::{Dot, NodeId, Object};
+use crate::causality::{Dot, Object};
 use crate::hash::Key;
 use crate::limits::WRITE_TIMEOUT_MS;
 use crate::planted::{Bug, planted};
@@ -18,7 +18,7 @@ use crate::shard::dispatch::operations::OperationId;
 use crate::shard::message::{Message, Nack, ReadAnswer, ReplicaItem};
 use crate::shard::partition::dot_log::Change;
 use crate::shard::replica::Local;
-use crate::shard::{Context, Seq, Table, replica};
+use crate::shard::{Context, Responder, Seq, Table, replica};
 use crate::time::Mono;
 
 /// Maximum messages in flight.
@@ -43,10 +43,10 @@ pub(in crate::shard) struct PushOp {
     alone: VecDeque<Change>,
     /// Local reads in flight, by request index.
     reading: BTreeMap<usize, Change>,
-    ready: Parcel,
+    ready: Draft,
     /// Unacknowledged messages, by request index.
     sent: BTreeMap<usize, Vec<Change>>,
-    questions: u16,
+    last_index: u16,
     /// Whether the peer has accepted everything so far.
     has_all: bool,
     /// The inactivity deadline.
@@ -57,7 +57,7 @@ pub(in crate::shard) struct PushOp {
 
 /// The message being assembled.
 #[derive(Debug, Default)]
-struct Parcel {
+struct Draft {
     /// Maximum number of keys.
     keys_max: usize,
     items: Vec<ReplicaItem>,
@@ -67,7 +67,7 @@ struct Parcel {
     depends_on: Seq,
 }
 
-impl Parcel {
+impl Draft {
     fn is_full(&self) -> bool {
         self.items.len() >= self.keys_max || self.bytes >= BYTES_MAX
     }
@@ -87,9 +87,9 @@ impl PushOp {
             left: changes.into(),
             alone: VecDeque::new(),
             reading: BTreeMap::new(),
-            ready: Parcel::default(),
+            ready: Draft::default(),
             sent: BTreeMap::new(),
-            questions: 0,
+            last_index: 0,
             has_all: true,
             deadline: cx.now.mono,
             next: None,
@@ -121,7 +121,7 @@ impl PushOp {
         mut self,
         cx: &mut Context<'_, T>,
         anti_entropy: &mut AntiEntropy,
-        (request_index, from): (usize, NodeId),
+        Responder { request_index, from }: Responder,
         refusal: Option<Nack>,
     ) -> Option<Self> {
         if from != self.pair.1 {
@@ -166,7 +166,7 @@ impl PushOp {
     }
 
     /// Gives up if the peer became unreachable.
-    pub(in crate::shard) fn on_reach<T: Table>(
+    pub(in crate::shard) fn on_view_change<T: Table>(
         mut self,
         cx: &mut Context<'_, T>,
         anti_entropy: &mut AntiEntropy,
@@ -182,7 +182,7 @@ impl PushOp {
         self.left.clear();
         self.alone.clear();
         self.reading.clear();
-        self.ready = Parcel::default();
+        self.ready = Draft::default();
         self.sent.clear();
     }
 
@@ -192,11 +192,11 @@ impl PushOp {
         cx: &mut Context<'_, T>,
         anti_entropy: &mut AntiEntropy,
     ) -> Option<Self> {
-        self.be_patient(cx.now.mono);
+        self.extend_deadline(cx.now.mono);
         self.advance(cx, anti_entropy)
     }
 
-    fn be_patient(&mut self, now: Mono) {
+    fn extend_deadline(&mut self, now: Mono) {
         self.deadline = now.plus_ms(2 * u64::from(WRITE_TIMEOUT_MS));
     }
 
@@ -211,11 +211,11 @@ impl PushOp {
             if self.ready.items.is_empty() || !self.ready.is_full() && !self.reading.is_empty() {
                 break;
             }
-            self.next = cx.repairs.pace.wait(cx.now.mono);
+            self.next = cx.repairs.rate_limit.wait(cx.now.mono);
             if self.next.is_some() {
                 if self.sent.is_empty() && self.reading.is_empty() {
                     // Only the rate limit is holding this push back, so do not time out.
-                    self.be_patient(cx.now.mono);
+                    self.extend_deadline(cx.now.mono);
                 }
                 return Some(self);
             }
@@ -249,7 +249,7 @@ impl PushOp {
         match replica::read_local(cx, partition, &change.key, u32::MAX, true) {
             Local::Answer(answer, depends_on) => self.pack(change, answer, depends_on),
             Local::Blocked => {
-                let request_index = self.next_question();
+                let request_index = self.next_index();
                 let message = Message::Read {
                     call: cx.operations.call(self.id, request_index),
                     partition,
@@ -265,9 +265,9 @@ impl PushOp {
         }
     }
 
-    fn next_question(&mut self) -> usize {
-        self.questions = self.questions.wrapping_add(1);
-        usize::from(self.questions)
+    fn next_index(&mut self) -> usize {
+        self.last_index = self.last_index.wrapping_add(1);
+        usize::from(self.last_index)
     }
 
     /// Adds a key to the next message.
@@ -295,10 +295,10 @@ impl PushOp {
     }
 
     fn send<T: Table>(&mut self, cx: &mut Context<'_, T>) {
-        let Parcel { items, changes, bytes, depends_on, .. } = mem::take(&mut self.ready);
+        let Draft { items, changes, bytes, depends_on, .. } = mem::take(&mut self.ready);
         cx.counters.synced += u64::try_from(items.len()).expect("a message holds few keys");
-        cx.repairs.pace.spend(cx.now.mono, MESSAGE_BYTES + bytes);
-        let request_index = self.next_question();
+        cx.repairs.rate_limit.spend(cx.now.mono, MESSAGE_BYTES + bytes);
+        let request_index = self.next_index();
         self.sent.insert(request_index, changes);
         let (partition, to) = self.pair;
         let message = Message::Replicate {

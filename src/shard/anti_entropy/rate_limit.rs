@@ -38,21 +38,21 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_sent_keeps_to_the_pace() {
-        let mut pace = RateLimit::new(1_000_000);
+    fn sending_stays_within_the_rate_limit() {
+        let mut rate_limit = RateLimit::new(1_000_000);
         let (mut now, mut sent) = (Mono(77), 0);
         while now.0 < 10_000_077 {
-            if let Some(at) = pace.wait(now) {
+            if let Some(at) = rate_limit.wait(now) {
                 // Timers fire late.
                 now = Mono(at.0 + 3_000);
             } else {
-                pace.spend(now, 5_000);
+                rate_limit.spend(now, 5_000);
                 sent += 5_000;
             }
         }
         assert!((9_900_000..=10_100_000).contains(&sent), "{sent} bytes in ten seconds");
         let later = Mono(now.0 + 60_000_000);
-        pace.spend(later, 100_000);
-        assert!(pace.wait(later).is_some(), "what was not sent in time is not saved up");
+        rate_limit.spend(later, 100_000);
+        assert!(rate_limit.wait(later).is_some(), "what was not sent in time is not saved up");
     }
 }

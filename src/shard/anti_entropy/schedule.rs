@@ -22,14 +22,14 @@ pub(in crate::shard) struct RepairSchedule {
     pub(super) next_round: Mono,
     /// Whether the next round has anything to do.
     pub(super) is_awake: bool,
-    pub(in crate::shard) pace: RateLimit,
+    pub(in crate::shard) rate_limit: RateLimit,
 }
 
 impl RepairSchedule {
     pub(in crate::shard) fn new(bytes_per_s: u64) -> Self {
-        let (damaged, refused, pace) =
+        let (damaged, refused, rate_limit) =
             (BTreeMap::new(), BTreeSet::new(), RateLimit::new(bytes_per_s));
-        Self { damaged, refused, next_round: Mono(0), is_awake: false, pace }
+        Self { damaged, refused, next_round: Mono(0), is_awake: false, rate_limit }
     }
 
     /// When the next round is due, if one is needed.

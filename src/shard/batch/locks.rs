@@ -31,7 +31,7 @@ use crate::shard::table::{Group, Lookup, Record, Records};
 use crate::shard::{Context, Seq, Table, coordinator, replica};
 
 /// Maximum lock requests per batch: one for each shard.
-pub(in crate::shard) const HOLD_QUESTIONS: usize = SHARDS_MAX as usize;
+pub(in crate::shard) const HOLD_REQUESTS: usize = SHARDS_MAX as usize;
 
 /// The batches in which this shard takes part.
 #[derive(Debug, Default)]
@@ -55,7 +55,7 @@ pub(in crate::shard) struct Address {
 struct Part {
     address: Address,
     /// Whether it is a part of a logged batch.
-    is_owed: bool,
+    is_logged: bool,
     /// Changes whose keys are not locked yet, the next one last.
     left: Vec<Change>,
     /// Changes whose keys are locked, each with the key's stored object.
@@ -82,7 +82,7 @@ fn apply_change<T: Table>(
             let owned = cx.partitions.owned_mut(partition).expect("it was checked as owned");
             let minted = owned.mint(stored.clone(), write, cx.now.unix_ms);
             if let Some(stamp) = minted.stamp() {
-                cx.requests.note(key.token, stamp, cx.now.mono);
+                cx.requests.insert(key.token, stamp, cx.now.mono);
             }
             let (record, item) = match minted.made {
                 Made::Change(record) => {
@@ -101,8 +101,8 @@ fn apply_change<T: Table>(
             (replica::absorb(cx, partition, Some(stored.clone()), item), None)
         }
     };
-    let stands = || Record::without_event(key, partition, stored.clone());
-    (record.ok_or_else(stands), item)
+    let unchanged_record = || Record::without_event(key, partition, stored.clone());
+    (record.ok_or_else(unchanged_record), item)
 }
 
 /// Whether this shard can do its part.
@@ -115,7 +115,7 @@ fn check_part<T: Table>(cx: &Context<'_, T>, work: &HoldWork) -> Result<(), Faul
                 let identity = given.map(|id| WriteIdentity::of_item(id, *kind, key, value));
                 match cx.requests.check_identity(key.token, identity) {
                     Err(fault) if kind.is_owed() && is_reuse(&fault) => {
-                        sometimes!("a part of a logged batch was owed under a used id");
+                        sometimes!("a part of a logged batch was applied under a reused id");
                     }
                     checked => checked?,
                 }
@@ -208,7 +208,7 @@ impl BatchLocks {
         if let Err(fault) = check_part(cx, &work) {
             return answer_hold(cx, address, Some(fault));
         }
-        let is_owed = matches!(&work, HoldWork::Put { kind, .. } if kind.is_owed());
+        let is_logged = matches!(&work, HoldWork::Put { kind, .. } if kind.is_owed());
         let mut left: Vec<Change> = match work {
             HoldWork::Put { rid, given, attempt, kind, items } => items
                 .into_iter()
@@ -248,7 +248,7 @@ impl BatchLocks {
         };
         left.sort_unstable_by(|one, other| other.key().cmp(one.key()));
         let taken = Vec::with_capacity(left.len());
-        let replaced = self.parts.insert(address.batch, Part { address, is_owed, left, taken });
+        let replaced = self.parts.insert(address.batch, Part { address, is_logged, left, taken });
         assert!(replaced.is_none(), "a batch asks each shard once");
         self.lock_keys(cx, address.batch);
     }
@@ -264,13 +264,13 @@ impl BatchLocks {
                 sometimes!("a batch waited for a key");
                 return self.wait_for(cx, token, batch, part);
             }
-            let row_len =
+            let replica_count =
                 cx.view.replica_set(change.partition()).map_or(0, |replica_set| replica_set.len());
             let mut stored = match cx.table.get(change.key()).0 {
                 Lookup::Found(object) => object,
                 Lookup::Absent => Object::default(),
                 // The only replica has no peer to repair from; a new value is better than none.
-                Lookup::Unknown if row_len == 1 => Object::default(),
+                Lookup::Unknown if replica_count == 1 => Object::default(),
                 Lookup::Unknown => {
                     refuse(cx, &part, Fault::Damaged { damaged: 1 });
                     return;
@@ -283,12 +283,12 @@ impl BatchLocks {
             if !is_held {
                 cx.queues.parked.hold(token);
             }
-            let mut change = part.left.pop().expect("it was there just now");
+            let mut change = part.left.pop().expect("the caller has just seen it");
             if let Change::Put(_, write) = &mut change {
                 // Another attempt may have been applied, or the id fenced, while this one waited
                 // for locks.
                 if let Err(fault) = cx.requests.check_identity(token, write.identity)
-                    && !(part.is_owed && is_reuse(&fault))
+                    && !(part.is_logged && is_reuse(&fault))
                 {
                     if !is_held {
                         part.taken.push((change, stored));
@@ -299,8 +299,8 @@ impl BatchLocks {
                 write.done = cx.requests.earlier_attempt(token, write.identity);
             }
             let owned = cx.partitions.owned(change.partition()).expect("it was checked as owned");
-            if !matches!(&change, Change::Put(_, write) if owned.has_noted(write, &stored)) {
-                change.leave_out_what_goes(&mut stored);
+            if !matches!(&change, Change::Put(_, write) if owned.has_retry_marker(write, &stored)) {
+                change.drop_replaced_payloads(&mut stored);
             }
             part.taken.push((change, stored));
         }
@@ -334,7 +334,7 @@ impl BatchLocks {
         if Some(from) != cx.view.me() {
             return;
         }
-        let part = self.parts.remove(&batch).expect("what is applied was held");
+        let part = self.parts.remove(&batch).expect("a part is locked before it is applied");
         assert!(part.left.is_empty(), "a batch is applied when all its keys are held");
         let tokens = part.tokens();
         let mut records = Records::with_capacity(part.taken.len());
@@ -416,16 +416,16 @@ impl Change {
     /// Drops the payloads of the siblings that this change will replace. Otherwise a waiting batch
     /// of 10,000 keys would pin as many old values in memory. The payload is replaced, because an
     /// empty slice of it would still pin the whole buffer.
-    fn leave_out_what_goes(&self, stored: &mut Object) {
+    fn drop_replaced_payloads(&self, stored: &mut Object) {
         match self {
             // If an earlier attempt of this request was applied, the object stays as it is.
             Self::Put(_, write) if write.done.is_some() => {}
             Self::Put(_, write) => {
-                let is_try = |rid: u64| write.rid != 0 && rid == write.rid;
-                if !stored.entries.iter().any(|entry| is_try(entry.rid)) {
-                    let goes = |entry: &&mut Entry| write.seen.replaces(entry);
+                let is_attempt = |rid: u64| write.rid != 0 && rid == write.rid;
+                if !stored.entries.iter().any(|entry| is_attempt(entry.rid)) {
+                    let is_replaced = |entry: &&mut Entry| write.seen.replaces(entry);
                     let empty = |entry: &mut Entry| entry.payload = Bytes::new();
-                    stored.entries.iter_mut().filter(goes).for_each(empty);
+                    stored.entries.iter_mut().filter(is_replaced).for_each(empty);
                 }
             }
             Self::Merge(_, item) => {
@@ -451,7 +451,7 @@ mod tests {
     /// A duplicate request changes nothing, so values written since its first attempt must survive,
     /// even though it would have replaced them.
     #[test]
-    fn only_a_write_that_is_carried_out_lets_go_of_what_it_replaces() {
+    fn only_a_write_that_will_be_applied_drops_the_payloads_that_it_replaces() {
         let dot = Dot { actor: Actor(1), seq: 1 };
         let stamp =
             Stamp { id: RequestId(7), at_ms: 1, dot, print: 1, existed: false, owed: false };
@@ -475,7 +475,7 @@ mod tests {
             };
             let later = Entry::register(dot, Hlc(2), Bytes::from_static(b"later"));
             let mut stored = Object { entries: vec![later], ..Object::default() };
-            Change::Put(PartitionId(0), write).leave_out_what_goes(&mut stored);
+            Change::Put(PartitionId(0), write).drop_replaced_payloads(&mut stored);
             stored.entries[0].payload.clone()
         };
         assert_eq!(left(Some(stamp)), "later");

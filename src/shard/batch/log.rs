@@ -29,19 +29,19 @@ pub const BATCH_LOG_BUCKET: BucketId = BucketId(u32::MAX);
 
 /// The first replica waits this many milliseconds before replaying a batch; each later replica
 /// waits one step longer.
-const PATIENCE_MS: u64 = 10_000;
-const PATIENCE_STEP_MS: u64 = 2_000;
+const TIMEOUT_MS: u64 = 10_000;
+const TIMEOUT_STEP_MS: u64 = 2_000;
 /// The coordinator's maximum timeout, in milliseconds. It gives up before any replica starts a
 /// replay, so an acknowledged batch is never replayed.
 pub(in crate::shard) const COORDINATOR_MS_MAX: u32 = 9_000;
 /// Delay before a restarted node replays its own batches, in milliseconds: long enough to find its
 /// peers.
-const OWN_PATIENCE_MS: u64 = 2_000;
-const _: () = assert!((COORDINATOR_MS_MAX as u64) < PATIENCE_MS);
+const OWN_TIMEOUT_MS: u64 = 2_000;
+const _: () = assert!((COORDINATOR_MS_MAX as u64) < TIMEOUT_MS);
 /// Batch log formats: one expiry shared by all items; one per item; the latter with deletions,
 /// from feature level 2 on.
 const VERSION_COMMON: u8 = 1;
-const VERSION_ENDS: u8 = 2;
+const VERSION_EXPIRIES: u8 = 2;
 const VERSION_DELETIONS: u8 = 3;
 
 /// The contents of a batch log.
@@ -65,7 +65,7 @@ pub(in crate::shard) struct Deletion {
 /// The stored form of a batch log. From version 2 on the per-item expiries follow it, and in
 /// version 3 then the deletions.
 #[derive(Serialize, Deserialize)]
-struct Written {
+struct Encoded {
     version: u8,
     request_id: RequestId,
     items: Vec<(Key, Bytes)>,
@@ -84,7 +84,7 @@ impl BatchLog {
     /// The log of a request.
     pub(in crate::shard) fn new(request_id: RequestId, items: Vec<Item>) -> Self {
         let is_counted = |item: &Item| matches!(item.expiry, Expiry::After(_));
-        assert!(!items.iter().any(is_counted), "a log says when, not how long");
+        assert!(!items.iter().any(is_counted), "a batch log holds absolute expiries");
         Self { request_id, items, deletions: Vec::new() }
     }
 
@@ -95,35 +95,35 @@ impl BatchLog {
 
     /// Encodes the log as the value of its key.
     pub(in crate::shard) fn encode(&self) -> Bytes {
-        let ends: Vec<Expiry> = self.items.iter().map(|item| item.expiry).collect();
-        let expiry = ends.first().copied().unwrap_or_default();
-        let is_common = ends.iter().all(|end| *end == expiry);
+        let expiries: Vec<Expiry> = self.items.iter().map(|item| item.expiry).collect();
+        let expiry = expiries.first().copied().unwrap_or_default();
+        let is_common = expiries.iter().all(|other| *other == expiry);
         let version = match (self.deletions.is_empty(), is_common) {
             (true, true) => VERSION_COMMON,
-            (true, false) => VERSION_ENDS,
+            (true, false) => VERSION_EXPIRIES,
             (false, _) => VERSION_DELETIONS,
         };
         let items = self.items.iter().map(|item| (item.key.clone(), item.value.clone())).collect();
-        let written = Written { version, request_id: self.request_id, items, expiry };
+        let stored_log = Encoded { version, request_id: self.request_id, items, expiry };
         let encoded = match version {
-            VERSION_COMMON => postcard::to_stdvec(&written),
-            VERSION_ENDS => postcard::to_stdvec(&(written, ends)),
-            _ => postcard::to_stdvec(&(written, ends, &self.deletions)),
+            VERSION_COMMON => postcard::to_stdvec(&stored_log),
+            VERSION_EXPIRIES => postcard::to_stdvec(&(stored_log, expiries)),
+            _ => postcard::to_stdvec(&(stored_log, expiries, &self.deletions)),
         };
         encoded.expect("a batch in memory can be encoded").into()
     }
 
     /// Decodes a log; `None` if it is malformed or has an unknown version.
     pub(in crate::shard) fn decode(value: &[u8]) -> Option<Self> {
-        let (written, rest) = postcard::take_from_bytes::<Written>(value).ok()?;
-        let Written { version, request_id, items, expiry } = written;
-        let (ends, deletions) = match version {
+        let (stored_log, rest) = postcard::take_from_bytes::<Encoded>(value).ok()?;
+        let Encoded { version, request_id, items, expiry } = stored_log;
+        let (expiries, deletions) = match version {
             VERSION_COMMON => (vec![expiry; items.len()], Vec::new()),
-            VERSION_ENDS => (postcard::from_bytes(rest).ok()?, Vec::new()),
+            VERSION_EXPIRIES => (postcard::from_bytes(rest).ok()?, Vec::new()),
             VERSION_DELETIONS => postcard::from_bytes(rest).ok()?,
             _ => return None,
         };
-        let items = items.into_iter().zip(ends);
+        let items = items.into_iter().zip(expiries);
         let items = items.map(|((key, value), expiry)| Item { key, value, expiry }).collect();
         Some(Self { request_id, items, deletions })
     }
@@ -147,12 +147,12 @@ pub(in crate::shard) fn check_batch_log<T: Table>(
 /// How long to wait for a batch's coordinator before replaying.
 fn replay_delay_ms(view: &ShardView, log: &Key, is_own: bool) -> u64 {
     if is_own {
-        return OWN_PATIENCE_MS;
+        return OWN_TIMEOUT_MS;
     }
     let replicas = view.place(log).map(|place| place.replica_set).ok();
     let place = replicas.and_then(|set| set.iter().position(|&node| Some(node) == view.me()));
-    let steps = u64::try_from(place.unwrap_or(0)).expect("rows are short");
-    PATIENCE_MS + steps * PATIENCE_STEP_MS
+    let steps = u64::try_from(place.unwrap_or(0)).expect("replica sets are short");
+    TIMEOUT_MS + steps * TIMEOUT_STEP_MS
 }
 
 /// Whether a value is the log of a batch that only deletes, for which a full node has room too.
@@ -175,7 +175,7 @@ pub(in crate::shard) fn check_replaced(
         log.items.len() != new.items.len() || !log.items.iter().zip(&new.items).all(is_same)
     };
     if held.any(is_new) {
-        sometimes!("the log of a batch kept its place from another one");
+        sometimes!("a batch log was not overwritten by another batch");
         return Err(Fault::RequestIdReused { request_id: new.request_id });
     }
     Ok(())
@@ -228,7 +228,7 @@ impl BatchLogs {
 
     /// Schedules the replay of a log found on disk at startup.
     pub(super) fn recover(&mut self, view: &ShardView, now: Mono, log: Key, is_own: bool) {
-        sometimes!("a batch was found in the log after a restart");
+        sometimes!("a batch log was recovered after a restart");
         let at = now.plus_ms(replay_delay_ms(view, &log, is_own));
         self.set(log, at);
     }
@@ -249,10 +249,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_log_keeps_the_end_of_each_value() {
+    fn a_batch_log_keeps_the_expiry_of_each_value() {
         let item = |name: &'static str, expiry| Item { expiry, ..Item::new(Key::plain(name), "v") };
-        for ends in [[Expiry::At(7), Expiry::At(7)], [Expiry::At(7), Expiry::Never]] {
-            let log = BatchLog::new(RequestId(5), vec![item("a", ends[0]), item("b", ends[1])]);
+        for expiries in [[Expiry::At(7), Expiry::At(7)], [Expiry::At(7), Expiry::Never]] {
+            let log =
+                BatchLog::new(RequestId(5), vec![item("a", expiries[0]), item("b", expiries[1])]);
             let value = log.encode();
             assert_eq!(BatchLog::decode(&value), Some(log));
             assert_eq!(BatchLog::decode(&value[..value.len() - 1]), None);

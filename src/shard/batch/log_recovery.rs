@@ -1,21 +1,19 @@
 //! Batch log recovery at startup: each partition that contains batch logs is scanned once, through
 //! the ordinary range read, so that this shard can schedule their replay.
 
-use bytes::Bytes;
-
 use super::log::{BATCH_LOG_BUCKET, BatchLogs};
-use crate::api::Scan;
 use crate::causality::Object;
 use crate::hash::{Key, PartitionId, Token};
-use crate::limits::{PAGE_KEYS_MAX, READ_TIMEOUT_MS};
+use crate::limits::READ_TIMEOUT_MS;
 use crate::shard::dispatch::Operation;
 use crate::shard::dispatch::operations::OperationId;
 use crate::shard::message::{Message, PageOf};
+use crate::shard::replica::range_read::full_page;
 use crate::shard::{Context, Seq, Table};
 use crate::time::Mono;
 
 /// Retry delay for a partition that could not be read, in milliseconds.
-const AGAIN_MS: u64 = 10_000;
+const RETRY_MS: u64 = 10_000;
 
 /// A scan for the batch logs of one partition.
 #[derive(Debug)]
@@ -48,7 +46,8 @@ impl LogRecoveryOp {
         mut self,
         cx: &mut Context<'_, T>,
         batch_logs: &mut BatchLogs,
-        (items, next): (Vec<(Key, Object)>, Option<Token>),
+        items: Vec<(Key, Object)>,
+        next: Option<Token>,
         is_refused: bool,
     ) {
         if is_refused {
@@ -70,19 +69,12 @@ impl LogRecoveryOp {
 
     /// Asks for the next page.
     pub(in crate::shard) fn ask<T: Table>(mut self, cx: &mut Context<'_, T>) {
-        let scan = Scan {
-            bucket: BATCH_LOG_BUCKET,
-            cursor: self.from,
-            limit: u32::try_from(PAGE_KEYS_MAX).expect("a page holds a thousand keys"),
-            prefix: Bytes::new(),
-            pattern: Bytes::new(),
-            values: false,
-        };
+        let scan = full_page(BATCH_LOG_BUCKET, self.from, false);
         let (partition, left_ms) = (self.partition, READ_TIMEOUT_MS);
         let call = cx.operations.call(self.id, 0);
         let message = Message::Page { call, partition, scan, of: PageOf::Bucket, left_ms };
         cx.send_local(Seq(0), message);
-        self.again = cx.now.mono.plus_ms(AGAIN_MS);
+        self.again = cx.now.mono.plus_ms(RETRY_MS);
         cx.wait(self.id, Some(Operation::LogRecovery(self)));
     }
 }

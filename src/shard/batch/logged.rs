@@ -15,7 +15,7 @@
 
 use bytes::Bytes;
 
-use super::check_for_doubles;
+use super::check_duplicates;
 use super::log::{BatchLog, BatchLogs, COORDINATOR_MS_MAX, Deletion};
 use crate::api::{
     Attempt, BatchKind, Expiry, Fault, Item, Level, Op, Outcome, Read, Reply, Request, RequestId,
@@ -34,15 +34,15 @@ use crate::shard::{Consistency, Context, Origin, Quorum, ReplicaSet, Seq, ShardV
 use crate::time::Mono;
 
 /// The coordinator's retry delay for a part, in milliseconds.
-const AGAIN_MS: u64 = 100;
+const RETRY_MS: u64 = 100;
 /// The retry delay during a replay, for which no client is waiting.
-const FINISH_AGAIN_MS: u64 = 1_000;
+const REPLAY_RETRY_MS: u64 = 1_000;
 /// Timeout of one replay, in milliseconds.
-const FINISH_MS: u32 = 10_000;
+const REPLAY_MS: u32 = 10_000;
 /// Delay before a timed-out replay restarts.
-const FINISH_PAUSE_MS: u64 = 5_000;
+const REPLAY_PAUSE_MS: u64 = 5_000;
 /// The request index used for the log.
-const LOG_QUESTION: usize = 0;
+const LOG_REQUEST: usize = 0;
 /// The request index of the first part.
 const FIRST_PART: usize = 1;
 
@@ -95,7 +95,7 @@ enum Stage {
     /// The log is being written.
     Logging,
     /// A replay is reading the log to check that it still exists.
-    ReadOp,
+    ReadingLog,
     /// The parts are being written.
     Writing,
     /// The log is being deleted.
@@ -178,7 +178,7 @@ impl LoggedBatchOp {
                 *expiry = Expiry::At(cx.now.unix_ms.saturating_add(ms));
             }
         }
-        check_for_doubles(items)?;
+        check_duplicates(items)?;
         let bytes = items.iter().map(Item::bytes).sum();
         super::check_room(cx, bytes)?;
         let log = BatchLog::key(request_id);
@@ -193,17 +193,17 @@ impl LoggedBatchOp {
             order_delete(cx, &mut part.request);
             parts.push(part);
         }
-        sometimes!("a batch was logged because no node owns all of it");
+        sometimes!("a batch was logged because no node replicates all its keys");
         let id = cx.operations.open();
         let (stage, context) = (Stage::Logging, Bytes::new());
         let client = Some(client);
         let operation = Self { id, client, log: log.clone(), context, parts, stage, deadline };
         let context = WriteContext::Known;
         let put = Op::Put { key: log, value, context, expiry: Expiry::Never };
-        let put = operation.about_log(cx, put);
+        let put = operation.log_request(cx, put);
         let level = if planted(Bug::BatchLogOfOne) { Level::One } else { put.level };
         let put = Request { request_id: Some(request_id), level, ..put };
-        operation.ask(cx, LOG_QUESTION, place, put);
+        operation.ask(cx, LOG_REQUEST, place, put);
         cx.wait(id, Some(Operation::LoggedBatch(Box::new(operation))));
         Ok(())
     }
@@ -211,19 +211,19 @@ impl LoggedBatchOp {
     /// Replays a batch whose log is stored here, unless it turns out to be complete.
     pub(super) fn replay<T: Table>(cx: &mut Context<'_, T>, batch_logs: &mut BatchLogs, log: Key) {
         let id = cx.operations.open();
-        let deadline = cx.now.mono.plus_ms(u64::from(FINISH_MS));
+        let deadline = cx.now.mono.plus_ms(u64::from(REPLAY_MS));
         // Schedule another replay in case this one fails. Success deletes the log and its timer.
-        batch_logs.set(log.clone(), deadline.plus_ms(FINISH_PAUSE_MS));
-        let (stage, context, parts) = (Stage::ReadOp, Bytes::new(), Vec::new());
+        batch_logs.set(log.clone(), deadline.plus_ms(REPLAY_PAUSE_MS));
+        let (stage, context, parts) = (Stage::ReadingLog, Bytes::new(), Vec::new());
         let operation =
             Self { id, client: None, log: log.clone(), context, parts, stage, deadline };
         // Read at `strict`, because the log may have reached only this node. A majority must hold
         // it before any part is written, so that a later replay cannot mistake the batch for
         // complete.
-        let request = operation.about_log(cx, Op::Get { key: log });
+        let request = operation.log_request(cx, Op::Get { key: log });
         let level = if planted(Bug::BatchLogOfOne) { request.level } else { Level::Strict };
         let request = Request { level, ..request };
-        let call = cx.operations.call(id, LOG_QUESTION);
+        let call = cx.operations.call(id, LOG_REQUEST);
         let node = cx.view.me().expect("a shard that holds a log knows its node");
         if read::begin(cx, Origin::Peer { node, call }, &request).is_ok() {
             cx.wait(id, Some(Operation::LoggedBatch(Box::new(operation))));
@@ -234,7 +234,7 @@ impl LoggedBatchOp {
     pub(in crate::shard) fn wake(&self) -> Mono {
         let closing = match self.stage {
             Stage::Closing(progress) => Some(progress),
-            Stage::Logging | Stage::ReadOp | Stage::Writing => None,
+            Stage::Logging | Stage::ReadingLog | Stage::Writing => None,
         };
         let states = self.parts.iter().map(|part| part.progress).chain(closing);
         let again = states.filter_map(|progress| match progress {
@@ -273,8 +273,8 @@ impl LoggedBatchOp {
                 };
                 self.fail(cx, fault)
             }
-            (Stage::ReadOp, Reply::Read(read)) => self.on_log(cx, batch_logs, read),
-            (Stage::ReadOp, Reply::Fault(_)) => None,
+            (Stage::ReadingLog, Reply::Read(read)) => self.on_log(cx, batch_logs, read),
+            (Stage::ReadingLog, Reply::Fault(_)) => None,
             (Stage::Writing, reply) => {
                 let events = if let Reply::BatchWritten { events, .. } = reply {
                     Some(events)
@@ -286,7 +286,7 @@ impl LoggedBatchOp {
                 } else {
                     None
                 };
-                let again = Progress::Again(self.again_at(cx));
+                let again = Progress::Again(self.retry_at(cx));
                 let progress = if events.is_some() { Progress::Done } else { again };
                 if let Some(client) = &mut self.client {
                     client.events.extend(events.into_iter().flatten());
@@ -296,10 +296,7 @@ impl LoggedBatchOp {
                 Some(if is_left { self } else { self.close(cx) })
             }
             (Stage::Closing(_), Reply::Written(_)) => {
-                sometimes!(
-                    "a batch was finished in place of its coordinator",
-                    self.client.is_none()
-                );
+                sometimes!("a logged batch was replayed by a replica", self.client.is_none());
                 if let Some(Client { origin, count, events, .. }) = self.client {
                     let reply = Reply::BatchWritten { count, isolated: false, events };
                     cx.answer(origin, Seq(0), reply);
@@ -307,10 +304,10 @@ impl LoggedBatchOp {
                 None
             }
             (Stage::Closing(_), _) => {
-                self.stage = Stage::Closing(Progress::Again(self.again_at(cx)));
+                self.stage = Stage::Closing(Progress::Again(self.retry_at(cx)));
                 Some(self)
             }
-            (Stage::Logging | Stage::ReadOp, _) => Some(self),
+            (Stage::Logging | Stage::ReadingLog, _) => Some(self),
         }
     }
 
@@ -335,7 +332,7 @@ impl LoggedBatchOp {
         }
         Some(match self.stage {
             Stage::Closing(progress) if is_due(progress) => self.close(cx),
-            Stage::Closing(_) | Stage::Logging | Stage::ReadOp | Stage::Writing => self,
+            Stage::Closing(_) | Stage::Logging | Stage::ReadingLog | Stage::Writing => self,
         })
     }
 
@@ -347,7 +344,7 @@ impl LoggedBatchOp {
         read: Read,
     ) -> Option<Box<Self>> {
         if read.siblings.is_empty() {
-            sometimes!("who was to finish a batch found it done");
+            sometimes!("a replay found its batch already complete");
             // Stop the timer: a rebuilding replica might otherwise keep replaying this log forever.
             batch_logs.forget(&self.log);
             return planted(Bug::BatchLogOfOne).then(|| self.close(cx));
@@ -360,7 +357,7 @@ impl LoggedBatchOp {
             let kind = BatchKind::Finish(entry.hlc);
             let op = Op::Batch { items, kind };
             let (request_id, attempt) = (Some(request_id), Attempt::Again);
-            let request = Request { request_id, attempt, ..self.about_log(cx, op) };
+            let request = Request { request_id, attempt, ..self.log_request(cx, op) };
             self.parts.extend(split_by_replica_set(cx.view, &request, kind).ok()?);
             self.parts.extend(delete_parts(cx.view, &request, deletions).ok()?);
         }
@@ -417,10 +414,10 @@ impl LoggedBatchOp {
         } else {
             WriteContext::Token(self.context.clone())
         };
-        let request = self.about_log(cx, Op::Delete { key: self.log.clone(), context });
+        let request = self.log_request(cx, Op::Delete { key: self.log.clone(), context });
         match cx.view.place(&self.log) {
-            Ok(place) => self.ask(cx, LOG_QUESTION, place, request),
-            Err(_no_cluster) => self.stage = Stage::Closing(Progress::Again(self.again_at(cx))),
+            Ok(place) => self.ask(cx, LOG_REQUEST, place, request),
+            Err(_no_cluster) => self.stage = Stage::Closing(Progress::Again(self.retry_at(cx))),
         }
         self
     }
@@ -448,13 +445,13 @@ impl LoggedBatchOp {
     }
 
     /// Builds a quorum request on the log with the remaining timeout.
-    fn about_log<T: Table>(&self, cx: &Context<'_, T>, op: Op) -> Request {
+    fn log_request<T: Table>(&self, cx: &Context<'_, T>, op: Op) -> Request {
         let left_ms = left_ms(cx.now.mono, self.deadline);
         Request { level: Level::Quorum, left_ms, ..Request::new(op) }
     }
 
-    fn again_at<T: Table>(&self, cx: &Context<'_, T>) -> Mono {
-        let pause = if self.client.is_some() { AGAIN_MS } else { FINISH_AGAIN_MS };
+    fn retry_at<T: Table>(&self, cx: &Context<'_, T>) -> Mono {
+        let pause = if self.client.is_some() { RETRY_MS } else { REPLAY_RETRY_MS };
         cx.now.mono.plus_ms(pause)
     }
 

@@ -23,7 +23,7 @@ use super::dispatch::operations::OperationId;
 use super::message::{CallId, HoldWork, Message, Nack, ReplicaItem};
 use super::write::forward::ForwardOp;
 use super::write::may_succeed_elsewhere;
-use super::{Consistency, Context, Origin, Quorum, ReplicaSet, Seq, ShardView, Table};
+use super::{Consistency, Context, Origin, Quorum, ReplicaSet, Responder, Seq, ShardView, Table};
 use crate::api::{BatchKind, Fault, Item, Op, Reply, Request, RequestId};
 use crate::causality::{Dot, NodeId};
 use crate::hash::{Key, PartitionId};
@@ -31,7 +31,7 @@ use crate::limits::BATCHES_BYTES_MAX;
 use crate::marks::sometimes;
 use crate::shard::dispatch::Operation;
 use crate::time::Mono;
-use locks::HOLD_QUESTIONS;
+use locks::HOLD_REQUESTS;
 use log::Deletion;
 use logged::LoggedBatchOp;
 use pre_read::PreReads;
@@ -91,11 +91,11 @@ enum Stage {
     /// Catching up on the keys that get a TTL. Nothing is locked yet.
     Reading(PreReads),
     /// Locking: the shards up to `last` hold their locks or have been asked to.
-    Holding { last: usize },
+    Locking { last: usize },
     /// Writing: `left` shards have not yet reported their part durable.
     Applying { left: usize, items: Vec<(PartitionId, ReplicaItem)> },
     /// Replicating: the other replicas have been sent their items.
-    Spreading { members: Acks },
+    Replicating { members: Acks },
 }
 
 /// Starts a client's batch.
@@ -110,7 +110,7 @@ pub(super) fn begin<T: Table>(
         return LoggedBatchOp::begin(cx, origin, request, Vec::new(), &replica_sets);
     }
     if place.replica_set.is_empty() {
-        sometimes!("a batch was refused because no node owns all of it");
+        sometimes!("a batch was refused because no node replicates all its keys");
         return Err(Fault::NotOneGroup);
     }
     let me = cx.view.me();
@@ -183,7 +183,7 @@ pub(super) fn on_replicate<T: Table>(
         return cx.send(Seq(0), from, Message::ReplicateAck { call, refusal });
     }
     let parts = split_by_shard(cx, items, |(partition, _)| *partition, HoldWork::Merge);
-    begin_locking(cx, (goal, None), bytes, left_ms, parts);
+    begin_locking(cx, goal, None, bytes, left_ms, parts);
 }
 
 /// Returns the nodes that replicate every key of a batch (possibly none), placed at the first
@@ -249,7 +249,7 @@ fn lead_batch<T: Table>(
     let reads = PreReads::of(cx, &request);
     let request_id = given.unwrap_or_else(|| cx.new_request_id());
     let Op::Batch { items, kind } = request.op else { unreachable!("the caller matched a batch") };
-    check_for_doubles(&items)?;
+    check_duplicates(&items)?;
     let bytes = items.iter().map(Item::bytes).sum();
     check_room(cx, bytes)?;
     let partitions = cx.view.layout().ok_or_else(|| cx.view.no_cluster())?.partitions;
@@ -271,7 +271,7 @@ fn lead_batch<T: Table>(
     let (replica_sets, items) = (Vec::new(), Vec::new());
     let writing =
         Writing { origin, request_id, count, replica_sets, consistency, items, events, elsewhere };
-    begin_locking(cx, (Goal::Write(Box::new(writing)), reads), bytes, request.left_ms, parts);
+    begin_locking(cx, Goal::Write(Box::new(writing)), reads, bytes, request.left_ms, parts);
     Ok(())
 }
 
@@ -279,7 +279,7 @@ fn lead_batch<T: Table>(
 fn check_room<T: Table>(cx: &Context<'_, T>, bytes: usize) -> Result<(), Fault> {
     let under_way: usize = cx
         .operations
-        .machines()
+        .iter()
         .map(|operation| {
             if let Operation::Batch(batch) = operation {
                 batch.bytes
@@ -316,14 +316,15 @@ fn split_by_shard<I, T: Table>(
 
 fn begin_locking<T: Table>(
     cx: &mut Context<'_, T>,
-    (goal, reads): (Goal, Option<PreReads>),
+    goal: Goal,
+    reads: Option<PreReads>,
     bytes: usize,
     left_ms: u32,
     parts: Vec<Part>,
 ) {
     let id = cx.operations.open();
     let deadline = cx.now.mono.plus_ms(u64::from(left_ms));
-    let stage = reads.map_or(Stage::Holding { last: 0 }, Stage::Reading);
+    let stage = reads.map_or(Stage::Locking { last: 0 }, Stage::Reading);
     let mut operation = BatchOp { id, goal, bytes, deadline, parts, stage };
     operation.start(cx);
     cx.wait(id, Some(Operation::Batch(Box::new(operation))));
@@ -347,7 +348,7 @@ impl BatchOp {
         request_index: usize,
         refusal: Option<Fault>,
     ) -> Option<Box<Self>> {
-        let Stage::Holding { last } = self.stage else { return Some(self) };
+        let Stage::Locking { last } = self.stage else { return Some(self) };
         if request_index != last {
             return Some(self);
         }
@@ -357,7 +358,7 @@ impl BatchOp {
             return None;
         }
         if last + 1 < self.parts.len() {
-            self.stage = Stage::Holding { last: last + 1 };
+            self.stage = Stage::Locking { last: last + 1 };
             self.ask(cx, last + 1);
             return Some(self);
         }
@@ -365,7 +366,7 @@ impl BatchOp {
         sometimes!("a batch was written by several shards", count > 1);
         let parts = u16::try_from(count).expect("a node has at most 64 shards");
         for (index, part) in self.parts.iter().enumerate() {
-            let call = cx.operations.call(self.id, HOLD_QUESTIONS + index);
+            let call = cx.operations.call(self.id, HOLD_REQUESTS + index);
             let (partition, batch) = (part.partition, self.batch(cx));
             cx.send_local(Seq(0), Message::Apply { call, partition, batch, parts });
         }
@@ -393,7 +394,7 @@ impl BatchOp {
                 cx.send(Seq(0), *node, done);
                 None
             }
-            Goal::Write(_) => self.spread(cx, items),
+            Goal::Write(_) => self.replicate(cx, items),
         }
     }
 
@@ -401,8 +402,7 @@ impl BatchOp {
     pub(super) fn on_ack<T: Table>(
         mut self: Box<Self>,
         cx: &mut Context<'_, T>,
-        request_index: usize,
-        from: NodeId,
+        Responder { request_index, from }: Responder,
         refusal: Option<Nack>,
     ) -> Option<Box<Self>> {
         if let Stage::Reading(reads) = &mut self.stage {
@@ -413,8 +413,8 @@ impl BatchOp {
             }
             return Some(self);
         }
-        let Stage::Spreading { members } = &mut self.stage else { return Some(self) };
-        let index = request_index.wrapping_sub(MEMBER_QUESTIONS);
+        let Stage::Replicating { members } = &mut self.stage else { return Some(self) };
+        let index = request_index.wrapping_sub(FIRST_REPLICA_REQUEST);
         // A repeated acknowledgement counts once.
         if !members.get_mut(index, from).is_some_and(|ack| ack.record(refusal)) {
             return Some(self);
@@ -432,19 +432,19 @@ impl BatchOp {
                 self.refuse_finally(cx, Fault::TimedOut);
                 None
             }
-            Stage::Holding { last } => {
-                sometimes!("a batch was let go at its deadline");
+            Stage::Locking { last } => {
+                sometimes!("a batch released its locks at its deadline");
                 self.release(cx, last + 1);
                 self.refuse_finally(cx, Fault::TimedOut);
                 None
             }
             Stage::Applying { .. } => {
-                sometimes!("a batch was answered before its fate was known");
+                sometimes!("a batch timed out before it was durable");
                 self.answer_unknown(cx, "the coordinator has not yet made it durable");
                 self.deadline = Mono(u64::MAX);
                 Some(self)
             }
-            Stage::Spreading { .. } => {
+            Stage::Replicating { .. } => {
                 self.give_up(cx);
                 None
             }
@@ -453,22 +453,23 @@ impl BatchOp {
 
     /// Sends a batch that is waiting for acknowledgements again, to the current replica sets.
     pub(super) fn on_ring_change<T: Table>(mut self: Box<Self>, cx: &mut Context<'_, T>) {
-        let (Goal::Write(writing), Stage::Spreading { .. }) = (&mut self.goal, &self.stage) else {
+        let (Goal::Write(writing), Stage::Replicating { .. }) = (&mut self.goal, &self.stage)
+        else {
             return cx.wait(self.id, Some(Operation::Batch(self)));
         };
         let (id, items) = (cx.operations.open(), std::mem::take(&mut writing.items));
         self.id = id;
-        let operation = self.spread(cx, items);
+        let operation = self.replicate(cx, items);
         cx.wait(id, operation.map(Operation::Batch));
     }
 
     /// Stops waiting for replicas that became unreachable.
-    pub(super) fn on_reach<T: Table>(
+    pub(super) fn on_view_change<T: Table>(
         mut self: Box<Self>,
         cx: &mut Context<'_, T>,
     ) -> Option<Box<Self>> {
-        let Stage::Spreading { members } = &mut self.stage else { return Some(self) };
-        members.on_reach(cx.view);
+        let Stage::Replicating { members } = &mut self.stage else { return Some(self) };
+        members.on_view_change(cx.view);
         self.advance(cx)
     }
 
@@ -480,7 +481,7 @@ impl BatchOp {
         {
             return;
         }
-        self.stage = Stage::Holding { last: 0 };
+        self.stage = Stage::Locking { last: 0 };
         self.ask(cx, 0);
     }
 
@@ -509,7 +510,7 @@ impl BatchOp {
             && let Some(origin) = writing.origin
             && let Some(elsewhere) = writing.elsewhere.take()
         {
-            sometimes!("a batch that was refused here went elsewhere");
+            sometimes!("a batch that was refused locally was forwarded");
             let (place, mut request, nodes) = *elsewhere;
             request.left_ms = left_ms(cx.now.mono, self.deadline);
             return ForwardOp::begin(cx, origin, place, Box::new(request), 1, nodes);
@@ -532,7 +533,7 @@ impl BatchOp {
     }
 
     /// Sends every other replica the items that it owns.
-    fn spread<T: Table>(
+    fn replicate<T: Table>(
         mut self: Box<Self>,
         cx: &mut Context<'_, T>,
         items: Vec<(PartitionId, ReplicaItem)>,
@@ -553,20 +554,20 @@ impl BatchOp {
         for (index, &node) in members.iter().enumerate() {
             let owns = |id: PartitionId| cx.view.layout().is_some_and(|it| it.holds(node, id));
             let items: Vec<_> = items.iter().filter(|(id, _)| owns(*id)).cloned().collect();
-            let call = cx.operations.call(self.id, MEMBER_QUESTIONS + index);
+            let call = cx.operations.call(self.id, FIRST_REPLICA_REQUEST + index);
             let partition = items.first().expect("a member owns a key of the batch").0;
             let message = Message::ReplicateBatch { call, partition, left_ms, items };
             cx.send(Seq(0), node, message);
         }
         writing.items = items;
         let members = Acks::awaiting(members.into_iter());
-        self.stage = Stage::Spreading { members };
+        self.stage = Stage::Replicating { members };
         self.advance(cx)
     }
 
     /// Replies once every replica set has reached its quorum, or one no longer can.
     fn advance<T: Table>(mut self: Box<Self>, cx: &mut Context<'_, T>) -> Option<Box<Self>> {
-        let (Goal::Write(writing), Stage::Spreading { members }) = (&mut self.goal, &self.stage)
+        let (Goal::Write(writing), Stage::Replicating { members }) = (&mut self.goal, &self.stage)
         else {
             unreachable!("only a client's batch is spread");
         };
@@ -590,7 +591,7 @@ impl BatchOp {
 
     /// Reports an unknown outcome: the batch is durable here but on too few other replicas.
     fn give_up<T: Table>(&mut self, cx: &mut Context<'_, T>) {
-        let Stage::Spreading { members } = &self.stage else {
+        let Stage::Replicating { members } = &self.stage else {
             unreachable!("only a batch that was spread misses members");
         };
 
@@ -618,7 +619,7 @@ impl BatchOp {
 }
 
 /// Request indexes 0 to 63 are for `Hold`, the next 64 for `Apply`, and the rest for replicas.
-const MEMBER_QUESTIONS: usize = 2 * HOLD_QUESTIONS;
+const FIRST_REPLICA_REQUEST: usize = 2 * HOLD_REQUESTS;
 
 pub(super) fn items(op: &Op) -> &[Item] {
     let Op::Batch { items, .. } = op else { unreachable!("the caller matched a batch") };
@@ -636,7 +637,7 @@ fn item_bytes(item: &ReplicaItem) -> usize {
     item.key.bytes.len() + payloads.sum::<usize>()
 }
 
-pub(super) fn check_for_doubles(items: &[Item]) -> Result<(), Fault> {
+pub(super) fn check_duplicates(items: &[Item]) -> Result<(), Fault> {
     let mut keys: Vec<&Key> = items.iter().map(|item| &item.key).collect();
     keys.sort_unstable();
     match keys.windows(2).find(|pair| pair[0] == pair[1]) {

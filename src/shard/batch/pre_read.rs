@@ -41,18 +41,18 @@ impl PreReads {
         }
         let needs_read = |item: &&Item| {
             item.expiry != Expiry::Never && !cx.view.keeps_losers(&item.key)
-                || request.level != Level::One && cx.doubts_timestamp(&item.key)
+                || request.level != Level::One && cx.is_timestamp_uncertain(&item.key)
         };
         let left: Vec<Key> = items.iter().filter(needs_read).map(|item| item.key.clone()).collect();
         let replica_set = cx.view.place(left.first()?).ok()?.replica_set;
 
         // A batch that cannot be acknowledged without a majority gains nothing by giving up early.
-        let patience_ms = if Quorum::of_write(request, &replica_set).ok()?.is_majority() {
+        let reply_timeout_ms = if Quorum::of_write(request, &replica_set).ok()?.is_majority() {
             request.left_ms
         } else {
             request.left_ms.div_ceil(2).min(PRE_READ_PATIENCE_MS)
         };
-        let until = cx.now.mono.plus_ms(u64::from(patience_ms));
+        let until = cx.now.mono.plus_ms(u64::from(reply_timeout_ms));
         let reads = Self { left, in_flight: 0, until, request_id: request.request_id };
         (Quorum::majority(&replica_set).size() > 1).then_some(reads)
     }

@@ -209,7 +209,7 @@ impl Follower {
             && !env.has_applied(latest.decided())
             && env.now() >= self.next_catch_up;
         if is_behind {
-            sometimes!("a replica asked for slots that it had missed");
+            sometimes!("a replica asked for log entries that it had missed");
             self.next_catch_up = env.now().plus_ms(CATCH_UP_MS);
         }
         let vote = acceptor.vote().filter(|(ballot, _)| *ballot == latest.ballot);

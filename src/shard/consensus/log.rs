@@ -444,7 +444,7 @@ impl Replica {
             && quorums.count(|node| env.cx.view.reaches(node)) >= quorums.promises();
         if is_possible && now >= self.next_nudge {
             self.next_nudge = now.plus_ms(interval_ms);
-            sometimes!("a replica asked for the fate of a pending slot", is_pending);
+            sometimes!("a replica requested a ballot for a pending log entry", is_pending);
             env.cx.log_client.nudges.request(env.partition);
         }
         Some(self.next_nudge.max(now.plus_ms(READY_CHECK_MS)))

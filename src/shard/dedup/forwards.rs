@@ -25,7 +25,7 @@ impl Forwards {
         }
         self.order.push_back((from, call));
         if self.order.len() > FORWARDS_REMEMBERED {
-            let oldest = self.order.pop_front().expect("it holds more than none");
+            let oldest = self.order.pop_front().expect("the queue is not empty");
             self.known.remove(&oldest);
         }
         true

@@ -12,13 +12,13 @@ use crate::causality::Object;
 use crate::limits::MEMBER_PATIENCE_MS;
 use crate::marks::sometimes;
 use crate::shard::batch::log::BATCH_LOG_BUCKET;
-use crate::shard::coordinator::{KeyPlacement, rest_ms, unavailable};
+use crate::shard::coordinator::{KeyPlacement, Routing, rest_ms, unavailable};
 use crate::shard::dedup::outcome::{Inquiry, OutcomeOp};
-use crate::shard::dispatch::latency::PATIENCE_MS_MIN;
+use crate::shard::dispatch::latency::TIMEOUT_MS_MIN;
 use crate::shard::message::CallId;
 use crate::shard::write::forward::ForwardOp;
 use crate::shard::write::pre_read::Asked;
-use crate::shard::write::{Led, may_succeed_elsewhere, parts, pre_read};
+use crate::shard::write::{Admission, may_succeed_elsewhere, parts, pre_read};
 use crate::shard::{Context, Origin, Quorum, ReplicaSet, Table};
 use crate::time::{Hlc, Mono, Now};
 
@@ -46,7 +46,7 @@ pub(in crate::shard) fn check_late_expire<T: Table>(
 ) -> Result<(), Fault> {
     let owned = cx.partitions.owned(place.partition);
     let has_log = owned.is_some_and(|owned| owned.clock().newest_log_actor().is_some());
-    let is_older = made_ms(identity).is_some_and(|made_ms| made_ms <= written.unix_ms());
+    let is_older = created_ms(identity).is_some_and(|created_ms| created_ms <= written.unix_ms());
     if has_log && is_older && may_be_done(cx.now, identity, place) {
         return Err(cx.view.unavailable_here("received it late, after the value was replaced"));
     }
@@ -59,19 +59,19 @@ pub(in crate::shard) fn check_other_replicas<T: Table>(
     origin: Origin,
     place: KeyPlacement,
     request: &Request,
-) -> Led {
+) -> Admission {
     let asked = cx.now.mono;
     let deadline = asked.plus_ms(u64::from(request.left_ms));
     cx.queues.block_clients(origin, parts(&request.op).0.token);
     let late = LateWrite { place, request: Box::new(request.clone()), asked, deadline };
     OutcomeOp::begin_for_late_write(cx, origin, late);
-    Led::Asking
+    Admission::Asking
 }
 
 /// Forwards a write that this replica cannot coordinate after all, or fails it if no other can.
 pub(in crate::shard) fn fail_or_forward<T: Table>(
     cx: &mut Context<'_, T>,
-    (origin, place): (Origin, KeyPlacement),
+    Routing { origin, place }: Routing,
     request: Box<Request>,
     fault: Fault,
 ) {
@@ -88,13 +88,13 @@ pub(in crate::shard) fn fail_or_forward<T: Table>(
 /// Hands over a write that another replica has already applied, since that one knows the reply.
 pub(in crate::shard) fn forward_applied<T: Table>(
     cx: &mut Context<'_, T>,
-    (origin, place): (Origin, KeyPlacement),
+    routing: Routing,
     request: Box<Request>,
 ) {
-    sometimes!("a write that came late had been led by another member");
+    sometimes!("a late write had been applied by another replica");
     let request_id = request.request_id.expect("a write that is known has an id");
     let fault = Fault::RequestIdRefused { request_id };
-    fail_or_forward(cx, (origin, place), request, fault);
+    fail_or_forward(cx, routing, request, fault);
 }
 
 /// Whether a write is old enough that another replica may have applied it unknown to this one.
@@ -103,13 +103,13 @@ pub(in crate::shard) fn may_be_done(
     identity: Option<WriteIdentity>,
     place: &KeyPlacement,
 ) -> bool {
-    let is_late = made_ms(identity)
-        .is_some_and(|made_ms| now.unix_ms > made_ms.saturating_add(u64::from(LATE_MS)));
+    let is_late = created_ms(identity)
+        .is_some_and(|created_ms| now.unix_ms > created_ms.saturating_add(u64::from(LATE_MS)));
     is_late && answers_needed(place) > 0
 }
 
 /// When a write's request id was made, in Unix milliseconds, if the id tells.
-fn made_ms(identity: Option<WriteIdentity>) -> Option<u64> {
+fn created_ms(identity: Option<WriteIdentity>) -> Option<u64> {
     let id = identity?.id;
     id.unix_ms().or_else(|| id.unix_ms_of_node())
 }
@@ -128,14 +128,14 @@ impl LateWrite {
 
     /// The query to send to the other replicas.
     pub(in crate::shard) fn inquiry(&self) -> Inquiry {
-        let patience_ms = u32::try_from(MEMBER_PATIENCE_MS).expect("it is short");
+        let reply_timeout_ms = u32::try_from(MEMBER_PATIENCE_MS).expect("it is short");
         Inquiry {
             call: CallId(0),
             partition: self.place.partition,
             key: parts(&self.request.op).0.clone(),
             id: self.request.request_id.expect("a late write has an id"),
             deny: false,
-            left_ms: self.request.left_ms.min(patience_ms),
+            left_ms: self.request.left_ms.min(reply_timeout_ms),
         }
     }
 
@@ -144,21 +144,23 @@ impl LateWrite {
         mut self,
         cx: &mut Context<'_, T>,
         origin: Origin,
-        (is_done, answered): (bool, usize),
+        is_done: bool,
+        answered: usize,
     ) {
         let (now, needed) = (cx.now.mono, answers_needed(&self.place));
         // After such a long wait, the responses are as stale as the write was.
         let is_old = now >= self.deadline || now.ms_since(self.asked) >= u64::from(LATE_MS);
         self.request.left_ms = rest_ms(now, self.deadline);
+        let routing = Routing { origin, place: self.place };
         if !is_old && !is_done && answered >= needed {
-            sometimes!("a write that came late was led all the same");
-            return pre_read::resume(cx, (origin, self.place), self.request, Asked::Whether);
+            sometimes!("a late write was applied after no replica reported it");
+            return pre_read::resume(cx, routing, self.request, Asked::EarlierAttempts);
         }
         let token = parts(&self.request.op).0.token;
         if is_old {
             cx.fail(origin, Fault::TimedOut);
         } else if is_done {
-            forward_applied(cx, (origin, self.place), self.request);
+            forward_applied(cx, routing, self.request);
         } else {
             let why = String::from(
                 "the write arrived late, and another replica may already have applied it",
@@ -173,15 +175,15 @@ impl LateWrite {
 /// later writes that its leader has not seen. A write that arrives before any retry could have
 /// started gets the current time, because clocks differ.
 pub(in crate::shard) fn dated(now: Hlc, unix_ms: u64, request: &Request, stored: &Object) -> Hlc {
-    let Some(made_ms) = delayed_since(unix_ms, request) else { return now };
+    let Some(created_ms) = delayed_since(unix_ms, request) else { return now };
     let held = stored.entries.iter().map(|entry| entry.hlc.0 + 1).max().unwrap_or(0);
-    now.min(Hlc::from_unix_ms(made_ms + 1).max(Hlc(held)))
+    now.min(Hlc::from_unix_ms(created_ms + 1).max(Hlc(held)))
 }
 
 /// When a forwarded write began, if its coordinator may have retried it elsewhere by `unix_ms`.
 pub(in crate::shard) fn delayed_since(unix_ms: u64, request: &Request) -> Option<u64> {
-    let made_ms = request.request_id?.unix_ms_of_node()?;
-    (unix_ms.saturating_sub(made_ms) >= PATIENCE_MS_MIN).then_some(made_ms)
+    let created_ms = request.request_id?.unix_ms_of_node()?;
+    (unix_ms.saturating_sub(created_ms) >= TIMEOUT_MS_MIN).then_some(created_ms)
 }
 
 /// The deduplication identity of a write that may be retried.
@@ -191,10 +193,10 @@ pub(in crate::shard) fn identity(request: &Request) -> Option<WriteIdentity> {
     if parts(&request.op).0.bucket == BATCH_LOG_BUCKET {
         return None;
     }
-    let print = request.op.print();
+    let fingerprint = request.op.print();
     Some(if id.is_given() {
-        WriteIdentity { id, print, owed: false }
+        WriteIdentity { id, fingerprint, in_logged_batch: false }
     } else {
-        WriteIdentity::passed_on(id, print)
+        WriteIdentity::forwarded(id, fingerprint)
     })
 }

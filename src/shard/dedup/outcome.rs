@@ -7,7 +7,7 @@
 //! that reaches these replicas later, so the answer is "unknown".
 
 use super::late_writes::LateWrite;
-use super::requests::Refusal;
+use super::requests::FencedRequest;
 use crate::api::{Fault, Known, Op, Request, RequestId, Settled};
 use crate::causality::NodeId;
 use crate::hash::{Key, PartitionId};
@@ -18,7 +18,7 @@ use crate::shard::dispatch::Operation;
 use crate::shard::dispatch::parked::Waiting;
 use crate::shard::message::{CallId, Message, Recollection};
 use crate::shard::partition::Partition;
-use crate::shard::{Context, Lookup, Origin, Records, Seq, ShardView, Table, Ticket};
+use crate::shard::{Context, Lookup, Origin, Records, Responder, Seq, ShardView, Table, Ticket};
 use crate::time::Mono;
 
 /// An outcome query that is waiting for replicas.
@@ -35,9 +35,9 @@ pub(in crate::shard) struct OutcomeOp {
 #[derive(Debug)]
 enum Purpose {
     /// A client. If `denies` is set, replicas note that they will not apply the write.
-    Tell { denies: bool, id: RequestId, key: Key },
+    Client { denies: bool, id: RequestId, key: Key },
     /// A replica's check before it coordinates a late write that it does not know.
-    Lead(LateWrite),
+    LateWrite(LateWrite),
 }
 
 /// The state of the request to one replica.
@@ -45,7 +45,7 @@ enum Purpose {
 enum Answer {
     Waiting,
     Silent,
-    Said(Recollection),
+    Answered(Recollection),
 }
 
 /// The outcome query sent to one replica.
@@ -112,18 +112,18 @@ fn fence_request<T: Table>(cx: &mut Context<'_, T>, from: NodeId, inquiry: Inqui
         return cx.send(depends_on, from, Message::OutcomeReply { call, answer });
     }
     if cx.table.is_full() || !cx.requests.can_deny(id, cx.now.mono) {
-        sometimes!("a member could not say that a write never was", !cx.table.is_full());
+        sometimes!("a replica could not fence a request id", !cx.table.is_full());
         let answer = Recollection::Unsure;
         return cx.send(Seq(0), from, Message::OutcomeReply { call, answer });
     }
-    sometimes!("a member noted that it leads a write no more");
-    let refusal = Refusal::new(&key, id);
+    sometimes!("a replica fenced a request id");
+    let refusal = FencedRequest::new(&key, id);
     let partitions = cx.view.layout().map_or(1, |layout| layout.partitions);
     let old = cx.requests.refuse(refusal.clone(), cx.now.mono);
     let mut records = Records::from([Box::new(refusal.record(partition))]);
     records.extend(old.into_iter().map(|old| {
         let home = old.token().partition(partitions);
-        Box::new(old.end(home))
+        Box::new(old.deletion(home))
     }));
     records.retain(|record| cx.partitions.owned(record.partition).is_some());
     let depends_on = cx.partitions.store(cx.table, records, None);
@@ -153,7 +153,7 @@ impl OutcomeOp {
             && replica_set.len() == nodes
             && replica_set.iter().all(|&node| cx.view.reaches(node));
         let left_ms = request.left_ms;
-        let purpose = Purpose::Tell { denies: deny, id, key: key.clone() };
+        let purpose = Purpose::Client { denies: deny, id, key: key.clone() };
         let inquiry = Inquiry { call: CallId(0), partition, key, id, deny, left_ms };
         Self::start(cx, Origin::Client(ticket), &replica_set, &inquiry, purpose);
         Ok(())
@@ -168,7 +168,7 @@ impl OutcomeOp {
         let (inquiry, me) = (late.inquiry(), cx.view.me());
         let others = late.replica_set().iter().copied().filter(|&node| Some(node) != me);
         let others: Vec<NodeId> = others.collect();
-        Self::start(cx, origin, &others, &inquiry, Purpose::Lead(late));
+        Self::start(cx, origin, &others, &inquiry, Purpose::LateWrite(late));
     }
 
     fn start<T: Table>(
@@ -201,16 +201,15 @@ impl OutcomeOp {
     }
 
     /// Records one replica's response.
-    pub(in crate::shard) fn on_recollection<T: Table>(
+    pub(in crate::shard) fn on_response<T: Table>(
         mut self,
         cx: &mut Context<'_, T>,
-        request_index: usize,
-        from: NodeId,
-        said: Recollection,
+        Responder { request_index, from }: Responder,
+        response: Recollection,
     ) -> Option<Self> {
         let member = self.members.get_mut(request_index).filter(|member| member.0 == from);
         if let Some((_, answer)) = member {
-            *answer = Answer::Said(said);
+            *answer = Answer::Answered(response);
         }
         self.advance(cx)
     }
@@ -228,8 +227,8 @@ impl OutcomeOp {
     /// After a ring change, nodes that were not asked may come to lead the write.
     pub(in crate::shard) fn on_ring_change(&mut self, view: &ShardView) {
         match &mut self.purpose {
-            Purpose::Tell { denies, .. } => *denies = false,
-            Purpose::Lead(late) => {
+            Purpose::Client { denies, .. } => *denies = false,
+            Purpose::LateWrite(late) => {
                 let now = view.replica_set(late.inquiry().partition);
                 if now.is_none_or(|now| !now.is_same(late.replica_set())) {
                     self.members.clear();
@@ -239,7 +238,10 @@ impl OutcomeOp {
     }
 
     /// Stops waiting for replicas that became unreachable.
-    pub(in crate::shard) fn on_reach<T: Table>(mut self, cx: &mut Context<'_, T>) -> Option<Self> {
+    pub(in crate::shard) fn on_view_change<T: Table>(
+        mut self,
+        cx: &mut Context<'_, T>,
+    ) -> Option<Self> {
         for (node, answer) in &mut self.members {
             if *answer == Answer::Waiting && !cx.view.reaches(*node) {
                 *answer = Answer::Silent;
@@ -250,16 +252,16 @@ impl OutcomeOp {
 
     fn advance<T: Table>(self, cx: &mut Context<'_, T>) -> Option<Self> {
         let count = |wanted: Answer| self.members.iter().filter(|(_, is)| *is == wanted).count();
-        let applied = count(Answer::Said(Recollection::Applied));
+        let applied = count(Answer::Answered(Recollection::Applied));
         if applied == 0 && count(Answer::Waiting) > 0 {
             return Some(self);
         }
-        let denied = count(Answer::Said(Recollection::Denied));
-        let unheard = count(Answer::Said(Recollection::Unheard));
+        let denied = count(Answer::Answered(Recollection::Denied));
+        let unheard = count(Answer::Answered(Recollection::Unheard));
         let (denies, id, key) = match self.purpose {
-            Purpose::Tell { denies, id, key } => (denies, id, key),
-            Purpose::Lead(late) => {
-                late.settle(cx, self.origin, (applied > 0, unheard));
+            Purpose::Client { denies, id, key } => (denies, id, key),
+            Purpose::LateWrite(late) => {
+                late.settle(cx, self.origin, applied > 0, unheard);
                 return None;
             }
         };
@@ -270,7 +272,7 @@ impl OutcomeOp {
             let detail = "no replica has applied it, and none will accept it from now on";
             Settled { known: Known::NotApplied, detail: String::from(detail) }
         } else {
-            let detail = why_not(cx.view, &self.members, denies);
+            let detail = unknown_reason(cx.view, &self.members, denies);
             Settled { known: Known::Unknown, detail }
         };
         let left_ms = rest_ms(cx.now.mono, self.deadline);
@@ -280,7 +282,7 @@ impl OutcomeOp {
 }
 
 /// Explains why the outcome is unknown.
-fn why_not(view: &ShardView, members: &[(NodeId, Answer)], denies: bool) -> String {
+fn unknown_reason(view: &ShardView, members: &[(NodeId, Answer)], denies: bool) -> String {
     let silent = members.iter().filter(|(_, answer)| *answer == Answer::Silent);
     let silent: Vec<String> = silent.map(|(node, _)| view.name(*node)).collect();
     if !silent.is_empty() {

@@ -4,7 +4,7 @@
 //! of its random draws.
 
 use crate::causality::NodeId;
-use crate::cluster::{Layout, Recall, View};
+use crate::cluster::{Layout, RollbackStatus, View};
 use crate::hash::Token;
 use crate::marks::sometimes;
 use crate::shard::admin::bootstrap::Bootstrap;
@@ -87,7 +87,7 @@ impl Features {
         while let Some(waiting) =
             cx.queues.parked.take_due(now).or_else(|| cx.queues.behind.take_due(now))
         {
-            sometimes!("a parked input died with its deadline");
+            sometimes!("a parked input timed out");
             if let Waiting::Part { batch } = waiting {
                 self.locks.refuse_part(cx, batch, Nack::Expired);
             } else {
@@ -152,7 +152,7 @@ impl Features {
             Message::Consensus(envelope) => {
                 self.consensus.on_message(cx, &mut self.forwards, from, *envelope);
             }
-            Message::Page { .. } => self.pages.on_page(cx, from, message),
+            Message::Page { .. } => self.pages.begin(cx, from, message, false),
             Message::Count { call, partition, bucket } => {
                 count::on_count(cx, from, call, partition, bucket);
             }
@@ -194,7 +194,7 @@ impl Features {
     fn on_fetched<T: Table>(&mut self, cx: &mut Context<'_, T>, token: Token) {
         self.pages.on_fetched(cx, token);
         if cx.queues.parked.fetched(token) {
-            sometimes!("a cold record came and its inputs went on");
+            sometimes!("a cold record was fetched and its parked inputs resumed");
             self.rerun_parked(cx, token, Queue::Record);
         }
         expiry::on_fetched(cx, token);
@@ -211,7 +211,7 @@ impl Features {
             if let Some((token, queue)) = cx.queues.freed.pop_front() {
                 self.rerun_parked(cx, token, queue);
             } else if let Some(message) = cx.loopback.pop() {
-                let me = cx.view.me().expect("a shard that sends to itself knows its name");
+                let me = cx.view.me().expect("a shard that sends to itself knows its node");
                 self.on_message(cx, me, message);
             } else {
                 break;
@@ -239,7 +239,7 @@ impl Features {
                 }
                 Waiting::PreRead(mut pre_read) => {
                     pre_read.request.left_ms = left_ms;
-                    pre_read.go_on(cx);
+                    pre_read.resume(cx);
                 }
                 Waiting::Part { batch } => self.locks.lock_keys(cx, batch),
             }
@@ -254,8 +254,9 @@ impl Features {
     fn on_view<T: Table>(&mut self, cx: &mut Context<'_, T>, before: Option<&View>, view: &View) {
         let is_lost = self.ownership.notice_data_loss(view);
         cx.clocks.write.on_view(before, view, cx.now.mono);
-        let was_on_trial = before.is_some_and(|view| view.recall == Recall::Asking);
-        let is_on_trial = view.recall == Recall::Asking;
+        let was_checking_rollback =
+            before.is_some_and(|view| view.recall == RollbackStatus::Asking);
+        let is_checking_rollback = view.recall == RollbackStatus::Asking;
         let before = before.and_then(|view| view.layout.as_deref());
         let is_new_ring = before.map_or(0, Layout::ring_epoch) != cx.view.ring_epoch();
         if let Some(before) = before.filter(|_| is_new_ring) {
@@ -269,14 +270,14 @@ impl Features {
             is_lost,
             before.is_none(),
         );
-        if was_on_trial && !is_on_trial {
-            self.anti_entropy.forget_who_is_equal();
+        if was_checking_rollback && !is_checking_rollback {
+            self.anti_entropy.reset_equality();
         }
         let newest = cx.requests.recover(cx.now);
         cx.clocks.hybrid.observe(newest, cx.now);
         if is_lost {
             let latest = cx.clocks.hybrid.tick(cx.now);
-            cx.requests.has_gaps(cx.now, latest);
+            cx.requests.mark_gaps(cx.now, latest);
         }
         if let Some(layout) = view.layout.as_deref().filter(|_| is_new_ring) {
             cx.requests.may_lack_until(layout.ring_changed_unix_ms());
@@ -287,16 +288,16 @@ impl Features {
         self.ring.touch();
         self.ownership.report_rebuilt(cx);
         cx.repairs.wake(cx.now.mono);
-        if !is_on_trial {
-            for id in std::mem::take(&mut self.ownership.unrecalled) {
+        if !is_checking_rollback {
+            for id in std::mem::take(&mut self.ownership.unrecovered) {
                 LogRecoveryOp::begin(cx, id);
             }
             self.hints.recover(cx);
         }
-        self.hints.on_reach(cx.now.mono);
+        self.hints.on_view_change(cx.now.mono);
         self.consensus.on_view(cx);
         for id in cx.operations.ids() {
-            self.on_reach(cx, id);
+            self.on_view_change(cx, id);
         }
         for (from, message) in self.ring.release_fenced(cx) {
             self.on_peer(cx, from, message);

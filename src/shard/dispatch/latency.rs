@@ -24,9 +24,9 @@ const WRITE_START_US: u64 = 50_000;
 /// The minimum estimate in microseconds. Anything lower measures the scheduler, not the node.
 const FLOOR_US: u64 = 200;
 /// Minimum timeout before another replica is asked instead, in milliseconds.
-pub(in crate::shard) const PATIENCE_MS_MIN: u64 = 20;
+pub(in crate::shard) const TIMEOUT_MS_MIN: u64 = 20;
 /// Consecutive unanswered requests that open the circuit breaker.
-const SILENCES_MAX: u32 = 3;
+const TIMEOUTS_MAX: u32 = 3;
 /// Interval between probes of a node with an open circuit, in milliseconds.
 const RETRY_MS: u64 = 500;
 /// Reads that earn one hedge: hedges may make up 5 % of all reads.
@@ -47,48 +47,48 @@ pub(in crate::shard) struct Latency {
 
 impl Latency {
     /// Records the latency of a read.
-    pub(in crate::shard) fn note_read(&mut self, node: NodeId, sent: Mono, now: Mono) {
+    pub(in crate::shard) fn record_read(&mut self, node: NodeId, sent: Mono, now: Mono) {
         self.silent.remove(&node);
-        note(self.reads.entry(node).or_insert(READ_START_US), now.0.saturating_sub(sent.0));
+        update(self.reads.entry(node).or_insert(READ_START_US), now.0.saturating_sub(sent.0));
     }
 
     /// Records the latency of a forwarded write.
-    pub(in crate::shard) fn note_write(&mut self, node: NodeId, sent: Mono, now: Mono) {
+    pub(in crate::shard) fn record_write(&mut self, node: NodeId, sent: Mono, now: Mono) {
         self.silent.remove(&node);
-        note(self.writes.entry(node).or_insert(WRITE_START_US), now.0.saturating_sub(sent.0));
+        update(self.writes.entry(node).or_insert(WRITE_START_US), now.0.saturating_sub(sent.0));
     }
 
     /// Records an overdue read. A response that never arrives yields no sample, so the time waited
     /// so far counts as one.
-    pub(in crate::shard) fn note_late_read(&mut self, node: NodeId, sent: Mono, now: Mono) {
+    pub(in crate::shard) fn record_late_read(&mut self, node: NodeId, sent: Mono, now: Mono) {
         let silent = self.silent.remove(&node);
-        self.note_read(node, sent, now);
-        self.note_silence(node, silent, now);
+        self.record_read(node, sent, now);
+        self.record_timeout(node, silent, now);
     }
 
     /// Records an overdue forwarded write.
-    pub(in crate::shard) fn note_late_write(&mut self, node: NodeId, sent: Mono, now: Mono) {
+    pub(in crate::shard) fn record_late_write(&mut self, node: NodeId, sent: Mono, now: Mono) {
         let silent = self.silent.remove(&node);
-        self.note_write(node, sent, now);
-        self.note_silence(node, silent, now);
+        self.record_write(node, sent, now);
+        self.record_timeout(node, silent, now);
     }
 
-    fn note_silence(&mut self, node: NodeId, before: Option<(u32, Mono)>, now: Mono) {
-        let (silences, _) = before.unwrap_or_default();
-        self.silent.insert(node, (silences.saturating_add(1), now.plus_ms(RETRY_MS)));
+    fn record_timeout(&mut self, node: NodeId, before: Option<(u32, Mono)>, now: Mono) {
+        let (timeouts, _) = before.unwrap_or_default();
+        self.silent.insert(node, (timeouts.saturating_add(1), now.plus_ms(RETRY_MS)));
     }
 
     /// Moves nodes with an open circuit to the end, except those that are due for a probe.
-    pub(in crate::shard) fn put_silent_last(&mut self, nodes: &mut [NodeId], now: Mono) {
+    pub(in crate::shard) fn demote_unresponsive(&mut self, nodes: &mut [NodeId], now: Mono) {
         if self.silent.is_empty() {
             return;
         }
         let is_open = |silent: &mut (u32, Mono)| {
-            let is_tried = now >= silent.1;
-            if is_tried {
+            let is_probed = now >= silent.1;
+            if is_probed {
                 silent.1 = now.plus_ms(RETRY_MS);
             }
-            silent.0 >= SILENCES_MAX && !is_tried
+            silent.0 >= TIMEOUTS_MAX && !is_probed
         };
         nodes.sort_by_cached_key(|node| self.silent.get_mut(node).is_some_and(is_open));
     }
@@ -100,15 +100,15 @@ impl Latency {
     }
 
     /// When to stop waiting for a read at `node` and ask another replica.
-    pub(in crate::shard) fn read_patience(&self, node: NodeId, now: Mono) -> Mono {
+    pub(in crate::shard) fn read_timeout(&self, node: NodeId, now: Mono) -> Mono {
         let p99 = self.reads.get(&node).copied().unwrap_or(READ_START_US);
-        patience(p99, now)
+        timeout(p99, now)
     }
 
     /// When to stop waiting for a write forwarded to `node` and ask another replica.
-    pub(in crate::shard) fn write_patience(&self, node: NodeId, now: Mono) -> Mono {
+    pub(in crate::shard) fn write_timeout(&self, node: NodeId, now: Mono) -> Mono {
         let p99 = self.writes.get(&node).copied().unwrap_or(WRITE_START_US);
-        patience(p99, now)
+        timeout(p99, now)
     }
 
     /// Adds one read to the hedge budget.
@@ -125,11 +125,11 @@ impl Latency {
 }
 
 /// max(2 x p99, 20 ms), at most 200 ms.
-fn patience(p99: u64, now: Mono) -> Mono {
-    Mono(now.0 + (p99 * 2).clamp(PATIENCE_MS_MIN * 1_000, MEMBER_PATIENCE_MS * 1_000))
+fn timeout(p99: u64, now: Mono) -> Mono {
+    Mono(now.0 + (p99 * 2).clamp(TIMEOUT_MS_MIN * 1_000, MEMBER_PATIENCE_MS * 1_000))
 }
 
-fn note(estimate: &mut u64, sample: u64) {
+fn update(estimate: &mut u64, sample: u64) {
     let step = (*estimate / 512).max(1);
     if sample > *estimate {
         *estimate = estimate.saturating_add(step * 99).min(sample);
@@ -151,44 +151,44 @@ mod tests {
             let draw = round.wrapping_mul(2_654_435_761) % 10_000;
             let sample = if draw < 300 { 4_000 + draw * 10 } else { 500 + draw / 10 };
             slower += u64::from(sample > estimate);
-            note(&mut estimate, sample);
+            update(&mut estimate, sample);
         }
         assert!((1_000..=4_000).contains(&slower), "{slower} of 200,000 were slower");
     }
 
     #[test]
-    fn patience_and_hedges_stay_within_their_bounds() {
+    fn timeouts_and_hedges_stay_within_their_bounds() {
         let (node, start) = (NodeId([1; 16]), Mono(5));
         let mut latency = Latency::default();
         for _ in 0..10_000 {
-            latency.note_read(node, start, Mono(6));
+            latency.record_read(node, start, Mono(6));
         }
-        assert_eq!(latency.read_patience(node, start), start.plus_ms(PATIENCE_MS_MIN));
+        assert_eq!(latency.read_timeout(node, start), start.plus_ms(TIMEOUT_MS_MIN));
         for _ in 0..10_000 {
-            latency.note_read(node, start, start.plus_ms(5_000));
+            latency.record_read(node, start, start.plus_ms(5_000));
         }
-        assert_eq!(latency.read_patience(node, start), start.plus_ms(MEMBER_PATIENCE_MS));
+        assert_eq!(latency.read_timeout(node, start), start.plus_ms(MEMBER_PATIENCE_MS));
         assert_eq!(latency.hedge_at(node, start), start.plus_ms(HEDGE_MS_MAX));
     }
 
     #[test]
-    fn who_leaves_questions_unanswered_is_asked_last_but_for_a_try_each_half_second() {
+    fn an_unresponsive_node_is_asked_last_except_for_a_probe_every_half_second() {
         let (one, other) = (NodeId([1; 16]), NodeId([2; 16]));
         let mut latency = Latency::default();
         let order = |latency: &mut Latency, ms| {
             let mut nodes = [one, other];
-            latency.put_silent_last(&mut nodes, Mono(0).plus_ms(ms));
+            latency.demote_unresponsive(&mut nodes, Mono(0).plus_ms(ms));
             nodes
         };
-        latency.note_late_read(one, Mono(0), Mono(0));
-        latency.note_late_write(one, Mono(0), Mono(0));
+        latency.record_late_read(one, Mono(0), Mono(0));
+        latency.record_late_write(one, Mono(0), Mono(0));
         assert_eq!(order(&mut latency, 10), [one, other], "two may be chance");
-        latency.note_late_read(one, Mono(0), Mono(0).plus_ms(20));
+        latency.record_late_read(one, Mono(0), Mono(0).plus_ms(20));
         assert_eq!(order(&mut latency, 30), [other, one]);
         assert_eq!(order(&mut latency, 519), [other, one]);
         assert_eq!(order(&mut latency, 520), [one, other], "it is tried");
         assert_eq!(order(&mut latency, 530), [other, one], "by one request");
-        latency.note_read(one, Mono(0), Mono(0).plus_ms(540));
+        latency.record_read(one, Mono(0), Mono(0).plus_ms(540));
         assert_eq!(order(&mut latency, 550), [one, other]);
     }
 

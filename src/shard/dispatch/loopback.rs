@@ -41,7 +41,7 @@ impl Loopback {
             if seq <= self.durable {
                 return Some(message);
             }
-            sometimes!("a message to oneself waited for the disk");
+            sometimes!("a loopback message waited for the disk");
             self.arrivals += 1;
             self.deferred.insert((seq, self.arrivals), message);
         }

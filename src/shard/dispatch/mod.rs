@@ -30,7 +30,7 @@ use super::redis::RedisOperation;
 use super::search::SearchOperation;
 use super::write::WriteOp;
 use super::write::forward::ForwardOp;
-use super::{Context, Seq, Table};
+use super::{Context, Responder, Seq, Table};
 use crate::causality::NodeId;
 use crate::marks::sometimes;
 use crate::time::Mono;
@@ -115,14 +115,14 @@ impl Features {
     ) {
         let (id, index) = OperationId::of_call(call);
         let Some(operation) = cx.operations.take(id) else {
-            sometimes!("an answer came for a question that was over");
+            sometimes!("a response arrived for a finished operation");
             return on_stray_answer(cx, from, id, &message);
         };
         let index = usize::from(index);
-        let asked = (index, from);
+        let responder = Responder { request_index: index, from };
         let operation = match (operation, message) {
             (Operation::Forward(operation), Message::ForwardReply { reply, .. }) => {
-                operation.on_reply(cx, index, from, *reply).map(Operation::Forward)
+                operation.on_reply(cx, responder, *reply).map(Operation::Forward)
             }
             (Operation::LoggedBatch(operation), Message::ForwardReply { reply, .. })
                 if Some(from) == cx.view.me() =>
@@ -135,12 +135,7 @@ impl Features {
                 Operation::LogRecovery(operation),
                 Message::PageReply { items, next, refusal, .. },
             ) if Some(from) == cx.view.me() => {
-                return operation.on_page(
-                    cx,
-                    &mut self.batch_logs,
-                    (items, next),
-                    refusal.is_some(),
-                );
+                return operation.on_page(cx, &mut self.batch_logs, items, next, refusal.is_some());
             }
             (Operation::Batch(operation), Message::Held { refusal, .. })
                 if Some(from) == cx.view.me() =>
@@ -153,41 +148,41 @@ impl Features {
                 operation.on_applied(cx, items).map(Operation::Batch)
             }
             (Operation::Batch(operation), Message::ReplicateAck { refusal, .. }) => {
-                operation.on_ack(cx, index, from, refusal).map(Operation::Batch)
+                operation.on_ack(cx, responder, refusal).map(Operation::Batch)
             }
             (Operation::Write(operation), Message::ReplicateAck { refusal, .. }) => {
-                operation.on_ack(cx, index, from, refusal).map(Operation::Write)
+                operation.on_ack(cx, responder, refusal).map(Operation::Write)
             }
             (Operation::Read(operation), Message::ReadReply { answer, witness, .. }) => {
-                operation.on_answer(cx, index, from, (answer, witness)).map(Operation::Read)
+                operation.on_answer(cx, responder, answer, witness).map(Operation::Read)
             }
             (Operation::Read(operation), Message::ReplicateAck { refusal, .. }) => {
-                operation.on_ack(cx, index, from, refusal).map(Operation::Read)
+                operation.on_ack(cx, responder, refusal).map(Operation::Read)
             }
             (Operation::Scan(operation), message @ Message::PageReply { .. }) => {
-                operation.on_page(cx, index, from, message).map(Operation::Scan)
+                operation.on_page(cx, responder, message).map(Operation::Scan)
             }
             (Operation::Count(operation), Message::CountReply { count, events, .. }) => {
-                operation.on_count(cx, index, from, (count, events)).map(Operation::Count)
+                operation.on_count(cx, responder, count, events).map(Operation::Count)
             }
             (Operation::Explain(operation), Message::ExplainReply { holding, .. }) => {
-                operation.on_holding(cx, index, from, holding).map(explaining)
+                operation.on_versions(cx, responder, holding).map(explaining)
             }
             (Operation::Outcome(operation), Message::OutcomeReply { answer, .. }) => {
-                operation.on_recollection(cx, index, from, answer).map(inquiring)
+                operation.on_response(cx, responder, answer).map(inquiring)
             }
             (operation @ (Operation::VerifyClocks(_) | Operation::VerifyKeys(_)), message) => {
-                verify_clocks::on_answer(cx, operation, asked, message)
+                verify_clocks::on_answer(cx, operation, responder, message)
             }
             (Operation::Redis(redis), message) => {
-                redis.on_answer(cx, &mut self.redis, asked, message)
+                redis.on_answer(cx, &mut self.redis, (index, from), message)
             }
-            (Operation::Search(search), message) => search.on_answer(cx, asked, message),
+            (Operation::Search(search), message) => search.on_answer(cx, responder, message),
             (Operation::Handoff(operation), Message::ReplicateAck { refusal, .. }) => {
-                operation.on_ack(cx, &mut self.hints, asked, refusal).map(Operation::Handoff)
+                operation.on_ack(cx, &mut self.hints, responder, refusal).map(Operation::Handoff)
             }
             (operation @ (Operation::Push(_) | Operation::KeyCompare(_)), message) => {
-                let operation = self.anti_entropy.on_answer(cx, operation, asked, message);
+                let operation = self.anti_entropy.on_answer(cx, operation, responder, message);
                 self.on_comparison_finished(cx);
                 operation
             }
@@ -236,34 +231,36 @@ impl Features {
     }
 
     /// Tells an operation that the set of reachable nodes may have changed.
-    fn on_reach<T: Table>(&mut self, cx: &mut Context<'_, T>, id: OperationId) {
+    fn on_view_change<T: Table>(&mut self, cx: &mut Context<'_, T>, id: OperationId) {
         let Some(operation) = cx.operations.take(id) else { return };
         let operation = match operation {
-            Operation::Batch(operation) => operation.on_reach(cx).map(Operation::Batch),
+            Operation::Batch(operation) => operation.on_view_change(cx).map(Operation::Batch),
             // Their sub-operations are notified directly.
             operation @ (Operation::LoggedBatch(_) | Operation::LogRecovery(_)) => Some(operation),
-            Operation::Forward(operation) => operation.on_reach(cx).map(Operation::Forward),
-            Operation::Write(operation) => operation.on_reach(cx).map(Operation::Write),
-            Operation::Read(operation) => operation.on_reach(cx).map(Operation::Read),
-            Operation::Scan(operation) => operation.on_reach(cx).map(Operation::Scan),
-            Operation::Count(operation) => operation.on_reach(cx).map(Operation::Count),
-            Operation::Define(operation) => operation.on_reach(cx).map(Operation::Define),
-            Operation::Explain(operation) => operation.on_reach(cx).map(explaining),
+            Operation::Forward(operation) => operation.on_view_change(cx).map(Operation::Forward),
+            Operation::Write(operation) => operation.on_view_change(cx).map(Operation::Write),
+            Operation::Read(operation) => operation.on_view_change(cx).map(Operation::Read),
+            Operation::Scan(operation) => operation.on_view_change(cx).map(Operation::Scan),
+            Operation::Count(operation) => operation.on_view_change(cx).map(Operation::Count),
+            Operation::Define(operation) => operation.on_view_change(cx).map(Operation::Define),
+            Operation::Explain(operation) => operation.on_view_change(cx).map(explaining),
             Operation::VerifyClocks(operation) => {
-                operation.on_reach(cx).map(Operation::VerifyClocks)
+                operation.on_view_change(cx).map(Operation::VerifyClocks)
             }
-            Operation::VerifyKeys(operation) => operation.on_reach(cx).map(Operation::VerifyKeys),
-            Operation::Outcome(operation) => operation.on_reach(cx).map(inquiring),
+            Operation::VerifyKeys(operation) => {
+                operation.on_view_change(cx).map(Operation::VerifyKeys)
+            }
+            Operation::Outcome(operation) => operation.on_view_change(cx).map(inquiring),
             Operation::Search(operation) => operation.resume(cx),
             Operation::Redis(operation) => operation.on_reach(cx),
             Operation::Push(operation) => {
-                operation.on_reach(cx, &mut self.anti_entropy).map(Operation::Push)
+                operation.on_view_change(cx, &mut self.anti_entropy).map(Operation::Push)
             }
             Operation::KeyCompare(operation) => {
-                operation.on_reach(cx, &mut self.anti_entropy).map(Operation::KeyCompare)
+                operation.on_view_change(cx, &mut self.anti_entropy).map(Operation::KeyCompare)
             }
             Operation::Handoff(operation) => {
-                operation.on_reach(cx, &mut self.hints).map(Operation::Handoff)
+                operation.on_view_change(cx, &mut self.hints).map(Operation::Handoff)
             }
         };
         cx.wait(id, operation);

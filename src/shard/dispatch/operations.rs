@@ -7,6 +7,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::Operation;
+use crate::causality::NodeId;
 use crate::shard::ShardId;
 use crate::shard::message::CallId;
 use crate::time::Mono;
@@ -15,7 +16,14 @@ use crate::time::Mono;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(in crate::shard) struct OperationId(u64);
 
-const QUESTION_BITS: u32 = 16;
+/// Which request of an operation a response answers, and who sent it.
+#[derive(Clone, Copy, Debug)]
+pub(in crate::shard) struct Responder {
+    pub(in crate::shard) request_index: usize,
+    pub(in crate::shard) from: NodeId,
+}
+
+const INDEX_BITS: u32 = 16;
 const OPERATION_MASK: u64 = (1 << 40) - 1;
 
 /// All in-flight operations of a shard.
@@ -30,14 +38,14 @@ pub(in crate::shard) struct Operations {
 impl OperationId {
     /// The call id for this operation's request number `request_index`.
     pub(in crate::shard) fn call(self, shard: ShardId, request_index: u16) -> CallId {
-        CallId::new(shard, self.0 << QUESTION_BITS | u64::from(request_index))
+        CallId::new(shard, self.0 << INDEX_BITS | u64::from(request_index))
     }
 
     /// Splits a call id into its operation and request index.
     pub(in crate::shard) fn of_call(call: CallId) -> (Self, u16) {
         let request_index = call.0 & u64::from(u16::MAX);
         let request_index = u16::try_from(request_index).expect("sixteen bits fit sixteen bits");
-        (Self(call.0 >> QUESTION_BITS & OPERATION_MASK), request_index)
+        (Self(call.0 >> INDEX_BITS & OPERATION_MASK), request_index)
     }
 }
 
@@ -80,7 +88,7 @@ impl Operations {
         if wake > now {
             return None;
         }
-        let operation = self.take(id).expect("every timer has its machine");
+        let operation = self.take(id).expect("every timer has its operation");
         Some((id, operation))
     }
 
@@ -95,7 +103,7 @@ impl Operations {
     }
 
     /// Every waiting operation.
-    pub(in crate::shard) fn machines(&self) -> impl Iterator<Item = &Operation> {
+    pub(in crate::shard) fn iter(&self) -> impl Iterator<Item = &Operation> {
         self.running.values().map(|(_, operation)| operation)
     }
 

@@ -246,7 +246,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_blocked_again_keeps_its_place_before_those_that_came_later() {
+    fn an_input_that_blocks_again_keeps_its_place_in_the_queue() {
         let (mut parked, token) = (Parked::default(), Token(7));
         let input = |batch: u64| Waiting::Part { batch };
         parked.hold(token);

@@ -5,7 +5,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
 
-use super::{AGAIN_MS, Hint, Hints, RateLimit, parse};
+use super::{DeliveryRate, Hint, Hints, RETRY_MS, parse};
 use crate::api::Cause;
 use crate::causality::{NodeId, Object};
 use crate::cluster::ring::Stage;
@@ -18,13 +18,13 @@ use crate::shard::dispatch::Operation;
 use crate::shard::dispatch::operations::OperationId;
 use crate::shard::message::{Message, Nack};
 use crate::shard::partition::owned::Partitions;
-use crate::shard::{Context, Lookup, Record, Seq, Table};
+use crate::shard::{Context, Lookup, Record, Responder, Seq, Table};
 use crate::time::Mono;
 
 /// Maximum requests in flight; the last hint's requests may exceed it.
 const WINDOW: usize = 32;
 /// Maximum hints examined in one step.
-const LOOKS_MAX: usize = 1_024;
+const EXAMINED_MAX: usize = 1_024;
 /// The pause after that many, in milliseconds.
 const PAUSE_MS: u64 = 1;
 
@@ -43,7 +43,7 @@ pub(in crate::shard) struct Handoff {
     refused: BTreeSet<(Key, NodeId)>,
     /// Replicas that accept nothing at the moment.
     closed: BTreeSet<NodeId>,
-    questions: u16,
+    last_index: u16,
     /// There is nothing more to send.
     is_closing: bool,
     /// The pass timed out; the next pass sends the rest.
@@ -65,24 +65,24 @@ struct Sent {
 impl Hints {
     /// Starts a handoff for each target that is due.
     pub(in crate::shard) fn on_timer<T: Table>(&mut self, cx: &mut Context<'_, T>) {
-        if self.next_look.is_none_or(|at| at > cx.now.mono) {
+        if self.next_check.is_none_or(|at| at > cx.now.mono) {
             return;
         }
-        self.next_look = None;
+        self.next_check = None;
         let mut due = Vec::new();
         let mut later = None;
         for (&node, target) in &self.targets {
             if target.hints.is_empty() || target.handoff.is_some() {
                 continue;
             }
-            if target.again <= cx.now.mono {
+            if target.retry_at <= cx.now.mono {
                 due.push(node);
-            } else if target.again < NOT_BY_ITSELF {
-                later = Some(later.map_or(target.again, |at: Mono| at.min(target.again)));
+            } else if target.retry_at < NO_TIMER {
+                later = Some(later.map_or(target.retry_at, |at: Mono| at.min(target.retry_at)));
             }
         }
         if let Some(at) = later {
-            self.look_at(at);
+            self.schedule(at);
         }
         for target in due {
             Handoff::begin(cx, self, target);
@@ -114,9 +114,10 @@ impl Hints {
         let partition = sent.name.token.partition(layout.partitions);
         let member = layout.holders(partition).iter().position(|&node| node == sent.node);
         let Some(entry) = self.targets.get_mut(&target) else { return };
-        let kept = entry.hints.get_mut(&sent.name).filter(|kept| kept.seq == sent.seq);
-        let (Some(kept), Some(member)) = (kept, member) else { return };
-        kept.told |= 1 << member;
+        let stored_hint =
+            entry.hints.get_mut(&sent.name).filter(|stored_hint| stored_hint.seq == sent.seq);
+        let (Some(stored_hint), Some(member)) = (stored_hint, member) else { return };
+        stored_hint.acked |= 1 << member;
         self.delete_if_delivered(cx, target, &sent.name);
     }
 
@@ -128,21 +129,22 @@ impl Hints {
         target: NodeId,
         name: &Key,
     ) {
-        let (Some(layout), Some(kept)) = (cx.view.layout(), self.kept(target, name)) else {
+        let (Some(layout), Some(stored_hint)) = (cx.view.layout(), self.stored_hint(target, name))
+        else {
             return;
         };
         let partition = name.token.partition(layout.partitions);
         let is_served = |(member, node): (usize, NodeId)| {
-            kept.told & 1 << member != 0
+            stored_hint.acked & 1 << member != 0
                 || layout.is_given_up(node) && layout.stage() == Some(Stage::Moved)
         };
         let is_delivered = layout.holders(partition).into_iter().enumerate().all(is_served);
-        if kept.told == 0 || !is_delivered && !planted(Bug::HintDeletedWhenSent) {
+        if stored_hint.acked == 0 || !is_delivered && !planted(Bug::HintDeletedWhenSent) {
             return;
         }
         if let Some(entry) = self.targets.get_mut(&target) {
             entry.delivered += 1;
-            entry.pace.note(cx.now.mono);
+            entry.rate.count_one(cx.now.mono);
         }
         Partitions::store_hint(
             cx.table,
@@ -153,13 +155,13 @@ impl Hints {
 }
 
 /// No timer: retry only when reachability changes or a new hint arrives.
-const NOT_BY_ITSELF: Mono = Mono(u64::MAX);
+const NO_TIMER: Mono = Mono(u64::MAX);
 
 impl Handoff {
     fn begin<T: Table>(cx: &mut Context<'_, T>, hints: &mut Hints, target: NodeId) {
         let id = cx.operations.open();
         let entry = hints.targets.entry(target).or_default();
-        (entry.handoff, entry.again) = (Some(id), NOT_BY_ITSELF);
+        (entry.handoff, entry.retry_at) = (Some(id), NO_TIMER);
         let handoff = Self {
             id,
             target,
@@ -168,7 +170,7 @@ impl Handoff {
             sent: BTreeMap::new(),
             refused: BTreeSet::new(),
             closed: BTreeSet::new(),
-            questions: 0,
+            last_index: 0,
             is_closing: false,
             is_cut_short: false,
             deadline: cx.now.mono,
@@ -188,7 +190,7 @@ impl Handoff {
         mut self,
         cx: &mut Context<'_, T>,
         hints: &mut Hints,
-        (request_index, from): (usize, NodeId),
+        Responder { request_index, from }: Responder,
         refusal: Option<Nack>,
     ) -> Option<Self> {
         if self.sent.get(&request_index).is_none_or(|sent| sent.node != from) {
@@ -232,7 +234,7 @@ impl Handoff {
     }
 
     /// Stops waiting for replicas that became unreachable.
-    pub(in crate::shard) fn on_reach<T: Table>(
+    pub(in crate::shard) fn on_view_change<T: Table>(
         mut self,
         cx: &mut Context<'_, T>,
         hints: &mut Hints,
@@ -265,21 +267,21 @@ impl Handoff {
 
     fn advance<T: Table>(mut self, cx: &mut Context<'_, T>, hints: &mut Hints) -> Option<Self> {
         self.next = None;
-        let mut looks = 0;
+        let mut examined = 0;
         while !self.is_closing && self.reading.len() + self.sent.len() < WINDOW {
-            let pause = (looks == LOOKS_MAX).then(|| cx.now.mono.plus_ms(PAUSE_MS));
-            self.next = pause.or_else(|| cx.repairs.pace.wait(cx.now.mono));
+            let pause = (examined == EXAMINED_MAX).then(|| cx.now.mono.plus_ms(PAUSE_MS));
+            self.next = pause.or_else(|| cx.repairs.rate_limit.wait(cx.now.mono));
             if self.next.is_some() {
                 return Some(self);
             }
-            looks += 1;
+            examined += 1;
             match self.next_name(hints) {
                 Some(name) => self.send(cx, hints, name),
                 None => self.is_closing = true,
             }
         }
         if self.is_closing && self.reading.is_empty() && self.sent.is_empty() {
-            self.end(cx, hints);
+            self.finish(cx, hints);
             return None;
         }
         Some(self)
@@ -296,14 +298,17 @@ impl Handoff {
 
     /// Sends the current version of a hint to the reachable replicas that have not acknowledged it.
     fn send<T: Table>(&mut self, cx: &mut Context<'_, T>, hints: &mut Hints, name: Key) {
-        let kept = hints.kept(self.target, &name);
-        let (Some((_, key)), Some(kept), Some(layout)) = (parse(&name), kept, cx.view.layout())
+        let stored_hint = hints.stored_hint(self.target, &name);
+        let (Some((_, key)), Some(stored_hint), Some(layout)) =
+            (parse(&name), stored_hint, cx.view.layout())
         else {
             return;
         };
         let partition = key.token.partition(layout.partitions);
         let lacks = |&(member, node): &(usize, NodeId)| {
-            kept.told & 1 << member == 0 && cx.view.reaches(node) && !self.closed.contains(&node)
+            stored_hint.acked & 1 << member == 0
+                && cx.view.reaches(node)
+                && !self.closed.contains(&node)
         };
         let replica_set = layout.holders(partition).into_iter().enumerate();
         let members: Vec<NodeId> = replica_set.filter(lacks).map(|(_, node)| node).collect();
@@ -322,14 +327,14 @@ impl Handoff {
         };
         let Some(hint) = hint else {
             // The hint is corrupt, so this copy of the write is lost.
-            sometimes!("a hint was lost to damage");
+            sometimes!("a hint was lost to corruption");
             return hints.forget(self.target, &name);
         };
         let items = hint.items(&key);
         for (node, item) in members.iter().flat_map(|node| items.iter().map(move |i| (*node, i))) {
-            self.questions = self.questions.wrapping_add(1);
-            let request_index = usize::from(self.questions);
-            cx.repairs.pace.spend(cx.now.mono, MESSAGE_BYTES + bytes_of(item));
+            self.last_index = self.last_index.wrapping_add(1);
+            let request_index = usize::from(self.last_index);
+            cx.repairs.rate_limit.spend(cx.now.mono, MESSAGE_BYTES + bytes_of(item));
             let message = Message::Replicate {
                 call: cx.operations.call(self.id, request_index),
                 partition,
@@ -338,7 +343,7 @@ impl Handoff {
                 repair: false,
                 cause: Cause::Hint,
             };
-            let sent = Sent { name: name.clone(), seq: kept.seq, node };
+            let sent = Sent { name: name.clone(), seq: stored_hint.seq, node };
             if planted(Bug::HintDeletedWhenSent) {
                 hints.on_delivered(cx, self.target, &sent);
             }
@@ -349,18 +354,18 @@ impl Handoff {
 
     /// Finishes the pass. Refused or timed-out hints are retried after a delay, and the rest when
     /// reachability changes.
-    fn end<T: Table>(self, cx: &Context<'_, T>, hints: &mut Hints) {
+    fn finish<T: Table>(self, cx: &Context<'_, T>, hints: &mut Hints) {
         let Some(target) = hints.targets.get_mut(&self.target) else { return };
         target.handoff = None;
-        target.pace = RateLimit::default();
-        sometimes!("the members of a row were given all that was kept", target.hints.is_empty());
+        target.rate = DeliveryRate::default();
+        sometimes!("a handoff delivered all hints of a replica", target.hints.is_empty());
         if self.is_cut_short || !self.refused.is_empty() {
-            target.again = target.again.min(cx.now.mono.plus_ms(AGAIN_MS));
+            target.retry_at = target.retry_at.min(cx.now.mono.plus_ms(RETRY_MS));
         }
-        let again = target.again;
-        hints.has_news = true;
-        if again < NOT_BY_ITSELF {
-            hints.look_at(again);
+        let retry_at = target.retry_at;
+        hints.has_changed = true;
+        if retry_at < NO_TIMER {
+            hints.schedule(retry_at);
         }
     }
 }

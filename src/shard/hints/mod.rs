@@ -39,7 +39,7 @@ use crate::marks::sometimes;
 use crate::planted::{Bug, planted};
 use crate::time::{Hlc, Mono};
 pub(super) use handoff::Handoff;
-use recovery::Recall;
+use recovery::Recovery;
 
 /// The bucket that stores hints. Clients cannot name it, and its records are never replicated as
 /// such.
@@ -59,14 +59,14 @@ impl Default for HintBytes {
 const VERSION: u8 = 1;
 /// Maximum coordinator-generated request ids per hint; each is delivered in its own message. The
 /// earliest ones matter most, because a replica that is known to be down gets no more forwards.
-const PASSED_ON_MAX: usize = 16;
+const FORWARDED_IDS_MAX: usize = 16;
 /// Length of a hint key's prefix: the target node id and the bucket.
 const NAME_BYTES: usize = 20;
 /// Delay before a new hint is delivered, in milliseconds. A replica that was merely slow probably
 /// has the write by then, and treats the hint as a duplicate.
-const YOUNG_MS: u64 = 1_000;
+const FIRST_DELIVERY_MS: u64 = 1_000;
 /// Retry delay after an incomplete delivery, in milliseconds.
-const AGAIN_MS: u64 = 2_000;
+const RETRY_MS: u64 = 2_000;
 
 /// The undelivered writes of one key for one replica.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -88,31 +88,31 @@ pub(super) struct Hints {
     bytes: u64,
     bytes_max: u64,
     /// When to next check for deliverable hints; `None` waits for a change in reachability.
-    next_look: Option<Mono>,
+    next_check: Option<Mono>,
     /// The progress of the startup scan for stored hints.
-    recall: Option<Recall>,
+    recovery: Option<Recovery>,
     /// Whether the statistics changed since they were last taken.
-    has_news: bool,
+    has_changed: bool,
 }
 
 /// The hints stored for one replica.
 #[derive(Debug, Default)]
 struct Target {
     /// Indexed by their storage keys.
-    hints: BTreeMap<Key, Kept>,
+    hints: BTreeMap<Key, StoredHint>,
     bytes: u64,
     /// Hints delivered since this process started.
     delivered: u64,
     /// The running handoff, if any.
     handoff: Option<OperationId>,
     /// When the next handoff may start.
-    again: Mono,
-    pace: RateLimit,
+    retry_at: Mono,
+    rate: DeliveryRate,
 }
 
 /// Measures the delivery rate in hints per second.
 #[derive(Clone, Copy, Debug, Default)]
-struct RateLimit {
+struct DeliveryRate {
     /// The second of the latest delivery, on the monotonic clock.
     second: u64,
     /// Deliveries in that second; `before` counts the previous one.
@@ -122,13 +122,13 @@ struct RateLimit {
 
 /// The in-memory metadata of one hint.
 #[derive(Clone, Copy, Debug)]
-struct Kept {
+struct StoredHint {
     /// The accounted size.
     bytes: u64,
     /// The put that stored the hint. It changes when another write is merged in.
     seq: Seq,
     /// Bitmap of the replicas that have acknowledged the hint; bit 0 is the first replica.
-    told: u16,
+    acked: u16,
 }
 
 /// Statistics on the hints stored for another node.
@@ -188,9 +188,9 @@ impl Hint {
         self.dots.sort_unstable();
         self.dots.dedup();
         for stamp in later.stamps {
-            let is_passed_on = |stamp: &&Stamp| WriteIdentity::of_stamp(stamp).is_passed_on();
-            let is_too_much = is_passed_on(&&stamp)
-                && self.stamps.iter().filter(is_passed_on).count() >= PASSED_ON_MAX;
+            let is_forwarded = |stamp: &&Stamp| WriteIdentity::of_stamp(stamp).is_forwarded();
+            let is_too_much = is_forwarded(&&stamp)
+                && self.stamps.iter().filter(is_forwarded).count() >= FORWARDED_IDS_MAX;
             if !is_too_much && !self.stamps.contains(&stamp) {
                 self.stamps.push(stamp);
             }
@@ -250,12 +250,12 @@ impl Hints {
     /// An empty set of hints with the given size limit.
     pub(super) fn new(bytes_max: u64) -> Self {
         let targets = BTreeMap::new();
-        Self { targets, bytes: 0, bytes_max, next_look: None, recall: None, has_news: false }
+        Self { targets, bytes: 0, bytes_max, next_check: None, recovery: None, has_changed: false }
     }
 
     /// When the next `Tick` is needed for hints.
     pub(super) fn deadline(&self) -> Option<Mono> {
-        self.next_look
+        self.next_check
     }
 
     /// The hint statistics for each target.
@@ -268,7 +268,7 @@ impl Hints {
                     hints,
                     bytes: target.bytes,
                     delivered: target.delivered,
-                    per_s: target.pace.per_s(),
+                    per_s: target.rate.per_s(),
                 },
             )
         })
@@ -281,65 +281,65 @@ impl Hints {
     }
 
     /// The sum, if anything has changed since the last call.
-    pub(super) fn take_news(&mut self) -> Option<HintsHeld> {
+    pub(super) fn take_changed(&mut self) -> Option<HintsHeld> {
         let sum = |sum: HintsHeld, (_, held)| sum.and(held);
-        mem::take(&mut self.has_news).then(|| self.held().fold(HintsHeld::default(), sum))
+        mem::take(&mut self.has_changed).then(|| self.held().fold(HintsHeld::default(), sum))
     }
 
     /// Registers a hint that was just stored or found at startup.
-    fn note(&mut self, target: NodeId, name: Key, kept: Kept) {
+    fn record_hint(&mut self, target: NodeId, name: Key, stored_hint: StoredHint) {
         let held = self.targets.entry(target).or_default();
-        let before = held.hints.insert(name, kept).map_or(0, |before| before.bytes);
-        self.has_news = true;
-        held.bytes = held.bytes + kept.bytes - before;
-        self.bytes = self.bytes + kept.bytes - before;
+        let before = held.hints.insert(name, stored_hint).map_or(0, |before| before.bytes);
+        self.has_changed = true;
+        held.bytes = held.bytes + stored_hint.bytes - before;
+        self.bytes = self.bytes + stored_hint.bytes - before;
     }
 
     /// Unregisters a hint.
     fn forget(&mut self, target: NodeId, name: &Key) {
         let Some(held) = self.targets.get_mut(&target) else { return };
-        if let Some(kept) = held.hints.remove(name) {
-            self.has_news = true;
-            held.bytes -= kept.bytes;
-            self.bytes -= kept.bytes;
+        if let Some(stored_hint) = held.hints.remove(name) {
+            self.has_changed = true;
+            held.bytes -= stored_hint.bytes;
+            self.bytes -= stored_hint.bytes;
         }
     }
 
     /// The metadata of a hint's latest version.
-    fn kept(&self, target: NodeId, name: &Key) -> Option<Kept> {
+    fn stored_hint(&self, target: NodeId, name: &Key) -> Option<StoredHint> {
         self.targets.get(&target)?.hints.get(name).copied()
     }
 
     /// Schedules a delivery check for no later than `at`.
-    fn look_at(&mut self, at: Mono) {
-        self.next_look = Some(self.next_look.map_or(at, |next| next.min(at)));
+    fn schedule(&mut self, at: Mono) {
+        self.next_check = Some(self.next_check.map_or(at, |next| next.min(at)));
     }
 
     /// Schedules a handoff to `target` for no later than `at`.
-    fn try_again(&mut self, target: NodeId, at: Mono) {
+    fn retry_by(&mut self, target: NodeId, at: Mono) {
         if let Some(target) = self.targets.get_mut(&target) {
-            target.again = target.again.min(at);
+            target.retry_at = target.retry_at.min(at);
         }
-        self.look_at(at);
+        self.schedule(at);
     }
 
     /// Whether no hint is held, and none can still be found in the log.
     pub(super) fn is_empty(&self) -> bool {
-        self.bytes == 0 && self.recall.as_ref().is_some_and(Recall::is_done)
+        self.bytes == 0 && self.recovery.as_ref().is_some_and(Recovery::is_done)
     }
 
     /// The ring has changed, so every hint goes to the current holders of its partition.
     pub(super) fn restart_handoffs(&mut self) {
         let hints = self.targets.values_mut().flat_map(|target| target.hints.values_mut());
-        hints.for_each(|kept| kept.told = 0);
+        hints.for_each(|stored_hint| stored_hint.acked = 0);
     }
 
     /// Retries all targets now, because reachability may have changed.
-    pub(super) fn on_reach(&mut self, now: Mono) {
+    pub(super) fn on_view_change(&mut self, now: Mono) {
         for target in self.targets.values_mut() {
-            target.again = target.again.min(now);
+            target.retry_at = target.retry_at.min(now);
         }
-        self.look_at(now);
+        self.schedule(now);
     }
 
     /// Stores a hint, and acknowledges it once it is durable.
@@ -377,7 +377,8 @@ impl Hints {
         };
         let object = hint.encode();
         let bytes = cost(&name, &object);
-        let before = self.kept(offer.target, &name).map_or(0, |kept| kept.bytes);
+        let before =
+            self.stored_hint(offer.target, &name).map_or(0, |stored_hint| stored_hint.bytes);
         if self.bytes - before + bytes > self.bytes_max {
             sometimes!("a hint was refused because there were too many");
             let refusal = Some(Nack::HintsFull);
@@ -387,8 +388,8 @@ impl Hints {
             cx.table,
             Record::without_event(name.clone(), offer.partition, object),
         );
-        self.note(offer.target, name, Kept { bytes, seq, told: 0 });
-        self.try_again(offer.target, cx.now.mono.plus_ms(YOUNG_MS));
+        self.record_hint(offer.target, name, StoredHint { bytes, seq, acked: 0 });
+        self.retry_by(offer.target, cx.now.mono.plus_ms(FIRST_DELIVERY_MS));
         let depends_on = if planted(Bug::HintNotDurable) { Seq(0) } else { seq };
         cx.send(depends_on, from, Message::ReplicateAck { call, refusal: None });
     }
@@ -398,9 +399,9 @@ impl Hints {
         let layout = cx.view.layout().ok_or(Nack::NotOwner)?;
         let partition = offer.item.key.token.partition(layout.partitions);
         let replica_set = layout.holders(partition);
-        let is_in_row = |node: Option<NodeId>| node.is_some_and(|node| replica_set.contains(&node));
+        let is_holder = |node: Option<NodeId>| node.is_some_and(|node| replica_set.contains(&node));
         // A replica of the key stores writes as its own data, never as hints.
-        if partition != offer.partition || !is_in_row(Some(offer.target)) || is_in_row(cx.view.me())
+        if partition != offer.partition || !is_holder(Some(offer.target)) || is_holder(cx.view.me())
         {
             return Err(Nack::NotOwner);
         }
@@ -421,9 +422,9 @@ impl Hints {
     }
 }
 
-impl RateLimit {
+impl DeliveryRate {
     /// Counts one delivery.
-    fn note(&mut self, now: Mono) {
+    fn count_one(&mut self, now: Mono) {
         let second = now.0 / 1_000_000;
         if second != self.second {
             let before = if second == self.second + 1 { self.count } else { 0 };
@@ -466,7 +467,7 @@ mod tests {
     }
 
     #[test]
-    fn the_name_of_a_hint_leads_back_to_member_and_key() {
+    fn a_hint_key_decodes_to_its_target_and_key() {
         let key = Key::new(BucketId(3), Bytes::from_static(b"some key"));
         let hint = name(NodeId([5; 16]), &key);
         assert_eq!(hint.token, key.token);
@@ -486,7 +487,7 @@ mod tests {
     }
 
     #[test]
-    fn hints_of_one_key_become_one_and_every_request_is_told_of() {
+    fn hints_of_one_key_merge_and_keep_every_request_id() {
         let (older, newer) = (Hint::of(item("old", 1, 8)), Hint::of(item("new", 2, 9)));
         let both = older.and(newer.clone()).and(newer);
         assert_eq!(Hint::decode(&both.encode()), Some(both.clone()));

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeSet;
 
-use super::{HINT_BUCKET, Hints, Kept, cost, parse};
+use super::{HINT_BUCKET, Hints, StoredHint, cost, parse};
 use crate::hash::{PartitionId, Token};
 use crate::marks::sometimes;
 use crate::shard::{Context, Lookup, Seq, Table};
@@ -13,7 +13,7 @@ const WINDOW: usize = 64;
 
 /// The progress of the scan.
 #[derive(Debug, Default)]
-pub(super) struct Recall {
+pub(super) struct Recovery {
     /// Partitions with hints, the next one last.
     partitions: Vec<PartitionId>,
     /// The token at which to continue in the next partition.
@@ -22,7 +22,7 @@ pub(super) struct Recall {
     cold: BTreeSet<Token>,
 }
 
-impl Recall {
+impl Recovery {
     pub(super) fn is_done(&self) -> bool {
         self.partitions.is_empty() && self.cold.is_empty()
     }
@@ -33,26 +33,26 @@ impl Hints {
     pub(in crate::shard) fn recover<T: Table>(&mut self, cx: &mut Context<'_, T>) {
         let Some(layout) = cx.view.layout() else { return };
         let count = layout.partitions;
-        if self.recall.is_none() {
-            let mine = (0..count).map(PartitionId).filter(|&id| cx.partitions.is_of_this_shard(id));
+        if self.recovery.is_none() {
+            let mine = (0..count).map(PartitionId).filter(|&id| cx.partitions.belongs_here(id));
             let partitions = mine.filter(|&id| cx.table.count(id, HINT_BUCKET) > 0).collect();
-            self.recall = Some(Recall { partitions, ..Recall::default() });
+            self.recovery = Some(Recovery { partitions, ..Recovery::default() });
         }
-        while let Some(recall) = &self.recall
-            && recall.cold.is_empty()
-            && let Some(&partition) = recall.partitions.last()
+        while let Some(recovery) = &self.recovery
+            && recovery.cold.is_empty()
+            && let Some(&partition) = recovery.partitions.last()
         {
             let (first, last) = partition.tokens(count);
             let mut found = Vec::new();
-            cx.table.page(recall.from.max(first), last, WINDOW, &mut found);
+            cx.table.page(recovery.from.max(first), last, WINDOW, &mut found);
             let mut tokens: Vec<Token> = found.iter().map(|entry| entry.token).collect();
             tokens.dedup();
-            let recall = self.recall.as_mut().expect("it is there, see above");
+            let recovery = self.recovery.as_mut().expect("it is there, see above");
             match tokens.last() {
-                Some(&token) if token < last => recall.from = Token(token.0 + 1),
+                Some(&token) if token < last => recovery.from = Token(token.0 + 1),
                 Some(_) | None => {
-                    recall.partitions.pop();
-                    recall.from = Token(0);
+                    recovery.partitions.pop();
+                    recovery.from = Token(0);
                 }
             }
             for token in tokens {
@@ -67,8 +67,8 @@ impl Hints {
         cx: &mut Context<'_, T>,
         token: Token,
     ) {
-        let recall = self.recall.as_mut();
-        if recall.is_some_and(|recall| recall.cold.remove(&token)) {
+        let recovery = self.recovery.as_mut();
+        if recovery.is_some_and(|recovery| recovery.cold.remove(&token)) {
             self.recover_token(cx, token);
             self.recover(cx);
         }
@@ -81,18 +81,18 @@ impl Hints {
             let (name, object) = match cx.table.read(&entry).0 {
                 Some((name, Lookup::Found(object))) => (name, object),
                 Some((_, Lookup::Cold)) => {
-                    let recall = self.recall.as_mut().expect("hints are being recalled");
-                    recall.cold.insert(token);
+                    let recovery = self.recovery.as_mut().expect("hints are being recovered");
+                    recovery.cold.insert(token);
                     continue;
                 }
                 Some((_, Lookup::Absent | Lookup::Unknown)) | None => continue,
             };
             let Some((target, _)) = parse(&name) else { continue };
-            if self.kept(target, &name).is_none() {
-                sometimes!("a hint was found in the log after a restart");
+            if self.stored_hint(target, &name).is_none() {
+                sometimes!("a hint was recovered after a restart");
                 let bytes = cost(&name, &object);
-                self.note(target, name, Kept { bytes, seq: Seq(0), told: 0 });
-                self.try_again(target, cx.now.mono);
+                self.record_hint(target, name, StoredHint { bytes, seq: Seq(0), acked: 0 });
+                self.retry_by(target, cx.now.mono);
             }
         }
     }

@@ -25,7 +25,7 @@ pub(in crate::shard) type Members = u16;
 
 /// Anti-entropy rounds (half a second each) for which a coordinator-generated request id is still
 /// sent with its write.
-const PASSED_ON_ROUNDS: u32 = 120;
+const FORWARDED_ID_ROUNDS: u32 = 120;
 
 /// The recent events of one partition, in the order in which this replica received them.
 #[derive(Debug, Default)]
@@ -37,13 +37,13 @@ pub(in crate::shard) struct DotLog {
     max: usize,
     /// Replicas that may lack events missing from this log: those from before startup, and those
     /// evicted early.
-    unnamed: Members,
+    incomplete_for: Members,
 }
 
 #[derive(Debug)]
 struct Event {
     dot: Dot,
-    key: KeptKey,
+    key: OwnedKey,
     /// The write's idempotency record, if it has a request id.
     stamp: Option<Box<Stamp>>,
     /// The anti-entropy round in which the event arrived.
@@ -55,7 +55,7 @@ struct Event {
 /// An owned copy of a key, since the original may be a slice that pins a whole request. Short keys
 /// are stored inline.
 #[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
-struct KeptKey {
+struct OwnedKey {
     token: Token,
     bucket: BucketId,
     bytes: SmallVec<[u8; 24]>,
@@ -68,7 +68,7 @@ pub(in crate::shard) struct Missing {
     /// The changes to send.
     pub(in crate::shard) changes: Vec<Change>,
     /// Number of logged events that the replica lacks, including those that may still be in flight.
-    pub(in crate::shard) named: u64,
+    pub(in crate::shard) logged: u64,
 }
 
 /// Events that changed one key, grouped as far as one `Replicate` item can carry them.
@@ -87,13 +87,13 @@ impl DotLog {
     pub(in crate::shard) fn new(replica_set: &[NodeId], me: NodeId, max: usize) -> Self {
         let others = (0..).zip(replica_set).filter(|(_, node)| **node != me);
         let others = others.fold(0, |members, (member, _)| members | bit(member));
-        Self { events: VecDeque::new(), others, max, unnamed: 0 }
+        Self { events: VecDeque::new(), others, max, incomplete_for: 0 }
     }
 
     /// The partition has other holders now, and nothing is known of what they have.
     pub(in crate::shard) fn renumber(&mut self, holders: &[NodeId], me: NodeId) {
         self.others = Self::new(holders, me, self.max).others;
-        self.unnamed = self.others;
+        self.incomplete_for = self.others;
         self.events.iter_mut().for_each(|event| event.known_by = 0);
         if self.others == 0 {
             self.events.clear();
@@ -106,13 +106,13 @@ impl DotLog {
     }
 
     /// Records that this replica has events that are not in the log.
-    pub(in crate::shard) fn note_unnamed(&mut self) {
-        self.unnamed = self.others;
+    pub(in crate::shard) fn mark_incomplete(&mut self) {
+        self.incomplete_for = self.others;
     }
 
     /// Records that the log contains every event that the replica at index `member` lacks.
-    pub(in crate::shard) fn names_all_for(&mut self, member: usize) {
-        self.unnamed &= !bit(member);
+    pub(in crate::shard) fn mark_complete_for(&mut self, member: usize) {
+        self.incomplete_for &= !bit(member);
     }
 
     /// Among a key's events and those that a session has seen, the ones that some replica may lack.
@@ -122,29 +122,29 @@ impl DotLog {
         key: &Key,
         seen: &PartitionClock,
     ) -> Option<PartitionClock> {
-        if self.unnamed != 0 {
+        if self.incomplete_for != 0 {
             return None;
         }
-        let (key, mut unsettled) = (KeptKey::of(key), PartitionClock::new());
+        let (key, mut unsettled) = (OwnedKey::of(key), PartitionClock::new());
         let matters = |event: &&Event| event.key == key || seen.contains(event.dot);
         self.events.iter().filter(matters).for_each(|event| unsettled.add(event.dot));
         Some(unsettled)
     }
 
     /// Logs the events of a record.
-    pub(in crate::shard) fn note(&mut self, record: &Record, round: u32) {
+    pub(in crate::shard) fn track(&mut self, record: &Record, round: u32) {
         if self.others == 0 || record.dots.is_empty() {
             return;
         }
         for &dot in &record.dots {
-            let key = KeptKey::of(&record.key);
+            let key = OwnedKey::of(&record.key);
             let stamp = record.stamp.filter(|stamp| stamp.dot == dot).map(Box::new);
             self.events.push_back(Event { dot, key, stamp, round, known_by: 0 });
         }
         while self.events.len() > self.max {
-            sometimes!("the oldest events were forgotten before everybody had them");
-            let forgotten = self.events.pop_front().expect("there are more than may be");
-            self.unnamed |= self.others & !forgotten.known_by;
+            sometimes!("the dot log evicted events that a replica lacked");
+            let forgotten = self.events.pop_front().expect("the log is over its limit");
+            self.incomplete_for |= self.others & !forgotten.known_by;
         }
     }
 
@@ -162,16 +162,16 @@ impl DotLog {
     /// The logged events that a replica with this clock lacks. Events newer than round `settled`
     /// are counted but not sent, because they are probably in flight.
     pub(in crate::shard) fn missing(&self, clock: &PartitionClock, settled: u32) -> Missing {
-        let mut named = 0;
-        let mut changes: BTreeMap<&KeptKey, Vec<Change>> = BTreeMap::new();
+        let mut logged = 0;
+        let mut changes: BTreeMap<&OwnedKey, Vec<Change>> = BTreeMap::new();
         for event in self.events.iter().filter(|event| !clock.contains(event.dot)) {
-            named += 1;
+            logged += 1;
             if event.round <= settled {
-                let is_old = event.round + PASSED_ON_ROUNDS < settled;
+                let is_old = event.round + FORWARDED_ID_ROUNDS < settled;
                 event.add_to(changes.entry(&event.key).or_default(), is_old);
             }
         }
-        Missing { changes: changes.into_values().flatten().collect(), named }
+        Missing { changes: changes.into_values().flatten().collect(), logged }
     }
 }
 
@@ -181,7 +181,7 @@ pub(in crate::shard) fn bit(member: usize) -> Members {
     1 << member
 }
 
-impl KeptKey {
+impl OwnedKey {
     fn of(&Key { token, bucket, ref bytes, mark }: &Key) -> Self {
         Self { token, bucket, bytes: SmallVec::from_slice(bytes), mark }
     }
@@ -198,7 +198,7 @@ impl Event {
     fn add_to(&self, changes: &mut Vec<Change>, is_old: bool) {
         let stamp = self.stamp.as_deref().copied();
         let stamp =
-            stamp.filter(|stamp| !(is_old && WriteIdentity::of_stamp(stamp).is_passed_on()));
+            stamp.filter(|stamp| !(is_old && WriteIdentity::of_stamp(stamp).is_forwarded()));
         match changes.last_mut().filter(|last| last.stamp.is_none() || stamp.is_none()) {
             Some(last) => {
                 last.dots.push(self.dot);
@@ -254,7 +254,7 @@ mod tests {
         let replica_set = [1, 2, 3].map(|byte| NodeId([byte; 16]));
         let mut log = DotLog::new(&replica_set, replica_set[1], max);
         for record in records {
-            log.note(record, 0);
+            log.track(record, 0);
         }
         log
     }
@@ -265,7 +265,7 @@ mod tests {
     }
 
     #[test]
-    fn an_event_is_forgotten_when_every_member_has_it() {
+    fn an_event_is_dropped_when_every_replica_has_it() {
         let mut log = log(100, &[record("k", 1, 0), record("k", 2, 0)]);
         log.learn(0, &clock(&[1, 2]));
         log.learn(2, &clock(&[1]));
@@ -275,23 +275,23 @@ mod tests {
     }
 
     #[test]
-    fn what_is_on_its_way_is_counted_and_not_sent() {
+    fn events_in_flight_are_counted_but_not_sent() {
         let mut log = log(100, &[]);
-        log.note(&record("old", 1, 0), 3);
-        log.note(&record("young", 2, 0), 4);
+        log.track(&record("old", 1, 0), 3);
+        log.track(&record("young", 2, 0), 4);
         let missing = log.missing(&clock(&[]), 3);
-        assert_eq!((dots(&missing), missing.named), (vec![vec![1]], 2));
+        assert_eq!((dots(&missing), missing.logged), (vec![vec![1]], 2));
     }
 
     #[test]
-    fn of_too_many_events_the_oldest_cannot_be_named_any_more() {
+    fn a_full_dot_log_evicts_its_oldest_events() {
         let events: Vec<Record> = (1..=5).map(|seq| record("k", seq, 0)).collect();
         let log = log(3, &events);
-        assert_eq!(log.missing(&clock(&[4]), 0).named, 2);
+        assert_eq!(log.missing(&clock(&[4]), 0).logged, 2);
     }
 
     #[test]
-    fn events_of_one_key_go_together_and_each_request_is_told_of() {
+    fn events_of_one_key_are_grouped_and_keep_every_request_id() {
         let events = [("k", 1, 0), ("other", 2, 0), ("k", 3, 7), ("k", 4, 0), ("k", 5, 8)];
         let log = log(100, &events.map(|(key, seq, id)| record(key, seq, id)));
         let missing = log.missing(&clock(&[]), 0);
@@ -300,6 +300,6 @@ mod tests {
         let ids: Vec<u128> =
             of_k.iter().filter_map(|change| change.stamp).map(|stamp| stamp.id.0).collect();
         assert_eq!(ids, [7, 8]);
-        assert_eq!(dots(&Missing { changes: of_k, named: 0 }), [vec![1, 3, 4], vec![5]]);
+        assert_eq!(dots(&Missing { changes: of_k, logged: 0 }), [vec![1, 3, 4], vec![5]]);
     }
 }

@@ -29,31 +29,32 @@ const CLOCK_PAUSE_MS: u64 = 500;
 
 /// The purge schedule: tokens whose keys have an expiry or a collectable context.
 #[derive(Debug, Default)]
-pub(in crate::shard) struct Expiring {
+pub(in crate::shard) struct ExpirySchedule {
     /// When to examine each token, in milliseconds since the Unix epoch.
     due: Schedule,
     /// Tokens whose records are being read from disk.
     cold: BTreeSet<Token>,
     /// When to next check the wall clock; `None` means as soon as anything is scheduled.
-    next_look: Option<Mono>,
+    next_check: Option<Mono>,
 }
 
-impl Expiring {
+impl ExpirySchedule {
     /// Schedules the earliest expiry of a record that was written or found at startup.
-    pub(in crate::shard) fn note(&mut self, token: Token, object: &Object) {
-        let ends = object.entries.iter().map(|entry| entry.expiry_ms).filter(|&ms| ms != 0).min();
-        if let Some(expiry_ms) = ends {
-            self.note_end(token, expiry_ms);
+    pub(in crate::shard) fn track(&mut self, token: Token, object: &Object) {
+        let earliest =
+            object.entries.iter().map(|entry| entry.expiry_ms).filter(|&ms| ms != 0).min();
+        if let Some(expiry_ms) = earliest {
+            self.schedule_expiry(token, expiry_ms);
         }
     }
 
     /// Schedules the purge of a value that expires at `expiry_ms`.
-    pub(in crate::shard) fn note_end(&mut self, token: Token, expiry_ms: u64) {
-        self.look_at(token, expiry_ms.saturating_add(EXPIRED_KEPT_MS));
+    pub(in crate::shard) fn schedule_expiry(&mut self, token: Token, expiry_ms: u64) {
+        self.schedule(token, expiry_ms.saturating_add(EXPIRED_KEPT_MS));
     }
 
     /// Schedules a token to be examined no later than `unix_ms`.
-    pub(in crate::shard) fn look_at(&mut self, token: Token, unix_ms: u64) {
+    pub(in crate::shard) fn schedule(&mut self, token: Token, unix_ms: u64) {
         self.due.insert(token, unix_ms);
     }
 
@@ -86,12 +87,12 @@ impl Expiring {
 
     /// When the next `Tick` is needed for purging.
     pub(in crate::shard) fn deadline(&self) -> Option<Mono> {
-        self.due.earliest().map(|_| self.next_look.unwrap_or_default())
+        self.due.earliest().map(|_| self.next_check.unwrap_or_default())
     }
 
     /// Schedules the next check. The interval is capped, because the wall clock may jump.
-    fn plan(&mut self, now: Now) {
-        self.next_look = self.due.earliest().map(|at_ms| {
+    fn plan_next_check(&mut self, now: Now) {
+        self.next_check = self.due.earliest().map(|at_ms| {
             let left_ms = at_ms.saturating_sub(now.unix_ms);
             now.mono.plus_ms(left_ms.clamp(SLICE_PAUSE_MS, EXPIRED_LOOK_MS))
         });
@@ -104,27 +105,27 @@ pub(in crate::shard) fn on_timer<T: Table>(cx: &mut Context<'_, T>) {
         return;
     }
     if !cx.clocks.check.allows_purge(cx.now) {
-        cx.partitions.expiring.next_look = Some(cx.now.mono.plus_ms(CLOCK_PAUSE_MS));
+        cx.partitions.expiring.next_check = Some(cx.now.mono.plus_ms(CLOCK_PAUSE_MS));
         return;
     }
     for _ in 0..EXPIRED_RECORDS_MAX {
         let Some(token) = cx.partitions.expiring.take_due(cx.now.unix_ms) else { break };
         purge_token(cx, token);
     }
-    cx.partitions.expiring.plan(cx.now);
+    cx.partitions.expiring.plan_next_check(cx.now);
 }
 
 /// Resumes the purge of a token whose record was just read from disk.
 pub(in crate::shard) fn on_fetched<T: Table>(cx: &mut Context<'_, T>, token: Token) {
     if cx.partitions.expiring.cold.remove(&token) {
-        sometimes!("what is over had to be read from the disk to be taken away");
+        sometimes!("an expired value was read from the disk to be purged");
         purge_token(cx, token);
     }
 }
 
 fn purge_token<T: Table>(cx: &mut Context<'_, T>, token: Token) {
     if !cx.clocks.check.allows_purge(cx.now) {
-        return cx.partitions.expiring.look_at(token, 0);
+        return cx.partitions.expiring.schedule(token, 0);
     }
     let Some(layout) = cx.view.layout() else { return purge_later(cx, token) };
     let partition = token.partition(layout.partitions);
@@ -132,7 +133,7 @@ fn purge_token<T: Table>(cx: &mut Context<'_, T>, token: Token) {
     let is_full = cx.table.undurable_bytes() > UNDURABLE_BYTES_MAX;
     // A rebuilding replica has no clock with which to cover removed versions.
     if !owned.is_ready() || cx.queues.parked.blocks(token) || is_full {
-        sometimes!("what is over stayed because its key was in use", owned.is_ready());
+        sometimes!("a purge was postponed because its key was in use", owned.is_ready());
         return purge_later(cx, token);
     }
     let mut found = Vec::new();
@@ -149,7 +150,7 @@ fn purge_token<T: Table>(cx: &mut Context<'_, T>, token: Token) {
         };
         let owned = cx.partitions.owned(partition).expect("it is owned, see above");
         let until_ms = cx.now.unix_ms.saturating_sub(EXPIRED_KEPT_MS);
-        match owned.tidied(key.clone(), &object, until_ms) {
+        match owned.purged(key.clone(), &object, until_ms) {
             // On a full disk, do not rewrite a value just to shrink its context.
             Some(record)
                 if cx.table.is_full()
@@ -175,18 +176,18 @@ fn reschedule<T: Table>(
     key: &Key,
     object: &Object,
 ) {
-    cx.partitions.expiring.note(key.token, object);
-    if object.ctx.has_notes() {
+    cx.partitions.expiring.track(key.token, object);
+    if object.ctx.has_retry_markers() {
         cx.repairs.wake(cx.now.mono);
     }
     if let Some(owned) = cx.partitions.owned_mut(partition) {
-        owned.note_residue(key, object);
+        owned.track_garbage(key, object);
     }
 }
 
 fn purge_later<T: Table>(cx: &mut Context<'_, T>, token: Token) {
     let at_ms = cx.now.unix_ms.saturating_add(EXPIRED_LOOK_MS);
-    cx.partitions.expiring.look_at(token, at_ms);
+    cx.partitions.expiring.schedule(token, at_ms);
 }
 
 fn count(records: &[Box<Record>]) -> u64 {
@@ -199,11 +200,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn each_token_is_looked_at_once_at_the_earliest_of_its_times() {
-        let mut expiring = Expiring::default();
+    fn each_token_is_due_once_at_its_earliest_time() {
+        let mut expiring = ExpirySchedule::default();
         let (one, other) = (Token(1), Token(2));
         for (token, expiry_ms) in [(one, 900), (one, 500), (one, 700), (other, 600)] {
-            expiring.note_end(token, expiry_ms);
+            expiring.schedule_expiry(token, expiry_ms);
         }
         let due = |expiry_ms| expiry_ms + EXPIRED_KEPT_MS;
         assert_eq!(expiring.take_due(due(499)), None);
@@ -214,13 +215,13 @@ mod tests {
     }
 
     #[test]
-    fn the_clock_is_looked_at_now_and_then_because_it_may_jump() {
-        let mut expiring = Expiring::default();
+    fn the_wall_clock_is_checked_periodically_because_it_may_jump() {
+        let mut expiring = ExpirySchedule::default();
         assert_eq!(expiring.deadline(), None);
-        expiring.note_end(Token(1), 3_600_000);
+        expiring.schedule_expiry(Token(1), 3_600_000);
         assert_eq!(expiring.deadline(), Some(Mono(0)), "nothing is planned yet");
         let now = Now { mono: Mono(1_000_000), unix_ms: 0 };
-        expiring.plan(now);
+        expiring.plan_next_check(now);
         assert_eq!(expiring.deadline(), Some(now.mono.plus_ms(EXPIRED_LOOK_MS)));
     }
 }

@@ -48,7 +48,7 @@ pub(super) struct Partition {
     clock: PartitionClock,
     state: State,
     /// The node has just started and has not finished checking its disk for a rollback.
-    is_on_trial: bool,
+    is_checking_rollback: bool,
     actor: Option<Actor>,
     /// The number of the last dot minted under `actor`.
     minted: u64,
@@ -57,14 +57,14 @@ pub(super) struct Partition {
     /// The newest put that adopted other replicas' clocks. It may be the only record of an event.
     adopted: Seq,
     /// The events that other replicas may lack.
-    pub(super) log: DotLog,
+    pub(super) dot_log: DotLog,
     /// The garbage collection state of retry markers.
     pub(super) retries: RetryMarkers,
     /// Set during a key-by-key comparison with other replicas.
     pub(super) comparison: Option<Box<Comparison>>,
     /// Tombstones, indexed by one dot of their context; they can be collected once the clock covers
     /// it. Grouped by actor, because some actor's event may be lost for good.
-    residue: BTreeMap<Actor, BTreeSet<(u64, Token)>>,
+    tombstones: BTreeMap<Actor, BTreeSet<(u64, Token)>>,
     /// While rebuilding: the tokens written since the data loss.
     renewed: BTreeSet<Token>,
     /// While rebuilding: keys with a version that has lost its context and that the sender of a
@@ -76,20 +76,25 @@ pub(super) struct Partition {
 
 impl Partition {
     /// A replica with this clock, which does not mint dots yet.
-    pub(super) fn new(id: PartitionId, clock: PartitionClock, state: State, log: DotLog) -> Self {
+    pub(super) fn new(
+        id: PartitionId,
+        clock: PartitionClock,
+        state: State,
+        dot_log: DotLog,
+    ) -> Self {
         Self {
             id,
             clock,
             state,
-            is_on_trial: false,
+            is_checking_rollback: false,
             actor: None,
             minted: 0,
             newest: Seq(0),
             adopted: Seq(0),
-            log,
+            dot_log,
             retries: RetryMarkers::default(),
             comparison: None,
-            residue: BTreeMap::new(),
+            tombstones: BTreeMap::new(),
             renewed: BTreeSet::new(),
             unconfirmed: BTreeSet::new(),
             since: 0,
@@ -102,7 +107,7 @@ impl Partition {
 
     /// Whether the replica may serve its keys.
     pub(super) fn is_ready(&self) -> bool {
-        self.state == State::Ready && !self.is_on_trial
+        self.state == State::Ready && !self.is_checking_rollback
     }
 
     /// Whether the replica lost unknown data and has not recovered it yet.
@@ -112,25 +117,22 @@ impl Partition {
 
     /// Whether the replica is rebuilding and past the rollback check, so that its surviving data is
     /// all it will have without help from others.
-    pub(super) fn has_forgotten(&self) -> bool {
-        self.is_rebuilding() && !self.is_on_trial
+    pub(super) fn has_lost_data(&self) -> bool {
+        self.is_rebuilding() && !self.is_checking_rollback
     }
 
     /// Sets whether the node's rollback check is still running.
-    pub(super) fn set_trial(&mut self, is_on_trial: bool) {
-        self.is_on_trial = is_on_trial;
+    pub(super) fn set_checking_rollback(&mut self, is_checking_rollback: bool) {
+        self.is_checking_rollback = is_checking_rollback;
     }
 
     /// Discards the clock after a disk rollback and starts rebuilding. The clock was correct once,
-    /// but may be behind what this replica has since acknowledged. `log` must be empty.
-    pub(super) fn forget(&mut self, log: DotLog) {
-        assert!(
-            self.actor.is_none(),
-            "nothing is minted while a node may have forgotten something"
-        );
+    /// but may be behind what this replica has since acknowledged. `dot_log` must be empty.
+    pub(super) fn forget(&mut self, dot_log: DotLog) {
+        assert!(self.actor.is_none(), "nothing is minted during the rollback check");
         self.state = State::Rebuilding;
         self.clock = PartitionClock::new();
-        self.log = log;
+        self.dot_log = dot_log;
     }
 
     /// Why the replica cannot mint dots; `None` if it can.
@@ -143,7 +145,7 @@ impl Partition {
     }
 
     /// Whether a context names a dot of this node that has not been minted yet, and so is forged.
-    pub(super) fn claims_the_future(&self, known: &VersionVector) -> bool {
+    pub(super) fn has_unminted_dots(&self, known: &VersionVector) -> bool {
         self.actor.is_some_and(|actor| {
             let mine = known.iter().filter(|(other, _)| other.tag() == actor.tag());
             let mut ahead =
@@ -171,7 +173,7 @@ impl Partition {
     /// R1). A rebuilding replica fills from the siblings alone (rule R5) until its keys have been
     /// compared with other replicas.
     pub(super) fn filled(&self, token: Token, mut stored: Object) -> Object {
-        if self.is_cut(token) {
+        if self.has_lost_context(token) {
             stored.ctx = VersionVector::new();
         }
         let object = match self.state {
@@ -193,28 +195,28 @@ impl Partition {
     /// Whether a token's stored contexts are unusable because they were stripped against a clock
     /// that is now lost. Using them could keep one deleted value deleted while resurrecting
     /// another.
-    pub(super) fn is_cut(&self, token: Token) -> bool {
+    pub(super) fn has_lost_context(&self, token: Token) -> bool {
         self.state == State::Rebuilding && !self.renewed.contains(&token)
     }
 
     /// Records a write to a key of this token.
-    pub(super) fn note_put(&mut self, token: Token) {
-        if self.is_cut(token) {
+    pub(super) fn record_put(&mut self, token: Token) {
+        if self.has_lost_context(token) {
             self.renewed.insert(token);
         }
     }
 
     /// Records that the replica at index `member` has exactly this replica's events.
     pub(super) fn on_equal(&mut self, member: usize) {
-        self.log.learn(member, &self.clock);
-        self.log.names_all_for(member);
+        self.dot_log.learn(member, &self.clock);
+        self.dot_log.mark_complete_for(member);
     }
 
     /// The session clocks for a read of `key`, and the put that must be durable before they are
     /// sent.
     pub(super) fn witness(&self, key: &Key, seen: &PartitionClock) -> (Witness, Seq) {
         let known = if self.is_ready() { self.clock.common(seen) } else { PartitionClock::new() };
-        if let Some(unsettled) = self.log.unsettled(key, seen) {
+        if let Some(unsettled) = self.dot_log.unsettled(key, seen) {
             return (Witness { known, unsettled }, Seq(0));
         }
         // The dot log cannot single out this key's events, so the session takes the whole clock.
@@ -225,7 +227,7 @@ impl Partition {
     /// Adopts other replicas' clocks, after all keys have been merged with theirs.
     pub(super) fn adopt(&mut self, known: &PartitionClock) {
         self.clock.join(known);
-        self.log.note_unnamed();
+        self.dot_log.mark_incomplete();
         self.state = State::Ready;
         self.renewed.clear();
     }
@@ -272,26 +274,26 @@ impl Partition {
         &mut self,
         stored: Option<Object>,
         item: ReplicaItem,
-        stamp_is_news: bool,
+        is_new_stamp: bool,
     ) -> Option<Record> {
         let ReplicaItem { key, object, mut dots, stamp } = item;
         let is_damaged = stored.is_none();
         let held = match stored {
             Some(stored) if planted(Bug::ReceiveWithoutFill) => stored,
-            Some(stored) if planted(Bug::ExpiryResurrected) && object.ends() => stored,
+            Some(stored) if planted(Bug::ExpiryResurrected) && object.has_expiry() => stored,
             Some(stored) => self.filled(key.token, stored),
             None if planted(Bug::HealedByClock) => self.filled(key.token, Object::default()),
             None => Object::default(),
         };
         let mut merged =
             if planted(Bug::ReplicaOverwrites) { object.clone() } else { merge(&held, &object) };
-        if self.is_cut(key.token) && held.dots().any(|dot| !object.ctx.covers(dot)) {
+        if self.has_lost_context(key.token) && held.dots().any(|dot| !object.ctx.covers(dot)) {
             self.unconfirmed.insert(key.clone());
         }
-        if object.ctx.has_notes() {
+        if object.ctx.has_retry_markers() {
             let new = merged.entries.iter().filter(|entry| !held.ctx.covers(entry.dot));
-            let noted = new.filter_map(Entry::name).filter(|&name| object.ctx.get(name) != 0);
-            noted.for_each(|name| self.retries.unsettle(key.token, name));
+            let marked = new.filter_map(Entry::name).filter(|&name| object.ctx.get(name) != 0);
+            marked.for_each(|name| self.retries.unsettle(key.token, name));
         }
         self.retries.strip(key.token, &mut merged.ctx);
         dots.extend(object.dots());
@@ -307,13 +309,13 @@ impl Partition {
             State::Rebuilding if self.comparison.is_none() => merged.entries != held.entries,
             State::Ready | State::Rebuilding => merged != held,
         };
-        if dots.is_empty() && !is_news && !is_damaged && !stamp_is_news {
-            sometimes!("a replica was told nothing new");
+        if dots.is_empty() && !is_news && !is_damaged && !is_new_stamp {
+            sometimes!("a replicated write changed nothing");
             return None;
         }
         sometimes!("a replica merged siblings", merged.entries.len() > object.entries.len());
-        sometimes!("a damaged record was healed from the others", is_damaged);
-        sometimes!("a replica that is being rebuilt took in an event", !self.is_ready());
+        sometimes!("a corrupt record was repaired from other replicas", is_damaged);
+        sometimes!("a rebuilding replica merged a write", !self.is_ready());
         let removed = missing(&held, &merged);
         // Clocks stay as they are, so they cannot tell the other replicas about this removal.
         let is_silent_removal = names_dots && dots.is_empty() && !removed.is_empty();
@@ -325,9 +327,9 @@ impl Partition {
                 self.minted = self.minted.max(dot.seq);
             }
         }
-        let drops_a_try = drops_a_try(&held, &object, &dots);
-        if (drops_a_try || is_silent_removal) && self.is_ready() && self.actor.is_some() {
-            sometimes!("a try that was left behind met its deletion", drops_a_try);
+        let drops_attempt = drops_attempt(&held, &object, &dots);
+        if (drops_attempt || is_silent_removal) && self.is_ready() && self.actor.is_some() {
+            sometimes!("a retry marker deleted a leftover attempt", drops_attempt);
             // Other replicas may still hold the sibling: they have collected the retry marker, or
             // the sender lost data after it sent this and gave the sibling back to all of them. A
             // new dot makes anti-entropy send them this change until they have it.
@@ -338,7 +340,7 @@ impl Partition {
             State::Ready => strip(merged, &self.clock),
             State::Rebuilding => merged,
         };
-        let stamp = stamp.filter(|_| stamp_is_news);
+        let stamp = stamp.filter(|_| is_new_stamp);
         let cause = Cause::Write;
         let dots = dots.into();
         Some(Record { key, partition: self.id, object, dots, removed, stamp, cause })
@@ -347,19 +349,19 @@ impl Partition {
     /// The key's record without the values that had expired at `unix_ms` and without the context
     /// that the clock now covers; `None` if there is nothing to remove. The clock also covers the
     /// removed values, so other replicas cannot bring them back.
-    pub(super) fn tidied(&self, key: Key, stored: &Object, unix_ms: u64) -> Option<Record> {
+    pub(super) fn purged(&self, key: Key, stored: &Object, unix_ms: u64) -> Option<Record> {
         let mut left = self.filled(key.token, stored.clone());
         left.hide_expired(unix_ms);
         let removed = missing(stored, &left);
         self.retries.strip(key.token, &mut left.ctx);
-        assert!(removed.iter().all(|&dot| left.ctx.covers(dot)), "what goes stays covered");
+        assert!(removed.iter().all(|&dot| left.ctx.covers(dot)), "a purged value stays covered");
         let object = strip(left, &self.clock);
         if removed.is_empty() && object.ctx.len() >= stored.ctx.len() {
             return None;
         }
-        sometimes!("what was over was taken away", !removed.is_empty());
+        sometimes!("an expired value was purged", !removed.is_empty());
         sometimes!(
-            "a sibling stayed when another was over",
+            "a sibling outlived an expired one",
             !removed.is_empty() && !object.entries.is_empty()
         );
         let cause = if removed.is_empty() { Cause::Notes } else { Cause::Expiry };
@@ -368,28 +370,28 @@ impl Partition {
 
     /// Tracks a stored record's retry markers, and the record itself if it is a tombstone. A live
     /// key loses its redundant context at its next write.
-    pub(super) fn note_residue(&mut self, key: &Key, object: &Object) {
+    pub(super) fn track_garbage(&mut self, key: &Key, object: &Object) {
         self.retries.watch(key.token, &object.ctx);
         if !object.entries.is_empty() || key.bucket == REFUSED_BUCKET {
             return;
         }
         if let Some((actor, seq)) =
-            object.ctx.iter().find(|&(actor, seq)| !Dot { actor, seq }.is_note())
+            object.ctx.iter().find(|&(actor, seq)| !Dot { actor, seq }.is_retry_marker())
         {
-            self.residue.entry(actor).or_default().insert((seq, key.token));
+            self.tombstones.entry(actor).or_default().insert((seq, key.token));
         }
     }
 
     /// Advances one round. Returns the tokens whose contexts may now shrink, because the clock has
     /// caught up or retry markers have settled.
-    pub(super) fn take_residue(&mut self) -> Vec<Token> {
+    pub(super) fn take_collectable(&mut self) -> Vec<Token> {
         if !self.is_ready() || self.comparison.is_some() {
             return Vec::new();
         }
-        let mut settled = self.retries.on_round(&self.clock, self.log.others);
-        sometimes!("the note of a retry was settled", !settled.is_empty());
+        let mut settled = self.retries.on_round(&self.clock, self.dot_log.others);
+        sometimes!("a retry marker was settled", !settled.is_empty());
         let clock = &self.clock;
-        self.residue.retain(|&actor, waiting| {
+        self.tombstones.retain(|&actor, waiting| {
             let base = clock.base_of(actor);
             while waiting.first().is_some_and(|&(seq, _)| seq <= base) {
                 settled.extend(waiting.pop_first().map(|(_, token)| token));
@@ -424,7 +426,7 @@ impl Partition {
 
 /// Whether merging `held` with `sent`, which brings the `new` dots, makes a retry marker drop an
 /// attempt, while the delete itself is not among those dots.
-fn drops_a_try(held: &Object, sent: &Object, new: &[Dot]) -> bool {
+fn drops_attempt(held: &Object, sent: &Object, new: &[Dot]) -> bool {
     if new.is_empty() {
         held.entries.iter().any(|entry| sent.ctx.deletes(entry))
     } else {

@@ -9,7 +9,7 @@ use std::mem;
 use smallvec::SmallVec;
 
 use super::Partition;
-use super::expiry::Expiring;
+use super::expiry::ExpirySchedule;
 use crate::causality::{Actor, PartitionClock};
 use crate::hash::{Key, PartitionId, Token};
 use crate::prefetch;
@@ -23,13 +23,13 @@ use crate::shard::table::{Batch, Group, Record, Records, Table};
 #[derive(Debug)]
 pub(in crate::shard) struct Partitions {
     /// Partition p is at index p / shards.
-    slots: Vec<Option<Partition>>,
+    partitions: Vec<Option<Partition>>,
     shard: u16,
     shards: u16,
     /// Batch logs put since the list was last taken, and whether each one now exists.
     batch_logs: Vec<(Key, bool)>,
     /// The purge schedule for all stored records.
-    pub(in crate::shard) expiring: Expiring,
+    pub(in crate::shard) expiring: ExpirySchedule,
     /// The changes that the search index has not been given yet.
     pub(in crate::shard) feed: IndexFeed,
     /// Tokens with a corrupt record for which no other replica held a key, and that have not been
@@ -40,7 +40,7 @@ pub(in crate::shard) struct Partitions {
     /// A partition is to be given up, and a batch still has keys of it locked.
     pub(in crate::shard) is_settling: bool,
     /// Whether anything was put since the flag was last taken.
-    has_news: bool,
+    has_changed: bool,
     /// Scratch buffer for the partitions of the current put, reused to avoid allocation.
     ids: Vec<PartitionId>,
 }
@@ -50,16 +50,16 @@ impl Partitions {
     pub(in crate::shard) fn new(shard: u16, shards: u16) -> Self {
         assert!(shard < shards, "a shard is one of the shards of its node");
         Self {
-            slots: Vec::new(),
+            partitions: Vec::new(),
             shard,
             shards,
             batch_logs: Vec::new(),
-            expiring: Expiring::default(),
+            expiring: ExpirySchedule::default(),
             feed: IndexFeed::default(),
             unclaimed: BTreeSet::new(),
             round: 0,
             is_settling: false,
-            has_news: false,
+            has_changed: false,
             ids: Vec::new(),
         }
     }
@@ -70,55 +70,55 @@ impl Partitions {
     }
 
     /// Whether this shard is the one of its node that would hold this partition.
-    pub(in crate::shard) fn is_of_this_shard(&self, id: PartitionId) -> bool {
+    pub(in crate::shard) fn belongs_here(&self, id: PartitionId) -> bool {
         self.shard_of(id) == self.shard
     }
 
     /// A partition that is owned here.
     pub(in crate::shard) fn owned(&self, id: PartitionId) -> Option<&Partition> {
-        if self.is_of_this_shard(id) { self.slots.get(self.slot(id))?.as_ref() } else { None }
+        if self.belongs_here(id) { self.partitions.get(self.index(id))?.as_ref() } else { None }
     }
 
     /// Prefetches a partition into the CPU cache.
     pub(in crate::shard) fn prefetch(&self, id: PartitionId) {
-        self.slots.get(self.slot(id)).into_iter().for_each(prefetch::fetch);
+        self.partitions.get(self.index(id)).into_iter().for_each(prefetch::fetch);
     }
 
     /// All partitions that are owned here.
     pub(in crate::shard) fn iter(&self) -> impl Iterator<Item = &Partition> {
-        self.slots.iter().flatten()
+        self.partitions.iter().flatten()
     }
 
     /// A partition that is owned here.
     pub(in crate::shard) fn owned_mut(&mut self, id: PartitionId) -> Option<&mut Partition> {
-        let slot = self.slot(id);
-        if self.is_of_this_shard(id) { self.slots.get_mut(slot)?.as_mut() } else { None }
+        let index = self.index(id);
+        if self.belongs_here(id) { self.partitions.get_mut(index)?.as_mut() } else { None }
     }
 
     /// Takes over a partition.
     pub(in crate::shard) fn own(&mut self, partition: Partition) {
-        let slot = self.slot(partition.id());
-        if self.slots.len() <= slot {
-            self.slots.resize_with(slot + 1, || None);
+        let index = self.index(partition.id());
+        if self.partitions.len() <= index {
+            self.partitions.resize_with(index + 1, || None);
         }
-        let before = self.slots[slot].replace(partition);
+        let before = self.partitions[index].replace(partition);
         assert!(before.is_none(), "a partition is taken over once");
     }
 
     /// Gives up a partition.
     pub(in crate::shard) fn disown(&mut self, id: PartitionId) -> Option<Partition> {
-        let slot = self.slot(id);
-        self.slots.get_mut(slot)?.take()
+        let index = self.index(id);
+        self.partitions.get_mut(index)?.take()
     }
 
     /// Mints under `actor` from now on, in every partition.
     pub(in crate::shard) fn open(&mut self, actor: Option<Actor>) {
-        self.slots.iter_mut().flatten().for_each(|partition| partition.open(actor));
+        self.partitions.iter_mut().flatten().for_each(|partition| partition.open(actor));
     }
 
     /// Iterates mutably over the owned partitions.
     pub(in crate::shard) fn iter_mut(&mut self) -> impl Iterator<Item = &mut Partition> {
-        self.slots.iter_mut().flatten()
+        self.partitions.iter_mut().flatten()
     }
 
     /// Puts records that were just minted or absorbed.
@@ -135,22 +135,22 @@ impl Partitions {
         let is_held = |record: &Record| !record.object.entries.is_empty();
         self.batch_logs.extend(logs.map(|record| (record.key.clone(), is_held(record))));
         for record in &mut records {
-            self.expiring.note(record.key.token, &record.object);
+            self.expiring.track(record.key.token, &record.object);
             self.feed.stage(record);
             self.unclaimed.remove(&record.key.token);
             let round = self.round;
             let owned = self.owned_mut(record.partition);
             let owned = owned.expect("records are of partitions owned here");
-            owned.log.note(record, round);
-            owned.note_residue(&record.key, &record.object);
-            owned.note_put(record.key.token);
+            owned.dot_log.track(record, round);
+            owned.track_garbage(&record.key, &record.object);
+            owned.record_put(record.key.token);
             if let Some(comparison) = &mut owned.comparison {
                 comparison.touch(&record.key, record.cause);
             }
             record.stamp =
-                record.stamp.filter(|stamp| !WriteIdentity::of_stamp(stamp).is_passed_on());
+                record.stamp.filter(|stamp| !WriteIdentity::of_stamp(stamp).is_forwarded());
         }
-        self.has_news = true;
+        self.has_changed = true;
         let deleted = records.iter().filter(|record| record.object.is_void());
         let deleted: SmallVec<[Token; 2]> = deleted.map(|record| record.key.token).collect();
         let seq = table.put(Batch { records, group });
@@ -185,10 +185,10 @@ impl Partitions {
     }
 
     /// Schedules a purge for the records whose contexts may have become redundant.
-    pub(in crate::shard) fn tidy(&mut self) {
-        for partition in self.slots.iter_mut().flatten() {
-            for token in partition.take_residue() {
-                self.expiring.look_at(token, 0);
+    pub(in crate::shard) fn schedule_garbage(&mut self) {
+        for partition in self.partitions.iter_mut().flatten() {
+            for token in partition.take_collectable() {
+                self.expiring.schedule(token, 0);
             }
         }
     }
@@ -209,8 +209,8 @@ impl Partitions {
     }
 
     /// Whether anything was put since the last call.
-    pub(in crate::shard) fn take_news(&mut self) -> bool {
-        mem::take(&mut self.has_news)
+    pub(in crate::shard) fn take_changed(&mut self) -> bool {
+        mem::take(&mut self.has_changed)
     }
 
     /// The batch logs put since the last call, and whether each one now exists.
@@ -218,7 +218,7 @@ impl Partitions {
         mem::take(&mut self.batch_logs)
     }
 
-    fn slot(&self, id: PartitionId) -> usize {
+    fn index(&self, id: PartitionId) -> usize {
         usize::from(id.0 / self.shards)
     }
 }

@@ -11,7 +11,7 @@ use crate::time::Hlc;
 /// clock, which covered the value's dot, so the merge treated the value as deleted and the next
 /// read removed it everywhere.
 #[test]
-fn a_damaged_record_is_healed_and_deletes_nothing() {
+fn a_corrupt_record_is_repaired_and_deletes_nothing() {
     let actor = Actor::new(NodeTag(7), 1);
     let ready = || replica(actor);
     let write = Write {
@@ -41,7 +41,7 @@ fn a_damaged_record_is_healed_and_deletes_nothing() {
 /// After that clock was lost, the other value was resurrected although all clocks were equal (seed
 /// 9220).
 #[test]
-fn of_a_delete_whose_clock_was_lost_no_half_is_left() {
+fn a_delete_whose_clock_was_lost_is_not_applied_by_half() {
     let dots = [1, 2].map(|tag| Dot { actor: Actor::new(NodeTag(tag), 1), seq: 1 });
     let entry = |dot| Entry::register(dot, Hlc(1), Bytes::from_static(b"v"));
     let both = Object { entries: dots.map(entry).into(), ctx: dots.into_iter().collect() };
@@ -50,7 +50,7 @@ fn of_a_delete_whose_clock_was_lost_no_half_is_left() {
     let told = |object| ReplicaItem { key: Key::plain("k"), object, dots: Vec::new(), stamp: None };
     let merged = rebuilt.absorb(Some(half.clone()), told(both.clone()), false).expect("news");
     assert_eq!(merged.object.entries, both.entries);
-    rebuilt.note_put(Key::plain("k").token);
+    rebuilt.record_put(Key::plain("k").token);
     let merged = rebuilt.absorb(Some(half), told(both), false).expect("news");
     assert_eq!(merged.object.entries, [entry(dots[0])]);
 }
@@ -63,7 +63,7 @@ fn a_session_remembers_an_event_that_came_before_an_earlier_one() {
     let mut clock = PartitionClock::new();
     clock.add(Dot { actor: Actor::new(NodeTag(7), 1), seq: 3 });
     let mut log = DotLog::new(&row, row[0], 10);
-    log.note_unnamed();
+    log.mark_incomplete();
     let replica = Partition::new(PartitionId(0), clock.clone(), State::Ready, log);
     let (witness, _) = replica.witness(&Key::plain("k"), &clock);
     assert_eq!(witness, Witness { known: clock.clone(), unsettled: clock });
@@ -76,7 +76,7 @@ fn a_plain_write_wins_against_a_sibling_that_a_wrong_clock_dated_in_the_future()
     let held = record(&replica.mint(Object::default(), future, 100)).object.clone();
     let seen = Seen::Only(Dot { actor: Actor::new(NodeTag(8), 1), seq: 1 });
     let minted = replica.mint(held, Write { seen, ..write("new", Expiry::Never) }, 100);
-    let shown = record(&minted).object.shown();
+    let shown = record(&minted).object.visible();
     assert_eq!(shown.iter().map(|entry| &entry.payload).collect::<Vec<_>>(), ["new", "future"]);
 }
 
@@ -144,13 +144,13 @@ fn told(leader: &Partition, minted: &Minted) -> ReplicaItem {
 }
 
 #[test]
-fn what_was_taken_away_does_not_come_back_from_who_still_holds_it() {
+fn a_purged_value_does_not_return_from_a_replica_that_holds_it() {
     let (mut leader, mut late) = (ready(7), ready(8));
     let minted = leader.mint(Object::default(), write("v", Expiry::After(50)), 100);
     let item = told(&leader, &minted);
     let key = Key::plain("k");
-    assert!(leader.tidied(key.clone(), &stored(&minted), 149).is_none());
-    let purge = leader.tidied(key.clone(), &stored(&minted), 150).expect("it is over");
+    assert!(leader.purged(key.clone(), &stored(&minted), 149).is_none());
+    let purge = leader.purged(key.clone(), &stored(&minted), 150).expect("it is over");
     assert!(purge.object.is_void(), "its event is covered by the clock");
     assert_eq!((purge.dots.len(), purge.removed), (0, [minted.dot].into()));
     let at_late = late.absorb(Some(Object::default()), item.clone(), false);
@@ -164,24 +164,24 @@ fn what_was_taken_away_does_not_come_back_from_who_still_holds_it() {
 }
 
 #[test]
-fn a_write_that_comes_while_the_old_value_goes_stays() {
+fn a_write_concurrent_with_a_purge_survives() {
     let (mut one, mut other) = (ready(7), ready(8));
     let old = one.mint(Object::default(), write("old", Expiry::After(50)), 100);
     let at_other = other.absorb(Some(Object::default()), told(&one, &old), false);
     let at_other = at_other.expect("it is news to it").object;
     let key = Key::plain("k");
-    let purge = one.tidied(key.clone(), &stored(&old), 150).expect("it is over");
+    let purge = one.purged(key.clone(), &stored(&old), 150).expect("it is over");
     // The other replica's clock is slow, so it sees the old value as live and replaces it.
     let new = other.mint(at_other, write("new", Expiry::Never), 120);
     assert!(new.existed);
     let merged =
         one.absorb(Some(purge.object), told(&other, &new), false).expect("it is news to it");
     assert_eq!(merged.object.dots().collect::<Vec<_>>(), [new.dot]);
-    assert!(one.tidied(key, &merged.object, u64::MAX).is_none());
+    assert!(one.purged(key, &merged.object, u64::MAX).is_none());
 }
 
 #[test]
-fn what_is_over_is_not_there_for_a_writer_and_what_ends_at_once_is_a_delete() {
+fn a_writer_sees_no_expired_value_and_a_past_expiry_is_a_delete() {
     let mut leader = ready(7);
     let old = leader.mint(Object::default(), write("old", Expiry::After(50)), 100);
     let kept = leader.mint(stored(&old), write("new", Expiry::Kept), 149);
@@ -197,7 +197,7 @@ fn what_is_over_is_not_there_for_a_writer_and_what_ends_at_once_is_a_delete() {
 /// The leader answers a retry from its deduplication table, and other replicas learn of the write
 /// only from that.
 #[test]
-fn a_repeated_write_still_takes_away_what_the_first_try_replaced() {
+fn a_retry_still_removes_what_the_first_attempt_replaced() {
     let [mut first, mut second, mut third] = [1, 2, 3].map(ready);
     let old = first.mint(Object::default(), write("old", Expiry::Never), 0);
     let hears = |replica: &mut Partition| {
@@ -216,7 +216,7 @@ fn a_repeated_write_still_takes_away_what_the_first_try_replaced() {
 /// This replica's clock does not cover the event yet, and a late message could still resurrect a
 /// value that the others had seen deleted.
 #[test]
-fn the_record_of_a_write_keeps_what_a_comparison_has_told_of_its_key() {
+fn a_write_keeps_the_context_that_a_key_comparison_established() {
     let seen_elsewhere = Dot { actor: Actor::new(NodeTag(2), 1), seq: 5 };
     let mut comparison = Comparison::default();
     comparison.learn(&[seen_elsewhere].into_iter().collect());

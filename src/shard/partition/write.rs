@@ -106,7 +106,7 @@ impl Minted {
             return self.known.clone();
         }
         let own = object.entries.iter().find(|entry| entry.dot == self.dot);
-        if let Some(name) = own.filter(|_| object.ctx.has_notes()).and_then(Entry::name) {
+        if let Some(name) = own.filter(|_| object.ctx.has_retry_markers()).and_then(Entry::name) {
             seen.raise(name, object.ctx.get(name));
         }
         seen
@@ -124,7 +124,10 @@ impl Minted {
 impl Write {
     /// The name that all attempts of this write share.
     fn name(&self) -> Option<Actor> {
-        self.value.as_ref().filter(|_| self.rid != 0).map(|value| Actor::of_tries(self.rid, value))
+        self.value
+            .as_ref()
+            .filter(|_| self.rid != 0)
+            .map(|value| Actor::of_attempts(self.rid, value))
     }
 
     /// Makes a write without a context hide all versions that are `held`, for good.
@@ -156,11 +159,11 @@ impl Seen {
     }
 
     /// Removes and returns the retry markers of a context token. Only deletes use them.
-    fn take_notes(&mut self) -> VersionVector {
+    fn take_retry_markers(&mut self) -> VersionVector {
         let Self::Upto(known) = self else { return VersionVector::new() };
-        let notes = known.notes().collect();
-        known.drop_notes(|_| true);
-        notes
+        let markers = known.retry_markers().collect();
+        known.drop_retry_markers(|_| true);
+        markers
     }
 }
 
@@ -180,21 +183,21 @@ impl Partition {
             sometimes!("a retry was answered from memory");
             return self.repeated(held, write, stamp.dot, Some(stamp));
         }
-        if let Some(dot) = twin(&held, &write) {
-            sometimes!("a retry met its own earlier try");
-            let existed = shown_count(&held) > 1;
+        if let Some(dot) = earlier_attempt(&held, &write) {
+            sometimes!("a retry found the value of its earlier attempt");
+            let existed = visible_count(&held) > 1;
             let stamp = write.identity.map(|identity| stamp_of(identity, dot, existed, unix_ms));
             return self.repeated(held, write, dot, stamp);
         }
-        let is_repeated = self.has_noted(&write, &held);
+        let is_repeated = self.has_retry_marker(&write, &held);
         if is_repeated {
-            sometimes!("a retry found that its value had come and gone");
+            sometimes!("a retry found that its value was already replaced");
             // The reply needs a dot, so mint one that writes and replaces nothing.
             (write.value, write.seen, write.keeps_losers) = (None, Seen::These(Dots::new()), true);
         }
         self.retries.strip(write.key.token, &mut held.ctx);
-        self.note_retry(&mut held, &write, || write.name());
-        let of_token = write.seen.take_notes();
+        self.add_retry_marker(&mut held, &write, || write.name());
+        let of_token = write.seen.take_retry_markers();
         let dot = self.next_dot();
         let shown = held.live_winner(unix_ms);
         let (existed, expiry_ms) = (shown.is_some(), write.expiry.at_leader(unix_ms, shown));
@@ -206,14 +209,14 @@ impl Partition {
         let previous = replaced(&held, &seen, unix_ms);
         // A value that is already expired leaves only its dot behind.
         let register = |payload| Entry { expiry_ms, rid, ..Entry::register(dot, hlc, payload) };
-        let mut entry = value.map(register).filter(|entry| !entry.is_over(unix_ms));
+        let mut entry = value.map(register).filter(|entry| !entry.is_expired(unix_ms));
         if is_ordered && !keeps_losers {
             entry.iter_mut().for_each(Entry::mark_as_overwrite);
         }
         let by_token = matches!(&seen, Seen::Upto(known) if !known.is_empty());
-        let tries = (entry.is_none() && !is_repeated)
-            .then(|| held.delete_tries(|entry| seen.replaces(entry), &of_token));
-        let (held, known, mut gone) = apart(held, seen);
+        let attempts = (entry.is_none() && !is_repeated)
+            .then(|| held.delete_attempts(|entry| seen.replaces(entry), &of_token));
+        let (held, known, mut gone) = take_seen(held, seen);
         let (held, dropped) = if keeps_losers {
             (held, Vec::new())
         } else {
@@ -221,13 +224,13 @@ impl Partition {
         };
         let dropped_count = dropped.len();
         let made = put(held, dot, &known, entry);
-        for dot in dropped.into_iter().chain(made.gone).chain(tries.into_iter().flatten()) {
+        for dot in dropped.into_iter().chain(made.gone).chain(attempts.into_iter().flatten()) {
             gone.push(dot);
         }
         gone.sort_unstable();
-        let siblings = shown_count(&made.object);
+        let siblings = visible_count(&made.object);
         sometimes!("a write left three siblings or more", siblings >= 3);
-        sometimes!("a loser was dropped at the cap", dropped_count > 0);
+        sometimes!("a losing sibling was dropped at the limit", dropped_count > 0);
         sometimes!("the token of a stale reader was merged", by_token && siblings >= 2);
         let object = strip(made.object, &self.clock);
         let (partition, dots, cause) = (self.id, Dots::from([dot]), Cause::Led);
@@ -240,22 +243,28 @@ impl Partition {
     /// Whether a current or recently settled retry marker shows that another attempt of this write
     /// was applied. This replica may never have seen the request id, for example after a read
     /// repair.
-    pub(in crate::shard) fn has_noted(&self, write: &Write, held: &Object) -> bool {
-        let mut notes = held.ctx.notes().chain(self.retries.of(write.key.token)).peekable();
+    pub(in crate::shard) fn has_retry_marker(&self, write: &Write, held: &Object) -> bool {
+        let mut markers =
+            held.ctx.retry_markers().chain(self.retries.of(write.key.token)).peekable();
         !write.keeps_value
-            && notes.peek().is_some()
-            && write.name().is_some_and(|name| notes.any(|note| note.actor == name))
+            && markers.peek().is_some()
+            && write.name().is_some_and(|name| markers.any(|marker| marker.actor == name))
     }
 
     /// Adds a retry marker if another replica may hold an unknown attempt of this write.
-    fn note_retry(&mut self, held: &mut Object, write: &Write, name: impl Fn() -> Option<Actor>) {
+    fn add_retry_marker(
+        &mut self,
+        held: &mut Object,
+        write: &Write,
+        name: impl Fn() -> Option<Actor>,
+    ) {
         let may_hide = write.attempt == Attempt::Again && write.identity.is_some();
         if may_hide
-            && self.log.others != 0
+            && self.dot_log.others != 0
             && !planted(Bug::RetryNotNoted)
             && let Some(name) = name()
         {
-            held.ctx.note_retry(name);
+            held.ctx.add_retry_marker(name);
             self.retries.unsettle(write.key.token, name);
         }
     }
@@ -270,29 +279,30 @@ impl Partition {
     ) -> Minted {
         let own = held.entries.iter().find(|entry| write.keeps_value && entry.dot == dot).cloned();
         let before = held.ctx.len();
-        self.note_retry(&mut held, &write, || write.name().or_else(|| own.as_ref()?.name()));
-        let noted = (held.ctx.len() > before).then(|| {
+        self.add_retry_marker(&mut held, &write, || write.name().or_else(|| own.as_ref()?.name()));
+        let marked = (held.ctx.len() > before).then(|| {
             let object = strip(held.clone(), &self.clock);
             let record = Record::without_event(write.key.clone(), self.id, object);
             Box::new(Record { cause: Cause::Notes, ..record })
         });
         let (held, previous) = (fill(held, &self.clock), own.map(|entry| entry.payload));
-        let siblings = shown_count(&held);
+        let siblings = visible_count(&held);
         let existed = stamp.map_or(siblings > 1, |stamp| stamp.existed);
         let known = VersionVector::new();
         // A replica that merges this object has seen the dot, or a write that supersedes it.
         let item = ReplicaItem { key: write.key, object: held, dots: vec![dot], stamp };
-        let (made, dropped) = (Made::Nothing(Box::new(item), noted), 0);
+        let (made, dropped) = (Made::Nothing(Box::new(item), marked), 0);
         Minted { made, dot, is_repeated: true, existed, previous, known, siblings, dropped }
     }
 }
 
 fn stamp_of(identity: WriteIdentity, dot: Dot, existed: bool, at_ms: u64) -> Stamp {
-    Stamp { id: identity.id, at_ms, dot, print: identity.print, existed, owed: identity.owed }
+    let WriteIdentity { id, fingerprint, in_logged_batch } = identity;
+    Stamp { id, at_ms, dot, print: fingerprint, existed, owed: in_logged_batch }
 }
 
 /// The live sibling that the request of this write made earlier, here or at another leader.
-fn twin(held: &Object, write: &Write) -> Option<Dot> {
+fn earlier_attempt(held: &Object, write: &Write) -> Option<Dot> {
     if write.rid == 0 || write.keeps_value || planted(Bug::RetryMakesASibling) {
         return None;
     }
@@ -305,8 +315,8 @@ fn twin(held: &Object, write: &Write) -> Option<Dot> {
 
 /// The winner among the live values that `seen` replaces.
 fn replaced(held: &Object, seen: &Seen, unix_ms: u64) -> Option<Bytes> {
-    let goes = |entry: &&Entry| seen.replaces(entry) && !entry.is_over(unix_ms);
-    let live = held.entries.iter().filter(goes);
+    let is_replaced = |entry: &&Entry| seen.replaces(entry) && !entry.is_expired(unix_ms);
+    let live = held.entries.iter().filter(is_replaced);
     let winner = live.max_by_key(|entry| (entry.hlc, entry.dot));
     winner.map(|entry| entry.payload.clone())
 }
@@ -316,7 +326,7 @@ fn replaced(held: &Object, seen: &Seen, unix_ms: u64) -> Option<Bytes> {
 /// A vector covers every earlier event of its actors. That is right for a reader that saw all
 /// siblings, but wrong for one that saw only the winner: an earlier loser from the same actor would
 /// be removed without anyone having seen it.
-fn apart(mut held: Object, seen: Seen) -> (Object, VersionVector, Dots) {
+fn take_seen(mut held: Object, seen: Seen) -> (Object, VersionVector, Dots) {
     match seen {
         Seen::Upto(known) => (held, known, Dots::new()),
         Seen::All | Seen::Only(_) | Seen::These(_) => {
@@ -370,6 +380,6 @@ fn without_losers(
 }
 
 /// Number of siblings that a reader is shown.
-fn shown_count(object: &Object) -> usize {
-    if object.entries.len() < 2 { object.entries.len() } else { object.shown().len() }
+fn visible_count(object: &Object) -> usize {
+    if object.entries.len() < 2 { object.entries.len() } else { object.visible().len() }
 }

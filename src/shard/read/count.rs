@@ -18,7 +18,7 @@ use crate::shard::dispatch::Operation;
 use crate::shard::dispatch::operations::OperationId;
 use crate::shard::message::Message;
 use crate::shard::{
-    Consistency, Context, Origin, Quorum, ReplicaSet, Seq, ShardView, Table, Ticket,
+    Consistency, Context, Origin, Quorum, ReplicaSet, Responder, Seq, ShardView, Table, Ticket,
 };
 use crate::time::Mono;
 
@@ -116,9 +116,9 @@ impl CountOp {
     pub(in crate::shard) fn on_count<T: Table>(
         mut self: Box<Self>,
         cx: &mut Context<'_, T>,
-        request_index: usize,
-        from: NodeId,
-        answer: (Option<u64>, u64),
+        Responder { request_index, from }: Responder,
+        count: Option<u64>,
+        events: u64,
     ) -> Option<Box<Self>> {
         let partition = PartitionId(u16::try_from(request_index).unwrap_or(u16::MAX));
         let Some(tally) = self.open.get_mut(&partition) else { return Some(self) };
@@ -126,7 +126,7 @@ impl CountOp {
             return Some(self);
         };
         tally.waiting.remove(index);
-        if let (Some(count), events) = answer {
+        if let Some(count) = count {
             tally.answered.push(from);
             tally.best = tally.best.max((if self.is_upper_bound { 0 } else { events }, count));
         }
@@ -168,7 +168,7 @@ impl CountOp {
     }
 
     /// Stops waiting for replicas that became unreachable.
-    pub(in crate::shard) fn on_reach<T: Table>(
+    pub(in crate::shard) fn on_view_change<T: Table>(
         mut self: Box<Self>,
         cx: &mut Context<'_, T>,
     ) -> Option<Box<Self>> {

@@ -3,7 +3,7 @@
 use super::{Answer, ReadOp};
 use crate::api::Fault;
 use crate::marks::sometimes;
-use crate::shard::coordinator::{byte, unavailable, words};
+use crate::shard::coordinator::{byte, describe_refusal, unavailable};
 use crate::shard::message::Nack;
 use crate::shard::{Context, ShardView, Table};
 
@@ -21,16 +21,16 @@ impl ReadOp {
         let fault = if self.behind_ms > 0 {
             self.stale(cx.view)
         } else if damaged > 0 && answered + waiting + damaged >= needed {
-            sometimes!("a read failed because a record is damaged");
+            sometimes!("a read failed because a record is corrupt");
             Fault::Damaged { damaged: byte(damaged) }
         } else if overloaded > 0 && answered + waiting + overloaded >= needed {
             cx.view.fault_of(Nack::Overloaded)
         } else {
-            unavailable(needed, answered, &self.troubles(cx.view))
+            unavailable(needed, answered, &self.problems(cx.view))
         };
-        match self.learning.take() {
-            Some(learning) => {
-                learning.on_failed(cx, (self.origin, self.place), self.deadline, fault);
+        match self.pending_write.take() {
+            Some(pending_write) => {
+                pending_write.on_failed(cx, self.routing(), self.deadline, fault);
             }
             None => cx.fail(self.origin, fault),
         }
@@ -38,18 +38,18 @@ impl ReadOp {
 
     /// The fault for a session that has seen events that no responding replica has.
     fn stale(&self, view: &ShardView) -> Fault {
-        sometimes!("a read was refused because no replica knew what its session had seen");
-        let troubles = self.troubles(view);
-        let is_known = !troubles.is_empty();
+        sometimes!("a read was refused because every replica was behind its session");
+        let problems = self.problems(view);
+        let is_known = !problems.is_empty();
         let detail =
-            if is_known { troubles.join(", ") } else { String::from("all replicas answered") };
+            if is_known { problems.join(", ") } else { String::from("all replicas answered") };
         Fault::Stale { detail }
     }
 
     /// Describes the problem with each replica that gave no usable answer.
-    fn troubles(&self, view: &ShardView) -> Vec<String> {
+    fn problems(&self, view: &ShardView) -> Vec<String> {
         let asked = self.asked.iter();
-        let asked = asked.filter_map(|asked| trouble(&asked.answer).map(|why| (asked.node, why)));
+        let asked = asked.filter_map(|asked| problem(&asked.answer).map(|why| (asked.node, why)));
         let others = self.place.replica_set.iter().filter(|&&node| {
             !view.reaches(node) && self.asked.iter().all(|asked| asked.node != node)
         });
@@ -59,12 +59,12 @@ impl ReadOp {
 }
 
 /// Why an answer does not count, as a phrase to follow a node name.
-fn trouble(answer: &Answer) -> Option<&'static str> {
+fn problem(answer: &Answer) -> Option<&'static str> {
     match answer {
         Answer::Waiting | Answer::Repairing => Some("did not answer in time"),
         Answer::Lost => Some("cannot be reached"),
         Answer::Unknown(_) => Some("has a corrupt record"),
-        Answer::Refused(why) => Some(words(*why)),
+        Answer::Refused(why) => Some(describe_refusal(*why)),
         Answer::Object(_) | Answer::Digest(_) | Answer::Repaired => None,
     }
 }

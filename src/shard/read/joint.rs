@@ -58,7 +58,7 @@ impl ReadOp {
         object: Object,
     ) -> Option<Self> {
         let partition = self.place.partition;
-        let is_strict = self.consistency.level == Level::Strict && self.learning.is_none();
+        let is_strict = self.consistency.level == Level::Strict && self.pending_write.is_none();
         let Some(joint) = cx.view.joint_replicas(partition).filter(|_| is_strict) else {
             self.show(cx, object);
             return None;
@@ -93,7 +93,7 @@ impl ReadOp {
         cx: &mut Context<'_, T>,
         mut confirming: Box<Confirming>,
     ) -> Option<Self> {
-        confirming.acks.on_reach(cx.view);
+        confirming.acks.on_view_change(cx.view);
         let (quorum, acks) = (Quorum::majority(&confirming.replicas), &confirming.acks);
         if quorum.is_met(|node| acks.is_in(node, &[Ack::Durable])) {
             self.show(cx, confirming.object);

@@ -19,13 +19,13 @@ use std::collections::VecDeque;
 
 use bytes::Bytes;
 
-use super::coordinator::{KeyPlacement, left_ms};
+use super::coordinator::{KeyPlacement, Routing, left_ms};
 use super::dedup::late_writes::LATE_MS;
 use super::dispatch::operations::OperationId;
 use super::message::{Message, Nack, ReadAnswer, Witness};
 use super::replica::{Local, digest};
-use super::write::pre_read::Learning;
-use super::{Consistency, Context, Late, Origin, Quorum, Seq, Table, replica};
+use super::write::pre_read::PendingWrite;
+use super::{Consistency, Context, Late, Origin, Quorum, Responder, Seq, Table, replica};
 use crate::api::{Fault, Level, Read, Reply, Request};
 use crate::causality::{
     Entry, NodeId, Object, PartitionClock, VersionVector, encode_context, merge,
@@ -68,7 +68,7 @@ pub(super) struct ReadOp {
     /// The result of a strict read, until it is durable in the second replica set of a change.
     confirming: Option<Box<joint::Confirming>>,
     /// For a read before a write, that write; `None` for a client read.
-    learning: Option<Learning>,
+    pending_write: Option<PendingWrite>,
     /// The events of this partition that the reader's session has seen, if it has one.
     session: Option<Box<PartitionClock>>,
     /// The events that the session must remember from the answers.
@@ -79,7 +79,7 @@ pub(super) struct ReadOp {
 }
 
 /// A completed read, ready to reply.
-struct End<'k> {
+struct Completed<'k> {
     origin: Origin,
     key: &'k Key,
     place: KeyPlacement,
@@ -131,7 +131,7 @@ pub(super) fn begin_at<T: Table>(
     origin: Origin,
     place: KeyPlacement,
     request: &Request,
-    learning: Option<Learning>,
+    pending_write: Option<PendingWrite>,
 ) -> Result<(), Fault> {
     let key = key_of(request);
     let quorum = Quorum::of_read(request, &place.replica_set)?;
@@ -139,12 +139,12 @@ pub(super) fn begin_at<T: Table>(
     // A strict read needs its result durable on a majority, so it asks one regardless of `r`.
     let durable_on = durable_on(request.level, &place.replica_set);
     let needed = quorum.at_least(durable_on).size();
-    let session = request.session.as_ref().filter(|_| learning.is_none());
+    let session = request.session.as_ref().filter(|_| pending_write.is_none());
     let session = session.map(|session| Box::new(session.seen.clone()));
     cx.latency.earn_hedge();
     let now = cx.now.mono;
     let deadline = now.plus_ms(u64::from(request.left_ms));
-    let wants_context = request.context || learning.is_some();
+    let wants_context = request.context || pending_write.is_some();
     // Fast path: one answer is enough and this replica can give it.
     if needed == 1
         && cx.partitions.owned(place.partition).is_some()
@@ -153,21 +153,22 @@ pub(super) fn begin_at<T: Table>(
         && let Local::Answer(ReadAnswer::Object(object), depends_on) =
             replica::read_local(cx, place.partition, key, u32::MAX, wants_context)
     {
-        let (witness, of_all) =
+        let (witness, clocks_at) =
             replica::session_clocks(cx, place.partition, key, session.as_deref());
         let knows = |seen| witness.as_ref().is_some_and(|it| it.known.lacks(seen) == 0);
         let knows_all = session.as_deref().is_none_or(knows);
         if knows_all || planted(Bug::SessionIgnored) {
-            let depends_on = depends_on.max(of_all);
+            let depends_on = depends_on.max(clocks_at);
             let unsettled = witness.map(|witness| witness.unsettled).unwrap_or_default();
             let context = request.context;
-            let end = End { origin, key, place, deadline, depends_on, context, unsettled };
-            end.show(cx, object, learning);
+            let completed =
+                Completed { origin, key, place, deadline, depends_on, context, unsettled };
+            completed.show(cx, object, pending_write);
             return Ok(());
         }
     }
     let mut left: Vec<NodeId> = quorum.candidates(cx.view).collect();
-    cx.latency.put_silent_last(&mut left, now);
+    cx.latency.demote_unresponsive(&mut left, now);
     let operation = ReadOp {
         id: cx.operations.open(),
         origin,
@@ -184,7 +185,7 @@ pub(super) fn begin_at<T: Table>(
         depends_on: Seq(0),
         repairing: None,
         confirming: None,
-        learning,
+        pending_write,
         session,
         unsettled: PartitionClock::new(),
         behind_ms: 0,
@@ -213,11 +214,11 @@ impl ReadOp {
     pub(super) fn on_answer<T: Table>(
         mut self: Box<Self>,
         cx: &mut Context<'_, T>,
-        request_index: usize,
-        from: NodeId,
-        (answer, witness): (ReadAnswer, Option<Box<Witness>>),
+        Responder { request_index, from }: Responder,
+        answer: ReadAnswer,
+        witness: Option<Box<Witness>>,
     ) -> Option<Box<Self>> {
-        if self.learning.is_some() && cx.now.mono >= self.deadline {
+        if self.pending_write.is_some() && cx.now.mono >= self.deadline {
             // This node was paused, so the answers may be stale.
             self.fail(cx);
             return None;
@@ -228,18 +229,18 @@ impl ReadOp {
             return Some(self);
         }
         let now = cx.now.mono;
-        if self.learning.is_some() && now.ms_since(asked.sent) >= u64::from(LATE_MS) {
+        if self.pending_write.is_some() && now.ms_since(asked.sent) >= u64::from(LATE_MS) {
             return Some(self);
         }
-        cx.latency.note_read(from, asked.sent, now);
+        cx.latency.record_read(from, asked.sent, now);
         if answer == ReadAnswer::Refused(Nack::Done)
-            && let Some(learning) = self.learning.take()
+            && let Some(pending_write) = self.pending_write.take()
         {
-            learning.on_done(cx, (self.origin, self.place), self.deadline);
+            pending_write.on_done(cx, self.routing(), self.deadline);
             return None;
         }
         asked.answer = answer.into();
-        self.note_witness(request_index, witness);
+        self.record_session_clocks(request_index, witness);
         self.advance(cx).map(Box::new)
     }
 
@@ -247,8 +248,7 @@ impl ReadOp {
     pub(super) fn on_ack<T: Table>(
         mut self: Box<Self>,
         cx: &mut Context<'_, T>,
-        request_index: usize,
-        from: NodeId,
+        Responder { request_index, from }: Responder,
         refusal: Option<Nack>,
     ) -> Option<Box<Self>> {
         if let Some(confirming) = &mut self.confirming {
@@ -280,7 +280,7 @@ impl ReadOp {
         let is_hedge = std::mem::replace(&mut self.hedges, false);
         if !is_hedge {
             for asked in self.asked.iter().filter(|asked| matches!(asked.answer, Answer::Waiting)) {
-                cx.latency.note_late_read(asked.node, asked.sent, now);
+                cx.latency.record_late_read(asked.node, asked.sent, now);
             }
         }
         let may_ask = !is_hedge || cx.latency.spend_hedge();
@@ -294,7 +294,7 @@ impl ReadOp {
         }
         self.next_ask = match self.asked.last() {
             Some(last) if !self.left.is_empty() || self.behind_ms > 0 => {
-                cx.latency.read_patience(last.node, now).max(Mono(now.0 + 1))
+                cx.latency.read_timeout(last.node, now).max(Mono(now.0 + 1))
             }
             Some(_) | None => self.deadline,
         };
@@ -302,7 +302,7 @@ impl ReadOp {
     }
 
     /// Stops waiting for replicas that became unreachable.
-    pub(super) fn on_reach<T: Table>(
+    pub(super) fn on_view_change<T: Table>(
         mut self: Box<Self>,
         cx: &mut Context<'_, T>,
     ) -> Option<Box<Self>> {
@@ -340,7 +340,7 @@ impl ReadOp {
 
     /// Asks one replica. The local replica is read without a message, unless the key is blocked.
     fn ask<T: Table>(&mut self, cx: &mut Context<'_, T>, node: NodeId, full_up_to: u32) {
-        let full_up_to = if self.is_about_events() { 0 } else { full_up_to };
+        let full_up_to = if self.needs_only_dots() { 0 } else { full_up_to };
         let request_index = self.asked.len();
         let (sent, answer, known) = (cx.now.mono, Answer::Waiting, PartitionClock::new());
         self.asked.push(Asked { node, sent, answer, known });
@@ -358,14 +358,14 @@ impl ReadOp {
         let asked = &mut self.asked[request_index];
         asked.sent = now;
         asked.answer = Answer::Waiting;
-        if Some(asked.node) == cx.view.me() && cx.partitions.is_of_this_shard(partition) {
+        if Some(asked.node) == cx.view.me() && cx.partitions.belongs_here(partition) {
             match replica::read_local(cx, partition, &self.key, full_up_to, true) {
                 Local::Answer(answer, depends_on) => {
                     asked.answer = answer.into();
-                    let (witness, of_all) =
+                    let (witness, clocks_at) =
                         replica::session_clocks(cx, partition, &self.key, self.session.as_deref());
-                    self.depends_on = self.depends_on.max(depends_on).max(of_all);
-                    return self.note_witness(request_index, witness);
+                    self.depends_on = self.depends_on.max(depends_on).max(clocks_at);
+                    return self.record_session_clocks(request_index, witness);
                 }
                 Local::Blocked => {}
             }
@@ -377,23 +377,23 @@ impl ReadOp {
             full_up_to,
             left_ms: left_ms(now, self.deadline),
             session: self.session.clone(),
-            write: self.learning.as_ref().and_then(Learning::id),
+            write: self.pending_write.as_ref().and_then(PendingWrite::id),
         };
         cx.send(Seq(0), self.asked[request_index].node, message);
     }
 
     /// Resolves a quorum of answers: replies if they agree, and otherwise merges and repairs.
     fn resolve<T: Table>(mut self, cx: &mut Context<'_, T>) -> Option<Self> {
-        if self.is_about_events()
-            && let Some(learning) = self.learning.take()
+        if self.needs_only_dots()
+            && let Some(pending_write) = self.pending_write.take()
         {
             // These answers carry no values, so they must not be used for read repair.
             let found = self.merged();
-            learning.on_found(cx, (self.origin, self.place), self.deadline, found);
+            pending_write.on_found(cx, self.routing(), self.deadline, found);
             return None;
         }
         let first = self.asked.iter().position(|asked| matches!(asked.answer, Answer::Object(_)));
-        let is_deletion = self.learning.as_ref().is_some_and(Learning::is_deletion);
+        let is_deletion = self.pending_write.as_ref().is_some_and(PendingWrite::is_deletion);
         if let Some(first) = first
             && !is_deletion
             && self.agrees(first)
@@ -416,7 +416,7 @@ impl ReadOp {
         if !self.knows_enough() {
             return self.catch_up(cx);
         }
-        sometimes!("a read in a session was shown what a later answer knew", self.behind_ms > 0);
+        sometimes!("a read in a session was satisfied by a later answer", self.behind_ms > 0);
         self.repair(cx, merged, false)
     }
 
@@ -438,11 +438,11 @@ impl ReadOp {
         if self.ask_in_full(cx, usize::MAX) {
             return self.advance(cx);
         }
-        if !self.is_of_all() {
+        if !self.has_all_replicas() {
             self.fail(cx);
             return None;
         }
-        if self.is_about_events() {
+        if self.needs_only_dots() {
             return self.resolve(cx);
         }
         self.durable_on = self.quorum().size();
@@ -479,31 +479,32 @@ impl ReadOp {
     }
 
     /// Whether the read needs only dots, not values.
-    fn is_about_events(&self) -> bool {
-        self.learning.as_ref().is_some_and(Learning::needs_no_value)
+    fn needs_only_dots(&self) -> bool {
+        self.pending_write.as_ref().is_some_and(PendingWrite::needs_no_value)
     }
 
     /// Merges all answers. Surviving data on a replica that lost records may not show what it
     /// replaced, so it counts only once every replica has answered.
     fn merged(&self) -> Object {
-        let is_of_all = self.is_of_all();
-        let counts = |asked: &&Asked| is_of_all || !matches!(asked.answer, Answer::Unknown(_));
+        let has_all_replicas = self.has_all_replicas();
+        let counts =
+            |asked: &&Asked| has_all_replicas || !matches!(asked.answer, Answer::Unknown(_));
         let objects = self.asked.iter().filter(counts).filter_map(|asked| object(&asked.answer));
         objects.fold(Object::default(), |merged, object| merge(&merged, object))
     }
 
     /// Whether all answers have the same siblings as the answer at index `first`.
     fn agrees(&self, first: usize) -> bool {
-        let Some(shown) = self.asked.get(first).and_then(|asked| object(&asked.answer)) else {
+        let Some(visible) = self.asked.get(first).and_then(|asked| object(&asked.answer)) else {
             return false;
         };
         let mut shown_digest = None;
         self.asked.iter().all(|asked| match &asked.answer {
-            Answer::Object(object) => self.is_same(object, shown),
+            Answer::Object(object) => self.is_same(object, visible),
             Answer::Digest(theirs) => {
-                theirs == shown_digest.get_or_insert_with(|| digest(shown.dots()))
+                theirs == shown_digest.get_or_insert_with(|| digest(visible.dots()))
             }
-            Answer::Unknown(left) => merge(shown, left).dots().eq(shown.dots()),
+            Answer::Unknown(left) => merge(visible, left).dots().eq(visible.dots()),
             Answer::Waiting
             | Answer::Lost
             | Answer::Refused(_)
@@ -515,16 +516,26 @@ impl ReadOp {
     /// Whether a replica's object matches the result. If a strict read finds nothing, the contexts
     /// must match too: a replica that missed the delete could still receive the value and show it
     /// to the next read.
-    fn is_same(&self, object: &Object, shown: &Object) -> bool {
-        let is_gone = self.durable_on > 0 && shown.entries.is_empty();
-        object.dots().eq(shown.dots()) && (!is_gone || object.ctx == shown.ctx)
+    fn is_same(&self, object: &Object, visible: &Object) -> bool {
+        let is_gone = self.durable_on > 0 && visible.entries.is_empty();
+        object.dots().eq(visible.dots()) && (!is_gone || object.ctx == visible.ctx)
     }
 
     fn show<T: Table>(self, cx: &mut Context<'_, T>, object: Object) {
-        let Self { origin, key, place, deadline, depends_on, learning, context, unsettled, .. } =
-            self;
-        let end = End { origin, key: &key, place, deadline, depends_on, context, unsettled };
-        end.show(cx, object, learning);
+        let Self {
+            origin,
+            key,
+            place,
+            deadline,
+            depends_on,
+            pending_write,
+            context,
+            unsettled,
+            ..
+        } = self;
+        let completed =
+            Completed { origin, key: &key, place, deadline, depends_on, context, unsettled };
+        completed.show(cx, object, pending_write);
     }
 
     /// When to hedge: once the replica expected to be slowest is overdue.
@@ -537,6 +548,10 @@ impl ReadOp {
             .map(|asked| cx.latency.hedge_at(asked.node, cx.now.mono))
             .max()
             .unwrap_or(self.deadline)
+    }
+
+    fn routing(&self) -> Routing {
+        Routing { origin: self.origin, place: self.place }
     }
 
     fn quorum(&self) -> Quorum<'_> {
@@ -554,11 +569,16 @@ impl ReadOp {
     }
 }
 
-impl End<'_> {
-    fn show<T: Table>(self, cx: &mut Context<'_, T>, object: Object, learning: Option<Learning>) {
+impl Completed<'_> {
+    fn show<T: Table>(
+        self,
+        cx: &mut Context<'_, T>,
+        object: Object,
+        pending_write: Option<PendingWrite>,
+    ) {
         let Self { origin, key, place, deadline, depends_on, context, unsettled } = self;
-        if let Some(learning) = learning {
-            return learning.on_found(cx, (origin, place), deadline, object);
+        if let Some(pending_write) = pending_write {
+            return pending_write.on_found(cx, Routing { origin, place }, deadline, object);
         }
         let merge = if object.entries.len() > 1 { cx.view.merge_rule(key) } else { None };
         // A reader that sees a merged value needs the context, so that its write replaces all
@@ -568,10 +588,10 @@ impl End<'_> {
         } else {
             (Bytes::new(), VersionVector::new())
         };
-        let siblings = shown(object, cx.now.unix_ms);
+        let siblings = visible(object, cx.now.unix_ms);
         let read = Read { siblings, context, vector_clock, unsettled, merge };
-        let reply = (depends_on, Reply::Read(read));
-        cx.answer_by(origin, reply, (deadline, Late::TimedOut));
+        let reply = Reply::Read(read);
+        cx.answer_by(origin, depends_on, reply, deadline, Late::TimedOut);
     }
 }
 
@@ -599,15 +619,15 @@ fn durable_on(level: Level, replicas: &[NodeId]) -> usize {
 }
 
 fn key_of(request: &Request) -> &Key {
-    request.op.key().expect("what is read has a key")
+    request.op.key().expect("a read has a key")
 }
 
 /// The siblings that a client is shown of an object at `unix_ms`, the winner first.
-fn shown(mut object: Object, unix_ms: u64) -> Vec<Entry> {
+fn visible(mut object: Object, unix_ms: u64) -> Vec<Entry> {
     if object.entries.len() > 1 {
         // Hide expired copies first, so that of two copies of one value the live one is shown.
         object.hide_expired(unix_ms);
-        object.entries = object.shown().into_iter().cloned().collect();
+        object.entries = object.visible().into_iter().cloned().collect();
     }
     object.entries
 }

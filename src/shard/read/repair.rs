@@ -30,7 +30,7 @@ impl ReadOp {
         let stale: Vec<usize> =
             (0..self.asked.len()).filter(|&index| is_stale(&self.asked[index].answer)).collect();
         sometimes!("a read repaired a stale replica", !heals && !stale.is_empty());
-        sometimes!("a read healed who had lost the record", heals);
+        sometimes!("a read repaired a replica that had lost the record", heals);
         for &request_index in &stale {
             self.send_repair(cx, request_index, &merged);
         }
@@ -62,7 +62,7 @@ impl ReadOp {
             self.fail(cx);
             return None;
         }
-        sometimes!("a strict read waited for what it repaired");
+        sometimes!("a strict read waited for its read repair");
         self.repairing = Some(merged);
         self.next_ask = self.deadline;
         Some(self)
@@ -72,7 +72,7 @@ impl ReadOp {
     /// replica claims everything that its clock covers, so no other replica may know more than the
     /// repair says.
     pub(super) fn repair_unknown<T: Table>(&mut self, cx: &mut Context<'_, T>, merged: &Object) {
-        if !self.is_of_all() {
+        if !self.has_all_replicas() {
             return;
         }
         for request_index in 0..self.asked.len() {
@@ -95,14 +95,14 @@ impl ReadOp {
             partition: self.place.partition,
             left_ms: left_ms(cx.now.mono, self.deadline),
             items: vec![item],
-            repair: self.is_of_all(),
+            repair: self.has_all_replicas(),
             cause: Cause::ReadRepair,
         };
         cx.send(self.depends_on, self.asked[request_index].node, message);
     }
 
     /// Whether every replica has reported its state of the key.
-    pub(super) fn is_of_all(&self) -> bool {
+    pub(super) fn has_all_replicas(&self) -> bool {
         let holds = |asked: &&Asked| match asked.answer {
             Answer::Object(_)
             | Answer::Digest(_)

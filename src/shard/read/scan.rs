@@ -21,12 +21,12 @@ use crate::api::{Conflicts, Fault, Op, Page, Read, Reply, Request, Scan};
 use crate::causality::{Entry, NodeId, Object, VersionVector, merge};
 use crate::hash::{Key, PartitionId, Token};
 use crate::limits::{MEMBER_PATIENCE_MS, PAGE_BYTES_MAX, PAGE_KEYS_MAX, PARTITIONS_MAX};
-use crate::shard::coordinator::{left_ms, unavailable, words};
+use crate::shard::coordinator::{describe_refusal, left_ms, unavailable};
 use crate::shard::dispatch::Operation;
 use crate::shard::dispatch::operations::OperationId;
 use crate::shard::message::{Message, Nack, PageOf};
 use crate::shard::{
-    Consistency, Context, Origin, Quorum, ReplicaSet, Seq, ShardView, Table, Ticket,
+    Consistency, Context, Origin, Quorum, ReplicaSet, Responder, Seq, ShardView, Table, Ticket,
 };
 use crate::time::Mono;
 
@@ -42,7 +42,7 @@ pub(in crate::shard) struct ScanOp {
     origin: Origin,
     scan: Scan,
     /// The cluster tag that cursors carry.
-    mark: u64,
+    cluster_tag: u64,
     conflicts: bool,
     consistency: Consistency,
     limit: usize,
@@ -50,13 +50,13 @@ pub(in crate::shard) struct ScanOp {
     /// Replicas that timed out. They are asked last from then on, so each costs only one timeout.
     silent: Vec<NodeId>,
     /// Partitions being queried, in ring order.
-    arcs: VecDeque<Arc>,
+    ranges: VecDeque<Range>,
     /// The next partition to query; past the last one when all have been started.
     next: u32,
     partitions: u16,
     window: usize,
     /// Number of partitions read completely.
-    ended: usize,
+    finished: usize,
     items: Vec<(Key, Object)>,
     bytes: usize,
     /// The page covers all tokens before this one.
@@ -65,7 +65,7 @@ pub(in crate::shard) struct ScanOp {
 
 /// The unread token range of one partition.
 #[derive(Debug)]
-struct Arc {
+struct Range {
     partition: PartitionId,
     replica_set: ReplicaSet,
     consistency: Consistency,
@@ -102,7 +102,7 @@ impl ScanOp {
         request: Request,
     ) -> Result<(), Fault> {
         let layout = cx.view.layout().ok_or_else(|| cx.view.no_cluster())?;
-        let (partitions, mark) = (layout.partitions, layout.cluster.cursor_mark());
+        let (partitions, cluster_tag) = (layout.partitions, layout.cluster.cursor_tag());
         let consistency = Consistency::of_read(&request);
         let (mut scan, conflicts) = if let Op::Conflicts { bucket, cursor, limit } = request.op {
             let (prefix, pattern) = (Bytes::new(), Bytes::new());
@@ -112,7 +112,7 @@ impl ScanOp {
             (scan, false)
         };
         // An untagged cursor is a position chosen by the client, or by the shell on its behalf.
-        if ![0, mark].contains(&scan.cursor.mark()) {
+        if ![0, cluster_tag].contains(&scan.cursor.cluster_tag()) {
             let text = "it belongs to another cluster; restart the scan from 0".to_string();
             return Err(Fault::BadCursor { text });
         }
@@ -123,17 +123,17 @@ impl ScanOp {
         let operation = Self {
             id: cx.operations.open(),
             origin: Origin::Client(ticket),
-            mark,
+            cluster_tag,
             conflicts,
             consistency,
             limit,
             deadline: cx.now.mono.plus_ms(u64::from(request.left_ms)),
             silent: Vec::new(),
-            arcs: VecDeque::new(),
+            ranges: VecDeque::new(),
             next: u32::from(scan.cursor.partition(partitions).0),
             partitions,
             window: WINDOW_MIN,
-            ended: 0,
+            finished: 0,
             items: Vec::new(),
             bytes: 0,
             reached: scan.cursor,
@@ -147,7 +147,8 @@ impl ScanOp {
 
     /// The time of the next timer event.
     pub(in crate::shard) fn wake(&self) -> Mono {
-        let asks = self.arcs.iter().filter(|arc| !arc.left.is_empty()).map(|arc| arc.next_ask);
+        let asks =
+            self.ranges.iter().filter(|range| !range.left.is_empty()).map(|range| range.next_ask);
         asks.min().map_or(self.deadline, |at| at.min(self.deadline))
     }
 
@@ -155,17 +156,19 @@ impl ScanOp {
     pub(in crate::shard) fn on_page<T: Table>(
         mut self: Box<Self>,
         cx: &mut Context<'_, T>,
-        request_index: usize,
-        from: NodeId,
+        Responder { request_index, from }: Responder,
         message: Message,
     ) -> Option<Box<Self>> {
         let Message::PageReply { items, known, next, refusal, .. } = message else {
             unreachable!("the caller matched a PageReply");
         };
-        let (partition, round) = (request_index % QUESTION_STRIDE, request_index / QUESTION_STRIDE);
-        let arc = self.arcs.iter_mut().find(|arc| usize::from(arc.partition.0) == partition);
-        let Some(arc) = arc.filter(|arc| arc.round % STRETCHES == round) else { return Some(self) };
-        let asked = arc.asked.iter_mut().find(|asked| asked.node == from);
+        let (partition, round) = (request_index % ROUND_STRIDE, request_index / ROUND_STRIDE);
+        let range =
+            self.ranges.iter_mut().find(|range| usize::from(range.partition.0) == partition);
+        let Some(range) = range.filter(|range| range.round % ROUNDS == round) else {
+            return Some(self);
+        };
+        let asked = range.asked.iter_mut().find(|asked| asked.node == from);
         let Some(asked) = asked else { return Some(self) };
         match &asked.answer {
             Answer::Waiting | Answer::Lost => {}
@@ -185,22 +188,22 @@ impl ScanOp {
     ) -> Option<Box<Self>> {
         let now = cx.now.mono;
         if now >= self.deadline {
-            self.end(cx, Some(Fault::TimedOut));
+            self.finish(cx, Some(Fault::TimedOut));
             return None;
         }
-        for arc in self.arcs.iter().filter(|arc| arc.next_ask <= now) {
+        for range in self.ranges.iter().filter(|range| range.next_ask <= now) {
             let known = &mut self.silent;
-            for node in arc.waiting() {
+            for node in range.waiting() {
                 if !known.contains(&node) {
                     known.push(node);
                 }
             }
         }
-        for index in 0..self.arcs.len() {
-            let arc = &self.arcs[index];
+        for index in 0..self.ranges.len() {
+            let range = &self.ranges[index];
             let is_late =
-                arc.next_ask <= now || arc.waiting().any(|node| self.silent.contains(&node));
-            if is_late && !arc.left.is_empty() {
+                range.next_ask <= now || range.waiting().any(|node| self.silent.contains(&node));
+            if is_late && !range.left.is_empty() {
                 self.ask_one(cx, index);
             }
         }
@@ -211,18 +214,18 @@ impl ScanOp {
     pub(in crate::shard) fn on_ring_change<T: Table>(mut self: Box<Self>, cx: &mut Context<'_, T>) {
         let id = cx.operations.open();
         self.id = id;
-        self.next = self.arcs.front().map_or(self.next, |arc| u32::from(arc.partition.0));
-        self.arcs.clear();
+        self.next = self.ranges.front().map_or(self.next, |range| u32::from(range.partition.0));
+        self.ranges.clear();
         let operation = self.advance(cx);
         cx.wait(id, operation.map(Operation::Scan));
     }
 
     /// Stops waiting for replicas that became unreachable.
-    pub(in crate::shard) fn on_reach<T: Table>(
+    pub(in crate::shard) fn on_view_change<T: Table>(
         mut self: Box<Self>,
         cx: &mut Context<'_, T>,
     ) -> Option<Box<Self>> {
-        for asked in self.arcs.iter_mut().flat_map(|arc| &mut arc.asked) {
+        for asked in self.ranges.iter_mut().flat_map(|range| &mut range.asked) {
             if matches!(asked.answer, Answer::Waiting) && !cx.view.reaches(asked.node) {
                 asked.answer = Answer::Lost;
             }
@@ -234,43 +237,43 @@ impl ScanOp {
     /// exhausted, or the next partition is unavailable.
     fn advance<T: Table>(mut self: Box<Self>, cx: &mut Context<'_, T>) -> Option<Box<Self>> {
         loop {
-            if let Err(fault) = self.open_arcs(cx) {
-                self.end(cx, Some(fault));
+            if let Err(fault) = self.open_ranges(cx) {
+                self.finish(cx, Some(fault));
                 return None;
             }
-            for index in 0..self.arcs.len() {
-                while self.arcs[index].lacks() > 0 && !self.arcs[index].left.is_empty() {
+            for index in 0..self.ranges.len() {
+                while self.ranges[index].lacks() > 0 && !self.ranges[index].left.is_empty() {
                     self.ask_one(cx, index);
                 }
             }
-            let Some(arc) = self.arcs.front() else {
-                self.end(cx, None);
+            let Some(range) = self.ranges.front() else {
+                self.finish(cx, None);
                 return None;
             };
-            if !arc.quorum().is_met(|node| arc.has_page(node)) {
-                if arc.lacks() == 0 {
+            if !range.quorum().is_met(|node| range.has_page(node)) {
+                if range.lacks() == 0 {
                     return Some(self);
                 }
-                let fault = arc.fault(cx.view);
-                self.end(cx, Some(fault));
+                let fault = range.fault(cx.view);
+                self.finish(cx, Some(fault));
                 return None;
             }
             if self.take(cx.view) {
-                self.end(cx, None);
+                self.finish(cx, None);
                 return None;
             }
         }
     }
 
     /// Opens partitions until the window is full.
-    fn open_arcs<T: Table>(&mut self, cx: &Context<'_, T>) -> Result<(), Fault> {
-        while self.arcs.len() < self.window && self.next < u32::from(self.partitions) {
+    fn open_ranges<T: Table>(&mut self, cx: &Context<'_, T>) -> Result<(), Fault> {
+        while self.ranges.len() < self.window && self.next < u32::from(self.partitions) {
             let number = u16::try_from(self.next).expect("the ring has at most 16,384 partitions");
             let partition = PartitionId(number);
             let (first, last) = partition.tokens(self.partitions);
             let replica_set = cx.view.replica_set(partition).ok_or_else(|| cx.view.no_cluster())?;
             let quorum = Quorum::checked(self.consistency, &replica_set)?;
-            self.arcs.push_back(Arc {
+            self.ranges.push_back(Range {
                 partition,
                 replica_set,
                 consistency: self.consistency,
@@ -291,26 +294,26 @@ impl ScanOp {
         let wanted = self.limit.saturating_sub(self.items.len()).max(1);
         // Request less from later partitions, whose keys may never be needed.
         let limit = if index == 0 { wanted } else { (wanted / 8).max(16) };
-        let arc = &mut self.arcs[index];
-        let Some(node) = arc.left.pop() else { return };
-        let request_index = arc.round % STRETCHES * QUESTION_STRIDE + usize::from(arc.partition.0);
+        let range = &mut self.ranges[index];
+        let Some(node) = range.left.pop() else { return };
+        let request_index = range.round % ROUNDS * ROUND_STRIDE + usize::from(range.partition.0);
         let limit = u32::try_from(limit).unwrap_or(u32::MAX);
         let message = Message::Page {
             call: cx.operations.call(self.id, request_index),
-            partition: arc.partition,
-            scan: Scan { cursor: arc.from, limit, ..self.scan.clone() },
+            partition: range.partition,
+            scan: Scan { cursor: range.from, limit, ..self.scan.clone() },
             of: if self.conflicts { PageOf::Conflicts } else { PageOf::Bucket },
             left_ms: left_ms(cx.now.mono, self.deadline),
         };
-        arc.asked.push(Asked { node, answer: Answer::Waiting });
-        arc.next_ask = cx.now.mono.plus_ms(MEMBER_PATIENCE_MS);
+        range.asked.push(Asked { node, answer: Answer::Waiting });
+        range.next_ask = cx.now.mono.plus_ms(MEMBER_PATIENCE_MS);
         cx.send(Seq(0), node, message);
     }
 
     /// Appends the merged range of the first partition. Returns whether the page is full.
     fn take(&mut self, view: &ShardView) -> bool {
-        let arc = self.arcs.front_mut().expect("the caller looked at it");
-        let (merged, next) = arc.merged();
+        let range = self.ranges.front_mut().expect("the caller looked at it");
+        let (merged, next) = range.merged();
         for (key, object) in merged {
             let is_full = self.items.len() >= self.limit || self.bytes >= PAGE_BYTES_MAX;
             if is_full && !is_inside(&self.items, key.token) {
@@ -327,12 +330,12 @@ impl ScanOp {
         let is_full = self.items.len() >= self.limit || self.bytes >= PAGE_BYTES_MAX;
         if let Some(next) = next {
             self.reached = next;
-            arc.go_on(next, arc.quorum().candidate_stack(view, &self.silent));
+            range.next_round(next, range.quorum().candidate_stack(view, &self.silent));
             return is_full && !is_inside(&self.items, next);
         }
-        self.reached = arc.last.0.checked_add(1).map_or(DONE, Token);
-        self.arcs.pop_front();
-        self.ended += 1;
+        self.reached = range.last.0.checked_add(1).map_or(DONE, Token);
+        self.ranges.pop_front();
+        self.finished += 1;
         self.grow();
         is_full
     }
@@ -340,7 +343,7 @@ impl ScanOp {
     /// Resizes the window to the estimated number of partitions still needed, at most doubling it.
     fn grow(&mut self) {
         let guess = |most: usize, so_far: usize| {
-            let wanted = most.saturating_sub(so_far).saturating_mul(self.ended);
+            let wanted = most.saturating_sub(so_far).saturating_mul(self.finished);
             wanted.checked_div(so_far).unwrap_or(WINDOW_MAX)
         };
         let keys = guess(self.limit, self.items.len());
@@ -349,7 +352,7 @@ impl ScanOp {
     }
 
     /// Replies with the keys collected, or with the fault if the scan made no progress.
-    fn end<T: Table>(&mut self, cx: &mut Context<'_, T>, fault: Option<Fault>) {
+    fn finish<T: Table>(&mut self, cx: &mut Context<'_, T>, fault: Option<Fault>) {
         let next = self.reached.block();
         if next != DONE {
             // A fault may have come in the middle of a block.
@@ -364,7 +367,8 @@ impl ScanOp {
                     object.hide_expired(cx.now.unix_ms);
                 }
                 items.retain(|(_, object)| !object.entries.is_empty());
-                let next = if next == DONE { DONE } else { next.with_mark(self.mark) };
+                let next =
+                    if next == DONE { DONE } else { next.with_cluster_tag(self.cluster_tag) };
                 if self.conflicts {
                     conflicts(items, next)
                 } else {
@@ -380,7 +384,7 @@ impl ScanOp {
         let values = self.scan.values;
         let item = |(key, object): (Key, Object)| {
             let merge = if object.entries.len() > 1 { view.merge_rule(&key) } else { None };
-            let siblings = || object.shown().into_iter().cloned().collect();
+            let siblings = || object.visible().into_iter().cloned().collect();
             let read = values.then(|| Read::of(siblings(), merge));
             (key, read)
         };
@@ -388,7 +392,7 @@ impl ScanOp {
     }
 }
 
-impl Arc {
+impl Range {
     /// Number of replicas that must still be asked.
     fn lacks(&self) -> usize {
         self.quorum().missing(|node| self.has_page(node) || self.waiting().any(|it| it == node))
@@ -432,7 +436,7 @@ impl Arc {
     }
 
     /// Starts the next round at a token within the partition.
-    fn go_on(&mut self, next: Token, members: Vec<NodeId>) {
+    fn next_round(&mut self, next: Token, members: Vec<NodeId>) {
         self.from = next;
         self.round += 1;
         self.asked.clear();
@@ -441,7 +445,7 @@ impl Arc {
 
     /// The fault that explains why this partition is unavailable.
     fn fault(&self, view: &ShardView) -> Fault {
-        let troubles: Vec<String> = self
+        let problems: Vec<String> = self
             .replica_set
             .iter()
             .filter_map(|&node| {
@@ -451,14 +455,14 @@ impl Arc {
                         Some(format!("{} cannot be reached", view.name(node)))
                     }
                     Some(Answer::Refused(why)) => {
-                        Some(format!("{} {}", view.name(node), words(*why)))
+                        Some(format!("{} {}", view.name(node), describe_refusal(*why)))
                     }
                     Some(Answer::Waiting | Answer::Page { .. }) => None,
                 }
             })
             .collect();
         let quorum = self.quorum();
-        unavailable(quorum.size(), quorum.count(|node| self.has_page(node)), &troubles)
+        unavailable(quorum.size(), quorum.count(|node| self.has_page(node)), &problems)
     }
 }
 
@@ -472,12 +476,12 @@ const DONE: Token = Token(0);
 
 /// A request index encodes the partition and the round. A ring has at most 16,384 partitions, so 16
 /// bits distinguish four rounds before they repeat.
-const QUESTION_STRIDE: usize = PARTITIONS_MAX as usize;
-const STRETCHES: usize = 4;
+const ROUND_STRIDE: usize = PARTITIONS_MAX as usize;
+const ROUNDS: usize = 4;
 
 fn conflicts(items: Vec<(Key, Object)>, next: Token) -> Reply {
     let item = |(key, object): (Key, Object)| {
-        let siblings: Vec<Entry> = object.shown().into_iter().cloned().collect();
+        let siblings: Vec<Entry> = object.visible().into_iter().cloned().collect();
         (key, siblings)
     };
     Reply::Conflicts(Conflicts { items: items.into_iter().map(item).collect(), next })

@@ -22,7 +22,11 @@ impl ReadOp {
     /// rebuilding vouches for nothing, since it may have forgotten what its surviving siblings
     /// replaced. The result may still include those siblings although no clock covers them, so the
     /// session remembers their dots.
-    pub(super) fn note_witness(&mut self, request_index: usize, witness: Option<Box<Witness>>) {
+    pub(super) fn record_session_clocks(
+        &mut self,
+        request_index: usize,
+        witness: Option<Box<Witness>>,
+    ) {
         let Some(witness) = witness else { return };
         let asked = &mut self.asked[request_index];
         asked.known = witness.known;
@@ -57,7 +61,7 @@ impl ReadOp {
             return Some(self);
         };
         self.ask(cx, node, u32::MAX);
-        self.next_ask = cx.latency.read_patience(node, now).max(Mono(now.0 + 1));
+        self.next_ask = cx.latency.read_timeout(node, now).max(Mono(now.0 + 1));
         self.advance(cx)
     }
 

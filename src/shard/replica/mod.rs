@@ -99,7 +99,7 @@ pub(super) fn absorb<T: Table>(
     let (token, stamp) = (item.key.token, item.stamp);
     let is_news = stamp.is_some_and(|stamp| cx.requests.is_news(token, &stamp));
     if let Some(stamp) = stamp.filter(|_| is_news) {
-        cx.requests.note(token, stamp, cx.now.mono);
+        cx.requests.insert(token, stamp, cx.now.mono);
     }
     let owned = cx.partitions.owned_mut(partition).expect("it was accepted as owned");
     owned.absorb(stored, item, is_news)
@@ -120,9 +120,9 @@ pub(super) fn on_read<T: Table>(cx: &mut Context<'_, T>, from: NodeId, message: 
     }
     match read_local(cx, partition, &key, full_up_to, true) {
         Local::Answer(answer, depends_on) => {
-            let (witness, of_all) = session_clocks(cx, partition, &key, session.as_deref());
+            let (witness, clocks_at) = session_clocks(cx, partition, &key, session.as_deref());
             let message = Message::ReadReply { call, answer, witness };
-            cx.send(depends_on.max(of_all), from, message);
+            cx.send(depends_on.max(clocks_at), from, message);
         }
         Local::Blocked => {
             let token = key.token;
@@ -178,7 +178,7 @@ pub(super) fn read_local<T: Table>(
         Lookup::Found(object) => object,
         Lookup::Absent => Object::default(),
         Lookup::Unknown => {
-            sometimes!("a damaged record was answered as unknown");
+            sometimes!("a corrupt record was reported as unknown");
             cx.repairs.add_corrupt(cx.now.mono, key.token, Some(key));
             return Local::Answer(ReadAnswer::Unknown(Object::default()), Seq(0));
         }
@@ -229,7 +229,7 @@ fn check_merge<T: Table>(
     // A delete may leave siblings, which bring nothing new to a replica that has seen them.
     let is_new = |dot| cause != Cause::Write || !owned.clock().contains(dot);
     if cx.table.is_full() && items.iter().any(|item| item.object.dots().any(is_new)) {
-        sometimes!("a full disk refused what another replica sent");
+        sometimes!("a full disk refused a replicated write");
         return Err(Nack::DiskFull);
     }
     // Memory grows with the keys, so a key that is here may change, for example in its expiry.

@@ -10,9 +10,11 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
+use bytes::Bytes;
+
 use crate::api::Scan;
 use crate::causality::{Entry, NodeId, Object, PartitionClock, VersionVector};
-use crate::hash::{Key, PartitionId, Token};
+use crate::hash::{BucketId, Key, PartitionId, Token};
 use crate::limits::{PAGE_BYTES_MAX, PAGE_KEYS_MAX};
 use crate::redis::Glob;
 use crate::shard::admin::contents::replace_value_by_digest;
@@ -64,17 +66,17 @@ struct Page {
     /// The last token of the partition.
     last: Token,
     /// The read-ahead buffer, in token order.
-    ahead: VecDeque<(IndexEntry, Slot)>,
+    ahead: VecDeque<(IndexEntry, Prefetched)>,
     known: PartitionClock,
     depends_on: Seq,
     items: Vec<(Key, Object)>,
     bytes: usize,
-    looked_at: usize,
+    examined: usize,
 }
 
 /// The state of a record in the read-ahead buffer.
 #[derive(Debug)]
-enum Slot {
+enum Prefetched {
     Unread,
     Cold,
     /// `None` if the filter rejected the record.
@@ -115,17 +117,17 @@ fn on_corrupt_record<T: Table>(
     cx: &Context<'_, T>,
     page: &Page,
     token: Token,
-) -> Result<Slot, Damaged> {
+) -> Result<Prefetched, Damaged> {
     let is_alone =
         cx.view.replica_set(page.partition).is_some_and(|replica_set| replica_set.len() == 1);
     let is_for_itself = page.filter.of == PageOf::Replica && Some(page.from) == cx.view.me();
-    let has_forgotten = cx.partitions.owned(page.partition).is_some_and(Partition::has_forgotten);
+    let has_lost_data = cx.partitions.owned(page.partition).is_some_and(Partition::has_lost_data);
     let is_left_out = is_alone
         || is_for_itself
-        || page.filter.of == PageOf::Remains && has_forgotten
+        || page.filter.of == PageOf::Remains && has_lost_data
         || page.filter.of == PageOf::Token
         || cx.partitions.unclaimed.contains(&token);
-    if is_left_out { Ok(Slot::Read(None)) } else { Err(Damaged) }
+    if is_left_out { Ok(Prefetched::Read(None)) } else { Err(Damaged) }
 }
 
 fn answer_page<T: Table>(
@@ -152,27 +154,8 @@ impl Pages {
         self.jobs.len()
     }
 
-    /// Begins to read a page.
-    pub(in crate::shard) fn on_page<T: Table>(
-        &mut self,
-        cx: &mut Context<'_, T>,
-        from: NodeId,
-        message: Message,
-    ) {
-        self.serve_page(cx, from, message, false);
-    }
-
-    /// Begins to read a page with a digest in place of each value.
-    pub(in crate::shard) fn begin_digests<T: Table>(
-        &mut self,
-        cx: &mut Context<'_, T>,
-        from: NodeId,
-        message: Message,
-    ) {
-        self.serve_page(cx, from, message, true);
-    }
-
-    fn serve_page<T: Table>(
+    /// Begins to read a page. With `digests`, each value is replaced by its digest.
+    pub(in crate::shard) fn begin<T: Table>(
         &mut self,
         cx: &mut Context<'_, T>,
         from: NodeId,
@@ -182,30 +165,35 @@ impl Pages {
         let Message::Page { call, partition, scan, of, left_ms } = message else {
             unreachable!("the caller matched a Page");
         };
-        if let Err(why) = self.begin_page(cx, from, call, partition, scan, (of, digests), left_ms) {
+        let filter = Filter {
+            glob: (!scan.pattern.is_empty()).then(|| Glob::new(&scan.pattern)),
+            scan,
+            of,
+            digests,
+        };
+        if let Err(why) = self.admit(cx, from, call, partition, filter, left_ms) {
             answer_page(cx, from, call, Err(why));
         }
     }
 
-    #[expect(clippy::too_many_arguments, reason = "the fields of the question")]
-    fn begin_page<T: Table>(
+    fn admit<T: Table>(
         &mut self,
         cx: &mut Context<'_, T>,
         from: NodeId,
         call: CallId,
         partition: PartitionId,
-        scan: Scan,
-        (of, digests): (PageOf, bool),
+        filter: Filter,
         left_ms: u32,
     ) -> Result<(), Nack> {
+        let (scan, of) = (&filter.scan, filter.of);
         let layout = cx.view.layout().ok_or(Nack::NotOwner)?;
         let (first, last) = partition.tokens(layout.partitions);
         let owned = cx.partitions.owned(partition).ok_or(Nack::NotOwner)?;
         let is_for_itself = of == PageOf::Replica && Some(from) == cx.view.me();
         let last = if of == PageOf::Token { scan.cursor } else { last };
-        let says_what_is_left =
-            of == PageOf::Token || of == PageOf::Remains && owned.has_forgotten();
-        if !owned.is_ready() && !is_for_itself && !says_what_is_left {
+        let reports_survivors =
+            of == PageOf::Token || of == PageOf::Remains && owned.has_lost_data();
+        if !owned.is_ready() && !is_for_itself && !reports_survivors {
             return Err(Nack::Rebuilding);
         }
         let claims = owned.is_ready() || is_for_itself;
@@ -214,7 +202,6 @@ impl Pages {
             return Err(Nack::Overloaded);
         }
         let limit = usize::try_from(scan.limit).unwrap_or(usize::MAX).clamp(1, PAGE_KEYS_MAX);
-        let glob = (!scan.pattern.is_empty()).then(|| Glob::new(&scan.pattern));
         let page = Page {
             from,
             call,
@@ -224,13 +211,13 @@ impl Pages {
             limit,
             cursor: scan.cursor.max(first),
             last,
-            filter: Filter { scan, glob, of, digests },
+            filter,
             ahead: VecDeque::new(),
             known,
             depends_on: owned.newest(),
             items: Vec::new(),
             bytes: 0,
-            looked_at: 0,
+            examined: 0,
         };
         self.next += 1;
         let id = self.next;
@@ -259,18 +246,18 @@ impl Pages {
                 continue;
             }
             let was_waiting = page.is_waiting();
-            for slot in &mut page.ahead {
-                if slot.0.token == token && matches!(slot.1, Slot::Cold) {
-                    slot.1 = Slot::Unread;
+            for state in &mut page.ahead {
+                if state.0.token == token && matches!(state.1, Prefetched::Cold) {
+                    state.1 = Prefetched::Unread;
                 }
             }
             // Keep ring order: read only this token in this step.
             let read = self.read_ahead(cx, &mut page, id, Some(token));
-            let goes_on = was_waiting && !page.is_waiting();
+            let is_runnable = was_waiting && !page.is_waiting();
             self.jobs.insert(id, page);
             if read.is_err() {
                 self.finish_page(cx, id, Err(Nack::Rebuilding));
-            } else if goes_on {
+            } else if is_runnable {
                 self.ready.push_back(id);
             }
         }
@@ -316,11 +303,11 @@ impl Pages {
             if self.read_ahead(cx, page, id, None).is_err() {
                 return Slice::Damaged;
             }
-            let before = page.looked_at;
+            let before = page.examined;
             if let Some(next) = page.take() {
                 return Slice::Full(Some(next));
             }
-            let taken = page.looked_at - before;
+            let taken = page.examined - before;
             if taken == 0 && page.is_waiting() {
                 return Slice::Cold;
             }
@@ -340,39 +327,41 @@ impl Pages {
         let mut index = 0;
         let mut again = None;
         while index < page.ahead.len().min(READ_AHEAD) {
-            let (entry, slot) = &page.ahead[index];
+            let (entry, state) = &page.ahead[index];
             let token = entry.token;
-            if !matches!(slot, Slot::Unread) || only.is_some_and(|only| only != token) {
+            if !matches!(state, Prefetched::Unread) || only.is_some_and(|only| only != token) {
                 index += 1;
                 continue;
             }
             let (read, depends_on) = cx.table.read(entry);
             page.depends_on = page.depends_on.max(depends_on);
-            let slot = match read {
+            let state = match read {
                 Some((_, Lookup::Cold)) => {
                     let waiting = self.cold.entry(token).or_default();
                     if waiting.last() != Some(&id) {
                         waiting.push(id);
                     }
-                    Slot::Cold
+                    Prefetched::Cold
                 }
                 Some((key, Lookup::Found(stored))) => {
                     let owned = cx.partitions.owned(page.partition).expect("it stays owned");
                     let wanted = page.filter.takes(&key, &stored);
-                    Slot::Read(wanted.then(|| (key, page.filter.cut(owned, token, stored))))
+                    Prefetched::Read(
+                        wanted.then(|| (key, page.filter.prepare(owned, token, stored))),
+                    )
                 }
-                Some((_, Lookup::Absent)) => Slot::Read(None),
+                Some((_, Lookup::Absent)) => Prefetched::Read(None),
                 Some((_, Lookup::Unknown)) => on_corrupt_record(cx, page, token)?,
                 None if again == Some(token) => on_corrupt_record(cx, page, token)?,
                 None => {
                     // The record was replaced after the index lookup.
                     again = Some(token);
-                    page.look_again(cx.table, token);
+                    page.refresh(cx.table, token);
                     index = 0;
                     continue;
                 }
             };
-            page.ahead[index].1 = slot;
+            page.ahead[index].1 = state;
             index += 1;
         }
         Ok(())
@@ -397,11 +386,11 @@ impl Page {
     fn is_full(&self) -> bool {
         self.items.len() >= self.limit
             || self.bytes >= PAGE_BYTES_MAX
-            || self.looked_at >= PAGE_RECORDS_MAX
+            || self.examined >= PAGE_RECORDS_MAX
     }
 
     fn is_waiting(&self) -> bool {
-        self.ahead.front().is_some_and(|(_, slot)| matches!(slot, Slot::Cold))
+        self.ahead.front().is_some_and(|(_, state)| matches!(state, Prefetched::Cold))
     }
 
     /// Fetches index entries from the cursor on. Returns `false` if there are no more.
@@ -414,7 +403,7 @@ impl Page {
         let Some(last) = found.last() else { return false };
         // The next token overflows if this partition ends the ring.
         let next = last.token.0.checked_add(1).map(Token);
-        self.ahead.extend(found.into_iter().map(|entry| (entry, Slot::Unread)));
+        self.ahead.extend(found.into_iter().map(|entry| (entry, Prefetched::Unread)));
         match next {
             Some(next) => self.cursor = next,
             None => self.last = Token(0),
@@ -423,12 +412,12 @@ impl Page {
     }
 
     /// Looks a token up again after its records were replaced.
-    fn look_again(&mut self, table: &mut impl Table, token: Token) {
+    fn refresh(&mut self, table: &mut impl Table, token: Token) {
         let mut found = Vec::new();
         table.page(token, token, 1, &mut found);
         let start = self.ahead.partition_point(|(entry, _)| entry.token < token);
         let end = self.ahead.partition_point(|(entry, _)| entry.token <= token);
-        let fresh = found.into_iter().map(|entry| (entry, Slot::Unread));
+        let fresh = found.into_iter().map(|entry| (entry, Prefetched::Unread));
         let rest = self.ahead.split_off(end);
         self.ahead.truncate(start);
         self.ahead.extend(fresh);
@@ -441,15 +430,15 @@ impl Page {
     /// Moves read records into the page, in order. If it fills up, returns the first token not in
     /// it.
     fn take(&mut self) -> Option<Token> {
-        while let Some((entry, Slot::Read(_))) = self.ahead.front() {
+        while let Some((entry, Prefetched::Read(_))) = self.ahead.front() {
             let token = entry.token;
             let begins = self.items.last().is_none_or(|(key, _)| key.token != token);
             if begins && self.is_full() {
                 return Some(token);
             }
-            self.looked_at += 1;
-            let (_, slot) = self.ahead.pop_front().expect("it was there just now");
-            if let Slot::Read(Some((key, object))) = slot {
+            self.examined += 1;
+            let (_, state) = self.ahead.pop_front().expect("the caller has just seen it");
+            if let Prefetched::Read(Some((key, object))) = state {
                 let payloads: usize = object.entries.iter().map(|entry| entry.payload.len()).sum();
                 let context = object.ctx.len() * CONTEXT_ENTRY_BYTES;
                 self.bytes += KEY_OVERHEAD_BYTES + key.bytes.len() + payloads + context;
@@ -469,7 +458,7 @@ impl Filter {
         key.bucket == self.scan.bucket
             && key.bytes.starts_with(&self.scan.prefix)
             && self.glob.as_ref().is_none_or(|glob| glob.matches(&key.bytes))
-            && (self.of == PageOf::Bucket || object.shown().len() > 1)
+            && (self.of == PageOf::Bucket || object.visible().len() > 1)
     }
 
     /// Whether the page is for a replica comparison.
@@ -479,10 +468,10 @@ impl Filter {
 
     /// Prepares an object for sending. It is filled, except in a comparison, whose receiver has the
     /// clock.
-    fn cut(&self, owned: &Partition, token: Token, stored: Object) -> Object {
+    fn prepare(&self, owned: &Partition, token: Token, stored: Object) -> Object {
         let is_listed = self.compares() && (!self.scan.values || self.digests);
         let mut object = if is_listed { stored } else { owned.filled(token, stored) };
-        if self.of == PageOf::Remains && owned.is_cut(token) {
+        if self.of == PageOf::Remains && owned.has_lost_context(token) {
             object.ctx = VersionVector::new();
         }
         if self.digests {
@@ -492,4 +481,10 @@ impl Filter {
         }
         object
     }
+}
+
+/// The scan for a full page of a bucket from `cursor` on, without filters.
+pub(in crate::shard) fn full_page(bucket: BucketId, cursor: Token, values: bool) -> Scan {
+    let limit = u32::try_from(PAGE_KEYS_MAX).expect("a page holds a thousand keys");
+    Scan { bucket, cursor, limit, prefix: Bytes::new(), pattern: Bytes::new(), values }
 }

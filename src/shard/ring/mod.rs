@@ -25,7 +25,7 @@ use super::partition::Partition;
 use super::replica::range_read::Pages;
 use super::{Context, Recovered, Seq, Table};
 use crate::causality::{NodeId, PartitionClock};
-use crate::cluster::Recall;
+use crate::cluster::RollbackStatus;
 use crate::cluster::ring::{Obstacle, ShardReport};
 use crate::hash::PartitionId;
 use crate::time::Mono;
@@ -118,7 +118,7 @@ impl Ring {
             RingMessage::AskRequests(page) => self.on_ask_requests(cx, from, page),
             RingMessage::Requests(reply) => self.on_requests(cx, from, *reply),
             RingMessage::AskDigests { call, partition, cursor } => {
-                pages.begin_digests(cx, from, listing(call, partition, cursor));
+                pages.begin(cx, from, listing(call, partition, cursor), true);
             }
         }
     }
@@ -133,8 +133,9 @@ impl Ring {
         consensus: &Consensus,
     ) {
         let (now, is_settling) = (cx.now.mono, cx.partitions.is_settling);
-        let is_on_trial = cx.view.get().is_none_or(|view| view.recall == Recall::Asking);
-        if !is_settling && !is_on_trial {
+        let is_checking_rollback =
+            cx.view.get().is_none_or(|view| view.recall == RollbackStatus::Asking);
+        if !is_settling && !is_checking_rollback {
             self.advance_transfers(cx);
             self.advance_handovers(cx, locks);
             self.advance_purges(cx, ownership);

@@ -71,7 +71,7 @@ impl Ring {
         let Some(view) = cx.view.get() else { return };
         let Some(layout) = view.layout.as_deref().filter(|it| it.ring_epoch() > 0) else { return };
         if !std::mem::replace(&mut self.purges.is_listed, true) {
-            for id in layout.partition_ids().filter(|&id| cx.partitions.is_of_this_shard(id)) {
+            for id in layout.partition_ids().filter(|&id| cx.partitions.belongs_here(id)) {
                 let is_early = planted(Bug::DroppedTooEarly)
                     && cx.view.joint_replicas(id).is_some_and(|it| !it.contains(&view.me));
                 let ((first, last), mut found) = (id.tokens(layout.partitions), Vec::new());

@@ -18,7 +18,7 @@ use crate::hash::{Key, PartitionId, Token};
 use crate::limits::PAGE_KEYS_MAX;
 use crate::marks::sometimes;
 use crate::planted::{Bug, planted};
-use crate::shard::dedup::requests::{Refusal, WriteIdentity};
+use crate::shard::dedup::requests::{FencedRequest, WriteIdentity};
 use crate::shard::message::Message;
 use crate::shard::{Context, REFUSED_BUCKET, Record, Recovered, Seq, ShardView, Stamp, Table};
 use crate::time::Mono;
@@ -56,10 +56,16 @@ struct RequestIndex {
 
 impl Transfers {
     pub(super) fn new(recovered: &mut Recovered) -> Self {
-        let mark = |key: &Key| Some((key.token, u32::from_be_bytes((*key.bytes).try_into().ok()?)));
-        let marks = recovered.refused.iter().filter_map(mark).collect();
-        recovered.refused.retain(|key| mark(key).is_none());
-        Self { received: BTreeMap::new(), recovered: marks, fetching: BTreeMap::new(), index: None }
+        let marker =
+            |key: &Key| Some((key.token, u32::from_be_bytes((*key.bytes).try_into().ok()?)));
+        let markers = recovered.refused.iter().filter_map(marker).collect();
+        recovered.refused.retain(|key| marker(key).is_none());
+        Self {
+            received: BTreeMap::new(),
+            recovered: markers,
+            fetching: BTreeMap::new(),
+            index: None,
+        }
     }
 
     /// Takes in the marks that the log held, once the number of partitions is known.
@@ -121,7 +127,8 @@ impl Ring {
         transfers.index = None;
         let outdated: Vec<_> = transfers.received.extract_if(.., |_, it| *it < epoch).collect();
         for (id, epoch) in outdated {
-            let record = Record::without_event(mark_key(cx.view, id, epoch), id, Object::default());
+            let record =
+                Record::without_event(marker_key(cx.view, id, epoch), id, Object::default());
             cx.partitions.store_local(cx.table, record);
         }
     }
@@ -171,11 +178,12 @@ impl Ring {
         let rest = index.requests[start..].iter().take_while(|(token, ..)| *token <= last);
         let listed: Vec<Cursor> = rest.take(PAGE_KEYS_MAX).copied().collect();
         let next = listed.last().copied().filter(|_| listed.len() == PAGE_KEYS_MAX);
-        let stamp = |(token, id, print)| Some((token, requests.stamp(token, id, print)?));
+        let stamp =
+            |(token, id, fingerprint)| Some((token, requests.stamp(token, id, fingerprint)?));
         let mut stamps: Vec<(Token, Stamp)> = listed.into_iter().filter_map(stamp).collect();
         let mut refusals = Vec::new();
         if page.after.is_none() {
-            stamps.extend(owned.log.stamps());
+            stamps.extend(owned.dot_log.stamps());
             let start = index.refusals.partition_point(|key| key.token < first);
             let rest = index.refusals[start..].iter().take_while(|key| key.token <= last);
             refusals.extend(rest.cloned());
@@ -203,7 +211,7 @@ impl Ring {
         };
         fetch.retry_at = cx.now.mono.plus_ms(RETRY_MS);
         let is_complete = fetch.sources.is_empty();
-        cx.repairs.pace.spend(cx.now.mono, STAMP_BYTES * (stamps.len() + refusals.len()));
+        cx.repairs.rate_limit.spend(cx.now.mono, STAMP_BYTES * (stamps.len() + refusals.len()));
         store_requests(cx, id, stamps, refusals);
         if next.is_some() {
             let page = RequestsPage { after: next, ..page };
@@ -221,7 +229,8 @@ impl Ring {
         }
         sometimes!("a new owner received a partition");
         let epoch = layout.ring_epoch();
-        let record = Record::without_event(mark_key(cx.view, id, epoch), id, Refusal::presence());
+        let record =
+            Record::without_event(marker_key(cx.view, id, epoch), id, FencedRequest::presence());
         cx.partitions.store_local(cx.table, record);
         self.transfers.received.insert(id, epoch);
         self.touch();
@@ -265,20 +274,20 @@ fn store_requests<T: Table>(
             continue;
         }
         sometimes!("a request id moved with its partition");
-        cx.requests.note(token, stamp, now);
-        if !WriteIdentity::of_stamp(&stamp).is_passed_on() {
+        cx.requests.insert(token, stamp, now);
+        if !WriteIdentity::of_stamp(&stamp).is_forwarded() {
             let key = Key::at(token, REFUSED_BUCKET, Bytes::new());
             let record = Record::without_event(key, id, Object::default());
             cx.partitions.store_local(cx.table, Record { stamp: Some(stamp), ..record });
         }
     }
     let refusals = refusals.into_iter().filter(|key| key.token.partition(partitions) == id);
-    for refusal in refusals.filter_map(Refusal::of_key) {
+    for refusal in refusals.filter_map(FencedRequest::of_key) {
         if !cx.requests.has_refusal(&refusal) {
             cx.partitions.store_local(cx.table, refusal.record(id));
             for old in cx.requests.refuse(refusal, now) {
                 let home = old.token().partition(partitions);
-                cx.partitions.store_local(cx.table, old.end(home));
+                cx.partitions.store_local(cx.table, old.deletion(home));
             }
         }
     }
@@ -286,7 +295,7 @@ fn store_requests<T: Table>(
 
 /// The key of a mark. It lies among the refusal records, which are node-local and are listed
 /// at startup; their keys are longer.
-fn mark_key(view: &ShardView, id: PartitionId, epoch: u32) -> Key {
+fn marker_key(view: &ShardView, id: PartitionId, epoch: u32) -> Key {
     let (first, _) = id.tokens(view.layout().map_or(1, |layout| layout.partitions));
     Key::at(first, REFUSED_BUCKET, Bytes::copy_from_slice(&epoch.to_be_bytes()))
 }

@@ -33,7 +33,7 @@ use crate::shard::consensus::routing;
 use crate::shard::coordinator::{left_ms, overloaded};
 use crate::shard::dispatch::Operation;
 use crate::shard::dispatch::operations::OperationId;
-use crate::shard::{Context, Origin, Seq, ShardView, Table, Ticket, read};
+use crate::shard::{Context, Origin, Responder, Seq, ShardView, Table, Ticket, read};
 use crate::time::Mono;
 
 /// Hybrid ranking scales the scores of at least this many candidates of each kind.
@@ -97,7 +97,7 @@ impl SearchOp {
         let (now, timeout_ms) = (cx.now.mono, u64::from(request.left_ms));
         let timing = Timing {
             deadline: now.plus_ms(timeout_ms),
-            patience_ms: (timeout_ms / 4).max(MEMBER_PATIENCE_MS),
+            reply_timeout_ms: (timeout_ms / 4).max(MEMBER_PATIENCE_MS),
             partial_from: search.allow_partial.then(|| now.plus_ms(timeout_ms / 2)),
         };
         let mut cover = Cover::new(partitions, timing);
@@ -146,7 +146,7 @@ impl SearchOp {
     pub(super) fn on_index_answer<T: Table>(
         mut self: Box<Self>,
         cx: &mut Context<'_, T>,
-        (request_index, from): (usize, NodeId),
+        Responder { request_index, from }: Responder,
         answer: IndexAnswer,
     ) -> Option<Operation> {
         let is_awaited = request_index == self.last_index && Some(from) == cx.view.me();
@@ -156,7 +156,7 @@ impl SearchOp {
                 freshness.on_answer(from, clocks);
             }
             (Phase::Scatter(_, sum), IndexAnswer::Read { refused, findings }) => {
-                if self.cover.on_answer((request_index, from), &refused) {
+                if self.cover.on_answer(Responder { request_index, from }, &refused) {
                     sum.add(*findings);
                 }
             }
@@ -173,7 +173,7 @@ impl SearchOp {
             // An answer to an earlier step.
             (_, _) => {}
         }
-        self.go_on(cx, result)
+        self.proceed(cx, result)
     }
 
     /// A read has ended: that of a candidate, or that of the subject.
@@ -184,7 +184,7 @@ impl SearchOp {
         reply: Reply,
     ) -> Option<Operation> {
         let values = if let Reply::Read(mut read) = reply {
-            read.siblings.retain(|entry| !entry.is_over(cx.now.unix_ms));
+            read.siblings.retain(|entry| !entry.is_expired(cx.now.unix_ms));
             Ok(read.siblings)
         } else if let Reply::Fault(fault) = reply {
             Err(fault)
@@ -197,15 +197,15 @@ impl SearchOp {
             (None, Err(fault)) => Err(fault),
             (None, Ok(values)) => self.on_subject(cx, values.first()),
         };
-        self.go_on(cx, result)
+        self.proceed(cx, result)
     }
 
     /// Sends whatever is due, and replies once the search has ended.
     pub(super) fn advance<T: Table>(self: Box<Self>, cx: &mut Context<'_, T>) -> Option<Operation> {
-        self.go_on(cx, Ok(()))
+        self.proceed(cx, Ok(()))
     }
 
-    fn go_on<T: Table>(
+    fn proceed<T: Table>(
         mut self: Box<Self>,
         cx: &mut Context<'_, T>,
         so_far: Result<(), Fault>,
@@ -242,13 +242,13 @@ impl SearchOp {
                 Phase::Check => self.check(cx)?,
                 Phase::Clocks(freshness) => {
                     let Some(nodes) =
-                        freshness.advance(cx.view, (now, self.timing), &mut self.cover)?
+                        freshness.advance(cx.view, now, self.timing, &mut self.cover)?
                     else {
                         self.scatter(self.first_task());
                         continue;
                     };
                     for node in nodes {
-                        self.ask(cx, (0, node), IndexRequest::Clocks);
+                        self.ask(cx, 0, node, IndexRequest::Clocks);
                     }
                     return Ok(());
                 }
@@ -381,8 +381,13 @@ impl SearchOp {
                 fresh: is_fresh && assignment.is_new,
                 wanted: assignment.wanted,
             };
-            let to = (assignment.request_index, assignment.node);
-            self.ask(cx, to, IndexRequest::Read(Box::new(read)));
+
+            self.ask(
+                cx,
+                assignment.request_index,
+                assignment.node,
+                IndexRequest::Read(Box::new(read)),
+            );
         }
         Ok(())
     }
@@ -477,13 +482,14 @@ impl SearchOp {
         let me = cx.view.me().expect("a shard that has a layout knows its node");
         self.last_index += 1;
         self.phase = Phase::Local;
-        self.ask(cx, (self.last_index, me), request);
+        self.ask(cx, self.last_index, me, request);
     }
 
     fn ask<T: Table>(
         &self,
         cx: &mut Context<'_, T>,
-        (request_index, node): (usize, NodeId),
+        request_index: usize,
+        node: NodeId,
         request: IndexRequest,
     ) {
         let call = cx.operations.call(self.id, request_index);

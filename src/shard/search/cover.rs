@@ -12,7 +12,7 @@ use crate::hash::PartitionId;
 use crate::marks::sometimes;
 use crate::planted::{Bug, planted};
 use crate::search::protocol::{Clocks, Refusal};
-use crate::shard::{Quorum, ShardView};
+use crate::shard::{Quorum, Responder, ShardView};
 use crate::time::Mono;
 
 /// The first pause before replicas that refused are asked again, in milliseconds. It doubles.
@@ -24,7 +24,7 @@ const PAUSE_MS_MAX: u64 = 320;
 pub(super) struct Timing {
     pub(super) deadline: Mono,
     /// How long a node may be silent before another one is asked, in milliseconds.
-    pub(super) patience_ms: u64,
+    pub(super) reply_timeout_ms: u64,
     /// From when on an incomplete answer is better than waiting; `None` = the client wants none.
     pub(super) partial_from: Option<Mono>,
 }
@@ -116,7 +116,7 @@ impl Cover {
     }
 
     /// Notes the clock of a replica, after all calls of [`Cover::require`].
-    pub(super) fn note_clock(&mut self, id: PartitionId, node: NodeId, clock: &PartitionClock) {
+    pub(super) fn record_clock(&mut self, id: PartitionId, node: NodeId, clock: &PartitionClock) {
         let progress = self.progress(id);
         if clock.lacks(&progress.wanted) == 0 {
             progress.holders.push(node);
@@ -150,7 +150,7 @@ impl Cover {
     /// Notes an answer. Returns whether it counts.
     pub(super) fn on_answer(
         &mut self,
-        (request_index, from): (usize, NodeId),
+        Responder { request_index, from }: Responder,
         refused: &[(PartitionId, Refusal)],
     ) -> bool {
         if self.requests.get(&request_index).is_none_or(|request| request.node != from) {
@@ -214,7 +214,7 @@ impl Cover {
         let refusals = waiting.iter().map(|id| self.partitions[usize::from(id.0)].last_refusal);
         let silent = self.requests.values().map(|request| (request.node, Refusal::Silent));
         let reasons: BTreeMap<NodeId, Refusal> = silent.chain(refusals.flatten()).collect();
-        let words = reasons.iter().map(|(&node, refusal)| {
+        let problems = reasons.iter().map(|(&node, refusal)| {
             let what = match refusal {
                 Refusal::Indexing => {
                     "is still building its index (`peerage status` shows progress)"
@@ -225,7 +225,7 @@ impl Cover {
             };
             format!("{} {what}", view.name(node))
         });
-        incomplete(waiting.len(), &words.collect::<Vec<_>>(), (0, 1))
+        incomplete(waiting.len(), &problems.collect::<Vec<_>>(), (0, 1))
     }
 
     fn hand_over(
@@ -246,7 +246,7 @@ impl Cover {
                 }
             }
         }
-        let due = now.plus_ms(self.timing.patience_ms);
+        let due = now.plus_ms(self.timing.reply_timeout_ms);
         self.requests
             .insert(request_index, Outstanding { node, partitions: partitions.clone(), due });
         Assignment { request_index, node, partitions, is_new, wanted }

@@ -6,20 +6,17 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
-use bytes::Bytes;
-
 use super::SearchOperation;
-use crate::api::Scan;
 use crate::api::search::{Definition, IndexSettings};
 use crate::causality::{Object, PartitionClock};
 use crate::cluster::Layout;
 use crate::hash::{BucketId, Key, PartitionId, Token};
-use crate::limits::PAGE_KEYS_MAX;
 use crate::search::protocol::PageRequest;
 use crate::search::{Ask, Document, Feed, Job};
 use crate::shard::dispatch::Operation;
 use crate::shard::message::{Message, PageOf};
 use crate::shard::partition::Partition;
+use crate::shard::replica::range_read::full_page;
 use crate::shard::table::Record;
 use crate::shard::{Context, Seq, Table};
 use crate::time::Mono;
@@ -113,7 +110,7 @@ pub(in crate::shard) fn update<T: Table>(cx: &mut Context<'_, T>) {
     // A future replica is fed while it receives its copy, so that it can search once it serves.
     let ids = (0..layout.partitions).map(PartitionId).take_while(|_| !buckets.is_empty());
     let held: Vec<PartitionId> =
-        ids.filter(|&id| cx.partitions.is_of_this_shard(id) && layout.holds(me, id)).collect();
+        ids.filter(|&id| cx.partitions.belongs_here(id) && layout.holds(me, id)).collect();
     let ready = || held.iter().filter_map(|&id| cx.partitions.owned(id).filter(|it| it.is_ready()));
     let partitions: BTreeSet<PartitionId> = ready().map(Partition::id).collect();
     let mut news = Vec::new();
@@ -159,14 +156,7 @@ pub(in crate::shard) fn on_timer<T: Table>(cx: &mut Context<'_, T>) {
 
 /// Reads a page for the index, as a page of a scan is read.
 pub(super) fn read_page<T: Table>(cx: &mut Context<'_, T>, request: PageRequest) {
-    let scan = Scan {
-        bucket: request.bucket,
-        cursor: request.from,
-        limit: u32::try_from(PAGE_KEYS_MAX).expect("a page holds a thousand keys"),
-        prefix: Bytes::new(),
-        pattern: Bytes::new(),
-        values: true,
-    };
+    let scan = full_page(request.bucket, request.from, true);
     let id = cx.operations.open();
     let (call, partition, left_ms) =
         (cx.operations.call(id, 0), request.partition, PAGE_TIMEOUT_MS);

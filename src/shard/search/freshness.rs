@@ -59,7 +59,8 @@ impl Freshness {
     pub(super) fn advance(
         &mut self,
         view: &ShardView,
-        (now, timing): (Mono, Timing),
+        now: Mono,
+        timing: Timing,
         cover: &mut Cover,
     ) -> Result<Option<BTreeSet<NodeId>>, Fault> {
         let mut to_ask = BTreeSet::new();
@@ -71,7 +72,7 @@ impl Freshness {
             let is_hopeless = !quorum.is_met(|node| has_answered(node) || view.reaches(node));
             if quorum.is_met(has_answered) {
                 clocks().for_each(|(_, clock)| cover.require(id, clock));
-                clocks().for_each(|(node, clock)| cover.note_clock(id, node, clock));
+                clocks().for_each(|(node, clock)| cover.record_clock(id, node, clock));
             } else if timing.settles_for_less(now) || is_hopeless && timing.partial_from.is_some() {
                 cover.leave_out(id);
             } else if is_hopeless {
@@ -88,7 +89,7 @@ impl Freshness {
         if now < self.ask_at {
             return Ok(Some(BTreeSet::new()));
         }
-        self.ask_at = now.plus_ms((timing.patience_ms / 2).min(REPEAT_MS_MAX));
+        self.ask_at = now.plus_ms((timing.reply_timeout_ms / 2).min(REPEAT_MS_MAX));
         Ok(Some(to_ask))
     }
 

@@ -13,7 +13,7 @@ use serde::{Deserialize, Serialize};
 
 use super::dispatch::Operation;
 use super::message::{CallId, Message, Route};
-use super::{Context, Seq, ShardId, Table};
+use super::{Context, Responder, Seq, ShardId, Table};
 use crate::causality::NodeId;
 use crate::hash::PartitionId;
 use crate::search::Ask;
@@ -107,19 +107,19 @@ impl SearchOperation {
     pub(super) fn on_answer<T: Table>(
         self,
         cx: &mut Context<'_, T>,
-        (request_index, from): (usize, NodeId),
+        responder: Responder,
         message: Message,
     ) -> Option<Operation> {
-        let is_local = Some(from) == cx.view.me();
+        let is_local = Some(responder.from) == cx.view.me();
         match (self, message) {
             (Self::Search(operation), Message::Search(message)) => {
                 let Envelope::Answer { answer, .. } = message.0 else {
                     unreachable!("only answers are routed to operations");
                 };
-                operation.on_index_answer(cx, (request_index, from), answer)
+                operation.on_index_answer(cx, responder, answer)
             }
             (Self::Search(operation), Message::ForwardReply { reply, .. }) if is_local => {
-                operation.on_read(cx, request_index, *reply)
+                operation.on_read(cx, responder.request_index, *reply)
             }
             (Self::Page(operation), Message::PageReply { items, next, refusal, .. })
                 if is_local =>

@@ -71,7 +71,7 @@ fn a_batch_is_read_back_through_every_node() {
 }
 
 #[test]
-fn rows_without_a_common_node_are_refused_and_a_node_outside_forwards() {
+fn replica_sets_without_a_common_node_are_refused_and_a_non_replica_forwards() {
     // Partition p is on nodes p and p + 1 of five.
     let mut world = World::new(2, 5, 2, 2, 8, slow(0));
     let mut by_partition: BTreeMap<u16, Vec<Key>> = BTreeMap::new();
@@ -93,7 +93,7 @@ fn rows_without_a_common_node_are_refused_and_a_node_outside_forwards() {
 }
 
 #[test]
-fn what_is_not_a_batch_is_refused() {
+fn a_malformed_batch_is_refused() {
     let mut world = World::new(3, 1, 2, 1, 8, slow(0));
     let key = Key::plain("twice");
     let reply = world.call(0, batch(&[key.clone(), Key::plain("once"), key], 1));
@@ -158,7 +158,7 @@ fn a_crash_of_the_leader_at_any_step_leaves_all_or_nothing_on_every_node() {
 }
 
 #[test]
-fn a_crash_of_a_member_at_any_step_leaves_all_or_nothing_on_every_node() {
+fn a_crash_of_a_replica_at_any_step_leaves_all_or_nothing_on_every_node() {
     crash_at_every_step(3, 2, 1);
 }
 
@@ -219,7 +219,7 @@ fn a_reader_that_saw_one_new_value_of_a_batch_never_sees_an_older_one() {
 }
 
 #[test]
-fn batches_over_the_same_keys_end_one_after_the_other_through_any_shard() {
+fn batches_over_the_same_keys_finish_in_turn_through_any_shard() {
     for seed in 0..30 {
         let mut world = World::new(seed, 1, 3, 1, 8, slow(60));
         let keys = keys(12);
@@ -242,7 +242,7 @@ fn batches_over_the_same_keys_end_one_after_the_other_through_any_shard() {
 }
 
 #[test]
-fn a_batch_that_runs_out_of_time_lets_its_keys_go() {
+fn a_batch_that_times_out_releases_its_locks() {
     let mut refused = 0;
     for left_ms in 1..20 {
         // Every record is cold, and the disk is slow.
@@ -265,7 +265,7 @@ fn a_batch_that_runs_out_of_time_lets_its_keys_go() {
 }
 
 #[test]
-fn a_damaged_key_refuses_the_whole_batch_or_sends_it_to_a_member_that_can() {
+fn a_corrupt_key_refuses_the_whole_batch_or_sends_it_to_a_replica_that_can() {
     let keys = keys(8);
     let mut world = World::new(5, 3, 2, 3, 8, slow(0));
     world.call(0, batch(&keys, 1));
@@ -307,7 +307,7 @@ fn a_full_disk_refuses_a_batch_and_leaves_nothing_of_it() {
 }
 
 #[test]
-fn a_batch_that_too_few_members_acknowledge_is_unknown_and_not_refused() {
+fn a_batch_that_too_few_replicas_acknowledge_is_unknown_and_not_refused() {
     let keys = keys(4);
     let mut world = World::new(8, 3, 2, 3, 8, slow(0));
     world.call(0, batch(&keys, 1));
@@ -350,7 +350,7 @@ fn key_of_shard(world: &World, shard: u16) -> Key {
 }
 
 #[test]
-fn a_hold_that_its_release_overtook_is_let_go_again() {
+fn a_lock_request_that_its_release_overtook_is_released_again() {
     let mut world = World::new(10, 1, 2, 1, 8, slow(0));
     let (key, from) = (key_of_shard(&world, 0), node_id(0));
     let hold = hold(&world, &key);
@@ -399,7 +399,7 @@ fn batches_beyond_the_bound_of_a_shard_are_refused_and_one_always_fits() {
 }
 
 #[test]
-fn random_batches_and_single_writes_keep_every_promise() {
+fn random_batches_and_single_writes_keep_all_invariants() {
     for seed in 0..96 {
         let faults = Faults {
             lost: [0, 10][usize::try_from(seed % 2).unwrap()],

@@ -25,7 +25,7 @@ fn key(bucket: &str, name: &str) -> Key {
 }
 
 #[test]
-fn a_client_hears_of_a_change_once_the_layout_has_it() {
+fn a_bucket_change_is_acknowledged_once_it_is_in_the_layout() {
     let mut world = World::new(1, 3, 2, 3, 8, CALM);
     let carts = key("carts", "k");
     assert_eq!(world.call(1, get(&carts)), Reply::Fault(Fault::NoBucket));

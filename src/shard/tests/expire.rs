@@ -12,7 +12,7 @@ use crate::hash::Key;
 
 const CALM: Faults = Faults { lost: 0, doubled: 0, delay_us: 200, sync_us: 200, cold: 0 };
 const ALWAYS: OnlyIf = OnlyIf { ends: None, later: None };
-const NEVER_ENDS: OnlyIf = OnlyIf { ends: Some(false), later: None };
+const NO_EXPIRY: OnlyIf = OnlyIf { ends: Some(false), later: None };
 const LATER: OnlyIf = OnlyIf { ends: None, later: Some(true) };
 const HOUR: Expiry = Expiry::After(3_600_000);
 const DAY: Expiry = Expiry::After(86_400_000);
@@ -60,7 +60,7 @@ fn worlds() -> [(World, usize); 3] {
 }
 
 #[test]
-fn a_value_gets_another_end_and_keeps_its_bytes_and_its_time() {
+fn expire_keeps_the_value_and_its_timestamp() {
     for (mut world, node) in worlds() {
         let key = Key::plain("k");
         assert_eq!(unchanged(world.call(node, expire(&key, HOUR, ALWAYS))), (false, None));
@@ -82,24 +82,24 @@ fn a_value_gets_another_end_and_keeps_its_bytes_and_its_time() {
 }
 
 #[test]
-fn conditions_speak_of_the_end_that_the_value_has() {
+fn expire_conditions_compare_with_the_current_expiry() {
     for (mut world, node) in worlds() {
         let key = Key::plain("k");
         world.call(node, put(&key, "v", WriteContext::Known));
         unchanged(world.call(node, expire(&key, HOUR, LATER)));
-        changed(world.call(node, expire(&key, HOUR, NEVER_ENDS)));
-        unchanged(world.call(node, expire(&key, DAY, NEVER_ENDS)));
+        changed(world.call(node, expire(&key, HOUR, NO_EXPIRY)));
+        unchanged(world.call(node, expire(&key, DAY, NO_EXPIRY)));
         changed(world.call(node, expire(&key, DAY, LATER)));
         unchanged(world.call(node, expire(&key, HOUR, LATER)));
     }
 }
 
 #[test]
-fn a_retry_is_answered_as_its_first_try_though_the_value_was_overwritten() {
+fn a_retried_expire_gets_the_first_reply_after_an_overwrite() {
     let mut world = World::new(1, 3, 1, 3, 1, CALM);
     let key = Key::plain("k");
     world.call(0, put(&key, "1", WriteContext::Known));
-    let request = with_id(9, expire(&key, HOUR, NEVER_ENDS));
+    let request = with_id(9, expire(&key, HOUR, NO_EXPIRY));
     let first = changed(world.call(0, request.clone()));
     settle(&mut world);
     let again = changed(world.call(1, showing(request.clone())));
@@ -120,7 +120,7 @@ fn a_retry_is_answered_as_its_first_try_though_the_value_was_overwritten() {
 
 /// A leader that missed a write would resurrect the old value with the new expiry.
 #[test]
-fn a_leader_learns_what_it_has_missed_before_it_decides() {
+fn expire_reads_missed_writes_before_it_decides() {
     let mut world = World::new(1, 3, 1, 3, 1, CALM);
     let (replaced, deleted) = (Key::plain("{t}r"), Key::plain("{t}d"));
     for key in [&replaced, &deleted] {
@@ -148,7 +148,7 @@ fn a_leader_learns_what_it_has_missed_before_it_decides() {
 /// A partitioned replica missed a value. It deleted only what it held, which was nothing, so the
 /// value survived an acknowledged delete.
 #[test]
-fn a_deletion_is_about_what_a_majority_holds() {
+fn a_delete_removes_the_versions_that_a_majority_holds() {
     for members in [3, 5] {
         let mut world = World::new(1, members, 1, members, 1, CALM);
         let key = Key::plain("k");
@@ -172,7 +172,7 @@ fn a_deletion_is_about_what_a_majority_holds() {
 /// coordinated by a replica that had seen neither the value nor its delete, so it did not cover the
 /// value.
 #[test]
-fn a_deletion_knows_what_those_know_who_were_asked() {
+fn a_delete_merges_the_contexts_of_the_replicas_that_it_read() {
     for previous in [false, true] {
         let mut world = World::new(1, 3, 1, 3, 1, CALM);
         (world.gossips, world.loses_syncs) = (false, true);
@@ -195,7 +195,7 @@ fn a_deletion_knows_what_those_know_who_were_asked() {
 }
 
 #[test]
-fn a_deletion_reads_no_value() {
+fn a_delete_reads_no_value() {
     let mut world = World::new(1, 3, 1, 3, 1, CALM);
     let key = Key::plain("k");
     world.call(0, put(&key, vec![b'v'; 3_000], WriteContext::Known));
@@ -213,7 +213,7 @@ fn a_deletion_reads_no_value() {
 
 /// Changing the winner's expiry removed a concurrent sibling that no client had seen.
 #[test]
-fn another_end_takes_nothing_from_a_key_with_a_rule() {
+fn expire_drops_no_sibling_of_a_key_with_a_merge_rule() {
     let mut world = World::new(4, 3, 1, 3, 1, CALM);
     let rule = Some((String::from("cart/"), Some(Merge::Union)));
     let change = BucketChange { name: String::from("default"), rule, ..BucketChange::default() };
@@ -235,7 +235,7 @@ fn another_end_takes_nothing_from_a_key_with_a_rule() {
 /// Random seed 64: a batch was retried through a leader that had not seen it, after its value's
 /// expiry had changed. A reader saw the value twice.
 #[test]
-fn a_value_with_another_end_is_still_that_of_its_request() {
+fn a_value_keeps_its_request_id_when_its_expiry_changes() {
     let mut world = World::new(1, 3, 1, 3, 1, CALM);
     let key = Key::plain("k");
     let one = |request: Request| Request { level: Level::One, ..request };
@@ -253,7 +253,7 @@ fn a_value_with_another_end_is_still_that_of_its_request() {
 }
 
 #[test]
-fn two_leaders_that_change_one_end_leave_one_value() {
+fn concurrent_expires_leave_one_value() {
     let mut world = World::new(1, 3, 1, 3, 1, CALM);
     let key = Key::plain("k");
     let one = |request: Request| Request { level: Level::One, ..request };
@@ -273,7 +273,7 @@ fn two_leaders_that_change_one_end_leave_one_value() {
 /// Random seed 50204: one leader removed an expiry while another set one, and the expired copy hid
 /// the persistent one.
 #[test]
-fn a_value_that_lasts_is_not_hidden_by_its_own_earlier_end() {
+fn a_persisted_value_is_not_hidden_by_its_earlier_expiry() {
     for ends in [[HOUR, Expiry::Never], [Expiry::Never, HOUR]] {
         let mut world = World::new(1, 3, 1, 3, 1, CALM);
         let key = Key::plain("k");
@@ -298,7 +298,7 @@ fn a_value_that_lasts_is_not_hidden_by_its_own_earlier_end() {
 
 /// EXPIRE reads from other replicas first, and later requests used to overtake it.
 #[test]
-fn what_is_sent_behind_another_end_comes_after_it() {
+fn a_request_sent_after_an_expire_runs_after_it() {
     let mut world = World::new(1, 3, 1, 3, 1, CALM);
     let key = Key::plain("k");
     world.call(0, put(&key, "v", WriteContext::Known));
@@ -319,7 +319,7 @@ fn what_is_sent_behind_another_end_comes_after_it() {
 
 /// The pre-read fails, and the queued requests proceed.
 #[test]
-fn what_is_sent_behind_another_end_outlives_its_failure() {
+fn a_request_sent_after_a_failed_expire_still_runs() {
     let mut world = World::new(1, 3, 1, 3, 1, CALM);
     let key = Key::plain("k");
     world.call(0, put(&key, "v", WriteContext::Known));

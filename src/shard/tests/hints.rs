@@ -34,7 +34,7 @@ fn value(world: &mut World, node: usize, key: &Key) -> Option<String> {
 }
 
 /// Two of the three replicas are down, and every node knows it.
-fn with_one_member(faults: Faults) -> World {
+fn with_one_replica(faults: Faults) -> World {
     let mut world = world(1, faults);
     for member in [1, 2] {
         world.crash(member);
@@ -44,10 +44,10 @@ fn with_one_member(faults: Faults) -> World {
 }
 
 #[test]
-fn a_write_that_one_member_has_is_kept_for_another_and_arrives() {
+fn a_write_on_one_replica_is_hinted_for_another_and_delivered() {
     let key = Key::plain("k");
     for coordinator in [0, 4] {
-        let mut world = with_one_member(FAULTS);
+        let mut world = with_one_replica(FAULTS);
         let reply = written(world.call(coordinator, put(&key, "v", WriteContext::Known)));
         assert_eq!((reply.acks_home, reply.acks_fallback), (1, 1));
         assert_eq!(hints(&world), 1);
@@ -67,7 +67,7 @@ fn a_write_that_one_member_has_is_kept_for_another_and_arrives() {
 #[test]
 fn the_last_copy_arrives_though_its_leader_never_comes_back() {
     let key = Key::plain("k");
-    let mut world = with_one_member(FAULTS);
+    let mut world = with_one_replica(FAULTS);
     written(world.call(0, put(&key, "v", WriteContext::Known)));
     let later = world.now.mono.plus_ms(3_000);
     world.run_until(later);
@@ -82,7 +82,7 @@ fn the_last_copy_arrives_though_its_leader_never_comes_back() {
 }
 
 #[test]
-fn a_delete_is_kept_as_well_and_hints_of_one_key_are_one() {
+fn a_delete_is_hinted_too_and_hints_of_one_key_merge() {
     let key = Key::plain("k");
     let mut world = world(1, FAULTS);
     written(world.call(0, put(&key, "v", WriteContext::Known)));
@@ -113,7 +113,7 @@ fn a_delete_is_kept_as_well_and_hints_of_one_key_are_one() {
 
 #[test]
 fn hints_are_found_again_after_a_restart() {
-    let mut world = with_one_member(Faults { cold: 100, ..FAULTS });
+    let mut world = with_one_replica(Faults { cold: 100, ..FAULTS });
     for number in 0..200 {
         let key = Key::plain(format!("k{number}"));
         let reply = written(world.call(0, put(&key, "v", WriteContext::Known)));
@@ -142,8 +142,8 @@ fn hints_are_found_again_after_a_restart() {
 
 /// Random seed 9046: a handoff that timed out on its own disk was never retried.
 #[test]
-fn hints_that_a_slow_disk_kept_back_are_handed_over_later() {
-    let mut world = with_one_member(FAULTS);
+fn hints_delayed_by_a_slow_disk_are_delivered_later() {
+    let mut world = with_one_replica(FAULTS);
     for number in 0..20 {
         let key = Key::plain(format!("k{number}"));
         written(world.call(0, put(&key, "v", WriteContext::Known)));
@@ -165,15 +165,15 @@ fn hints_that_a_slow_disk_kept_back_are_handed_over_later() {
 }
 
 #[test]
-fn only_sloppy_writes_are_kept_elsewhere_and_one_member_must_lead() {
+fn only_sloppy_writes_are_hinted_and_a_replica_must_lead() {
     let key = Key::plain("k");
     for level in [Level::Quorum, Level::Strict, Level::All] {
-        let mut world = with_one_member(FAULTS);
+        let mut world = with_one_replica(FAULTS);
         let reply = world.call(0, Request { level, ..put(&key, "v", WriteContext::Known) });
         assert!(matches!(reply, Reply::Fault(Fault::Unavailable { .. })), "{level:?}: {reply:?}");
         assert_eq!(hints(&world), 0);
     }
-    let mut world = with_one_member(FAULTS);
+    let mut world = with_one_replica(FAULTS);
     world.crash(0);
     world.publish();
     let reply = world.call(4, put(&key, "v", WriteContext::Known));
@@ -182,7 +182,7 @@ fn only_sloppy_writes_are_kept_elsewhere_and_one_member_must_lead() {
 }
 
 #[test]
-fn a_silent_member_is_stood_in_for_before_anybody_knows_that_it_is_down() {
+fn a_silent_replica_gets_a_fallback_before_it_is_detected_as_down() {
     let key = Key::plain("k");
     let mut world = world(1, FAULTS);
     for member in [1, 2] {

@@ -29,7 +29,7 @@ fn again(request: Request) -> Request {
 }
 
 /// A retry with a coordinator-generated id, which is never persisted.
-fn passed_on(request: Request) -> Request {
+fn forwarded(request: Request) -> Request {
     Request { request_id: Some(RequestId::of_node(1_700_000_000_000, 7)), ..again(request) }
 }
 
@@ -69,7 +69,7 @@ fn ends_with(world: &mut World, expected: &[&str]) {
 }
 
 #[test]
-fn it_goes_with_the_deletion_of_the_other_try_and_then_nothing_is_left_of_the_key() {
+fn a_leftover_attempt_is_deleted_with_its_retry_and_leaves_no_record() {
     for request in [set("v"), batch("v")] {
         let (mut world, _) = left_behind(request);
         written(world.call(2, delete(&key())));
@@ -79,7 +79,7 @@ fn it_goes_with_the_deletion_of_the_other_try_and_then_nothing_is_left_of_the_ke
 }
 
 #[test]
-fn also_after_other_writes_a_year_and_restarts_and_already_for_the_first_reader() {
+fn a_leftover_attempt_stays_deleted_after_other_writes_restarts_and_a_year() {
     let (mut world, _) = left_behind(set("v"));
     for request in [set("w"), delete(&key())] {
         written(world.call(2, request));
@@ -93,7 +93,7 @@ fn also_after_other_writes_a_year_and_restarts_and_already_for_the_first_reader(
 }
 
 #[test]
-fn the_context_of_the_retry_deletes_it_and_leaves_what_was_written_beside_it() {
+fn the_context_of_a_retry_deletes_a_leftover_attempt_but_no_concurrent_write() {
     let (mut world, reply) = left_behind(set("v"));
     let beside = put(&key(), "beside", WriteContext::Token("".into()));
     written(world.call(0, Request { level: Level::One, ..beside }));
@@ -104,7 +104,7 @@ fn the_context_of_the_retry_deletes_it_and_leaves_what_was_written_beside_it() {
 }
 
 #[test]
-fn it_may_be_the_second_try_of_a_coordinator_whose_first_leader_was_only_slow() {
+fn a_leftover_attempt_may_come_from_a_failover_past_a_slow_leader() {
     let mut world = World::new(1, 4, 1, 3, 1, CALM);
     let (_, row) = world.place(&key());
     let outside = (0..4).find(|node| !row.contains(node)).unwrap();
@@ -126,16 +126,16 @@ fn it_may_be_the_second_try_of_a_coordinator_whose_first_leader_was_only_slow() 
 
 /// Random seed 78: a leader did not know the request id, and undid a later write.
 #[test]
-fn a_try_that_comes_when_its_value_is_gone_writes_and_replaces_nothing() {
+fn an_attempt_that_arrives_after_its_value_was_replaced_changes_nothing() {
     for (request, next) in [(set("v"), delete(&key())), (batch("v"), set("w"))] {
         let mut world = three_nodes();
         world.crash(0);
         world.publish();
-        world.call(1, passed_on(request.clone()));
+        world.call(1, forwarded(request.clone()));
         written(world.call(2, next));
         restart(&mut world, &[1, 2]);
         written(world.call(2, set("later")));
-        assert!(!matches!(world.call(2, passed_on(request)), Reply::Fault(_)));
+        assert!(!matches!(world.call(2, forwarded(request)), Reply::Fault(_)));
         ends_with(&mut world, &["later"]);
     }
 }
@@ -147,10 +147,10 @@ fn a_retry_that_cannot_return_the_replaced_value_leaves_no_gap_in_the_clocks() {
     let mut world = three_nodes();
     world.crash(0);
     world.publish();
-    world.call(1, passed_on(set("v")));
+    world.call(1, forwarded(set("v")));
     written(world.call(2, delete(&key())));
     restart(&mut world, &[1, 2]);
-    let retry = Request { previous: true, ..passed_on(set("v")) };
+    let retry = Request { previous: true, ..forwarded(set("v")) };
     assert_eq!(code(world.call(2, retry)), "outcome_unknown");
     written(world.call(2, set("later")));
     written(world.call(2, delete(&key())));
@@ -161,47 +161,47 @@ fn a_retry_that_cannot_return_the_replaced_value_leaves_no_gap_in_the_clocks() {
 
 /// Random seed 137: one replica dropped the attempt and the others kept it, with equal clocks.
 #[test]
-fn replicas_become_equal_where_one_of_them_has_let_go_of_the_note() {
+fn replicas_converge_when_one_has_dropped_the_retry_marker() {
     let mut world = three_nodes();
-    world.call(1, passed_on(batch("v")));
+    world.call(1, forwarded(batch("v")));
     written(world.call(2, Request { level: Level::All, ..delete(&key()) }));
     // Only the middle node reaches both others.
     world.cut = [(0, 2)].into();
     world.publish();
     world.run_until(world.now.mono.plus_ms(3_600_000));
-    assert!(held(&mut world, 2).ctx.has_notes() && held(&mut world, 1).is_void());
+    assert!(held(&mut world, 2).ctx.has_retry_markers() && held(&mut world, 1).is_void());
     restart(&mut world, &[1]);
-    world.call(1, passed_on(batch("v")));
+    world.call(1, forwarded(batch("v")));
     ends_with(&mut world, &[]);
 }
 
 #[test]
-fn a_note_goes_though_all_members_write_its_key_all_the_time() {
+fn a_retry_marker_is_dropped_while_all_replicas_keep_writing_its_key() {
     let mut world = three_nodes();
     written(world.call(0, again(with_id(7, set("v")))));
-    assert!(held(&mut world, 0).ctx.has_notes());
+    assert!(held(&mut world, 0).ctx.has_retry_markers());
     for turn in 0..600 {
         written(world.call(turn % 3, put(&key(), turn.to_string(), WriteContext::Known)));
         world.run_until(world.now.mono.plus_ms(50));
     }
-    assert!((0..3).all(|node| !held(&mut world, node).ctx.has_notes()));
+    assert!((0..3).all(|node| !held(&mut world, node).ctx.has_retry_markers()));
 }
 
 #[test]
-fn a_note_goes_though_all_members_were_restarted() {
+fn a_retry_marker_is_dropped_after_all_replicas_restart() {
     let mut world = three_nodes();
     written(world.call(0, again(with_id(7, set("v")))));
     (0..3).for_each(|node| world.crash(node));
     ends_with(&mut world, &["v"]);
-    assert!((0..3).all(|node| !held(&mut world, node).ctx.has_notes()));
+    assert!((0..3).all(|node| !held(&mut world, node).ctx.has_retry_markers()));
 }
 
 #[test]
-fn a_value_whose_note_has_just_been_settled_is_noted_anew_when_it_gets_another_end() {
+fn a_settled_retry_marker_is_renewed_when_the_expiry_changes() {
     let mut world = three_nodes();
     written(world.call(0, again(with_id(7, set("v")))));
     world.run_until(world.now.mono.plus_ms(20_000));
-    assert!(!held(&mut world, 2).ctx.has_notes());
+    assert!(!held(&mut world, 2).ctx.has_retry_markers());
     let renewal = with_id(8, expire(&key(), Expiry::After(3_600_000), OnlyIf::default()));
     world.cut = [(0, 1), (0, 2)].into();
     world.publish();

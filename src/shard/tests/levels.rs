@@ -113,7 +113,7 @@ fn outcome(reply: &Reply) -> Outcomes {
 }
 
 #[test]
-fn every_level_is_met_exactly_when_enough_members_can_be_reached() {
+fn every_level_is_met_exactly_when_enough_replicas_can_be_reached() {
     let key = Key::plain("k");
     for case in cases() {
         let put = put(&key, "after", WriteContext::Known);
@@ -143,7 +143,7 @@ fn every_level_is_met_exactly_when_enough_members_can_be_reached() {
 }
 
 #[test]
-fn numbers_replace_the_level_and_those_beyond_the_row_are_refused() {
+fn r_and_w_override_the_level_and_must_fit_the_replica_set() {
     let key = Key::plain("k");
     for row in 1..=5_u8 {
         for number in 0..=row + 1 {
@@ -166,7 +166,7 @@ fn numbers_replace_the_level_and_those_beyond_the_row_are_refused() {
 }
 
 #[test]
-fn the_first_reachable_member_leads_where_the_coordinator_owns_nothing() {
+fn the_first_reachable_replica_leads_where_the_coordinator_owns_nothing() {
     let key = Key::plain("k");
     let mut world = World::new(3, NODES, 1, 3, 1, FAULTS);
     world.nodes[0].is_up = false;
@@ -180,7 +180,7 @@ fn the_first_reachable_member_leads_where_the_coordinator_owns_nothing() {
 /// One replica has a delete, another never had the key, and the third still has the value. After a
 /// strict read has found nothing, no later one may find the value.
 #[test]
-fn what_a_strict_read_did_not_find_stays_gone() {
+fn a_key_that_a_strict_read_found_absent_stays_absent() {
     let mut world = World::new(1, 3, 1, 3, 1, FAULTS);
     (world.gossips, world.loses_syncs) = (false, true);
     let key = Key::plain("k");

@@ -139,17 +139,17 @@ fn crash_at_every_step(victim: usize, shards: u16, comes_back: bool) {
 }
 
 #[test]
-fn others_finish_a_batch_whose_coordinator_stays_away() {
+fn replicas_replay_a_batch_whose_coordinator_stays_down() {
     crash_at_every_step(0, 1, false);
 }
 
 #[test]
-fn a_batch_is_finished_though_its_coordinator_comes_back() {
+fn a_batch_completes_when_its_coordinator_restarts() {
     crash_at_every_step(0, 2, true);
 }
 
 #[test]
-fn a_batch_outlives_the_loss_of_a_member() {
+fn a_batch_outlives_the_loss_of_a_replica() {
     crash_at_every_step(2, 1, true);
     crash_at_every_step(3, 1, false);
 }
@@ -157,7 +157,7 @@ fn a_batch_outlives_the_loss_of_a_member() {
 /// The coordinator died after writing the parts but before deleting the log. The replay must not
 /// resurrect keys that were deleted since.
 #[test]
-fn what_was_deleted_meanwhile_stays_deleted_when_a_batch_is_finished() {
+fn a_replay_does_not_resurrect_keys_deleted_meanwhile() {
     let mut world = world(5, 1);
     world.ask(0, 0, batch(1));
     let is_written = |world: &mut World| {
@@ -188,7 +188,7 @@ fn what_was_deleted_meanwhile_stays_deleted_when_a_batch_is_finished() {
 /// A replica of the log was partitioned while the batch completed. On its return it rereads the log
 /// before replaying, so later writes survive.
 #[test]
-fn who_missed_the_end_of_a_batch_does_not_write_it_again() {
+fn a_replica_that_missed_the_delete_of_a_batch_log_does_not_replay_it() {
     let mut world = world(4, 1);
     let request_id = RequestId(77 << 64);
     let holders = world.place(&BatchLog::key(request_id)).1;
@@ -217,7 +217,7 @@ fn who_missed_the_end_of_a_batch_does_not_write_it_again() {
 /// log's other replicas at every possible step. No part may be written before a majority has the
 /// log, or they would consider the batch complete and never write the rest.
 #[test]
-fn no_part_is_written_while_the_log_may_be_overlooked() {
+fn no_part_is_written_before_a_majority_has_the_batch_log() {
     let request_id = RequestId(78 << 64);
     let (mut with_parts, mut without) = (0, 0);
     for step in 0..80 {
@@ -288,7 +288,7 @@ fn a_batch_under_a_used_id_is_refused_whole_or_written_whole() {
 /// A batch log's key is its request id. A second batch with that id overwrote the log, leaving the
 /// first half applied if its coordinator had failed.
 #[test]
-fn a_batch_does_not_take_the_place_of_another_one_in_the_log() {
+fn a_batch_log_does_not_overwrite_that_of_another_batch() {
     let mut world = world(6, 1);
     let request_id = Some(RequestId(77 << 64));
     world.ask(0, 0, Request { request_id, ..batch(1) });
@@ -307,7 +307,7 @@ fn a_batch_does_not_take_the_place_of_another_one_in_the_log() {
 /// Replaying a log whose timestamp came from a fast clock would have removed later acknowledged
 /// writes.
 #[test]
-fn what_was_written_after_a_log_stays_though_the_clock_of_the_log_was_ahead() {
+fn a_replay_keeps_later_writes_even_if_its_timestamp_is_ahead() {
     let mut world = world(6, 1);
     let request_id = RequestId(77 << 64);
     let leader = world.place(&BatchLog::key(request_id)).1[0];
@@ -333,7 +333,7 @@ fn what_was_written_after_a_log_stays_though_the_clock_of_the_log_was_ahead() {
 /// A replay must not resurrect deleted keys even if it is delayed beyond the normal retention of
 /// request ids.
 #[test]
-fn what_was_deleted_stays_deleted_when_a_batch_is_finished_after_ten_minutes() {
+fn a_replay_after_ten_minutes_does_not_resurrect_deleted_keys() {
     let mut world = world(5, 1);
     let request_id = RequestId(77 << 64);
     let holders = world.place(&BatchLog::key(request_id)).1;

@@ -27,7 +27,7 @@ fn values(reply: &Reply) -> Vec<Bytes> {
 }
 
 #[test]
-fn a_write_shows_what_it_replaced_and_nothing_where_there_was_nothing() {
+fn a_write_returns_the_value_that_it_replaced_if_any() {
     // At the last of four nodes every write of a key of the first three is forwarded.
     for (mut world, node) in [
         (World::new(1, 1, 1, 1, 4, CALM), 0),
@@ -48,7 +48,7 @@ fn a_write_shows_what_it_replaced_and_nothing_where_there_was_nothing() {
 }
 
 #[test]
-fn of_siblings_the_winner_among_those_that_go_is_shown() {
+fn a_write_returns_the_winner_of_the_siblings_that_it_replaced() {
     let mut world = World::new(1, 1, 1, 1, 4, CALM);
     let key = Key::plain("k");
     for value in ["a", "b"] {
@@ -65,7 +65,7 @@ fn of_siblings_the_winner_among_those_that_go_is_shown() {
 }
 
 #[test]
-fn no_second_leader_is_asked_to_show_what_the_first_may_have_replaced() {
+fn a_write_that_returns_the_old_value_does_not_fail_over() {
     let mut world = World::new(1, 4, 1, 3, 1, CALM);
     let key = Key::plain("k");
     world.call(3, put(&key, "v", WriteContext::Known));

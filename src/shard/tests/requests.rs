@@ -71,7 +71,7 @@ fn a_request_is_remembered_through_the_restart_of_its_leader() {
 }
 
 #[test]
-fn a_deletion_that_is_sent_again_deletes_nothing_new() {
+fn a_delete_that_is_sent_again_deletes_nothing_new() {
     let mut world = three_nodes();
     let key = Key::plain("k");
     world.call(0, put(&key, "1", WriteContext::Known));
@@ -164,7 +164,7 @@ fn of_coordinator(world: &World, key: &Key) -> Request {
 
 /// Meanwhile the coordinator failed over to another replica, which applied the write.
 #[test]
-fn a_leader_that_was_slow_does_not_write_again_what_another_has_led() {
+fn a_slow_leader_does_not_reapply_a_write_that_another_applied() {
     let mut world = World::new(1, 10, 1, 3, 1, CALM);
     let key = Key::plain("k");
     let (_, row) = world.place(&key);
@@ -204,7 +204,7 @@ fn a_leader_whose_record_was_cold_brings_no_deleted_value_back() {
 }
 
 #[test]
-fn what_a_slow_leader_writes_is_no_newer_than_what_it_has_not_heard_of() {
+fn a_slow_leader_backdates_its_write_below_writes_that_it_missed() {
     let mut world = World::new(1, 10, 1, 3, 1, CALM);
     let key = Key::plain("k");
     let (_, row) = world.place(&key);
@@ -223,7 +223,7 @@ fn what_a_slow_leader_writes_is_no_newer_than_what_it_has_not_heard_of() {
 /// When a batch was retried, the value that had replaced it was replicated without its payload,
 /// because a batch drops the payloads that it is about to replace.
 #[test]
-fn a_batch_that_is_sent_again_leaves_whole_what_has_replaced_it() {
+fn a_retried_batch_leaves_later_writes_intact() {
     let mut world = three_nodes();
     let key = Key::plain("k");
     let items = vec![Item::new(key.clone(), "1")];
@@ -243,7 +243,7 @@ fn a_batch_that_is_sent_again_leaves_whole_what_has_replaced_it() {
 /// The second attempt checked for duplicates before waiting for its locks, and wrote the keys again
 /// once it had them.
 #[test]
-fn two_tries_of_a_batch_at_one_time_are_one() {
+fn concurrent_attempts_of_a_batch_apply_once() {
     let mut world = three_nodes();
     let key = Key::plain("k");
     let items = vec![Item::new(key.clone(), "1")];
@@ -263,7 +263,7 @@ fn two_tries_of_a_batch_at_one_time_are_one() {
 /// A replica was paused with a pending request. The client retried at another replica, which
 /// applied it, and the value was then deleted. The first replica resumed and resurrected the value.
 #[test]
-fn a_request_that_waited_in_a_node_which_stood_still_is_not_done_again() {
+fn a_request_queued_in_a_paused_node_is_not_applied_again() {
     for (is_passed_on, others_answer) in [(false, true), (true, true), (false, false)] {
         let mut world = World::new(1, 10, 1, 3, 1, CALM);
         let key = Key::plain("k");
@@ -326,7 +326,7 @@ fn an_outcome_is_applied_where_a_replica_knows_of_the_write() {
 }
 
 #[test]
-fn what_was_not_applied_never_will_be() {
+fn a_write_reported_as_not_applied_is_never_applied() {
     let mut world = three_nodes();
     let key = Key::plain("k");
     assert_eq!(outcome(&mut world, 1, timed(1), &key), Known::NotApplied);
@@ -352,7 +352,7 @@ fn what_was_not_applied_never_will_be() {
 }
 
 #[test]
-fn an_outcome_is_unknown_where_a_member_is_silent_or_may_have_forgotten() {
+fn an_outcome_is_unknown_where_a_replica_is_silent_or_may_have_forgotten() {
     let mut world = three_nodes();
     let key = Key::plain("k");
     world.cut.extend([(0, 1), (0, 2)]);
@@ -367,7 +367,7 @@ fn an_outcome_is_unknown_where_a_member_is_silent_or_may_have_forgotten() {
 
 /// The first attempt's value was overwritten before the replica received it.
 #[test]
-fn who_missed_a_write_and_what_replaced_it_learns_its_id() {
+fn a_replica_learns_the_id_of_a_missed_write_that_was_replaced() {
     let mut world = three_nodes();
     let key = Key::plain("k");
     let request = with_id(9, put(&key, "1", WriteContext::Known));

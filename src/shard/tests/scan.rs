@@ -160,7 +160,7 @@ fn a_page_ends_at_its_bytes() {
 }
 
 #[test]
-fn the_copy_of_a_member_that_missed_a_delete_is_not_shown_by_a_majority() {
+fn the_copy_of_a_replica_that_missed_a_delete_is_not_shown_by_a_majority() {
     let mut world = World::new(6, 3, 2, 3, 8, faults(0));
     let held = fill(&mut world, 40);
     // Node 2 misses the deletes of half of the keys; the others forget them.
@@ -234,7 +234,7 @@ fn keys_that_are_there_throughout_appear_once_while_others_come_and_go() {
 }
 
 #[test]
-fn a_scan_goes_on_without_a_member_and_says_when_too_few_are_left() {
+fn a_scan_goes_on_without_a_replica_and_says_when_too_few_are_left() {
     let mut world = World::new(8, 3, 2, 3, 16, faults(0));
     let held = fill(&mut world, 60);
     world.crash(1);
@@ -252,7 +252,7 @@ fn a_scan_goes_on_without_a_member_and_says_when_too_few_are_left() {
 }
 
 #[test]
-fn a_member_that_falls_silent_costs_its_patience_once() {
+fn a_silent_replica_costs_a_scan_only_one_timeout() {
     let mut world = World::new(13, 3, 2, 3, 1_024, faults(0));
     let held = fill(&mut world, 20);
     // The failure has not been detected yet.
@@ -270,7 +270,7 @@ fn a_member_that_falls_silent_costs_its_patience_once() {
 }
 
 #[test]
-fn a_damaged_record_is_answered_for_by_another_member() {
+fn a_scan_gets_a_corrupt_record_from_another_replica() {
     let mut world = World::new(9, 3, 2, 3, 4, faults(0));
     let held = fill(&mut world, 30);
     let key = held.keys().next().unwrap();
@@ -291,7 +291,7 @@ fn a_damaged_record_is_answered_for_by_another_member() {
 
 /// The record was repaired once, so other replicas do hold the key. Found by random seed 9218.
 #[test]
-fn a_record_that_is_damaged_a_second_time_is_answered_for_as_well() {
+fn a_scan_also_bypasses_a_record_that_is_corrupted_again() {
     let mut world = World::new(9, 3, 2, 3, 4, faults(0));
     let held = fill(&mut world, 30);
     let key = held.keys().next().unwrap();
@@ -356,7 +356,7 @@ fn conflicts_lists_keys_with_siblings_winner_first() {
 }
 
 #[test]
-fn explain_says_what_each_member_holds_and_who_is_silent() {
+fn explain_says_what_each_replica_holds_and_who_is_silent() {
     let mut world = World::new(12, 5, 2, 3, 16, faults(50));
     fill(&mut world, 10);
     let key = Key::plain("key4");
@@ -452,7 +452,7 @@ fn a_cursor_of_another_cluster_is_refused_and_a_place_on_the_ring_is_not() {
     let known = rest(&mut world, first.next);
     assert_eq!(first.items.len() + known.len(), 30);
     assert_eq!(rest(&mut world, first.next.block()), known);
-    let other = first.next.with_mark(first.next.mark() % (CURSOR_MARKS - 1) + 1);
+    let other = first.next.with_cluster_tag(first.next.mark() % (CURSOR_MARKS - 1) + 1);
     let conflicts = Op::Conflicts { bucket: BucketId(0), cursor: other, limit: 10 };
     for op in [Op::Scan(scan(other, 10)), conflicts] {
         let Reply::Fault(fault) = world.call(0, Request::new(op)) else { panic!("it is foreign") };

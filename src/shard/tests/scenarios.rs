@@ -52,7 +52,7 @@ fn nothing_seen() -> WriteContext {
 }
 
 #[test]
-fn what_is_put_is_read_and_what_is_deleted_is_gone() {
+fn a_put_is_readable_and_a_delete_removes_it() {
     for mut world in [one_node(), three_nodes()] {
         let key = Key::plain("k");
         assert!(read(world.call(0, get(&key))).siblings.is_empty());
@@ -86,7 +86,7 @@ fn a_get_sees_the_set_before_it_though_the_record_is_cold() {
 }
 
 #[test]
-fn a_parked_input_dies_with_its_deadline_and_changes_nothing() {
+fn a_parked_input_times_out_and_changes_nothing() {
     let mut world = one_node();
     let key = Key::plain("k");
     world.call(0, put(&key, "old", WriteContext::Known));
@@ -152,7 +152,7 @@ fn a_used_up_memory_budget_refuses_values_and_takes_deletes() {
 }
 
 #[test]
-fn another_member_leads_where_the_disk_of_the_coordinator_is_full() {
+fn another_replica_leads_where_the_disk_of_the_coordinator_is_full() {
     let mut world = three_nodes();
     let key = Key::plain("k");
     world.table(0, &key).full = true;
@@ -162,7 +162,7 @@ fn another_member_leads_where_the_disk_of_the_coordinator_is_full() {
 }
 
 #[test]
-fn a_damaged_record_is_never_an_absence_and_a_quorum_read_heals_it() {
+fn a_corrupt_record_is_never_an_absence_and_a_quorum_read_repairs_it() {
     let mut world = three_nodes();
     let key = Key::plain("k");
     world.call(0, put(&key, "v", WriteContext::Known));
@@ -178,7 +178,7 @@ fn a_damaged_record_is_never_an_absence_and_a_quorum_read_heals_it() {
 }
 
 #[test]
-fn a_read_that_cannot_do_without_a_damaged_record_heals_it_first() {
+fn a_read_that_cannot_do_without_a_corrupt_record_repairs_it_first() {
     for (nodes, level) in [(2, Level::Quorum), (3, Level::All), (5, Level::All)] {
         for bytes in [10, 100_000] {
             let mut world = World::new(1, nodes, 1, nodes, 1, CALM);
@@ -201,7 +201,7 @@ fn a_read_that_cannot_do_without_a_damaged_record_heals_it_first() {
 /// Random seed 50206: the network delayed a repair for three seconds, during which a value was
 /// written and its record lost.
 #[test]
-fn a_repair_that_is_older_than_what_was_lost_does_not_stand_in_for_it() {
+fn a_repair_older_than_the_lost_record_does_not_replace_it() {
     let mut world = three_nodes();
     let key = Key::plain("k");
     world.call(0, put(&key, "old", WriteContext::Known));
@@ -227,7 +227,7 @@ fn a_repair_that_is_older_than_what_was_lost_does_not_stand_in_for_it() {
 }
 
 #[test]
-fn where_damage_leaves_too_few_answers_the_reply_says_so() {
+fn where_corruption_leaves_too_few_answers_the_reply_says_so() {
     for nodes in [1, 3] {
         let mut world = World::new(1, nodes, 1, nodes, 1, CALM);
         let key = Key::plain("k");
@@ -241,7 +241,7 @@ fn where_damage_leaves_too_few_answers_the_reply_says_so() {
 }
 
 #[test]
-fn a_new_write_does_not_pass_for_what_a_damaged_record_said() {
+fn a_new_write_does_not_count_as_the_repair_of_a_corrupt_record() {
     let mut world = three_nodes();
     let key = Key::plain("k");
     world.call(0, put(&key, "v", WriteContext::Known));
@@ -258,7 +258,7 @@ fn a_new_write_does_not_pass_for_what_a_damaged_record_said() {
 }
 
 #[test]
-fn the_last_copy_takes_a_new_value_over_a_damaged_record() {
+fn the_last_copy_takes_a_new_value_over_a_corrupt_record() {
     let mut world = one_node();
     let key = Key::plain("k");
     world.call(0, put(&key, "v", WriteContext::Known));
@@ -270,7 +270,7 @@ fn the_last_copy_takes_a_new_value_over_a_damaged_record() {
 }
 
 #[test]
-fn a_replica_that_is_being_rebuilt_stores_and_answers_for_nothing() {
+fn a_rebuilding_replica_stores_writes_but_counts_for_no_read() {
     let mut world = three_nodes();
     let key = Key::plain("k");
     world.call(0, put(&key, "v", WriteContext::Known));
@@ -299,7 +299,7 @@ fn a_replica_that_is_being_rebuilt_stores_and_answers_for_nothing() {
 /// A value is written at level `one` to a single node, which then loses other data. Its answer no
 /// longer counts towards a quorum, but no other replica has the value. Found by random seed 546.
 #[test]
-fn what_a_replica_still_has_is_shown_while_it_is_being_rebuilt() {
+fn surviving_values_of_a_rebuilding_replica_are_read() {
     let mut world = three_nodes();
     let key = Key::plain("k");
     world.call(1, put(&key, "everywhere", WriteContext::Known));
@@ -322,7 +322,7 @@ fn what_a_replica_still_has_is_shown_while_it_is_being_rebuilt() {
 /// predecessor. That replica then had the dot, so it was never told what the value had replaced.
 /// Found by random seed 613.
 #[test]
-fn what_a_replica_still_has_is_not_passed_on_without_its_past() {
+fn surviving_values_are_not_replicated_without_their_context() {
     let mut world = three_nodes();
     let key = Key::plain("k");
     world.call(2, put(&key, "old", WriteContext::Known));
@@ -417,7 +417,7 @@ fn the_token_of_a_write_covers_nothing_that_its_writer_was_not_shown() {
 }
 
 #[test]
-fn requests_for_keys_that_their_node_holds_no_copy_of_are_counted() {
+fn requests_at_a_non_replica_are_counted() {
     let calm = Faults { lost: 0, doubled: 0, delay_us: 200, sync_us: 200, cold: 0 };
     let mut world = World::new(1, 3, 2, 1, 8, calm);
     for name in ["a", "b", "c", "d"] {
@@ -427,12 +427,12 @@ fn requests_for_keys_that_their_node_holds_no_copy_of_are_counted() {
         }
     }
     let units = world.nodes.iter_mut().flat_map(|node| &mut node.units);
-    let detours: u64 = units.map(|unit| unit.shard.take_detours()).sum();
+    let detours: u64 = units.map(|unit| unit.shard.take_non_replica_requests()).sum();
     assert_eq!(detours, 4 * 2 * 2, "two of three nodes hold no copy, whatever their shards do");
 }
 
 #[test]
-fn losers_are_kept_within_their_bounds_and_counted_when_they_go() {
+fn losing_siblings_are_bounded_and_counted_when_dropped() {
     let mut world = one_node();
     let key = Key::plain("k");
     // Plain writes from connections whose last read returned a value that has since been replaced.
@@ -507,7 +507,7 @@ fn stale(bytes: usize) -> (World, Key) {
 }
 
 #[test]
-fn a_stale_member_is_repaired_by_a_read_whatever_the_length_of_the_value() {
+fn a_stale_replica_is_repaired_by_a_read_whatever_the_length_of_the_value() {
     for bytes in [10, 100_000] {
         for reader in 0..3 {
             let (mut world, key) = stale(bytes);
@@ -611,7 +611,7 @@ fn a_shard_takes_its_own_clocks_from_the_log_and_no_others() {
 }
 
 #[test]
-fn a_late_member_is_hedged_once_reads_have_paid_for_it() {
+fn a_late_replica_is_hedged_once_reads_have_paid_for_it() {
     let mut world = three_nodes();
     let key = Key::plain("k");
     world.call(0, put(&key, "v", WriteContext::Known));
@@ -626,7 +626,7 @@ fn a_late_member_is_hedged_once_reads_have_paid_for_it() {
 }
 
 #[test]
-fn a_write_goes_to_the_next_member_as_soon_as_the_first_is_known_to_be_gone() {
+fn a_write_goes_to_the_next_replica_as_soon_as_the_first_is_known_to_be_gone() {
     let mut world = World::new(1, 4, 1, 3, 1, CALM);
     let key = Key::plain("k");
     world.nodes[0].is_up = false;
@@ -642,7 +642,7 @@ fn a_write_goes_to_the_next_member_as_soon_as_the_first_is_known_to_be_gone() {
 }
 
 #[test]
-fn a_write_that_enough_members_cannot_store_any_more_ends_at_once_as_unknown() {
+fn a_write_that_cannot_reach_its_quorum_fails_at_once_as_unknown() {
     let mut world = three_nodes();
     let key = Key::plain("k");
     let ticket = world.ask(0, 0, put(&key, "v", WriteContext::Known));

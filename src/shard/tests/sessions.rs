@@ -25,7 +25,7 @@ fn dot_of(reply: &Reply) -> Dot {
 
 /// Attaches a session that has seen `seen` in the partition of the request's key.
 fn after(world: &World, seen: &PartitionClock, request: Request) -> Request {
-    let key = request.op.key().expect("it is about a key").clone();
+    let key = request.op.key().expect("the request has a key").clone();
     let mut session = SessionToken::default();
     session.note(world.layout.ring(), world.place(&key).0, seen);
     Request { session: Some(Box::new(session.part(Some(key.token)))), ..request }
@@ -47,17 +47,17 @@ fn cut_off() -> World {
 }
 
 /// Heals the network partition, before anti-entropy has run.
-fn mend(world: &mut World) {
+fn heal_network(world: &mut World) {
     world.cut.clear();
     world.publish();
 }
 
 #[test]
-fn who_has_written_elsewhere_reads_it_from_a_replica_that_missed_it() {
+fn a_session_reads_its_write_through_a_replica_that_missed_it() {
     let (mut world, key) = (cut_off(), Key::plain("k"));
     let written = world.call(0, one(put(&key, "new", WriteContext::Known)));
     world.run();
-    mend(&mut world);
+    heal_network(&mut world);
     let seen = only(dot_of(&written));
     assert_eq!(value(&world.call(2, one(get(&key)))), Some(&b"old"[..]), "without the session");
     let read = one(after(&world, &seen, get(&key)));
@@ -65,21 +65,21 @@ fn who_has_written_elsewhere_reads_it_from_a_replica_that_missed_it() {
 }
 
 #[test]
-fn who_was_told_that_a_key_is_gone_is_not_shown_it_again() {
+fn a_session_that_saw_a_delete_never_sees_the_value_again() {
     let (mut world, key) = (cut_off(), Key::plain("k"));
     world.call(0, delete(&key));
     world.run();
     let first = one(after(&world, &PartitionClock::new(), get(&key)));
     let Reply::Read(read) = world.call(1, first) else { panic!("it is read") };
     assert!(read.siblings.is_empty());
-    mend(&mut world);
+    heal_network(&mut world);
     assert_eq!(value(&world.call(2, one(get(&key)))), Some(&b"old"[..]), "without the session");
     let again = one(after(&world, &read.unsettled, get(&key)));
     assert_eq!(value(&world.call(2, again)), None);
 }
 
 #[test]
-fn a_read_waits_for_what_its_session_has_seen_and_says_so_when_it_does_not_come() {
+fn a_read_waits_for_the_events_of_its_session_and_fails_as_stale_without_them() {
     let (mut world, key) = (cut_off(), Key::plain("k"));
     let written = world.call(0, one(put(&key, "new", WriteContext::Known)));
     world.run();
@@ -92,7 +92,7 @@ fn a_read_waits_for_what_its_session_has_seen_and_says_so_when_it_does_not_come(
     let ticket = world.ask(2, 0, read);
     world.run_until(world.now.mono.plus_ms(300));
     assert!(!world.replies.contains_key(&ticket));
-    mend(&mut world);
+    heal_network(&mut world);
     world.run();
     assert_eq!(value(&world.replies[&ticket]), Some(&b"new"[..]));
 }
@@ -101,7 +101,7 @@ fn a_read_waits_for_what_its_session_has_seen_and_says_so_when_it_does_not_come(
 /// all. Reads used to fail until anti-entropy had run, although the answers together held
 /// everything.
 #[test]
-fn what_no_replica_knows_alone_is_read_from_several() {
+fn a_session_read_combines_replicas_that_each_lack_an_event() {
     let (mut world, key) = (cut_off(), Key::plain("k"));
     world.cut.insert((0, 1));
     world.publish();
@@ -109,7 +109,7 @@ fn what_no_replica_knows_alone_is_read_from_several() {
     for node in [0, 1] {
         seen.add(dot_of(&world.call(node, one(put(&key, "new", WriteContext::Known)))));
     }
-    mend(&mut world);
+    heal_network(&mut world);
     let read = one(after(&world, &seen, get(&key)));
     let Reply::Read(read) = world.call(2, read) else { panic!("it is read") };
     assert_eq!(read.siblings.len(), 2);
@@ -118,7 +118,7 @@ fn what_no_replica_knows_alone_is_read_from_several() {
 /// All replicas were asked again every 25 ms and their earlier answers discarded, so slower answers
 /// never formed a quorum (seed 1864).
 #[test]
-fn answers_that_are_slow_are_put_together_as_well() {
+fn a_session_read_combines_slow_answers_too() {
     let (mut world, key) = (cut_off(), Key::plain("k"));
     world.cut.insert((0, 1));
     world.publish();
@@ -129,7 +129,7 @@ fn answers_that_are_slow_are_put_together_as_well() {
     let ticket = world.ask(2, 0, one(after(&world, &seen, get(&key))));
     world.run_until(world.now.mono.plus_ms(100));
     world.faults.delay_us = 100_000;
-    mend(&mut world);
+    heal_network(&mut world);
     world.run_until(world.now.mono.plus_ms(400));
     let Reply::Read(read) = &world.replies[&ticket] else { panic!("it is read") };
     assert_eq!(read.siblings.len(), 2);
@@ -138,7 +138,7 @@ fn answers_that_are_slow_are_put_together_as_well() {
 /// A session keeps neither events that all replicas have nor events that it cannot need, even if a
 /// replica has restarted and does not know what the others lack.
 #[test]
-fn a_session_remembers_what_some_replica_may_lack_and_no_more() {
+fn a_session_keeps_only_the_events_that_some_replica_may_lack() {
     let (mut world, key, other) = (cut_off(), Key::plain("k"), Key::plain("other"));
     let nothing = PartitionClock::new();
     world.call(0, put(&other, "by somebody else", WriteContext::Known));
@@ -155,7 +155,7 @@ fn a_session_remembers_what_some_replica_may_lack_and_no_more() {
     world.run();
     let seen = unsettled(world.call(0, one(read.clone())));
     assert!(seen.contains(dot) && seen.events() > 1, "it cannot tell the events of this key");
-    mend(&mut world);
+    heal_network(&mut world);
     world.run();
     for node in 0..3 {
         let again = after(&world, &seen, get(&key));
@@ -166,13 +166,13 @@ fn a_session_remembers_what_some_replica_may_lack_and_no_more() {
 /// Only a rebuilding replica still had a value, and no clock covered it. A reader saw the value,
 /// but its session did not record it (seeds 914 and 1843).
 #[test]
-fn a_session_remembers_what_is_left_where_a_replica_is_being_rebuilt() {
+fn a_session_records_the_surviving_values_of_a_rebuilding_replica() {
     let (mut world, key) = (cut_off(), Key::plain("k"));
     let unseen = WriteContext::Token(bytes::Bytes::new());
     let written = world.call(2, one(put(&key, "left", unseen)));
     world.run();
     world.restart_rebuilding(2);
-    mend(&mut world);
+    heal_network(&mut world);
     let read = after(&world, &PartitionClock::new(), get(&key));
     let reply = world.call(0, Request { level: Level::All, ..read });
     let Reply::Read(read) = reply else { panic!("not read: {reply:?}") };
@@ -183,7 +183,7 @@ fn a_session_remembers_what_is_left_where_a_replica_is_being_rebuilt() {
 /// A rebuilding replica still had a value but not the record of what it replaced. It vouched for
 /// the value, and a session saw a superseded version again.
 #[test]
-fn what_is_left_where_a_replica_is_being_rebuilt_vouches_for_nothing() {
+fn a_rebuilding_replica_does_not_satisfy_a_session() {
     let mut world = World::new(1, 3, 1, 3, 1, FAULTS);
     let key = Key::plain("k");
     world.call(0, put(&key, "old", WriteContext::Known));

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use super::harness::world::{Faults, World, delete, put};
 use crate::api::{Cause, Compared, Fate, Holding, Level, Op, Reply, Request, WriteContext};
 use crate::causality::{Actor, Dot, Entry, NodeTag, Object};
-use crate::cluster::{Recall, View};
+use crate::cluster::{RollbackStatus, View};
 use crate::hash::{Key, PartitionId};
 use crate::shard::message::{CallId, Message, ReplicaItem};
 use crate::shard::{Input, SyncConfig};
@@ -48,7 +48,7 @@ fn check_equal(world: &mut World, keys: &[Key]) {
 }
 
 #[test]
-fn who_missed_writes_is_sent_them_though_nobody_reads() {
+fn missed_writes_are_pushed_without_any_read() {
     let keys = keys(100);
     let mut world = world_in_which_a_node_missed(&keys, |world, key| {
         world.call(0, put(key, "new", WriteContext::Known));
@@ -60,7 +60,7 @@ fn who_missed_writes_is_sent_them_though_nobody_reads() {
 }
 
 #[test]
-fn who_missed_deletes_forgets_the_keys_and_nothing_is_left_of_them() {
+fn missed_deletes_are_pushed_and_leave_no_tombstones() {
     let keys = keys(100);
     let mut world = world_in_which_a_node_missed(&keys, |world, key| {
         world.call(0, delete(key));
@@ -74,7 +74,7 @@ fn who_missed_deletes_forgets_the_keys_and_nothing_is_left_of_them() {
 }
 
 #[test]
-fn both_sides_of_a_cut_are_told_what_the_other_one_wrote() {
+fn both_sides_of_a_network_partition_receive_each_others_writes() {
     let key = Key::plain("k");
     let mut world = world_in_which_a_node_missed(std::slice::from_ref(&key), |world, key| {
         let nothing = || WriteContext::Token(Bytes::new());
@@ -90,7 +90,7 @@ fn both_sides_of_a_cut_are_told_what_the_other_one_wrote() {
 
 /// The dot log does not survive a restart, so it cannot name the keys of earlier events.
 #[test]
-fn what_nobody_can_name_is_found_by_comparing_keys() {
+fn writes_missing_from_the_dot_log_are_found_by_comparing_keys() {
     let keys = keys(300);
     let mut world = World::new(7, 3, 2, 3, 4, CALM);
     for key in &keys {
@@ -128,7 +128,7 @@ fn what_nobody_can_name_is_found_by_comparing_keys() {
 /// was unknown. After all dot logs were lost, the clocks showed the delete as seen here, and the
 /// value survived (random seed 9100).
 #[test]
-fn a_delete_of_what_its_leader_did_not_know_counts_where_keys_are_compared() {
+fn a_key_comparison_spreads_a_delete_of_a_value_that_its_leader_lacked() {
     let keys = keys(50);
     let mut world = World::new(7, 3, 2, 3, 4, CALM);
     world.cut.extend([(0, 2), (1, 2)]);
@@ -160,7 +160,7 @@ fn a_delete_of_what_its_leader_did_not_know_counts_where_keys_are_compared() {
 /// back from its peers. Then the delayed write reached one of them, removing the old value there
 /// alone, with equal clocks everywhere (seed 1253).
 #[test]
-fn what_is_older_than_a_loss_takes_a_value_away_from_all() {
+fn a_write_from_before_a_data_loss_removes_a_value_on_all_replicas() {
     let key = Key::plain("k");
     let mut world = World::new(7, 3, 2, 3, 4, CALM);
     world.call(1, put(&key, "old", WriteContext::Known));
@@ -240,7 +240,7 @@ fn check_void(world: &mut World, key: &Key) {
 /// A message is delayed until after its value is deleted. It arrives when its key has been compared
 /// but other keys have not, so the replica's clock does not cover the delete yet.
 #[test]
-fn what_comes_late_while_keys_are_compared_brings_no_value_back() {
+fn a_late_message_during_a_key_comparison_resurrects_no_value() {
     let mut world = World::new(7, 3, 2, 3, 4, CALM);
     world.sync = SyncConfig { dots_named: 0, range_keys: 1, ..world.sync };
     let (mut world, late, message) = world_with_a_late_message(world);
@@ -263,7 +263,7 @@ fn what_comes_late_while_keys_are_compared_brings_no_value_back() {
 /// The late message arrives after the replica has listed its own keys but before the others have,
 /// so the key is in no listing.
 #[test]
-fn what_comes_late_between_two_lists_of_keys_brings_no_value_back() {
+fn a_late_message_between_two_key_listings_resurrects_no_value() {
     let mut world = World::new(7, 3, 1, 3, 1, CALM);
     world.sync.dots_named = 0;
     let (mut world, late, message) = world_with_a_late_message(world);
@@ -282,7 +282,7 @@ fn what_comes_late_between_two_lists_of_keys_brings_no_value_back() {
 /// The third node cannot accept one key until all other replicas are up. That key was resent
 /// forever, and the key comparison for events missing from the dot log never started.
 #[test]
-fn a_key_that_cannot_be_taken_keeps_no_other_one_away() {
+fn a_refused_key_does_not_block_the_push_of_others() {
     let (keys, damaged) = (keys(100), Key::plain("damaged"));
     let mut world = World::new(7, 3, 1, 3, 1, CALM);
     world.call(0, put(&damaged, "old", WriteContext::Known));
@@ -314,7 +314,7 @@ fn a_key_that_cannot_be_taken_keeps_no_other_one_away() {
 /// A partitioned node minted two events, and its disk died when the others had only the second.
 /// Their clocks have a permanent gap.
 #[test]
-fn an_event_that_is_lost_for_good_leaves_no_trace_of_other_deleted_keys() {
+fn a_permanently_lost_event_does_not_keep_tombstones_of_other_keys() {
     let keys = keys(50);
     let mut world = World::new(7, 3, 1, 3, 1, Faults { delay_us: 20_000, ..CALM });
     let (key, dot) = (Key::plain("lost"), Dot { actor: Actor::new(NodeTag(9), 1), seq: 2 });
@@ -355,7 +355,7 @@ fn an_event_that_is_lost_for_good_leaves_no_trace_of_other_deleted_keys() {
 }
 
 #[test]
-fn a_damaged_record_is_made_good_though_nobody_reads_it() {
+fn a_corrupt_record_is_repaired_without_any_read() {
     let keys = keys(20);
     let mut world = world_in_which_a_node_missed(&keys, |_, _| {});
     for key in &keys {
@@ -369,7 +369,7 @@ fn a_damaged_record_is_made_good_though_nobody_reads_it() {
 
 /// Two of three replicas lost data; neither may wait for the other to finish rebuilding.
 #[test]
-fn two_that_lost_something_get_it_back_from_the_third_one() {
+fn two_replicas_that_lost_data_rebuild_from_the_third() {
     let keys = keys(100);
     let mut world = world_in_which_a_node_missed(&keys, |_, _| {});
     world.run();
@@ -387,7 +387,7 @@ fn two_that_lost_something_get_it_back_from_the_third_one() {
 /// A node has just started and does not serve its replicas yet. Peers that sent their clocks wait
 /// for it to restart the exchange, but it had never examined those clocks (random seed 1918).
 #[test]
-fn who_was_asked_on_trial_compares_itself_when_that_is_over() {
+fn a_replica_compares_clocks_again_after_its_rollback_check() {
     let keys = ["{k}1", "{k}2"].map(Key::plain);
     let mut world = World::new(7, 3, 2, 3, 16, CALM);
     world.gossips = false;
@@ -400,7 +400,7 @@ fn who_was_asked_on_trial_compares_itself_when_that_is_over() {
     world.crash(0);
     world.cut.clear();
     world.restart(0);
-    let view = Arc::new(View { recall: Recall::Asking, ..world.view(0) });
+    let view = Arc::new(View { recall: RollbackStatus::Asking, ..world.view(0) });
     for shard in 0..2 {
         world.step(0, shard, Input::View(Arc::clone(&view)));
     }
@@ -412,7 +412,7 @@ fn who_was_asked_on_trial_compares_itself_when_that_is_over() {
 
 /// Repairing one record every two seconds took minutes (random seed 1041).
 #[test]
-fn many_damaged_records_are_made_good_within_seconds() {
+fn many_corrupt_records_are_repaired_within_seconds() {
     let keys = keys(400);
     let mut world = world_in_which_a_node_missed(&keys, |_, _| {});
     world.run();
@@ -456,7 +456,7 @@ fn after_a_burst_of_writes_no_replica_asks_another_whether_they_are_equal() {
 
 /// Two replicas, one of which receives everything that it missed from the other.
 #[test]
-fn what_members_are_sent_keeps_to_the_pace_that_is_set() {
+fn anti_entropy_stays_within_its_configured_rate() {
     const BYTES_PER_S: u64 = 256 * 1024;
     let keys = keys(4_000);
     let mut world = World::new(7, 2, 2, 2, 16, CALM);
@@ -489,7 +489,7 @@ fn what_members_are_sent_keeps_to_the_pace_that_is_set() {
 }
 
 #[test]
-fn explanations_tell_how_a_version_came_to_each_replica_and_what_became_of_it() {
+fn explain_reports_the_origin_and_state_of_each_replicas_version() {
     let key = Key::plain("k");
     let mut world = world_in_which_a_node_missed(std::slice::from_ref(&key), |world, key| {
         world.call(0, put(key, "new", WriteContext::Known));

@@ -55,7 +55,7 @@ fn another_value_under_the_same_dot_is_found_at_every_level() {
 }
 
 #[test]
-fn a_long_comparison_continues_at_a_slot_and_counts_each_key_once() {
+fn a_long_comparison_continues_at_a_hash_slot_and_counts_each_key_once() {
     let keys = keys(60);
     let mut world = world(2, &keys, &"v".repeat(30_000));
     for key in &keys {

@@ -15,7 +15,7 @@ use crate::shard::coordinator::{KeyPlacement, left_ms, unavailable};
 use crate::shard::dispatch::Operation;
 use crate::shard::dispatch::operations::OperationId;
 use crate::shard::message::Message;
-use crate::shard::{Context, Origin, Quorum, Seq, ShardView, Table};
+use crate::shard::{Context, Origin, Quorum, Responder, Seq, ShardView, Table};
 use crate::time::Mono;
 
 /// A write forwarded to another replica.
@@ -78,14 +78,13 @@ impl ForwardOp {
     pub(in crate::shard) fn on_reply<T: Table>(
         mut self: Box<Self>,
         cx: &mut Context<'_, T>,
-        request_index: usize,
-        from: NodeId,
+        Responder { request_index, from }: Responder,
         reply: Reply,
     ) -> Option<Box<Self>> {
         let asked = self.asked.get_mut(request_index).filter(|asked| asked.node == from);
         let Some(asked) = asked.filter(|asked| asked.answer.is_none()) else { return Some(self) };
         if !matches!(self.request.op, Op::Batch { .. }) {
-            cx.latency.note_write(from, asked.sent, cx.now.mono);
+            cx.latency.record_write(from, asked.sent, cx.now.mono);
         }
         match reply {
             // This leader was slow, and the next one may by now be partitioned away with its own
@@ -97,7 +96,7 @@ impl ForwardOp {
                 if !self.is_waiting() {
                     return self.give_up(cx);
                 }
-                sometimes!("a slow leader was told that another one had been asked too");
+                sometimes!("a slow leader was asked again with the retry flag");
                 self.left.push(from);
                 self.ask_next(cx)
             }
@@ -143,7 +142,7 @@ impl ForwardOp {
         }
         if let Some(last) = self.asked.last().filter(|last| last.answer.is_none()) {
             // Raise the estimate, or a slow disk would cause every write to be duplicated forever.
-            cx.latency.note_late_write(last.node, last.sent, cx.now.mono);
+            cx.latency.record_late_write(last.node, last.sent, cx.now.mono);
         }
         self.ask_next(cx)
     }
@@ -160,7 +159,7 @@ impl ForwardOp {
     }
 
     /// Fails over or gives up if the current leader became unreachable.
-    pub(in crate::shard) fn on_reach<T: Table>(
+    pub(in crate::shard) fn on_view_change<T: Table>(
         self: Box<Self>,
         cx: &mut Context<'_, T>,
     ) -> Option<Box<Self>> {
@@ -173,7 +172,7 @@ impl ForwardOp {
             return self.give_up(cx);
         }
         if self.request.takes() {
-            sometimes!("a leader was lost that was to show what it replaced");
+            sometimes!("the leader of a write that returns the old value became unreachable");
             return self.give_up(cx);
         }
         if self.left.is_empty() { Some(self) } else { self.ask_next(cx) }
@@ -203,7 +202,7 @@ impl ForwardOp {
             self.next_ask = if self.is_batch() || self.is_log() || self.request.takes() {
                 self.deadline
             } else {
-                cx.latency.write_patience(node, now)
+                cx.latency.write_timeout(node, now)
             };
             return Some(self);
         }

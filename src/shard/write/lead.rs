@@ -16,7 +16,7 @@ use std::mem;
 use bytes::Bytes;
 
 use super::pre_read::Asked;
-use super::{Goal, Led, decode, parts, pre_read, set_expiry};
+use super::{Admission, Goal, Versions, decode, parts, pre_read, set_expiry};
 use crate::api::collection::Kind;
 use crate::api::{Expiry, Fault, Op, Rejection, Request, RequestId, WriteContext};
 use crate::causality::{Entry, Object};
@@ -69,9 +69,9 @@ pub(in crate::shard) fn coordinate<T: Table>(
     place: KeyPlacement,
     request: &mut Request,
     asked: Asked,
-) -> Result<Led, Fault> {
+) -> Result<Admission, Fault> {
     let Some(admitted) = admit(cx, origin, place, request)? else {
-        return Ok(Led::Blocked);
+        return Ok(Admission::Blocked);
     };
     let (found, reads_first) = match consult(cx, &admitted, request, asked)? {
         Consult::EarlierAttempts => {
@@ -83,31 +83,31 @@ pub(in crate::shard) fn coordinate<T: Table>(
     let has_read = found.is_some();
     // Also before a pre-read: a write that this replica must refuse costs the others nothing.
     let Some(held) = load(cx, &admitted, request, found)? else {
-        return Ok(Led::Blocked);
+        return Ok(Admission::Blocked);
     };
     if reads_first {
         return pre_read::begin_pre_read(cx, origin, place, request);
     }
     if matches!(request.op, Op::Expire { .. })
         && admitted.done.is_none()
-        && let Some(winner) = held.0.live_winner(cx.now.unix_ms)
+        && let Some(winner) = held.object.live_winner(cx.now.unix_ms)
     {
         // A new expiry for a value from the log must be ordered with the log's other writes.
         if winner.dot.actor.is_log() {
-            return routing::submit_keyed(cx, origin, request.clone()).map(|()| Led::Done);
+            return routing::submit_keyed(cx, origin, request.clone()).map(|()| Admission::Done);
         }
         late_writes::check_late_expire(cx, &place, admitted.identity, winner.hlc)?;
     }
     let is_collection = |winner: &Entry| Kind::of(winner) != Kind::String;
     if request.previous
         && admitted.done.is_none()
-        && held.0.live_winner(cx.now.unix_ms).is_some_and(is_collection)
+        && held.object.live_winner(cx.now.unix_ms).is_some_and(is_collection)
     {
         return Err(Rejection::WrongType.into());
     }
-    let (goal, write) = prepare(cx, admitted, request, (&held.0, has_read));
+    let (goal, write) = prepare(cx, admitted, request, &held.object, has_read);
     commit(cx, &request.op, goal, write, held);
-    Ok(Led::Done)
+    Ok(Admission::Done)
 }
 
 /// Checks that this replica may coordinate the write. `None` = its key is locked or on disk.
@@ -157,14 +157,14 @@ fn consult<T: Table>(
     }
     let is_late = || write.needed > 1 && may_be_done(cx.now, write.identity, &write.place);
     Ok(match asked {
-        Asked::What(found) => Consult::Nobody(Some(found)),
+        Asked::Versions(found) => Consult::Nobody(Some(found)),
         Asked::Nothing
             if pre_read::needs_pre_read(cx, request, &write.place, write.keeps_losers)? =>
         {
             Consult::Versions
         }
-        Asked::Nothing | Asked::InVain if is_late() => Consult::EarlierAttempts,
-        Asked::Nothing | Asked::InVain | Asked::Whether => Consult::Nobody(None),
+        Asked::Nothing | Asked::Unanswered if is_late() => Consult::EarlierAttempts,
+        Asked::Nothing | Asked::Unanswered | Asked::EarlierAttempts => Consult::Nobody(None),
     })
 }
 
@@ -175,7 +175,7 @@ fn load<T: Table>(
     write: &Admitted,
     request: &Request,
     found: Option<Object>,
-) -> Result<Option<(Object, Seq)>, Fault> {
+) -> Result<Option<Versions>, Fault> {
     let (key, value, _) = parts(&request.op);
     let log = value.filter(|_| key.bucket == BATCH_LOG_BUCKET);
     log::check_batch_log(cx, log)?;
@@ -184,16 +184,16 @@ fn load<T: Table>(
     let needs_value = log.is_some() || write.done.is_some() || found.is_some() && !is_deletion;
     let replaced = if needs_value { None } else { replaced(cx.table, request, &write.seen) };
     let held = match replaced {
-        Some(replaced) => Some((replaced, Seq(0))),
+        Some(replaced) => Some(Versions { object: replaced, depends_on: Seq(0) }),
         None => local_versions(cx, write.place, key)?,
     };
     let Some(mut held) = held else { return Ok(None) };
     if let Some(found) = found {
-        held = pre_read::merge_pre_read(cx, write.place.partition, (key, is_deletion), held, found);
+        held = pre_read::merge_pre_read(cx, write.place.partition, key, is_deletion, held, found);
     }
-    check_replaced(&held.0, log)?;
+    check_replaced(&held.object, log)?;
     if write.keeps_losers && write.done.is_none() {
-        check_siblings(&held.0, &write.seen, request)?;
+        check_siblings(&held.object, &write.seen, request)?;
     }
     Ok(Some(held))
 }
@@ -204,8 +204,8 @@ fn local_versions<T: Table>(
     cx: &mut Context<'_, T>,
     place: KeyPlacement,
     key: &Key,
-) -> Result<Option<(Object, Seq)>, Fault> {
-    let (lookup, held_since) = cx.table.get(key);
+) -> Result<Option<Versions>, Fault> {
+    let (lookup, depends_on) = cx.table.get(key);
     let stored = match lookup {
         Lookup::Found(object) => object,
         Lookup::Absent => Object::default(),
@@ -213,7 +213,7 @@ fn local_versions<T: Table>(
         Lookup::Unknown if place.replica_set.len() == 1 => Object::default(),
         Lookup::Unknown if planted(Bug::DamageTakenForAbsent) => Object::default(),
         Lookup::Unknown => {
-            sometimes!("a write was refused because its record is damaged");
+            sometimes!("a write was refused because its record is corrupt");
             return Err(Fault::Damaged { damaged: 1 });
         }
         Lookup::Cold => {
@@ -221,7 +221,7 @@ fn local_versions<T: Table>(
             return Ok(None);
         }
     };
-    Ok(Some((stored, held_since)))
+    Ok(Some(Versions { object: stored, depends_on }))
 }
 
 /// Turns the request into the write to mint, and the reply that is owed for it.
@@ -229,7 +229,8 @@ fn prepare<T: Table>(
     cx: &mut Context<'_, T>,
     admitted: Admitted,
     request: &mut Request,
-    (stored, has_read): (&Object, bool),
+    stored: &Object,
+    has_read: bool,
 ) -> (Goal, Write) {
     let Admitted { origin, place, needed, seen, identity, done, keeps_losers } = admitted;
     let request_id = match request.request_id {
@@ -264,17 +265,11 @@ fn prepare<T: Table>(
 }
 
 /// Applies the write and replies once its quorum has acknowledged it.
-fn commit<T: Table>(
-    cx: &mut Context<'_, T>,
-    op: &Op,
-    goal: Goal,
-    write: Write,
-    held: (Object, Seq),
-) {
+fn commit<T: Table>(cx: &mut Context<'_, T>, op: &Op, goal: Goal, write: Write, held: Versions) {
     if let Op::Expire { only_if, .. } = *op {
         set_expiry::set_expiry(cx, goal, write, only_if, held);
     } else {
-        super::apply(cx, goal, write, held.0, held.1);
+        super::apply(cx, goal, write, held.object, held.depends_on);
     }
 }
 
@@ -354,7 +349,7 @@ fn seen(id: PartitionId, owned: &Partition, context: &WriteContext) -> Result<Se
         WriteContext::Token(token) => {
             let known = decode(id, token)?;
             // Such a context would cover future writes, which would then be lost.
-            if owned.claims_the_future(&known) {
+            if owned.has_unminted_dots(&known) {
                 let text = String::from("the context token refers to a write that does not exist");
                 return Err(Fault::BadContext { text });
             }

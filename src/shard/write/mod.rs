@@ -21,7 +21,7 @@ use super::dispatch::operations::OperationId;
 use super::dispatch::parked::Waiting;
 use super::message::{Message, Nack, ReplicaItem};
 use super::partition::{Made, Minted, Write};
-use super::{Consistency, Context, Late, Origin, Quorum, Seq, ShardView, Table, Ticket};
+use super::{Consistency, Context, Late, Origin, Quorum, Responder, Seq, ShardView, Table, Ticket};
 use crate::api::{Cause, Fault, Level, Op, Reply, Request, RequestId, WriteContext, Written};
 use crate::causality::{NodeId, Object, decode_context, encode_context};
 use crate::hash::{Key, PartitionId};
@@ -67,8 +67,15 @@ pub(super) struct Goal {
     context: bool,
 }
 
+/// The versions of a key that a write meets at its leader.
+struct Versions {
+    object: Object,
+    /// The put that they depend on.
+    depends_on: Seq,
+}
+
 /// The result of trying to coordinate a write on this replica.
-pub(super) enum Led {
+pub(super) enum Admission {
     /// The write is in progress or has been answered.
     Done,
     /// Other replicas are being queried first; nothing was changed.
@@ -95,8 +102,8 @@ pub(super) fn begin<T: Table>(
     if cx.partitions.owned(place.partition).is_some() && cx.view.serves(place.partition) {
         let token = key.token;
         match lead::coordinate(cx, origin, place, &mut request, Asked::Nothing) {
-            Ok(Led::Done | Led::Asking) => return Ok(()),
-            Ok(Led::Blocked) => {
+            Ok(Admission::Done | Admission::Asking) => return Ok(()),
+            Ok(Admission::Blocked) => {
                 cx.park(token, Waiting::Client { ticket, request });
                 return Ok(());
             }
@@ -107,12 +114,12 @@ pub(super) fn begin<T: Table>(
     let tried = if refusal.is_some() { cx.view.me() } else { None };
     let mut left: Vec<NodeId> =
         quorum.candidates(cx.view).filter(|&node| Some(node) != tried).collect();
-    cx.latency.put_silent_last(&mut left, cx.now.mono);
+    cx.latency.demote_unresponsive(&mut left, cx.now.mono);
     left.reverse();
     match refusal {
         Some(fault) if left.is_empty() => Err(fault),
         Some(_) | None => {
-            sometimes!("a leader that could not lead passed the write on", tried.is_some());
+            sometimes!("a replica that could not lead a write forwarded it", tried.is_some());
             ForwardOp::begin(cx, origin, place, request, quorum.size(), left);
             Ok(())
         }
@@ -122,13 +129,14 @@ pub(super) fn begin<T: Table>(
 /// Parks a blocked write, or replies to a failed one.
 pub(super) fn park_or_fail<T: Table>(
     cx: &mut Context<'_, T>,
-    (origin, partition): (Origin, PartitionId),
+    origin: Origin,
+    partition: PartitionId,
     request: Box<Request>,
-    led: Result<Led, Fault>,
+    admission: Result<Admission, Fault>,
 ) {
-    match led {
-        Ok(Led::Done | Led::Asking) => {}
-        Ok(Led::Blocked) => {
+    match admission {
+        Ok(Admission::Done | Admission::Asking) => {}
+        Ok(Admission::Blocked) => {
             let token = parts(&request.op).0.token;
             let waiting = match origin {
                 Origin::Client(ticket) => Waiting::Client { ticket, request },
@@ -149,16 +157,16 @@ fn apply<T: Table>(
     goal: Goal,
     write: Write,
     stored: Object,
-    held_since: Seq,
+    stored_at: Seq,
 ) {
     let token = write.key.token;
     let owned = cx.partitions.owned_mut(goal.place.partition);
     let owned = owned.expect("a leader owns the partition");
     let minted = owned.mint(stored, write, cx.now.unix_ms);
     if let Some(stamp) = minted.stamp() {
-        cx.requests.note(token, stamp, cx.now.mono);
+        cx.requests.insert(token, stamp, cx.now.mono);
     }
-    store_and_replicate(cx, goal, minted, held_since);
+    store_and_replicate(cx, goal, minted, stored_at);
 }
 
 /// Stores a minted write, sends it to the other replicas, and replies once a quorum has it.
@@ -166,7 +174,7 @@ fn store_and_replicate<T: Table>(
     cx: &mut Context<'_, T>,
     goal: Goal,
     minted: Minted,
-    held_since: Seq,
+    stored_at: Seq,
 ) {
     let Goal { origin, place, request_id, needed, consistency, left_ms, previous, context } = goal;
     if previous && minted.is_repeated && minted.previous.is_none() {
@@ -199,11 +207,11 @@ fn store_and_replicate<T: Table>(
             let item = has_others.then(|| owned.item(&record));
             (cx.partitions.store(cx.table, [record].into(), None), item)
         }
-        Made::Nothing(item, Some(noted)) if !cx.table.is_full() => {
-            (cx.partitions.store(cx.table, [noted].into(), None), Some(*item))
+        Made::Nothing(item, Some(marked)) if !cx.table.is_full() => {
+            (cx.partitions.store(cx.table, [marked].into(), None), Some(*item))
         }
         // On a full disk, leave the retry marker to the other replicas.
-        Made::Nothing(item, _) => (held_since, Some(*item)),
+        Made::Nothing(item, _) => (stored_at, Some(*item)),
     };
     let deadline = cx.now.mono.plus_ms(u64::from(left_ms));
     let id = cx.operations.open();
@@ -217,10 +225,10 @@ fn store_and_replicate<T: Table>(
         Some(item) if needed > 1 || is_joint => Box::new(item),
         item => {
             if let Some(item) = item {
-                replicate(cx, (id, partition), &members, &item, (depends_on, left_ms));
+                replicate(cx, id, partition, &members, &item, depends_on, left_ms);
             }
-            let reply = (depends_on, Reply::Written(written));
-            return cx.answer_by(origin, reply, (deadline, Late::Unknown(request_id)));
+            let reply = Reply::Written(written);
+            return cx.answer_by(origin, depends_on, reply, deadline, Late::Unknown(request_id));
         }
     };
     let operation = WriteOp {
@@ -243,10 +251,12 @@ fn store_and_replicate<T: Table>(
 /// durable here, so every acknowledgement implies ours.
 fn replicate<T: Table>(
     cx: &mut Context<'_, T>,
-    (id, partition): (OperationId, PartitionId),
+    id: OperationId,
+    partition: PartitionId,
     members: &Acks,
     item: &ReplicaItem,
-    (depends_on, left_ms): (Seq, u32),
+    depends_on: Seq,
+    left_ms: u32,
 ) {
     for (request_index, &(node, ack)) in members.0.iter().enumerate() {
         if ack == Ack::Waiting {
@@ -262,15 +272,15 @@ impl WriteOp {
     /// Sends the write to the other holders of its partition, and waits for them.
     fn start<T: Table>(mut self, cx: &mut Context<'_, T>) {
         let (id, now) = (self.id, cx.now.mono);
-        let sending = (self.depends_on, left_ms(now, self.deadline));
-        replicate(cx, (id, self.partition), &self.members, &self.item, sending);
+        let left_ms = left_ms(now, self.deadline);
+        replicate(cx, id, self.partition, &self.members, &self.item, self.depends_on, left_ms);
         let may_fall_back = self.consistency.level == Level::Sloppy
             && cx.view.layout().is_some_and(|layout| layout.roles.len() > self.members.0.len() + 1);
         self.fallbacks = may_fall_back.then(|| {
             Fallbacks::new(id, self.partition, (*self.item).clone(), self.members.0.len(), now)
         });
         // Do not wait for unreachable replicas if a fallback node can take their place.
-        let operation = if may_fall_back { self.on_reach(cx) } else { self.advance(cx) };
+        let operation = if may_fall_back { self.on_view_change(cx) } else { self.advance(cx) };
         cx.wait(id, operation.map(Operation::Write));
     }
 
@@ -311,8 +321,7 @@ impl WriteOp {
     pub(super) fn on_ack<T: Table>(
         mut self,
         cx: &mut Context<'_, T>,
-        request_index: usize,
-        from: NodeId,
+        Responder { request_index, from }: Responder,
         refusal: Option<Nack>,
     ) -> Option<Self> {
         if request_index >= self.members.0.len()
@@ -343,41 +352,40 @@ impl WriteOp {
     }
 
     /// Stops waiting for nodes that became unreachable.
-    pub(super) fn on_reach<T: Table>(mut self, cx: &mut Context<'_, T>) -> Option<Self> {
-        self.members.on_reach(cx.view);
+    pub(super) fn on_view_change<T: Table>(mut self, cx: &mut Context<'_, T>) -> Option<Self> {
+        self.members.on_view_change(cx.view);
         if let Some(fallbacks) = &mut self.fallbacks {
-            fallbacks.acks.on_reach(cx.view);
+            fallbacks.acks.on_view_change(cx.view);
         }
         self.advance(cx)
     }
 
     fn advance<T: Table>(mut self, cx: &mut Context<'_, T>) -> Option<Self> {
-        let kept =
+        let hinted =
             self.fallbacks.as_ref().map_or(0, |fallbacks| fallbacks.acks.count(Ack::Durable));
-        let missing = self.missing(cx.view, &[Ack::Durable]).saturating_sub(kept);
+        let missing = self.missing(cx.view, &[Ack::Durable]).saturating_sub(hinted);
         let has_answer = self.members.0.iter().any(|(_, ack)| *ack != Ack::Waiting);
         if missing == 0 || missing == 1 && has_answer && planted(Bug::QuorumOneShort) {
             let has =
                 |node| cx.view.me() == Some(node) || self.members.is_in(node, &[Ack::Durable]);
             let home = self.quorum(cx.view).count(has);
-            let durable = home + kept;
+            let durable = home + hinted;
             let is_all_home = planted(Bug::SloppyCountedAsHome);
-            sometimes!("a write was acknowledged by fewer members than a majority", kept > 0);
-            let (home, kept) = if is_all_home { (durable, 0) } else { (home, kept) };
-            (self.written.acks_home, self.written.acks_fallback) = (byte(home), byte(kept));
-            let reply = (self.depends_on, Reply::Written(self.written));
-            let late = (self.deadline, Late::Unknown(self.request_id));
-            cx.answer_by(self.origin, reply, late);
+            sometimes!("a sloppy write was acknowledged with the help of hints", hinted > 0);
+            let (home, hinted) = if is_all_home { (durable, 0) } else { (home, hinted) };
+            (self.written.acks_home, self.written.acks_fallback) = (byte(home), byte(hinted));
+            let reply = Reply::Written(self.written);
+            let late = Late::Unknown(self.request_id);
+            cx.answer_by(self.origin, self.depends_on, reply, self.deadline, late);
             return None;
         }
         let mut waiting = 0;
         if let Some(fallbacks) = &mut self.fallbacks {
-            let wanted = (missing, self.depends_on, self.deadline);
-            fallbacks.ask(cx, &self.members.0, wanted);
+            fallbacks.ask(cx, &self.members.0, missing, self.depends_on, self.deadline);
             waiting += fallbacks.acks.count(Ack::Waiting);
         }
-        if kept + waiting < self.missing(cx.view, &[Ack::Durable, Ack::Waiting]) {
-            sometimes!("a write was unknown when too few members were left");
+        if hinted + waiting < self.missing(cx.view, &[Ack::Durable, Ack::Waiting]) {
+            sometimes!("a write was unknown when too few replicas were left");
             return self.give_up(cx);
         }
         Some(self)
@@ -386,18 +394,18 @@ impl WriteOp {
     fn give_up<T: Table>(self, cx: &mut Context<'_, T>) -> Option<Self> {
         let durable = self.members.count(Ack::Durable);
         let needed = 1 + self.missing(cx.view, &[]);
-        let mut troubles = self.members.problems(cx.view);
+        let mut problems = self.members.problems(cx.view);
         if let Some(fallbacks) = &self.fallbacks {
-            troubles.extend(fallbacks.acks.problems(cx.view));
+            problems.extend(fallbacks.acks.problems(cx.view));
         }
         let detail = format!(
             "the coordinator wrote it, but too few other replicas acknowledged it ({durable} of \
              {} required): {}",
             needed - 1,
-            troubles.join(", ")
+            problems.join(", ")
         );
         let fault = if planted(Bug::RefusedButApplied) {
-            unavailable(needed, durable, &troubles)
+            unavailable(needed, durable, &problems)
         } else {
             Fault::OutcomeUnknown { request_id: self.request_id, detail }
         };
@@ -407,22 +415,13 @@ impl WriteOp {
 }
 
 /// The key, value and context of a write.
+#[expect(clippy::wildcard_enum_match_arm, reason = "the caller matched a write of one key")]
 pub(super) fn parts(op: &Op) -> (&Key, Option<&Bytes>, &WriteContext) {
     match op {
         Op::Put { key, value, context, .. } => (key, Some(value), context),
         Op::Delete { key, context } => (key, None, context),
         Op::Expire { key, .. } => (key, None, &WriteContext::Known),
-        Op::Get { .. }
-        | Op::Batch { .. }
-        | Op::Scan(_)
-        | Op::Count { .. }
-        | Op::Explain { .. }
-        | Op::Verify { .. }
-        | Op::Outcome { .. }
-        | Op::Search(_)
-        | Op::Define(_)
-        | Op::Conditional(_)
-        | Op::Conflicts { .. } => unreachable!("only writes of one key come here"),
+        _ => unreachable!("only writes of one key come here"),
     }
 }
 

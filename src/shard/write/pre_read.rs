@@ -14,14 +14,14 @@
 //! Any other plain write makes that read only if its timestamp might lose against an acknowledged
 //! write: its leader is unsure of its clock (`clock.rs`), or it was forwarded and has come late.
 
-use super::{Led, lead, parts};
+use super::{Admission, Versions, lead, parts};
 use crate::api::{Cause, Expiry, Fault, Level, Op, Request, RequestId, WriteContext};
 use crate::causality::{Object, merge};
 use crate::hash::{Key, PartitionId, Token};
 use crate::limits::PRE_READ_PATIENCE_MS;
 use crate::marks::sometimes;
 use crate::planted::{Bug, planted};
-use crate::shard::coordinator::{KeyPlacement, rest_ms};
+use crate::shard::coordinator::{KeyPlacement, Routing, rest_ms};
 use crate::shard::dedup::late_writes;
 use crate::shard::dedup::late_writes::{LATE_MS, delayed_since};
 use crate::shard::dispatch::parked::Waiting;
@@ -35,16 +35,16 @@ pub(in crate::shard) enum Asked {
     /// None yet.
     Nothing,
     /// A pre-read, which no majority answered.
-    InVain,
+    Unanswered,
     /// Whether one of them has already applied the write.
-    Whether,
+    EarlierAttempts,
     /// The same, plus their merged object for the key.
-    What(Object),
+    Versions(Object),
 }
 
 /// A write that is waiting for its read from other replicas.
 #[derive(Debug)]
-pub(in crate::shard) struct Learning {
+pub(in crate::shard) struct PendingWrite {
     request: Box<Request>,
     /// Milliseconds between the deadline of the read and that of the write.
     spare_ms: u32,
@@ -61,9 +61,9 @@ pub(in crate::shard) struct PreRead {
 
 impl PreRead {
     /// Resumes the write once its record is in memory.
-    pub(in crate::shard) fn go_on<T: Table>(self, cx: &mut Context<'_, T>) {
+    pub(in crate::shard) fn resume<T: Table>(self, cx: &mut Context<'_, T>) {
         let Self { origin, request, place, asked } = self;
-        resume(cx, (origin, place), request, asked);
+        resume(cx, Routing { origin, place }, request, asked);
     }
 }
 
@@ -83,7 +83,7 @@ pub(super) fn needs_pre_read<T: Table>(
     if let Op::Put { key, expiry, .. } = &request.op {
         let expires = *expiry != Expiry::Never && !planted(Bug::OverwrittenReturns);
         let majority = Quorum::majority(replica_set);
-        let may_lose = (cx.doubts_timestamp(key)
+        let may_lose = (cx.is_timestamp_uncertain(key)
             || delayed_since(cx.now.unix_ms, request).is_some() && cx.view.orders_writes(key))
             && Quorum::of_write(request, replica_set)?.is_majority();
         return Ok((expires || request.previous || may_lose)
@@ -103,22 +103,23 @@ pub(super) fn begin_pre_read<T: Table>(
     origin: Origin,
     place: KeyPlacement,
     request: &Request,
-) -> Result<Led, Fault> {
-    let mut learning = Learning { request: Box::new(request.clone()), spare_ms: 0 };
+) -> Result<Admission, Fault> {
+    let mut pending_write = PendingWrite { request: Box::new(request.clone()), spare_ms: 0 };
     if is_best_effort(request) {
         let left_ms = pre_read_ms(cx.view, request, &place)?;
-        learning.spare_ms = request.left_ms - left_ms;
+        pending_write.spare_ms = request.left_ms - left_ms;
         let get = Request::new(Op::Get { key: parts(&request.op).0.clone() });
         let get = Request { level: Level::Quorum, left_ms, ..get };
-        return read::begin_at(cx, origin, place, &get, Some(learning)).map(|()| Led::Asking);
+        return read::begin_at(cx, origin, place, &get, Some(pending_write))
+            .map(|()| Admission::Asking);
     }
-    let token = learning.token();
+    let token = pending_write.token();
     cx.queues.block_clients(origin, token);
-    let asked = read::begin_at(cx, origin, place, request, Some(learning));
+    let asked = read::begin_at(cx, origin, place, request, Some(pending_write));
     if asked.is_err() {
         cx.queues.unblock_clients(origin, token);
     }
-    asked.map(|()| Led::Asking)
+    asked.map(|()| Admission::Asking)
 }
 
 /// Reads a key for the batch at `origin`, and merges the result into this node's replica.
@@ -127,9 +128,9 @@ pub(in crate::shard) fn read_for_batch<T: Table>(
     origin: Origin,
     get: &Request,
 ) -> Result<(), Fault> {
-    let place = cx.view.place(get.op.key().expect("it is about a key"))?;
-    let learning = Learning { request: Box::new(get.clone()), spare_ms: 0 };
-    read::begin_at(cx, origin, place, get, Some(learning))
+    let place = cx.view.place(get.op.key().expect("the request has a key"))?;
+    let pending_write = PendingWrite { request: Box::new(get.clone()), spare_ms: 0 };
+    read::begin_at(cx, origin, place, get, Some(pending_write))
 }
 
 /// How long a best-effort pre-read waits for a majority. A write that cannot be acknowledged
@@ -148,68 +149,69 @@ fn pre_read_ms(view: &ShardView, request: &Request, place: &KeyPlacement) -> Res
 /// record.
 pub(in crate::shard) fn resume<T: Table>(
     cx: &mut Context<'_, T>,
-    (origin, place): (Origin, KeyPlacement),
+    Routing { origin, place }: Routing,
     mut request: Box<Request>,
     asked: Asked,
 ) {
-    let token = request.op.key().expect("it is about a key").token;
+    let token = request.op.key().expect("the request has a key").token;
     // The ring may have changed while the write waited.
     let replica_set = cx.view.replica_set(place.partition).unwrap_or(place.replica_set);
     let place = KeyPlacement { replica_set, ..place };
-    let holds_key = !is_best_effort(&request) || asked == Asked::Whether;
-    let led = if request.left_ms == 0 {
+    let holds_key = !is_best_effort(&request) || asked == Asked::EarlierAttempts;
+    let admission = if request.left_ms == 0 {
         // The client has timed out and may have retried at another replica.
         Err(Fault::TimedOut)
     } else {
         lead::coordinate(cx, origin, place, &mut request, asked.clone())
     };
-    if holds_key && !matches!(led, Ok(Led::Asking)) {
+    if holds_key && !matches!(admission, Ok(Admission::Asking)) {
         cx.queues.unblock_clients(origin, token);
     }
-    match led {
-        Ok(Led::Done | Led::Asking) => {}
-        Ok(Led::Blocked) => {
+    match admission {
+        Ok(Admission::Done | Admission::Asking) => {}
+        Ok(Admission::Blocked) => {
             // A longer wait would make the other replicas' answers stale.
             request.left_ms = request.left_ms.min(LATE_MS);
             let pre_read = PreRead { origin, request, place, asked };
             cx.park(token, Waiting::PreRead(pre_read));
         }
-        Err(fault) => late_writes::fail_or_forward(cx, (origin, place), request, fault),
+        Err(fault) => late_writes::fail_or_forward(cx, Routing { origin, place }, request, fault),
     }
 }
 
-/// Merges the local object with the one found on other replicas. Returns the result and the put
-/// that it depends on.
+/// Merges the local object with the one found on other replicas.
 pub(super) fn merge_pre_read<T: Table>(
     cx: &mut Context<'_, T>,
     partition: PartitionId,
-    (key, is_deletion): (&Key, bool),
-    (stored, held_since): (Object, Seq),
+    key: &Key,
+    is_deletion: bool,
+    local: Versions,
     found: Object,
-) -> (Object, Seq) {
+) -> Versions {
     if is_deletion {
         // Everything is about to be deleted, so store nothing; the disk may be full.
         let owned = cx.partitions.owned(partition).expect("a leader owns the partition");
-        return (merge(&owned.filled(key.token, stored), &found), held_since);
+        return Versions { object: merge(&owned.filled(key.token, local.object), &found), ..local };
     }
-    if found.dots().eq(stored.dots()) {
-        return (stored, held_since);
+    if found.dots().eq(local.object.dots()) {
+        return local;
     }
     let item = ReplicaItem::of_state(key.clone(), found);
-    match replica::absorb(cx, partition, Some(stored.clone()), item) {
+    match replica::absorb(cx, partition, Some(local.object.clone()), item) {
         Some(record) => {
-            sometimes!("a leader learned of a value before it gave it another end");
+            sometimes!("a pre-read found a value that the leader lacked");
             let object = record.object.clone();
-            (object, cx.partitions.store(cx.table, [Box::new(record)].into(), None))
+            let depends_on = cx.partitions.store(cx.table, [Box::new(record)].into(), None);
+            Versions { object, depends_on }
         }
-        None => (stored, held_since),
+        None => local,
     }
 }
 
-impl Learning {
+impl PendingWrite {
     /// The token of the write's key.
     pub(in crate::shard) fn token(&self) -> Token {
-        self.request.op.key().expect("it is about a key").token
+        self.request.op.key().expect("the request has a key").token
     }
 
     /// The write's request id, which other replicas may already know.
@@ -232,38 +234,38 @@ impl Learning {
     pub(in crate::shard) fn on_found<T: Table>(
         self,
         cx: &mut Context<'_, T>,
-        waiting: (Origin, KeyPlacement),
+        routing: Routing,
         deadline: Mono,
         found: Object,
     ) {
         if self.is_for_batch() {
-            return self.tell_batch(cx, waiting, Some(found));
+            return self.notify_batch(cx, routing, Some(found));
         }
         let request = self.resume(cx.now.mono, deadline);
-        resume(cx, waiting, request, Asked::What(found));
+        resume(cx, routing, request, Asked::Versions(found));
     }
 
     /// Too few replicas answered, for this reason.
     pub(in crate::shard) fn on_failed<T: Table>(
         self,
         cx: &mut Context<'_, T>,
-        (origin, place): (Origin, KeyPlacement),
+        routing: Routing,
         deadline: Mono,
         fault: Fault,
     ) {
         if self.is_for_batch() {
-            return self.tell_batch(cx, (origin, place), None);
+            return self.notify_batch(cx, routing, None);
         }
         let token = self.token();
         let request = self.resume(cx.now.mono, deadline);
         if !is_best_effort(&request) {
-            cx.fail(origin, fault);
-            cx.queues.unblock_clients(origin, token);
+            cx.fail(routing.origin, fault);
+            cx.queues.unblock_clients(routing.origin, token);
         } else if request.left_ms == 0 {
-            cx.fail(origin, fault);
+            cx.fail(routing.origin, fault);
         } else {
             sometimes!("a write went ahead after its pre-read found no majority");
-            resume(cx, (origin, place), request, Asked::InVain);
+            resume(cx, routing, request, Asked::Unanswered);
         }
     }
 
@@ -272,18 +274,18 @@ impl Learning {
     pub(in crate::shard) fn on_done<T: Table>(
         self,
         cx: &mut Context<'_, T>,
-        (origin, place): (Origin, KeyPlacement),
+        routing: Routing,
         deadline: Mono,
     ) {
         if self.is_for_batch() {
-            return self.tell_batch(cx, (origin, place), None);
+            return self.notify_batch(cx, routing, None);
         }
         let token = self.token();
         let request = self.resume(cx.now.mono, deadline);
         let holds_key = !is_best_effort(&request);
-        late_writes::forward_applied(cx, (origin, place), request);
+        late_writes::forward_applied(cx, routing, request);
         if holds_key {
-            cx.queues.unblock_clients(origin, token);
+            cx.queues.unblock_clients(routing.origin, token);
         }
     }
 
@@ -292,10 +294,10 @@ impl Learning {
     }
 
     /// Acknowledges the read to its batch, once this node's replica has merged what was `found`.
-    fn tell_batch<T: Table>(
+    fn notify_batch<T: Table>(
         self,
         cx: &mut Context<'_, T>,
-        (origin, place): (Origin, KeyPlacement),
+        Routing { origin, place }: Routing,
         found: Option<Object>,
     ) {
         let (Origin::Peer { call, .. }, Op::Get { key }) = (origin, self.request.op) else {

@@ -5,12 +5,12 @@
 //! leader wins. It also keeps the fingerprint of the request that wrote it, so it reads as one
 //! value alongside any retry of that request.
 
-use super::Goal;
+use super::{Goal, Versions};
 use crate::api::{Expiry, OnlyIf, Reply};
-use crate::causality::{Entry, Object};
+use crate::causality::Entry;
 use crate::marks::sometimes;
 use crate::shard::partition::{Seen, Write};
-use crate::shard::{Context, Late, Seq, Table};
+use crate::shard::{Context, Late, Table};
 
 /// Changes the expiry of the key's live winner, if the condition allows it.
 pub(super) fn set_expiry<T: Table>(
@@ -18,32 +18,32 @@ pub(super) fn set_expiry<T: Table>(
     goal: Goal,
     write: Write,
     only_if: OnlyIf,
-    (stored, held_since): (Object, Seq),
+    Versions { object: stored, depends_on: stored_at }: Versions,
 ) {
     let mut write = Write { keeps_value: true, ..write };
     if write.done.is_none() {
         let unix_ms = cx.now.unix_ms;
         let shown = stored.live_winner(unix_ms);
         let expiry_ms = write.expiry.at_leader(unix_ms, shown);
-        let may_end = |entry: &&Entry| only_if.allows(entry.expiry_ms, expiry_ms);
-        let Some(renewed) = shown.filter(may_end) else {
-            sometimes!("a value kept its end");
+        let is_allowed = |entry: &&Entry| only_if.allows(entry.expiry_ms, expiry_ms);
+        let Some(renewed) = shown.filter(is_allowed) else {
+            sometimes!("the expiry of a value was left unchanged");
             let payload = shown.map(|entry| entry.payload.clone());
             let (existed, shown) = (shown.is_some(), payload.filter(|_| goal.previous));
-            let reply = (held_since, Reply::Unchanged { existed, shown });
+            let reply = Reply::Unchanged { existed, shown };
             let deadline = cx.now.mono.plus_ms(u64::from(goal.left_ms));
-            return cx.answer_by(goal.origin, reply, (deadline, Late::TimedOut));
+            return cx.answer_by(goal.origin, stored_at, reply, deadline, Late::TimedOut);
         };
-        sometimes!("a value got another end");
+        sometimes!("the expiry of a value was changed");
         write.value = Some(renewed.payload.clone());
-        (write.hlc, write.rid) = (renewed.hlc, renewed.mark());
+        (write.hlc, write.rid) = (renewed.hlc, renewed.fingerprint());
         write.expiry = if expiry_ms == 0 { Expiry::Never } else { Expiry::At(expiry_ms) };
         let is_deletion = (1..=unix_ms).contains(&expiry_ms);
         if write.keeps_losers && !is_deletion {
             // Replace all copies of this value, but no concurrent sibling.
-            let copies = stored.entries.iter().filter(|entry| entry.mark() == write.rid);
+            let copies = stored.entries.iter().filter(|entry| entry.fingerprint() == write.rid);
             write.seen = Seen::These(copies.map(|entry| entry.dot).collect());
         }
     }
-    super::apply(cx, goal, write, stored, held_since);
+    super::apply(cx, goal, write, stored, stored_at);
 }

@@ -32,7 +32,7 @@ pub(super) struct Fallbacks {
     /// Unanswered requests below this index are overdue, whether to replicas or to fallbacks.
     late: usize,
     /// When the currently unanswered requests become overdue.
-    next_look: Mono,
+    next_check: Mono,
 }
 
 impl Fallbacks {
@@ -44,14 +44,14 @@ impl Fallbacks {
         members: usize,
         now: Mono,
     ) -> Box<Self> {
-        let (acks, targets, next_look) =
+        let (acks, targets, next_check) =
             (Acks::default(), Vec::new(), now.plus_ms(MEMBER_PATIENCE_MS));
-        Box::new(Self { id, partition, item, members, acks, targets, late: 0, next_look })
+        Box::new(Self { id, partition, item, members, acks, targets, late: 0, next_check })
     }
 
     /// When to next check for overdue requests.
     pub(super) fn wake(&self) -> Mono {
-        self.next_look
+        self.next_check
     }
 
     /// Records a fallback node's acknowledgement or refusal.
@@ -63,9 +63,9 @@ impl Fallbacks {
 
     /// Marks all unanswered requests as overdue.
     pub(super) fn on_timer(&mut self, now: Mono) {
-        if now >= self.next_look {
+        if now >= self.next_check {
             self.late = self.members + self.targets.len();
-            self.next_look = Mono(u64::MAX);
+            self.next_check = Mono(u64::MAX);
         }
     }
 
@@ -75,7 +75,9 @@ impl Fallbacks {
         &mut self,
         cx: &mut Context<'_, T>,
         members: &[(NodeId, Ack)],
-        (missing, depends_on, deadline): (usize, Seq, Mono),
+        missing: usize,
+        depends_on: Seq,
+        deadline: Mono,
     ) {
         let late = self.late;
         let is_likely = |(index, ack): (usize, &Ack)| index >= late && *ack == Ack::Waiting;
@@ -92,7 +94,7 @@ impl Fallbacks {
             .collect();
         for node in left {
             let Some(target) = self.target(members) else { return };
-            sometimes!("a write was kept for a member that did not acknowledge it");
+            sometimes!("a hint was sent for a replica that did not acknowledge a write");
             let request_index = self.members + self.targets.len();
             let message = Message::Hint {
                 call: cx.operations.call(self.id, request_index),
@@ -104,7 +106,7 @@ impl Fallbacks {
             cx.send(depends_on, node, message);
             self.acks.0.push((node, Ack::Waiting));
             self.targets.push(target);
-            self.next_look = cx.now.mono.plus_ms(MEMBER_PATIENCE_MS);
+            self.next_check = cx.now.mono.plus_ms(MEMBER_PATIENCE_MS);
         }
     }
 

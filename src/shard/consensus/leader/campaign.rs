@@ -188,7 +188,7 @@ impl Campaign {
             }
             return None;
         }
-        sometimes!("a new leader recovered a slot", !env.has_applied(head.last));
+        sometimes!("a new leader recovered a log entry", !env.has_applied(head.last));
         Some(entry)
     }
 

@@ -142,7 +142,7 @@ impl Leader {
             round.waiters.push(waiter);
         }
         self.queued_bytes -= bytes;
-        sometimes!("several requests shared a slot of a log", round.waiters.len() > 1);
+        sometimes!("several requests shared a log entry", round.waiters.len() > 1);
         round
     }
 

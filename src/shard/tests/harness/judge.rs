@@ -104,7 +104,7 @@ impl World {
         match (&open.request.op, &reply) {
             (Op::Get { key }, Reply::Read(read)) => {
                 let (partition, row) = self.place(key);
-                let whole = format!("{open:?} over {row:?}{}", self.oracle.tale(key));
+                let whole = format!("{open:?} over {row:?}{}", self.oracle.trace(key));
                 let level = open.request.level.required(row.len());
                 let of_all = open.request.r.map_or(level, usize::from) == row.len();
                 let siblings = &read.siblings;

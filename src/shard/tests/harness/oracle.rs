@@ -203,7 +203,7 @@ impl Oracle {
     }
 
     /// Every event of a key, for a message of failure.
-    pub(in crate::shard) fn tale(&self, key: &Key) -> String {
+    pub(in crate::shard) fn trace(&self, key: &Key) -> String {
         let events = self.events.iter().filter(|(_, minted)| minted.key == *key);
         let lines = events.map(|((_, dot), minted)| {
             let fate = minted.value.as_ref().and_then(|value| self.writes.get(value));

@@ -63,7 +63,7 @@ fn history(seed: u64) -> World {
             learn(&mut known[waiting.index], waiting, reply, world.place(&keys[waiting.index]).0);
             false
         });
-        mishap(&mut world);
+        random_fault(&mut world);
     }
     world.heal();
     world.check_converged(&keys);
@@ -145,7 +145,7 @@ fn damage(world: &mut World) {
     }
 }
 
-fn mishap(world: &mut World) {
+fn random_fault(world: &mut World) {
     let node = world.random.random_range(0..world.nodes.len());
     match world.random.random_range(0..40) {
         0 if world.nodes[node].is_up => {
@@ -170,7 +170,7 @@ fn mishap(world: &mut World) {
 }
 
 #[test]
-fn random_histories_keep_every_promise() {
+fn random_histories_keep_all_invariants() {
     let mut sent = std::collections::BTreeMap::new();
     let mut damages = 0;
     for seed in 0..300 {

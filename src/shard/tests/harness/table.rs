@@ -179,7 +179,8 @@ impl MemoryTable {
         let refused = self.objects.keys().filter(|key| key.bucket == REFUSED_BUCKET);
         recovered.refused.extend(refused.cloned());
         let is_left = |(key, (object, _)): &(&Key, &(Object, Seq))| {
-            object.entries.is_empty() && key.bucket != REFUSED_BUCKET || object.ctx.has_notes()
+            object.entries.is_empty() && key.bucket != REFUSED_BUCKET
+                || object.ctx.has_retry_markers()
         };
         recovered.expiring =
             self.objects.iter().filter(is_left).map(|(key, _)| (key.token, 0)).collect();

@@ -17,7 +17,7 @@ use super::oracle::{Fate, Oracle};
 use super::table::MemoryTable;
 use crate::api::{BucketChange, Cause, Expiry, Item, OnlyIf, Op, Reply, Request, WriteContext};
 use crate::causality::{Actor, Dot, NodeId};
-use crate::cluster::{Health, Layout, Member, Phase, Recall, View};
+use crate::cluster::{Health, Layout, Member, Phase, RollbackStatus, View};
 use crate::hash::{Key, PartitionId, Token};
 use crate::shard::message::CallId;
 use crate::shard::message::Route;
@@ -241,7 +241,7 @@ impl World {
             name: format!("n{}", index + 1),
             actor: Some(Actor::new(node_id(index).tag(), self.nodes[index].epoch)),
             phase: Phase::Member,
-            recall: Recall::Whole,
+            recall: RollbackStatus::Whole,
             layout: Some(Arc::clone(&self.layout)),
             members: members.collect(),
         }
@@ -253,7 +253,7 @@ impl World {
 
     pub(in crate::shard) fn place(&self, key: &Key) -> (PartitionId, Vec<usize>) {
         let partition = key.token.partition(self.layout.partitions);
-        let row = self.layout.row(partition).iter();
+        let row = self.layout.replica_set(partition).iter();
         (partition, row.map(|node| usize::from(node.0[0]) - 1).collect())
     }
 
