@@ -119,13 +119,10 @@ impl<T: Table> Context<'_, T> {
             Route::Partition(id) => self.partitions.shard_of(id),
             Route::Shard(shard) => shard.0,
         };
-        if Some(to) == self.view.me() && shard == self.id.0 {
+        if self.view.is_me(to) && shard == self.id.0 {
             self.loopback.push(depends_on, message);
         } else {
-            sometimes!(
-                "a message crossed to another shard of its node",
-                Some(to) == self.view.me()
-            );
+            sometimes!("a message crossed to another shard of its node", self.view.is_me(to));
             self.out.messages.push((depends_on, to, message.fenced(self.view.ring_epoch())));
         }
     }

@@ -406,7 +406,30 @@ pub enum HoldWork {
 }
 
 impl Message {
+    /// Asks a replica to merge items that may not replace a corrupt record.
+    pub(super) fn merge(
+        call: CallId,
+        partition: PartitionId,
+        left_ms: u32,
+        items: Vec<ReplicaItem>,
+        cause: Cause,
+    ) -> Self {
+        Self::Replicate { call, partition, left_ms, items, repair: false, cause }
+    }
+
+    /// Asks a replica for the whole object of a key, outside any session.
+    pub(super) fn read_object(
+        call: CallId,
+        partition: PartitionId,
+        key: Key,
+        left_ms: u32,
+    ) -> Self {
+        let (full_up_to, session, write) = (u32::MAX, None, None);
+        Self::Read { call, partition, key, full_up_to, left_ms, session, write }
+    }
+
     /// The remaining timeout in milliseconds, for requests that carry one.
+    #[expect(clippy::wildcard_enum_match_arm, reason = "the enum is released and never grows")]
     pub fn left_ms(&self) -> Option<u32> {
         match self {
             Self::Forward { request, .. } => Some(request.left_ms),
@@ -416,31 +439,12 @@ impl Message {
             | Self::Outcome { left_ms, .. }
             | Self::Hint { left_ms, .. }
             | Self::Page { left_ms, .. } => Some(*left_ms),
-            Self::Count { .. }
-            | Self::Explain { .. }
-            | Self::Verify { .. }
-            | Self::ClockSummary { .. }
-            | Self::CompareKeys { .. }
-            | Self::Search(_)
-            | Self::Hold { .. }
-            | Self::Apply { .. }
-            | Self::Release { .. }
-            | Self::Consensus(_)
-            | Self::ForwardReply { .. }
-            | Self::ReplicateAck { .. }
-            | Self::ReadReply { .. }
-            | Self::PageReply { .. }
-            | Self::CountReply { .. }
-            | Self::ExplainReply { .. }
-            | Self::VerifyReply { .. }
-            | Self::OutcomeReply { .. }
-            | Self::Held { .. }
-            | Self::Ring(_)
-            | Self::Applied { .. } => None,
+            _ => None,
         }
     }
 
     /// Updates the remaining timeout after a wait. Messages without a timeout are unchanged.
+    #[expect(clippy::wildcard_enum_match_arm, reason = "the enum is released and never grows")]
     pub fn set_left_ms(&mut self, left: u32) {
         match self {
             Self::Forward { request, .. } => request.left_ms = left,
@@ -450,27 +454,7 @@ impl Message {
             | Self::Outcome { left_ms, .. }
             | Self::Hint { left_ms, .. }
             | Self::Page { left_ms, .. } => *left_ms = left,
-            Self::Count { .. }
-            | Self::Explain { .. }
-            | Self::Verify { .. }
-            | Self::ClockSummary { .. }
-            | Self::CompareKeys { .. }
-            | Self::Search(_)
-            | Self::Hold { .. }
-            | Self::Apply { .. }
-            | Self::Release { .. }
-            | Self::Consensus(_)
-            | Self::ForwardReply { .. }
-            | Self::ReplicateAck { .. }
-            | Self::ReadReply { .. }
-            | Self::PageReply { .. }
-            | Self::CountReply { .. }
-            | Self::OutcomeReply { .. }
-            | Self::ExplainReply { .. }
-            | Self::VerifyReply { .. }
-            | Self::Held { .. }
-            | Self::Ring(_)
-            | Self::Applied { .. } => {}
+            _ => {}
         }
     }
 

@@ -507,7 +507,7 @@ impl Shard {
 
     /// The clock of a replica that answers reads, for the simulator's oracles.
     pub(crate) fn ready_clock(&self, id: PartitionId) -> Option<&PartitionClock> {
-        self.shared.partitions.owned(id).filter(|owned| owned.is_ready()).map(Partition::clock)
+        self.shared.partitions.ready(id).map(Partition::clock)
     }
 
     /// How far the other replicas are behind this shard.

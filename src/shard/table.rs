@@ -156,12 +156,12 @@ impl Stamp {
         self.owed
     }
 
-    /// Packs `existed` and `owed` into one byte.
+    /// Packs `existed` and [`Stamp::in_logged_batch`] into one byte.
     pub fn flags(&self) -> u8 {
         u8::from(self.existed) | u8::from(self.owed) << 1
     }
 
-    /// Unpacks `existed` and `owed`; `None` if unknown bits are set.
+    /// Unpacks those two flags; `None` if unknown bits are set.
     pub fn of_flags(flags: u8) -> Option<(bool, bool)> {
         (flags < 4).then_some((flags & 1 != 0, flags & 2 != 0))
     }

@@ -33,6 +33,15 @@ impl ShardView {
         self.get()?.layout.as_deref()
     }
 
+    /// The layout, or the fault that explains why there is none.
+    pub(super) fn require_layout(&self) -> Result<&Layout, Fault> {
+        self.layout().ok_or_else(|| self.no_cluster())
+    }
+
+    pub(super) fn is_me(&self, node: NodeId) -> bool {
+        self.me() == Some(node)
+    }
+
     /// Whether requests may be sent to `node` now.
     pub(super) fn reaches(&self, node: NodeId) -> bool {
         self.get().is_some_and(|view| view.reaches(node))
@@ -94,7 +103,7 @@ impl ShardView {
 
     /// Looks up a key's partition and replica set.
     pub(super) fn place(&self, key: &Key) -> Result<KeyPlacement, Fault> {
-        let layout = self.layout().ok_or_else(|| self.no_cluster())?;
+        let layout = self.require_layout()?;
         let partition = key.token.partition(layout.partitions);
         let replica_set = ReplicaSet::new(layout.replica_set(partition));
         Ok(KeyPlacement { partition, replica_set })
@@ -126,7 +135,7 @@ impl ShardView {
 
     /// The layout, if the cluster may use what was added after the first release.
     pub(super) fn upgraded_layout(&self, what: &str) -> Result<&Layout, Fault> {
-        let layout = self.layout().ok_or_else(|| self.no_cluster())?;
+        let layout = self.require_layout()?;
         if layout.has_level_2() {
             return Ok(layout);
         }

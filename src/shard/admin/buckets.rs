@@ -18,7 +18,7 @@ pub(in crate::shard) struct DefineOp {
 
 /// The layout's epoch if it already contains the change; an error if the change is invalid.
 fn defined_epoch(view: &ShardView, change: &Definition) -> Result<Option<u64>, Fault> {
-    let layout = view.layout().ok_or_else(|| view.no_cluster())?;
+    let layout = view.require_layout()?;
     let is_missing = layout.clone().define(change)?;
     Ok((!is_missing).then_some(layout.epoch))
 }

@@ -4,11 +4,10 @@
 
 use crate::api::{Cause, Explained, Fault, Holding, Op, Replica, Reply, Request};
 use crate::causality::{NodeId, Object};
-use crate::hash::{Key, PartitionId};
 use crate::shard::dispatch::Operation;
 use crate::shard::dispatch::operations::OperationId;
 use crate::shard::dispatch::parked::Waiting;
-use crate::shard::message::{CallId, Message};
+use crate::shard::message::Message;
 use crate::shard::{Context, Lookup, Origin, Responder, Seq, Table, Ticket};
 use crate::time::Mono;
 
@@ -26,47 +25,28 @@ pub(in crate::shard) struct ExplainOp {
 pub(in crate::shard) fn on_explain<T: Table>(
     cx: &mut Context<'_, T>,
     from: NodeId,
-    call: CallId,
-    partition: PartitionId,
-    key: Key,
+    message: Message,
 ) {
-    let owned = cx.partitions.owned(partition).filter(|owned| owned.is_ready());
-    let (holding, depends_on) = if owned.is_none() {
-        (Holding::Unknown, Seq(0))
-    } else if cx.queues.parked.blocks(key.token) {
-        return park_explain(cx, from, call, partition, key);
-    } else {
-        match cx.table.get(&key) {
-            (Lookup::Found(stored), depends_on) => {
-                let cause = cx.table.cause(&key);
-                let owned = cx.partitions.owned(partition).expect("it is owned, see above");
-                (holding(&owned.filled(key.token, stored), cause), depends_on)
-            }
-            (Lookup::Absent, depends_on) => {
-                let owned = cx.partitions.owned(partition).expect("it is owned, see above");
-                let nothing = owned.filled(key.token, Object::default());
-                (holding(&nothing, Cause::Unsaid), depends_on)
-            }
-            (Lookup::Unknown, depends_on) => (Holding::Unknown, depends_on),
-            (Lookup::Cold, _) => {
-                cx.queues.parked.await_record(key.token);
-                return park_explain(cx, from, call, partition, key);
-            }
+    let Message::Explain { call, partition, ref key } = message else {
+        unreachable!("the caller matched an Explain")
+    };
+    let Some(owned) = cx.partitions.ready(partition) else {
+        return cx.send(Seq(0), from, Message::ExplainReply { call, holding: Holding::Unknown });
+    };
+    if cx.queues.parked.blocks(key.token) {
+        return cx.park(key.token, Waiting::Peer { from, message });
+    }
+    let (lookup, depends_on) = cx.table.get(key);
+    let holding = match lookup {
+        Lookup::Found(stored) => holding(&owned.filled(key.token, stored), cx.table.cause(key)),
+        Lookup::Absent => holding(&owned.filled(key.token, Object::default()), Cause::Unsaid),
+        Lookup::Unknown => Holding::Unknown,
+        Lookup::Cold => {
+            cx.queues.parked.await_record(key.token);
+            return cx.park(key.token, Waiting::Peer { from, message });
         }
     };
     cx.send(depends_on, from, Message::ExplainReply { call, holding });
-}
-
-fn park_explain<T: Table>(
-    cx: &mut Context<'_, T>,
-    from: NodeId,
-    call: CallId,
-    partition: PartitionId,
-    key: Key,
-) {
-    let token = key.token;
-    let message = Message::Explain { call, partition, key };
-    cx.park(token, Waiting::Peer { from, message });
 }
 
 impl ExplainOp {
@@ -86,9 +66,9 @@ impl ExplainOp {
             replicas.push(Replica { node, name: cx.view.name(node), holds: None });
             if cx.view.reaches(node) {
                 let call = cx.operations.call(id, index);
-                let request_index =
+                let message =
                     Message::Explain { call, partition: place.partition, key: key.clone() };
-                cx.send(Seq(0), node, request_index);
+                cx.send(Seq(0), node, message);
                 waiting.push(index);
             }
         }

@@ -24,7 +24,7 @@ const POLL_MS: u64 = 500;
 /// Maximum number of polls.
 const POLLS_MAX: u8 = 5;
 /// Request indexes per partition: one for each replica.
-const MEMBERS: usize = REPLICA_SET_MAX;
+const REQUESTS_PER_ITEM: usize = REPLICA_SET_MAX;
 
 /// A clock comparison that is waiting for replicas.
 #[derive(Debug)]
@@ -45,7 +45,7 @@ struct PartitionCheck {
     replica_set: ReplicaSet,
     /// The target: the join of all replicas' clocks at the first poll.
     target: PartitionClock,
-    members: Vec<Response>,
+    replicas: Vec<Response>,
     equal_ms: u64,
 }
 
@@ -69,7 +69,7 @@ pub(in crate::shard) fn on_verify<T: Table>(
     partition: PartitionId,
 ) {
     let equal_ms = anti_entropy.equal_ms(cx.view, partition);
-    let owned = cx.partitions.owned(partition).filter(|owned| owned.is_ready());
+    let owned = cx.partitions.ready(partition);
     let depends_on = owned.map_or(Seq(0), Partition::newest);
     let clock = owned.map(|owned| owned.clock().clone());
     cx.send(depends_on, from, Message::VerifyReply { call, clock, equal_ms });
@@ -107,7 +107,7 @@ impl VerifyClocksOp {
         request: &Request,
     ) -> Result<(), Fault> {
         let Op::Verify { from, limit, keys } = request.op else { unreachable!("it is a VERIFY") };
-        let partitions = cx.view.layout().ok_or_else(|| cx.view.no_cluster())?.partitions;
+        let partitions = cx.view.require_layout()?.partitions;
         let origin = Origin::Client(ticket);
         let deadline = cx.now.mono.plus_ms(u64::from(request.left_ms));
         let depth = if request.previous { Depth::Contents } else { Depth::Keys };
@@ -149,13 +149,15 @@ impl VerifyClocksOp {
         clock: Option<PartitionClock>,
         equal_ms: u64,
     ) -> Option<Box<Self>> {
-        let (index, member) = (request_index / MEMBERS, request_index % MEMBERS);
+        let (index, replica) =
+            (request_index / REQUESTS_PER_ITEM, request_index % REQUESTS_PER_ITEM);
         let check = self.partitions.get_mut(index);
-        let Some(check) = check.filter(|it| it.replica_set.get(member) == Some(&from)) else {
+        let Some(check) = check.filter(|it| it.replica_set.get(replica) == Some(&from)) else {
             return Some(self);
         };
         check.equal_ms = check.equal_ms.max(equal_ms);
-        check.members[member] = clock.map_or(Response::None(Standing::Rebuilding), Response::Clock);
+        check.replicas[replica] =
+            clock.map_or(Response::None(Standing::Rebuilding), Response::Clock);
         self.evaluate(cx)
     }
 
@@ -179,7 +181,7 @@ impl VerifyClocksOp {
         cx: &mut Context<'_, T>,
     ) -> Option<Box<Self>> {
         for check in &mut self.partitions {
-            for (response, &node) in check.members.iter_mut().zip(check.replica_set.iter()) {
+            for (response, &node) in check.replicas.iter_mut().zip(check.replica_set.iter()) {
                 if matches!(response, Response::Asked) && !cx.view.reaches(node) {
                     *response = Response::None(Standing::Silent);
                 }
@@ -192,18 +194,18 @@ impl VerifyClocksOp {
     fn poll<T: Table>(mut self: Box<Self>, cx: &mut Context<'_, T>) -> Option<Box<Self>> {
         self.polls += 1;
         for (index, check) in self.partitions.iter_mut().enumerate() {
-            for (member, &node) in check.replica_set.iter().enumerate() {
-                let is_open = match &check.members[member] {
+            for (replica, &node) in check.replica_set.iter().enumerate() {
+                let is_open = match &check.replicas[replica] {
                     Response::Asked => true,
                     Response::Clock(clock) => clock.lacks(&check.target) > 0,
                     Response::None(_) => false,
                 };
                 if is_open && cx.view.reaches(node) {
-                    let call = cx.operations.call(self.id, index * MEMBERS + member);
+                    let call = cx.operations.call(self.id, index * REQUESTS_PER_ITEM + replica);
                     let message = Message::Verify { call, partition: check.partition };
                     cx.send(Seq(0), node, message);
                 } else if is_open {
-                    check.members[member] = Response::None(Standing::Silent);
+                    check.replicas[replica] = Response::None(Standing::Silent);
                 }
             }
         }
@@ -213,7 +215,7 @@ impl VerifyClocksOp {
     /// Sets each partition's target, once, to the join of the reported clocks.
     fn set_targets(&mut self) {
         for check in self.partitions.iter_mut().filter(|check| check.target.is_empty()) {
-            for response in &check.members {
+            for response in &check.replicas {
                 if let Response::Clock(clock) = response {
                     check.target.join(clock);
                 }
@@ -222,7 +224,7 @@ impl VerifyClocksOp {
     }
 
     fn evaluate<T: Table>(mut self: Box<Self>, cx: &mut Context<'_, T>) -> Option<Box<Self>> {
-        let mut responses = self.partitions.iter().flat_map(|check| &check.members);
+        let mut responses = self.partitions.iter().flat_map(|check| &check.replicas);
         if responses.any(|response| matches!(response, Response::Asked)) {
             return Some(self);
         }
@@ -256,12 +258,12 @@ impl PartitionCheck {
     fn new(view: &ShardView, number: u16) -> Option<Self> {
         let partition = PartitionId(number);
         let replica_set = view.replica_set(partition)?;
-        let members = replica_set.iter().map(|_| Response::Asked).collect();
-        Some(Self { partition, replica_set, target: PartitionClock::new(), members, equal_ms: 0 })
+        let replicas = replica_set.iter().map(|_| Response::Asked).collect();
+        Some(Self { partition, replica_set, target: PartitionClock::new(), replicas, equal_ms: 0 })
     }
 
     fn standings(&self) -> impl Iterator<Item = Standing> {
-        self.members.iter().map(|response| match response {
+        self.replicas.iter().map(|response| match response {
             Response::Asked => Standing::Silent,
             Response::None(standing) => *standing,
             Response::Clock(clock) => match clock.lacks(&self.target) {

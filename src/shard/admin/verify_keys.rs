@@ -28,8 +28,9 @@ const TIMEOUT_MS: u32 = 5 * WRITE_TIMEOUT_MS;
 /// Maximum number of keys to recheck. Beyond that, it is only known that the listings differ.
 const SUSPECTS_MAX: usize = 1_000;
 /// Request indexes per key: one for each replica.
-const MEMBERS: usize = REPLICA_SET_MAX;
-/// Listings after which a comparison of contents ends at the next slot, to stay within its timeout.
+const REQUESTS_PER_ITEM: usize = REPLICA_SET_MAX;
+/// Listings after which a comparison of contents ends at the next hash slot, to stay within its
+/// timeout.
 const LISTINGS_MAX: u32 = if cfg!(test) { 1 } else { 64 };
 
 /// Which differences a comparison reports.
@@ -37,7 +38,8 @@ const LISTINGS_MAX: u32 = if cfg!(test) { 1 } else { 64 };
 pub(in crate::shard) enum Depth {
     /// All that are still there after a delay.
     Keys,
-    /// Only those that no write in flight explains. It needs no delay, and its cursors are slots.
+    /// Only those that no write in flight explains. It needs no delay, and its cursors are hash
+    /// slots.
     Contents,
 }
 
@@ -88,7 +90,7 @@ impl VerifyKeysOp {
         depth: Depth,
         from: PartitionId,
     ) -> Result<(), Fault> {
-        let layout = cx.view.layout().ok_or_else(|| cx.view.no_cluster())?;
+        let layout = cx.view.require_layout()?;
         let units = if depth == Depth::Contents { SLOTS } else { layout.partitions };
         let cursor = from.tokens(units).0;
         let partition = cursor.partition(layout.partitions);
@@ -133,8 +135,8 @@ impl VerifyKeysOp {
     }
 
     /// Whether a replica still takes part: it is reachable and answering.
-    fn counts(&self, member: usize) -> bool {
-        matches!(self.standings[member], Standing::Equal | Standing::Behind(_))
+    fn counts(&self, replica: usize) -> bool {
+        matches!(self.standings[replica], Standing::Equal | Standing::Behind(_))
     }
 
     fn list<T: Table>(
@@ -145,10 +147,10 @@ impl VerifyKeysOp {
         self.wake = cx.now.mono.plus_ms(u64::from(TIMEOUT_MS));
         (self.cursor, self.listings) = (cursor, self.listings + 1);
         self.lists = self.replica_set.iter().map(|_| None).collect();
-        for (member, &node) in
+        for (replica, &node) in
             self.replica_set.iter().enumerate().filter(|(it, _)| self.counts(*it))
         {
-            let (call, partition) = (cx.operations.call(self.id, member), self.partition);
+            let (call, partition) = (cx.operations.call(self.id, replica), self.partition);
             let message = if self.has_digests {
                 Message::Ring(RingMessage::AskDigests { call, partition, cursor })
             } else {
@@ -163,10 +165,10 @@ impl VerifyKeysOp {
     pub(in crate::shard) fn on_page<T: Table>(
         mut self: Box<Self>,
         cx: &mut Context<'_, T>,
-        Responder { request_index: member, from }: Responder,
+        Responder { request_index: replica, from }: Responder,
         page: Option<Listed>,
     ) -> Option<Box<Self>> {
-        if self.stage != Stage::Listing || self.replica_set.get(member) != Some(&from) {
+        if self.stage != Stage::Listing || self.replica_set.get(replica) != Some(&from) {
             return Some(self);
         }
         match page {
@@ -178,9 +180,9 @@ impl VerifyKeysOp {
                     (key, object.entries.into_iter().map(Version::of).collect())
                 };
                 let listed = items.into_iter().filter(|(_, object)| !object.entries.is_empty());
-                self.lists[member] = Some((listed.map(versions).collect(), next));
+                self.lists[replica] = Some((listed.map(versions).collect(), next));
             }
-            None => self.standings[member] = Standing::Rebuilding,
+            None => self.standings[replica] = Standing::Rebuilding,
         }
         self.advance(cx)
     }
@@ -192,12 +194,13 @@ impl VerifyKeysOp {
         Responder { request_index, from }: Responder,
         holding: Holding,
     ) -> Option<Box<Self>> {
-        let (index, member) = (request_index / MEMBERS, request_index % MEMBERS);
+        let (index, replica) =
+            (request_index / REQUESTS_PER_ITEM, request_index % REQUESTS_PER_ITEM);
         if self.stage == Stage::Asking
-            && self.replica_set.get(member) == Some(&from)
+            && self.replica_set.get(replica) == Some(&from)
             && let Some(answers) = self.suspects.values_mut().nth(index)
         {
-            answers[member] = Some(holding);
+            answers[replica] = Some(holding);
         }
         self.advance(cx)
     }
@@ -210,9 +213,9 @@ impl VerifyKeysOp {
         if self.stage == Stage::Settling && cx.now.mono < self.deadline {
             return self.ask(cx);
         }
-        for member in 0..self.replica_set.len() {
-            if self.counts(member) && self.is_waited_for(member) {
-                self.standings[member] = Standing::Silent;
+        for replica in 0..self.replica_set.len() {
+            if self.counts(replica) && self.is_waited_for(replica) {
+                self.standings[replica] = Standing::Silent;
             }
         }
         if cx.now.mono >= self.deadline {
@@ -236,17 +239,17 @@ impl VerifyKeysOp {
         self.advance(cx)
     }
 
-    fn is_waited_for(&self, member: usize) -> bool {
+    fn is_waited_for(&self, replica: usize) -> bool {
         match self.stage {
-            Stage::Listing => self.lists[member].is_none(),
+            Stage::Listing => self.lists[replica].is_none(),
             Stage::Settling => false,
-            Stage::Asking => self.suspects.values().any(|answers| answers[member].is_none()),
+            Stage::Asking => self.suspects.values().any(|answers| answers[replica].is_none()),
         }
     }
 
     fn advance<T: Table>(mut self: Box<Self>, cx: &mut Context<'_, T>) -> Option<Box<Self>> {
-        let mut members = 0..self.replica_set.len();
-        let is_open = members.any(|member| self.counts(member) && self.is_waited_for(member));
+        let mut replicas = 0..self.replica_set.len();
+        let is_open = replicas.any(|replica| self.counts(replica) && self.is_waited_for(replica));
         if is_open || self.stage == Stage::Settling {
             return Some(self);
         }
@@ -272,7 +275,7 @@ impl VerifyKeysOp {
     /// Records the differing keys of this range. Returns the start of the next range.
     fn find_suspects(&mut self, unix_ms: u64) -> Option<Token> {
         let lists = std::mem::take(&mut self.lists).into_iter().enumerate();
-        let counted = lists.filter(|(member, _)| self.counts(*member));
+        let counted = lists.filter(|(replica, _)| self.counts(*replica));
         let lists: Vec<(usize, List)> = counted.filter_map(|(at, it)| Some((at, it?))).collect();
         let next = lists.iter().filter_map(|(_, (_, next))| *next).min();
         let may_stop = self.depth == Depth::Contents && self.listings >= LISTINGS_MAX;
@@ -292,9 +295,10 @@ impl VerifyKeysOp {
             let expires = |it: &Version| (1..=unix_ms + SETTLING_MS).contains(&it.expiry_ms);
             let mut is_counted =
                 self.depth == Depth::Contents && held.iter().copied().flatten().any(expires);
-            for ((member, _), mine) in lists.iter().zip(&held) {
+            for ((replica, _), mine) in lists.iter().zip(&held) {
                 if contents::has_other_value(mine, &held) {
-                    self.standings[*member] = Standing::Behind(self.standings[*member].lacks() + 1);
+                    self.standings[*replica] =
+                        Standing::Behind(self.standings[*replica].lacks() + 1);
                     is_counted = true;
                 }
             }
@@ -310,10 +314,10 @@ impl VerifyKeysOp {
         self.stage = Stage::Asking;
         self.wake = cx.now.mono.plus_ms(u64::from(TIMEOUT_MS));
         for (index, key) in self.suspects.keys().enumerate() {
-            for (member, &node) in
+            for (replica, &node) in
                 self.replica_set.iter().enumerate().filter(|(it, _)| self.counts(*it))
             {
-                let call = cx.operations.call(self.id, index * MEMBERS + member);
+                let call = cx.operations.call(self.id, index * REQUESTS_PER_ITEM + replica);
                 let (partition, key) = (self.partition, key.clone());
                 cx.send(Seq(0), node, Message::Explain { call, partition, key });
             }
@@ -324,14 +328,14 @@ impl VerifyKeysOp {
     /// Counts, for each replica, the keys on which it is behind.
     fn count_differences(&mut self) {
         for answers in self.suspects.values() {
-            for (member, answer) in answers.iter().enumerate() {
+            for (replica, answer) in answers.iter().enumerate() {
                 let others = answers.iter().flatten();
                 let is_behind = answer.as_ref().is_some_and(|mine| match self.depth {
                     Depth::Keys => others.clone().any(|other| is_behind(mine, other)),
                     Depth::Contents => contents::has_other_siblings(mine, others.clone()),
                 });
                 if is_behind {
-                    self.standings[member] = Standing::Behind(self.standings[member].lacks() + 1);
+                    self.standings[replica] = Standing::Behind(self.standings[replica].lacks() + 1);
                 }
             }
         }

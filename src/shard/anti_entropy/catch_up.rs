@@ -16,7 +16,7 @@ impl AntiEntropy {
     ) {
         let (partition, node) = pair;
         let is_sending = self.pairs.get(&pair).is_some_and(|peer| peer.is_sending);
-        let owned = cx.partitions.owned(partition).filter(|owned| owned.is_ready());
+        let owned = cx.partitions.ready(partition);
         let Some(owned) = owned.filter(|_| !is_sending) else { return };
         let missing = owned.dot_log.missing(theirs, cx.partitions.round);
         if theirs.lacks(owned.clock()) > missing.logged {

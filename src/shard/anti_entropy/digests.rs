@@ -74,7 +74,7 @@ impl AntiEntropy {
     /// Compares a peer's digest with the local one, if both are current.
     fn compare_digests<T: Table>(&mut self, cx: &mut Context<'_, T>, pair: Pair, is_news: bool) {
         let (partition, _) = pair;
-        let Some(owned) = cx.partitions.owned(partition).filter(|owned| owned.is_ready()) else {
+        let Some(owned) = cx.partitions.ready(partition) else {
             return;
         };
         let events = owned.clock().events();

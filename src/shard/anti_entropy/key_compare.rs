@@ -35,9 +35,9 @@ const WINDOW: usize = 32;
 /// Inactivity timeout in milliseconds. A listing may have to be read from a slow disk.
 const TIMEOUT_MS: u32 = 5 * WRITE_TIMEOUT_MS;
 /// Request indexes per request group: one for each replica, including this one.
-const MEMBERS: usize = 16;
+const REQUESTS_PER_GROUP: usize = 16;
 /// Number of request groups that fit in the request index. Group 0 is for listings.
-const GROUPS: usize = 65_536 / MEMBERS;
+const GROUPS: usize = 65_536 / REQUESTS_PER_GROUP;
 /// The index of the replica that lists values in a bulk copy.
 const SOURCE: usize = 1;
 
@@ -59,8 +59,8 @@ pub(in crate::shard) struct KeyCompareOp {
     id: OperationId,
     partition: PartitionId,
     /// This node, followed by the replicas that it compares with.
-    members: Vec<NodeId>,
-    /// Whether `members` is the whole replica set, which is required to repair a corrupt record.
+    replicas: Vec<NodeId>,
+    /// Whether `replicas` is the whole replica set, which is required to repair a corrupt record.
     has_all_replicas: bool,
     /// The corrupt token, if only that token is compared.
     only: Option<Token>,
@@ -158,7 +158,7 @@ impl KeyCompareOp {
         let comparing = Self {
             id: cx.operations.open(),
             partition,
-            members: [&[me], others].concat(),
+            replicas: [&[me], others].concat(),
             has_all_replicas,
             only: only.map(|(token, _)| token),
             rebuilding: BTreeSet::new(),
@@ -192,17 +192,18 @@ impl KeyCompareOp {
     }
 
     /// Records a replica's listing of the current range.
-    pub(in crate::shard) fn on_page<T: Table>(
+    pub(super) fn on_page<T: Table>(
         mut self: Box<Self>,
         cx: &mut Context<'_, T>,
         anti_entropy: &mut AntiEntropy,
         Responder { request_index, from }: Responder,
         page: Result<ListedPage, Nack>,
     ) -> Option<Box<Self>> {
-        let (group, request_index) = (request_index / MEMBERS, request_index % MEMBERS);
+        let (group, request_index) =
+            (request_index / REQUESTS_PER_GROUP, request_index % REQUESTS_PER_GROUP);
         let is_awaited =
             group == self.listing && matches!(self.lists.get(request_index), Some(None));
-        if self.members.get(request_index) != Some(&from) || !is_awaited {
+        if self.replicas.get(request_index) != Some(&from) || !is_awaited {
             return Some(self);
         }
         if matches!(page, Err(Nack::Rebuilding)) {
@@ -243,23 +244,24 @@ impl KeyCompareOp {
     }
 
     /// Merges a replica's object for a differing key.
-    pub(in crate::shard) fn on_read<T: Table>(
+    pub(super) fn on_read<T: Table>(
         mut self: Box<Self>,
         cx: &mut Context<'_, T>,
         anti_entropy: &mut AntiEntropy,
         request_index: usize,
         answer: ReadAnswer,
     ) -> Option<Box<Self>> {
-        let (group, member) = (request_index / MEMBERS, request_index % MEMBERS);
+        let (group, replica) =
+            (request_index / REQUESTS_PER_GROUP, request_index % REQUESTS_PER_GROUP);
         let Some(merging) = self.merging.get_mut(&group) else { return Some(self) };
-        if !merging.asked.remove(&member) {
+        if !merging.asked.remove(&replica) {
             return Some(self);
         }
         let object = match answer {
             ReadAnswer::Object(object) => object,
             // Its surviving data, which makes no further causal claim.
             ReadAnswer::Unknown(left)
-                if self.only.is_some() || self.rebuilding.contains(&member) =>
+                if self.only.is_some() || self.rebuilding.contains(&replica) =>
             {
                 left
             }
@@ -277,14 +279,14 @@ impl KeyCompareOp {
     }
 
     /// Handles the local acknowledgement or refusal of a merged object.
-    pub(in crate::shard) fn on_ack<T: Table>(
+    pub(super) fn on_ack<T: Table>(
         mut self: Box<Self>,
         cx: &mut Context<'_, T>,
         anti_entropy: &mut AntiEntropy,
         request_index: usize,
         refusal: Option<Nack>,
     ) -> Option<Box<Self>> {
-        let group = request_index / MEMBERS;
+        let group = request_index / REQUESTS_PER_GROUP;
         if let Some((_, keys)) = self.copying.take_if(|(copying, _)| *copying == group) {
             // One damaged record refuses the whole message, so they go one by one.
             self.left.extend(keys.into_iter().filter(|_| refusal == Some(Nack::Rebuilding)));
@@ -372,14 +374,8 @@ impl KeyCompareOp {
         }
         let group = self.next_group();
         self.copying = Some((group, items.iter().map(|item| item.key.clone()).collect()));
-        let message = Message::Replicate {
-            call: cx.operations.call(self.id, group * MEMBERS),
-            partition: self.partition,
-            left_ms: TIMEOUT_MS,
-            items,
-            repair: false,
-            cause: Cause::Comparison,
-        };
+        let call = cx.operations.call(self.id, group * REQUESTS_PER_GROUP);
+        let message = Message::merge(call, self.partition, TIMEOUT_MS, items, Cause::Comparison);
         cx.send_local(Seq(0), message);
     }
 
@@ -389,7 +385,7 @@ impl KeyCompareOp {
         cx: &mut Context<'_, T>,
         anti_entropy: &mut AntiEntropy,
     ) -> Option<Box<Self>> {
-        let is_lost = self.members.iter().any(|&node| !cx.view.reaches(node));
+        let is_lost = self.replicas.iter().any(|&node| !cx.view.reaches(node));
         if is_lost { self.give_up(cx, anti_entropy) } else { Some(self) }
     }
 
@@ -401,7 +397,7 @@ impl KeyCompareOp {
         anti_entropy.clear_comparison(cx, self.partition);
         if let Some(token) = self.only {
             let keys = self.left.into_iter().chain(self.merging.into_values().map(|it| it.key));
-            cx.repairs.damaged.entry(token).or_default().extend(keys);
+            cx.repairs.corrupt.entry(token).or_default().extend(keys);
         }
         None
     }
@@ -418,7 +414,7 @@ impl KeyCompareOp {
         }
         self.progress(cx);
         self.listing = self.next_group();
-        self.lists = self.members.iter().map(|_| None).collect();
+        self.lists = self.replicas.iter().map(|_| None).collect();
         // Track local writes from now on: this replica lists its keys before the others do.
         if self.only.is_none()
             && let Some(owned) = cx.partitions.owned_mut(self.partition)
@@ -427,7 +423,7 @@ impl KeyCompareOp {
         }
         let owned = cx.partitions.owned(self.partition);
         let hears_all = self.has_all_replicas && owned.is_some_and(Partition::is_rebuilding);
-        for (request_index, &node) in self.members.iter().enumerate() {
+        for (request_index, &node) in self.replicas.iter().enumerate() {
             let of = match self.only {
                 Some(_) => PageOf::Token,
                 None if hears_all && request_index > 0 => PageOf::Remains,
@@ -436,7 +432,9 @@ impl KeyCompareOp {
             let values = self.is_bulk && request_index == SOURCE;
             let limit = if values { anti_entropy.config.range_keys } else { self.limit };
             let message = Message::Page {
-                call: cx.operations.call(self.id, self.listing * MEMBERS + request_index),
+                call: cx
+                    .operations
+                    .call(self.id, self.listing * REQUESTS_PER_GROUP + request_index),
                 partition: self.partition,
                 scan: Scan { limit: limit.into(), ..full_page(BucketId(0), self.from, values) },
                 of,
@@ -529,19 +527,12 @@ impl KeyCompareOp {
     /// Requests a key's object from every other participant.
     fn ask<T: Table>(&mut self, cx: &mut Context<'_, T>, key: Key) {
         self.next_group();
-        for (member, &node) in self.members.iter().enumerate().skip(1) {
-            let message = Message::Read {
-                call: cx.operations.call(self.id, self.group * MEMBERS + member),
-                partition: self.partition,
-                key: key.clone(),
-                full_up_to: u32::MAX,
-                left_ms: TIMEOUT_MS,
-                session: None,
-                write: None,
-            };
+        for (replica, &node) in self.replicas.iter().enumerate().skip(1) {
+            let call = cx.operations.call(self.id, self.group * REQUESTS_PER_GROUP + replica);
+            let message = Message::read_object(call, self.partition, key.clone(), TIMEOUT_MS);
             cx.send(Seq(0), node, message);
         }
-        let asked = (1..self.members.len()).collect();
+        let asked = (1..self.replicas.len()).collect();
         self.merging.insert(self.group, Merging { key, merged: Object::default(), asked });
     }
 
@@ -558,7 +549,7 @@ impl KeyCompareOp {
         let held = listed.and_then(|list| list.items.get(&key));
         let dots = held.into_iter().flat_map(Object::dots).collect();
         let message = Message::Replicate {
-            call: cx.operations.call(self.id, group * MEMBERS),
+            call: cx.operations.call(self.id, group * REQUESTS_PER_GROUP),
             partition: self.partition,
             left_ms: TIMEOUT_MS,
             items: vec![ReplicaItem { key, object, dots, stamp: None }],
@@ -584,10 +575,10 @@ impl KeyCompareOp {
             cx.repairs.add_corrupt(cx.now.mono, key.token, Some(key));
         }
         anti_entropy.clear_comparison(cx, self.partition);
-        for &other in &self.members[1..] {
+        for &other in &self.replicas[1..] {
             anti_entropy.send_clock(cx, (self.partition, other), true);
         }
-        let sources = self.is_transfer.then(|| self.members[1..].to_vec());
+        let sources = self.is_transfer.then(|| self.replicas[1..].to_vec());
         anti_entropy.finished = Some(FinishedComparison { partition: self.partition, sources });
     }
 }

@@ -89,7 +89,7 @@ impl Default for SyncConfig {
 }
 
 /// The anti-entropy state of one shard.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(super) struct AntiEntropy {
     pub(super) config: SyncConfig,
     pairs: BTreeMap<Pair, PeerState>,
@@ -168,20 +168,7 @@ impl PeerState {
 
 impl AntiEntropy {
     pub(super) fn new(config: SyncConfig) -> Self {
-        Self {
-            config,
-            pairs: BTreeMap::new(),
-            own: BTreeMap::new(),
-            last_asked: BTreeMap::new(),
-            comparing: BTreeSet::new(),
-            transfers: VecDeque::new(),
-            requested: BTreeMap::new(),
-            finished: None,
-            provisional: BTreeSet::new(),
-
-            divergence: Divergence::default(),
-            measured: Mono(0),
-        }
+        Self { config, ..Self::default() }
     }
 
     /// The comparison that the last response has completed, if any.
@@ -240,7 +227,7 @@ impl AntiEntropy {
         for (_, pair) in due.into_iter().take(EXCHANGES_MAX) {
             self.send_clock(cx, pair, true);
         }
-        self.repair_damaged(cx);
+        self.repair_corrupt(cx);
         self.plan_transfers(cx, ring);
     }
 
@@ -277,15 +264,15 @@ impl AntiEntropy {
 
     /// Repairs corrupt records by comparing their tokens with all other replicas. Only a replica
     /// that has heard from all of them can know what a lost record held.
-    fn repair_damaged<T: Table>(&mut self, cx: &mut Context<'_, T>) {
+    fn repair_corrupt<T: Table>(&mut self, cx: &mut Context<'_, T>) {
         for token in std::mem::take(&mut self.provisional) {
             if has_unreachable_holder(cx.view, token) {
                 self.provisional.insert(token);
             } else {
-                cx.repairs.damaged.entry(token).or_default();
+                cx.repairs.corrupt.entry(token).or_default();
             }
         }
-        let tokens: Vec<Token> = cx.repairs.damaged.keys().copied().collect();
+        let tokens: Vec<Token> = cx.repairs.corrupt.keys().copied().collect();
         for token in tokens {
             self.repair_token(cx, token);
         }
@@ -298,7 +285,7 @@ impl AntiEntropy {
         let partition = repaired.partition(layout.partitions);
         let (_, last) = partition.tokens(layout.partitions);
         let rest = (Bound::Excluded(repaired), Bound::Included(last));
-        if let Some((&next, _)) = cx.repairs.damaged.range(rest).next() {
+        if let Some((&next, _)) = cx.repairs.corrupt.range(rest).next() {
             self.pairs.entry((partition, me)).or_default().compared = None;
             self.repair_token(cx, next);
         }
@@ -306,17 +293,17 @@ impl AntiEntropy {
 
     fn repair_token<T: Table>(&mut self, cx: &mut Context<'_, T>, token: Token) {
         let Some(partitions) = cx.view.layout().map(|layout| layout.partitions) else { return };
-        let Some(keys) = cx.repairs.damaged.remove(&token) else { return };
+        let Some(keys) = cx.repairs.corrupt.remove(&token) else { return };
         let partition = token.partition(partitions);
         let (others, replica_set) = reachable_peers(cx.view, partition);
-        let is_whole = cx.partitions.owned(partition).is_some_and(Partition::is_ready);
+        let is_whole = cx.partitions.ready(partition).is_some();
         if replica_set == 1 || cx.partitions.owned(partition).is_none() {
             return;
         }
         let is_possible = is_whole && others.len() + 1 == replica_set;
         cx.repairs.is_awake |= is_possible && !cx.repairs.refused.contains(&partition);
         if !is_possible || !self.compare_keys(cx, partition, Scope::Token(token, &keys), &others) {
-            cx.repairs.damaged.insert(token, keys);
+            cx.repairs.corrupt.insert(token, keys);
         } else if has_unreachable_holder(cx.view, token) {
             self.provisional.insert(token);
         }
@@ -331,7 +318,7 @@ impl AntiEntropy {
         partition: PartitionId,
     ) {
         let is_member = cx.view.holders(partition).contains(&from);
-        if !is_member || !cx.partitions.owned(partition).is_some_and(Partition::is_ready) {
+        if !is_member || cx.partitions.ready(partition).is_none() {
             return;
         }
         if self.comparing.len() >= COMPARISONS_MAX {
@@ -414,7 +401,7 @@ impl AntiEntropy {
     /// since the Unix epoch; 0 if not since this process started.
     pub(super) fn equal_ms(&self, view: &ShardView, partition: PartitionId) -> u64 {
         let Some(replica_set) = view.replica_set(partition) else { return 0 };
-        let others = replica_set.iter().filter(|&&node| Some(node) != view.me());
+        let others = replica_set.iter().filter(|&&node| !view.is_me(node));
         let peer_state = |&node: &NodeId| self.pairs.get(&(partition, node));
         others.map(|node| peer_state(node).map_or(0, |it| it.equal_ms)).min().unwrap_or(0)
     }
@@ -508,7 +495,7 @@ impl AntiEntropy {
         responder: Responder,
         message: Message,
     ) -> Option<Operation> {
-        let is_own = Some(responder.from) == cx.view.me();
+        let is_own = cx.view.is_me(responder.from);
         match (operation, message) {
             (Operation::Push(operation), Message::ReadReply { answer, .. }) if is_own => {
                 operation.on_read(cx, self, responder.request_index, answer).map(Operation::Push)
@@ -552,7 +539,7 @@ impl AntiEntropy {
 /// Whether a holder of the token's partition cannot be reached.
 fn has_unreachable_holder(view: &ShardView, token: Token) -> bool {
     let holders = view.layout().map(|it| it.holders(token.partition(it.partitions)));
-    let is_away = |node: &NodeId| Some(*node) != view.me() && !view.reaches(*node);
+    let is_away = |node: &NodeId| !view.is_me(*node) && !view.reaches(*node);
     holders.is_some_and(|holders| holders.iter().any(is_away))
 }
 
@@ -562,7 +549,7 @@ fn reachable_peers(view: &ShardView, partition: PartitionId) -> (Vec<NodeId>, us
     let Some(layout) = view.layout() else { return (Vec::new(), usize::MAX) };
     let mut holders = layout.holders(partition);
     holders.retain(|node| view.reaches(*node) || !layout.is_given_up(*node));
-    let is_other = |node: &NodeId| Some(*node) != view.me() && view.reaches(*node);
+    let is_other = |node: &NodeId| !view.is_me(*node) && view.reaches(*node);
     (holders.iter().copied().filter(is_other).collect(), holders.len())
 }
 
@@ -580,14 +567,9 @@ pub(super) fn forward_removals<T: Table>(
     }
     for node in reachable_peers(cx.view, partition).0 {
         let nobody_waits = cx.operations.open();
-        let message = Message::Replicate {
-            call: cx.operations.call(nobody_waits, 0),
-            partition,
-            left_ms: WRITE_TIMEOUT_MS,
-            items: items.to_vec(),
-            repair: false,
-            cause: Cause::Write,
-        };
+        let call = cx.operations.call(nobody_waits, 0);
+        let message =
+            Message::merge(call, partition, WRITE_TIMEOUT_MS, items.to_vec(), Cause::Write);
         cx.send(depends_on, node, message);
     }
 }

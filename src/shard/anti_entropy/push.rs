@@ -104,7 +104,7 @@ impl PushOp {
     }
 
     /// Handles a local read that had to wait for the disk or for a lock.
-    pub(in crate::shard) fn on_read<T: Table>(
+    pub(super) fn on_read<T: Table>(
         mut self,
         cx: &mut Context<'_, T>,
         anti_entropy: &mut AntiEntropy,
@@ -117,7 +117,7 @@ impl PushOp {
     }
 
     /// Handles the peer's acknowledgement or refusal.
-    pub(in crate::shard) fn on_ack<T: Table>(
+    pub(super) fn on_ack<T: Table>(
         mut self,
         cx: &mut Context<'_, T>,
         anti_entropy: &mut AntiEntropy,
@@ -250,15 +250,9 @@ impl PushOp {
             Local::Answer(answer, depends_on) => self.pack(change, answer, depends_on),
             Local::Blocked => {
                 let request_index = self.next_index();
-                let message = Message::Read {
-                    call: cx.operations.call(self.id, request_index),
-                    partition,
-                    key: change.key.clone(),
-                    full_up_to: u32::MAX,
-                    left_ms: WRITE_TIMEOUT_MS,
-                    session: None,
-                    write: None,
-                };
+                let call = cx.operations.call(self.id, request_index);
+                let message =
+                    Message::read_object(call, partition, change.key.clone(), WRITE_TIMEOUT_MS);
                 self.reading.insert(request_index, change);
                 cx.send_local(Seq(0), message);
             }
@@ -301,14 +295,8 @@ impl PushOp {
         let request_index = self.next_index();
         self.sent.insert(request_index, changes);
         let (partition, to) = self.pair;
-        let message = Message::Replicate {
-            call: cx.operations.call(self.id, request_index),
-            partition,
-            left_ms: WRITE_TIMEOUT_MS,
-            items,
-            repair: false,
-            cause: Cause::Sync,
-        };
+        let call = cx.operations.call(self.id, request_index);
+        let message = Message::merge(call, partition, WRITE_TIMEOUT_MS, items, Cause::Sync);
         cx.send(depends_on, to, message);
     }
 }

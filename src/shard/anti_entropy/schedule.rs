@@ -15,7 +15,7 @@ use crate::time::Mono;
 pub(in crate::shard) struct RepairSchedule {
     /// Tokens of corrupt records to repair from the other replicas, with the keys seen at each
     /// token. A record may be too corrupt to reveal its own key.
-    pub(super) damaged: BTreeMap<Token, BTreeSet<Key>>,
+    pub(super) corrupt: BTreeMap<Token, BTreeSet<Key>>,
     /// Partitions for which a peer refused to help. They are retried, but do not keep the timer
     /// running.
     pub(super) refused: BTreeSet<PartitionId>,
@@ -27,9 +27,9 @@ pub(in crate::shard) struct RepairSchedule {
 
 impl RepairSchedule {
     pub(in crate::shard) fn new(bytes_per_s: u64) -> Self {
-        let (damaged, refused, rate_limit) =
+        let (corrupt, refused, rate_limit) =
             (BTreeMap::new(), BTreeSet::new(), RateLimit::new(bytes_per_s));
-        Self { damaged, refused, next_round: Mono(0), is_awake: false, rate_limit }
+        Self { corrupt, refused, next_round: Mono(0), is_awake: false, rate_limit }
     }
 
     /// When the next round is due, if one is needed.
@@ -48,7 +48,7 @@ impl RepairSchedule {
 
     /// Schedules the repair of a token whose record is corrupt, and of its key if that is known.
     pub(in crate::shard) fn add_corrupt(&mut self, now: Mono, token: Token, key: Option<&Key>) {
-        self.damaged.entry(token).or_default().extend(key.cloned());
+        self.corrupt.entry(token).or_default().extend(key.cloned());
         self.wake(now);
     }
 }

@@ -25,7 +25,7 @@ use crate::planted::{Bug, planted};
 use crate::shard::dedup::requests::WriteIdentity;
 use crate::shard::dispatch::parked::Waiting;
 use crate::shard::message::{CallId, HoldWork, Message, Nack, ReplicaItem};
-use crate::shard::partition::{Made, Seen, Write};
+use crate::shard::partition::{Seen, Write, WriteEffect};
 use crate::shard::replica::REPLICATED_BYTES_MAX;
 use crate::shard::table::{Group, Lookup, Record, Records};
 use crate::shard::{Context, Seq, Table, coordinator, replica};
@@ -84,12 +84,12 @@ fn apply_change<T: Table>(
             if let Some(stamp) = minted.stamp() {
                 cx.requests.insert(key.token, stamp, cx.now.mono);
             }
-            let (record, item) = match minted.made {
-                Made::Change(record) => {
+            let (record, item) = match minted.effect {
+                WriteEffect::Change(record) => {
                     let item = owned.item(&record);
                     (Some(*record), item)
                 }
-                Made::Nothing(item, noted) => (noted.map(|record| *record), *item),
+                WriteEffect::Nothing(item, marked) => (marked.map(|record| *record), *item),
             };
             (record, Some((partition, item)))
         }
@@ -202,7 +202,7 @@ impl BatchLocks {
         address: Address,
         work: HoldWork,
     ) {
-        if Some(from) != cx.view.me() {
+        if !cx.view.is_me(from) {
             return;
         }
         if let Err(fault) = check_part(cx, &work) {
@@ -264,8 +264,7 @@ impl BatchLocks {
                 sometimes!("a batch waited for a key");
                 return self.wait_for(cx, token, batch, part);
             }
-            let replica_count =
-                cx.view.replica_set(change.partition()).map_or(0, |replica_set| replica_set.len());
+            let replica_count = cx.view.replicas(change.partition()).len();
             let mut stored = match cx.table.get(change.key()).0 {
                 Lookup::Found(object) => object,
                 Lookup::Absent => Object::default(),
@@ -331,7 +330,7 @@ impl BatchLocks {
         batch: u64,
         parts: u16,
     ) {
-        if Some(from) != cx.view.me() {
+        if !cx.view.is_me(from) {
             return;
         }
         let part = self.parts.remove(&batch).expect("a part is locked before it is applied");
@@ -365,7 +364,7 @@ impl BatchLocks {
         from: NodeId,
         batch: u64,
     ) {
-        if Some(from) == cx.view.me()
+        if cx.view.is_me(from)
             && let Some(part) = self.parts.remove(&batch)
         {
             cx.queues.unlock(part.tokens());

@@ -150,7 +150,7 @@ fn replay_delay_ms(view: &ShardView, log: &Key, is_own: bool) -> u64 {
         return OWN_TIMEOUT_MS;
     }
     let replicas = view.place(log).map(|place| place.replica_set).ok();
-    let place = replicas.and_then(|set| set.iter().position(|&node| Some(node) == view.me()));
+    let place = replicas.and_then(|set| set.iter().position(|&node| view.is_me(node)));
     let steps = u64::try_from(place.unwrap_or(0)).expect("replica sets are short");
     TIMEOUT_MS + steps * TIMEOUT_STEP_MS
 }

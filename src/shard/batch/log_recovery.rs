@@ -21,7 +21,7 @@ pub(in crate::shard) struct LogRecoveryOp {
     id: OperationId,
     partition: PartitionId,
     from: Token,
-    again: Mono,
+    retry_at: Mono,
 }
 
 impl LogRecoveryOp {
@@ -31,14 +31,14 @@ impl LogRecoveryOp {
         let (from, _) = partition.tokens(layout.partitions);
         if cx.table.count(partition, BATCH_LOG_BUCKET) > 0 {
             let id = cx.operations.open();
-            let operation = Self { id, partition, from, again: cx.now.mono };
+            let operation = Self { id, partition, from, retry_at: cx.now.mono };
             operation.ask(cx);
         }
     }
 
     /// The time of the next timer event.
     pub(in crate::shard) fn wake(&self) -> Mono {
-        self.again
+        self.retry_at
     }
 
     /// Handles a page of batch logs, or a refusal.
@@ -74,7 +74,7 @@ impl LogRecoveryOp {
         let call = cx.operations.call(self.id, 0);
         let message = Message::Page { call, partition, scan, of: PageOf::Bucket, left_ms };
         cx.send_local(Seq(0), message);
-        self.again = cx.now.mono.plus_ms(RETRY_MS);
+        self.retry_at = cx.now.mono.plus_ms(RETRY_MS);
         cx.wait(self.id, Some(Operation::LogRecovery(self)));
     }
 }

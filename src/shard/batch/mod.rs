@@ -95,7 +95,7 @@ enum Stage {
     /// Writing: `left` shards have not yet reported their part durable.
     Applying { left: usize, items: Vec<(PartitionId, ReplicaItem)> },
     /// Replicating: the other replicas have been sent their items.
-    Replicating { members: Acks },
+    Replicating { replicas: Acks },
 }
 
 /// Starts a client's batch.
@@ -252,7 +252,7 @@ fn lead_batch<T: Table>(
     check_duplicates(&items)?;
     let bytes = items.iter().map(Item::bytes).sum();
     check_room(cx, bytes)?;
-    let partitions = cx.view.layout().ok_or_else(|| cx.view.no_cluster())?.partitions;
+    let partitions = cx.view.require_layout()?.partitions;
     let count = u32::try_from(items.len()).unwrap_or(u32::MAX);
     let items: Vec<_> =
         items.into_iter().map(|item| (item.key.token.partition(partitions), item)).collect();
@@ -413,10 +413,10 @@ impl BatchOp {
             }
             return Some(self);
         }
-        let Stage::Replicating { members } = &mut self.stage else { return Some(self) };
+        let Stage::Replicating { replicas } = &mut self.stage else { return Some(self) };
         let index = request_index.wrapping_sub(FIRST_REPLICA_REQUEST);
         // A repeated acknowledgement counts once.
-        if !members.get_mut(index, from).is_some_and(|ack| ack.record(refusal)) {
+        if !replicas.get_mut(index, from).is_some_and(|ack| ack.record(refusal)) {
             return Some(self);
         }
         self.advance(cx)
@@ -468,8 +468,8 @@ impl BatchOp {
         mut self: Box<Self>,
         cx: &mut Context<'_, T>,
     ) -> Option<Box<Self>> {
-        let Stage::Replicating { members } = &mut self.stage else { return Some(self) };
-        members.on_view_change(cx.view);
+        let Stage::Replicating { replicas } = &mut self.stage else { return Some(self) };
+        replicas.on_view_change(cx.view);
         self.advance(cx)
     }
 
@@ -544,14 +544,14 @@ impl BatchOp {
         }
         writing.replica_sets = write_sets(cx.view, items.iter().map(|(id, _)| *id));
         let me = cx.view.me();
-        let mut members: Vec<NodeId> =
+        let mut replicas: Vec<NodeId> =
             writing.replica_sets.iter().flat_map(|set| set.iter().copied()).collect();
-        members.sort_unstable();
-        members.dedup();
-        members.retain(|&node| Some(node) != me);
+        replicas.sort_unstable();
+        replicas.dedup();
+        replicas.retain(|&node| Some(node) != me);
         // Replicate even if the client has already been told that the outcome is unknown.
         let left_ms = left_ms(cx.now.mono, self.deadline).max(1);
-        for (index, &node) in members.iter().enumerate() {
+        for (index, &node) in replicas.iter().enumerate() {
             let owns = |id: PartitionId| cx.view.layout().is_some_and(|it| it.holds(node, id));
             let items: Vec<_> = items.iter().filter(|(id, _)| owns(*id)).cloned().collect();
             let call = cx.operations.call(self.id, FIRST_REPLICA_REQUEST + index);
@@ -560,20 +560,20 @@ impl BatchOp {
             cx.send(Seq(0), node, message);
         }
         writing.items = items;
-        let members = Acks::awaiting(members.into_iter());
-        self.stage = Stage::Replicating { members };
+        let replicas = Acks::awaiting(replicas.into_iter());
+        self.stage = Stage::Replicating { replicas };
         self.advance(cx)
     }
 
     /// Replies once every replica set has reached its quorum, or one no longer can.
     fn advance<T: Table>(mut self: Box<Self>, cx: &mut Context<'_, T>) -> Option<Box<Self>> {
-        let (Goal::Write(writing), Stage::Replicating { members }) = (&mut self.goal, &self.stage)
+        let (Goal::Write(writing), Stage::Replicating { replicas }) = (&mut self.goal, &self.stage)
         else {
             unreachable!("only a client's batch is spread");
         };
         let origin = writing.origin?;
         let has_quorums = |states: &[Ack]| {
-            let has = |node| cx.view.me() == Some(node) || members.is_in(node, states);
+            let has = |node| cx.view.is_me(node) || replicas.is_in(node, states);
             writing.replica_sets.iter().all(|set| Quorum::new(writing.consistency, set).is_met(has))
         };
         if has_quorums(&[Ack::Durable]) {
@@ -591,13 +591,13 @@ impl BatchOp {
 
     /// Reports an unknown outcome: the batch is durable here but on too few other replicas.
     fn give_up<T: Table>(&mut self, cx: &mut Context<'_, T>) {
-        let Stage::Replicating { members } = &self.stage else {
+        let Stage::Replicating { replicas } = &self.stage else {
             unreachable!("only a batch that was spread misses members");
         };
 
         let detail = format!(
             "the coordinator wrote the whole batch, but too few other replicas acknowledged it: {}",
-            members.problems(cx.view).join(", ")
+            replicas.problems(cx.view).join(", ")
         );
         self.answer_unknown(cx, &detail);
     }
@@ -647,6 +647,7 @@ pub(super) fn check_duplicates(items: &[Item]) -> Result<(), Fault> {
 }
 
 /// Converts a client fault to the refusal sent to a peer.
+#[expect(clippy::wildcard_enum_match_arm, reason = "the enum is released and never grows")]
 fn nack(fault: &Fault) -> Nack {
     match fault {
         Fault::Overloaded { .. } | Fault::OutOfMemory => Nack::Overloaded,
@@ -654,27 +655,6 @@ fn nack(fault: &Fault) -> Nack {
         Fault::Damaged { .. } => Nack::Rebuilding,
         Fault::TimedOut => Nack::Expired,
         Fault::ShuttingDown => Nack::Stopping,
-        Fault::Unavailable { .. }
-        | Fault::Denied(_)
-        | Fault::NoCluster { .. }
-        | Fault::BadRequest { .. }
-        | Fault::NotSupported { .. }
-        | Fault::KeyTooLarge { .. }
-        | Fault::ValueTooLarge { .. }
-        | Fault::BatchTooLarge { .. }
-        | Fault::DuplicateKey { .. }
-        | Fault::NotOneGroup
-        | Fault::BadContext { .. }
-        | Fault::BadSession { .. }
-        | Fault::Stale { .. }
-        | Fault::BadLevel { .. }
-        | Fault::BadCursor { .. }
-        | Fault::NoBucket
-        | Fault::Rejected(_)
-        | Fault::BadBucket { .. }
-        | Fault::RequestIdReused { .. }
-        | Fault::RequestIdRefused { .. }
-        | Fault::TooManySiblings { .. }
-        | Fault::OutcomeUnknown { .. } => Nack::NotOwner,
+        _ => Nack::NotOwner,
     }
 }

@@ -226,8 +226,8 @@ impl Consensus {
             return self.publish_replication(None);
         };
         let mut env = Env {
-            cx: cx,
-            anti_entropy: anti_entropy,
+            cx,
+            anti_entropy,
             fitness: &mut self.fitness,
             other_result_bytes: self.result_bytes,
             other_recent_bytes: self.recent_bytes,

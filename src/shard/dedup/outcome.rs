@@ -28,13 +28,13 @@ pub(in crate::shard) struct OutcomeOp {
     deadline: Mono,
     purpose: Purpose,
     /// Each replica's response.
-    members: Vec<(NodeId, Answer)>,
+    replicas: Vec<(NodeId, Answer)>,
 }
 
 /// The origin of an outcome query.
 #[derive(Debug)]
 enum Purpose {
-    /// A client. If `denies` is set, replicas note that they will not apply the write.
+    /// A client. If `denies` is set, replicas fence the id.
     Client { denies: bool, id: RequestId, key: Key },
     /// A replica's check before it coordinates a late write that it does not know.
     LateWrite(LateWrite),
@@ -180,10 +180,10 @@ impl OutcomeOp {
     ) {
         let Inquiry { partition, ref key, id, deny, left_ms, .. } = *inquiry;
         let operation_id = cx.operations.open();
-        let mut members = Vec::with_capacity(nodes.len());
+        let mut replicas = Vec::with_capacity(nodes.len());
         for (request_index, &node) in nodes.iter().enumerate() {
             let is_reached = cx.view.reaches(node);
-            members.push((node, if is_reached { Answer::Waiting } else { Answer::Silent }));
+            replicas.push((node, if is_reached { Answer::Waiting } else { Answer::Silent }));
             if is_reached {
                 let (call, key) = (cx.operations.call(operation_id, request_index), key.clone());
                 let message = Message::Outcome { call, partition, key, id, deny, left_ms };
@@ -191,7 +191,7 @@ impl OutcomeOp {
             }
         }
         let deadline = cx.now.mono.plus_ms(u64::from(left_ms));
-        let operation = Self { origin, deadline, purpose, members }.advance(cx);
+        let operation = Self { origin, deadline, purpose, replicas }.advance(cx);
         cx.wait(operation_id, operation.map(|operation| Operation::Outcome(Box::new(operation))));
     }
 
@@ -207,8 +207,8 @@ impl OutcomeOp {
         Responder { request_index, from }: Responder,
         response: Recollection,
     ) -> Option<Self> {
-        let member = self.members.get_mut(request_index).filter(|member| member.0 == from);
-        if let Some((_, answer)) = member {
+        let replica = self.replicas.get_mut(request_index).filter(|replica| replica.0 == from);
+        if let Some((_, answer)) = replica {
             *answer = Answer::Answered(response);
         }
         self.advance(cx)
@@ -216,7 +216,7 @@ impl OutcomeOp {
 
     /// Times out the replicas that have not answered.
     pub(in crate::shard) fn on_timer<T: Table>(mut self, cx: &mut Context<'_, T>) -> Option<Self> {
-        for (_, answer) in &mut self.members {
+        for (_, answer) in &mut self.replicas {
             if *answer == Answer::Waiting {
                 *answer = Answer::Silent;
             }
@@ -231,7 +231,7 @@ impl OutcomeOp {
             Purpose::LateWrite(late) => {
                 let now = view.replica_set(late.inquiry().partition);
                 if now.is_none_or(|now| !now.is_same(late.replica_set())) {
-                    self.members.clear();
+                    self.replicas.clear();
                 }
             }
         }
@@ -242,7 +242,7 @@ impl OutcomeOp {
         mut self,
         cx: &mut Context<'_, T>,
     ) -> Option<Self> {
-        for (node, answer) in &mut self.members {
+        for (node, answer) in &mut self.replicas {
             if *answer == Answer::Waiting && !cx.view.reaches(*node) {
                 *answer = Answer::Silent;
             }
@@ -251,7 +251,7 @@ impl OutcomeOp {
     }
 
     fn advance<T: Table>(self, cx: &mut Context<'_, T>) -> Option<Self> {
-        let count = |wanted: Answer| self.members.iter().filter(|(_, is)| *is == wanted).count();
+        let count = |wanted: Answer| self.replicas.iter().filter(|(_, is)| *is == wanted).count();
         let applied = count(Answer::Answered(Recollection::Applied));
         if applied == 0 && count(Answer::Waiting) > 0 {
             return Some(self);
@@ -267,12 +267,12 @@ impl OutcomeOp {
         };
         let settled = if applied > 0 {
             Settled { known: Known::Applied, detail: String::from("a replica has applied it") }
-        } else if denies && denied == self.members.len() {
+        } else if denies && denied == self.replicas.len() {
             sometimes!("a write was found never to have been applied");
             let detail = "no replica has applied it, and none will accept it from now on";
             Settled { known: Known::NotApplied, detail: String::from(detail) }
         } else {
-            let detail = unknown_reason(cx.view, &self.members, denies);
+            let detail = unknown_reason(cx.view, &self.replicas, denies);
             Settled { known: Known::Unknown, detail }
         };
         let left_ms = rest_ms(cx.now.mono, self.deadline);
@@ -282,8 +282,8 @@ impl OutcomeOp {
 }
 
 /// Explains why the outcome is unknown.
-fn unknown_reason(view: &ShardView, members: &[(NodeId, Answer)], denies: bool) -> String {
-    let silent = members.iter().filter(|(_, answer)| *answer == Answer::Silent);
+fn unknown_reason(view: &ShardView, replicas: &[(NodeId, Answer)], denies: bool) -> String {
+    let silent = replicas.iter().filter(|(_, answer)| *answer == Answer::Silent);
     let silent: Vec<String> = silent.map(|(node, _)| view.name(*node)).collect();
     if !silent.is_empty() {
         return format!(

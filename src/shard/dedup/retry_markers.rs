@@ -18,7 +18,7 @@ use std::collections::BTreeMap;
 use crate::causality::{Actor, Dot, PartitionClock, VersionVector};
 use crate::hash::Token;
 use crate::limits::RETRY_NOTES_WATCHED_MAX;
-use crate::shard::partition::dot_log::{Members, bit};
+use crate::shard::partition::dot_log::{ReplicaMask, bit};
 
 /// Anti-entropy rounds (half a second each) for which a settled marker is remembered. Other
 /// replicas keep using it, and send it with every write of its key, until their own stability
@@ -50,7 +50,7 @@ struct StabilityCheck {
     /// This replica's clock at the start of the stability check.
     ours: PartitionClock,
     /// Replicas that have not yet reported a clock covering `ours`.
-    silent: Members,
+    silent: ReplicaMask,
     /// The join of the clocks that they reported.
     theirs: PartitionClock,
     /// Rounds since the last replica reported.
@@ -94,17 +94,17 @@ impl RetryMarkers {
         self.check = None;
     }
 
-    /// Whether the stability check is waiting for the clock of the replica at index `member`.
-    pub(in crate::shard) fn awaits(&self, member: usize) -> bool {
-        self.check.as_ref().is_some_and(|check| check.silent & bit(member) != 0)
+    /// Whether the stability check is waiting for the clock of the replica at index `replica`.
+    pub(in crate::shard) fn awaits(&self, replica: usize) -> bool {
+        self.check.as_ref().is_some_and(|check| check.silent & bit(replica) != 0)
     }
 
-    /// Records the clock of the replica at index `member`.
-    pub(in crate::shard) fn on_clock(&mut self, member: usize, clock: &PartitionClock) {
-        if self.awaits(member)
+    /// Records the clock of the replica at index `replica`.
+    pub(in crate::shard) fn on_clock(&mut self, replica: usize, clock: &PartitionClock) {
+        if self.awaits(replica)
             && let Some(check) = self.check.as_mut().filter(|check| clock.lacks(&check.ours) == 0)
         {
-            check.silent &= !bit(member);
+            check.silent &= !bit(replica);
             check.theirs.join(clock);
         }
     }
@@ -119,7 +119,7 @@ impl RetryMarkers {
     pub(in crate::shard) fn on_round(
         &mut self,
         clock: &PartitionClock,
-        others: Members,
+        others: ReplicaMask,
     ) -> Vec<Token> {
         let finished =
             self.check.take_if(|check| check.silent == 0 && clock.lacks(&check.theirs) == 0);
@@ -152,7 +152,7 @@ impl RetryMarkers {
 mod tests {
     use super::*;
 
-    const OTHERS: Members = 0b110;
+    const OTHERS: ReplicaMask = 0b110;
 
     /// The clock of one event of each of these actors.
     fn clock(actors: &[u64]) -> PartitionClock {
@@ -177,7 +177,7 @@ mod tests {
         assert_eq!(retries.on_round(&clock(&[1]), OTHERS), [], "its try has not come");
         retries.watch(Token(2), &marker());
         assert_eq!(retries.on_round(&clock(&[1, 2]), OTHERS), [Token(1)]);
-        assert!(retries.awaits(1), "a later note has a stability check of its own");
+        assert!(retries.awaits(1), "a later marker has a stability check of its own");
     }
 
     #[test]
@@ -187,7 +187,7 @@ mod tests {
         retries.on_round(&clock(&[1]), OTHERS);
         retries.on_clock(2, &clock(&[1, 2]));
         assert!((0..200).any(|_| {
-            (1..3).for_each(|member| retries.on_clock(member, &clock(&[1])));
+            (1..3).for_each(|replica| retries.on_clock(replica, &clock(&[1])));
             retries.on_round(&clock(&[1]), OTHERS) == [Token(1)]
         }));
     }

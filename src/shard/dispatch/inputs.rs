@@ -160,9 +160,7 @@ impl Features {
                 let inquiry = Inquiry { call, partition, key, id, deny, left_ms };
                 outcome::on_outcome(cx, from, inquiry);
             }
-            Message::Explain { call, partition, key } => {
-                explain::on_explain(cx, from, call, partition, key);
-            }
+            Message::Explain { .. } => explain::on_explain(cx, from, message),
             Message::Verify { call, partition } => {
                 verify_clocks::on_verify(cx, &self.anti_entropy, from, call, partition);
             }

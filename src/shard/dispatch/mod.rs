@@ -82,24 +82,24 @@ impl Operation {
     /// The time of the next timer event.
     pub(super) fn wake(&self) -> Mono {
         match self {
-            Self::Batch(operation) => operation.wake(),
-            Self::LoggedBatch(operation) => operation.wake(),
-            Self::LogRecovery(operation) => operation.wake(),
-            Self::Forward(operation) => operation.wake(),
-            Self::Write(operation) => operation.wake(),
-            Self::Read(operation) => operation.wake(),
-            Self::Scan(operation) => operation.wake(),
-            Self::Count(operation) => operation.wake(),
-            Self::Define(operation) => operation.wake(),
-            Self::Explain(operation) => operation.wake(),
-            Self::VerifyClocks(operation) => operation.wake(),
-            Self::VerifyKeys(operation) => operation.wake(),
-            Self::Outcome(operation) => operation.wake(),
-            Self::Search(operation) => operation.wake(),
-            Self::Redis(operation) => operation.wake(),
-            Self::Push(operation) => operation.wake(),
-            Self::KeyCompare(operation) => operation.wake(),
-            Self::Handoff(operation) => operation.wake(),
+            Self::Batch(op) => op.wake(),
+            Self::LoggedBatch(op) => op.wake(),
+            Self::LogRecovery(op) => op.wake(),
+            Self::Forward(op) => op.wake(),
+            Self::Write(op) => op.wake(),
+            Self::Read(op) => op.wake(),
+            Self::Scan(op) => op.wake(),
+            Self::Count(op) => op.wake(),
+            Self::Define(op) => op.wake(),
+            Self::Explain(op) => op.wake(),
+            Self::VerifyClocks(op) => op.wake(),
+            Self::VerifyKeys(op) => op.wake(),
+            Self::Outcome(op) => op.wake(),
+            Self::Search(op) => op.wake(),
+            Self::Redis(op) => op.wake(),
+            Self::Push(op) => op.wake(),
+            Self::KeyCompare(op) => op.wake(),
+            Self::Handoff(op) => op.wake(),
         }
     }
 }
@@ -118,58 +118,49 @@ impl Features {
             sometimes!("a response arrived for a finished operation");
             return on_stray_answer(cx, from, id, &message);
         };
-        let index = usize::from(index);
+        let (index, is_local) = (usize::from(index), cx.view.is_me(from));
         let responder = Responder { request_index: index, from };
         let operation = match (operation, message) {
-            (Operation::Forward(operation), Message::ForwardReply { reply, .. }) => {
-                operation.on_reply(cx, responder, *reply).map(Operation::Forward)
+            (Operation::Forward(op), Message::ForwardReply { reply, .. }) => {
+                op.on_reply(cx, responder, *reply).map(Operation::Forward)
             }
-            (Operation::LoggedBatch(operation), Message::ForwardReply { reply, .. })
-                if Some(from) == cx.view.me() =>
+            (Operation::LoggedBatch(op), Message::ForwardReply { reply, .. }) if is_local => {
+                op.on_reply(cx, &mut self.batch_logs, index, *reply).map(Operation::LoggedBatch)
+            }
+            (Operation::LogRecovery(op), Message::PageReply { items, next, refusal, .. })
+                if is_local =>
             {
-                operation
-                    .on_reply(cx, &mut self.batch_logs, index, *reply)
-                    .map(Operation::LoggedBatch)
+                return op.on_page(cx, &mut self.batch_logs, items, next, refusal.is_some());
             }
-            (
-                Operation::LogRecovery(operation),
-                Message::PageReply { items, next, refusal, .. },
-            ) if Some(from) == cx.view.me() => {
-                return operation.on_page(cx, &mut self.batch_logs, items, next, refusal.is_some());
+            (Operation::Batch(op), Message::Held { refusal, .. }) if is_local => {
+                op.on_held(cx, index, refusal).map(Operation::Batch)
             }
-            (Operation::Batch(operation), Message::Held { refusal, .. })
-                if Some(from) == cx.view.me() =>
-            {
-                operation.on_held(cx, index, refusal).map(Operation::Batch)
+            (Operation::Batch(op), Message::Applied { items, .. }) if is_local => {
+                op.on_applied(cx, items).map(Operation::Batch)
             }
-            (Operation::Batch(operation), Message::Applied { items, .. })
-                if Some(from) == cx.view.me() =>
-            {
-                operation.on_applied(cx, items).map(Operation::Batch)
+            (Operation::Batch(op), Message::ReplicateAck { refusal, .. }) => {
+                op.on_ack(cx, responder, refusal).map(Operation::Batch)
             }
-            (Operation::Batch(operation), Message::ReplicateAck { refusal, .. }) => {
-                operation.on_ack(cx, responder, refusal).map(Operation::Batch)
+            (Operation::Write(op), Message::ReplicateAck { refusal, .. }) => {
+                op.on_ack(cx, responder, refusal).map(Operation::Write)
             }
-            (Operation::Write(operation), Message::ReplicateAck { refusal, .. }) => {
-                operation.on_ack(cx, responder, refusal).map(Operation::Write)
+            (Operation::Read(op), Message::ReadReply { answer, witness, .. }) => {
+                op.on_answer(cx, responder, answer, witness).map(Operation::Read)
             }
-            (Operation::Read(operation), Message::ReadReply { answer, witness, .. }) => {
-                operation.on_answer(cx, responder, answer, witness).map(Operation::Read)
+            (Operation::Read(op), Message::ReplicateAck { refusal, .. }) => {
+                op.on_ack(cx, responder, refusal).map(Operation::Read)
             }
-            (Operation::Read(operation), Message::ReplicateAck { refusal, .. }) => {
-                operation.on_ack(cx, responder, refusal).map(Operation::Read)
+            (Operation::Scan(op), message @ Message::PageReply { .. }) => {
+                op.on_page(cx, responder, message).map(Operation::Scan)
             }
-            (Operation::Scan(operation), message @ Message::PageReply { .. }) => {
-                operation.on_page(cx, responder, message).map(Operation::Scan)
+            (Operation::Count(op), Message::CountReply { count, events, .. }) => {
+                op.on_count(cx, responder, count, events).map(Operation::Count)
             }
-            (Operation::Count(operation), Message::CountReply { count, events, .. }) => {
-                operation.on_count(cx, responder, count, events).map(Operation::Count)
+            (Operation::Explain(op), Message::ExplainReply { holding, .. }) => {
+                op.on_versions(cx, responder, holding).map(explaining)
             }
-            (Operation::Explain(operation), Message::ExplainReply { holding, .. }) => {
-                operation.on_versions(cx, responder, holding).map(explaining)
-            }
-            (Operation::Outcome(operation), Message::OutcomeReply { answer, .. }) => {
-                operation.on_response(cx, responder, answer).map(inquiring)
+            (Operation::Outcome(op), Message::OutcomeReply { answer, .. }) => {
+                op.on_response(cx, responder, answer).map(inquiring)
             }
             (operation @ (Operation::VerifyClocks(_) | Operation::VerifyKeys(_)), message) => {
                 verify_clocks::on_answer(cx, operation, responder, message)
@@ -178,8 +169,8 @@ impl Features {
                 redis.on_answer(cx, &mut self.redis, (index, from), message)
             }
             (Operation::Search(search), message) => search.on_answer(cx, responder, message),
-            (Operation::Handoff(operation), Message::ReplicateAck { refusal, .. }) => {
-                operation.on_ack(cx, &mut self.hints, responder, refusal).map(Operation::Handoff)
+            (Operation::Handoff(op), Message::ReplicateAck { refusal, .. }) => {
+                op.on_ack(cx, &mut self.hints, responder, refusal).map(Operation::Handoff)
             }
             (operation @ (Operation::Push(_) | Operation::KeyCompare(_)), message) => {
                 let operation = self.anti_entropy.on_answer(cx, operation, responder, message);
@@ -200,32 +191,26 @@ impl Features {
         operation: Operation,
     ) {
         let operation = match operation {
-            Operation::Batch(operation) => operation.on_timer(cx).map(Operation::Batch),
-            Operation::LoggedBatch(operation) => operation.on_timer(cx).map(Operation::LoggedBatch),
-            Operation::LogRecovery(operation) => return operation.ask(cx),
-            Operation::Forward(operation) => operation.on_timer(cx).map(Operation::Forward),
-            Operation::Write(operation) => operation.on_timer(cx).map(Operation::Write),
-            Operation::Read(operation) => operation.on_timer(cx).map(Operation::Read),
-            Operation::Scan(operation) => operation.on_timer(cx).map(Operation::Scan),
-            Operation::Count(operation) => operation.on_timer(cx).map(Operation::Count),
-            Operation::Define(operation) => return operation.on_timer(cx),
-            Operation::Explain(operation) => operation.on_timer(cx).map(explaining),
-            Operation::VerifyClocks(operation) => {
-                operation.on_timer(cx).map(Operation::VerifyClocks)
+            Operation::Batch(op) => op.on_timer(cx).map(Operation::Batch),
+            Operation::LoggedBatch(op) => op.on_timer(cx).map(Operation::LoggedBatch),
+            Operation::LogRecovery(op) => return op.ask(cx),
+            Operation::Forward(op) => op.on_timer(cx).map(Operation::Forward),
+            Operation::Write(op) => op.on_timer(cx).map(Operation::Write),
+            Operation::Read(op) => op.on_timer(cx).map(Operation::Read),
+            Operation::Scan(op) => op.on_timer(cx).map(Operation::Scan),
+            Operation::Count(op) => op.on_timer(cx).map(Operation::Count),
+            Operation::Define(op) => return op.on_timer(cx),
+            Operation::Explain(op) => op.on_timer(cx).map(explaining),
+            Operation::VerifyClocks(op) => op.on_timer(cx).map(Operation::VerifyClocks),
+            Operation::VerifyKeys(op) => op.on_timer(cx).map(Operation::VerifyKeys),
+            Operation::Outcome(op) => op.on_timer(cx).map(inquiring),
+            Operation::Search(op) => op.resume(cx),
+            Operation::Redis(op) => op.on_timer(cx, &mut self.redis),
+            Operation::Push(op) => op.on_timer(cx, &mut self.anti_entropy).map(Operation::Push),
+            Operation::KeyCompare(op) => {
+                op.on_timer(cx, &mut self.anti_entropy).map(Operation::KeyCompare)
             }
-            Operation::VerifyKeys(operation) => operation.on_timer(cx).map(Operation::VerifyKeys),
-            Operation::Outcome(operation) => operation.on_timer(cx).map(inquiring),
-            Operation::Search(operation) => operation.resume(cx),
-            Operation::Redis(operation) => operation.on_timer(cx, &mut self.redis),
-            Operation::Push(operation) => {
-                operation.on_timer(cx, &mut self.anti_entropy).map(Operation::Push)
-            }
-            Operation::KeyCompare(operation) => {
-                operation.on_timer(cx, &mut self.anti_entropy).map(Operation::KeyCompare)
-            }
-            Operation::Handoff(operation) => {
-                operation.on_timer(cx, &mut self.hints).map(Operation::Handoff)
-            }
+            Operation::Handoff(op) => op.on_timer(cx, &mut self.hints).map(Operation::Handoff),
         };
         cx.wait(id, operation);
     }
@@ -234,33 +219,29 @@ impl Features {
     fn on_view_change<T: Table>(&mut self, cx: &mut Context<'_, T>, id: OperationId) {
         let Some(operation) = cx.operations.take(id) else { return };
         let operation = match operation {
-            Operation::Batch(operation) => operation.on_view_change(cx).map(Operation::Batch),
+            Operation::Batch(op) => op.on_view_change(cx).map(Operation::Batch),
             // Their sub-operations are notified directly.
-            operation @ (Operation::LoggedBatch(_) | Operation::LogRecovery(_)) => Some(operation),
-            Operation::Forward(operation) => operation.on_view_change(cx).map(Operation::Forward),
-            Operation::Write(operation) => operation.on_view_change(cx).map(Operation::Write),
-            Operation::Read(operation) => operation.on_view_change(cx).map(Operation::Read),
-            Operation::Scan(operation) => operation.on_view_change(cx).map(Operation::Scan),
-            Operation::Count(operation) => operation.on_view_change(cx).map(Operation::Count),
-            Operation::Define(operation) => operation.on_view_change(cx).map(Operation::Define),
-            Operation::Explain(operation) => operation.on_view_change(cx).map(explaining),
-            Operation::VerifyClocks(operation) => {
-                operation.on_view_change(cx).map(Operation::VerifyClocks)
+            Operation::LoggedBatch(_) | Operation::LogRecovery(_) => Some(operation),
+            Operation::Forward(op) => op.on_view_change(cx).map(Operation::Forward),
+            Operation::Write(op) => op.on_view_change(cx).map(Operation::Write),
+            Operation::Read(op) => op.on_view_change(cx).map(Operation::Read),
+            Operation::Scan(op) => op.on_view_change(cx).map(Operation::Scan),
+            Operation::Count(op) => op.on_view_change(cx).map(Operation::Count),
+            Operation::Define(op) => op.on_view_change(cx).map(Operation::Define),
+            Operation::Explain(op) => op.on_view_change(cx).map(explaining),
+            Operation::VerifyClocks(op) => op.on_view_change(cx).map(Operation::VerifyClocks),
+            Operation::VerifyKeys(op) => op.on_view_change(cx).map(Operation::VerifyKeys),
+            Operation::Outcome(op) => op.on_view_change(cx).map(inquiring),
+            Operation::Search(op) => op.resume(cx),
+            Operation::Redis(op) => op.on_reach(cx),
+            Operation::Push(op) => {
+                op.on_view_change(cx, &mut self.anti_entropy).map(Operation::Push)
             }
-            Operation::VerifyKeys(operation) => {
-                operation.on_view_change(cx).map(Operation::VerifyKeys)
+            Operation::KeyCompare(op) => {
+                op.on_view_change(cx, &mut self.anti_entropy).map(Operation::KeyCompare)
             }
-            Operation::Outcome(operation) => operation.on_view_change(cx).map(inquiring),
-            Operation::Search(operation) => operation.resume(cx),
-            Operation::Redis(operation) => operation.on_reach(cx),
-            Operation::Push(operation) => {
-                operation.on_view_change(cx, &mut self.anti_entropy).map(Operation::Push)
-            }
-            Operation::KeyCompare(operation) => {
-                operation.on_view_change(cx, &mut self.anti_entropy).map(Operation::KeyCompare)
-            }
-            Operation::Handoff(operation) => {
-                operation.on_view_change(cx, &mut self.hints).map(Operation::Handoff)
+            Operation::Handoff(op) => {
+                op.on_view_change(cx, &mut self.hints).map(Operation::Handoff)
             }
         };
         cx.wait(id, operation);
@@ -273,20 +254,20 @@ impl Features {
         for id in cx.operations.ids() {
             let Some(operation) = cx.operations.take(id) else { continue };
             match operation {
-                Operation::Write(operation) => operation.on_ring_change(cx),
-                Operation::Batch(operation) => operation.on_ring_change(cx),
-                Operation::Read(operation) => operation.on_ring_change(cx),
-                Operation::Scan(operation) => operation.on_ring_change(cx),
-                Operation::Count(operation) => operation.on_ring_change(cx),
-                Operation::Forward(mut operation) => {
-                    operation.on_ring_change(cx.view);
-                    cx.wait(id, Some(Operation::Forward(operation)));
+                Operation::Write(op) => op.on_ring_change(cx),
+                Operation::Batch(op) => op.on_ring_change(cx),
+                Operation::Read(op) => op.on_ring_change(cx),
+                Operation::Scan(op) => op.on_ring_change(cx),
+                Operation::Count(op) => op.on_ring_change(cx),
+                Operation::Forward(mut op) => {
+                    op.on_ring_change(cx.view);
+                    cx.wait(id, Some(Operation::Forward(op)));
                 }
-                Operation::Outcome(mut operation) => {
-                    operation.on_ring_change(cx.view);
-                    cx.wait(id, Some(Operation::Outcome(operation)));
+                Operation::Outcome(mut op) => {
+                    op.on_ring_change(cx.view);
+                    cx.wait(id, Some(Operation::Outcome(op)));
                 }
-                Operation::KeyCompare(operation) => operation.abandon(cx, &mut self.anti_entropy),
+                Operation::KeyCompare(op) => op.abandon(cx, &mut self.anti_entropy),
                 other => cx.wait(id, Some(other)),
             }
         }
@@ -312,7 +293,7 @@ fn on_stray_answer<T: Table>(
     message: &Message,
 ) {
     if let Message::Held { partition, refusal: None, .. } = *message
-        && Some(from) == cx.view.me()
+        && cx.view.is_me(from)
     {
         let batch = cx.operations.call(id, 0).0;
         cx.send_local(Seq(0), Message::Release { partition, batch });

@@ -335,14 +335,9 @@ impl Handoff {
             self.last_index = self.last_index.wrapping_add(1);
             let request_index = usize::from(self.last_index);
             cx.repairs.rate_limit.spend(cx.now.mono, MESSAGE_BYTES + bytes_of(item));
-            let message = Message::Replicate {
-                call: cx.operations.call(self.id, request_index),
-                partition,
-                left_ms: WRITE_TIMEOUT_MS,
-                items: vec![item.clone()],
-                repair: false,
-                cause: Cause::Hint,
-            };
+            let call = cx.operations.call(self.id, request_index);
+            let message =
+                Message::merge(call, partition, WRITE_TIMEOUT_MS, vec![item.clone()], Cause::Hint);
             let sent = Sent { name: name.clone(), seq: stored_hint.seq, node };
             if planted(Bug::HintDeletedWhenSent) {
                 hints.on_delivered(cx, self.target, &sent);

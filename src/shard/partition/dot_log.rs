@@ -21,7 +21,7 @@ use crate::shard::dedup::requests::WriteIdentity;
 use crate::shard::table::{Record, Stamp};
 
 /// A bitmap over a replica set; bit 0 is the first replica.
-pub(in crate::shard) type Members = u16;
+pub(in crate::shard) type ReplicaMask = u16;
 
 /// Anti-entropy rounds (half a second each) for which a coordinator-generated request id is still
 /// sent with its write.
@@ -32,12 +32,12 @@ const FORWARDED_ID_ROUNDS: u32 = 120;
 pub(in crate::shard) struct DotLog {
     events: VecDeque<Event>,
     /// The other replicas. If there are none, nothing is logged.
-    pub(in crate::shard) others: Members,
+    pub(in crate::shard) others: ReplicaMask,
     /// Maximum number of events.
     max: usize,
     /// Replicas that may lack events missing from this log: those from before startup, and those
     /// evicted early.
-    incomplete_for: Members,
+    incomplete_for: ReplicaMask,
 }
 
 #[derive(Debug)]
@@ -49,7 +49,7 @@ struct Event {
     /// The anti-entropy round in which the event arrived.
     round: u32,
     /// The replicas known to have the event.
-    known_by: Members,
+    known_by: ReplicaMask,
 }
 
 /// An owned copy of a key, since the original may be a slice that pins a whole request. Short keys
@@ -86,7 +86,7 @@ impl DotLog {
     /// An empty log for a partition with this replica set, which includes `me`.
     pub(in crate::shard) fn new(replica_set: &[NodeId], me: NodeId, max: usize) -> Self {
         let others = (0..).zip(replica_set).filter(|(_, node)| **node != me);
-        let others = others.fold(0, |members, (member, _)| members | bit(member));
+        let others = others.fold(0, |replicas, (replica, _)| replicas | bit(replica));
         Self { events: VecDeque::new(), others, max, incomplete_for: 0 }
     }
 
@@ -110,9 +110,9 @@ impl DotLog {
         self.incomplete_for = self.others;
     }
 
-    /// Records that the log contains every event that the replica at index `member` lacks.
-    pub(in crate::shard) fn mark_complete_for(&mut self, member: usize) {
-        self.incomplete_for &= !bit(member);
+    /// Records that the log contains every event that the replica at index `replica` lacks.
+    pub(in crate::shard) fn mark_complete_for(&mut self, replica: usize) {
+        self.incomplete_for &= !bit(replica);
     }
 
     /// Among a key's events and those that a session has seen, the ones that some replica may lack.
@@ -148,12 +148,13 @@ impl DotLog {
         }
     }
 
-    /// Records the clock of the replica at index `member`, and drops events that all replicas have.
-    pub(in crate::shard) fn learn(&mut self, member: usize, clock: &PartitionClock) {
-        let (member, others) = (bit(member), self.others);
+    /// Records the clock of the replica at index `replica`, and drops events that all replicas
+    /// have.
+    pub(in crate::shard) fn learn(&mut self, replica: usize, clock: &PartitionClock) {
+        let (replica, others) = (bit(replica), self.others);
         self.events.retain_mut(|event| {
             if clock.contains(event.dot) {
-                event.known_by |= member;
+                event.known_by |= replica;
             }
             event.known_by & others != others
         });
@@ -175,10 +176,10 @@ impl DotLog {
     }
 }
 
-/// The bit for the replica at index `member`.
-pub(in crate::shard) fn bit(member: usize) -> Members {
-    const { assert!(2 * REPLICAS_MAX as u32 <= Members::BITS) };
-    1 << member
+/// The bit for the replica at index `replica`.
+pub(in crate::shard) fn bit(replica: usize) -> ReplicaMask {
+    const { assert!(2 * REPLICAS_MAX as u32 <= ReplicaMask::BITS) };
+    1 << replica
 }
 
 impl OwnedKey {

@@ -29,7 +29,7 @@ use crate::hash::{Key, PartitionId, Token};
 use crate::marks::sometimes;
 use crate::planted::{Bug, planted};
 use dot_log::DotLog;
-pub(super) use write::{Made, Minted, Seen, Write};
+pub(super) use write::{Minted, Seen, Write, WriteEffect};
 
 /// Whether a replica may serve its partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -277,7 +277,7 @@ impl Partition {
         is_new_stamp: bool,
     ) -> Option<Record> {
         let ReplicaItem { key, object, mut dots, stamp } = item;
-        let is_damaged = stored.is_none();
+        let is_corrupt = stored.is_none();
         let held = match stored {
             Some(stored) if planted(Bug::ReceiveWithoutFill) => stored,
             Some(stored) if planted(Bug::ExpiryResurrected) && object.has_expiry() => stored,
@@ -309,12 +309,12 @@ impl Partition {
             State::Rebuilding if self.comparison.is_none() => merged.entries != held.entries,
             State::Ready | State::Rebuilding => merged != held,
         };
-        if dots.is_empty() && !is_news && !is_damaged && !is_new_stamp {
+        if dots.is_empty() && !is_news && !is_corrupt && !is_new_stamp {
             sometimes!("a replicated write changed nothing");
             return None;
         }
         sometimes!("a replica merged siblings", merged.entries.len() > object.entries.len());
-        sometimes!("a corrupt record was repaired from other replicas", is_damaged);
+        sometimes!("a corrupt record was repaired from other replicas", is_corrupt);
         sometimes!("a rebuilding replica merged a write", !self.is_ready());
         let removed = missing(&held, &merged);
         // Clocks stay as they are, so they cannot tell the other replicas about this removal.

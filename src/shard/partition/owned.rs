@@ -79,6 +79,11 @@ impl Partitions {
         if self.belongs_here(id) { self.partitions.get(self.index(id))?.as_ref() } else { None }
     }
 
+    /// A partition that is owned here and may be served.
+    pub(in crate::shard) fn ready(&self, id: PartitionId) -> Option<&Partition> {
+        self.owned(id).filter(|owned| owned.is_ready())
+    }
+
     /// Prefetches a partition into the CPU cache.
     pub(in crate::shard) fn prefetch(&self, id: PartitionId) {
         self.partitions.get(self.index(id)).into_iter().for_each(prefetch::fetch);

@@ -31,8 +31,8 @@ fn a_corrupt_record_is_repaired_and_deletes_nothing() {
     let mut leader = ready();
     let minted = leader.mint(Object::default(), write, 0);
     let mut replica = ready();
-    assert!(replica.absorb(Some(Object::default()), told(&leader, &minted), false).is_some());
-    let healed = replica.absorb(None, told(&leader, &minted), false);
+    assert!(replica.absorb(Some(Object::default()), replicated(&leader, &minted), false).is_some());
+    let healed = replica.absorb(None, replicated(&leader, &minted), false);
     let healed = healed.expect("a damaged record is put anew");
     assert_eq!(healed.object.entries.len(), 1);
 }
@@ -47,11 +47,12 @@ fn a_delete_whose_clock_was_lost_is_not_applied_by_half() {
     let both = Object { entries: dots.map(entry).into(), ctx: dots.into_iter().collect() };
     let half = Object { ctx: [dots[1]].into_iter().collect(), ..Object::default() };
     let mut rebuilt = Partition { state: State::Rebuilding, ..ready(7) };
-    let told = |object| ReplicaItem { key: Key::plain("k"), object, dots: Vec::new(), stamp: None };
-    let merged = rebuilt.absorb(Some(half.clone()), told(both.clone()), false).expect("news");
+    let replicated =
+        |object| ReplicaItem { key: Key::plain("k"), object, dots: Vec::new(), stamp: None };
+    let merged = rebuilt.absorb(Some(half.clone()), replicated(both.clone()), false).expect("news");
     assert_eq!(merged.object.entries, both.entries);
     rebuilt.record_put(Key::plain("k").token);
-    let merged = rebuilt.absorb(Some(half), told(both), false).expect("news");
+    let merged = rebuilt.absorb(Some(half), replicated(both), false).expect("news");
     assert_eq!(merged.object.entries, [entry(dots[0])]);
 }
 
@@ -59,10 +60,10 @@ fn a_delete_whose_clock_was_lost_is_not_applied_by_half() {
 /// not single out a key's events omitted it, and the session forgot it.
 #[test]
 fn a_session_remembers_an_event_that_came_before_an_earlier_one() {
-    let row = [1, 2].map(|byte| NodeId([byte; 16]));
+    let replica_set = [1, 2].map(|byte| NodeId([byte; 16]));
     let mut clock = PartitionClock::new();
     clock.add(Dot { actor: Actor::new(NodeTag(7), 1), seq: 3 });
-    let mut log = DotLog::new(&row, row[0], 10);
+    let mut log = DotLog::new(&replica_set, replica_set[0], 10);
     log.mark_incomplete();
     let replica = Partition::new(PartitionId(0), clock.clone(), State::Ready, log);
     let (witness, _) = replica.witness(&Key::plain("k"), &clock);
@@ -88,12 +89,14 @@ fn a_removal_by_a_known_write_gets_a_dot_for_anti_entropy() {
     let entry = |dot| Entry::register(dot, Hlc(1), Bytes::from_static(b"v"));
     let both = Object { entries: dots.map(entry).into(), ctx: dots.into_iter().collect() };
     let late = Object { entries: vec![entry(dots[1])], ..both.clone() };
-    let told = |object| ReplicaItem { key: Key::plain("k"), object, dots: Vec::new(), stamp: None };
+    let replicated =
+        |object| ReplicaItem { key: Key::plain("k"), object, dots: Vec::new(), stamp: None };
     let mut replica = ready(7);
-    let held = replica.absorb(Some(Object::default()), told(both), false).expect("news").object;
-    let record = replica.absorb(Some(held), told(late.clone()), false).expect("news");
+    let held =
+        replica.absorb(Some(Object::default()), replicated(both), false).expect("news").object;
+    let record = replica.absorb(Some(held), replicated(late.clone()), false).expect("news");
     assert_eq!((&record.removed[..], record.dots.len()), (&dots[..1], 1));
-    assert!(replica.absorb(Some(record.object), told(late), false).is_none());
+    assert!(replica.absorb(Some(record.object), replicated(late), false).is_none());
 }
 
 fn ready(tag: u32) -> Partition {
@@ -130,7 +133,7 @@ fn write(value: &'static str, expiry: Expiry) -> Write {
 }
 
 fn record(minted: &Minted) -> &Record {
-    let Made::Change(record) = &minted.made else { panic!("it was minted") };
+    let WriteEffect::Change(record) = &minted.effect else { panic!("it was minted") };
     record
 }
 
@@ -139,7 +142,7 @@ fn stored(minted: &Minted) -> Object {
 }
 
 /// The item that replicates a write that was just made.
-fn told(leader: &Partition, minted: &Minted) -> ReplicaItem {
+fn replicated(leader: &Partition, minted: &Minted) -> ReplicaItem {
     leader.item(record(minted))
 }
 
@@ -147,7 +150,7 @@ fn told(leader: &Partition, minted: &Minted) -> ReplicaItem {
 fn a_purged_value_does_not_return_from_a_replica_that_holds_it() {
     let (mut leader, mut late) = (ready(7), ready(8));
     let minted = leader.mint(Object::default(), write("v", Expiry::After(50)), 100);
-    let item = told(&leader, &minted);
+    let item = replicated(&leader, &minted);
     let key = Key::plain("k");
     assert!(leader.purged(key.clone(), &stored(&minted), 149).is_none());
     let purge = leader.purged(key.clone(), &stored(&minted), 150).expect("it is over");
@@ -159,15 +162,15 @@ fn a_purged_value_does_not_return_from_a_replica_that_holds_it() {
     assert!(back.is_none(), "it is no news to who took it away");
     let object = leader.filled(key.token, purge.object);
     let gone = ReplicaItem { key, object, dots: Vec::new(), stamp: None };
-    let told = late.absorb(Some(at_late), gone, false).expect("it is told that it is gone");
-    assert!(told.object.entries.is_empty());
+    let replicated = late.absorb(Some(at_late), gone, false).expect("it is told that it is gone");
+    assert!(replicated.object.entries.is_empty());
 }
 
 #[test]
 fn a_write_concurrent_with_a_purge_survives() {
     let (mut one, mut other) = (ready(7), ready(8));
     let old = one.mint(Object::default(), write("old", Expiry::After(50)), 100);
-    let at_other = other.absorb(Some(Object::default()), told(&one, &old), false);
+    let at_other = other.absorb(Some(Object::default()), replicated(&one, &old), false);
     let at_other = at_other.expect("it is news to it").object;
     let key = Key::plain("k");
     let purge = one.purged(key.clone(), &stored(&old), 150).expect("it is over");
@@ -175,7 +178,7 @@ fn a_write_concurrent_with_a_purge_survives() {
     let new = other.mint(at_other, write("new", Expiry::Never), 120);
     assert!(new.existed);
     let merged =
-        one.absorb(Some(purge.object), told(&other, &new), false).expect("it is news to it");
+        one.absorb(Some(purge.object), replicated(&other, &new), false).expect("it is news to it");
     assert_eq!(merged.object.dots().collect::<Vec<_>>(), [new.dot]);
     assert!(one.purged(key, &merged.object, u64::MAX).is_none());
 }
@@ -201,14 +204,14 @@ fn a_retry_still_removes_what_the_first_attempt_replaced() {
     let [mut first, mut second, mut third] = [1, 2, 3].map(ready);
     let old = first.mint(Object::default(), write("old", Expiry::Never), 0);
     let hears = |replica: &mut Partition| {
-        let news = replica.absorb(Some(Object::default()), told(&first, &old), false);
-        news.expect("it is new").object
+        let record = replica.absorb(Some(Object::default()), replicated(&first, &old), false);
+        record.expect("it is new").object
     };
     let (held, at_third) = (hears(&mut second), hears(&mut third));
     let retried = Write { rid: 7, ..write("new", Expiry::Never) };
     let minted = second.mint(held, retried.clone(), 0);
     let again = second.mint(stored(&minted), retried, 0);
-    let Made::Nothing(item, _) = again.made else { panic!("it was done already") };
+    let WriteEffect::Nothing(item, _) = again.effect else { panic!("it was done already") };
     let merged = third.absorb(Some(at_third), *item, false).expect("it is new");
     assert_eq!(merged.object.entries, stored(&minted).entries);
 }

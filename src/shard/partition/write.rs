@@ -63,7 +63,7 @@ pub(in crate::shard) struct Write {
 #[derive(Clone, Debug)]
 pub(in crate::shard) struct Minted {
     /// The data to store and replicate.
-    pub made: Made,
+    pub effect: WriteEffect,
     /// The dot of the write.
     pub dot: Dot,
     /// Whether an earlier attempt had already applied the request.
@@ -82,7 +82,7 @@ pub(in crate::shard) struct Minted {
 
 /// The data that a write produces.
 #[derive(Clone, Debug)]
-pub(in crate::shard) enum Made {
+pub(in crate::shard) enum WriteEffect {
     /// A change, as the record to put. [`Partition::item`] builds the item to replicate.
     Change(Box<Record>),
     /// No new dot, because the request was already applied. Holds the item to replicate, and a
@@ -94,9 +94,9 @@ impl Minted {
     /// The context to return to the writer: the one that it sent plus its own dot, unless that dot
     /// would cover a sibling that the writer never saw.
     pub(in crate::shard) fn seen(&self) -> VersionVector {
-        let object = match &self.made {
-            Made::Change(record) => &record.object,
-            Made::Nothing(item, _) => &item.object,
+        let object = match &self.effect {
+            WriteEffect::Change(record) => &record.object,
+            WriteEffect::Nothing(item, _) => &item.object,
         };
         let mut seen = self.known.clone();
         seen.raise_to(self.dot);
@@ -114,9 +114,9 @@ impl Minted {
 
     /// The idempotency record of the write.
     pub(in crate::shard) fn stamp(&self) -> Option<Stamp> {
-        match &self.made {
-            Made::Change(record) => record.stamp,
-            Made::Nothing(item, _) => item.stamp,
+        match &self.effect {
+            WriteEffect::Change(record) => record.stamp,
+            WriteEffect::Nothing(item, _) => item.stamp,
         }
     }
 }
@@ -223,21 +223,21 @@ impl Partition {
             without_losers(held, &known, entry.as_ref(), unix_ms)
         };
         let dropped_count = dropped.len();
-        let made = put(held, dot, &known, entry);
-        for dot in dropped.into_iter().chain(made.gone).chain(attempts.into_iter().flatten()) {
+        let effect = put(held, dot, &known, entry);
+        for dot in dropped.into_iter().chain(effect.gone).chain(attempts.into_iter().flatten()) {
             gone.push(dot);
         }
         gone.sort_unstable();
-        let siblings = visible_count(&made.object);
+        let siblings = visible_count(&effect.object);
         sometimes!("a write left three siblings or more", siblings >= 3);
         sometimes!("a losing sibling was dropped at the limit", dropped_count > 0);
         sometimes!("the token of a stale reader was merged", by_token && siblings >= 2);
-        let object = strip(made.object, &self.clock);
+        let object = strip(effect.object, &self.clock);
         let (partition, dots, cause) = (self.id, Dots::from([dot]), Cause::Led);
         let record = Record { key, partition, object, dots, removed: gone, stamp, cause };
-        let made = Made::Change(Box::new(record));
+        let effect = WriteEffect::Change(Box::new(record));
         let dropped = dropped_count;
-        Minted { made, dot, is_repeated, existed, previous, known, siblings, dropped }
+        Minted { effect, dot, is_repeated, existed, previous, known, siblings, dropped }
     }
 
     /// Whether a current or recently settled retry marker shows that another attempt of this write
@@ -291,8 +291,8 @@ impl Partition {
         let known = VersionVector::new();
         // A replica that merges this object has seen the dot, or a write that supersedes it.
         let item = ReplicaItem { key: write.key, object: held, dots: vec![dot], stamp };
-        let (made, dropped) = (Made::Nothing(Box::new(item), marked), 0);
-        Minted { made, dot, is_repeated: true, existed, previous, known, siblings, dropped }
+        let (effect, dropped) = (WriteEffect::Nothing(Box::new(item), marked), 0);
+        Minted { effect, dot, is_repeated: true, existed, previous, known, siblings, dropped }
     }
 }
 

@@ -67,7 +67,7 @@ pub(in crate::shard) fn on_count<T: Table>(
     partition: PartitionId,
     bucket: BucketId,
 ) {
-    let owned = cx.partitions.owned(partition).filter(|owned| owned.is_ready());
+    let owned = cx.partitions.ready(partition);
     let (count, events, depends_on) = match owned {
         Some(owned) => {
             let count = cx.table.count(partition, bucket);
@@ -86,7 +86,7 @@ impl CountOp {
         request: &Request,
     ) -> Result<(), Fault> {
         let Op::Count { bucket } = request.op else { unreachable!("the caller matched a count") };
-        let partitions = cx.view.layout().ok_or_else(|| cx.view.no_cluster())?.partitions;
+        let partitions = cx.view.require_layout()?.partitions;
         let operation = Self {
             id: cx.operations.open(),
             origin: Origin::Client(ticket),

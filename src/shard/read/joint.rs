@@ -72,14 +72,10 @@ impl ReadOp {
         let members: Vec<(NodeId, Ack)> = joint.iter().map(ack).collect();
         for (index, &(node, _)) in members.iter().enumerate().filter(|it| it.1.1 == Ack::Waiting) {
             let (key, object) = (self.key.clone(), object.clone());
-            let message = Message::Replicate {
-                call: cx.operations.call(self.id, FIRST_REQUEST + index),
-                partition,
-                left_ms: left_ms(cx.now.mono, self.deadline),
-                items: vec![ReplicaItem::of_state(key, object)],
-                repair: false,
-                cause: Cause::ReadRepair,
-            };
+            let call = cx.operations.call(self.id, FIRST_REQUEST + index);
+            let left_ms = left_ms(cx.now.mono, self.deadline);
+            let items = vec![ReplicaItem::of_state(key, object)];
+            let message = Message::merge(call, partition, left_ms, items, Cause::ReadRepair);
             cx.send(self.depends_on, node, message);
         }
         self.left.clear();

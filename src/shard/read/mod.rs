@@ -331,7 +331,7 @@ impl ReadOp {
                 return Some(self);
             }
             let Some(node) = self.left.pop_front() else {
-                return self.heal(cx);
+                return self.repair_lost(cx);
             };
             let full_up_to = if self.asked.is_empty() { u32::MAX } else { FULL_UP_TO };
             self.ask(cx, node, full_up_to);
@@ -358,7 +358,7 @@ impl ReadOp {
         let asked = &mut self.asked[request_index];
         asked.sent = now;
         asked.answer = Answer::Waiting;
-        if Some(asked.node) == cx.view.me() && cx.partitions.belongs_here(partition) {
+        if cx.view.is_me(asked.node) && cx.partitions.belongs_here(partition) {
             match replica::read_local(cx, partition, &self.key, full_up_to, true) {
                 Local::Answer(answer, depends_on) => {
                     asked.answer = answer.into();
@@ -422,13 +422,13 @@ impl ReadOp {
 
     /// Handles a shortage of usable answers. If some replicas lost their record and all the others
     /// answer, the lost records are repaired first. Otherwise the read fails.
-    fn heal<T: Table>(mut self, cx: &mut Context<'_, T>) -> Option<Self> {
+    fn repair_lost<T: Table>(mut self, cx: &mut Context<'_, T>) -> Option<Self> {
         let waiting = self.count(|answer| matches!(answer, Answer::Waiting));
-        let damaged = self.count(|answer| matches!(answer, Answer::Unknown(_)));
-        let may_heal = damaged > 0 && self.count(Answer::is_usable) + waiting > 0;
+        let corrupt = self.count(|answer| matches!(answer, Answer::Unknown(_)));
+        let may_repair = corrupt > 0 && self.count(Answer::is_usable) + waiting > 0;
         let may_count =
             |it: &Answer| it.is_usable() || matches!(it, Answer::Waiting | Answer::Unknown(_));
-        if !may_heal || !self.has_quorum(may_count) {
+        if !may_repair || !self.has_quorum(may_count) {
             self.fail(cx);
             return None;
         }

@@ -15,26 +15,20 @@ impl ReadOp {
         mut self,
         cx: &mut Context<'_, T>,
         merged: Object,
-        heals: bool,
+        repairs_lost: bool,
     ) -> Option<Self> {
-        let is_stale = |answer: &Answer| match answer {
-            Answer::Object(object) => !self.is_same(object, &merged),
-            Answer::Unknown(_) => heals,
-            Answer::Waiting
-            | Answer::Lost
-            | Answer::Digest(_)
-            | Answer::Refused(_)
-            | Answer::Repairing
-            | Answer::Repaired => false,
+        let is_stale = |answer: &Answer| {
+            repairs_lost && matches!(answer, Answer::Unknown(_))
+                || matches!(answer, Answer::Object(object) if !self.is_same(object, &merged))
         };
         let stale: Vec<usize> =
             (0..self.asked.len()).filter(|&index| is_stale(&self.asked[index].answer)).collect();
-        sometimes!("a read repaired a stale replica", !heals && !stale.is_empty());
-        sometimes!("a read repaired a replica that had lost the record", heals);
+        sometimes!("a read repaired a stale replica", !repairs_lost && !stale.is_empty());
+        sometimes!("a read repaired a replica that had lost the record", repairs_lost);
         for &request_index in &stale {
             self.send_repair(cx, request_index, &merged);
         }
-        if !heals {
+        if !repairs_lost {
             self.repair_unknown(cx, &merged);
         }
         for request_index in stale {
@@ -103,13 +97,8 @@ impl ReadOp {
 
     /// Whether every replica has reported its state of the key.
     pub(super) fn has_all_replicas(&self) -> bool {
-        let holds = |asked: &&Asked| match asked.answer {
-            Answer::Object(_)
-            | Answer::Digest(_)
-            | Answer::Unknown(_)
-            | Answer::Repairing
-            | Answer::Repaired => true,
-            Answer::Waiting | Answer::Lost | Answer::Refused(_) => false,
+        let holds = |asked: &&Asked| {
+            !matches!(asked.answer, Answer::Waiting | Answer::Lost | Answer::Refused(_))
         };
         self.asked.iter().filter(holds).count() == self.place.replica_set.len()
     }

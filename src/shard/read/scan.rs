@@ -101,7 +101,7 @@ impl ScanOp {
         ticket: Ticket,
         request: Request,
     ) -> Result<(), Fault> {
-        let layout = cx.view.layout().ok_or_else(|| cx.view.no_cluster())?;
+        let layout = cx.view.require_layout()?;
         let (partitions, cluster_tag) = (layout.partitions, layout.cluster.cursor_tag());
         let consistency = Consistency::of_read(&request);
         let (mut scan, conflicts) = if let Op::Conflicts { bucket, cursor, limit } = request.op {
@@ -436,11 +436,11 @@ impl Range {
     }
 
     /// Starts the next round at a token within the partition.
-    fn next_round(&mut self, next: Token, members: Vec<NodeId>) {
+    fn next_round(&mut self, next: Token, replicas: Vec<NodeId>) {
         self.from = next;
         self.round += 1;
         self.asked.clear();
-        self.left = members;
+        self.left = replicas;
     }
 
     /// The fault that explains why this partition is unavailable.

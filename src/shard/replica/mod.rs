@@ -39,7 +39,7 @@ enum Stored {
     /// The key at this index is blocked.
     Blocked(usize),
     /// One of the records is corrupt.
-    Damaged,
+    Corrupt,
 }
 
 /// Merges items from another replica, and acknowledges them once they are durable.
@@ -48,18 +48,18 @@ pub(super) fn on_replicate<T: Table>(cx: &mut Context<'_, T>, from: NodeId, mess
         unreachable!("the caller matched a Replicate");
     };
     if let Err(why) = check_merge(cx, partition, &items, cause) {
-        let is_told = !(planted(Bug::DiskFullAcknowledged) && why == Nack::DiskFull);
-        return acknowledge(cx, from, call, Seq(0), is_told.then_some(why));
+        let is_reported = !(planted(Bug::DiskFullAcknowledged) && why == Nack::DiskFull);
+        return acknowledge(cx, from, call, Seq(0), is_reported.then_some(why));
     }
-    let heals = repair.then_some(from);
-    let (stored, depends_on) = match stored_objects(cx, partition, &items, heals) {
+    let repairs_lost = repair.then_some(from);
+    let (stored, depends_on) = match stored_objects(cx, partition, &items, repairs_lost) {
         Stored::All(stored, depends_on) => (stored, depends_on),
         Stored::Blocked(index) => {
             let token = items[index].key.token;
             let message = Message::Replicate { call, partition, left_ms, items, repair, cause };
             return cx.park(token, Waiting::Peer { from, message });
         }
-        Stored::Damaged => {
+        Stored::Corrupt => {
             return acknowledge(cx, from, call, Seq(0), Some(Nack::Rebuilding));
         }
     };
@@ -245,7 +245,7 @@ fn stored_objects<T: Table>(
     items: &[ReplicaItem],
     repair: Option<NodeId>,
 ) -> Stored {
-    let is_alone = cx.view.replica_set(partition).is_some_and(|replica_set| replica_set.len() == 1);
+    let is_alone = cx.view.replicas(partition).len() == 1;
     let mut objects = Vec::with_capacity(items.len());
     let mut newest = Seq(0);
     for (index, item) in items.iter().enumerate() {
@@ -274,7 +274,7 @@ fn stored_objects<T: Table>(
             }
             Lookup::Unknown => {
                 cx.repairs.add_corrupt(cx.now.mono, item.key.token, Some(&item.key));
-                return Stored::Damaged;
+                return Stored::Corrupt;
             }
             Lookup::Cold => {
                 cx.queues.parked.await_record(item.key.token);
@@ -296,7 +296,7 @@ fn may_replace_corrupt<T: Table>(
     item: &ReplicaItem,
 ) -> bool {
     let owned = cx.partitions.owned(partition).expect("it was accepted as owned");
-    Some(from) == cx.view.me() || owned.clock().is_within(&item.object.ctx)
+    cx.view.is_me(from) || owned.clock().is_within(&item.object.ctx)
 }
 
 fn acknowledge<T: Table>(
@@ -310,6 +310,7 @@ fn acknowledge<T: Table>(
 }
 
 /// Tells the sender of a request that it was refused. Responses are dropped.
+#[expect(clippy::wildcard_enum_match_arm, reason = "the enum is released and never grows")]
 pub(super) fn refuse_message<T: Table>(
     cx: &mut Context<'_, T>,
     from: NodeId,
@@ -340,23 +341,7 @@ pub(super) fn refuse_message<T: Table>(
         Message::Hold { call, partition, .. } => {
             Message::Held { call, partition, refusal: Some(cx.view.fault_of(why)) }
         }
-        Message::Apply { .. }
-        | Message::Consensus(_)
-        | Message::Release { .. }
-        | Message::ClockSummary { .. }
-        | Message::Search(_)
-        | Message::CompareKeys { .. }
-        | Message::ForwardReply { .. }
-        | Message::ReplicateAck { .. }
-        | Message::ReadReply { .. }
-        | Message::PageReply { .. }
-        | Message::CountReply { .. }
-        | Message::ExplainReply { .. }
-        | Message::VerifyReply { .. }
-        | Message::OutcomeReply { .. }
-        | Message::Held { .. }
-        | Message::Ring(_)
-        | Message::Applied { .. } => return,
+        _ => return,
     };
     cx.send(Seq(0), from, answer);
 }

@@ -102,7 +102,7 @@ enum Slice {
     /// The page is complete. Holds the next token, or `None` at the end of the partition.
     Full(Option<Token>),
     /// A record is corrupt, and other replicas may still have its contents.
-    Damaged,
+    Corrupt,
 }
 
 fn is_still_owned<T: Table>(cx: &Context<'_, T>, page: &Page) -> bool {
@@ -117,17 +117,16 @@ fn on_corrupt_record<T: Table>(
     cx: &Context<'_, T>,
     page: &Page,
     token: Token,
-) -> Result<Prefetched, Damaged> {
-    let is_alone =
-        cx.view.replica_set(page.partition).is_some_and(|replica_set| replica_set.len() == 1);
-    let is_for_itself = page.filter.of == PageOf::Replica && Some(page.from) == cx.view.me();
+) -> Result<Prefetched, Corrupt> {
+    let is_alone = cx.view.replicas(page.partition).len() == 1;
+    let is_for_itself = page.filter.of == PageOf::Replica && cx.view.is_me(page.from);
     let has_lost_data = cx.partitions.owned(page.partition).is_some_and(Partition::has_lost_data);
     let is_left_out = is_alone
         || is_for_itself
         || page.filter.of == PageOf::Remains && has_lost_data
         || page.filter.of == PageOf::Token
         || cx.partitions.unclaimed.contains(&token);
-    if is_left_out { Ok(Prefetched::Read(None)) } else { Err(Damaged) }
+    if is_left_out { Ok(Prefetched::Read(None)) } else { Err(Corrupt) }
 }
 
 fn answer_page<T: Table>(
@@ -189,7 +188,7 @@ impl Pages {
         let layout = cx.view.layout().ok_or(Nack::NotOwner)?;
         let (first, last) = partition.tokens(layout.partitions);
         let owned = cx.partitions.owned(partition).ok_or(Nack::NotOwner)?;
-        let is_for_itself = of == PageOf::Replica && Some(from) == cx.view.me();
+        let is_for_itself = of == PageOf::Replica && cx.view.is_me(from);
         let last = if of == PageOf::Token { scan.cursor } else { last };
         let reports_survivors =
             of == PageOf::Token || of == PageOf::Remains && owned.has_lost_data();
@@ -280,7 +279,7 @@ impl Pages {
             Slice::More => self.ready.push_back(id),
             Slice::Cold => {}
             Slice::Full(next) => self.finish_page(cx, id, Ok(next)),
-            Slice::Damaged => self.finish_page(cx, id, Err(Nack::Rebuilding)),
+            Slice::Corrupt => self.finish_page(cx, id, Err(Nack::Rebuilding)),
         }
     }
 
@@ -301,7 +300,7 @@ impl Pages {
                 }
             }
             if self.read_ahead(cx, page, id, None).is_err() {
-                return Slice::Damaged;
+                return Slice::Corrupt;
             }
             let before = page.examined;
             if let Some(next) = page.take() {
@@ -323,7 +322,7 @@ impl Pages {
         page: &mut Page,
         id: u64,
         only: Option<Token>,
-    ) -> Result<(), Damaged> {
+    ) -> Result<(), Corrupt> {
         let mut index = 0;
         let mut again = None;
         while index < page.ahead.len().min(READ_AHEAD) {
@@ -380,7 +379,7 @@ impl Pages {
 }
 
 /// A record cannot be read.
-struct Damaged;
+struct Corrupt;
 
 impl Page {
     fn is_full(&self) -> bool {

@@ -55,10 +55,10 @@ impl Ring {
         if epoch < own {
             // What a removed member still had, or has in flight, must not come back.
             let is_member = cx.view.layout().is_some_and(|layout| layout.roles.contains_key(&from));
-            return (is_member || cx.view.me() == Some(from)).then_some(message);
+            return (is_member || cx.view.is_me(from)).then_some(message);
         }
         sometimes!("a message waited for the layout of its sender");
-        if self.fence.0.len() >= FENCED_MESSAGES_MAX && cx.view.me() != Some(from) {
+        if self.fence.0.len() >= FENCED_MESSAGES_MAX && !cx.view.is_me(from) {
             return reject(cx, from, message);
         }
         self.fence.0.push(Held { from, epoch, message, since: cx.now.mono });

@@ -1,8 +1,8 @@
 //! An old owner hands over what only it has, after a change has moved and before it settles.
 //!
 //! Quorum writes are with the new owners by then. This is about the rest: writes at level `one`,
-//! and attempts whose outcome is unknown. The old owner coordinates no write any more, so it notes
-//! its clock and waits until a majority of the new owners know as much. Anti-entropy sends
+//! and attempts whose outcome is unknown. The old owner coordinates no write any more, so it
+//! records its clock and waits until a majority of the new owners know as much. Anti-entropy sends
 //! them what they lack.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -115,7 +115,7 @@ impl Ring {
         partition: PartitionId,
         clock: &PartitionClock,
     ) {
-        if !cx.view.replica_set(partition).is_some_and(|owners| owners.contains(&from)) {
+        if !cx.view.replicas(partition).contains(&from) {
             return;
         }
         self.touch();
@@ -146,7 +146,7 @@ pub(super) fn on_ask_clock<T: Table>(
     from: NodeId,
     partition: PartitionId,
 ) {
-    if let Some(owned) = cx.partitions.owned(partition).filter(|owned| owned.is_ready()) {
+    if let Some(owned) = cx.partitions.ready(partition) {
         let (clock, depends_on) = (owned.clock().clone(), owned.newest());
         cx.send(depends_on, from, Message::Ring(RingMessage::Clock { partition, clock }));
     }

@@ -40,7 +40,7 @@ const ROUND_MS: u64 = 100;
 const RETRY_MS: u64 = 1_000;
 
 /// A shard's state of ring changes.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(super) struct Ring {
     fence: Fence,
     pub(super) transfers: Transfers,
@@ -56,16 +56,7 @@ pub(super) struct Ring {
 impl Ring {
     /// Takes the marks of finished transfers out of what the log held.
     pub(super) fn new(recovered: &mut Recovered) -> Self {
-        Self {
-            fence: Fence::default(),
-            transfers: Transfers::new(recovered),
-            handovers: Handovers::default(),
-            purges: Purges::default(),
-            last_round: Mono(0),
-            next_round: None,
-            reported: None,
-            has_new_report: false,
-        }
+        Self { transfers: Transfers::new(recovered), ..Self::default() }
     }
 
     /// Asks for a round soon, because the shard's progress may have changed.

@@ -29,7 +29,7 @@ const INDEX_MS: u64 = 5_000;
 const STAMP_BYTES: usize = 64;
 
 /// The transfers of one shard, beyond their key comparisons.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(in crate::shard) struct Transfers {
     /// The partitions that are marked as received, each with the ring epoch of its change.
     received: BTreeMap<PartitionId, u32>,
@@ -60,12 +60,7 @@ impl Transfers {
             |key: &Key| Some((key.token, u32::from_be_bytes((*key.bytes).try_into().ok()?)));
         let markers = recovered.refused.iter().filter_map(marker).collect();
         recovered.refused.retain(|key| marker(key).is_none());
-        Self {
-            received: BTreeMap::new(),
-            recovered: markers,
-            fetching: BTreeMap::new(),
-            index: None,
-        }
+        Self { recovered: markers, ..Self::default() }
     }
 
     /// Takes in the marks that the log held, once the number of partitions is known.

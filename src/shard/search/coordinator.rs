@@ -89,7 +89,7 @@ impl SearchOp {
         if let Goal::Define(definition) = search.goal {
             return DefineOp::start(cx, ticket, definition, request.left_ms);
         }
-        let layout = cx.view.layout().ok_or_else(|| cx.view.no_cluster())?;
+        let layout = cx.view.require_layout()?;
         let (settings, partitions) = (settings_for(layout, &search)?, layout.partitions);
         let query = text_query(&search.goal);
         let parsed = query.as_ref().map(|query| query::parse(query, settings.language));
@@ -149,7 +149,7 @@ impl SearchOp {
         Responder { request_index, from }: Responder,
         answer: IndexAnswer,
     ) -> Option<Operation> {
-        let is_awaited = request_index == self.last_index && Some(from) == cx.view.me();
+        let is_awaited = request_index == self.last_index && cx.view.is_me(from);
         let mut result = Ok(());
         match (&mut self.phase, answer) {
             (Phase::Clocks(freshness), IndexAnswer::Clocks(clocks)) => {

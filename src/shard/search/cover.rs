@@ -115,7 +115,7 @@ impl Cover {
         }
     }
 
-    /// Notes the clock of a replica, after all calls of [`Cover::require`].
+    /// Records the clock of a replica, after all calls of [`Cover::require`].
     pub(super) fn record_clock(&mut self, id: PartitionId, node: NodeId, clock: &PartitionClock) {
         let progress = self.progress(id);
         if clock.lacks(&progress.wanted) == 0 {
@@ -147,7 +147,7 @@ impl Cover {
         self.requests.values().map(|request| request.due).chain(self.retry_at).min()
     }
 
-    /// Notes an answer. Returns whether it counts.
+    /// Records an answer. Returns whether it counts.
     pub(super) fn on_answer(
         &mut self,
         Responder { request_index, from }: Responder,
@@ -194,7 +194,7 @@ impl Cover {
         }
         let mut assignments = Vec::new();
         while let Some((&node, _)) =
-            offers.iter().max_by_key(|&(&node, ids)| (Some(node) == view.me(), ids.len()))
+            offers.iter().max_by_key(|&(&node, ids)| (view.is_me(node), ids.len()))
         {
             let partitions = offers.remove(&node).expect("it was just found");
             *next_index += 1;

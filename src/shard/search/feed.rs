@@ -53,7 +53,7 @@ pub(in crate::shard) struct PageOp {
 }
 
 impl IndexFeed {
-    /// Notes a record that is about to be put. [`IndexFeed::on_put`] must follow.
+    /// Records a record that is about to be put. [`IndexFeed::on_put`] must follow.
     #[inline]
     pub(in crate::shard) fn stage(&mut self, record: &Record) {
         if self.partitions.contains(&record.partition) {
@@ -113,12 +113,12 @@ pub(in crate::shard) fn update<T: Table>(cx: &mut Context<'_, T>) {
         ids.filter(|&id| cx.partitions.belongs_here(id) && layout.holds(me, id)).collect();
     let ready = || held.iter().filter_map(|&id| cx.partitions.owned(id).filter(|it| it.is_ready()));
     let partitions: BTreeSet<PartitionId> = ready().map(Partition::id).collect();
-    let mut news = Vec::new();
+    let mut updates = Vec::new();
     for partition in ready() {
         let (id, newest) = (partition.id(), partition.newest());
         let was_fed = old.partitions.contains(&id);
         if !was_fed {
-            news.push((newest, Feed::Clock(id, partition.clock().clone())));
+            updates.push((newest, Feed::Clock(id, partition.clock().clone())));
         }
         for (&bucket, &settings) in &buckets {
             if !was_fed || old.buckets.get(&bucket) != Some(&settings) {
@@ -128,7 +128,7 @@ pub(in crate::shard) fn update<T: Table>(cx: &mut Context<'_, T>) {
                     && (is_new || !has_records(cx.table, id.tokens(layout.partitions)));
                 let is_untouched = newest == Seq(0);
                 let open = Feed::Open { slot: (id, bucket), settings, is_empty, is_untouched };
-                news.push((newest, open));
+                updates.push((newest, open));
             }
         }
     }
@@ -137,13 +137,13 @@ pub(in crate::shard) fn update<T: Table>(cx: &mut Context<'_, T>) {
         let is_gone =
             |bucket: &&BucketId| !partitions.contains(&id) || !buckets.contains_key(bucket);
         let gone = old.buckets.keys().filter(is_gone);
-        news.extend(gone.map(|&bucket| (Seq(0), Feed::Close((id, bucket)))));
+        updates.extend(gone.map(|&bucket| (Seq(0), Feed::Close((id, bucket)))));
     }
     let is_waiting = held.len() > partitions.len();
     let feed = &mut cx.partitions.feed;
     (feed.buckets, feed.partitions) = (buckets, partitions);
     feed.layout = cx.view.get().and_then(|view| view.layout.clone());
-    feed.queue.extend(news);
+    feed.queue.extend(updates);
     feed.recheck_at = is_waiting.then(|| cx.now.mono.plus_ms(RECHECK_MS));
 }
 

@@ -99,7 +99,7 @@ impl Checker {
         self.reading.remove(&request_index)
     }
 
-    /// Notes the live values of a candidate.
+    /// Records the live values of a candidate.
     pub(super) fn on_values(
         &mut self,
         candidate: Candidate,

@@ -87,7 +87,7 @@ pub(super) fn on_message<T: Table>(cx: &mut Context<'_, T>, from: NodeId, messag
             cx.partitions.feed.ask(Ask { asker, deadline, request });
         }
         Envelope::Answer { .. } => unreachable!("answers are routed to their operations"),
-        Envelope::Relay { .. } | Envelope::Page(_) if Some(from) != cx.view.me() => {}
+        Envelope::Relay { .. } | Envelope::Page(_) if !cx.view.is_me(from) => {}
         Envelope::Relay { asker, answer } => {
             let answer = Envelope::Answer { call: CallId(asker.call), answer };
             cx.send(Seq(0), asker.node, answer.into());
@@ -110,7 +110,7 @@ impl SearchOperation {
         responder: Responder,
         message: Message,
     ) -> Option<Operation> {
-        let is_local = Some(responder.from) == cx.view.me();
+        let is_local = cx.view.is_me(responder.from);
         match (self, message) {
             (Self::Search(operation), Message::Search(message)) => {
                 let Envelope::Answer { answer, .. } = message.0 else {

@@ -144,7 +144,7 @@ fn crash_at_every_step(nodes: usize, shards: u16, victim: usize) {
         }
     }
     assert!(crashes > 30, "{crashes} crashes prove little");
-    assert_eq!(outcomes, BTreeSet::from([Some(1), Some(2)]), "both ends were met");
+    assert_eq!(outcomes, BTreeSet::from([Some(1), Some(2)]), "both outcomes occurred");
 }
 
 #[test]

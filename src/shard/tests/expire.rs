@@ -274,7 +274,7 @@ fn concurrent_expires_leave_one_value() {
 /// the persistent one.
 #[test]
 fn a_persisted_value_is_not_hidden_by_its_earlier_expiry() {
-    for ends in [[HOUR, Expiry::Never], [Expiry::Never, HOUR]] {
+    for expiries in [[HOUR, Expiry::Never], [Expiry::Never, HOUR]] {
         let mut world = World::new(1, 3, 1, 3, 1, CALM);
         let key = Key::plain("k");
         let one = |request: Request| Request { level: Level::One, ..request };
@@ -283,7 +283,7 @@ fn a_persisted_value_is_not_hidden_by_its_earlier_expiry() {
         settle(&mut world);
         world.cut.extend([(0, 1), (0, 2)]);
         world.publish();
-        for (node, expiry) in (0..).zip(ends) {
+        for (node, expiry) in (0..).zip(expiries) {
             changed(world.call(node, one(expire(&key, expiry, ALWAYS))));
         }
         world.cut.clear();

@@ -106,21 +106,23 @@ fn the_context_of_a_retry_deletes_a_leftover_attempt_but_no_concurrent_write() {
 #[test]
 fn a_leftover_attempt_may_come_from_a_failover_past_a_slow_leader() {
     let mut world = World::new(1, 4, 1, 3, 1, CALM);
-    let (_, row) = world.place(&key());
-    let outside = (0..4).find(|node| !row.contains(node)).unwrap();
-    world.cut = [row[0], row[2]].map(|other| (other.min(row[1]), other.max(row[1]))).into();
+    let (_, replica_set) = world.place(&key());
+    let outside = (0..4).find(|node| !replica_set.contains(node)).unwrap();
+    world.cut = [replica_set[0], replica_set[2]]
+        .map(|other| (other.min(replica_set[1]), other.max(replica_set[1])))
+        .into();
     world.faults.sync_us = 900_000;
     let ticket = world.ask(outside, 0, Request { level: Level::Quorum, ..set("v") });
-    while held(&mut world, row[1]).is_void() {
+    while held(&mut world, replica_set[1]).is_void() {
         assert!(world.step_once());
     }
     // Keep the third replica from becoming the leader.
-    world.cut.insert((outside.min(row[2]), outside.max(row[2])));
+    world.cut.insert((outside.min(replica_set[2]), outside.max(replica_set[2])));
     world.faults.sync_us = CALM.sync_us;
     world.run_until(world.now.mono.plus_ms(2_000));
     written(world.replies[&ticket].clone());
     world.publish();
-    written(world.call(row[0], delete(&key())));
+    written(world.call(replica_set[0], delete(&key())));
     ends_with(&mut world, &[]);
 }
 

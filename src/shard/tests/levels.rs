@@ -12,7 +12,7 @@ const OUTSIDER: usize = 5;
 
 #[derive(Clone, Copy, Debug)]
 struct Case {
-    row: usize,
+    replica_set: usize,
     /// Bit i is set where member i is down.
     down: usize,
     coordinator: usize,
@@ -30,20 +30,20 @@ enum Outcomes {
 
 impl Case {
     fn up(self) -> usize {
-        (0..self.row).filter(|member| self.down & (1 << member) == 0).count()
+        (0..self.replica_set).filter(|member| self.down & (1 << member) == 0).count()
     }
 
     fn needed(self) -> usize {
         match self.level {
             Level::One => 1,
-            Level::Sloppy | Level::Quorum | Level::Strict => self.row / 2 + 1,
-            Level::All => self.row,
+            Level::Sloppy | Level::Quorum | Level::Strict => self.replica_set / 2 + 1,
+            Level::All => self.replica_set,
         }
     }
 
     /// Fallback nodes stand in if at least one replica is up to coordinate.
     fn write(self) -> Outcomes {
-        let others = NODES - self.row;
+        let others = NODES - self.replica_set;
         let is_kept = self.level == Level::Sloppy && self.up() > 0;
         if self.up() >= self.needed() || is_kept && self.up() + others >= self.needed() {
             Outcomes::Fine
@@ -56,7 +56,7 @@ impl Case {
 
     /// A delete first reads from the replicas, so fallback nodes do not help.
     fn delete(self) -> Outcomes {
-        if self.level == Level::One || self.row == 1 || self.up() >= self.needed() {
+        if self.level == Level::One || self.replica_set == 1 || self.up() >= self.needed() {
             self.write()
         } else if self.known || self.coordinator != OUTSIDER {
             Outcomes::Refused
@@ -70,11 +70,11 @@ impl Case {
     }
 
     fn world(self, key: &Key) -> World {
-        let mut world = World::new(1, NODES, 1, self.row, 1, FAULTS);
+        let mut world = World::new(1, NODES, 1, self.replica_set, 1, FAULTS);
         let before = world.call(0, put(key, "before", WriteContext::Known));
         assert!(matches!(before, Reply::Written(_)), "{before:?}");
         world.run();
-        for member in (0..self.row).filter(|member| self.down & (1 << member) != 0) {
+        for member in (0..self.replica_set).filter(|member| self.down & (1 << member) != 0) {
             world.nodes[member].is_up = false;
         }
         if self.known {
@@ -85,13 +85,13 @@ impl Case {
 }
 
 fn cases() -> impl Iterator<Item = Case> {
-    (1..=5_usize).flat_map(|row| {
-        (0..1_usize << row).flat_map(move |down| {
+    (1..=5_usize).flat_map(|replica_set| {
+        (0..1_usize << replica_set).flat_map(move |down| {
             [0, OUTSIDER].into_iter().filter(move |node| down & (1 << node) == 0).flat_map(
                 move |coordinator| {
                     [true, false].into_iter().flat_map(move |known| {
                         Level::ALL
-                            .map(|level| Case { row, down, coordinator, known, level })
+                            .map(|level| Case { replica_set, down, coordinator, known, level })
                             .into_iter()
                     })
                 },
@@ -126,7 +126,7 @@ fn every_level_is_met_exactly_when_enough_replicas_can_be_reached() {
             let later = world.now.mono.plus_ms(5_000);
             world.run_until(later);
             if expected == Outcomes::Refused {
-                for member in 0..case.row {
+                for member in 0..case.replica_set {
                     let held = world.table(member, &key).holds(&key);
                     let value = held.winner().map(|entry| entry.payload.clone());
                     assert_eq!(value.as_deref(), Some(&b"before"[..]), "{case:?} changed {member}");
@@ -145,20 +145,23 @@ fn every_level_is_met_exactly_when_enough_replicas_can_be_reached() {
 #[test]
 fn r_and_w_override_the_level_and_must_fit_the_replica_set() {
     let key = Key::plain("k");
-    for row in 1..=5_u8 {
-        for number in 0..=row + 1 {
-            let mut world = World::new(2, NODES, 1, usize::from(row), 1, FAULTS);
+    for replica_set in 1..=5_u8 {
+        for number in 0..=replica_set + 1 {
+            let mut world = World::new(2, NODES, 1, usize::from(replica_set), 1, FAULTS);
             let w = Some(number);
             let written = world.call(0, Request { w, ..put(&key, "v", WriteContext::Known) });
             let read = world.call(0, Request { r: w, ..get(&key) });
-            if (1..=row).contains(&number) {
+            if (1..=replica_set).contains(&number) {
                 let Reply::Written(written) = written else { panic!("w={number}: {written:?}") };
                 assert!(written.acks_home >= number, "{written:?}");
                 assert!(matches!(read, Reply::Read(_)), "r={number}: {read:?}");
             } else {
                 for (which, reply) in [("w", written), ("r", read)] {
                     let which = String::from(which);
-                    assert_eq!(reply, Reply::Fault(Fault::BadLevel { which, number, row }));
+                    assert_eq!(
+                        reply,
+                        Reply::Fault(Fault::BadLevel { which, number, row: replica_set })
+                    );
                 }
             }
         }

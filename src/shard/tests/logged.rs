@@ -101,7 +101,7 @@ fn a_batch_is_refused_before_its_log_where_one_group_cannot_take_its_part() {
 
 /// Crashes `victim` once at every possible step of a batch that node 0 coordinates.
 fn crash_at_every_step(victim: usize, shards: u16, comes_back: bool) {
-    let mut ends = BTreeSet::new();
+    let mut outcomes = BTreeSet::new();
     let mut finished = 0;
     for step in 0.. {
         let mut world = world(7, shards);
@@ -129,13 +129,13 @@ fn crash_at_every_step(victim: usize, shards: u16, comes_back: bool) {
         if reply == Some(written()) {
             assert_eq!(found, BTreeSet::from([String::from("2")]), "step {step}: it is lost");
         }
-        ends.extend(found);
+        outcomes.extend(found);
         world.heal();
         assert_eq!(logs(&world), 0, "step {step}: a log is left");
         world.check_converged(&keys());
     }
     assert!(finished > 5, "only {finished} crashes left a log behind");
-    assert!(ends.contains("2"), "{ends:?}");
+    assert!(outcomes.contains("2"), "{outcomes:?}");
 }
 
 #[test]
@@ -162,8 +162,8 @@ fn a_replay_does_not_resurrect_keys_deleted_meanwhile() {
     world.ask(0, 0, batch(1));
     let is_written = |world: &mut World| {
         keys().iter().all(|key| {
-            let row = world.place(key).1;
-            let mut others = row.iter().filter(|&&node| node != 0);
+            let replica_set = world.place(key).1;
+            let mut others = replica_set.iter().filter(|&&node| node != 0);
             others.any(|&node| !world.table(node, key).holds_durably(key).entries.is_empty())
         })
     };
@@ -222,10 +222,11 @@ fn no_part_is_written_before_a_majority_has_the_batch_log() {
     let (mut with_parts, mut without) = (0, 0);
     for step in 0..80 {
         let mut world = world(6, 1);
-        let row = world.place(&BatchLog::key(request_id)).1;
-        let coordinator = row[0];
-        let cut_off =
-            || row[1..].iter().map(|&other| (other.min(coordinator), other.max(coordinator)));
+        let replica_set = world.place(&BatchLog::key(request_id)).1;
+        let coordinator = replica_set[0];
+        let cut_off = || {
+            replica_set[1..].iter().map(|&other| (other.min(coordinator), other.max(coordinator)))
+        };
         world.cut.extend(cut_off());
         world.ask(coordinator, 0, Request { request_id: Some(request_id), ..batch(1) });
         wait_s(&mut world, 5);
@@ -243,8 +244,10 @@ fn no_part_is_written_before_a_majority_has_the_batch_log() {
         world.cut.extend(cut_off());
         wait_s(&mut world, 3);
         let is_held = |world: &mut World, key: &Key| {
-            let row = world.place(key).1;
-            row.iter().any(|&node| !world.table(node, key).holds_durably(key).entries.is_empty())
+            let replica_set = world.place(key).1;
+            replica_set
+                .iter()
+                .any(|&node| !world.table(node, key).holds_durably(key).entries.is_empty())
         };
         let held = keys().iter().filter(|key| is_held(&mut world, key)).count();
         if held > 0 {
@@ -263,7 +266,7 @@ fn no_part_is_written_before_a_majority_has_the_batch_log() {
 /// batch.
 #[test]
 fn a_batch_under_a_used_id_is_refused_whole_or_written_whole() {
-    let mut ends = BTreeSet::new();
+    let mut outcomes = BTreeSet::new();
     for number in 1..9 {
         let id = RequestId(number << 64);
         let mut world = world(9, 1);
@@ -280,9 +283,9 @@ fn a_batch_under_a_used_id_is_refused_whole_or_written_whole() {
             assert_eq!(found, BTreeSet::from([String::new(), String::from("used")]));
         }
         assert_eq!(logs(&world), 0);
-        ends.insert(reply == written());
+        outcomes.insert(reply == written());
     }
-    assert_eq!(ends.len(), 2, "{ends:?}");
+    assert_eq!(outcomes.len(), 2, "{outcomes:?}");
 }
 
 /// A batch log's key is its request id. A second batch with that id overwrote the log, leaving the
@@ -340,8 +343,8 @@ fn a_replay_after_ten_minutes_does_not_resurrect_deleted_keys() {
     world.ask(0, 0, Request { request_id: Some(request_id), ..batch(1) });
     let is_written = |world: &mut World| {
         keys().iter().all(|key| {
-            let row = world.place(key).1;
-            let mut others = row.iter().filter(|&&node| node != 0);
+            let replica_set = world.place(key).1;
+            let mut others = replica_set.iter().filter(|&&node| node != 0);
             others.any(|&node| !world.table(node, key).holds_durably(key).entries.is_empty())
         })
     };

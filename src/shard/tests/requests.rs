@@ -167,15 +167,15 @@ fn of_coordinator(world: &World, key: &Key) -> Request {
 fn a_slow_leader_does_not_reapply_a_write_that_another_applied() {
     let mut world = World::new(1, 10, 1, 3, 1, CALM);
     let key = Key::plain("k");
-    let (_, row) = world.place(&key);
+    let (_, replica_set) = world.place(&key);
     let request = of_coordinator(&world, &key);
-    forward(&mut world, row[1], 6, &request);
+    forward(&mut world, replica_set[1], 6, &request);
     world.run();
-    world.call(row[1], put(&key, "2", WriteContext::Known));
+    world.call(replica_set[1], put(&key, "2", WriteContext::Known));
     world.run();
-    forward(&mut world, row[0], 5, &request);
+    forward(&mut world, replica_set[0], 5, &request);
     world.run();
-    assert_eq!(values(world.call(row[2], get(&key))), [b"2"]);
+    assert_eq!(values(world.call(replica_set[2], get(&key))), [b"2"]);
 }
 
 /// The leader's record was being read from disk, and the other replicas' writes queued behind its
@@ -184,21 +184,25 @@ fn a_slow_leader_does_not_reapply_a_write_that_another_applied() {
 fn a_leader_whose_record_was_cold_brings_no_deleted_value_back() {
     let mut world = World::new(1, 10, 1, 3, 1, CALM);
     let key = Key::plain("k");
-    let (_, row) = world.place(&key);
-    world.call(row[1], put(&key, "0", WriteContext::Known));
+    let (_, replica_set) = world.place(&key);
+    world.call(replica_set[1], put(&key, "0", WriteContext::Known));
     world.run();
     let request = Request { previous: true, ..of_coordinator(&world, &key) };
-    world.table(row[0], &key).cold_percent = 100;
+    world.table(replica_set[0], &key).cold_percent = 100;
     world.faults.sync_us = 1_000_000;
-    forward(&mut world, row[0], 5, &request);
+    forward(&mut world, replica_set[0], 5, &request);
     world.faults.sync_us = CALM.sync_us;
-    forward(&mut world, row[1], 6, &request);
+    forward(&mut world, replica_set[1], 6, &request);
     world.run_until(world.now.mono.plus_ms(50));
-    world.call(row[1], delete(&key));
+    world.call(replica_set[1], delete(&key));
     // The forwarded write; and the pre-read and the replication of each of the other two.
-    assert_eq!(world.nodes[row[0]].units[0].shard.waiting().1, 5, "all wait for the record");
+    assert_eq!(
+        world.nodes[replica_set[0]].units[0].shard.waiting().1,
+        5,
+        "all wait for the record"
+    );
     world.run();
-    for node in row {
+    for node in replica_set {
         assert!(world.table(node, &key).holds(&key).entries.is_empty());
     }
 }
@@ -207,17 +211,20 @@ fn a_leader_whose_record_was_cold_brings_no_deleted_value_back() {
 fn a_slow_leader_backdates_its_write_below_writes_that_it_missed() {
     let mut world = World::new(1, 10, 1, 3, 1, CALM);
     let key = Key::plain("k");
-    let (_, row) = world.place(&key);
+    let (_, replica_set) = world.place(&key);
     let request = of_coordinator(&world, &key);
     let now = world.now.mono;
     world.run_until(now.plus_ms(300));
-    world.cut.extend([(row[0], row[1]), (row[0], row[2])].map(|(a, b)| (a.min(b), a.max(b))));
-    forward(&mut world, row[1], 6, &request);
-    world.call(row[1], put(&key, "2", WriteContext::Known));
+    world.cut.extend(
+        [(replica_set[0], replica_set[1]), (replica_set[0], replica_set[2])]
+            .map(|(a, b)| (a.min(b), a.max(b))),
+    );
+    forward(&mut world, replica_set[1], 6, &request);
+    world.call(replica_set[1], put(&key, "2", WriteContext::Known));
     world.run_until(now.plus_ms(310));
-    forward(&mut world, row[0], 5, &request);
+    forward(&mut world, replica_set[0], 5, &request);
     world.heal();
-    assert_eq!(values(world.call(row[2], get(&key)))[0], b"2");
+    assert_eq!(values(world.call(replica_set[2], get(&key)))[0], b"2");
 }
 
 /// When a batch was retried, the value that had replaced it was replicated without its payload,
@@ -249,9 +256,9 @@ fn concurrent_attempts_of_a_batch_apply_once() {
     let items = vec![Item::new(key.clone(), "1")];
     let batch = Op::Batch { items, kind: BatchKind::Any };
     let request = with_id(9, Request::new(batch));
-    let tries = [world.ask(0, 0, request.clone()), world.ask(0, 0, request)];
+    let attempts = [world.ask(0, 0, request.clone()), world.ask(0, 0, request)];
     world.run();
-    for ticket in tries {
+    for ticket in attempts {
         let done = Reply::BatchWritten { count: 1, isolated: true, events: Vec::new() };
         assert_eq!(world.replies.get(&ticket), Some(&done));
     }
@@ -267,17 +274,18 @@ fn a_request_queued_in_a_paused_node_is_not_applied_again() {
     for (is_passed_on, others_answer) in [(false, true), (true, true), (false, false)] {
         let mut world = World::new(1, 10, 1, 3, 1, CALM);
         let key = Key::plain("k");
-        let (_, row) = world.place(&key);
+        let (_, replica_set) = world.place(&key);
         let mut request = of_coordinator(&world, &key);
         if !is_passed_on {
             request.request_id = Some(RequestId::of_time(world.now.unix_ms, 9));
         }
-        let cut = [(row[0], row[1]), (row[0], row[2])].map(|(a, b)| (a.min(b), a.max(b)));
+        let cut = [(replica_set[0], replica_set[1]), (replica_set[0], replica_set[2])]
+            .map(|(a, b)| (a.min(b), a.max(b)));
         world.cut.extend(cut);
         world.publish();
-        forward(&mut world, row[1], 6, &request);
+        forward(&mut world, replica_set[1], 6, &request);
         world.run_until(world.now.mono.plus_ms(100));
-        world.call(row[1], delete(&key));
+        world.call(replica_set[1], delete(&key));
         world.run_until(world.now.mono.plus_ms(1_500));
         world.cut.clear();
         world.publish();
@@ -285,15 +293,18 @@ fn a_request_queued_in_a_paused_node_is_not_applied_again() {
             world.cut.extend(cut);
         }
         if is_passed_on {
-            forward(&mut world, row[0], 5, &request);
+            forward(&mut world, replica_set[0], 5, &request);
         } else if others_answer {
-            written(world.call(row[0], request));
+            written(world.call(replica_set[0], request));
         } else {
-            assert_eq!(code(world.call(row[0], request)), "unavailable");
+            assert_eq!(code(world.call(replica_set[0], request)), "unavailable");
         }
         world.run_until(world.now.mono.plus_ms(300));
         world.heal();
-        assert!(values(world.call(row[2], get(&key))).is_empty(), "{is_passed_on} {others_answer}");
+        assert!(
+            values(world.call(replica_set[2], get(&key))).is_empty(),
+            "{is_passed_on} {others_answer}"
+        );
     }
 }
 

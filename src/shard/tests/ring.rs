@@ -3,8 +3,8 @@
 use super::harness::world::node_id;
 use crate::cluster::{ClusterId, Layout, Role};
 
-/// A layout of `nodes` nodes with `row` replicas per partition.
-pub(super) fn layout(nodes: usize, row: usize, partitions: u16) -> Layout {
+/// A layout of `nodes` nodes with `replica_set` replicas per partition.
+pub(super) fn layout(nodes: usize, replica_set: usize, partitions: u16) -> Layout {
     let roles = (0..nodes).map(|index| {
         let role = Role {
             name: format!("n{}", index + 1),
@@ -16,8 +16,9 @@ pub(super) fn layout(nodes: usize, row: usize, partitions: u16) -> Layout {
         };
         (node_id(index), role)
     });
-    let table = (0..usize::from(partitions))
-        .map(|partition| (0..row).map(|place| node_id((partition + place) % nodes)).collect());
+    let table = (0..usize::from(partitions)).map(|partition| {
+        (0..replica_set).map(|place| node_id((partition + place) % nodes)).collect()
+    });
     Layout {
         epoch: 1,
         previous: [0; 32],
@@ -26,7 +27,7 @@ pub(super) fn layout(nodes: usize, row: usize, partitions: u16) -> Layout {
         extension: crate::cluster::Extension::default(),
         buckets: crate::api::Buckets::default(),
         partitions,
-        replicas: u8::try_from(row).expect("test worlds are small"),
+        replicas: u8::try_from(replica_set).expect("test worlds are small"),
         roles: roles.collect(),
         voters: vec![node_id(0)],
         table: table.collect(),

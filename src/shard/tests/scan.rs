@@ -304,7 +304,7 @@ fn a_scan_also_bypasses_a_record_that_is_corrupted_again() {
             world.call(0, put(other, "v", WriteContext::Known));
         }
         world.run();
-        assert!(!world.table(0, key).is_damaged(key), "it is made good");
+        assert!(!world.table(0, key).is_corrupt(key), "it is made good");
     }
 }
 
@@ -360,31 +360,33 @@ fn explain_says_what_each_replica_holds_and_who_is_silent() {
     let mut world = World::new(12, 5, 2, 3, 16, faults(50));
     fill(&mut world, 10);
     let key = Key::plain("key4");
-    let (partition, row) = world.place(&key);
-    world.crash(row[1]);
+    let (partition, replica_set) = world.place(&key);
+    world.crash(replica_set[1]);
     world.publish();
-    world.table(row[2], &key).damage(&key);
-    let asker = (0..5).find(|node| !row.contains(node)).unwrap();
+    world.table(replica_set[2], &key).damage(&key);
+    let asker = (0..5).find(|node| !replica_set.contains(node)).unwrap();
     let explain = |key: &Key| Request::new(Op::Explain { key: key.clone() });
-    let Reply::Explained(told) = world.call(asker, explain(&key)) else { panic!("it is answered") };
-    assert_eq!((told.partition, told.slot, told.epoch), (partition, key.token.slot(), 1));
+    let Reply::Explained(report) = world.call(asker, explain(&key)) else {
+        panic!("it is answered")
+    };
+    assert_eq!((report.partition, report.slot, report.epoch), (partition, key.token.slot(), 1));
     let nodes: Vec<usize> =
-        told.replicas.iter().map(|replica| usize::from(replica.node.0[0]) - 1).collect();
-    assert_eq!(nodes, row);
-    let Some(Holding::Versions { siblings, .. }) = &told.replicas[0].holds else {
-        panic!("{:?}", told.replicas[0])
+        report.replicas.iter().map(|replica| usize::from(replica.node.0[0]) - 1).collect();
+    assert_eq!(nodes, replica_set);
+    let Some(Holding::Versions { siblings, .. }) = &report.replicas[0].holds else {
+        panic!("{:?}", report.replicas[0])
     };
     assert_eq!((siblings.len(), siblings[0].2), (1, 6));
-    assert_eq!(told.replicas[1].holds, None);
-    assert_eq!(told.replicas[2].holds, Some(Holding::Unknown));
-    let Reply::Explained(told) = world.call(asker, explain(&Key::plain("nobody"))) else {
+    assert_eq!(report.replicas[1].holds, None);
+    assert_eq!(report.replicas[2].holds, Some(Holding::Unknown));
+    let Reply::Explained(report) = world.call(asker, explain(&Key::plain("nobody"))) else {
         panic!("it is answered")
     };
     let is_absent = |replica: &Replica| match &replica.holds {
         Some(Holding::Versions { siblings, .. }) => siblings.is_empty(),
         _ => false,
     };
-    assert!(told.replicas.iter().any(is_absent));
+    assert!(report.replicas.iter().any(is_absent));
     world.heal();
 }
 

@@ -221,7 +221,7 @@ fn a_repair_older_than_the_lost_record_does_not_replace_it() {
         cause: Cause::ReadRepair,
     };
     world.step(0, 0, Input::Peer { from: node_id(1), message });
-    assert!(world.table(0, &key).is_damaged(&key), "it covers less than was known here");
+    assert!(world.table(0, &key).is_corrupt(&key), "it covers less than was known here");
     world.run();
     assert_eq!(values(&read(world.call(0, get(&key)))).len(), 2);
 }

@@ -27,7 +27,7 @@ fn dot_of(reply: &Reply) -> Dot {
 fn after(world: &World, seen: &PartitionClock, request: Request) -> Request {
     let key = request.op.key().expect("the request has a key").clone();
     let mut session = SessionToken::default();
-    session.note(world.layout.ring(), world.place(&key).0, seen);
+    session.record(world.layout.ring(), world.place(&key).0, seen);
     Request { session: Some(Box::new(session.part(Some(key.token)))), ..request }
 }
 

@@ -363,7 +363,7 @@ fn a_corrupt_record_is_repaired_without_any_read() {
     }
     world.call(0, put(&Key::plain("other"), "v", WriteContext::Known));
     world.run();
-    assert!(keys.iter().all(|key| !world.table(1, key).is_damaged(key)));
+    assert!(keys.iter().all(|key| !world.table(1, key).is_corrupt(key)));
     check_equal(&mut world, &keys);
 }
 
@@ -421,7 +421,7 @@ fn many_corrupt_records_are_repaired_within_seconds() {
     }
     world.call(0, put(&Key::plain("other"), "v", WriteContext::Known));
     world.run_until(world.now.mono.plus_ms(10_000));
-    let left = keys.iter().filter(|key| world.table(1, key).is_damaged(key)).count();
+    let left = keys.iter().filter(|key| world.table(1, key).is_corrupt(key)).count();
     assert_eq!(left, 0);
     check_equal(&mut world, &keys);
 }
@@ -494,24 +494,26 @@ fn explain_reports_the_origin_and_state_of_each_replicas_version() {
     let mut world = world_in_which_a_node_missed(std::slice::from_ref(&key), |world, key| {
         world.call(0, put(key, "new", WriteContext::Known));
     });
-    let tell = |world: &mut World| {
+    let explain_all = |world: &mut World| {
         let explain = Request::new(Op::Explain { key: key.clone() });
-        let Reply::Explained(told) = world.call(0, explain) else { panic!("it is answered") };
+        let Reply::Explained(report) = world.call(0, explain) else { panic!("it is answered") };
         let mut causes: Vec<(String, Cause)> = Vec::new();
-        for replica in &told.replicas {
-            let Some(Holding::Versions { cause, .. }) = &replica.holds else { panic!("{told:?}") };
+        for replica in &report.replicas {
+            let Some(Holding::Versions { cause, .. }) = &replica.holds else {
+                panic!("{report:?}")
+            };
             causes.push((replica.name.clone(), *cause));
         }
         causes.sort_by_key(|(name, _)| name.clone());
-        let fates: Vec<Fate> = told.versions().iter().map(|version| version.fate).collect();
+        let fates: Vec<Fate> = report.versions().iter().map(|version| version.fate).collect();
         (causes.into_iter().map(|(_, cause)| cause).collect::<Vec<_>>(), fates)
     };
     // The third replica holds a superseded version.
-    let (causes, fates) = tell(&mut world);
+    let (causes, fates) = explain_all(&mut world);
     assert!(causes[..2].contains(&Cause::Led) && causes[..2].contains(&Cause::Write), "{causes:?}");
     assert_eq!(fates, [Fate::Shown, Fate::Replaced]);
     world.run();
-    let (causes, fates) = tell(&mut world);
+    let (causes, fates) = explain_all(&mut world);
     assert_eq!((causes[2], fates), (Cause::Sync, vec![Fate::Shown]));
 }
 
@@ -530,23 +532,23 @@ fn verify_tells_which_replica_lacks_how_much_and_when_all_are_equal_again() {
         world.loses_syncs = true;
         world.cut.clear();
         world.publish();
-        let unit = |told: &[Compared]| -> u64 {
-            let replicas = told.iter().flat_map(|it| &it.replicas);
+        let unit = |report: &[Compared]| -> u64 {
+            let replicas = report.iter().flat_map(|it| &it.replicas);
             replicas.map(|(_, standing)| standing.lacks()).sum()
         };
-        let told = verify(&mut world, by_keys, 10_000);
-        assert!(unit(&told) >= 40, "{told:?}");
+        let report = verify(&mut world, by_keys, 10_000);
+        assert!(unit(&report) >= 40, "{report:?}");
         world.loses_syncs = false;
         world.run();
-        let told = verify(&mut world, by_keys, 10_000);
-        assert_eq!(told.len(), 4);
+        let report = verify(&mut world, by_keys, 10_000);
+        assert_eq!(report.len(), 4);
         let now = world.now.unix_ms;
-        assert!(told.iter().all(|it| it.is_equal() && now - it.equal_ms < 10_000), "{told:?}");
+        assert!(report.iter().all(|it| it.is_equal() && now - it.equal_ms < 10_000), "{report:?}");
     }
     world.crash(2);
     world.publish();
-    let told = verify(&mut world, false, 10_000);
-    assert!(told.iter().all(|it| !it.is_equal() && it.equal_ms > 0), "{told:?}");
+    let report = verify(&mut world, false, 10_000);
+    assert!(report.iter().all(|it| !it.is_equal() && it.equal_ms > 0), "{report:?}");
 }
 
 /// The clocks are equal, but one replica's data differs.
@@ -557,23 +559,23 @@ fn keys_are_found_to_differ_where_clocks_are_equal() {
     world.run();
     world.table(1, &keys[3]).lose(&keys[3]);
     assert!(verify(&mut world, false, 10_000).iter().all(Compared::is_equal));
-    let told = verify(&mut world, true, 10_000);
-    let different: Vec<&Compared> = told.iter().filter(|it| !it.is_equal()).collect();
-    assert_eq!(different.len(), 1, "{told:?}");
+    let report = verify(&mut world, true, 10_000);
+    let different: Vec<&Compared> = report.iter().filter(|it| !it.is_equal()).collect();
+    assert_eq!(different.len(), 1, "{report:?}");
     assert_eq!(different[0].partition, world.place(&keys[3]).0);
 }
 
 /// The VERIFY results for all four partitions, through the first node.
 fn verify(world: &mut World, keys: bool, left_ms: u32) -> Vec<Compared> {
-    let (mut next, mut told) = (Some(PartitionId(0)), Vec::new());
+    let (mut next, mut report) = (Some(PartitionId(0)), Vec::new());
     while let Some(from) = next {
         let mut request = Request::new(Op::Verify { from, limit: 3, keys });
         request.left_ms = left_ms;
         let Reply::Verified(found) = world.call(0, request) else { panic!("it is answered") };
-        told.extend(found.partitions);
+        report.extend(found.partitions);
         next = found.next;
     }
-    told
+    report
 }
 
 /// Another node's clock was an hour ahead when it wrote. Adopting its timestamp would make this

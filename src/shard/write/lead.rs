@@ -224,7 +224,7 @@ fn local_versions<T: Table>(
     Ok(Some(Versions { object: stored, depends_on }))
 }
 
-/// Turns the request into the write to mint, and the reply that is owed for it.
+/// Turns the request into the write to mint, and the goal that it must reach.
 fn prepare<T: Table>(
     cx: &mut Context<'_, T>,
     admitted: Admitted,

@@ -20,7 +20,7 @@ use super::coordinator::{KeyPlacement, byte, left_ms, unavailable};
 use super::dispatch::operations::OperationId;
 use super::dispatch::parked::Waiting;
 use super::message::{Message, Nack, ReplicaItem};
-use super::partition::{Made, Minted, Write};
+use super::partition::{Minted, Write, WriteEffect};
 use super::{Consistency, Context, Late, Origin, Quorum, Responder, Seq, ShardView, Table, Ticket};
 use crate::api::{Cause, Fault, Level, Op, Reply, Request, RequestId, WriteContext, Written};
 use crate::causality::{NodeId, Object, decode_context, encode_context};
@@ -47,7 +47,7 @@ pub(super) struct WriteOp {
     depends_on: Seq,
     written: Written,
     /// The other replicas, by request index.
-    members: Acks,
+    replicas: Acks,
     /// Set if fallback nodes may store hints in place of replicas.
     fallbacks: Option<Box<Fallbacks>>,
 }
@@ -178,7 +178,7 @@ fn store_and_replicate<T: Table>(
 ) {
     let Goal { origin, place, request_id, needed, consistency, left_ms, previous, context } = goal;
     if previous && minted.is_repeated && minted.previous.is_none() {
-        if let Made::Change(record) = minted.made {
+        if let WriteEffect::Change(record) = minted.effect {
             // The clock has gained a dot, and without its record a restart would leave a gap.
             cx.partitions.store(cx.table, [record].into(), None);
         }
@@ -201,31 +201,31 @@ fn store_and_replicate<T: Table>(
     let partition = place.partition;
     let is_joint = cx.view.joint_replicas(partition).is_some();
     let has_others = is_joint || place.replica_set.len() > 1;
-    let (depends_on, item) = match minted.made {
-        Made::Change(record) => {
+    let (depends_on, item) = match minted.effect {
+        WriteEffect::Change(record) => {
             let owned = cx.partitions.owned(place.partition).expect("it minted this");
             let item = has_others.then(|| owned.item(&record));
             (cx.partitions.store(cx.table, [record].into(), None), item)
         }
-        Made::Nothing(item, Some(marked)) if !cx.table.is_full() => {
+        WriteEffect::Nothing(item, Some(marked)) if !cx.table.is_full() => {
             (cx.partitions.store(cx.table, [marked].into(), None), Some(*item))
         }
         // On a full disk, leave the retry marker to the other replicas.
-        Made::Nothing(item, _) => (stored_at, Some(*item)),
+        WriteEffect::Nothing(item, _) => (stored_at, Some(*item)),
     };
     let deadline = cx.now.mono.plus_ms(u64::from(left_ms));
     let id = cx.operations.open();
-    let mut members = Acks::default();
+    let mut replicas = Acks::default();
     if has_others {
         let me = cx.view.me();
         let others = cx.view.holders(partition).into_iter().filter(|&node| Some(node) != me);
-        members = Acks::awaiting(others);
+        replicas = Acks::awaiting(others);
     }
     let item = match item {
         Some(item) if needed > 1 || is_joint => Box::new(item),
         item => {
             if let Some(item) = item {
-                replicate(cx, id, partition, &members, &item, depends_on, left_ms);
+                replicate(cx, id, partition, &replicas, &item, depends_on, left_ms);
             }
             let reply = Reply::Written(written);
             return cx.answer_by(origin, depends_on, reply, deadline, Late::Unknown(request_id));
@@ -241,7 +241,7 @@ fn store_and_replicate<T: Table>(
         deadline,
         depends_on,
         written,
-        members,
+        replicas,
         fallbacks: None,
     };
     operation.start(cx);
@@ -253,12 +253,12 @@ fn replicate<T: Table>(
     cx: &mut Context<'_, T>,
     id: OperationId,
     partition: PartitionId,
-    members: &Acks,
+    replicas: &Acks,
     item: &ReplicaItem,
     depends_on: Seq,
     left_ms: u32,
 ) {
-    for (request_index, &(node, ack)) in members.0.iter().enumerate() {
+    for (request_index, &(node, ack)) in replicas.0.iter().enumerate() {
         if ack == Ack::Waiting {
             let call = cx.operations.call(id, request_index);
             let (items, repair, cause) = (vec![item.clone()], false, Cause::Write);
@@ -273,11 +273,14 @@ impl WriteOp {
     fn start<T: Table>(mut self, cx: &mut Context<'_, T>) {
         let (id, now) = (self.id, cx.now.mono);
         let left_ms = left_ms(now, self.deadline);
-        replicate(cx, id, self.partition, &self.members, &self.item, self.depends_on, left_ms);
+        replicate(cx, id, self.partition, &self.replicas, &self.item, self.depends_on, left_ms);
         let may_fall_back = self.consistency.level == Level::Sloppy
-            && cx.view.layout().is_some_and(|layout| layout.roles.len() > self.members.0.len() + 1);
+            && cx
+                .view
+                .layout()
+                .is_some_and(|layout| layout.roles.len() > self.replicas.0.len() + 1);
         self.fallbacks = may_fall_back.then(|| {
-            Fallbacks::new(id, self.partition, (*self.item).clone(), self.members.0.len(), now)
+            Fallbacks::new(id, self.partition, (*self.item).clone(), self.replicas.0.len(), now)
         });
         // Do not wait for unreachable replicas if a fallback node can take their place.
         let operation = if may_fall_back { self.on_view_change(cx) } else { self.advance(cx) };
@@ -287,15 +290,15 @@ impl WriteOp {
     /// Starts again if the partition has other holders now. Acknowledgements stay valid.
     pub(super) fn on_ring_change<T: Table>(mut self, cx: &mut Context<'_, T>) {
         let mut others = cx.view.holders(self.partition);
-        others.retain(|node| Some(*node) != cx.view.me());
-        let is_asked = |node: &NodeId| self.members.0.iter().any(|(asked, _)| asked == node);
-        if others.len() == self.members.0.len() && others.iter().all(is_asked) {
+        others.retain(|node| !cx.view.is_me(*node));
+        let is_asked = |node: &NodeId| self.replicas.0.iter().any(|(asked, _)| asked == node);
+        if others.len() == self.replicas.0.len() && others.iter().all(is_asked) {
             return cx.wait(self.id, Some(Operation::Write(self)));
         }
         sometimes!("a write in flight went on with other replicas");
-        let is_durable = |node| self.members.is_in(node, &[Ack::Durable]);
+        let is_durable = |node| self.replicas.is_in(node, &[Ack::Durable]);
         let ack = |node| (node, if is_durable(node) { Ack::Durable } else { Ack::Waiting });
-        self.members = Acks(others.into_iter().map(ack).collect());
+        self.replicas = Acks(others.into_iter().map(ack).collect());
         self.id = cx.operations.open();
         self.start(cx);
     }
@@ -308,8 +311,7 @@ impl WriteOp {
 
     /// How many more nodes the write needs, if this one and the members in these states count.
     fn missing(&self, view: &ShardView, states: &[Ack]) -> usize {
-        self.quorum(view)
-            .missing(|node| view.me() == Some(node) || self.members.is_in(node, states))
+        self.quorum(view).missing(|node| view.is_me(node) || self.replicas.is_in(node, states))
     }
 
     /// The time of the next timer event.
@@ -324,13 +326,13 @@ impl WriteOp {
         Responder { request_index, from }: Responder,
         refusal: Option<Nack>,
     ) -> Option<Self> {
-        if request_index >= self.members.0.len()
+        if request_index >= self.replicas.0.len()
             && let Some(fallbacks) = &mut self.fallbacks
         {
             fallbacks.on_ack(request_index, from, refusal);
             return self.advance(cx);
         }
-        let Some(ack) = self.members.get_mut(request_index, from) else { return Some(self) };
+        let Some(ack) = self.replicas.get_mut(request_index, from) else { return Some(self) };
         if !ack.record(refusal) {
             sometimes!("a repeated acknowledgement counted once");
             return Some(self);
@@ -353,7 +355,7 @@ impl WriteOp {
 
     /// Stops waiting for nodes that became unreachable.
     pub(super) fn on_view_change<T: Table>(mut self, cx: &mut Context<'_, T>) -> Option<Self> {
-        self.members.on_view_change(cx.view);
+        self.replicas.on_view_change(cx.view);
         if let Some(fallbacks) = &mut self.fallbacks {
             fallbacks.acks.on_view_change(cx.view);
         }
@@ -364,10 +366,9 @@ impl WriteOp {
         let hinted =
             self.fallbacks.as_ref().map_or(0, |fallbacks| fallbacks.acks.count(Ack::Durable));
         let missing = self.missing(cx.view, &[Ack::Durable]).saturating_sub(hinted);
-        let has_answer = self.members.0.iter().any(|(_, ack)| *ack != Ack::Waiting);
+        let has_answer = self.replicas.0.iter().any(|(_, ack)| *ack != Ack::Waiting);
         if missing == 0 || missing == 1 && has_answer && planted(Bug::QuorumOneShort) {
-            let has =
-                |node| cx.view.me() == Some(node) || self.members.is_in(node, &[Ack::Durable]);
+            let has = |node| cx.view.is_me(node) || self.replicas.is_in(node, &[Ack::Durable]);
             let home = self.quorum(cx.view).count(has);
             let durable = home + hinted;
             let is_all_home = planted(Bug::SloppyCountedAsHome);
@@ -381,7 +382,7 @@ impl WriteOp {
         }
         let mut waiting = 0;
         if let Some(fallbacks) = &mut self.fallbacks {
-            fallbacks.ask(cx, &self.members.0, missing, self.depends_on, self.deadline);
+            fallbacks.ask(cx, &self.replicas.0, missing, self.depends_on, self.deadline);
             waiting += fallbacks.acks.count(Ack::Waiting);
         }
         if hinted + waiting < self.missing(cx.view, &[Ack::Durable, Ack::Waiting]) {
@@ -392,9 +393,9 @@ impl WriteOp {
     }
 
     fn give_up<T: Table>(self, cx: &mut Context<'_, T>) -> Option<Self> {
-        let durable = self.members.count(Ack::Durable);
+        let durable = self.replicas.count(Ack::Durable);
         let needed = 1 + self.missing(cx.view, &[]);
-        let mut problems = self.members.problems(cx.view);
+        let mut problems = self.replicas.problems(cx.view);
         if let Some(fallbacks) = &self.fallbacks {
             problems.extend(fallbacks.acks.problems(cx.view));
         }
@@ -429,38 +430,18 @@ fn decode(id: PartitionId, token: &[u8]) -> Result<crate::causality::VersionVect
     decode_context(id, token).map_err(|error| Fault::BadContext { text: error.to_string() })
 }
 
-/// Whether another replica might accept a write that one refused with this fault.
+/// Whether another replica might accept a write that one refused with this fault. After a fenced id
+/// it may have applied the write and know its reply. After `Overloaded`, forwarding would only
+/// overload the next replica.
 pub(super) fn may_succeed_elsewhere(fault: &Fault) -> bool {
-    match fault {
+    matches!(
+        fault,
         Fault::Unavailable { .. }
-        | Fault::NoCluster { .. }
-        | Fault::DiskFull
-        | Fault::OutOfMemory
-        | Fault::Damaged { .. }
-        // Another replica may have applied the write and know its reply.
-        | Fault::RequestIdRefused { .. }
-        | Fault::ShuttingDown => true,
-        Fault::BadRequest { .. }
-        | Fault::Denied(_)
-        | Fault::NotSupported { .. }
-        | Fault::KeyTooLarge { .. }
-        | Fault::ValueTooLarge { .. }
-        | Fault::BatchTooLarge { .. }
-        | Fault::DuplicateKey { .. }
-        | Fault::NotOneGroup
-        | Fault::BadContext { .. }
-        | Fault::BadSession { .. }
-        | Fault::Stale { .. }
-        | Fault::BadLevel { .. }
-        | Fault::BadCursor { .. }
-        | Fault::NoBucket
-| Fault::Rejected(_)
-        | Fault::BadBucket { .. }
-        | Fault::RequestIdReused { .. }
-        // Forwarding would only overload the next replica.
-        | Fault::Overloaded { .. }
-        | Fault::TooManySiblings { .. }
-        | Fault::TimedOut
-        | Fault::OutcomeUnknown { .. } => false,
-    }
+            | Fault::NoCluster { .. }
+            | Fault::DiskFull
+            | Fault::OutOfMemory
+            | Fault::Damaged { .. }
+            | Fault::RequestIdRefused { .. }
+            | Fault::ShuttingDown
+    )
 }

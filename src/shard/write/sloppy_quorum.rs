@@ -24,7 +24,7 @@ pub(super) struct Fallbacks {
     partition: PartitionId,
     item: ReplicaItem,
     /// Number of other replicas; request indexes for fallbacks start here.
-    members: usize,
+    replicas: usize,
     /// The fallback nodes that were asked.
     pub(super) acks: Acks,
     /// The replica that each of them stands in for.
@@ -36,17 +36,17 @@ pub(super) struct Fallbacks {
 }
 
 impl Fallbacks {
-    /// The state for a write that was just sent to `members` other replicas.
+    /// The state for a write that was just sent to `replicas` other replicas.
     pub(super) fn new(
         id: OperationId,
         partition: PartitionId,
         item: ReplicaItem,
-        members: usize,
+        replicas: usize,
         now: Mono,
     ) -> Box<Self> {
         let (acks, targets, next_check) =
             (Acks::default(), Vec::new(), now.plus_ms(MEMBER_PATIENCE_MS));
-        Box::new(Self { id, partition, item, members, acks, targets, late: 0, next_check })
+        Box::new(Self { id, partition, item, replicas, acks, targets, late: 0, next_check })
     }
 
     /// When to next check for overdue requests.
@@ -56,7 +56,7 @@ impl Fallbacks {
 
     /// Records a fallback node's acknowledgement or refusal.
     pub(super) fn on_ack(&mut self, request_index: usize, from: NodeId, refusal: Option<Nack>) {
-        if let Some(ack) = self.acks.get_mut(request_index.wrapping_sub(self.members), from) {
+        if let Some(ack) = self.acks.get_mut(request_index.wrapping_sub(self.replicas), from) {
             ack.record(refusal);
         }
     }
@@ -64,7 +64,7 @@ impl Fallbacks {
     /// Marks all unanswered requests as overdue.
     pub(super) fn on_timer(&mut self, now: Mono) {
         if now >= self.next_check {
-            self.late = self.members + self.targets.len();
+            self.late = self.replicas + self.targets.len();
             self.next_check = Mono(u64::MAX);
         }
     }
@@ -74,14 +74,14 @@ impl Fallbacks {
     pub(super) fn ask<T: Table>(
         &mut self,
         cx: &mut Context<'_, T>,
-        members: &[(NodeId, Ack)],
+        replicas: &[(NodeId, Ack)],
         missing: usize,
         depends_on: Seq,
         deadline: Mono,
     ) {
         let late = self.late;
         let is_likely = |(index, ack): (usize, &Ack)| index >= late && *ack == Ack::Waiting;
-        let acks = members.iter().chain(&self.acks.0).map(|(_, ack)| ack);
+        let acks = replicas.iter().chain(&self.acks.0).map(|(_, ack)| ack);
         let likely = acks.enumerate().filter(|&(index, ack)| is_likely((index, ack))).count();
         if likely >= missing {
             return;
@@ -93,9 +93,9 @@ impl Fallbacks {
             .take(missing - likely)
             .collect();
         for node in left {
-            let Some(target) = self.target(members) else { return };
+            let Some(target) = self.target(replicas) else { return };
             sometimes!("a hint was sent for a replica that did not acknowledge a write");
-            let request_index = self.members + self.targets.len();
+            let request_index = self.replicas + self.targets.len();
             let message = Message::Hint {
                 call: cx.operations.call(self.id, request_index),
                 partition: self.partition,
@@ -112,11 +112,11 @@ impl Fallbacks {
 
     /// The replica that the next fallback stands in for: one without a fallback yet, preferring
     /// those known to lack the write.
-    fn target(&self, members: &[(NodeId, Ack)]) -> Option<NodeId> {
+    fn target(&self, replicas: &[(NodeId, Ack)]) -> Option<NodeId> {
         let keeps = |ack: Ack| matches!(ack, Ack::Waiting | Ack::Durable);
         let asked = || self.targets.iter().zip(&self.acks.0);
         let has_one = |node| asked().any(|(&target, &(_, ack))| target == node && keeps(ack));
-        let open = members.iter().filter(|&&(node, ack)| ack != Ack::Durable && !has_one(node));
+        let open = replicas.iter().filter(|&&(node, ack)| ack != Ack::Durable && !has_one(node));
         open.min_by_key(|(_, ack)| *ack == Ack::Waiting).map(|(node, _)| *node)
     }
 }

@@ -41,9 +41,10 @@ impl World {
         dot: Dot,
         kept: usize,
     ) {
-        let (_, row) = self.place(key);
-        let needed = request.w.map_or(request.level.required(row.len()), usize::from);
-        let durable = row.iter().filter(|&&node| self.is_durable_at(node, key, dot)).count();
+        let (_, replica_set) = self.place(key);
+        let needed = request.w.map_or(request.level.required(replica_set.len()), usize::from);
+        let durable =
+            replica_set.iter().filter(|&&node| self.is_durable_at(node, key, dot)).count();
         assert!(durable > 0, "{dot} is on no member");
         assert!(durable + kept >= needed, "{dot} is durable on {durable} of {needed} members");
         let keepers = (0..self.nodes.len()).filter(|&node| self.is_kept_at(node, key, dot)).count();
@@ -63,7 +64,7 @@ impl World {
             }
             for dot in table.holds_durably(key).dots() {
                 let claims_gone = object.ctx.covers(dot) && object.dots().all(|own| own != dot);
-                assert!(!claims_gone, "the end of {dot} was told before it was durable");
+                assert!(!claims_gone, "the removal of {dot} was reported before it was durable");
             }
         };
         match message {
@@ -103,20 +104,20 @@ impl World {
         }
         match (&open.request.op, &reply) {
             (Op::Get { key }, Reply::Read(read)) => {
-                let (partition, row) = self.place(key);
-                let whole = format!("{open:?} over {row:?}{}", self.oracle.trace(key));
-                let level = open.request.level.required(row.len());
-                let of_all = open.request.r.map_or(level, usize::from) == row.len();
+                let (partition, replica_set) = self.place(key);
+                let whole = format!("{open:?} over {replica_set:?}{}", self.oracle.trace(key));
+                let level = open.request.level.required(replica_set.len());
+                let of_all = open.request.r.map_or(level, usize::from) == replica_set.len();
                 let siblings = &read.siblings;
                 self.oracle.check_read(partition, siblings, &open.visible, of_all, &whole);
             }
             (Op::Put { key, value, .. }, reply) => {
                 let (fate, dot) = fate(reply);
-                self.oracle.tell(key, Some(value), fate, dot);
+                self.oracle.record_reply(key, Some(value), fate, dot);
             }
             (Op::Delete { key, .. }, reply) => {
                 let (fate, dot) = fate(reply);
-                self.oracle.tell(key, None, fate, dot);
+                self.oracle.record_reply(key, None, fate, dot);
             }
             (Op::Batch { items, .. }, reply) => self.on_batch_reply(items, reply, &open.request),
             (Op::Expire { .. }, Reply::Written(_) | Reply::Unchanged { .. } | Reply::Fault(_))
@@ -150,8 +151,8 @@ impl World {
 
     fn on_batch_reply(&mut self, items: &[Item], reply: &Reply, request: &Request) {
         for Item { key, value, .. } in items {
-            let row = self.place(key).1.len();
-            let members = request.w.map_or(request.level.required(row), usize::from);
+            let replica_set = self.place(key).1.len();
+            let members = request.w.map_or(request.level.required(replica_set), usize::from);
             let fate = match reply {
                 Reply::BatchWritten { .. } => Fate::Acknowledged { members },
                 Reply::Fault(fault) if fault.outcome() == Outcome::Refused => Fate::Refused,
@@ -165,7 +166,7 @@ impl World {
             if let (Fate::Acknowledged { .. }, Some(dot)) = (fate, dot) {
                 self.check_durable(key, request, dot, 0);
             }
-            self.oracle.tell(key, Some(value), fate, dot);
+            self.oracle.record_reply(key, Some(value), fate, dot);
         }
     }
 
@@ -187,9 +188,11 @@ impl World {
             }
         }
         for key in keys {
-            let (_, row) = self.place(key);
-            let held: Vec<Vec<Dot>> =
-                row.iter().map(|&node| self.table(node, key).holds(key).dots().collect()).collect();
+            let (_, replica_set) = self.place(key);
+            let held: Vec<Vec<Dot>> = replica_set
+                .iter()
+                .map(|&node| self.table(node, key).holds(key).dots().collect())
+                .collect();
             assert!(held.windows(2).all(|pair| pair[0] == pair[1]), "{key:?}: {held:?}");
         }
         self.oracle.check_refusals();

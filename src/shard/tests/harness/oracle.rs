@@ -65,12 +65,12 @@ impl Oracle {
             let values: BTreeSet<_> =
                 seen.iter().filter_map(|&dot| self.value(record.partition, dot)).collect();
             // A client that saw one attempt of a request has seen them all.
-            let is_try = |dot: Dot| {
+            let is_attempt = |dot: Dot| {
                 self.value(record.partition, dot).is_some_and(|value| values.contains(value))
             };
             // A version that another write had already replaced is no loss either.
             let is_harmless = |dot: &Dot| {
-                seen.contains(dot) || is_try(*dot) || self.is_replaced(record.partition, *dot)
+                seen.contains(dot) || is_attempt(*dot) || self.is_replaced(record.partition, *dot)
             };
             let unseen: Vec<Dot> =
                 record.removed.iter().copied().filter(|dot| !is_harmless(dot)).collect();
@@ -100,12 +100,12 @@ impl Oracle {
 
     /// The dots that wrote a value: one for each attempt.
     pub(in crate::shard) fn dots_of(&self, value: &Bytes) -> impl Iterator<Item = Dot> {
-        let tries = self.events.iter().filter(move |(_, it)| it.value.as_ref() == Some(value));
-        tries.map(|((_, dot), _)| *dot)
+        let attempts = self.events.iter().filter(move |(_, it)| it.value.as_ref() == Some(value));
+        attempts.map(|((_, dot), _)| *dot)
     }
 
     /// Records the outcome reported to a client.
-    pub(in crate::shard) fn tell(
+    pub(in crate::shard) fn record_reply(
         &mut self,
         key: &Key,
         value: Option<&Bytes>,
@@ -125,11 +125,19 @@ impl Oracle {
         self.acknowledged.remove(key);
     }
 
-    /// The acknowledged events whose write quorum intersects every read of `members` out of `row`
-    /// replicas.
-    pub(in crate::shard) fn visible(&self, key: &Key, row: usize, members: usize) -> BTreeSet<Dot> {
+    /// The acknowledged events whose write quorum intersects every read of `members` out of
+    /// `replica_set` replicas.
+    pub(in crate::shard) fn visible(
+        &self,
+        key: &Key,
+        replica_set: usize,
+        members: usize,
+    ) -> BTreeSet<Dot> {
         let acknowledged = self.acknowledged.get(key).into_iter().flatten();
-        acknowledged.filter(|&(_, &written)| written + members > row).map(|(&dot, _)| dot).collect()
+        acknowledged
+            .filter(|&(_, &written)| written + members > replica_set)
+            .map(|(&dot, _)| dot)
+            .collect()
     }
 
     /// A read that began when `visible` was acknowledged showed `siblings`.
@@ -163,9 +171,9 @@ impl Oracle {
             if event.value.is_some() && !shown.contains(acknowledged) {
                 // A write that replaces one attempt of a request may be meant to replace the others
                 // too.
-                let tries = self.events.iter().filter(|(_, other)| other.value == event.value);
+                let attempts = self.events.iter().filter(|(_, other)| other.value == event.value);
                 let replaced =
-                    tries.map(|((_, dot), _)| *dot).any(|dot| self.is_replaced(partition, dot));
+                    attempts.map(|((_, dot), _)| *dot).any(|dot| self.is_replaced(partition, dot));
                 let twin =
                     siblings.iter().any(|entry| Some(&entry.payload) == event.value.as_ref());
                 assert!(replaced || twin, "{acknowledged} was acknowledged and is lost: {whole}");

@@ -129,17 +129,23 @@ fn request(world: &mut World, known: &Known, key: &Key, operation: usize) -> Req
 /// survive.
 fn damage(world: &mut World) {
     let key = Key::plain(format!("k{}", world.random.random_range(0..4)));
-    let (_, row) = world.place(&key);
-    let victim = row[world.random.random_range(0..row.len())];
+    let (_, replica_set) = world.place(&key);
+    let victim = replica_set[world.random.random_range(0..replica_set.len())];
     let is_whole = |world: &mut World, node: usize| {
         let table = world.table(node, &key);
-        table.durable == table.newest() && !table.is_damaged(&key)
+        table.durable == table.newest() && !table.is_corrupt(&key)
     };
-    let held: Vec<Vec<Dot>> =
-        row.iter().map(|&node| world.table(node, &key).holds(&key).dots().collect()).collect();
+    let held: Vec<Vec<Dot>> = replica_set
+        .iter()
+        .map(|&node| world.table(node, &key).holds(&key).dots().collect())
+        .collect();
     let is_equal = held.windows(2).all(|pair| pair[0] == pair[1]) && !held[0].is_empty();
-    let is_up = row.iter().all(|&node| world.nodes[node].is_up);
-    if row.len() > 1 && is_up && is_equal && row.iter().all(|&node| is_whole(world, node)) {
+    let is_up = replica_set.iter().all(|&node| world.nodes[node].is_up);
+    if replica_set.len() > 1
+        && is_up
+        && is_equal
+        && replica_set.iter().all(|&node| is_whole(world, node))
+    {
         world.table(victim, &key).damage(&key);
         world.damages += 1;
     }

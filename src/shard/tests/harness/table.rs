@@ -104,7 +104,7 @@ impl MemoryTable {
         !self.found.is_empty()
     }
 
-    pub(in crate::shard) fn is_damaged(&self, key: &Key) -> bool {
+    pub(in crate::shard) fn is_corrupt(&self, key: &Key) -> bool {
         self.damaged.contains(key)
     }
 

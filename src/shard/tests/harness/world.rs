@@ -253,8 +253,8 @@ impl World {
 
     pub(in crate::shard) fn place(&self, key: &Key) -> (PartitionId, Vec<usize>) {
         let partition = key.token.partition(self.layout.partitions);
-        let row = self.layout.replica_set(partition).iter();
-        (partition, row.map(|node| usize::from(node.0[0]) - 1).collect())
+        let replica_set = self.layout.replica_set(partition).iter();
+        (partition, replica_set.map(|node| usize::from(node.0[0]) - 1).collect())
     }
 
     /// The table of a node that holds a key.
@@ -284,9 +284,9 @@ impl World {
         match &request.op {
             Op::Put { value, .. } => self.oracle.begin(value, seen),
             Op::Get { key } => {
-                let row = self.place(key).1.len();
-                let members = request.r.map_or(request.level.required(row), usize::from);
-                visible = self.oracle.visible(key, row, members);
+                let replica_set = self.place(key).1.len();
+                let members = request.r.map_or(request.level.required(replica_set), usize::from);
+                visible = self.oracle.visible(key, replica_set, members);
             }
             Op::Batch { items, .. } => {
                 for item in items {
@@ -625,10 +625,10 @@ impl World {
             let open = self.open.remove(&ticket).expect("it is open, see above");
             match &open.request.op {
                 Op::Put { key, value, .. } => {
-                    self.oracle.tell(key, Some(value), Fate::Unknown, None);
+                    self.oracle.record_reply(key, Some(value), Fate::Unknown, None);
                 }
                 Op::Batch { items, .. } => items.iter().for_each(|Item { key, value, .. }| {
-                    self.oracle.tell(key, Some(value), Fate::Unknown, None);
+                    self.oracle.record_reply(key, Some(value), Fate::Unknown, None);
                 }),
                 _ => {}
             }
